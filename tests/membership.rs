@@ -663,27 +663,29 @@ async fn the_first_nodes_wait_for_each_other() {
 /// Two of three nodes have voted for the third one, which is gone before it has sent them anything.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_new_cluster_survives_the_death_of_its_first_leader() {
-    let options = Options::default().with(|config| {
-        // So that no other node stands for election before the first one is dead.
-        config.election_min = ms(2000);
-        config.election_max = ms(2500);
-    });
-    let mut cluster = Cluster::prepare(options).await;
-    let ids = [1, 2, 3];
-    cluster.start_nodes(&ids).await.into_iter().for_each(|started| started.unwrap());
+    let mut cluster = Cluster::prepare(Options::default()).await;
+    cluster.start_nodes(&[1, 2, 3]).await.into_iter().for_each(|started| started.unwrap());
     let first = 1;
     cluster.crash(first).await;
+    // The others may stand for election meanwhile, so its term and its log are larger than theirs.
+    let term = 50;
     for id in [2, 3] {
         let mut peer = Peer::greet(&cluster, id, first, None).await;
-        let request = VoteRequest::new(Vote::new(1, first), None);
-        let last = Some(LogId::new(LeaderIdOf::<TypeConfig>::new_committed(0, first), 0));
-        let request = VoteRequest { last_log_id: last, leadership_transfer: true, ..request };
+        let last = LogId::new(LeaderIdOf::<TypeConfig>::new_committed(term - 1, first), 1000);
+        let request = VoteRequest::new(Vote::new(term, first), None);
+        let request = VoteRequest { last_log_id: Some(last), leadership_transfer: true, ..request };
         let answer = peer.say(PeerMessage::Vote(request.into())).await;
         let PeerAnswer::Vote(vote) = answer else { panic!("{answer:?}") };
         assert!(vote.vote_granted, "{vote:?}");
     }
-    let leader = cluster.leader().await;
-    assert!(leader != first && cluster.node(leader).status().term > 1);
+    let leader = eventually("there is another leader", async || {
+        let leads = |id: &u64| {
+            let status = cluster.node(*id).status();
+            status.term > term && status.leader.is_some_and(|leader| leader.id == *id)
+        };
+        [2, 3].into_iter().find(leads)
+    })
+    .await;
     write(&cluster, leader, 10).await;
     cluster.restart(first).await;
     assert_equal_states(&cluster).await;
