@@ -1,13 +1,15 @@
 //! Duplicates that are answered by the node that the client has asked, though it does not lead.
+//! Regions of members and of clients, and where the leader is.
 
 use std::time::Duration;
 
 use hyper::Method;
 use serde_json::json;
 use tenure_api::frame::{Ask, Consistency, Reply, Waited};
+use tenure_network::{Config, Profile};
 use tenure_state_machine::{Acquire, Answer, At, Fingerprint, Via};
 use tenure_tests::{
-    Cluster, Http, NoAnswer, Options, acquire, complete, eventually, name, token_of,
+    Cluster, End, Http, NoAnswer, Options, acquire, complete, eventually, name, token_of,
 };
 
 /// Longer than any of these tests takes.
@@ -147,6 +149,82 @@ async fn a_follower_of_a_secured_cluster_answers_only_those_who_may_read() {
     assert_eq!(revoked.unwrap().status, 200);
     eventually("the credential is revoked at the follower", async || {
         (worker.get("/v1/scopes/test/keys/k").await?.status == 401).then_some(())
+    })
+    .await;
+}
+
+/// Three nodes: 1 in `eu`, 2 in `us` and 3 in `ap`.
+async fn in_regions(options: Options) -> Cluster {
+    let regions = (1..).zip(["eu", "us", "ap"].map(|name| name.parse().unwrap())).collect();
+    Cluster::start_with(Options { regions, ..options }).await
+}
+
+async fn until_it_leads(cluster: &Cluster, id: u64) {
+    eventually("the leader has moved", async || (cluster.leader().await == id).then_some(())).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_leader_moves_to_the_preferred_region_and_all_nodes_keep_the_placement() {
+    let mut cluster = in_regions(options()).await;
+    cluster.transfer(1).await;
+    for (regions, reason) in [
+        (json!(["us", "mars"]), "mars has no voter: the voters are in ap, eu, us"),
+        (json!(["US"]), "a-z, 0-9 and -"),
+        (json!(["us", "us"]), "different regions"),
+    ] {
+        let body = json!({ "regions": regions });
+        let refused = cluster.http(3).post("/v1/cluster/prefer", body).await.unwrap();
+        assert!(refused.status == 400 && refused.text.contains(reason), "{refused:?}");
+    }
+    let prefer = json!({ "regions": ["us", "eu"] });
+    let preferred = cluster.http(3).post("/v1/cluster/prefer", prefer.clone()).await.unwrap();
+    assert_eq!(preferred.status, 200, "{preferred:?}");
+    until_it_leads(&cluster, 2).await;
+
+    // After a snapshot a node does not apply these entries again.
+    cluster.settled().await;
+    cluster.hashes().await;
+    cluster.power_cut_all().await;
+    cluster.restart(3).await;
+    let status = cluster.http(3).get("/v1/cluster").await.unwrap().json();
+    assert_eq!(status["prefer"], prefer);
+    assert_eq!([0, 1, 2].map(|place| &status["members"][place]["region"]), ["eu", "us", "ap"]);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_leader_follows_the_first_attempts() {
+    let cluster = in_regions(options()).await;
+    cluster.transfer(1).await;
+    for batch in 0..4 {
+        let command =
+            |key| json!({ "acquire": { "scope": "test", "key": format!("{batch}-{key}") } });
+        let commands: Vec<_> = (0..100).map(command).collect();
+        let granted = cluster.http(3).post("/v1/batch", json!({ "commands": commands })).await;
+        assert_eq!(granted.unwrap().status, 200);
+    }
+    cluster.http(1).post("/v1/cluster/prefer", json!({ "auto": true })).await.unwrap();
+    until_it_leads(&cluster, 3).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn measured_timing_serves_reads_and_elects_a_leader_over_long_links() {
+    let [heartbeat, election_min, election_max] =
+        Profile::Auto.timing_ms().map(Duration::from_millis);
+    let config = Config {
+        profile: Profile::Auto,
+        heartbeat,
+        election_min,
+        election_max,
+        ..Config::default()
+    };
+    let mut cluster = in_regions(Options { config, ..Options::default() }).await;
+    for (from, to) in [(1, 2), (2, 1), (1, 3), (3, 1), (2, 3), (3, 2)] {
+        cluster.links.delay(End::Node(from), End::Node(to), Duration::from_millis(75));
+    }
+    let leader = cluster.leader().await;
+    cluster.crash(leader).await;
+    eventually("a majority confirms a read", async || {
+        cluster.leader_caller().await.get(&name("k")).await.ok()
     })
     .await;
 }

@@ -273,6 +273,9 @@ fn the_answers_of_a_node_match_the_description() {
     check("GET", "/v1/cluster", "/v1/cluster", &Value::Null);
     check("POST", "/v1/cluster/snapshot", "/v1/cluster/snapshot", &Value::Null);
     check("POST", "/v1/cluster/transfer", "/v1/cluster/transfer", &json!({ "to": 9 }));
+    for regions in [json!([]), json!(["eu"])] {
+        check("POST", "/v1/cluster/prefer", "/v1/cluster/prefer", &json!({ "regions": regions }));
+    }
     let promote = "/v1/cluster/members/{id}/promote";
     check("POST", &filled(promote), promote, &Value::Null);
     let (address, nowhere) = ("/v1/cluster/members/{id}/address", "127.0.0.1:1");

@@ -10,6 +10,7 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use serde_json::value::RawValue;
 use tenure_state_machine::limits::{BATCH_BYTES, BATCH_COMMANDS, TOKEN_MAX, WAIT_MAX_MS};
+use tenure_state_machine::placement::{Preference, REGION_CHARS};
 use tenure_state_machine::{
     Acquire, Attempt, Command, Complete, Extend, Fingerprint, Holder, Name, Payload, Purge,
     Release, Token, command,
@@ -156,6 +157,7 @@ pub fn check_batch<'a>(
             | Command::Incarnation(_)
             | Command::SetVersion(_)
             | Command::SkipTokens(_)
+            | Command::Place(_)
             | Command::NameKey(_)
             | Command::EraseMany(_)
             | Command::CountRecords(_) => {}
@@ -211,6 +213,32 @@ pub fn transfer(body: &[u8]) -> Result<u64, Refusal> {
     let to = fields.need_number("to")?;
     fields.finish()?;
     node_within("to", to)
+}
+
+/// `{regions}` or `{auto: true}`: where the leader should be. An empty list ends the preference.
+///
+/// # Errors
+/// [`Refusal::InvalidArgument`].
+pub fn prefer(body: &[u8]) -> Result<Preference, Refusal> {
+    let mut fields = Fields::read(body)?;
+    let (regions, auto) = (fields.list("regions")?, fields.flag("auto")?);
+    fields.finish()?;
+    let prefer = match (regions, auto.unwrap_or(false)) {
+        (Some(_), true) => return Err(fields.refuse("auto", "must not be true beside regions")),
+        (None, false) => return Err(fields.missing("regions")),
+        (None, true) => Preference::Auto,
+        (Some(names), false) if names.is_empty() => Preference::None,
+        (Some(names), false) => {
+            let regions = names.iter().map(|name| serde_json::from_str(name.get()));
+            Preference::Regions(regions.collect::<Result<_, _>>().map_err(|_| {
+                let reason =
+                    format!("must be names of 1 to {REGION_CHARS} characters of a-z, 0-9 and -");
+                fields.refuse("regions", reason)
+            })?)
+        }
+    };
+    prefer.check()?;
+    Ok(prefer)
 }
 
 /// Reads the id of a node from a path.

@@ -3,6 +3,7 @@
 use serde::{Deserialize, Serialize};
 
 use tenure_state_machine::ClusterVersion;
+use tenure_state_machine::placement::{Placement, Preference, Region};
 
 use crate::greeting::Build;
 use crate::refusal::NodeAddress;
@@ -10,9 +11,72 @@ use crate::refusal::NodeAddress;
 /// A member that has been silent for so many milliseconds is reported: some election timeouts.
 pub const SILENT_MS: u64 = 3000;
 
-/// The body of `GET /v1/cluster`: the state of the cluster as one node knows it.
+/// The body of `GET /v1/cluster`. It has more than the status, whose fields are fixed because it also
+/// stands in frames.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct ClusterStatus {
+pub struct ClusterReport {
+    /// The status, with the region of each member.
+    #[serde(flatten)]
+    pub status: ClusterStatus<PlacedMember>,
+    /// Where the leader should be, if an operator has said so.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub prefer: Option<Preference>,
+    /// Whether the node is open to every caller that reaches it.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub insecure: bool,
+}
+
+/// A member and its region.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct PlacedMember {
+    /// The member.
+    #[serde(flatten)]
+    pub member: Member,
+    /// Its region, if it has one.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub region: Option<Region>,
+}
+
+impl std::ops::Deref for PlacedMember {
+    type Target = Member;
+
+    fn deref(&self) -> &Member {
+        &self.member
+    }
+}
+
+impl ClusterReport {
+    /// Adds the placement to a status.
+    #[must_use]
+    pub fn new(status: ClusterStatus, placement: &Placement, insecure: bool) -> Self {
+        let placed = |member: Member| PlacedMember {
+            region: placement.regions.get(&member.id).cloned(),
+            member,
+        };
+        let status = ClusterStatus {
+            members: status.members.into_iter().map(placed).collect(),
+            cluster_id: status.cluster_id,
+            incarnation: status.incarnation,
+            id: status.id,
+            role: status.role,
+            leader: status.leader,
+            term: status.term,
+            last_index: status.last_index,
+            committed_index: status.committed_index,
+            applied_index: status.applied_index,
+            snapshot_index: status.snapshot_index,
+            clock_ms: status.clock_ms,
+            cluster_version: status.cluster_version,
+            version: status.version,
+        };
+        let prefer = Some(placement.prefer.clone()).filter(|prefer| *prefer != Preference::None);
+        Self { status, prefer, insecure }
+    }
+}
+
+/// The state of the cluster as one node knows it.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ClusterStatus<M = Member> {
     /// The cluster's id.
     pub cluster_id: String,
     /// Tells this cluster from others with the same id, for example `1-9f2c04e1`. None until the
@@ -27,7 +91,7 @@ pub struct ClusterStatus {
     /// The node's term.
     pub term: u64,
     /// All members, sorted by id.
-    pub members: Vec<Member>,
+    pub members: Vec<M>,
     /// The last log index of the node. 0 if its log is empty.
     pub last_index: u64,
     /// The last log index that the node knows to be committed. 0 if there is none.

@@ -13,6 +13,7 @@
 use serde::{Deserialize, Serialize};
 use tenure_state_machine::access::{Grants, Principal};
 use tenure_state_machine::limits::KEY_CHARS;
+use tenure_state_machine::placement::Preference;
 use tenure_state_machine::{Answer, At, Command, Invalid, Name, Record, Via, check_scope, codec};
 
 use crate::body;
@@ -183,6 +184,8 @@ pub enum Change {
     },
     /// Raises the cluster's version to the newest one that the builds of all members know.
     Finalize,
+    /// Says where the leader should be. Each named region must have a voter. Protocol 4.
+    Prefer(Preference),
 }
 
 /// How fresh the result of a read must be.
@@ -201,7 +204,8 @@ impl Ask {
     #[must_use]
     pub fn protocol(&self) -> u16 {
         match self {
-            Self::Command { command: Command::Access(_) | Command::Quota(_), .. } => 4,
+            Self::Command { command: Command::Access(_) | Command::Quota(_), .. }
+            | Self::Change(Change::Prefer(_)) => 4,
             Self::Command { .. }
             | Self::Batch(_)
             | Self::Get { .. }
@@ -242,6 +246,7 @@ impl Ask {
             Self::List(list) => list.check()?,
             Self::Records(records) => check_page_size(records.page_size)?,
             Self::Change(Change::Add(node) | Change::Join(node)) => body::check_member(node)?,
+            Self::Change(Change::Prefer(prefer)) => prefer.check()?,
             Self::Change(_) => {}
             Self::Erase(erase) => erase.check()?,
         }

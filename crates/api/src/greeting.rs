@@ -9,6 +9,7 @@ use std::fmt;
 
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
+use tenure_state_machine::placement::Region;
 use tenure_state_machine::{ClusterVersion, Founding, Reached, Versions};
 
 /// The first bytes of every connection to an RPC port.
@@ -137,6 +138,12 @@ pub enum Welcome {
         /// The node's HTTP address, host:port, for clients that speak HTTP. None from a node that
         /// has none, and from earlier builds.
         http: Option<String>,
+        /// The node's region, if it has one.
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        region: Option<Region>,
+        /// The name of the node's timing profile. None from earlier builds.
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        profile: Option<String>,
     },
     /// The two builds have no protocol version in common.
     OtherProtocols {

@@ -82,7 +82,10 @@ mod response;
 mod shape;
 mod view;
 
-pub use cluster::{ClusterStatus, Member, MemberRole, NodeRole, SILENT_MS, SnapshotTaken};
+pub use cluster::{
+    ClusterReport, ClusterStatus, Member, MemberRole, NodeRole, PlacedMember, SILENT_MS,
+    SnapshotTaken,
+};
 pub use exit::exit_code;
 pub use json::Fields;
 pub use problem::{Code, Outcome, Row};

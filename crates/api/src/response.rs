@@ -5,9 +5,10 @@
 
 use serde::Serialize;
 use tenure_state_machine::access::{CredentialId, CredentialText};
+use tenure_state_machine::placement::{Placement, Preference};
 use tenure_state_machine::{At, Name};
 
-use crate::cluster::{ClusterStatus, SnapshotTaken};
+use crate::cluster::{ClusterReport, ClusterStatus, SnapshotTaken};
 use crate::credentials::ListedCredential;
 use crate::frame::{Decided, Reply, Waited};
 use crate::problem::{Code, Problem};
@@ -208,16 +209,14 @@ impl Response {
     /// The response to `GET /v1/cluster`. `insecure` says that the node is open to everybody who
     /// reaches it.
     #[must_use]
-    pub fn cluster(status: &ClusterStatus, insecure: bool) -> Self {
-        /// A field of its own, because the status also stands in frames, whose fields are fixed.
-        #[derive(Serialize)]
-        struct Body<'a> {
-            #[serde(flatten)]
-            status: &'a ClusterStatus,
-            #[serde(skip_serializing_if = "Option::is_none")]
-            insecure: Option<bool>,
-        }
-        Self::ok(&Body { status, insecure: insecure.then_some(true) })
+    pub fn cluster(status: ClusterStatus, placement: &Placement, insecure: bool) -> Self {
+        Self::ok(&ClusterReport::new(status, placement, insecure))
+    }
+
+    /// The response to `POST /v1/cluster/prefer`.
+    #[must_use]
+    pub fn preferred(prefer: &Preference) -> Self {
+        Self::ok(&serde_json::json!({ "outcome": "preferred", "prefer": prefer }))
     }
 
     /// The response to `POST /v1/log-name`.

@@ -23,6 +23,7 @@ use tenure_state_machine::access::{
     AccessChange, AccessDone, AccessRefused, CredentialId, CredentialText, Grants, Principal,
     ScopePattern,
 };
+use tenure_state_machine::placement::{Placement, Preference};
 use tenure_state_machine::quota::{QuotaChange, QuotaDone, QuotaExceeded, QuotaLimits};
 use tenure_state_machine::{
     Acquire, Answer, At, Attempt, ClusterVersion, Command, Complete, Completion, Erase, Extend,
@@ -347,8 +348,8 @@ fn everything() -> Vec<(&'static str, Response, Option<u8>)> {
     let hash = "00ff".into();
     let taken = SnapshotTaken { index: 40, term: 3, bytes: 5000, hash };
     all.extend([
-        ("cluster", Response::cluster(&status(), false), None),
-        ("cluster-insecure", Response::cluster(&status(), true), None),
+        ("cluster", Response::cluster(status(), &Placement::default(), false), None),
+        ("cluster-insecure", Response::cluster(status(), &Placement::default(), true), None),
         ("snapshot", Response::snapshot(&taken), None),
         ("http", Response::forbidden("the Origin is not this node's"), None),
         ("http", Response::not_found(), None),
@@ -407,7 +408,7 @@ fn every_json_answer_is_json_and_problems_agree_with_the_table() {
 
 #[test]
 fn a_client_can_read_the_status_of_a_cluster() {
-    let body = Response::cluster(&status(), false).body;
+    let body = Response::cluster(status(), &Placement::default(), false).body;
     assert_eq!(serde_json::from_slice::<ClusterStatus>(&body).unwrap(), status());
 }
 
@@ -486,6 +487,7 @@ fn requests() -> Vec<Ask> {
             not_after_ms: None,
         }),
         Ask::Quotas,
+        Ask::Change(Change::Prefer(Preference::Auto)),
     ]);
     all
 }

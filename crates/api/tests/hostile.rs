@@ -83,6 +83,7 @@ fn read_as_everything(bytes: &[u8]) -> usize {
     refusals.extend(body::name(bytes).err());
     refusals.extend(body::member(bytes).err());
     refusals.extend(body::transfer(bytes).err());
+    refusals.extend(body::prefer(bytes).err());
     let accepted = commands.len();
     for (command, wait_ms) in commands {
         Ask::Command { command, wait_ms }.check().unwrap();

@@ -4,9 +4,58 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use openraft::SnapshotPolicy;
+use serde::Deserialize;
+use tenure_state_machine::placement::Region;
 use tenure_storage::Member;
 
 use crate::listeners::places::Places;
+
+/// Timing for the distances between the voters.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub enum Profile {
+    /// For round trips up to 50 ms.
+    #[default]
+    Lan,
+    /// For round trips up to 300 ms.
+    Wan,
+    /// From the measured round trips, up to 300 ms.
+    Auto,
+}
+
+impl Profile {
+    /// Its name in settings and greetings.
+    #[must_use]
+    pub fn name(self) -> &'static str {
+        match self {
+            Self::Lan => "lan",
+            Self::Wan => "wan",
+            Self::Auto => "auto",
+        }
+    }
+
+    /// The heartbeat interval, and the shortest and longest election timeout, in milliseconds.
+    /// openraft counts only the heartbeats that are answered within one interval, so that must be
+    /// longer than a round trip. With [`Profile::Auto`] they are limits: the node sends more
+    /// heartbeats, or waits longer before an election, as its measurements say.
+    #[must_use]
+    pub fn timing_ms(self) -> [u64; 3] {
+        match self {
+            Self::Lan => [100, 500, 1000],
+            Self::Wan => [400, 1500, 3000],
+            Self::Auto => [400, 500, 1000],
+        }
+    }
+}
+
+impl std::str::FromStr for Profile {
+    type Err = &'static str;
+
+    fn from_str(name: &str) -> Result<Self, Self::Err> {
+        let mut all = [Self::Lan, Self::Wan, Self::Auto].into_iter();
+        all.find(|profile| profile.name() == name).ok_or("must be lan, wan or auto")
+    }
+}
 
 /// The settings of a node. [`Config::default`] is for three nodes in one region.
 #[derive(Debug, Clone)]
@@ -16,6 +65,10 @@ pub struct Config {
     /// Where the operator says that other members are, by id. Needed only if so many have moved at
     /// once that the log cannot say it.
     pub peers: BTreeMap<u64, Member>,
+    /// The region of this node.
+    pub region: Option<Region>,
+    /// Where the next three settings come from.
+    pub profile: Profile,
     /// Time between two heartbeats of the leader.
     pub heartbeat: Duration,
     /// A follower stands for election if it has heard no leader for a random time. This is the
@@ -54,12 +107,17 @@ pub struct Config {
 
 impl Default for Config {
     fn default() -> Self {
+        let profile = Profile::default();
+        let [heartbeat, election_min, election_max] =
+            profile.timing_ms().map(Duration::from_millis);
         Self {
             address: Member::default(),
             peers: BTreeMap::new(),
-            heartbeat: Duration::from_millis(100),
-            election_min: Duration::from_millis(500),
-            election_max: Duration::from_millis(1000),
+            region: None,
+            profile,
+            heartbeat,
+            election_min,
+            election_max,
             snapshot_entries: 50_000,
             purge_interval: Duration::from_millis(1000),
             request_timeout: Duration::from_millis(3000),

@@ -50,7 +50,7 @@ use crate::leader::propose::{FutureCaller, ProposalCaller, Proposer};
 use crate::leader::queue::Waiters;
 use crate::leader::quotas::Rates;
 use crate::leader::read_index::{ReadIndex, ReadIndexCaller};
-use crate::request::undecided::{Undecided, internal};
+use crate::request::undecided::{Undecided, check_version, internal};
 use crate::request::weight;
 
 /// In milliseconds. If the applied clock is further behind the leader's present than this, a read
@@ -345,6 +345,7 @@ impl LeaderService {
             | Command::SetVersion(_)
             | Command::Access(_)
             | Command::SkipTokens(_)
+            | Command::Place(_)
             | Command::NameKey(_)
             | Command::EraseMany(_)
             | Command::Quota(_)
@@ -393,6 +394,7 @@ impl LeaderService {
             | Command::SetVersion(_)
             | Command::Access(_)
             | Command::SkipTokens(_)
+            | Command::Place(_)
             | Command::NameKey(_)
             | Command::EraseMany(_)
             | Command::Quota(_)
@@ -415,12 +417,7 @@ impl LeaderService {
         if needed == ClusterVersion::FIRST || seeded(SeededBug::VersionNotAsked) {
             return Ok(());
         }
-        let cluster_version = self.state.version();
-        if needed > cluster_version {
-            let refusal = Refusal::VersionNotFinalized { needed, cluster_version };
-            return Err(Undecided::Refused(refusal));
-        }
-        Ok(())
+        check_version(needed, self.state.version())
     }
 
     /// K6: changes of credentials wait until the operator's first one is in the log.

@@ -54,6 +54,7 @@
 //!   `listeners::intake`, `request::lost_admin`): which connections are encrypted, and what their
 //!   callers may do.
 //! - **L1..L5** (`local`): how late the present of any leader can be, as a follower knows it.
+//! - **G1..G5** (`regions`): where the leader is, and timing from measured round trips.
 //! - **A1, A2** (`upkeep::audit`): which requests the audit has, and what it never has.
 //! - **X1, X2** (`listeners::pending`): each request is answered once, and never proposed after
 //!   that.
@@ -89,11 +90,12 @@ mod local;
 mod membership;
 mod node;
 mod raft;
+mod regions;
 mod request;
 mod security;
 mod upkeep;
 
-pub use config::Config;
+pub use config::{Config, Profile};
 pub use error::StartError;
 pub use listeners::places::Places;
 pub use membership::newcomer::Newcomer;

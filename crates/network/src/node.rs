@@ -19,7 +19,7 @@ use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
 use crate::clock::Clock;
-use crate::config::Config;
+use crate::config::{Config, Profile};
 use crate::error::StartError;
 use crate::leader::LeaderService;
 use crate::leader::cluster_time::LeaderTime;
@@ -41,6 +41,9 @@ use crate::membership::identity::Identity;
 use crate::raft::receive::PeerService;
 use crate::raft::roles::{self, Follow, HeardLeader, Roles};
 use crate::raft::send::{Network, PeerDialler};
+use crate::regions::greeted::Site;
+use crate::regions::probes::{Measured, Probes};
+use crate::regions::{prefer, timing};
 use crate::request::budget::Budget;
 use crate::request::forward::Forwarder;
 use crate::request::logins::Logins;
@@ -137,7 +140,9 @@ impl Node {
         let Setup { net, admission, audit, dropped_log_lines, .. } = setup;
         let net = security.dialler(net);
         let (address, addresses) = (config.address.clone(), Addresses::new(config.peers.clone()));
-        let own = Arc::new(Identity::new(&storage, disk.1.clone(), address, addresses));
+        let site =
+            Site { region: config.region.clone(), profile: Some(config.profile.name().to_owned()) };
+        let own = Arc::new(Identity::new(&storage, disk.1.clone(), address, addresses, site));
         let Storage { identity, log, state, fail, lock, .. } = storage;
         let time = Arc::new(LeaderTime::new(Arc::clone(&clock)));
         let bound = Arc::new(Bound::new(clock, config.local_replay));
@@ -213,7 +218,9 @@ impl Node {
             backups: Backups::new(&router, &log, &own),
         });
         let (heard, heard_leader) = watch::channel(HeardLeader::default());
+        let measured = Arc::<Measured>::default();
         let peers = PeerService {
+            measured: Arc::clone(&measured),
             raft: raft.clone(),
             state: state.clone(),
             time: Arc::clone(&time),
@@ -255,19 +262,8 @@ impl Node {
             token_floor: config.token_floor,
         }));
         node.spawn(rounds.run());
-        let roles = node.shared.router.roles.clone();
-        node.spawn(Ticks { state: state.clone(), dialler: dialler.clone(), roles, bound }.run());
-        node.spawn(first_admin::run(Arc::clone(&node.shared.router.leader)));
-        node.spawn(quotas::count(Arc::clone(&node.shared.router.leader)));
-        node.spawn(purge::run(state.clone(), Arc::clone(&time), proposer, config.purge_interval));
-        let trim = trim::run(raft.clone(), log.clone(), Arc::clone(&disk_full));
-        node.spawn(trim);
-        node.spawn(watch_disk(disk, config.min_free_disk, disk_full));
-        node.spawn(slow_disk::run(log, node.shared.members.clone(), config));
-        node.spawn(recover(Arc::clone(&shared)));
-        node.spawn(leaderless::run(Arc::clone(&shared)));
-        node.spawn(silent::run(Arc::clone(&shared)));
-        node.spawn(recheck_members(raft.clone(), dialler.clone()));
+        node.spawn_upkeep(disk);
+        node.spawn_for_regions(measured);
         node.tasks.spawn(rpc::listen(rpc, service, node.cancel.clone()));
         if let Some(http) = http {
             node.clients.spawn(http::listen(http, shared, node.drain.clone()));
@@ -283,6 +279,36 @@ impl Node {
                 node.stop().await;
                 Err(error)
             }
+        }
+    }
+
+    fn spawn_upkeep(&self, disk: (Disk, PathBuf)) {
+        let App { router, members, state, raft, log, time, config, .. } = &*self.shared;
+        let (leader, proposer) = (&router.leader, members.proposer.clone());
+        self.spawn(first_admin::run(Arc::clone(leader)));
+        self.spawn(quotas::count(Arc::clone(leader)));
+        self.spawn(purge::run(state.clone(), Arc::clone(time), proposer, config.purge_interval));
+        self.spawn(trim::run(raft.clone(), log.clone(), Arc::clone(&leader.disk_full)));
+        self.spawn(watch_disk(disk, config.min_free_disk, Arc::clone(&leader.disk_full)));
+        self.spawn(slow_disk::run(log.clone(), members.clone(), config.clone()));
+        self.spawn(recover(Arc::clone(&self.shared)));
+        self.spawn(leaderless::run(Arc::clone(&self.shared)));
+        self.spawn(silent::run(Arc::clone(&self.shared)));
+        self.spawn(recheck_members(raft.clone(), members.dialler.clone()));
+    }
+
+    fn spawn_for_regions(&self, measured: Arc<Measured>) {
+        let App { router, members, metrics, state, raft, time, config, .. } = &*self.shared;
+        let (roles, bound, dialler) =
+            (router.roles.clone(), Arc::clone(&router.bound), members.dialler.clone());
+        self.spawn(Ticks { state: state.clone(), dialler: dialler.clone(), roles, bound }.run());
+        self.spawn(prefer::run(members.clone(), Arc::clone(&measured)));
+        if config.profile == Profile::Auto {
+            self.spawn(timing::run(raft.clone(), Arc::clone(time), Arc::clone(&measured)));
+        }
+        if config.profile == Profile::Auto || config.region.is_some() {
+            let (metrics, heartbeat) = (Arc::clone(metrics), config.heartbeat);
+            self.spawn(Probes { dialler, metrics, measured, heartbeat }.run());
         }
     }
 

@@ -11,6 +11,8 @@ use tenure_state_machine::{ClusterVersion, Versions};
 use anyhow::{Context as _, bail, ensure};
 use serde::Deserialize;
 use tenure_api::{NEXT_ID, NodeAddress};
+use tenure_network::Profile;
+use tenure_state_machine::placement::Region;
 
 use crate::cli::http;
 use crate::tls::TlsFiles;
@@ -89,6 +91,14 @@ struct Settings {
     #[arg(long, env = "TENURE_CLUSTER_ID", value_name = "ID")]
     #[serde(alias = "cluster-id")]
     cluster_id: Option<String>,
+    /// The node's region, like eu-west: clients of this region ask it first, and `tenure cluster
+    /// prefer` says in which region the leader should be
+    #[arg(long, env = "TENURE_REGION", value_name = "NAME")]
+    region: Option<Region>,
+    /// Timing for the distance between the nodes, the same on all: lan for round trips up to 50 ms;
+    /// wan up to 300 ms (the next three settings become 400, 1500, 3000); auto measures [default: lan]
+    #[arg(long, env = "TENURE_PROFILE", value_name = "lan|wan|auto")]
+    profile: Option<Profile>,
     /// Interval of the leader's heartbeats [default: 100]
     #[arg(long, env = "TENURE_HEARTBEAT_MS", value_name = "MS")]
     #[serde(alias = "heartbeat-ms")]
@@ -264,6 +274,10 @@ pub(crate) struct Config {
     pub(crate) token_floor: u64,
     /// The cluster's id, if one is given.
     pub(crate) cluster_id: Option<String>,
+    /// The node's region, if it has one.
+    pub(crate) region: Option<Region>,
+    /// Gives the defaults of the next three settings.
+    pub(crate) profile: Profile,
     /// Interval of the leader's heartbeats.
     pub(crate) heartbeat: Duration,
     /// Shortest election timeout. It is longer than a heartbeat interval.
@@ -403,6 +417,8 @@ impl Settings {
             peer: if self.peer.is_empty() { below.peer } else { self.peer },
             token_floor: self.token_floor.or(below.token_floor),
             cluster_id: self.cluster_id.or(below.cluster_id),
+            region: self.region.or(below.region),
+            profile: self.profile.or(below.profile),
             heartbeat_ms: self.heartbeat_ms.or(below.heartbeat_ms),
             election_min_ms: self.election_min_ms.or(below.election_min_ms),
             election_max_ms: self.election_max_ms.or(below.election_max_ms),
@@ -455,9 +471,11 @@ impl Settings {
         let peers = nodes("--peer", &self.peer)?;
         let token_floor = self.token_floor.unwrap_or(0);
         check_floor(token_floor).context("token_floor")?;
-        let heartbeat_ms = self.heartbeat_ms.unwrap_or(100);
-        let election_min_ms = self.election_min_ms.unwrap_or(500);
-        let election_max_ms = self.election_max_ms.unwrap_or(1000);
+        let profile = self.profile.unwrap_or_default();
+        let [heartbeat_ms, election_min_ms, election_max_ms] = profile.timing_ms();
+        let heartbeat_ms = self.heartbeat_ms.unwrap_or(heartbeat_ms);
+        let election_min_ms = self.election_min_ms.unwrap_or(election_min_ms);
+        let election_max_ms = self.election_max_ms.unwrap_or(election_max_ms);
         ensure!(heartbeat_ms > 0, "heartbeat_ms must be 1 or more");
         ensure!(heartbeat_ms < election_min_ms, "heartbeat_ms must be less than election_min_ms");
         ensure!(
@@ -492,6 +510,8 @@ impl Settings {
             entrance,
             token_floor,
             cluster_id: self.cluster_id,
+            region: self.region,
+            profile,
             heartbeat: Duration::from_millis(heartbeat_ms),
             election_min: Duration::from_millis(election_min_ms),
             election_max: Duration::from_millis(election_max_ms),

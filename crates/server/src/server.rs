@@ -547,6 +547,8 @@ fn network(config: &Config, descriptors: usize) -> tenure_network::Config {
     tenure_network::Config {
         address: member(&config.node),
         peers: config.peers.iter().map(|node| (node.id, member(node))).collect(),
+        region: config.region.clone(),
+        profile: config.profile,
         heartbeat: config.heartbeat,
         election_min: config.election_min,
         election_max: config.election_max,

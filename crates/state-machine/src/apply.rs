@@ -110,8 +110,8 @@ fn apply_command<S: Store>(
             counters.quotas.count(step, &tokens);
             Ok(Answer::Noted)
         }
-        // The incarnation is not part of the records. The log keeps it.
-        Command::Incarnation(_) => Ok(Answer::Noted),
+        // These are not part of the records. A node keeps them beside the membership.
+        Command::Incarnation(_) | Command::Place(_) => Ok(Answer::Noted),
         Command::SetVersion(version) => {
             counters.version = counters.version.max(*version);
             Ok(Answer::Noted)

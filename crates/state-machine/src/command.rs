@@ -15,6 +15,7 @@ use crate::limits::{
 use crate::name::Name;
 use crate::name_key::NameKey;
 use crate::payload::Payload;
+use crate::placement::PlacementChange;
 use crate::quota::{CountRecords, QuotaChange};
 use crate::text::{Attempt, Fingerprint, Holder};
 use crate::token::Token;
@@ -68,6 +69,8 @@ pub enum Command {
     Quota(QuotaChange),
     /// Lets a new quota count some of the records that there are. Only a leader proposes it.
     CountRecords(CountRecords),
+    /// Changes the placement of the members or of the leader. Only a leader proposes it.
+    Place(PlacementChange),
 }
 
 /// Acquires a record, or finds out who holds it or what its result is.
@@ -219,6 +222,7 @@ impl Command {
             Self::Incarnation(_)
             | Self::SetVersion(_)
             | Self::SkipTokens(_)
+            | Self::Place(_)
             | Self::NameKey(_)
             | Self::EraseMany(_)
             | Self::CountRecords(_) => {
@@ -246,6 +250,7 @@ impl Command {
             | Self::SetVersion(_)
             | Self::Access(_)
             | Self::SkipTokens(_)
+            | Self::Place(_)
             | Self::NameKey(_)
             | Self::EraseMany(_)
             | Self::Quota(_)
@@ -279,6 +284,7 @@ impl Command {
             | Self::SetVersion(_)
             | Self::Access(_)
             | Self::SkipTokens(_)
+            | Self::Place(_)
             | Self::NameKey(_)
             | Self::Quota(_)
             | Self::CountRecords(_) => None,
@@ -299,6 +305,7 @@ impl Command {
             Self::Erase(_) => ClusterVersion(2),
             Self::Access(_) | Self::SkipTokens(_) | Self::NameKey(_) => ClusterVersion(3),
             Self::EraseMany(_) => EraseMany::SINCE,
+            Self::Place(_) => PlacementChange::SINCE,
             Self::Quota(_) | Self::CountRecords(_) => QuotaChange::SINCE,
             Self::SetVersion(version) => *version,
         }
@@ -322,6 +329,7 @@ impl Command {
             | Self::Incarnation(_)
             | Self::SetVersion(_)
             | Self::SkipTokens(_)
+            | Self::Place(_)
             | Self::NameKey(_)
             | Self::Erase(_)
             | Self::EraseMany(_) => 0,

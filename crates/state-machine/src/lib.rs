@@ -108,6 +108,7 @@ pub mod limits;
 mod name;
 mod name_key;
 mod payload;
+pub mod placement;
 pub mod quota;
 mod record;
 pub mod restore;

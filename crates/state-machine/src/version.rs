@@ -9,7 +9,7 @@
 //! |---|---|
 //! | 1 | everything before there were versions |
 //! | 2 | [`Command::Erase`](crate::Command::Erase) |
-//! | 3 | [`Command::Access`](crate::Command::Access), [`Command::SkipTokens`](crate::Command::SkipTokens), [`Command::NameKey`](crate::Command::NameKey), [`Command::EraseMany`](crate::Command::EraseMany), [`Command::Quota`](crate::Command::Quota), [`Command::CountRecords`](crate::Command::CountRecords) |
+//! | 3 | [`Command::Access`](crate::Command::Access), [`Command::SkipTokens`](crate::Command::SkipTokens), [`Command::NameKey`](crate::Command::NameKey), [`Command::EraseMany`](crate::Command::EraseMany), [`Command::Quota`](crate::Command::Quota), [`Command::CountRecords`](crate::Command::CountRecords), [`Command::Place`](crate::Command::Place) |
 //!
 //! A new command, or a change of apply, needs a new version. Add a row to this table, and raise
 //! [`ClusterVersion::NEWEST`]. Then add a branch on the version to apply, or the new command to

@@ -355,6 +355,7 @@ fn a_command_that_was_read_is_checked() {
             | Command::SetVersion(_)
             | Command::Access(_)
             | Command::SkipTokens(_)
+            | Command::Place(_)
             | Command::NameKey(_) => {}
         });
         assert_eq!(found, ["lease_ms"; 3]);
@@ -374,6 +375,7 @@ fn a_command_that_was_read_is_checked() {
             | Command::SetVersion(_)
             | Command::Access(_)
             | Command::SkipTokens(_)
+            | Command::Place(_)
             | Command::NameKey(_) => {}
         });
         assert_eq!(found, ["ttl_ms"; 5]);

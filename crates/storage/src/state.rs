@@ -21,6 +21,7 @@ use openraft::storage::{EntryResponder, RaftStateMachine};
 use openraft::{OptionalSend, RaftSnapshotBuilder};
 use parking_lot::{Mutex, RwLock};
 use tenure_state_machine::access::Access;
+use tenure_state_machine::placement::Placement;
 use tenure_state_machine::{
     ClusterVersion, Founding, Name, NameKey, Quotas, Record, snapshot, time,
 };
@@ -192,6 +193,12 @@ impl StateStore {
     #[must_use]
     pub fn name_key(&self) -> Option<NameKey> {
         self.shared.live.read().meta.counters.name_key
+    }
+
+    /// The regions of the members, and where the leader should be.
+    #[must_use]
+    pub fn placement(&self) -> Arc<Placement> {
+        Arc::clone(&self.shared.live.read().meta.placement)
     }
 
     /// The quotas, and the position at which they were read (A3).

@@ -10,6 +10,7 @@ use std::time::Duration;
 use tenure_api::frame::{Ask, REQUEST_BYTES, ServerFrame};
 use tenure_api::greeting::Hello;
 use tenure_state_machine::access::Principal;
+use tenure_state_machine::placement::Region;
 use tenure_state_machine::{ClusterVersion, Incarnation};
 use tokio::sync::SemaphorePermit;
 use tokio::task::AbortHandle;
@@ -106,6 +107,7 @@ pub struct Connection {
     protocol: u16,
     incarnation: Option<Incarnation>,
     http: Option<String>,
+    region: Option<Region>,
     calls: Arc<Calls>,
     task: AbortHandle,
 }
@@ -138,14 +140,31 @@ impl Connection {
             .map_err(|_| late("greet", timeouts.hello))?
             .map_err(|source| DialError::Hello { address: address.to_owned(), source })?;
         let node = welcomed(address, wanted, welcome)?;
-        let Node { cluster_id, node_id, version, protocol, incarnation, http } = node;
+        let Node { cluster_id, node_id, version, protocol, incarnation, http, region } = node;
 
         let calls = Arc::new(Calls::new());
         let served = Served(Arc::clone(&calls));
         let task = tokio::spawn(run(served, frames, write)).abort_handle();
         debug!(address, node_id, "connected");
         let address = address.to_owned();
-        Ok(Self { address, cluster_id, node_id, version, protocol, incarnation, http, calls, task })
+        Ok(Self {
+            address,
+            cluster_id,
+            node_id,
+            version,
+            protocol,
+            incarnation,
+            http,
+            region,
+            calls,
+            task,
+        })
+    }
+
+    /// The region of the node, if it has one.
+    #[must_use]
+    pub fn region(&self) -> Option<&Region> {
+        self.region.as_ref()
     }
 
     /// Sends a request and waits for its answer, at most for `budget`. This includes the wait for a

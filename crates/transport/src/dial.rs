@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use tenure_api::defaults::DIAL_TIMEOUT_MS;
 use tenure_api::greeting::{self, Hello, MAGIC, PROTOCOLS, SPEAKS_TLS, Welcome};
+use tenure_state_machine::placement::Region;
 use tenure_state_machine::{ClusterVersion, Incarnation, Versions};
 use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt};
 
@@ -134,6 +135,7 @@ pub(crate) struct Node {
     pub(crate) incarnation: Option<Incarnation>,
     /// Its HTTP address. Earlier builds do not say it.
     pub(crate) http: Option<String>,
+    pub(crate) region: Option<Region>,
 }
 
 pub(crate) fn welcomed(
@@ -154,16 +156,23 @@ pub(crate) fn welcomed(
             let found = Versions { min: protocol, max: protocol };
             Err(DialError::Protocol { address, build: build.build, found })
         }
-        Welcome::Accepted { cluster_id, node_id, version, protocol, founding, http, .. } => {
-            match wanted {
-                Some(wanted) if wanted != cluster_id => {
-                    Err(DialError::Cluster { address, wanted, found: cluster_id })
-                }
-                _ => {
-                    let incarnation = founding.map(|founding| founding.incarnation);
-                    Ok(Node { cluster_id, node_id, version, protocol, incarnation, http })
-                }
+        Welcome::Accepted {
+            cluster_id,
+            node_id,
+            version,
+            protocol,
+            founding,
+            http,
+            region,
+            ..
+        } => match wanted {
+            Some(wanted) if wanted != cluster_id => {
+                Err(DialError::Cluster { address, wanted, found: cluster_id })
             }
-        }
+            _ => {
+                let incarnation = founding.map(|founding| founding.incarnation);
+                Ok(Node { cluster_id, node_id, version, protocol, incarnation, http, region })
+            }
+        },
     }
 }

@@ -129,6 +129,8 @@ fn client_frames() {
         founding: None,
         seen: None,
         http: None,
+        region: None,
+        profile: None,
     };
     greeting(1, &|bytes| greeting::push(bytes, &welcome));
     let (principal, _) = Principal::draw(CredentialId::draw(7), &[7; 32]);

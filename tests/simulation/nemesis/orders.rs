@@ -132,6 +132,7 @@ impl Nemesis {
                 | Change::Promote { .. }
                 | Change::Remove { .. }
                 | Change::Transfer { .. }
+                | Change::Prefer(_)
                 | Change::Finalize => {}
             }
             clients.set_nodes(self.membership.members.iter().copied().collect());

@@ -149,6 +149,7 @@ impl Client {
             | Command::SetVersion(_)
             | Command::Access(_)
             | Command::SkipTokens(_)
+            | Command::Place(_)
             | Command::NameKey(_)
             | Command::EraseMany(_)
             | Command::Quota(_)

@@ -131,7 +131,8 @@ pub(crate) fn need(ask: &Ask) -> Option<Need<'_>> {
             | Change::Promote { .. }
             | Change::Remove { .. }
             | Change::Transfer { .. }
-            | Change::Finalize,
+            | Change::Finalize
+            | Change::Prefer(_),
         ) => Need::Cluster(ClusterVerb::Operate),
     })
 }
@@ -147,6 +148,7 @@ fn need_of(command: &Command) -> Need<'_> {
         | Command::Incarnation(_)
         | Command::SetVersion(_)
         | Command::SkipTokens(_)
+        | Command::Place(_)
         | Command::NameKey(_)
         | Command::EraseMany(_)
         | Command::CountRecords(_) => Need::Cluster(ClusterVerb::Admin),

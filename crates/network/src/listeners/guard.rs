@@ -32,6 +32,8 @@ const DISCARD: Duration = Duration::from_secs(2);
 const NO_FORWARD: &str = "x-no-forward";
 /// The header with the HTTP address of the leader.
 const LEADER: HeaderName = HeaderName::from_static("x-tenure-leader");
+/// The header with the region of this node.
+const REGION: HeaderName = HeaderName::from_static("x-tenure-region");
 
 impl Origin {
     /// The origin of an HTTP request with these headers.
@@ -49,7 +51,7 @@ impl Origin {
 }
 
 /// Refuses requests that a web page of another site may have sent. Adds the address of the leader
-/// to each answer.
+/// and the region of this node to each answer.
 pub(crate) async fn guard(
     State(app): State<Arc<App>>,
     request: Request,
@@ -65,6 +67,11 @@ pub(crate) async fn guard(
     };
     if let Some(leader) = leader.and_then(|leader| HeaderValue::from_str(&leader).ok()) {
         response.headers_mut().insert(LEADER, leader);
+    }
+    if let Some(region) = &app.config.region
+        && let Ok(region) = HeaderValue::from_str(region.as_str())
+    {
+        response.headers_mut().insert(REGION, region);
     }
     response
 }

@@ -89,6 +89,7 @@ pub(crate) fn router(app: Arc<App>) -> Router {
         .route("/v1/cluster/members/{id}/promote", post(promote))
         .route("/v1/cluster/members/{id}", axum::routing::delete(remove))
         .route("/v1/cluster/transfer", post(transfer))
+        .route("/v1/cluster/prefer", post(prefer))
         .route("/v1/cluster/finalize", post(finalize))
         .route("/v1/cluster/snapshot", post(snapshot))
         .route("/v1/credentials", get(credentials::list).post(credentials::create))
@@ -421,7 +422,8 @@ async fn records(State(app): Shared, RawQuery(query): RawQuery, origin: Origin) 
 }
 
 async fn cluster(State(app): Shared, origin: Origin) -> AxumResponse {
-    let status = || Response::cluster(&app.members.status(), app.config.insecure);
+    let status =
+        || Response::cluster(app.members.status(), &app.state.placement(), app.config.insecure);
     let mut response = answer(observe(&app, origin).map(|()| status()));
     // A worker may not see the cluster, but has to find the port for native clients.
     if response.status() == StatusCode::FORBIDDEN
@@ -463,6 +465,15 @@ async fn transfer(State(app): Shared, origin: Origin, body: Body) -> AxumRespons
     let answered = async {
         let to = body::transfer(&read(&app, body, Priority::Other).await?)?;
         ask(&app, origin, Ask::Change(Change::Transfer { to })).await
+    };
+    answer(answered.await)
+}
+
+async fn prefer(State(app): Shared, origin: Origin, body: Body) -> AxumResponse {
+    let answered = async {
+        let prefer = body::prefer(&read(&app, body, Priority::Other).await?)?;
+        app.router.ask(Ask::Change(Change::Prefer(prefer.clone())), NO_BUDGET, origin).await?;
+        Ok(Response::preferred(&prefer))
     };
     answer(answered.await)
 }

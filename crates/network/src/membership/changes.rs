@@ -13,8 +13,9 @@ use tenure_api::greeting::Build;
 use tenure_api::{
     ClusterStatus, Member as MemberStatus, MemberRole, NEXT_ID, NodeAddress, NodeRole, Refusal,
 };
-use tenure_state_machine::ClusterVersion;
+use tenure_state_machine::placement::{PlacementChange, Preference, Region};
 use tenure_state_machine::seeded::{SeededBug, seeded};
+use tenure_state_machine::{ClusterVersion, Command};
 use tenure_storage::{LogId, Member, Raft, StateStore, TypeConfig};
 use tokio::sync::Mutex;
 use tokio::time::{Instant, timeout, timeout_at};
@@ -25,7 +26,7 @@ use crate::leader::read_index::ReadIndex;
 use crate::membership::enter;
 use crate::membership::identity::raise_version;
 use crate::raft::send::PeerDialler;
-use crate::request::undecided::Undecided;
+use crate::request::undecided::{Undecided, check_version};
 
 /// How long the caller of a refused change should wait before it tries again.
 const RETRY: Duration = Duration::from_secs(1);
@@ -77,6 +78,7 @@ impl Members {
             Change::Remove { id } => self.remove(*id, deadline).await?,
             Change::Transfer { to } => self.transfer(*to, deadline).await?,
             Change::Finalize => self.finalize(deadline).await?,
+            Change::Prefer(prefer) => self.prefer(prefer, deadline).await?,
         }
         Ok(Reply::Changed(Box::new(self.status())))
     }
@@ -345,6 +347,36 @@ impl Members {
         Ok(())
     }
 
+    async fn prefer(&self, prefer: &Preference, deadline: Instant) -> Result<(), Undecided> {
+        check_version(PlacementChange::SINCE, self.state.version())?;
+        let placement = self.state.placement();
+        // A new cluster has not written its regions into the log yet.
+        let greeted = |id| self.dialler.identity.sites.of(id)?.region;
+        let region = |id| placement.regions.get(&id).cloned().or_else(|| greeted(id));
+        let known: BTreeSet<Region> = self.raft.voter_ids().filter_map(region).collect();
+        if known.is_empty() && *prefer != Preference::None {
+            return Err(invalid("regions", "no voter has a region: start the nodes with --region"));
+        }
+        if let Preference::Regions(wanted) = prefer
+            && let Some(unknown) = wanted.iter().find(|region| !known.contains(region))
+        {
+            let reason =
+                format!("{unknown} has no voter: the voters are in {}", Region::list(&known));
+            return Err(invalid("regions", &reason));
+        }
+        self.place(PlacementChange::Prefer(prefer.clone()), deadline).await
+    }
+
+    /// Commits a change of the placement.
+    pub(crate) async fn place(
+        &self,
+        change: PlacementChange,
+        deadline: Instant,
+    ) -> Result<(), Undecided> {
+        check_version(PlacementChange::SINCE, self.state.version())?;
+        self.proposer.propose(vec![Command::Place(change)], deadline).await.map(|_| ())
+    }
+
     /// The build of a member. None if this node has had no contact with it.
     pub(crate) fn build_of(&self, id: u64) -> Option<Build> {
         self.dialler.identity.build_of(id)
@@ -403,7 +435,7 @@ impl Members {
     }
 
     /// Whether a peer has answered this leader within the last few election timeouts.
-    fn is_responsive(&self, id: u64) -> bool {
+    pub(crate) fn is_responsive(&self, id: u64) -> bool {
         self.silence(id).is_some_and(|silence| silence < self.silent)
     }
 

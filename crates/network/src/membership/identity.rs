@@ -85,6 +85,7 @@ use tokio_util::sync::CancellationToken;
 use crate::error::StartError;
 use crate::leader::propose::Proposer;
 use crate::membership::addresses::Addresses;
+use crate::regions::greeted::{Site, Sites};
 
 /// Time for the incarnation to be committed. After that it is proposed again.
 const LIMIT: Duration = Duration::from_secs(10);
@@ -102,6 +103,8 @@ pub(crate) struct Identity {
     pub(crate) address: Member,
     /// Where this node reaches the others.
     pub(crate) addresses: Addresses,
+    /// The regions and profiles of this node and of the others.
+    pub(crate) sites: Sites,
     /// The data directory, for error messages.
     dir: PathBuf,
     pub(crate) state: StateStore,
@@ -131,12 +134,14 @@ impl Identity {
         dir: PathBuf,
         address: Member,
         addresses: Addresses,
+        site: Site,
     ) -> Self {
         Self {
             node_id: storage.identity.node_id,
             cluster_id: storage.identity.cluster_id.clone(),
             address,
             addresses,
+            sites: Sites::new(storage.identity.node_id, site),
             dir,
             state: storage.state.clone(),
             log: storage.log.clone(),
@@ -214,6 +219,8 @@ impl Identity {
             founding: self.committed_founding(),
             seen: known,
             http: Some(self.address.http.clone()).filter(|http| !http.is_empty()),
+            region: self.sites.own.region.clone(),
+            profile: self.sites.own.profile.clone(),
         }
     }
 
@@ -221,7 +228,17 @@ impl Identity {
     /// connection. The error says why the connection cannot be used.
     pub(crate) fn check_welcome(&self, called: u64, welcome: Welcome) -> io::Result<u16> {
         match welcome {
-            Welcome::Accepted { protocol, node_id, build, version, founding, seen, .. } => {
+            Welcome::Accepted {
+                protocol,
+                node_id,
+                build,
+                version,
+                founding,
+                seen,
+                region,
+                profile,
+                ..
+            } => {
                 check_called(called, node_id)?;
                 self.builds.lock().insert(node_id, build);
                 self.check_not_replaced(node_id, founding)?;
@@ -231,6 +248,9 @@ impl Identity {
                 })?;
                 self.check_not_behind(seen).map_err(io::Error::other)?;
                 self.check_version(version)?;
+                if let Some(warning) = self.sites.hear(node_id, Site { region, profile }) {
+                    tracing::warn!("{warning}");
+                }
                 Ok(protocol)
             }
             Welcome::OtherProtocols { protocols, build } => {

@@ -55,6 +55,8 @@ pub enum PeerMessage {
     },
     /// Asks the leader for a stamped entry. Answered with [`PeerAnswer::Ticked`]. Protocol 4.
     Tick,
+    /// Measures the round trip. Answered with [`PeerAnswer::Probed`]. Protocol 4.
+    Probe,
 }
 
 /// Entries for a follower's log. Without entries it is a heartbeat.
@@ -116,6 +118,11 @@ pub enum PeerAnswer {
     Ticked {
         /// An applied index of the leader. It is that of the entry, or a later one.
         index: u64,
+    },
+    /// To [`PeerMessage::Probe`]. Protocol 4.
+    Probed {
+        /// The records that clients of this node were granted in the last five minutes.
+        first_attempts: u64,
     },
 }
 
@@ -184,7 +191,8 @@ impl PeerMessage {
             | Self::SnapshotBegin
             | Self::SnapshotChunk(_)
             | Self::HaveYouSeen { .. }
-            | Self::Tick => None,
+            | Self::Tick
+            | Self::Probe => None,
         }
     }
 }
@@ -202,7 +210,8 @@ impl PeerAnswer {
             | Self::SnapshotGoOn
             | Self::Seen(_)
             | Self::Failed(_)
-            | Self::Ticked { .. } => false,
+            | Self::Ticked { .. }
+            | Self::Probed { .. } => false,
         }
     }
 }
@@ -272,6 +281,7 @@ mod tests {
             PeerMessage::SnapshotEnd { vote: vote(), meta },
             PeerMessage::HaveYouSeen { node_id: 3 },
             PeerMessage::Tick,
+            PeerMessage::Probe,
         ]
     }
 
@@ -301,6 +311,7 @@ mod tests {
             PeerAnswer::Seen(true),
             PeerAnswer::Failed("no".to_owned()),
             PeerAnswer::Ticked { index: 9 },
+            PeerAnswer::Probed { first_attempts: 7 },
         ]
     }
 

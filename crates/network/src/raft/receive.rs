@@ -33,6 +33,7 @@ use crate::listeners::socket;
 use crate::membership::identity::Identity;
 use crate::raft::messages::{self, Append, PeerAnswer, PeerFrame, PeerMessage};
 use crate::raft::roles::HeardLeader;
+use crate::regions::probes::Measured;
 
 /// Appends of one stream that are read before Raft takes them.
 const READ_AHEAD: usize = 64;
@@ -50,6 +51,7 @@ pub(crate) struct PeerService {
     pub(crate) time: Arc<LeaderTime>,
     pub(crate) identity: Arc<Identity>,
     pub(crate) proposer: Proposer,
+    pub(crate) measured: Arc<Measured>,
     /// How long a leader waits for the next answer of a stream.
     pub(crate) answer_within: Duration,
     pub(crate) heard: watch::Sender<HeardLeader>,
@@ -110,7 +112,10 @@ pub(crate) async fn serve(
 /// the term. None if the message does not show that the sender has voted.
 fn voted_in(message: &PeerMessage) -> Option<u64> {
     match message {
-        PeerMessage::PreVote(_) | PeerMessage::HaveYouSeen { .. } | PeerMessage::Tick => None,
+        PeerMessage::PreVote(_)
+        | PeerMessage::HaveYouSeen { .. }
+        | PeerMessage::Tick
+        | PeerMessage::Probe => None,
         PeerMessage::Vote(request) => Some(request.vote.term),
         PeerMessage::Append(_)
         | PeerMessage::Stream(_)
@@ -208,6 +213,9 @@ impl PeerService {
             PeerMessage::HaveYouSeen { node_id } => {
                 PeerAnswer::Seen(self.identity.has_seen(node_id))
             }
+            PeerMessage::Probe => PeerAnswer::Probed {
+                first_attempts: self.measured.first_attempts(self.identity.node_id),
+            },
             PeerMessage::Tick => {
                 let ticked = self.proposer.tick(Instant::now() + self.answer_within).await;
                 ticked.map_err(|_| "this node cannot commit an entry now")?;

@@ -538,6 +538,7 @@ mod tests {
     use super::*;
     use crate::clock::ManualClock;
     use crate::membership::addresses::Addresses;
+    use crate::regions::greeted::Site;
 
     /// A peer with an open stream, and the other end of it. It cannot be dialled again.
     fn peer() -> (Peer, DuplexStream) {
@@ -549,6 +550,7 @@ mod tests {
                 "node".into(),
                 Member::default(),
                 Addresses::default(),
+                Site::default(),
             )),
             time: Arc::new(LeaderTime::new(Arc::new(ManualClock::default()))),
             net: Arc::new(Tcp),

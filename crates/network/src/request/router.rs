@@ -5,10 +5,11 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use tenure_api::frame::{Ask, Consistency, Decided, Records, Reply};
+use tenure_api::frame::{Ask, Change, Consistency, Decided, Records, Reply};
 use tenure_api::greeting::Build;
 use tenure_api::{NodeAddress, Refusal};
 use tenure_state_machine::access::{Grants, Need};
+use tenure_state_machine::placement::PlacementChange;
 use tenure_state_machine::quota::QuotaChange;
 use tenure_state_machine::seeded::{SeededBug, seeded};
 use tenure_state_machine::{ClusterVersion, Command, EraseMany, Via};
@@ -469,6 +470,7 @@ fn needs(ask: &Ask) -> ClusterVersion {
         Ask::Batch(commands) => commands.iter().map(Command::needs).max().unwrap_or_default(),
         Ask::Erase(_) => EraseMany::SINCE,
         Ask::Quotas => QuotaChange::SINCE,
+        Ask::Change(Change::Prefer(_)) => PlacementChange::SINCE,
         Ask::Get { .. }
         | Ask::Wait { .. }
         | Ask::List(_)

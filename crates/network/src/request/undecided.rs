@@ -11,6 +11,7 @@ use std::io;
 use std::time::Duration;
 
 use tenure_api::Refusal;
+use tenure_state_machine::ClusterVersion;
 
 /// Pause before a request that was not proposed is tried again, if no change of the leader ends it
 /// earlier.
@@ -69,6 +70,17 @@ impl From<io::Error> for Undecided {
     fn from(error: io::Error) -> Self {
         Self::Refused(internal(&error))
     }
+}
+
+/// Refuses a request that is newer than the cluster version.
+pub(crate) fn check_version(
+    needed: ClusterVersion,
+    cluster_version: ClusterVersion,
+) -> Result<(), Undecided> {
+    if needed > cluster_version {
+        return Err(Undecided::Refused(Refusal::VersionNotFinalized { needed, cluster_version }));
+    }
+    Ok(())
 }
 
 /// Reports a state that could not be read. The error is logged; the client gets an id to find it

@@ -57,6 +57,7 @@ pub(crate) fn priority_of(commands: &[Command]) -> Priority {
         | Command::SetVersion(_)
         | Command::Access(_)
         | Command::SkipTokens(_)
+        | Command::Place(_)
         | Command::NameKey(_)
         | Command::EraseMany(_)
         | Command::Quota(_)

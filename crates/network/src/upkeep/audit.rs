@@ -172,6 +172,7 @@ impl Audit {
             Ask::Change(
                 Change::Promote { id, .. } | Change::Remove { id } | Change::Transfer { to: id },
             ) => Some(id.to_string()),
+            Ask::Change(Change::Prefer(prefer)) => Some(prefer.to_string()),
             Ask::Change(Change::Finalize)
             | Ask::Batch(_)
             | Ask::Credentials

@@ -203,6 +203,12 @@ impl Metrics {
         self.count(operation, outcome.map_or_else(refusal, |decided| self.decided(decided)));
     }
 
+    /// How many new records the clients of this node were granted so far.
+    pub(crate) fn granted(&self) -> u64 {
+        let granted = Operation { operation: Label("acquire"), outcome: Label("acquired") };
+        self.operations.get(&granted).map_or(0, |counter| counter.get())
+    }
+
     fn count(&self, operation: &'static str, outcome: &'static str) {
         let operation = Operation { operation: Label(operation), outcome: Label(outcome) };
         self.operations.get_or_create(&operation).inc();
@@ -332,6 +338,7 @@ pub(crate) fn command_name(command: &Command) -> &'static str {
         },
         Command::SkipTokens(_) => "skip_tokens",
         Command::NameKey(_) => "name_key",
+        Command::Place(_) => "place",
         Command::Quota(QuotaChange::Set { .. }) => "set_quota",
         Command::Quota(QuotaChange::Remove(_)) => "remove_quota",
         Command::CountRecords(_) => "count_records",
@@ -356,6 +363,7 @@ pub(crate) fn ask_name(ask: &Ask) -> &'static str {
             Change::Remove { .. } => "remove_member",
             Change::Transfer { .. } => "transfer",
             Change::Finalize => "finalize",
+            Change::Prefer(_) => "prefer",
         },
         Ask::Credentials => "list_credentials",
     }

@@ -1,10 +1,12 @@
 //! `tenure cluster`: changes and shows the cluster, over HTTP.
 
+use std::collections::BTreeSet;
 use std::process::ExitCode;
 use std::time::Duration;
 
 use hyper::Method;
-use tenure_api::{ClusterStatus, Code, Member, MemberRole, SILENT_MS};
+use tenure_api::{ClusterReport, ClusterStatus, Code, MemberRole, PlacedMember, SILENT_MS};
+use tenure_state_machine::placement::Region;
 use tokio::time::sleep;
 
 use super::http::{self, Answer, HttpError};
@@ -23,6 +25,7 @@ pub(super) const MEMBERS: &str = "/v1/cluster/members";
   tenure cluster add 4 127.0.0.1:7604 127.0.0.1:7704     # it follows as a learner
   tenure cluster promote 4                               # now it votes
   tenure cluster transfer 2                              # now node 2 leads
+  tenure cluster prefer eu,us                            # the leader is in eu, or else in us
   tenure cluster replace 3                               # node 3 has lost its disk
   tenure cluster address 3 --http 10.0.0.9:7601 --rpc 10.0.0.9:7701
   tenure cluster finalize                                # after an upgrade of all nodes")]
@@ -101,6 +104,16 @@ enum Action {
         /// Its id
         to: u64,
     },
+    /// Say in which region the leader should be
+    ///
+    /// Leadership moves to the first of the regions that has a healthy voter. It moves at most once a
+    /// minute, and not to a region whose nodes have just failed or come back.
+    Prefer {
+        /// Regions, the best first; or auto: where most first attempts came from in the last five
+        /// minutes; or none
+        #[arg(required = true, value_name = "REGION,..|auto|none", value_delimiter = ',')]
+        regions: Vec<Region>,
+    },
     /// Raise the cluster's version, once all members run a newer build. Older builds cannot start
     /// after that
     Finalize,
@@ -128,6 +141,14 @@ impl Action {
             Self::Transfer { to } => {
                 let body = serde_json::json!({ "to": to });
                 (Method::POST, "/v1/cluster/transfer".to_owned(), Some(body.to_string()))
+            }
+            Self::Prefer { regions } => {
+                let body = match Region::list(regions).as_str() {
+                    "auto" => serde_json::json!({ "auto": true }),
+                    "none" => serde_json::json!({ "regions": [] }),
+                    _ => serde_json::json!({ "regions": regions }),
+                };
+                (Method::POST, "/v1/cluster/prefer".to_owned(), Some(body.to_string()))
             }
             Self::Finalize => (Method::POST, "/v1/cluster/finalize".to_owned(), None),
             Self::Snapshot => (Method::POST, "/v1/cluster/snapshot".to_owned(), None),
@@ -167,6 +188,7 @@ impl Action {
             | Self::Promote { .. }
             | Self::Remove { .. }
             | Self::Transfer { .. }
+            | Self::Prefer { .. }
             | Self::Finalize
             | Self::Snapshot => true,
         }
@@ -187,7 +209,7 @@ impl Args {
 }
 
 fn print(format: Format, answer: &Answer) -> anyhow::Result<ExitCode> {
-    match serde_json::from_slice::<ClusterStatus>(&answer.body) {
+    match serde_json::from_slice::<ClusterReport>(&answer.body) {
         Ok(status) if format == Format::Table => {
             output::line(status_table(&status))?;
             Ok(ExitCode::SUCCESS)
@@ -197,9 +219,9 @@ fn print(format: Format, answer: &Answer) -> anyhow::Result<ExitCode> {
 }
 
 /// The cluster's version, and what `finalize` would change.
-fn version(status: &ClusterStatus) -> String {
+fn version(status: &ClusterStatus<PlacedMember>) -> String {
     let now = status.cluster_version;
-    let newest = |member: &Member| member.version.as_ref().map(|version| version.max);
+    let newest = |member: &PlacedMember| member.version.as_ref().map(|version| version.max);
     let known: Option<Vec<u16>> = status.members.iter().map(newest).collect();
     let (Some(oldest), Some(newest)) = (
         known.as_ref().and_then(|known| known.iter().min()),
@@ -216,7 +238,8 @@ fn version(status: &ClusterStatus) -> String {
     }
 }
 
-fn status_table(status: &ClusterStatus) -> String {
+fn status_table(report: &ClusterReport) -> String {
+    let status = &report.status;
     let leader = status.leader.as_ref().map_or("none".to_owned(), |leader| leader.id.to_string());
     let snapshot = status.snapshot_index.map_or("none".to_owned(), |index| index.to_string());
     let facts = output::pairs([
@@ -251,12 +274,34 @@ fn status_table(status: &ClusterStatus) -> String {
         ]);
     }
     let warnings: String = warnings(status).into_iter().map(|line| format!("\n{line}")).collect();
-    format!("{facts}\n\n{members}{warnings}")
+    let regions: String = regions(report).into_iter().map(|line| format!("\n{line}")).collect();
+    format!("{facts}\n\n{members}{regions}{warnings}")
+}
+
+/// The nodes of each region, what its loss would do, and where the leader should be.
+fn regions(report: &ClusterReport) -> Vec<String> {
+    let members = &report.status.members;
+    let voters = || members.iter().filter(|member| member.role != MemberRole::Learner);
+    let regions: BTreeSet<&Region> = members.iter().flat_map(|member| &member.region).collect();
+    let lines = regions.into_iter().map(|region| {
+        let is_there = |member: &&PlacedMember| member.region.as_ref() == Some(region);
+        let ids: Vec<String> =
+            members.iter().filter(is_there).map(|node| node.id.to_string()).collect();
+        let left = voters().filter(|voter| !is_there(voter) && !is_silent(voter)).count();
+        let (ids, all) = (ids.join(", "), voters().count());
+        let effect = if left > all / 2 { "is survived" } else { "stops all writes" };
+        format!("region {region} (node {ids}): its loss {effect}, with {left} of {all} voters left")
+    });
+    let prefer = report.prefer.iter().map(|prefer| format!("preferred for the leader: {prefer}"));
+    lines.chain(prefer).collect()
+}
+
+fn is_silent(member: &&PlacedMember) -> bool {
+    member.silent_ms.is_some_and(|ms| ms >= SILENT_MS)
 }
 
 /// What an operator should look into.
-fn warnings(status: &ClusterStatus) -> Vec<String> {
-    let is_silent = |member: &&Member| member.silent_ms.is_some_and(|ms| ms >= SILENT_MS);
+fn warnings(status: &ClusterStatus<PlacedMember>) -> Vec<String> {
     let silent = status.members.iter().filter(is_silent);
     let mut warnings: Vec<String> = silent
         .clone()
@@ -265,7 +310,7 @@ fn warnings(status: &ClusterStatus) -> Vec<String> {
             format!("node {} has been silent for {time}", member.id)
         })
         .collect();
-    let votes = |member: &&Member| member.role != MemberRole::Learner;
+    let votes = |member: &&PlacedMember| member.role != MemberRole::Learner;
     let (silent, voters) =
         (silent.filter(votes).count(), status.members.iter().filter(votes).count());
     if status.leader.is_none() {
@@ -285,13 +330,14 @@ fn seconds(ms: u64) -> String {
 #[cfg(test)]
 mod tests {
     use tenure_api::greeting::Build;
-    use tenure_api::{NodeAddress, NodeRole};
+    use tenure_api::{Member, NodeAddress, NodeRole};
     use tenure_state_machine::ClusterVersion;
+    use tenure_state_machine::placement::{Placement, Preference};
 
     use super::*;
 
     /// The status as the leader, node 1, sees it: how long each other voter has been silent.
-    fn status(silent_ms: [u64; 2]) -> ClusterStatus {
+    fn report(silent_ms: [u64; 2], placement: &Placement) -> ClusterReport {
         let address = |id: u64| NodeAddress { id, http: format!("h:{id}"), rpc: format!("r:{id}") };
         let member = |id: u64, silent_ms| {
             let NodeAddress { id, http, rpc } = address(id);
@@ -299,7 +345,7 @@ mod tests {
             let (matched_index, silent_ms) = (Some(7), Some(silent_ms));
             Member { id, http, rpc, role, matched_index, silent_ms, version: Some(Build::this()) }
         };
-        ClusterStatus {
+        let status = ClusterStatus {
             cluster_id: "c".to_owned(),
             incarnation: None,
             id: 1,
@@ -314,7 +360,29 @@ mod tests {
             clock_ms: 1,
             cluster_version: ClusterVersion::NEWEST,
             version: Build::this(),
-        }
+        };
+        ClusterReport::new(status, placement, false)
+    }
+
+    fn status(silent_ms: [u64; 2]) -> ClusterStatus<PlacedMember> {
+        report(silent_ms, &Placement::default()).status
+    }
+
+    #[test]
+    fn the_status_says_what_the_loss_of_each_region_would_do() {
+        let names = (1..).zip(["eu", "eu", "us"].map(|name| name.parse().unwrap()));
+        let placement =
+            Placement { regions: names.collect(), prefer: Preference::Auto, moved_ms: None };
+        let sent = serde_json::to_vec(&report([90, 90], &placement)).unwrap();
+        assert_eq!(
+            regions(&serde_json::from_slice(&sent).unwrap()),
+            [
+                "region eu (node 1, 2): its loss stops all writes, with 1 of 3 voters left",
+                "region us (node 3): its loss is survived, with 2 of 3 voters left",
+                "preferred for the leader: auto",
+            ]
+        );
+        assert!(regions(&report([9000, 90], &placement))[1].contains("stops all writes"));
     }
 
     #[test]
@@ -326,7 +394,7 @@ mod tests {
         assert!(stuck[2].starts_with("no majority of the voters answers"), "{stuck:?}");
         let lost = ClusterStatus { leader: None, ..status([90, 90]) };
         assert_eq!(warnings(&lost), ["this node hears no leader: requests through it wait"]);
-        let table = status_table(&status([90, 12_345]));
+        let table = status_table(&report([90, 12_345], &Placement::default()));
         assert!(table.contains("12.3 s") && table.ends_with("silent for 12.3 s"), "{table}");
     }
 }

@@ -131,6 +131,7 @@ fn token(command: &Command) -> Option<u64> {
         | Command::SetVersion(_)
         | Command::Access(_)
         | Command::SkipTokens(_)
+        | Command::Place(_)
         | Command::NameKey(_)
         | Command::Quota(_)
         | Command::CountRecords(_) => None,

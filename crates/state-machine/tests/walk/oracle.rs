@@ -186,6 +186,7 @@ impl Oracle {
             | Command::SetVersion(_)
             | Command::Access(_)
             | Command::SkipTokens(_)
+            | Command::Place(_)
             | Command::NameKey(_)
             | Command::Quota(_)
             | Command::CountRecords(_) => unreachable!("answered elsewhere"),
@@ -216,6 +217,7 @@ impl Oracle {
             | Command::SetVersion(_)
             | Command::Access(_)
             | Command::SkipTokens(_)
+            | Command::Place(_)
             | Command::NameKey(_)
             | Command::EraseMany(_)
             | Command::Quota(_)
@@ -233,6 +235,7 @@ impl Oracle {
             Command::Access(_) => "access",
             Command::SkipTokens(_) => "skip tokens",
             Command::NameKey(_) => "name key",
+            Command::Place(_) => "place",
             Command::EraseMany(_) => "erase many",
             Command::Quota(_) => "quota",
             Command::CountRecords(_) => "count records",

@@ -80,6 +80,7 @@ impl Shared {
             EntryPayload::Normal(entry) => {
                 let commands = u64::try_from(entry.commands.len()).unwrap_or(u64::MAX);
                 self.counters.commands.inc_by(commands);
+                meta.place(entry);
                 apply(&mut meta.counters, txn, entry)
             }
             EntryPayload::Membership(membership) => {

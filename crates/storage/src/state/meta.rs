@@ -7,7 +7,8 @@ use std::sync::Arc;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use tenure_state_machine::codec::{self, DecodeError};
-use tenure_state_machine::{ClusterVersion, Counters, Founding, Quotas};
+use tenure_state_machine::placement::Placement;
+use tenure_state_machine::{ClusterVersion, Command, Counters, Entry, Founding, Quotas};
 
 use crate::disk::{Batch, Database, Family};
 use crate::encoded;
@@ -23,6 +24,7 @@ const NAME_KEY: &[u8] = b"name key";
 const QUOTAS: &[u8] = b"quotas";
 const QUOTAS_USED: &[u8] = b"quotas used";
 const HOLD: &[u8] = b"hold";
+const PLACEMENT: &[u8] = b"placement";
 
 /// Written with every memtable (A1).
 #[derive(Debug, Clone, Default, PartialEq)]
@@ -39,6 +41,8 @@ pub(crate) struct Meta {
     /// The end of the hold of a cluster that began from a backup: see [`crate::backup`]. Only a
     /// restore sets it.
     pub(crate) held_until_ms: Option<u64>,
+    /// The regions of the members, and where the leader should be.
+    pub(crate) placement: Arc<Placement>,
 }
 
 /// The value under [`META`].
@@ -65,7 +69,17 @@ impl Meta {
         let counters = Counters { version, access, name_key, quotas, ..counters };
         let applied = applied.map(Into::into);
         let earlier_term = 0;
-        Ok(Self { applied, membership, counters, removed, earlier_term, founding, held_until_ms })
+        let placement = read(db, PLACEMENT)?.unwrap_or_default();
+        Ok(Self {
+            applied,
+            membership,
+            counters,
+            removed,
+            earlier_term,
+            founding,
+            held_until_ms,
+            placement,
+        })
     }
 
     pub(crate) fn write(&self, batch: &mut Batch) -> io::Result<()> {
@@ -75,45 +89,40 @@ impl Meta {
             counters: self.counters.clone(),
             removed: self.removed.clone(),
         };
-        let sealed = codec::seal(VERSION, &encoded).map_err(io::Error::other)?;
-        batch.put(Family::Meta, META, sealed);
+        put(batch, META, &encoded)?;
         if let Some(founding) = &self.founding {
-            let sealed = codec::seal(VERSION, founding).map_err(io::Error::other)?;
-            batch.put(Family::Meta, FOUNDING, sealed);
+            put(batch, FOUNDING, founding)?;
         }
         if let Some(held_until_ms) = &self.held_until_ms {
-            let sealed = codec::seal(VERSION, held_until_ms).map_err(io::Error::other)?;
-            batch.put(Family::Meta, HOLD, sealed);
+            put(batch, HOLD, held_until_ms)?;
         }
         // Without this key the version is the first: earlier builds wrote none.
         if self.counters.version > ClusterVersion::FIRST {
-            let sealed = codec::seal(VERSION, &self.counters.version).map_err(io::Error::other)?;
-            batch.put(Family::Meta, CLUSTER_VERSION, sealed);
+            put(batch, CLUSTER_VERSION, &self.counters.version)?;
         }
         if let Some(name_key) = &self.counters.name_key {
-            let sealed = codec::seal(VERSION, name_key).map_err(io::Error::other)?;
-            batch.put(Family::Meta, NAME_KEY, sealed);
+            put(batch, NAME_KEY, name_key)?;
         }
         Ok(())
     }
 
-    /// Writes the credentials and the quotas if they differ from those that the database has. The
+    /// Writes credentials, quotas and placement if they differ from those in the database. The
     /// tables may be large, and they change rarely. Without their keys there are none: earlier builds
     /// wrote none.
     pub(super) fn write_tables(&self, flushed: &Self, batch: &mut Batch) -> io::Result<()> {
         let (table, used) = self.counters.quotas.parts();
         let (flushed_table, flushed_used) = flushed.counters.quotas.parts();
         if table != flushed_table {
-            let sealed = codec::seal(VERSION, table).map_err(io::Error::other)?;
-            batch.put(Family::Meta, QUOTAS, sealed);
+            put(batch, QUOTAS, table)?;
         }
         if used != flushed_used {
-            let sealed = codec::seal(VERSION, used).map_err(io::Error::other)?;
-            batch.put(Family::Meta, QUOTAS_USED, sealed);
+            put(batch, QUOTAS_USED, used)?;
+        }
+        if self.placement != flushed.placement {
+            put(batch, PLACEMENT, &self.placement)?;
         }
         if self.counters.access != flushed.counters.access {
-            let sealed = codec::seal(VERSION, &self.counters.access).map_err(io::Error::other)?;
-            batch.put(Family::Meta, ACCESS, sealed);
+            put(batch, ACCESS, &self.counters.access)?;
         }
         Ok(())
     }
@@ -136,14 +145,29 @@ impl Meta {
         self.applied = Some(to);
     }
 
+    /// Applies the changes of the placement in an entry.
+    pub(super) fn place(&mut self, entry: &Entry) {
+        for command in &entry.commands {
+            if let Command::Place(change) = command {
+                Arc::make_mut(&mut self.placement).apply(change, entry.stamp_ms);
+            }
+        }
+    }
+
     pub(super) fn set_membership(&mut self, membership: StoredMembership) {
         let ids = |stored: &StoredMembership| -> BTreeSet<u64> {
             stored.membership().nodes().map(|(id, _)| *id).collect()
         };
         let (before, after) = (ids(&self.membership), ids(&membership));
         self.removed.extend(before.difference(&after));
+        Arc::make_mut(&mut self.placement).regions.retain(|id, _| after.contains(id));
         self.membership = Arc::new(membership);
     }
+}
+
+fn put<T: Serialize>(batch: &mut Batch, name: &'static [u8], value: &T) -> io::Result<()> {
+    batch.put(Family::Meta, name, codec::seal(VERSION, value).map_err(io::Error::other)?);
+    Ok(())
 }
 
 fn read<T: DeserializeOwned>(db: &dyn Database, name: &[u8]) -> io::Result<Option<T>> {

@@ -11,6 +11,7 @@ use tenure_api::greeting::Secret;
 use tenure_api::{NodeAddress, NodeRole};
 use tenure_client::Client;
 use tenure_network::{Admission, Config, Node, Setup, StartError};
+use tenure_state_machine::placement::Region;
 use tenure_state_machine::{ClusterVersion, Versions};
 use tenure_storage::{Disk, Member, SimulatedDisk, Storage, open_as};
 use tenure_transport::{DialError, Tcp};
@@ -32,8 +33,10 @@ pub struct Options {
     pub nodes: u64,
     /// Whether clocks follow real time. Otherwise they stand still until a test moves them.
     pub follow_time: bool,
-    /// The configuration of every node, except its address.
+    /// The configuration of every node, except its address and its region.
     pub config: Config,
+    /// The region of each node that has one.
+    pub regions: BTreeMap<u64, Region>,
     /// The newest cluster version that the nodes' build knows.
     pub max_version: ClusterVersion,
     /// Whether connections are encrypted and clients need credentials. The harness itself uses
@@ -57,6 +60,7 @@ impl Default for Options {
         Self {
             nodes: 3,
             follow_time: true,
+            regions: BTreeMap::new(),
             config,
             max_version: ClusterVersion::NEWEST,
             cluster_id: "test".to_owned(),
@@ -215,10 +219,11 @@ impl Cluster {
         machine.proxy.target.send_replace(Some(rpc_at));
         let told = self.address(id);
         let address = Member { http: told.http, rpc: told.rpc };
+        let region = self.options.regions.get(&id).cloned();
         let setup = Setup {
             storage,
             disk: (Disk::simulated(&machine.disk), dir()),
-            config: Config { address, ..self.options.config.clone() },
+            config: Config { address, region, ..self.options.config.clone() },
             clock: Arc::new(self.clocks.new_clock(id)),
             net: Arc::new(Tcp),
             rpc: Box::new(rpc),

@@ -66,6 +66,8 @@ pub(crate) fn welcome(cluster_id: &str, node_id: u64) -> Welcome {
         founding: None,
         seen: None,
         http: None,
+        region: None,
+        profile: None,
     }
 }
 
