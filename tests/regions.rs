@@ -6,8 +6,9 @@ use std::time::Duration;
 use hyper::Method;
 use serde_json::json;
 use tenure_api::frame::{Ask, Consistency, Reply, Waited};
+use tenure_client::Client;
 use tenure_network::{Config, Profile};
-use tenure_state_machine::{Acquire, Answer, At, Fingerprint, Via};
+use tenure_state_machine::{Acquire, Answer, At, Command, Fingerprint, Via};
 use tenure_tests::{
     Cluster, End, Http, NoAnswer, Options, acquire, complete, eventually, name, token_of,
 };
@@ -227,4 +228,26 @@ async fn measured_timing_serves_reads_and_elects_a_leader_over_long_links() {
         cluster.leader_caller().await.get(&name("k")).await.ok()
     })
     .await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_client_asks_its_region_for_duplicates_and_the_leader_when_its_region_cannot_answer() {
+    let cluster = in_regions(options()).await;
+    cluster.transfer(1).await;
+    let endpoints = [1, 2, 3].map(|id| cluster.address(id).rpc);
+    let client = Client::builder().endpoints(endpoints).region("ap").build().unwrap();
+    let run = async |command| client.command(command, Duration::ZERO).await.unwrap();
+    let token = token_of(&run(Command::Acquire(acquire("k"))).await);
+    run(complete("k", token)).await;
+    let is_replayed_nearby = async || is_local(run(Command::Acquire(acquire("k"))).await.at);
+    eventually("node 3 answers", async || is_replayed_nearby().await.then_some(())).await;
+    let metrics = cluster.http(3).get("/metrics").await.unwrap().text;
+    assert!(metrics.contains(r#"via="local""#) && !metrics.contains(r#"operation="complete""#));
+
+    cluster.isolate(3);
+    assert!(is_replayed_nearby().await, "a node that is cut off goes on");
+    assert!(token_of(&run(Command::Acquire(acquire("new"))).await) > token);
+    let forwarded = cluster.metric(3, "forwarded_total").await;
+    run(Command::Acquire(acquire("newer"))).await;
+    assert_eq!(cluster.metric(3, "forwarded_total").await, forwarded, "one timeout, once");
 }

@@ -19,6 +19,7 @@ use tenure_transport::{DialTimeouts, Dialler};
 pub struct ClientBuilder {
     config: Config,
     holder: Result<Holder, Invalid>,
+    region: Option<String>,
     clock: Option<Arc<dyn BootTime>>,
     net: Option<Arc<dyn Dialler>>,
     events: Events,
@@ -44,6 +45,7 @@ impl Client {
         ClientBuilder {
             config: Config::new(Vec::new()),
             holder: Ok(Holder::default()),
+            region: None,
             clock: None,
             net: None,
             events: Events::default(),
@@ -69,6 +71,14 @@ impl ClientBuilder {
     /// characters.
     pub fn holder(mut self, holder: impl Into<Box<str>>) -> Self {
         self.holder = Holder::new(holder);
+        self
+    }
+
+    /// The region of the client, as in `tenure server --region`. Acquires, gets and waits then go to the
+    /// nearest endpoint of this region, which answers duplicates by itself. All other requests go to the
+    /// leader, and so do these while no such endpoint answers.
+    pub fn region(mut self, region: impl Into<String>) -> Self {
+        self.region = Some(region.into());
         self
     }
 
@@ -147,10 +157,11 @@ impl ClientBuilder {
     /// Builds the client. It connects at its first call.
     ///
     /// # Errors
-    /// [`Invalid`] if the holder is not valid, if there are no endpoints, or if there is a credential
-    /// without TLS.
+    /// [`Invalid`] if the holder or the region is not valid, if there are no endpoints, or if there is a
+    /// credential without TLS.
     pub fn build(self) -> Result<Client, Invalid> {
-        let config = Config { holder: self.holder?, ..self.config };
+        let region = self.region.map(TryInto::try_into).transpose()?;
+        let config = Config { holder: self.holder?, region, ..self.config };
         Client::over(self.net, self.clock, self.events, config)
     }
 }

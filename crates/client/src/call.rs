@@ -5,6 +5,7 @@ pub(crate) mod cluster_time;
 pub(crate) mod config;
 pub(crate) mod either_port;
 pub(crate) mod error;
+pub(crate) mod near;
 pub(crate) mod operations;
 pub(crate) mod route;
 pub(crate) mod send;

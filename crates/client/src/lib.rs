@@ -211,9 +211,10 @@ pub use once::run::{Done, Once};
 pub use tenure_api::defaults;
 pub use tenure_api::frame::{Consistency, Decided, List, Records, Waited};
 pub use tenure_api::{Listed, NodeAddress, Refusal, View, ViewState};
+pub use tenure_state_machine::placement::Region;
 pub use tenure_state_machine::{
     Acquire, Answer, At, Attempt, Command, Complete, Completion, Erase, Extend, Fingerprint,
-    Holder, Invalid, LeaseLost, Name, Payload, Purge, Release, Replay, Token, TookOver,
+    Holder, Invalid, LeaseLost, Name, Payload, Purge, Release, Replay, Token, TookOver, Via,
 };
 pub use tenure_transport::tls::ClientTls;
 pub use tenure_transport::wire::Broken;

@@ -14,6 +14,7 @@ use tokio::time::{Instant, sleep, sleep_until};
 use crate::call::cluster_time::ClusterTime;
 use crate::call::config::{Config, Retry};
 use crate::call::error::{CallError, Obstacle};
+use crate::call::near::Near;
 use crate::call::route::Route;
 use crate::call::send::{Failure, Patience, send};
 use crate::call::settle::{settle, settle_refusal};
@@ -34,6 +35,8 @@ pub(crate) const CALL_MAX: Duration = Duration::from_millis(WAIT_MAX_MS);
 pub struct Client {
     pub(crate) shared: Arc<Shared>,
     route: Arc<Route>,
+    /// None without a region.
+    near: Option<Arc<Near>>,
     timeout: Duration,
 }
 
@@ -93,7 +96,7 @@ impl Client {
             let reason = "must not be given without tls: others could read it";
             return Err(Invalid::argument("credential", reason));
         }
-        let Config { timeout, send_timeout, retry, holder, .. } = config.clone();
+        let Config { timeout, send_timeout, retry, holder, region, .. } = config.clone();
         let has_thread = net.is_none() && clock.is_none();
         let net = net.unwrap_or_else(|| Arc::new(Tcp));
         let net = match config.tls.clone() {
@@ -113,7 +116,8 @@ impl Client {
         );
         let flights = Arc::default();
         let shared = Shared { send_timeout, retry, holder, clock, time, keeper, flights, events };
-        Ok(Self { shared: Arc::new(shared), route, timeout })
+        let near = region.map(|region| Near::new(region, Arc::clone(&route)));
+        Ok(Self { shared: Arc::new(shared), route, near, timeout })
     }
 
     /// Time limit for a call with all its retries, not counting a wait.
@@ -129,7 +133,7 @@ impl Client {
 
     /// The same client on the connection of its heartbeats, which outlives the caller's runtime.
     pub(crate) fn beside(&self) -> Self {
-        Self { route: Arc::clone(self.shared.keeper.route()), ..self.clone() }
+        Self { route: Arc::clone(self.shared.keeper.route()), near: None, ..self.clone() }
     }
 
     /// Runs one command. An acquire waits for its record up to `wait`, but at most a day, even if
@@ -314,6 +318,10 @@ impl Client {
         let mut unsettled = false;
         let mut pauses = self.shared.retry.pauses();
         let mut before = None;
+        let near = match &self.near {
+            Some(near) if may_be_duplicate(&ask(wait)) => near.connection(deadline).await,
+            Some(_) | None => None,
+        };
         loop {
             let longest = Instant::now() + SEND_WAIT_MAX;
             let patience = Patience {
@@ -321,7 +329,8 @@ impl Client {
                 deadline,
                 send_timeout: self.shared.send_timeout,
             };
-            let (obstacle, asked_pause) = match send(&self.route, &ask, patience).await {
+            let first = near.clone().filter(|_| before.is_none());
+            let (obstacle, asked_pause) = match send(&self.route, first, &ask, patience).await {
                 Ok(reply) if waits_until > longest && has_waited(&reply) => {
                     // The node ends a wait early when another call waits with the same attempt.
                     // Without a pause, the two calls would end each other's waits as fast as they
@@ -330,7 +339,12 @@ impl Client {
                     sleep_until(longest.min(Instant::now() + pause.min(CALL_MAX))).await;
                     continue;
                 }
-                Ok(reply) => return Ok(Delivered { reply, unsettled }),
+                Ok(reply) => {
+                    if let (Some(region), Some(failed), Some(_)) = (&self.near, &near, before) {
+                        region.leave(failed);
+                    }
+                    return Ok(Delivered { reply, unsettled });
+                }
                 Err(Failure { end: Some(refusal), .. }) if repeat == Repeat::Read => {
                     return Err(CallError::Refused(refusal));
                 }
@@ -360,6 +374,14 @@ impl Client {
             sleep(pause).await;
         }
     }
+}
+
+/// Whether a node that does not lead may know the answer.
+fn may_be_duplicate(ask: &Ask) -> bool {
+    matches!(
+        ask,
+        Ask::Command { command: Command::Acquire(_), .. } | Ask::Get { .. } | Ask::Wait { .. }
+    )
 }
 
 /// Whether a reply only means that the wait of this one send is over.

@@ -6,6 +6,7 @@ use backon::{BackoffBuilder as _, ExponentialBackoff, ExponentialBuilder};
 use tenure_api::defaults::{PAUSE_MAX_MS, PAUSE_MIN_MS, SEND_TIMEOUT_MS, TIMEOUT_MS};
 use tenure_api::greeting::Secret;
 use tenure_state_machine::Holder;
+use tenure_state_machine::placement::Region;
 use tenure_transport::DialTimeouts;
 use tenure_transport::tls::ClientTls;
 
@@ -17,6 +18,8 @@ pub struct Config {
     pub endpoints: Vec<String>,
     /// The id of the cluster. The default is the cluster of the first node that is reached.
     pub cluster_id: Option<String>,
+    /// The region of the client: see [`ClientBuilder::region`](crate::ClientBuilder::region).
+    pub region: Option<Region>,
     /// Time limit for a call with all its retries, not counting a wait.
     pub timeout: Duration,
     /// How long one send may have no answer before the client leaves its node, not counting a wait.
@@ -77,6 +80,7 @@ impl Config {
         Self {
             endpoints,
             cluster_id: None,
+            region: None,
             timeout: Duration::from_millis(TIMEOUT_MS),
             send_timeout: Duration::from_millis(SEND_TIMEOUT_MS),
             dial: DialTimeouts::default(),

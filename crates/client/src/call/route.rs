@@ -82,6 +82,15 @@ impl Route {
         Self { config, net, state, round, cluster_id, incarnation }
     }
 
+    pub(crate) fn endpoints(&self) -> &[String] {
+        &self.config.endpoints
+    }
+
+    /// Whether the node of a connection is of the latest incarnation that the client has seen.
+    pub(crate) fn is_current(&self, connection: &Connection) -> bool {
+        *self.incarnation.lock() == connection.incarnation()
+    }
+
     fn lock(&self) -> MutexGuard<'_, State> {
         self.state.lock()
     }
@@ -170,7 +179,7 @@ impl Route {
 
     /// Dials an address that may be the HTTP port of a node. Then it dials the RPC addresses that
     /// this node names, in turn.
-    async fn dial_either(&self, address: &str) -> Result<Arc<Connection>, DialError> {
+    pub(crate) async fn dial_either(&self, address: &str) -> Result<Arc<Connection>, DialError> {
         let mut error = match self.dial(address).await {
             Err(error @ DialError::Hello { source: Broken::Http, .. }) => error,
             dialled => return dialled,

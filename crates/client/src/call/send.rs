@@ -53,13 +53,17 @@ pub(crate) struct Patience {
     pub(crate) send_timeout: Duration,
 }
 
-/// Sends a request once. `ask` makes it from the wait that is left.
+/// Sends a request once, to `near` or else by the route. `ask` makes it from the wait that is left.
 pub(crate) async fn send(
     route: &Arc<Route>,
+    near: Option<Arc<Connection>>,
     ask: impl FnOnce(Duration) -> Ask,
     patience: Patience,
 ) -> Result<Reply, Failure> {
-    let connection = route.connection(patience.deadline).await.map_err(Failure::unsent)?;
+    let connection = match near {
+        Some(near) => near,
+        None => route.connection(patience.deadline).await.map_err(Failure::unsent)?,
+    };
     let now = Instant::now();
     let wait = patience.waits_until.saturating_duration_since(now);
     let silence = wait.saturating_add(patience.send_timeout);

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use tenure_client::{Client, Config, Invalid};
+use tenure_client::{Client, Config, Invalid, Region};
 
 use super::access::{Access, Keys};
 use super::durations::Millis;
@@ -24,6 +24,9 @@ pub(crate) struct Connect {
     /// Time limit for a call with all its retries, not counting a wait
     #[arg(long, env = "TENURE_DEADLINE", value_name = "DURATION", default_value = "10s")]
     deadline: Millis,
+    /// The region of this machine: the nearest endpoint there answers duplicates
+    #[arg(long, env = "TENURE_REGION", value_name = "NAME")]
+    region: Option<Region>,
     #[command(flatten)]
     access: Access,
 }
@@ -46,6 +49,7 @@ impl Connect {
         let keys = self.access.keys(&[&*self.endpoints, others].concat())?;
         let endpoints = self.endpoints.iter().map(|endpoint| http::host_port(endpoint).to_owned());
         let Keys { tls, credential } = keys;
-        Ok(Config { timeout, tls, credential, ..Config::new(endpoints.collect()) })
+        let region = self.region.clone();
+        Ok(Config { timeout, region, tls, credential, ..Config::new(endpoints.collect()) })
     }
 }
