@@ -47,6 +47,8 @@ export interface Call {
   readonly path: string;
   readonly body?: (waitMs: number) => Body;
   readonly repeat: Repeat;
+  /** Whether a node that does not lead may know the answer. */
+  readonly near?: boolean;
   /**
    * Whether the call must go on after this answer. `waits` tells whether it may still wait after
    * this send.
@@ -94,6 +96,8 @@ class Delivery {
   #unsettled = false;
   #pauseMs = PAUSE_MIN_MS;
   #obstacle: string | undefined;
+  /** Whether a send has ended without an answer. */
+  #isRetry = false;
 
   constructor(call: Call, cluster: Cluster, limits: Limits) {
     this.#call = call;
@@ -104,11 +108,19 @@ class Delivery {
   }
 
   async run(): Promise<Reply> {
+    const region = this.#call.near === true ? this.#cluster.near : undefined;
+    const { timeoutMs, signal } = this.#limits;
+    const near = region && (await attend(region.node(timeoutMs / 2), signal));
     for (;;) {
-      let { address, restMs } = this.#cluster.route.pick();
+      const isNear = near !== undefined && !this.#isRetry;
+      let { address, restMs } = isNear ? { address: near, restMs: 0 } : this.#cluster.route.pick();
       if (restMs === 0) {
         const sent = await this.#send(address);
         if (typeof sent === "object") {
+          // A refusal alone is no reason: a region that is cut off answers duplicates.
+          if (near !== undefined && near !== address) {
+            region?.leave(near);
+          }
           return sent;
         }
         restMs = sent;
@@ -138,6 +150,7 @@ class Delivery {
     const request = { method, path, body: makeBody && encode(makeBody(Math.floor(wait))) };
     const sentAt = now();
     const event = await this.#cluster.http.send(address, request, budget, this.#limits.signal);
+    this.#isRetry ||= event.kind === "failed" || !isDecided(event.status, event.body);
     if (event.kind === "failed") {
       await this.#moveOn(address, event);
       return 0;
@@ -184,6 +197,9 @@ class Delivery {
   async #moveOn(address: Address, failed: Failed): Promise<void> {
     const { http, route } = this.#cluster;
     this.#unsettled ||= failed.sent && this.#call.repeat !== "read";
+    if (!failed.sent) {
+      this.#cluster.near?.leave(address);
+    }
     let { why } = failed;
     if (failed.isNoHttp === true && route.mayBeRpc(address)) {
       const left = this.#deadline - performance.now();

@@ -5,6 +5,7 @@ import { ClusterClock } from "./clock.js";
 import { WAIT_MAX_MS } from "./defaults.js";
 import { InvalidArgument } from "./errors.js";
 import type { Http } from "./http.js";
+import type { Near } from "./near.js";
 import type { Route } from "./route.js";
 
 /**
@@ -44,6 +45,7 @@ export interface CallOptions {
 export interface ClusterSettings {
   readonly route: Route;
   readonly http: Http;
+  readonly near: Near | undefined;
   readonly holder: string;
   readonly timeoutMs: number;
   readonly sendTimeoutMs: number;
@@ -56,6 +58,7 @@ export class Cluster {
   readonly clock = new ClusterClock();
   readonly route: Route;
   readonly http: Http;
+  readonly near: Near | undefined;
   readonly holder: string;
   readonly timeoutMs: number;
   readonly sendTimeoutMs: number;
@@ -65,6 +68,7 @@ export class Cluster {
   constructor(settings: ClusterSettings) {
     this.route = settings.route;
     this.http = settings.http;
+    this.near = settings.near;
     this.holder = settings.holder;
     this.timeoutMs = duration(settings.timeoutMs, "timeoutMs");
     this.sendTimeoutMs = duration(settings.sendTimeoutMs, "sendTimeoutMs");

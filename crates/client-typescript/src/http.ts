@@ -53,6 +53,7 @@ export interface Answered {
   readonly kind: "answered";
   readonly status: number;
   readonly leader: string | null;
+  readonly region?: string | null;
   readonly retryAfterMs: number;
   readonly body: Body;
 }
@@ -201,6 +202,7 @@ export class Http {
       kind: "answered",
       status: response.status,
       leader: response.headers.get("x-tenure-leader"),
+      region: response.headers.get("x-tenure-region"),
       retryAfterMs: milliseconds(response.headers.get("retry-after")),
       body: parse(text),
     };
@@ -277,7 +279,7 @@ export async function attend<T>(work: Promise<T>, signal: AbortSignal | undefine
 }
 
 /** Waits for shared work, but no longer than `ms`. */
-async function within<T>(work: Promise<T>, ms: number, late: T): Promise<T> {
+export async function within<T>(work: Promise<T>, ms: number, late: T): Promise<T> {
   let cancel = (): void => undefined;
   const end = new Promise<T>((resolve) => {
     cancel = later(() => {

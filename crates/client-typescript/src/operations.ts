@@ -83,7 +83,14 @@ export async function acquire(
     }
     return code === "in_progress" && waits;
   };
-  const call: Call = { method: "POST", path: "/v1/acquire", body, repeat: "named", goesOn };
+  const call: Call = {
+    method: "POST",
+    path: "/v1/acquire",
+    body,
+    repeat: "named",
+    near: true,
+    goesOn,
+  };
   try {
     const reply = await deliver(call, cluster, limits);
     return { answer: settle(cluster, command, reply) as Acquisition, sentAt: reply.sentAt };
@@ -238,7 +245,7 @@ export async function get(
   const record = `/v1/scopes/${segment(name.scope, "scope")}/keys/${segment(name.key, "key")}`;
   const path = `${record}${isStale ? "?consistency=stale" : ""}`;
   return reading(
-    await deliver({ method: "GET", path, repeat: "read" }, cluster, limits),
+    await deliver({ method: "GET", path, repeat: "read", near: true }, cluster, limits),
     read.record,
   );
 }
@@ -253,6 +260,7 @@ export async function wait(
   const call: Call = {
     method: "POST",
     path: "/v1/wait",
+    near: true,
     body: (waitMs) => ({ scope, key, timeout_ms: waitMs }),
     repeat: "read",
     goesOn: (answer, waits) => answer["outcome"] === "timeout" && waits,

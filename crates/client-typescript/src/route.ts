@@ -79,11 +79,21 @@ export class Route {
     return this.#endpoints.every((endpoint) => endpoint.startsWith("https:"));
   }
 
+  /** The endpoints, as they were given. */
+  endpoints(): readonly Address[] {
+    return this.#endpoints;
+  }
+
+  /** The HTTP address of an endpoint, as far as it is known. */
+  httpOf(endpoint: Address): Address {
+    return this.#http.get(endpoint) ?? endpoint;
+  }
+
   /** The best address for a send, and for how long it has asked for a pause. */
   pick(): { address: Address; restMs: number } {
     const now = performance.now();
     const turns = [...this.#endpoints.slice(this.#next), ...this.#endpoints.slice(0, this.#next)];
-    const addresses = turns.map((turn) => this.#http.get(turn) ?? turn);
+    const addresses = turns.map((turn) => this.httpOf(turn));
     if (this.#leader !== undefined) {
       addresses.unshift(this.#leader);
     }

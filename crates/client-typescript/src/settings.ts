@@ -5,6 +5,7 @@ import type { Codec } from "./codec.js";
 import { DIAL_TIMEOUT_MS, SEND_TIMEOUT_MS, TIMEOUT_MS } from "./defaults.js";
 import { InvalidArgument } from "./errors.js";
 import { type Fetch, Http, trustingFetch } from "./http.js";
+import { Near } from "./near.js";
 import { builtin, processName, variable } from "./platform.js";
 import { Route } from "./route.js";
 
@@ -27,6 +28,11 @@ export interface ClientOptions {
    * an endpoint begins with `https://`: that may be a gateway.
    */
   readonly followLeader?: boolean;
+  /**
+   * Acquires, gets and waits go to the nearest endpoint of this region, which answers duplicates by
+   * itself. By default TENURE_REGION.
+   */
+  readonly region?: string;
   /** Turns the results of `once` into payloads: {@link json} by default. */
   readonly codec?: Codec;
   /** Is called with each {@link Event} of `once` and `lease`, for the metrics of a service. */
@@ -71,9 +77,11 @@ export function openCluster(
     credential,
     ca,
   });
+  const region = options.region ?? variable("TENURE_REGION");
   return new Cluster({
     route,
     http,
+    near: region === undefined ? undefined : new Near(region, route, http),
     holder: options.holder ?? processName().slice(0, HOLDER_CHARACTERS),
     timeoutMs: options.timeoutMs ?? TIMEOUT_MS,
     sendTimeoutMs: options.sendTimeoutMs ?? SEND_TIMEOUT_MS,

@@ -29,6 +29,7 @@ from tenure.errors import (
     Unavailable,
 )
 from tenure.http1 import Response
+from tenure.near import PROBE
 from tenure.route import Address, Route
 
 BODY_BYTES = 8 * 1024 * 1024
@@ -111,6 +112,8 @@ class Request:
     goes_on: Callable[[dict[str, Any], bool], bool] = lambda answer, waits: False
     """Whether the call must go on after this answer. The second argument tells whether the call may
     still wait after this send."""
+    near: bool = False
+    """Whether a node that does not lead may know the answer."""
 
 
 @dataclass(frozen=True)
@@ -138,8 +141,12 @@ def deliver(request: Request, route: Route, limits: Limits) -> Call[Reply]:
     unsettled = False
     pause = PAUSE_MIN
     obstacle: str | None = None
+    if request.near and route.near.begin_search():
+        yield from _search(route, time.monotonic() + limits.timeout / 2)
+    near = first = route.near.node if request.near else None
     while True:
-        address, rest = route.pick()
+        address, rest = route.pick() if first is None else (first, 0.0)
+        first = None
         if rest == 0:
             now = time.monotonic()
             whole_wait = max(0.0, waits_until - now)
@@ -156,11 +163,14 @@ def deliver(request: Request, route: Route, limits: Limits) -> Call[Reply]:
                 code = reply.get("code")
                 is_answer = event.status == 200 or code in ANSWERS
                 if is_answer and not request.goes_on(reply, whole_wait > wait):
+                    # A refusal alone is no reason: a region that is cut off answers duplicates.
+                    if near is not None and near != address:
+                        route.near.leave(near)
                     return Reply(event.status, reply, unsettled, sent_at)
                 obstacle = f"{address} answered {event.status} {code or 'without a code'}"
                 asked_pause = _seconds(event.headers.get("retry-after"))
                 if is_answer:
-                    pause = PAUSE_MIN
+                    pause, first = PAUSE_MIN, near if near == address else None
                 elif code in UNPROPOSED:
                     route.leave(address, asked_pause)
                 elif code == "overloaded":
@@ -175,6 +185,8 @@ def deliver(request: Request, route: Route, limits: Limits) -> Call[Reply]:
             else:
                 assert isinstance(event, Failed)
                 unsettled |= event.sent and request.repeat is not Repeat.READ
+                if not event.sent:
+                    route.near.leave(address)
                 found = yield from _move_on(address, event, route, deadline)
                 # The last send may have had no time. Then an earlier obstacle says more.
                 if obstacle is None or time.monotonic() < deadline:
@@ -190,6 +202,29 @@ def deliver(request: Request, route: Route, limits: Limits) -> Call[Reply]:
     if unsettled:
         raise OutcomeUnknown(obstacle)
     raise Unavailable(f"no node took the request in time; the last obstacle: {obstacle}")
+
+
+def _search(route: Route, deadline: float) -> Call[None]:
+    """Asks the endpoints for their regions, and takes the fastest one of the client's."""
+    found: dict[Address, float] = {}
+    for endpoint in route.maybe_near():
+        # The second turn is for the HTTP port behind an RPC port.
+        for _ in range(2):
+            address, began = route.http_of(endpoint), time.monotonic()
+            until = min(began + PROBE, deadline)
+            if until <= began:
+                break
+            event = yield Send(address, "GET", "/livez", None, until - began)
+            if isinstance(event, Failed) and event.is_no_http:
+                yield from _move_on(address, event, route, until)
+                continue
+            region = event.headers.get("x-tenure-region") if isinstance(event, Response) else None
+            if region == route.near.region:
+                found[address] = time.monotonic() - began
+            elif region is not None:
+                route.near.elsewhere.add(endpoint)
+            break
+    route.near.node = min(found, key=found.__getitem__, default=None)
 
 
 def _move_on(address: Address, failed: Failed, route: Route, deadline: float) -> Call[str]:

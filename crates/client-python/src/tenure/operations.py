@@ -92,7 +92,7 @@ def acquire(cluster: Cluster, command: Acquire, limits: Limits) -> Call[Acquisit
             return True
         return code == "in_progress" and waits
 
-    request = Request("POST", "/v1/acquire", with_wait, Repeat.NAMED, goes_on)
+    request = Request("POST", "/v1/acquire", with_wait, Repeat.NAMED, goes_on, near=True)
     try:
         reply = yield from deliver(request, cluster.route, limits)
         answer = settle(cluster, command, reply)
@@ -210,7 +210,7 @@ def get(cluster: Cluster, scope: str, key: str, stale: bool, limits: Limits) -> 
     """Reads a record."""
     path = f"/v1/scopes/{_segment(scope, 'scope')}/keys/{_segment(key, 'key')}"
     path += "?consistency=stale" if stale else ""
-    request = Request("GET", path, lambda _: None, Repeat.READ)
+    request = Request("GET", path, lambda _: None, Repeat.READ, near=True)
     reply = yield from deliver(request, cluster.route, limits)
     return _read(reply, _record)
 
@@ -224,7 +224,7 @@ def wait(cluster: Cluster, scope: str, key: str, limits: Limits) -> Call[Waited]
     def goes_on(answer: dict[str, Any], waits: bool) -> bool:
         return answer.get("outcome") == "timeout" and waits
 
-    request = Request("POST", "/v1/wait", body, Repeat.READ, goes_on)
+    request = Request("POST", "/v1/wait", body, Repeat.READ, goes_on, near=True)
     reply = yield from deliver(request, cluster.route, limits)
     return _read(reply, _waited)
 

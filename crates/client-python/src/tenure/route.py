@@ -12,6 +12,7 @@ from threading import Lock
 from urllib.parse import urlsplit
 
 from tenure.errors import InvalidArgument
+from tenure.near import Near
 
 HINT_REST = 1.0
 """For how many seconds a leader's address is not preferred after it has failed."""
@@ -69,7 +70,9 @@ class Route:
         follow_leader: bool,
         cluster_id: str | None,
         tls: bool = False,
+        region: str | None = None,
     ) -> None:
+        self.near: Near[Address] = Near(region)
         if isinstance(endpoints, str):
             endpoints = endpoints.split(",")
         self._endpoints = [parse(endpoint.strip(), tls) for endpoint in endpoints]
@@ -91,6 +94,15 @@ class Route:
     def is_encrypted(self) -> bool:
         """Whether all endpoints use TLS."""
         return all(known.tls for known in self._endpoints)
+
+    def maybe_near(self) -> list[Address]:
+        """The endpoints that may be in the client's region."""
+        return [known for known in self._endpoints if known not in self.near.elsewhere]
+
+    def http_of(self, endpoint: Address) -> Address:
+        """The HTTP address of an endpoint, as far as it is known."""
+        with self._lock:
+            return self._http.get(endpoint, endpoint)
 
     def pick(self) -> tuple[Address, float]:
         """Returns the best address for a send, and for how many more seconds it has asked for a

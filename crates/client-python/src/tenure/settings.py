@@ -40,6 +40,7 @@ class Settings:
         dial_timeout: Duration = DIAL_TIMEOUT,
         cluster_id: str | None = None,
         follow_leader: bool = True,
+        region: str | None = None,
         codec: Codec | None = None,
         observer: Observer | None = None,
         ca: str | os.PathLike[str] | None = None,
@@ -53,7 +54,13 @@ class Settings:
         secret = find_credential(credential, credential_file)
         ca = ca or os.environ.get("TENURE_CA")
         is_secured = bool(tls or ca or secret)
-        route = Route(endpoints, follow_leader=follow_leader, cluster_id=cluster_id, tls=is_secured)
+        route = Route(
+            endpoints,
+            follow_leader=follow_leader,
+            cluster_id=cluster_id,
+            tls=is_secured,
+            region=region or os.environ.get("TENURE_REGION") or None,
+        )
         if secret is not None and not route.is_encrypted():
             raise InvalidArgument(
                 "a credential is not sent over http://: use https://", "endpoints"

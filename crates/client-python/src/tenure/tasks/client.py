@@ -79,6 +79,9 @@ class AsyncClient(Settings):
     to the leader when it knows the leader's address, unless ``follow_leader`` is false. ``codec``
     turns the results of :meth:`once` into payloads. The default is JSON.
 
+    With ``region`` (or TENURE_REGION), acquires, gets and waits go to the nearest endpoint of this
+    region, which answers duplicates by itself.
+
     ``observer`` is called with each :class:`Event` of :meth:`once` and :meth:`lease`, for the
     metrics of a service. It is called where they happen, in any thread, and must not block.
 

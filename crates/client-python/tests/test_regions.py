@@ -1,0 +1,55 @@
+"""Tests of a client with a region."""
+
+from __future__ import annotations
+
+from typing import Any
+
+import pytest
+
+from scripted import LOST, Node, _Threads, respond
+from tenure import Client, InvalidArgument
+from tenure.call import Event, Send
+
+
+class Regions(Node):
+    """Nodes that are named like their regions. The one in eu leads."""
+
+    def __init__(self) -> None:
+        super().__init__()
+        self.down: set[str] = set()
+        self.of_us = Client("eu:1,us:1,ap:1", region="us")
+        driver: Any = _Threads(self)
+        self.of_us._connections = driver
+
+    def answer(self, send: Send) -> Event:
+        self.answers["/livez"] = lambda: respond(200, {}, x_tenure_region=send.address.host)
+        answer = super().answer(send)
+        return LOST if send.address.host in self.down else answer
+
+    def hosts(self, path: str) -> list[str]:
+        return [send.address.host for send in self.sends if send.path == path]
+
+
+def test_acquires_go_to_the_region_until_it_fails_and_completes_to_the_leader() -> None:
+    nodes = Regions()
+    nodes.of_us.acquire("s", "k")
+    nodes.of_us.complete("s", "k", 7)
+    nodes.down.add("us")
+    nodes.of_us.acquire("s", "k")
+    nodes.of_us.acquire("s", "k")
+    assert nodes.hosts("/v1/acquire") == ["us", "us", "eu", "eu"]
+    assert nodes.hosts("/v1/complete") == ["eu"]
+
+
+def test_a_region_that_is_down_is_searched_once() -> None:
+    nodes = Regions()
+    nodes.down.add("us")
+    for _ in range(3):
+        nodes.of_us.acquire("s", "k")
+    assert nodes.hosts("/livez") == ["eu", "us", "ap"]
+    assert nodes.hosts("/v1/acquire") == ["eu"] * 3
+
+
+def test_a_wrong_name_is_refused() -> None:
+    with pytest.raises(InvalidArgument, match="a-z"):
+        Client("a:1", region="EU")

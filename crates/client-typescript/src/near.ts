@@ -1,0 +1,76 @@
+/**
+ * The nearest node of the client's region.
+ *
+ * That node may know the result of a duplicate. So it gets the first send of each acquire, get and
+ * wait. Retries and all other requests go to the leader.
+ */
+
+import { InvalidArgument } from "./errors.js";
+import { type Http, within } from "./http.js";
+import type { Address, Route } from "./route.js";
+
+/** A node that needs longer for its first answer is not near. */
+const PROBE_MS = 500;
+/** Time between two searches. */
+const REST_MS = 10_000;
+
+export class Near {
+  readonly #region: string;
+  readonly #route: Route;
+  readonly #http: Http;
+  #node: Address | undefined;
+  #restsUntil = 0;
+  #firstSearch: Promise<void> | undefined;
+
+  constructor(region: string, route: Route, http: Http) {
+    if (!/^[a-z0-9-]{1,63}$/.test(region)) {
+      throw new InvalidArgument("must be 1 to 63 characters of a-z, 0-9 and -", "region");
+    }
+    this.#region = region;
+    this.#route = route;
+    this.#http = http;
+  }
+
+  /** The node, if one is known. Calls wait for the first search only, and at most `budgetMs`. */
+  async node(budgetMs: number): Promise<Address | undefined> {
+    if (this.#node !== undefined) {
+      return this.#node;
+    }
+    if (this.#restsUntil <= performance.now()) {
+      this.#restsUntil = performance.now() + REST_MS;
+      const search = this.#search();
+      this.#firstSearch ??= search;
+    }
+    await within(Promise.resolve(this.#firstSearch), budgetMs, undefined);
+    return this.#node;
+  }
+
+  /** Sends nothing to a node until the next search. */
+  leave(node: Address): void {
+    if (this.#node === node) {
+      this.#node = undefined;
+      this.#restsUntil = performance.now() + REST_MS;
+    }
+  }
+
+  /** Asks all endpoints at once. The first node of the region that answers is the nearest. */
+  async #search(): Promise<void> {
+    const probes = this.#route.endpoints().map(async (endpoint) => this.#probe(endpoint));
+    this.#node = await Promise.any(probes).catch(() => undefined);
+  }
+
+  async #probe(endpoint: Address, mayGreet = true): Promise<Address> {
+    const address = this.#route.httpOf(endpoint);
+    const answer = await this.#http.send(address, { method: "GET", path: "/livez" }, PROBE_MS);
+    if (answer.kind === "answered" && answer.region === this.#region) {
+      return address;
+    }
+    if (mayGreet && answer.kind === "failed" && answer.isNoHttp === true) {
+      const greeted = await this.#http.greet(endpoint, PROBE_MS);
+      if ("http" in greeted && this.#route.introduce(endpoint, greeted.http)) {
+        return this.#probe(endpoint, false);
+      }
+    }
+    throw new Error(`${address} is no node of the region`);
+  }
+}
