@@ -26,6 +26,8 @@ pub(crate) const READY_WITHIN: Duration = Duration::from_secs(60);
 const LOOK_EVERY: Duration = Duration::from_millis(50);
 /// Selects a seeded bug, if the binary was built with them. It is passed on to every node.
 const SEEDED_BUG: &str = "TENURE_SEEDED_BUG";
+/// The regions of the hosts, in turn. The leader should be in the first.
+const REGIONS: [&str; 3] = ["ap", "eu", "us"];
 
 /// Calls `look` until it returns a value, for at most `limit`.
 pub(crate) fn until<T>(limit: Duration, mut look: impl FnMut() -> Option<T>) -> Option<T> {
@@ -71,6 +73,7 @@ pub(crate) struct Fleet {
     store: PathBuf,
     ports: Option<Ports>,
     hosts: usize,
+    has_regions: bool,
     disks: BTreeMap<usize, Disk>,
     pub(crate) members: Vec<Member>,
     first: Vec<(u64, usize)>,
@@ -95,6 +98,8 @@ pub(crate) struct Needs {
     pub(crate) snapshots: bool,
     /// The module `switch` instead of the kernel's bridge.
     pub(crate) switch: bool,
+    /// Nodes in [`REGIONS`], with measured timing.
+    pub(crate) regions: bool,
     /// The seed of that switch.
     pub(crate) seed: u64,
     /// Hosts without a node at the start.
@@ -127,6 +132,7 @@ impl Fleet {
             store: store.to_owned(),
             ports: (!rung.has_links()).then(Ports::draw),
             hosts,
+            has_regions: needs.regions,
             disks,
             members: Vec::new(),
             first: (1..=nodes).map(|host| (host as u64, host)).collect(),
@@ -142,6 +148,20 @@ impl Fleet {
         }
         fleet.update_endpoints();
         Ok(fleet)
+    }
+
+    /// Says where the leader should be, if the nodes have regions.
+    pub(crate) fn prefer_regions(&self) -> io::Result<()> {
+        let body = serde_json::json!({ "regions": REGIONS }).to_string();
+        let prefer = || {
+            http::ask(&self.http(1), "POST", "/v1/cluster/prefer", body.as_bytes())
+                .ok()
+                .filter(|answer| answer.status == 200)
+        };
+        if self.has_regions && until(READY_WITHIN, prefer).is_none() {
+            return Err(io::Error::other("the cluster takes no preference for regions"));
+        }
+        Ok(())
     }
 
     pub(crate) fn has_disks(&self) -> bool {
@@ -229,6 +249,9 @@ impl Fleet {
             &self.rpc(host),
         ]);
         server.arg("--data-dir").arg(data_dir);
+        if self.has_regions {
+            server.args(["--region", REGIONS[host % REGIONS.len()], "--profile", "auto"]);
+        }
         match joins {
             Some(url) => {
                 server.args(["--join", &url]);

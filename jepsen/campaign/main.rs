@@ -146,6 +146,7 @@ fn run(arguments: &Arguments, rung: Rung) -> io::Result<ExitCode> {
         snapshots: has(Nemesis::Snapshot) || churns || fails,
         switch: arguments.nemesis.iter().any(|nemesis| nemesis.disturbance().is_some()),
         seed,
+        regions: arguments.workload == Workload::Regions,
         spare: if churns { 1 } else { 0 },
     };
     std::fs::create_dir_all(&arguments.store)?;
@@ -162,6 +163,7 @@ fn run(arguments: &Arguments, rung: Rung) -> io::Result<ExitCode> {
     if !fleet.becomes_ready() {
         return Err(io::Error::other(format!("no cluster in time, see {}", store.display())));
     }
+    fleet.prefer_regions()?;
 
     let history = Arc::new(History::default());
     let (workload, endpoints) = (arguments.workload, Arc::clone(&fleet.endpoints));

@@ -32,7 +32,7 @@ const FAULTS: [&[Nemesis]; 13] = [
     &[Nemesis::Deaf, Nemesis::Mute, Nemesis::Skew],
 ];
 
-const WORKLOADS: [Workload; 7] = [
+const WORKLOADS: [Workload; 8] = [
     Workload::Lease,
     Workload::Dedup,
     Workload::Tokens,
@@ -40,6 +40,7 @@ const WORKLOADS: [Workload; 7] = [
     Workload::Durability,
     Workload::Membership,
     Workload::Paused,
+    Workload::Regions,
 ];
 
 /// The runs that every change must pass.

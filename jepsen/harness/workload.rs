@@ -57,6 +57,8 @@ pub enum Workload {
     Paused,
     /// Waiters that close their connection: none of them is granted the record later.
     HangUps,
+    /// As dedup, in three regions with a preferred one: followers answer duplicates by themselves.
+    Regions,
 }
 
 impl Workload {
@@ -71,7 +73,7 @@ impl Workload {
             Self::Lease | Self::Membership => Some(Mix::MIXED),
             Self::Tokens => Some(Mix::GRANTS),
             Self::Expiry => Some(Mix::EXPIRIES),
-            Self::Dedup | Self::Durability | Self::Paused | Self::HangUps => None,
+            Self::Dedup | Self::Durability | Self::Paused | Self::HangUps | Self::Regions => None,
         }
     }
 
@@ -92,6 +94,7 @@ impl Workload {
             Self::Tokens => &[("grants", 100), ("releases", 30), ("expiries", 3)],
             Self::Expiry => &[("grants", 40), ("steals", 20)],
             Self::Dedup => &[("completions", 15), ("replays", 30), ("steals", 1)],
+            Self::Regions => &[("completions", 15), ("local replays", 10)],
             Self::Durability => &[("completions", 40), ("replays", 40)],
             Self::HangUps => &[("hang-ups", 20), ("grants", 10), ("releases", 10)],
             Self::Paused => &[("steals", 5), ("late writes refused", 5), ("effects fenced", 3)],
@@ -340,6 +343,7 @@ impl Worker {
             | Workload::Tokens
             | Workload::Expiry
             | Workload::HangUps
+            | Workload::Regions
             | Workload::Membership => (8, 6, 8),
         };
         match drawn {

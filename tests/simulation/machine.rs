@@ -94,7 +94,11 @@ impl Machine {
             admission: Mutex::new(admission),
             speed,
             stops: Stops::default(),
-            config: Config { address: member(id), ..config.clone() },
+            config: Config {
+                address: member(id),
+                region: format!("r{}", id % 3).parse().ok(),
+                ..config.clone()
+            },
             links: links.clone(),
             disk_max_us: Arc::new(AtomicU64::new(DISK_MAX_US)),
             stop: Notify::new(),
