@@ -15,6 +15,8 @@ use crate::tally::rounded;
 
 /// The metric of a node that counts the syncs of its log.
 const SYNCS: &str = "tenure_log_syncs_total";
+/// The metric of the answers that a node knew without its leader.
+const LOCAL: &str = r#"tenure_answers_total{via="local"}"#;
 
 /// What to read before and after a window.
 #[derive(Debug, Clone, Default)]
@@ -36,6 +38,7 @@ pub struct Reading {
     machine: Option<Duration>,
     written: Option<Written>,
     syncs: Option<u64>,
+    local_answers: u64,
 }
 
 impl Meters {
@@ -45,10 +48,13 @@ impl Meters {
     /// When a process has ended or a node does not answer.
     pub async fn read(&self) -> anyhow::Result<Reading> {
         let mut syncs = (!self.nodes.is_empty()).then_some(0_u64);
+        let mut local_answers = 0_u64;
         for node in &self.nodes {
             let (address, node) = (&node.address, Connection::new(node.clone()));
             let (_, metrics) = node.ask(Method::GET, "/metrics", Bytes::new()).await?;
-            let count = counter(&String::from_utf8_lossy(&metrics), SYNCS);
+            let metrics = String::from_utf8_lossy(&metrics);
+            local_answers = local_answers.saturating_add(counter(&metrics, LOCAL).unwrap_or(0));
+            let count = counter(&metrics, SYNCS);
             let count = count.with_context(|| format!("{address} does not count {SYNCS}"))?;
             syncs = syncs.map(|sum| sum.saturating_add(count));
         }
@@ -65,6 +71,7 @@ impl Meters {
             machine: procfs::machine_busy(),
             written: self.device.as_ref().and_then(Device::written),
             syncs,
+            local_answers,
         })
     }
 }
@@ -99,6 +106,9 @@ pub struct Costs {
     /// Syncs of all nodes' logs. Left out if the nodes' addresses are not known.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub log_syncs: Option<u64>,
+    /// Answers that nodes knew without their leader. Left out if none are known.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub local_answers: Option<u64>,
 }
 
 impl Reading {
@@ -134,6 +144,10 @@ impl Reading {
             device_flushes_per_op: written.and_then(|written| per_op(written.flushes as f64)),
             noise_cores: noise(),
             log_syncs: self.syncs.zip(before.syncs).map(|(now, then)| now.saturating_sub(then)),
+            local_answers: self
+                .local_answers
+                .checked_sub(before.local_answers)
+                .filter(|count| *count > 0),
         }
     }
 }
@@ -163,6 +177,7 @@ mod tests {
             machine: Some(Duration::from_secs(4 * seconds)),
             written: Some(Written { bytes: 1000 * seconds, flushes: 10 * seconds }),
             syncs: None,
+            local_answers: 7 * seconds,
         };
         let costs = reading(3).costs_since(&reading(1), 1000);
         assert_eq!(costs.server_cpu_us_per_op, Some(2000.0));
@@ -170,7 +185,7 @@ mod tests {
         assert_eq!(costs.device_bytes_per_op, Some(2.0));
         assert_eq!(costs.device_flushes_per_op, Some(0.02));
         assert_eq!(costs.noise_cores, Some(1.0));
-        assert_eq!(costs.log_syncs, None);
+        assert_eq!((costs.log_syncs, costs.local_answers), (None, Some(14)));
         assert_eq!(reading(3).costs_since(&reading(1), 0).server_cpu_us_per_op, None);
         let unknown = Reading { servers: None, written: None, ..reading(3) };
         let costs = unknown.costs_since(&reading(1), 1);

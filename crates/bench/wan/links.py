@@ -1,0 +1,79 @@
+"""Long links on one machine: a proxy before the peer port of each node delays what passes it.
+
+All nodes dial the same address of a peer. So the proxy looks up which process has opened a
+connection. That works for every store, and needs no root.
+"""
+
+import asyncio
+import contextlib
+import os
+import random
+import threading
+from pathlib import Path
+
+JITTER = 0.02
+
+
+class Links:
+    """`round_trips` has the seconds between each pair of regions."""
+
+    def __init__(self, round_trips):
+        self._round_trips = round_trips
+        self.pids = {}
+        """The process of each region."""
+        self.cut = set()
+        """Regions whose links pass nothing."""
+        self._loop = asyncio.new_event_loop()
+        self._tasks = set()
+        threading.Thread(target=self._loop.run_forever, daemon=True).start()
+
+    def round_trip(self, one, other):
+        return self._round_trips.get(frozenset((one, other)), 0.0)
+
+    def proxy(self, region, port):
+        """Opens a proxy before `port`, and returns its own port."""
+
+        def accept(*caller):
+            task = self._loop.create_task(self._serve(region, port, *caller))
+            self._tasks.add(task)
+            task.add_done_callback(self._tasks.discard)
+
+        opening = asyncio.start_server(accept, "127.0.0.1", 0)
+        server = asyncio.run_coroutine_threadsafe(opening, self._loop).result()
+        return server.sockets[0].getsockname()[1]
+
+    def _region_of(self, port):
+        rows = [row.split() for row in Path("/proc/net/tcp").read_text().splitlines()]
+        sockets = {f"socket:[{row[9]}]" for row in rows if row[1].endswith(f":{port:04X}")}
+        for region, pid in list(self.pids.items()):
+            for descriptor in Path(f"/proc/{pid}/fd").glob("*"):
+                with contextlib.suppress(OSError):
+                    if os.readlink(descriptor) in sockets:
+                        return region
+        raise OSError("the caller has gone")
+
+    async def _serve(self, region, port, from_caller, to_caller):
+        with contextlib.suppress(OSError), contextlib.closing(to_caller):
+            ends = (region, self._region_of(to_caller.get_extra_info("peername")[1]))
+            # The handshake of TCP.
+            await asyncio.sleep(self.round_trip(*ends))
+            from_node, to_node = await asyncio.open_connection("127.0.0.1", port)
+            await asyncio.gather(
+                self._carry(ends, from_caller, to_node), self._carry(ends, from_node, to_caller)
+            )
+
+    async def _carry(self, ends, reader, writer):
+        def arrive(data):
+            if not writer.is_closing():
+                writer.write(data)
+
+        due = 0.0
+        with contextlib.suppress(OSError):
+            while data := await reader.read(1 << 16):
+                while self.cut.intersection(ends):
+                    await asyncio.sleep(0.05)
+                delay = self.round_trip(*ends) / 2 * random.uniform(1 - JITTER, 1 + JITTER)
+                # Jitter must not change the order.
+                due = max(due + 1e-6, self._loop.time() + delay)
+                self._loop.call_at(due, arrive, data)
+        self._loop.call_at(due + 1e-6, writer.close)
