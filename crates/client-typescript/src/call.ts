@@ -1,6 +1,6 @@
 /** A logical call. It has one deadline and is retried until then. */
 
-import type { Cluster } from "./cluster.js";
+import type { Cluster, Limits } from "./cluster.js";
 import { now } from "./clock.js";
 import { PAUSE_MAX_MS, PAUSE_MIN_MS, REQUEST_WAIT_MAX_MS } from "./defaults.js";
 import {
@@ -21,15 +21,6 @@ import type { Address } from "./route.js";
 
 /** Most bytes of a request's body. A node does not read more, and closes the connection. */
 const BODY_BYTES = 8 * 1024 * 1024;
-
-/** How long a call may take. `timeoutMs` comes on top of `waitMs`. */
-export interface Limits {
-  readonly timeoutMs: number;
-  readonly sendTimeoutMs: number;
-  readonly waitMs: number;
-  /** Ends the call early. Then it throws the signal's reason. */
-  readonly signal?: AbortSignal | undefined;
-}
 
 /**
  * Whether a request may be sent again.

@@ -1,6 +1,5 @@
 /** What all calls of a client share: the way to its cluster, the time there, and the limits. */
 
-import type { Limits } from "./call.js";
 import { ClusterClock } from "./clock.js";
 import { WAIT_MAX_MS } from "./defaults.js";
 import { InvalidArgument } from "./errors.js";
@@ -39,6 +38,15 @@ export interface CallOptions {
    * Ends the call early, with the signal's reason. A node then drops the waiting request. If an
    * acquire was on its way, the record may stay held for one lease.
    */
+  readonly signal?: AbortSignal | undefined;
+}
+
+/** How long a call may take. `timeoutMs` comes on top of `waitMs`. */
+export interface Limits {
+  readonly timeoutMs: number;
+  readonly sendTimeoutMs: number;
+  readonly waitMs: number;
+  /** Ends the call early. Then it throws the signal's reason. */
   readonly signal?: AbortSignal | undefined;
 }
 

@@ -1,8 +1,7 @@
 /** A held record. Timers send its heartbeats. */
 
 import type { Acquired, Completed, Payload, Released, TookOver } from "./answers.js";
-import type { Limits } from "./call.js";
-import type { CallOptions, Cluster } from "./cluster.js";
+import type { CallOptions, Cluster, Limits } from "./cluster.js";
 import type { Complete } from "./commands.js";
 import { LeaseLost, OutcomeUnknown, TenureError, Unsure } from "./errors.js";
 import { checkSize, complete, extend, release } from "./operations.js";

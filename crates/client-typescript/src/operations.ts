@@ -20,9 +20,9 @@ import type {
   StoredRecord,
   Waited,
 } from "./answers.js";
-import { type Call, type Limits, type Reply, concludeRefusal, deliver, isDecided } from "./call.js";
+import { type Call, type Reply, concludeRefusal, deliver, isDecided } from "./call.js";
 import { now } from "./clock.js";
-import type { Cluster } from "./cluster.js";
+import type { Cluster, Limits } from "./cluster.js";
 import {
   type Acquire,
   type Command,

@@ -34,7 +34,7 @@ use crate::listeners::http;
 use crate::listeners::rpc;
 use crate::local::bound::Bound;
 use crate::local::ticks::Ticks;
-use crate::membership::addresses::{self, Addresses};
+use crate::membership::addresses::Addresses;
 use crate::membership::changes::Members;
 use crate::membership::enter;
 use crate::membership::identity::Identity;
@@ -53,7 +53,7 @@ use crate::security::Security;
 use crate::upkeep::audit::{Audit, AuditLog};
 use crate::upkeep::backups::Backups;
 use crate::upkeep::metrics::Metrics;
-use crate::upkeep::{leaderless, silent, slow_disk, trim};
+use crate::upkeep::{leaderless, moved, silent, slow_disk, trim};
 use tenure_transport::Listener;
 
 /// Timeout for a connection to a peer.
@@ -318,7 +318,7 @@ impl Node {
         if initialized.map_err(|error| StartError::Raft(error.to_string()))? {
             self.greet(dialler).await;
             let app = Arc::clone(&self.shared);
-            self.spawn(async move { addresses::announce(&app).await });
+            self.spawn(async move { moved::announce(&app).await });
         } else {
             self.admit(dialler, &admission).await?;
         }

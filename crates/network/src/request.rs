@@ -1,6 +1,7 @@
 //! The path of every request, whatever its format: it is admitted, and sent to the node that
 //! answers it.
 
+pub(crate) mod admitted;
 pub(crate) mod budget;
 pub(crate) mod forward;
 pub(crate) mod logins;

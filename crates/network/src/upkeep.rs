@@ -5,6 +5,7 @@ pub(crate) mod audit;
 pub(crate) mod backups;
 pub(crate) mod leaderless;
 pub(crate) mod metrics;
+pub(crate) mod moved;
 pub(crate) mod silent;
 pub(crate) mod slow_disk;
 pub(crate) mod trim;

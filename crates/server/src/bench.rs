@@ -14,7 +14,7 @@ use tenure_bench::{
 use tenure_client::{Client, Config};
 use tokio::time::{Instant, sleep_until};
 
-use crate::cli::Connect;
+use crate::cli::connect::Connect;
 use crate::cli::http;
 use crate::cli::output::{self, Format, say};
 use crate::dev::Stop;

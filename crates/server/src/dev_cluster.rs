@@ -20,7 +20,8 @@ use tempfile::TempDir;
 use tenure_api::{ClusterStatus, NodeAddress, NodeRole};
 use tokio::time::{Instant, sleep};
 
-use crate::cli::{Access, http};
+use crate::cli::access::Access;
+use crate::cli::http;
 use crate::init::{CA_DAYS, Folder, NODE_DAYS, Plan, new_cluster_id};
 
 /// Most nodes. With more, HTTP and RPC ports would overlap.
@@ -142,7 +143,9 @@ impl LocalCluster {
         let description = describe(options, &directory)?;
         let mut nodes = plan(&description, &directory)?;
         let folder = description.secure.then(|| secure_folder(&directory));
-        let keys = folder.map(|folder| Access::of(&folder).keys(&[])).transpose()?;
+        let keys = folder
+            .map(|folder| Access::of(folder.ca(), folder.credential()).keys(&[]))
+            .transpose()?;
         let client = http::Client::new(keys.unwrap_or_default());
         if options.bind_above > 0 {
             for node in &mut nodes {

@@ -10,7 +10,8 @@ use tenure_api::greeting::{Hello, Role};
 use tenure_transport::wire::Broken;
 use tenure_transport::{Connection, DialError, DialTimeouts};
 
-use crate::cli::{Access, http};
+use crate::cli::access::Access;
+use crate::cli::http;
 
 /// Timeout for asking a member for the status of its cluster.
 const ANSWER: Duration = Duration::from_secs(5);

@@ -7,7 +7,7 @@
 //! - `doctor`: checks a node's machine
 //! - `man`: writes the manual pages
 //! - `init`, `pki`: makes a secured cluster, and certificates
-//! - `local`: a cluster of child processes, for `dev`, `demo` and `bench`
+//! - `dev_cluster`: a cluster of child processes, for `dev`, `demo` and `bench`
 //! - `run`: runs a command once
 //! - `bench`: runs the measurements of the crate tenure-bench
 //! - `replay`: runs the state machine without a cluster

@@ -12,7 +12,7 @@ use crate::leader::authorize::{self, Authority};
 use crate::leader::{LeaderService, read_at};
 use crate::local::bound::Bound;
 use crate::local::ticks::INTERVAL;
-use crate::request::router::Admitted;
+use crate::request::admitted::Admitted;
 
 /// The answer to a duplicate, if this node knows it. Each request that it could answer with a newer
 /// bound also asks for a tick.

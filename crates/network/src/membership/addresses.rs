@@ -9,7 +9,7 @@
 //! - **M2** An address is never trusted. Each side of a connection checks which node the other one is
 //!   (D1). So a wrong address costs contact, and nothing else.
 //! - **M3** A node that starts at other addresses than the log has for it changes them there
-//!   ([`announce`]). It asks the members that it knows, and they forward this to the leader. The
+//!   (`upkeep::moved`). It asks the members that it knows, and they forward this to the leader. The
 //!   leader first checks that the node answers there, with the data of this cluster.
 //! - **M4** While the log cannot say where a member is, other sources can: the member itself, each
 //!   time that it greets this node, and the operator (`--peer`). The member is dialled at all these
@@ -22,24 +22,10 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::time::Duration;
 
-use openraft::async_runtime::WatchReceiver;
 use parking_lot::RwLock;
 use tenure_api::NodeAddress;
-use tenure_api::frame::{Ask, Change};
 use tenure_storage::{Member, StoredMembership};
-use tokio::time::sleep;
-
-use crate::leader::authorize::Authority;
-use crate::listeners::app::App;
-use crate::membership::enter;
-use crate::request::origin::{Origin, Reach};
-
-/// Pause between two tries to tell the cluster the addresses of this node.
-const AGAIN: Duration = Duration::from_millis(500);
-/// Time for the leader to check and commit new addresses.
-const LIMIT: Duration = Duration::from_secs(5);
 
 /// The addresses of the other members.
 #[derive(Debug, Default)]
@@ -121,59 +107,6 @@ impl Addresses {
         let Member { http, rpc } = given.map_or(in_log, |given| &given.member).clone();
         NodeAddress { id, http, rpc }
     }
-}
-
-/// M3: changes the addresses of this node in the log, if they are others than now. Ends when that is
-/// done, or when this node is no member any more.
-pub(crate) async fn announce(app: &App) {
-    let Member { http, rpc } = app.config.address.clone();
-    let this = NodeAddress { id: app.members.dialler.identity.node_id, http, rpc };
-    let mut last_reason = String::new();
-    loop {
-        let members = app.raft.metrics().borrow_watched().membership_config.clone();
-        let known = members.nodes().find(|(id, _)| **id == this.id).map(|(_, member)| member);
-        let Some(known) = known.filter(|known| **known != app.config.address) else { return };
-        match tell(app, &this, &members).await {
-            Ok(()) => {
-                let (http, rpc) = (&this.http, &this.rpc);
-                tracing::info!(http, rpc, "this node has moved, and the cluster knows it");
-                return;
-            }
-            Err(reason) if reason != last_reason => {
-                tracing::warn!(
-                    "this node has moved from --http {} --rpc {}, and the cluster does not know it \
-                     yet: {reason}",
-                    known.http,
-                    known.rpc
-                );
-                last_reason = reason;
-            }
-            Err(_) => {}
-        }
-        sleep(AGAIN).await;
-    }
-}
-
-/// Asks the leader to change the addresses of this node. The leader cannot reach it, so it may not
-/// know the leader: then it asks the other members.
-async fn tell(app: &App, this: &NodeAddress, members: &StoredMembership) -> Result<(), String> {
-    let change = Change::Add(this.clone());
-    if app.router.serves() {
-        let origin = Origin { reach: Reach::ThisNode, authority: Authority::Full, from: None };
-        let asked = app.router.ask(Ask::Change(change), LIMIT, origin).await;
-        return asked.map(|_| ()).map_err(|refusal| refusal.to_string());
-    }
-    let dialler = &app.members.dialler;
-    let mut reason = "there is no other member".to_owned();
-    for (id, member) in members.nodes().filter(|(id, _)| **id != this.id) {
-        let at = dialler.identity.addresses.of(*id, member).rpc;
-        match enter::ask(dialler, &at, change.clone(), LIMIT).await {
-            Ok(Ok(_)) => return Ok(()),
-            Ok(Err(refusal)) => reason = refusal.to_string(),
-            Err(error) => reason = format!("node {id} at {at}: {error}"),
-        }
-    }
-    Err(reason)
 }
 
 #[cfg(test)]

@@ -23,6 +23,7 @@ use crate::local;
 use crate::local::bound::Bound;
 use crate::membership::changes::Members;
 use crate::raft::roles::Roles;
+use crate::request::admitted::Admitted;
 use crate::request::budget::{Budget, Reservation, Reservations, overloaded};
 use crate::request::forward::Forwarder;
 use crate::request::logins::Login;
@@ -49,20 +50,6 @@ pub(crate) struct Router {
     /// Cancelled when the node stops, before it transfers leadership.
     pub(crate) stopping: CancellationToken,
     pub(crate) budget: Budget,
-}
-
-/// A request that was checked, with its memory and its deadlines.
-#[derive(Debug)]
-pub(crate) struct Admitted {
-    pub(crate) ask: Ask,
-    pub(crate) deadlines: Deadlines,
-    pub(crate) origin: Origin,
-    /// Whether the caller was authorized, because this node led when the request arrived (K4).
-    pub(crate) is_authorized: bool,
-    /// For the request and a small answer.
-    pub(crate) reservation: Reservation,
-    /// The command was already decided, but there was not enough memory for the answer.
-    pub(crate) has_run: bool,
 }
 
 /// An answer, and the memory that it takes until it is written.

@@ -7,8 +7,6 @@ use tenure_client::ClientTls;
 use tenure_state_machine::Invalid;
 use tenure_state_machine::access::Principal;
 
-use crate::init::Folder;
-
 /// The variable with the credential itself. It is no flag, because others can read the arguments of
 /// a process.
 const CREDENTIAL: &str = "TENURE_CREDENTIAL";
@@ -41,9 +39,9 @@ impl Access {
         Self { ca: Some(ca.to_owned()), credential_file: None }
     }
 
-    /// The access of the first admin of a cluster.
-    pub(crate) fn of(folder: &Folder) -> Self {
-        Self { ca: Some(folder.ca()), credential_file: Some(folder.credential()) }
+    /// The access with the CA and the credential in these files.
+    pub(crate) fn of(ca: PathBuf, credential: PathBuf) -> Self {
+        Self { ca: Some(ca), credential_file: Some(credential) }
     }
 
     /// Reads the files. `addresses` are those of the nodes: one with `https://` asks for TLS, too.

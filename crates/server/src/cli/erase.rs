@@ -12,7 +12,7 @@ use tenure_client::Client;
 use tenure_state_machine::{Invalid, Name};
 use tokio::time::sleep;
 
-use super::Connect;
+use super::connect::Connect;
 use super::output::{self, Format, Progress, say};
 use super::records::{Failure, Named};
 

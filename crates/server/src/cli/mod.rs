@@ -1,10 +1,10 @@
 //! The command line: all commands, and their exit codes.
 
-mod access;
+pub(crate) mod access;
 mod backup;
 mod cert;
 mod cluster;
-mod connect;
+pub(crate) mod connect;
 mod credential;
 pub(crate) mod durations;
 mod erase;
@@ -33,8 +33,6 @@ use clap::{CommandFactory as _, Parser, Subcommand};
 use crate::run::exec::{Become, become_command};
 use crate::run::watcher::{Watch, watch};
 use crate::{bench, chaos, config, demo, dev, doctor, init, man, replay, server};
-pub(crate) use access::{Access, Keys};
-pub(crate) use connect::Connect;
 use output::Format;
 
 /// A Raft-replicated lease store for linearizable duplicate suppression.

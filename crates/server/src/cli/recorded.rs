@@ -6,7 +6,7 @@ use tenure_api::{Code, ViewState, exit_code};
 use tenure_client::Consistency;
 use tenure_state_machine::Payload;
 
-use super::Connect;
+use super::connect::Connect;
 use super::output::{self, exit, say};
 use super::records::{Named, said_refusal};
 use crate::run::{ReadError, Run};

@@ -15,7 +15,7 @@ use tenure_state_machine::{
     self as machine, Attempt, Fingerprint, Holder, Invalid, Name, Payload, Token, command,
 };
 
-use super::Connect;
+use super::connect::Connect;
 use super::durations::Millis;
 use super::erase::{Erase, Forget};
 use super::output::{self, Format, say};

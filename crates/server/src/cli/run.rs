@@ -10,7 +10,7 @@ use tenure_api::Code;
 use tenure_state_machine::limits::{HOLDER_CHARS, LEASE_DEFAULT_MS, TTL_DEFAULT_MS};
 use tenure_state_machine::{Fingerprint, Invalid};
 
-use super::Connect;
+use super::connect::Connect;
 use super::durations::Millis;
 use super::output::{exit, say};
 use crate::run::{Job, OUTPUT_MAX, OnFailure, margin};

@@ -10,7 +10,7 @@ use tokio::net::TcpListener;
 use tokio::task::JoinSet;
 
 use super::Finding;
-use crate::cli::{Access, Keys};
+use crate::cli::access::{Access, Keys};
 use crate::config::{Config, Entrance};
 
 const PORT: &str = "port";

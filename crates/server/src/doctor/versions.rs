@@ -7,7 +7,8 @@ use tenure_state_machine::ClusterVersion;
 use tenure_storage::Survey;
 
 use super::Finding;
-use crate::cli::{Keys, http};
+use crate::cli::access::Keys;
+use crate::cli::http;
 use crate::config::{Config, Entrance};
 use crate::join;
 
