@@ -8,6 +8,8 @@
 //!   published only when it is being installed.
 //! - **S3** A replaced snapshot stays on disk until its last handle is dropped, so that it can be
 //!   streamed to the end.
+//! - **S4** The sender reads every record of a snapshot before the receiver installs it. The checksum
+//!   of a chunk covers only its way, so damage on one disk would spread to all others.
 
 use std::io;
 use std::path::{Path, PathBuf};

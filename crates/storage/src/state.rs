@@ -13,6 +13,7 @@
 
 use std::collections::BTreeSet;
 use std::io;
+use std::ops::ControlFlow;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, OnceLock};
 
@@ -28,7 +29,7 @@ use tenure_state_machine::{
 use tokio::sync::watch;
 use tokio::time::Instant;
 
-use crate::disk::{Database, Disk, Layout};
+use crate::disk::{Database, Disk, Family, Layout};
 use crate::fail::FailStop;
 use crate::log::LogStore;
 use crate::observe::{Observer, StateCounters};
@@ -338,15 +339,32 @@ impl StateStore {
         })
     }
 
-    /// Reads the records and the meta of a snapshot.
+    /// Reads all of a snapshot, so that the database compares its checksums (S4). Blocks.
+    ///
+    /// # Errors
+    /// If the disk fails. If the snapshot is damaged; then the node stops.
+    pub fn check_snapshot(&self, snapshot: &Snapshot) -> io::Result<()> {
+        self.read_snapshot(snapshot, |db, _| {
+            for family in [Family::Records, Family::Deadlines, Family::Meta] {
+                db.scan(family, &[], &mut |_, _| ControlFlow::Continue(()))?;
+            }
+            Ok(())
+        })
+    }
+
+    /// Reads the records and the meta of a snapshot. Damage stops the node, because the state shares
+    /// its files with the snapshot. Other errors may be those of the caller.
     pub(crate) fn read_snapshot<T>(
         &self,
         snapshot: &Snapshot,
         read: impl FnOnce(&dyn Database, Meta) -> io::Result<T>,
     ) -> io::Result<T> {
-        let db = self.shared.disk.open_checkpoint(snapshot.dir(), Layout::State)?;
-        let meta = Meta::read(&*db)?;
-        read(&*db, meta)
+        let db = self.shared.disk.open_checkpoint(snapshot.dir(), Layout::State);
+        let done = db.and_then(|db| read(&*db, Meta::read(&*db)?));
+        if done.as_ref().is_err_and(|error| error.kind() == io::ErrorKind::InvalidData) {
+            return self.shared.fail.guard("a snapshot could not be read", done);
+        }
+        done
     }
 
     /// Starts to receive a snapshot from another node.

@@ -281,6 +281,10 @@ impl Peer {
                 }
             }
         }
+        // S4 of the storage. This comes last, because the files are in the page cache now.
+        let checked =
+            self.dialler.identity.state.blocking(move |state| state.check_snapshot(&files));
+        checked.await.map_err(broken)?;
         let meta = Box::new((&snapshot.meta).into());
         let end = PeerMessage::SnapshotEnd { vote: vote.into(), meta };
         let PeerAnswer::Snapshot(vote) = self.call(SNAPSHOT_INSTALL, || end).await? else {

@@ -547,3 +547,22 @@ async fn an_installed_snapshot_contains_the_membership_and_the_removed_members()
     let (_, membership) = node.storage.state.clone().applied_state().await.unwrap();
     assert_eq!(membership, wanted);
 }
+
+#[tokio::test]
+async fn a_damaged_result_in_a_snapshot_stops_the_node_that_checks_it() {
+    let path = tempfile::tempdir().unwrap();
+    let node = Node::open_at(&Disk::real(), path.path()).unwrap();
+    node.apply(vec![completed(0)]).await.unwrap();
+    let snapshot = node.build().await.unwrap();
+    node.storage.state.check_snapshot(&snapshot).unwrap();
+
+    let blob = names(snapshot.dir()).into_iter().find(|name| name.ends_with(".blob")).unwrap();
+    let blob = snapshot.dir().join(blob);
+    let mut bytes = std::fs::read(&blob).unwrap();
+    let middle = bytes.len() / 2;
+    bytes[middle] ^= 1;
+    std::fs::write(&blob, bytes).unwrap();
+    node.storage.state.check_snapshot(&snapshot).unwrap_err();
+    let reason = node.storage.fail.reason().unwrap();
+    assert!(reason.starts_with("a snapshot could not be read: "), "{reason}");
+}
