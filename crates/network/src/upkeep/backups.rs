@@ -89,9 +89,10 @@ impl Backups {
     /// that has just started may be far behind. Without a leader, it applies everything that it
     /// knows to be committed: this backup may be the last one.
     async fn catch_up(&self) -> Result<(), Refusal> {
-        // A linearizable read of any record says how far the cluster has come.
-        let read =
-            Ask::Get { name: Name::new("any", "any")?, consistency: Consistency::Linearizable };
+        // A linearizable read says how far the cluster has come. No record has this name: for a
+        // COMPLETE one this node could answer by itself, from its old state.
+        let name = Name::new("any", &uuid::Uuid::now_v7().to_string())?;
+        let read = Ask::Get { name, consistency: Consistency::Linearizable };
         let origin = Origin { reach: Reach::Cluster, authority: Authority::Full, from: None };
         let committed = match self.router.ask(read, CATCH_UP, origin).await.map(|it| it.reply) {
             Ok(Reply::Record { at, .. }) => Some(at.index),
