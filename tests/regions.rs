@@ -94,6 +94,20 @@ async fn a_follower_does_not_answer_for_a_record_that_may_have_expired() {
     assert!(matches!(got, Err(NoAnswer::Refused(_))), "{got:?}");
 }
 
+#[tokio::test(flavor = "multi_thread")]
+async fn a_waiter_counts_once_when_its_follower_becomes_the_leader() {
+    let cluster = Cluster::start_with(options().with(|config| config.max_waiters = 1)).await;
+    let (leader, follower) = (cluster.leader().await, cluster.followers().await[0]);
+    let held = Acquire { lease_ms: 60_000, ..acquire("k") };
+    cluster.caller(leader).await.acquire(held, 0).await.unwrap();
+    let by_follower = cluster.caller(follower).await;
+    let waiter = tokio::spawn(async move { by_follower.wait(&name("k"), 3000).await });
+    cluster.waiters(leader, 1).await;
+    cluster.transfer(follower).await;
+    let (waited, _) = waiter.await.unwrap().unwrap();
+    assert!(matches!(waited, Waited::TimedOut { .. }), "{waited:?}");
+}
+
 /// Gets `k` until the node answers by itself. Returns the status.
 async fn local_status(http: &Http) -> u16 {
     eventually("the node answers by itself", async || {

@@ -217,9 +217,19 @@ impl Router {
     /// The request waits at the leader, and this node watches the record, too. If it knows the result
     /// first, the request to the leader is cancelled.
     async fn wait_from_afar(&self, admitted: &Admitted) -> Result<(Reply, Via), Refusal> {
+        let mut roles = self.roles.clone();
+        let leads = async { drop(roles.wait_for(|roles| roles.serves).await) };
+        let watched = async {
+            tokio::select! {
+                biased;
+                // The request waits here now. With its watcher it would count as two waiters.
+                () = leads => None,
+                reply = local::wait(&self.leader, &self.bound, admitted) => Some(reply),
+            }
+        };
         tokio::select! {
             biased;
-            reply = local::wait(&self.leader, &self.bound, admitted) => Ok((reply, Via::Local)),
+            Some(reply) = watched => Ok((reply, Via::Local)),
             reply = self.answer_as_leader(admitted) => Ok((reply?, self.via(Via::Forwarded))),
         }
     }
