@@ -641,6 +641,34 @@ async fn a_change_is_refused_if_no_majority_of_the_new_voters_answers() {
     write(&cluster, first, 10).await;
 }
 
+/// A change in two entries would stay half done, and the first two voters would both be needed.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_promotion_whose_caller_hangs_up_is_whole() {
+    let mut cluster = Cluster::start(2).await;
+    let (leader, other) = (cluster.leader().await, cluster.followers().await[0]);
+    cluster.join(3).await.unwrap();
+    cluster.links.delay(End::Node(leader), End::Node(other), ms(150));
+    let begun = eventually("node 3 is shown as a voter", async || {
+        (role_of(&cluster, leader, 3) == Some(MemberRole::Voter)).then_some(())
+    });
+    tokio::select! {
+        () = cluster.change(Change::Promote { id: 3, now: false }) => {}
+        () = begun => {}
+    }
+    cluster.links.heal();
+    eventually("the change is whole", async || {
+        let members = cluster.node(3).state().membership();
+        matches!(&members.membership().get_joint_config()[..], [voters] if voters.len() == 3)
+            .then_some(())
+    })
+    .await;
+    cluster.crash(other).await;
+    eventually("two of three voters go on", async || {
+        cluster.caller(3).await.acquire(acquire("k"), 0).await.ok()
+    })
+    .await;
+}
+
 async fn refused_for_now(cluster: &Cluster, change: Change, why: &str) {
     let leader = cluster.leader().await;
     let refused = cluster.caller(leader).await.change(change.clone()).await;

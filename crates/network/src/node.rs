@@ -53,7 +53,7 @@ use crate::security::Security;
 use crate::upkeep::audit::{Audit, AuditLog};
 use crate::upkeep::backups::Backups;
 use crate::upkeep::metrics::Metrics;
-use crate::upkeep::{leaderless, moved, silent, slow_disk, trim};
+use crate::upkeep::{joint, leaderless, moved, silent, slow_disk, trim};
 use tenure_transport::Listener;
 
 /// Timeout for a connection to a peer.
@@ -291,6 +291,7 @@ impl Node {
         self.spawn(trim::run(raft.clone(), log.clone(), Arc::clone(&leader.disk_full)));
         self.spawn(watch_disk(disk, config.min_free_disk, Arc::clone(&leader.disk_full)));
         self.spawn(slow_disk::run(log.clone(), members.clone(), config.clone()));
+        self.spawn(joint::run(members.clone()));
         self.spawn(recover(Arc::clone(&self.shared)));
         self.spawn(leaderless::run(Arc::clone(&self.shared)));
         self.spawn(silent::run(Arc::clone(&self.shared)));

@@ -3,6 +3,7 @@
 
 pub(crate) mod audit;
 pub(crate) mod backups;
+pub(crate) mod joint;
 pub(crate) mod leaderless;
 pub(crate) mod metrics;
 pub(crate) mod moved;
