@@ -155,8 +155,15 @@ impl Disk for RocksDisk {
         options.create_if_missing(false);
         // A checkpoint is read from its first record to its last, so let the kernel read ahead.
         options.set_advise_random_on_open(false);
-        let families = self.families(layout);
-        let db = DB::open_cf_descriptors_read_only(&options, dir, families, false);
+        let open = |options: &Options| {
+            DB::open_cf_descriptors_read_only(options, dir, self.families(layout), false)
+        };
+        let mut db = open(&options);
+        if db.is_err() && layout == Layout::Log && wal::ends_unsynced(self, dir)? {
+            // A reader may not cut the record off, so it stops before it.
+            options.set_wal_recovery_mode(DBRecoveryMode::PointInTime);
+            db = open(&options);
+        }
         Ok(Arc::new(Rocks { db: db.map_err(error)?, layout }))
     }
 

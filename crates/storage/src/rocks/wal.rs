@@ -61,6 +61,12 @@ pub(super) fn cut_unsynced(disk: &RocksDisk, dir: &Path) -> io::Result<bool> {
     Ok(is_cut)
 }
 
+/// Whether the newest log file in `dir` ends with a record that was not synced. Changes nothing.
+pub(super) fn ends_unsynced(disk: &RocksDisk, dir: &Path) -> io::Result<bool> {
+    let Some(path) = newest(disk, dir)? else { return Ok(false) };
+    Ok(unsynced_from(&mut File::open(path)?, true)?.is_some())
+}
+
 /// RocksDB's list of its files, in the format of a log. RocksDB syncs it before it uses a new
 /// entry.
 fn manifest(dir: &Path) -> Option<PathBuf> {

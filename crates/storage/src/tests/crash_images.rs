@@ -12,7 +12,7 @@ use tenure_state_machine::{Command, Complete, Entry, Name, Payload, Token};
 
 use super::generate::{Entries, Failing, Rng, normal, rng};
 use super::node::Node;
-use crate::{Disk, LogEntry};
+use crate::{Disk, LogEntry, survey};
 
 const BLOCK: usize = 4096;
 
@@ -122,6 +122,19 @@ async fn after_any_power_cut_the_log_opens_with_all_acknowledged_entries() {
             assert_eq!(node.entries(0, u64::MAX).await.unwrap(), cut.entries);
         }
     }
+}
+
+#[tokio::test]
+async fn a_survey_reads_what_a_power_cut_has_left_and_changes_nothing() {
+    let cut = Cut::new(&mut rng(0)).await;
+    let mut image = cut.wal.clone();
+    let kept = ((image.len() - 1) / BLOCK * BLOCK).max(cut.acknowledged);
+    image[kept..].fill(0);
+    let file = newest(cut.dir.path());
+    fs::write(&file, &image).unwrap();
+    let last = survey(&Disk::real(), cut.dir.path()).unwrap().last.unwrap();
+    assert_eq!(last.index, cut.entries[cut.entries.len() - 2].log_id.index);
+    assert!(fs::read(&file).unwrap() == image, "the file has changed");
 }
 
 /// Here the last entry was acknowledged. It may have as many zeros as an entry that was not.
