@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use tenure_api::frame::Change;
 use tenure_api::{MemberRole, NEXT_ID, NodeAddress, NodeRole, Refusal};
-use tenure_network::{Newcomer, Security};
+use tenure_network::{Newcomer, Security, StartError};
 use tenure_storage::Member;
 use tenure_tests::{
     Cluster, NoAnswer, Options, acquire, eventually, holds_for, release, token_of, within,
@@ -197,4 +197,39 @@ async fn a_removed_node_is_told() {
         let is_told = futures_util::FutureExt::now_or_never(cluster.node(id).removed()).is_some();
         assert!(!is_told, "node {id} is a member");
     }
+}
+
+/// Adds voters.
+async fn grow(cluster: &mut Cluster, ids: [u64; 2]) {
+    for id in ids {
+        cluster.join(id).await.unwrap();
+        cluster.settled().await;
+        cluster.change(Change::Promote { id, now: false }).await;
+    }
+    cluster.transfer(ids[0]).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_only_first_node_begins_no_second_cluster_after_it_has_lost_its_disk() {
+    let mut cluster = Cluster::start(1).await;
+    grow(&mut cluster, [2, 3]).await;
+    cluster.crash(1).await;
+    cluster.wipe(1);
+    cluster.configure(|config| config.alone_after = SOON);
+    let refused = cluster.try_restart(1).await;
+    assert!(matches!(refused, Err(StartError::NotAlone { id: 1 })), "{refused:?}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_first_node_that_has_lost_its_disk_does_not_wait_for_those_that_were_replaced() {
+    let mut cluster = Cluster::start(3).await;
+    grow(&mut cluster, [4, 5]).await;
+    for id in [2, 3] {
+        cluster.change(Change::Remove { id }).await;
+        cluster.crash(id).await;
+    }
+    cluster.crash(1).await;
+    cluster.wipe(1);
+    let refused = within(SOON, "the node is refused", cluster.try_restart(1)).await;
+    assert!(matches!(refused, Err(StartError::LostItsData { id: 1 })), "{refused:?}");
 }

@@ -76,6 +76,9 @@ pub struct Config {
     pub election_min: Duration,
     /// The longest such time. It is also the length of the leader's lease in openraft.
     pub election_max: Duration,
+    /// An empty node that is the only first one waits for so long before it begins a cluster. If it
+    /// has lost its disk, the members that have joined it call it meanwhile.
+    pub alone_after: Duration,
     /// A snapshot is taken after this many log entries. As many entries are kept behind a snapshot.
     pub snapshot_entries: u64,
     /// Time between two searches for purgeable records. Zero turns purging off.
@@ -118,6 +121,7 @@ impl Default for Config {
             heartbeat,
             election_min,
             election_max,
+            alone_after: Duration::ZERO,
             snapshot_entries: 50_000,
             purge_interval: Duration::from_millis(1000),
             request_timeout: Duration::from_millis(3000),

@@ -15,6 +15,15 @@ pub enum StartError {
         /// The id of the node.
         id: u64,
     },
+    /// The only first node has lost its data, and its cluster has other members by now.
+    #[error(
+        "node {id} was here before and lost its data, and its cluster goes on: call `tenure cluster \
+         replace {id}`, and start the node with --join URL instead of --bootstrap"
+    )]
+    NotAlone {
+        /// The id of the node.
+        id: u64,
+    },
     /// The cluster was restored or recovered since the list of its first nodes was made.
     #[error(
         "the cluster began again from a backup or from one disk, without node {id}: start it with \

@@ -355,10 +355,22 @@ impl Node {
                 let Member { http, rpc } = self.shared.config.address.clone();
                 enter::join(dialler, members, &NodeAddress { id, http, rpc }).await
             }
+            Admission::Bootstrap(members) if members.keys().all(|first| *first == id) => {
+                let outgrown = dialler.identity.has_outgrown(members);
+                match timeout(self.shared.config.alone_after, outgrown).await {
+                    Ok(()) => Err(StartError::NotAlone { id }),
+                    Err(_) => Ok(()),
+                }
+            }
             Admission::Bootstrap(members) => {
                 let others = members.iter().filter(|(other, _)| **other != id);
                 let others = others.map(|(other, member)| (*other, member.rpc.as_str()));
-                if enter::is_seen(dialler, others, id).await {
+                let was_here = tokio::select! {
+                    biased;
+                    is_seen = enter::is_seen(dialler, others, id) => is_seen,
+                    () = dialler.identity.has_outgrown(members) => true,
+                };
+                if was_here {
                     return Err(StartError::LostItsData { id });
                 }
                 // All others have greeted now.

@@ -552,6 +552,9 @@ fn network(config: &Config, descriptors: usize) -> tenure_network::Config {
         heartbeat: config.heartbeat,
         election_min: config.election_min,
         election_max: config.election_max,
+        // Members without a leader call when they stand for election. `tenure dev` need not wait,
+        // because its nodes end together.
+        alone_after: if config.exit_with_parent { Duration::ZERO } else { config.election_max * 2 },
         snapshot_entries: config.snapshot_entries,
         purge_interval: config.purge_interval,
         request_timeout: config.request_timeout,

@@ -23,7 +23,10 @@
 //!   earlier ones, and not what a caller says.
 //! - **D5** A node with an empty disk may take part in Raft only if its id was never seen to vote
 //!   or to acknowledge anything. Otherwise a voter that has lost its disk could vote twice. The
-//!   first nodes of a cluster ask each other, and begin when all have answered.
+//!   first nodes of a cluster ask each other, and begin when all have answered. Their list may be
+//!   out of date: the cluster has grown, or the others were replaced. So a first node also gives up
+//!   when it gets a call from or for a member that is not on the list. One that is alone on its
+//!   list first waits for such a call.
 //! - **D6** A node that joins later may ask any member, but the leader decides. The leader knows
 //!   every id that was ever used. If the id belongs to a member, the leader first asks all other
 //!   members.
@@ -52,6 +55,8 @@
 //!
 //! - Two disks that were last used by an earlier build have no incarnation. Only the cluster ids
 //!   can show that they belong to different clusters.
+//! - An empty node that is alone on its list begins a second cluster if no member reaches it while it
+//!   waits.
 //! - If exactly half of the voters are foreign, neither half is a majority. The two halves do not
 //!   talk to each other, and no node stops by itself.
 //! - Only the nodes that have counted the lost votes and acknowledgements can notice an older copy.
@@ -78,7 +83,7 @@ use tenure_state_machine::{
     ClusterVersion, Command, Founding, Incarnation, NameKey, Reached, Versions,
 };
 use tenure_storage::{FailStop, LogStore, Member, SeenVoters, StateStore, Storage};
-use tokio::sync::Notify;
+use tokio::sync::{Notify, watch};
 use tokio::time::{Instant, sleep};
 use tokio_util::sync::CancellationToken;
 
@@ -116,6 +121,9 @@ pub(crate) struct Identity {
     /// Notified when another node says that this one is behind what it has seen, or has another
     /// incarnation.
     recheck: Notify,
+    /// The last call of a member with an incarnation, before this node was admitted: the ids of the
+    /// caller and of the node that it wanted (D5).
+    last_call: watch::Sender<Option<[u64; 2]>>,
     /// Cancelled when this node has learned that it was removed (D9).
     pub(crate) removed: CancellationToken,
     /// The members that have answered with another incarnation since all were last asked.
@@ -149,6 +157,7 @@ impl Identity {
             fail: storage.fail.clone(),
             is_admitted: AtomicBool::new(false),
             recheck: Notify::new(),
+            last_call: watch::Sender::new(None),
             removed: CancellationToken::new(),
             foreign: Mutex::default(),
             has_met_successor: AtomicBool::new(false),
@@ -187,6 +196,9 @@ impl Identity {
         if let Role::Peer { node_id, called, founding, seen } = hello.role {
             if node_id == self.node_id {
                 return refused(format!("node {node_id} is this node itself"));
+            }
+            if founding.is_some() && !self.is_admitted() {
+                self.last_call.send_replace(Some([node_id, called]));
             }
             if let Err(error) = check_called(called, self.node_id) {
                 return refused(error.to_string());
@@ -331,6 +343,17 @@ impl Identity {
         let is_seen = self.seen.reached(id).is_some()
             || have_changed && members.voter_ids().any(|voter| voter == id);
         is_seen && !seeded(SeededBug::WipedNodeRejoins)
+    }
+
+    /// D5: returns when a call shows that the cluster has other members than the `first` ones.
+    pub(crate) async fn has_outgrown(&self, first: &BTreeMap<u64, Member>) {
+        let mut calls = self.last_call.subscribe();
+        let shows_it = |call: &Option<[u64; 2]>| {
+            let is_later = call.iter().flatten().any(|id| !first.contains_key(id));
+            is_later && !seeded(SeededBug::WipedNodeRejoins)
+        };
+        // The sender lives as long as this identity.
+        drop(calls.wait_for(shows_it).await);
     }
 
     /// The incarnation of this node's log, if it can no longer be overwritten.
