@@ -122,6 +122,8 @@ async fn a_member_that_is_away_is_named_until_it_has_applied_the_erase() {
     let one = json!({"scope": "test", "key": "a"});
     let (deleted, _, answer) = erase(&http, one.clone()).await;
     assert_eq!((deleted, &answer["pending"]), (1, &json!([away])));
+    // Another node at its address does not speak for it.
+    cluster.misdirect(away, cluster.leader().await);
     let (deleted, _, answer) = erase(&http, json!({"scope": "test", "all": true})).await;
     assert_eq!((deleted, &answer["pending"]), (2, &json!([away])));
 

@@ -14,6 +14,7 @@
 use std::time::Duration;
 
 use futures_util::future::join_all;
+use tenure_api::Member;
 use tenure_api::erase::{EraseFrom, EraseRequest, EraseWhat, Erased};
 use tenure_api::frame::{Ask, Consistency, Decided, Phase, Reply};
 use tenure_api::greeting::{Hello, Role};
@@ -231,7 +232,7 @@ async fn pending(members: &Members, scope: &str, index: u64, deadline: Instant) 
     let status = members.status();
     let others = status.members.iter().filter(|member| member.id != status.id);
     let asked = others.map(async |member| {
-        let applied = wait_until_applied(members, &member.rpc, scope, index);
+        let applied = wait_until_applied(members, member, scope, index);
         let has_applied = timeout_at(until, applied).await.unwrap_or(false);
         (!has_applied).then_some(member.id)
     });
@@ -239,12 +240,16 @@ async fn pending(members: &Members, scope: &str, index: u64, deadline: Instant) 
 }
 
 /// Returns whether a member has applied the log up to `index`. False if it does not answer.
-async fn wait_until_applied(members: &Members, address: &str, scope: &str, index: u64) -> bool {
+async fn wait_until_applied(members: &Members, member: &Member, scope: &str, index: u64) -> bool {
     let dialler = &members.dialler;
     let hello = Hello::new(Some(dialler.identity.cluster_id.clone()), Role::Client);
     let timeouts = DialTimeouts { connect: dialler.timeout, hello: dialler.timeout };
-    let dialled = Connection::dial(&*dialler.net, address, hello, timeouts).await;
+    let dialled = Connection::dial(&*dialler.net, &member.rpc, hello, timeouts).await;
     let Ok(connection) = dialled else { return false };
+    // Another node may have its address by now.
+    if connection.node_id() != member.id {
+        return false;
+    }
     // No record has this name. Any answer of the member's own state says how far it has come.
     let Ok(name) = Name::new(scope, &uuid::Uuid::now_v7().to_string()) else { return false };
     loop {
