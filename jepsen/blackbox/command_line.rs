@@ -630,7 +630,19 @@ fn a_node_that_has_lost_its_disk_gets_a_new_id_and_keeps_its_settings() {
     let expected: Vec<Value> = (1..=4_u64).filter(|id| *id != lost).map(Value::from).collect();
     assert_eq!(voters, expected);
 
+    // The doctor knows the node by its old settings, whether it runs or not.
+    let is_healthy = || {
+        let mut doctor = tenure(&["doctor", "-o", "json"]);
+        let (_, said) = json_of(&doctor.args(&node.command[2..]).output().unwrap());
+        let is_wrong = |finding: &Value| {
+            ["port", "data", "peer"].iter().any(|check| finding["check"] == *check)
+                && finding["verdict"] != "ok"
+        };
+        (!said["findings"].as_array().unwrap().iter().any(is_wrong)).then_some(())
+    };
+    eventually("the doctor is content with the node", STARTS, is_healthy);
     cluster.kill(lost);
+    eventually("the doctor is content with its data", STARTS, is_healthy);
     cluster.restart(lost);
     cluster.wait_ready();
     assert_eq!(http::get(&node.http, "/v1/cluster").unwrap().body()["id"], 4);

@@ -28,6 +28,7 @@ use serde_json::json;
 
 use crate::cli::output::{self, Format};
 use crate::config::{self, Config, MIN_FREE_DISK_BYTES};
+use crate::identify::known_as;
 
 /// How good a finding is.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize)]
@@ -106,13 +107,19 @@ async fn examine_node(config: &Config) -> Vec<Finding> {
             return findings;
         }
     };
-    let runs = ports::runs(config, &keys).await;
+    // With `--id auto`, and after `cluster replace`, a node has a larger id than its settings.
+    let is_own =
+        |id: &u64| *id == config.node.id || *id > config.node.id && data::is_in_use(config);
+    let running = ports::answering(config, &keys).await.filter(is_own);
+    let runs = running.is_some();
     findings.extend(ports::own(config, runs).await);
     let (data, stored) = data::examine(config, runs);
     findings.push(data);
     let status = versions::status(config, &keys, runs).await;
     findings.push(versions::examine(config, status.as_ref(), stored.as_ref()));
-    let peers = ports::Peers::of(config, status, stored);
+    let id = running.or(stored.as_ref().map(|stored| stored.identity.node_id));
+    let known = known_as(config, id.unwrap_or(config.node.id));
+    let peers = ports::Peers::of(&known, status, stored);
     findings.extend(peers.examine(&keys).await);
     findings
 }

@@ -344,7 +344,7 @@ pub fn open_as(
     let db = disk.files.open(&dir.join(LOG), Layout::Log).map_err(unusable)?;
     let identity = match read_meta::<Identity>(&*db, IDENTITY).map_err(unusable)? {
         Some(found) => {
-            let lost: Option<u64> = read_meta(&*db, LOST).map_err(unusable)?;
+            let lost = read_lost_id(&*db).map_err(unusable)?;
             let wanted = if lost == Some(node_id) { found.node_id } else { node_id };
             check(dir, found, wanted, cluster_id)?
         }
@@ -391,7 +391,7 @@ pub fn hand_over(disk: &Disk, dir: &Path, node_id: u64) -> Result<(), OpenError>
         let (found, wanted) = (identity.node_id, node_id);
         return Err(OpenError::OtherNode { dir: dir.to_owned(), found, wanted });
     }
-    let lost: Option<u64> = read_meta(&*db, LOST).map_err(unusable)?;
+    let lost = read_lost_id(&*db).map_err(unusable)?;
     let seal = |error: EncodeError| unusable(io::Error::other(error));
     let mut batch = Batch::default();
     let lost = codec::seal(VERSION, &lost.unwrap_or(identity.node_id)).map_err(seal)?;
@@ -399,6 +399,11 @@ pub fn hand_over(disk: &Disk, dir: &Path, node_id: u64) -> Result<(), OpenError>
     let identity = codec::seal(VERSION, &Identity { node_id, ..identity }).map_err(seal)?;
     batch.put(Family::Meta, IDENTITY, identity);
     db.write(batch, Durability::Synced).map_err(unusable)
+}
+
+/// The id that the node had when it lost its disk, if it got another one.
+pub(crate) fn read_lost_id(log: &dyn Database) -> io::Result<Option<u64>> {
+    read_meta(log, LOST)
 }
 
 /// The owner of a data directory, from its log.

@@ -16,7 +16,9 @@ use crate::backup::{self, Begin, BeginError, Begun, MemberSaved, Reader};
 use crate::disk::{Disk as Files, Layout};
 use crate::encoded::{LogId, Vote};
 use crate::log::{LogStore, Surveyed};
-use crate::open::{Disk, Identity, LOG, OpenError, SNAPSHOTS, STATE, Storage, open, read_identity};
+use crate::open::{
+    Disk, Identity, LOG, OpenError, SNAPSHOTS, STATE, Storage, open, read_identity, read_lost_id,
+};
 use crate::snapshot::Snapshot;
 use crate::state::{Meta, StateStore, newest_generation};
 
@@ -28,6 +30,8 @@ const SCRATCH: &str = "recovering";
 pub struct Survey {
     /// The node and the cluster that it belongs to.
     pub identity: Identity,
+    /// The id that the node had when it lost its disk. Its settings may still say that one.
+    pub lost_id: Option<u64>,
     /// The cluster's incarnation. None if the node has not applied one.
     pub incarnation: Option<Incarnation>,
     /// The last entry of the log. None if it never had one.
@@ -83,6 +87,7 @@ pub fn survey(disk: &Disk, dir: &Path) -> Result<Survey, OpenError> {
     let meta = Meta::read(&*state).map_err(unusable)?;
     Ok(Survey {
         identity,
+        lost_id: read_lost_id(&*log).map_err(unusable)?,
         incarnation: meta.founding.map(|founding| founding.incarnation),
         last,
         applied: meta.applied.map(Into::into),

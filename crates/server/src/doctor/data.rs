@@ -1,6 +1,7 @@
 //! Whether the data directory is this node's, and whole.
 
-use tenure_storage::{Disk, Survey, survey};
+use tenure_api::NEXT_ID;
+use tenure_storage::{Disk, OpenError, Survey, survey};
 
 use super::Finding;
 use crate::config::{Config, Entrance};
@@ -28,6 +29,11 @@ pub(super) fn examine(config: &Config, runs: bool) -> (Finding, Option<Survey>) 
     }
 }
 
+/// Whether a node runs on the data directory.
+pub(super) fn is_in_use(config: &Config) -> bool {
+    matches!(survey(&Disk::real(), &config.data_dir), Err(OpenError::InUse { .. }))
+}
+
 fn new_node(config: &Config) -> Finding {
     let dir = config.data_dir.display();
     match config.entrance {
@@ -46,7 +52,7 @@ fn judge(config: &Config, survey: &Survey) -> Finding {
     let (dir, wanted) = (config.data_dir.display(), config.node.id);
     let (id, cluster_id) = (survey.identity.node_id, &survey.identity.cluster_id);
     let advice = "name the node's own --data-dir";
-    if id != wanted {
+    if id != wanted && wanted != NEXT_ID && survey.lost_id != Some(wanted) {
         let found = format!("{dir} belongs to node {id}, not to node {wanted}");
         return Finding::problem(CHECK, found, advice);
     }

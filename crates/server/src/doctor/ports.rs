@@ -37,10 +37,10 @@ async fn greet(
     Connection::dial(net, address, hello, DialTimeouts::default()).await
 }
 
-/// Whether the node runs: at its own address, it answers by its id.
-pub(super) async fn runs(config: &Config, keys: &Keys) -> bool {
+/// The id of the node that answers at the address of this one.
+pub(super) async fn answering(config: &Config, keys: &Keys) -> Option<u64> {
     let greeted = greet(keys, &config.node.rpc, config.cluster_id.clone()).await;
-    greeted.is_ok_and(|connection| connection.node_id() == config.node.id)
+    greeted.ok().map(|connection| connection.node_id())
 }
 
 /// The two ports of the node.
@@ -78,6 +78,9 @@ pub(super) struct Peers {
     peers: Vec<(Option<u64>, String)>,
     /// Whether the cluster may only begin, so that some nodes may not have been started yet.
     begins: bool,
+    /// The largest id in the settings, if the peers are from there. A node with a larger one has
+    /// replaced a first node.
+    last_first: Option<u64>,
 }
 
 impl Peers {
@@ -107,8 +110,9 @@ impl Peers {
             }
             (None, None, Entrance::None) => Vec::new(),
         };
+        let last_first = peers.iter().filter_map(|(id, _)| *id).max().filter(|_| begins);
         peers.retain(|(id, _)| *id != Some(config.node.id));
-        Self { cluster_id, peers, begins }
+        Self { cluster_id, peers, begins, last_first }
     }
 
     /// Greets all of them at once.
@@ -118,6 +122,9 @@ impl Peers {
             let (keys, cluster_id) = (keys.clone(), self.cluster_id.clone());
             greeting.spawn(async move {
                 let greeted = greet(&keys, &address, cluster_id).await;
+                let found = greeted.as_ref().ok().map(|connection| connection.node_id());
+                let is_replaced = self.last_first.is_some_and(|last| found > Some(last));
+                let id = id.filter(|_| !is_replaced);
                 (place, judge(id, &address, greeted, self.begins))
             });
         }
