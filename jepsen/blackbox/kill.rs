@@ -4,6 +4,9 @@
 //! The load is a workload of `jepsen/run`. A run also fails if it has tested too little. The seed
 //! is printed, and a failed run prints the path of its history. `TENURE_JEPSEN_KILLS` is the number
 //! of random kills, 10 by default.
+//!
+//! A rolling upgrade has the same load and checks. `TENURE_OLD_BIN` is the older build: see
+//! `scripts/upgrade-test`. Without it, this build pretends to know one version less.
 #![allow(
     clippy::unwrap_used,
     clippy::expect_used,
@@ -13,20 +16,24 @@
     reason = "tests say by a panic that they failed, and by a line what they did"
 )]
 
+use std::collections::BTreeMap;
 use std::sync::{Arc, RwLock};
 use std::time::Duration;
 
 use rand::rngs::StdRng;
-use rand::seq::IndexedRandom as _;
+use rand::seq::{IndexedRandom as _, SliceRandom as _};
 use rand::{RngExt as _, SeedableRng as _};
+use rustix::process::Signal;
 use serde_json::json;
 use tenure_checkers::floors;
 use tenure_checkers::history::{History, keep};
 use tenure_jepsen::cluster::{Cluster, READY_WITHIN};
 use tenure_jepsen::http::{self, Connection};
 use tenure_jepsen::problem::assert_problem;
+use tenure_jepsen::process::output;
 use tenure_jepsen::workload::{Load, Workload};
 use tenure_jepsen::{eventually, seed};
+use tenure_state_machine::ClusterVersion;
 
 /// Threads that send requests.
 const WORKERS: u64 = 8;
@@ -44,7 +51,11 @@ struct Run {
 
 impl Run {
     fn start(workload: Workload, seed: u64) -> Self {
-        let (cluster, history) = (Cluster::start(), Arc::new(History::default()));
+        Self::on(Cluster::start(), workload, seed)
+    }
+
+    fn on(cluster: Cluster, workload: Workload, seed: u64) -> Self {
+        let history = Arc::new(History::default());
         let nodes = cluster.nodes().iter().map(|node| node.http.clone()).collect();
         let endpoints = Arc::new(RwLock::new(nodes));
         let load = Load::start(workload, Arc::clone(&history), endpoints, WORKERS, seed);
@@ -56,6 +67,29 @@ impl Run {
         let wanted = self.load.acknowledged() + more;
         eventually("clients are answered", READY_WITHIN, || {
             (self.load.acknowledged() >= wanted).then_some(())
+        });
+    }
+
+    /// Stops a node as a service manager does, and starts it with another command. Then it leads for
+    /// a while, so that the others get its entries, and it takes a snapshot.
+    fn install(&mut self, id: u64, command: Vec<String>) {
+        let mut process = self.cluster.take(id);
+        process.signal(Signal::TERM);
+        assert_eq!(process.ends_within(READY_WITHIN).code(), Some(0));
+        self.wait_for_answers(BETWEEN);
+        self.cluster.set_command(id, command);
+        self.cluster.restart(id);
+        self.cluster.wait_ready();
+        self.operate(id, "/v1/cluster/transfer", &json!({ "to": id }));
+        self.wait_for_answers(BETWEEN / 3);
+        self.operate(id, "/v1/cluster/snapshot", &json!({}));
+    }
+
+    /// Repeats a request of an operator until a node accepts it.
+    fn operate(&self, id: u64, path: &str, body: &serde_json::Value) {
+        let node = &self.cluster.node(id).http;
+        eventually(path, READY_WITHIN, || {
+            (http::post(node, path, body).status == 200).then_some(())
         });
     }
 
@@ -284,4 +318,78 @@ fn a_command_that_is_proposed_but_not_committed_in_time_has_an_unknown_outcome()
     let held = http::get(&node, "/v1/scopes/quorum/keys/free").unwrap().body();
     assert!(held["holder"] == "unknown" || held["code"] == "absent", "{held}");
     cluster.assert_sound();
+}
+
+/// The command of a node, for the older build.
+fn older(command: &[String]) -> Vec<String> {
+    let mut command = command.to_vec();
+    match std::env::var("TENURE_OLD_BIN") {
+        Ok(binary) => command[0] = binary,
+        Err(_) => command.push(format!("--pretend-version={}", ClusterVersion::NEWEST.0 - 1)),
+    }
+    command
+}
+
+/// Saves a backup through a node, and restores it.
+fn assert_restorable(node: &str) {
+    let directory = tempfile::tempdir().unwrap();
+    let (file, data) = (directory.path().join("backup"), directory.path().join("data"));
+    let (file, data) = (file.to_str().unwrap(), data.to_str().unwrap());
+    let saved = output(&["backup", "save", file, "--endpoints", node]);
+    assert!(saved.status.success(), "{saved:?}");
+    let mut restore = vec!["restore", file, "--data-dir", data, "--old-cluster-stopped"];
+    restore.extend(["--id=1", "--http=127.0.0.1:1", "--rpc=127.0.0.1:2"]);
+    let restored = output(&restore);
+    assert!(restored.status.success(), "{restored:?}");
+}
+
+#[test]
+fn a_rolling_upgrade_with_a_step_back_gives_no_wrong_answer() {
+    let seed = seed("upgrade");
+    // With a short log, a node that was stopped needs a snapshot of the other build.
+    let mut cluster = Cluster::with(3, &[("TENURE_SNAPSHOT_ENTRIES", "20")]);
+    let new: BTreeMap<u64, Vec<String>> =
+        cluster.nodes().iter().map(|node| (node.id, node.command.clone())).collect();
+    // `tenure dev` has begun with the newest version, so the older build begins again.
+    for id in 1..=3 {
+        cluster.kill(id);
+        std::fs::remove_dir_all(&cluster.node(id).data_dir).unwrap();
+    }
+    for (id, command) in &new {
+        cluster.set_command(*id, older(command));
+        cluster.restart(*id);
+    }
+    cluster.wait_ready();
+    let mut order = [1_u64, 2, 3];
+    order.shuffle(&mut StdRng::seed_from_u64(seed));
+    let [first, second, last] = order;
+    let node = cluster.node(first).http.clone();
+    let version = || http::get(&node, "/v1/cluster").unwrap().body()["cluster_version"].clone();
+    let mut run = Run::on(cluster, Workload::Dedup, seed);
+    run.wait_for_answers(BETWEEN);
+    let before = version();
+    // A real older build may have the same version.
+    let is_raised = before != ClusterVersion::NEWEST.0;
+
+    for (id, is_new) in [(first, true), (second, true), (second, false), (last, true)] {
+        run.install(id, if is_new { new[&id].clone() } else { older(&new[&id]) });
+        assert_restorable(&node);
+        let early = http::post(&node, "/v1/cluster/finalize", &json!({}));
+        assert!(early.status != 200 || !is_raised, "an older build is still a member");
+    }
+    run.install(second, new[&second].clone());
+    assert_eq!(version(), before);
+    // A request of version 3. It finds no record, so the history stays complete.
+    let erase = json!({ "scope": "unused", "all": true });
+    if before.as_u64() < Some(3) {
+        eventually("a new request is refused", READY_WITHIN, || {
+            let answer = http::post(&node, "/v1/erase", &erase);
+            (answer.body()["code"] == "version_not_finalized").then_some(())
+        });
+    }
+    run.operate(first, "/v1/cluster/finalize", &json!({}));
+    run.operate(first, "/v1/erase", &erase);
+    run.wait_for_answers(BETWEEN);
+    assert_restorable(&node);
+    run.finish(&[("completions", 20), ("replays", 40), ("fail-overs", 3)]);
 }

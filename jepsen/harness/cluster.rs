@@ -318,6 +318,14 @@ impl Cluster {
         node.pid = pid;
     }
 
+    /// Changes the command with which a node is restarted.
+    ///
+    /// # Panics
+    /// When there is no such node.
+    pub fn set_command(&mut self, id: u64, command: Vec<String>) {
+        self.nodes.iter_mut().find(|node| node.id == id).unwrap().command = command;
+    }
+
     /// Gives the process of a restarted node to the caller, who wants to see how it ends. The node
     /// counts as down from now on.
     ///
