@@ -1,5 +1,5 @@
-//! A secured cluster, made by the commands of README.md and of crates/SECURITY.md. `curl` and
-//! `openssl` are the outside witnesses.
+//! A secured cluster, made by the commands of README.md, crates/SECURITY.md and crates/RUNBOOK.md.
+//! `curl` and `openssl` are the outside witnesses.
 //!
 //! The commands run as they are written. Each machine that they name is a directory: `ssh` runs a
 //! command there, and `scp` copies to it. Only the addresses differ, because all nodes are on
@@ -30,8 +30,9 @@ use tenure_jepsen::secured::Secured;
 /// Time limit for each event that a test waits for.
 const SOON: Duration = Duration::from_secs(60);
 
-/// `ssh HOST COMMAND`: runs the command in the directory of the host.
-const SSH: &str = r#"cd "$MACHINES/$1" && shift && exec sh -c "$*""#;
+/// `ssh HOST COMMAND`: runs the command in the directory of the host. The operator's credential is not
+/// there.
+const SSH: &str = r#"unset TENURE_CREDENTIAL_FILE; cd "$MACHINES/$1" && shift && exec sh -c "$*""#;
 
 /// `scp [-r] FILE.. HOST:PATH`.
 const SCP: &str = r#"
@@ -44,6 +45,16 @@ const TENURE: &str = r#"
 [ "$1" = server ] || exec "$TENURE_REAL" "$@"
 echo $$ > pid
 exec "$TENURE_REAL" "$@" --exit-with-parent < "$MACHINES/alive" >> log 2>&1"#;
+
+/// `systemctl start|stop|restart tenure`, with `Restart=on-failure` for as long as the test runs.
+const SYSTEMCTL: &str = r#"
+runs() { [ -s pid ] && [ -e "/proc/$(cat pid)/exe" ]; }
+if [ "$1" != start ] && runs; then
+  kill "$(cat pid)"
+  while runs; do sleep 0.05; done
+fi
+[ "$1" = stop ] || runs && exit 0
+until tenure server --config node-*/tenure.toml || [ ! -p "$MACHINES/alive" ]; do sleep 1; done &"#;
 
 /// The machines that the documents speak of: 10.0.0.1 and so on, and the operator's own.
 struct Machines {
@@ -60,7 +71,9 @@ impl Machines {
         for name in ["bin", "own", "10.0.0.1", "10.0.0.2", "10.0.0.3", "10.0.0.4"] {
             fs::create_dir(path(name)).unwrap();
         }
-        for (name, script) in [("ssh", SSH), ("scp", SCP), ("tenure", TENURE)] {
+        for (name, script) in
+            [("ssh", SSH), ("scp", SCP), ("tenure", TENURE), ("systemctl", SYSTEMCTL)]
+        {
             let file = path("bin").join(name);
             fs::write(&file, format!("#!/bin/sh\n{script}\n")).unwrap();
             fs::set_permissions(&file, fs::Permissions::from_mode(0o755)).unwrap();
@@ -413,4 +426,47 @@ fn new_certificates_that_do_not_fit_are_refused_and_the_old_ones_stay() {
         machines.log(1).contains("new certificates are refused").then_some(())
     });
     assert_eq!(machines.curl(1, "/livez", "").unwrap().0, 200);
+}
+
+/// Each heading of the runbook, and the commands that bring its symptom about.
+const SYMPTOMS: [(&str, &str); 10] = [
+    ("There is no leader", "stop 2; stop 3"),
+    ("A disk is almost full", ""),
+    ("A certificate has expired", "stop 1; ssh 10.0.0.1 rm node-1/node.crt"),
+    ("A clock is wrong", ""),
+    ("A new build is out", ""),
+    ("Somebody asks to be erased", "tenure run --scope mail --key alice/1 -- true"),
+    ("The last backup is old", ""),
+    ("A node has lost its disk", "tenure cluster transfer 1; lose 3; missed 3"),
+    ("A majority of the disks is lost", "lose 2; lose 3"),
+    ("All disks are lost", "lose 1"),
+];
+
+/// The functions that [`SYMPTOMS`] call.
+const MISHAPS: &str = r#"
+stop() { ssh 10.0.0.$1 systemctl stop tenure; }
+lose() { stop $1; ssh 10.0.0.$1 rm -r node-$1/data; }
+missed() { timeout 60 sh -c "until tenure cluster status | grep 'node $1 has been'; do sleep 0.2; done"; }
+"#;
+
+#[test]
+fn a_result_outlives_every_page_of_the_runbook() {
+    let machines = Machines::new();
+    machines.start();
+    let (runbook, access) = (document("crates/RUNBOOK.md"), access());
+    assert_eq!(runbook.matches("\n## ").count(), SYMPTOMS.len());
+    let send = format!("{access}tenure run --scope mail --key order-1 -- echo sent");
+    machines.run(&send);
+    for (heading, symptom) in SYMPTOMS {
+        let steps = blocks(&runbook, &format!("## {heading}")).concat();
+        machines.run(&format!("{access}{MISHAPS}{symptom}\n{steps}"));
+        let last = if heading.ends_with(" lost") { 1 } else { 3 };
+        for id in 1..=last {
+            eventually(heading, SOON, || {
+                (machines.curl(id, "/readyz", "")?.0 == 200).then_some(())
+            });
+        }
+        let printed = machines.run(&format!("{send} twice"));
+        assert_eq!(printed.lines().next(), Some("sent"), "{heading}: {printed}");
+    }
 }
