@@ -348,3 +348,39 @@ fn a_backup_whose_end_cannot_be_written_is_an_error() {
     let output = save.stdout(fs::File::create("/dev/full").unwrap()).output().unwrap();
     assert_eq!(output.status.code(), Some(1), "{output:?}");
 }
+
+/// The answer of a node to `GET /v1/cluster`.
+fn cluster(id: u64, role: &str, members: &serde_json::Value) -> (u16, String) {
+    let status = json!({
+        "cluster_id": "c", "incarnation": null, "id": id, "role": role, "leader": null,
+        "term": 1, "last_index": 1, "committed_index": 1, "applied_index": 1,
+        "snapshot_index": null, "clock_ms": 1, "cluster_version": 1,
+        "version": {"build": "0", "min": 1, "max": 1}, "members": members,
+    });
+    (200, status.to_string())
+}
+
+#[test]
+fn a_backup_is_not_taken_from_a_follower_that_is_cut_off() {
+    let address = node(|cut_off| {
+        let members = |leader: &str, silent_ms: u64| {
+            json!([
+                {"id": 1, "http": cut_off, "rpc": "", "role": "voter", "silent_ms": silent_ms},
+                {"id": 2, "http": leader, "rpc": "", "role": "leader"},
+            ])
+        };
+        let leader =
+            node(|own| vec![cluster(2, "leader", &members(own, 60_000)), (200, "new".to_owned())]);
+        vec![cluster(1, "follower", &members(&leader, 0)), (200, "old".to_owned())]
+    });
+    let output = output(&["backup", "save", "-", "--endpoints", &address]);
+    assert_eq!(output.stdout, b"new", "{output:?}");
+}
+
+#[test]
+fn a_backup_is_saved_through_a_forwarded_port() {
+    let members = json!([{"id": 1, "http": "127.0.0.1:1", "rpc": "", "role": "leader"}]);
+    let address = node(|_| vec![cluster(1, "leader", &members), (200, "all".to_owned())]);
+    let output = output(&["backup", "save", "-", "--endpoints", &address]);
+    assert_eq!(output.stdout, b"all", "{output:?}");
+}

@@ -11,7 +11,7 @@ use anyhow::{Context as _, anyhow, ensure};
 use hyper::Method;
 use serde_json::json;
 use tempfile::NamedTempFile;
-use tenure_api::{ClusterStatus, Code, MemberRole, SILENT_MS};
+use tenure_api::{ClusterStatus, Code, MemberRole, NodeRole, SILENT_MS};
 use tenure_state_machine::{Name, State};
 use tenure_storage::backup::{Reader, Summary};
 
@@ -307,11 +307,41 @@ async fn nodes(endpoints: &[String], keys: &Keys) -> anyhow::Result<Vec<String>>
     let mut last = anyhow!("no endpoint is given");
     for endpoint in endpoints {
         match status(endpoint, keys).await {
-            Ok(status) => return Ok(in_order(status)),
+            Ok((seen, asked)) => {
+                let mut nodes = in_order(by_leader(seen, keys).await);
+                // Behind a forwarded port, the addresses that the nodes tell lead nowhere.
+                if !nodes.contains(&asked) {
+                    nodes.push(asked);
+                }
+                return Ok(nodes);
+            }
             Err(error) => last = error,
         }
     }
     Err(last)
+}
+
+/// The same cluster from the view of its leader, if that answers. Only the leader knows which
+/// follower is cut off, and has an old state.
+async fn by_leader(seen: ClusterStatus, keys: &Keys) -> ClusterStatus {
+    if seen.role == NodeRole::Leader {
+        return seen;
+    }
+    let leader = seen.leader.as_ref().map(|leader| leader.id);
+    for member in &seen.members {
+        if member.id != seen.id
+            && leader.is_none_or(|leader| leader == member.id)
+            && let Ok((theirs, _)) = status(&member.http, keys).await
+            && theirs.role == NodeRole::Leader
+            && theirs.cluster_id == seen.cluster_id
+        {
+            return theirs;
+        }
+    }
+    if leader.is_none() {
+        say("tenure: no leader answers, so the backup may lack acknowledged results");
+    }
+    seen
 }
 
 fn in_order(status: ClusterStatus) -> Vec<String> {
@@ -325,20 +355,26 @@ fn in_order(status: ClusterStatus) -> Vec<String> {
     members.into_iter().map(|member| member.http).filter(|http| !http.is_empty()).collect()
 }
 
-async fn status(endpoint: &str, keys: &Keys) -> anyhow::Result<ClusterStatus> {
+/// The cluster from the view of a node, and the HTTP address at which that has answered.
+async fn status(endpoint: &str, keys: &Keys) -> anyhow::Result<(ClusterStatus, String)> {
     let client = http::Client::new(keys.clone());
     let ask = async |address: &str| {
         client.request(address, Method::GET, "/v1/cluster", None, STATUS).await
     };
+    let mut asked = endpoint.to_owned();
     let answer = match ask(endpoint).await {
-        Err(HttpError::Http { .. }) => ask(&http_address(keys, endpoint).await?).await,
+        Err(HttpError::Http { .. }) => {
+            asked = http_address(keys, endpoint).await?;
+            ask(&asked).await
+        }
         answer => answer,
     };
     let answer = answer?;
     if answer.status != 200 {
         return Err(Refused { node: endpoint.to_owned(), problem: answer }.into());
     }
-    serde_json::from_slice(&answer.body).with_context(|| format!("{endpoint} is no node of ours"))
+    let seen = serde_json::from_slice::<ClusterStatus>(&answer.body);
+    Ok((seen.with_context(|| format!("{endpoint} is no node of ours"))?, asked))
 }
 
 #[cfg(test)]
@@ -366,7 +402,7 @@ mod tests {
             cluster_id: "c".into(),
             incarnation: None,
             id: 1,
-            role: tenure_api::NodeRole::Leader,
+            role: NodeRole::Leader,
             leader: None,
             term: 1,
             members,
