@@ -8,6 +8,7 @@ use std::time::Duration;
 use tenure_api::frame::Change;
 use tenure_api::{MemberRole, NEXT_ID, NodeAddress, NodeRole, Refusal};
 use tenure_network::{Newcomer, Security, StartError};
+use tenure_state_machine::limits::TOKEN_MAX;
 use tenure_storage::Member;
 use tenure_tests::{
     Cluster, NoAnswer, Options, acquire, eventually, holds_for, release, token_of, within,
@@ -173,6 +174,9 @@ async fn the_cluster_draws_an_id_that_was_never_used() {
     assert_eq!(newcomer(&cluster, &seventh).draw_id().await.unwrap(), 8);
     let members = cluster.node(cluster.leader().await).status().members;
     assert!(members.iter().any(|member| (member.id, member.role) == (8, MemberRole::Learner)));
+
+    cluster.change(Change::Add(NodeAddress { id: TOKEN_MAX, ..at(5) })).await;
+    assert!(newcomer(&cluster, &at(7)).draw_id().await.is_err());
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -13,6 +13,7 @@ use tenure_api::greeting::Build;
 use tenure_api::{
     ClusterStatus, Member as MemberStatus, MemberRole, NEXT_ID, NodeAddress, NodeRole, Refusal,
 };
+use tenure_state_machine::limits::TOKEN_MAX;
 use tenure_state_machine::placement::{PlacementChange, Preference, Region};
 use tenure_state_machine::seeded::{SeededBug, seeded};
 use tenure_state_machine::{ClusterVersion, Command};
@@ -125,6 +126,10 @@ impl Members {
                 used.max().unwrap_or_default() + 1
             }
         };
+        // No request could name such a member, so it could never be removed.
+        if id > TOKEN_MAX {
+            return Err(invalid("id", "the largest id was used: give one that is free"));
+        }
         // This also commits an earlier entry with this id.
         self.add_learner(&NodeAddress { id, ..node.clone() }, deadline).await
     }
