@@ -20,7 +20,7 @@ use std::time::Duration;
 use rand::RngExt as _;
 use serde_json::{Value, json};
 use tenure_client::{Client, Leased};
-use tenure_jepsen::process::tenure;
+use tenure_jepsen::process::{binary, tenure};
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep};
 
@@ -205,4 +205,26 @@ fn what_cannot_be_run_or_read_is_one_line_and_not_tested() {
         chaos(&["--effects", broken.to_str().unwrap(), "--", "sh", "-c", &write])
             .contains("line 1")
     );
+}
+
+/// The verdict on a script that is over at once. In it, `$0` is `tenure`.
+fn verdict_on(script: &str) -> Value {
+    let directory = tempfile::tempdir().unwrap();
+    let mut command = tenure(&["-o", "json", "chaos", "--seconds", "1", "--faults", "repeat"]);
+    command.current_dir(directory.path()).stdout(Stdio::piped());
+    command.args(["--effects", "effects", "--", "sh", "-c", script]).arg(binary());
+    let output = command.output().unwrap();
+    serde_json::from_slice(&output.stdout).unwrap_or_else(|_| panic!("no verdict: {output:?}"))
+}
+
+/// A script that runs one action with these flags. Its effect has this token.
+fn one_effect(flags: &str, token: &str) -> String {
+    let line = format!(r#"{{\"scope\":\"s\",\"key\":\"k\",\"token\":{token}}}"#);
+    format!(r#""$0" run --scope s --key k {flags} -- sh -c 'echo "{line}" >>"$TENURE_EFFECTS"'"#)
+}
+
+#[test]
+fn an_effect_with_a_token_that_no_holder_had_is_wrong() {
+    let verdict = verdict_on(&one_effect("", "0"));
+    assert_eq!((&verdict["effects"], &verdict["wrong"]), (&json!(1), &json!(1)), "{verdict}");
 }

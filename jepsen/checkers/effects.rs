@@ -5,7 +5,7 @@
 //! back. If a holder dies between its effect and its `complete`, the next holder has the effect
 //! again, with a larger token. No lease store can prevent that, so it is *repeated* and not wrong.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 /// An effect that the sink has accepted.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -56,8 +56,8 @@ pub enum Finding {
         /// The token that completed it.
         token: u64,
     },
-    /// There is an effect that the record does not explain: there is no record, or its last holder
-    /// came before the effect's.
+    /// There is an effect that the record does not explain: there is no record, its last holder
+    /// came before the effect's, or none of its holders had this token.
     Unexplained {
         /// The token of the effect.
         token: u64,
@@ -91,9 +91,13 @@ impl Finding {
 pub type Name = (String, String);
 
 /// Judges all effects, in the order in which the sink has accepted them. At most one finding for
-/// each record: the worst.
+/// each record: the worst. `held` has the tokens of all holders of each record.
 #[must_use]
-pub fn judge(effects: &[Effect], left: &BTreeMap<Name, Left>) -> BTreeMap<Name, Finding> {
+pub fn judge(
+    effects: &[Effect],
+    left: &BTreeMap<Name, Left>,
+    held: &BTreeSet<(Name, u64)>,
+) -> BTreeMap<Name, Finding> {
     let mut tokens: BTreeMap<Name, Vec<u64>> = BTreeMap::new();
     for name in left.keys() {
         tokens.entry(name.clone()).or_default();
@@ -102,7 +106,10 @@ pub fn judge(effects: &[Effect], left: &BTreeMap<Name, Left>) -> BTreeMap<Name, 
         tokens.entry((scope.clone(), key.clone())).or_default().push(*token);
     }
     let found = tokens.into_iter().filter_map(|(name, tokens)| {
-        let finding = judge_one(&tokens, left.get(&name).copied())?;
+        let finding = match tokens.iter().find(|token| !held.contains(&(name.clone(), **token))) {
+            Some(token) => Finding::Unexplained { token: *token },
+            None => judge_one(&tokens, left.get(&name).copied())?,
+        };
         Some((name, finding))
     });
     found.collect()
@@ -139,7 +146,8 @@ mod tests {
             |token: &u64| Effect { scope: "s".to_owned(), key: "k".to_owned(), token: *token };
         let effects: Vec<Effect> = tokens.iter().map(effect).collect();
         let left = left.map(|left| (name(), left)).into_iter().collect();
-        judge(&effects, &left).remove(&name())
+        let held = (5..=8).map(|token| (name(), token)).collect();
+        judge(&effects, &left, &held).remove(&name())
     }
 
     #[test]
@@ -167,6 +175,7 @@ mod tests {
         assert_eq!(found(&[5, 7, 5], left), Some(back));
         assert_eq!(found(&[], left), Some(Finding::NoEffect { token: 7 }));
         assert_eq!(found(&[8], left), Some(Finding::Unexplained { token: 8 }));
+        assert_eq!(found(&[1], left), Some(Finding::Unexplained { token: 1 }));
         assert_eq!(found(&[8], None), Some(Finding::Unexplained { token: 8 }));
     }
 }

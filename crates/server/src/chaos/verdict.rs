@@ -45,7 +45,7 @@ impl Verdict {
 /// Prints the verdict and writes the pages. Returns the exit code.
 pub(super) fn tell(args: &Args, format: Format, ended: &Ended) -> anyhow::Result<ExitCode> {
     let effects: Vec<_> = ended.effects.iter().map(|written| written.effect.clone()).collect();
-    let found = judge(&effects, &ended.left);
+    let found = judge(&effects, &ended.left, &held(ended));
     let (wrong, repeated): (BTreeMap<_, _>, BTreeMap<_, _>) =
         found.into_iter().partition(|(_, finding)| finding.is_wrong());
     let counts = Counts::of(ended);
@@ -84,6 +84,18 @@ pub(super) fn tell(args: &Args, format: Format, ended: &Ended) -> anyhow::Result
     }
     output::object(format, &summary.to_string())?;
     Ok(output::exit(verdict.exit()))
+}
+
+/// The tokens that the service has sent or heard, each with its record.
+fn held(ended: &Ended) -> BTreeSet<(Name, u64)> {
+    let mut held = BTreeSet::new();
+    for one in &ended.exchanges {
+        let heard = one.heard.as_ref().and_then(|heard| heard.token);
+        if let Some(token) = one.token.or(heard) {
+            held.insert(((one.scope.clone(), one.key.clone()), token));
+        }
+    }
+    held
 }
 
 /// How often something happened that a program has to survive.
