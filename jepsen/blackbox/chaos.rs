@@ -228,3 +228,9 @@ fn an_effect_with_a_token_that_no_holder_had_is_wrong() {
     let verdict = verdict_on(&one_effect("", "0"));
     assert_eq!((&verdict["effects"], &verdict["wrong"]), (&json!(1), &json!(1)), "{verdict}");
 }
+
+#[test]
+fn a_record_that_has_expired_still_explains_its_effect() {
+    let verdict = verdict_on(&one_effect("--ttl 1ms", "$TENURE_TOKEN"));
+    assert_eq!((&verdict["effects"], &verdict["wrong"]), (&json!(1), &json!(0)), "{verdict}");
+}

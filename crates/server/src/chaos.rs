@@ -23,7 +23,7 @@ use std::time::Duration;
 use anyhow::Context as _;
 use tenure_checkers::effects::{Left, Name};
 use tenure_client::{Client, Consistency, ViewState};
-use tenure_testing::{Behind, Exchange, Front};
+use tenure_testing::{Behind, Exchange, Front, Operation};
 use tokio::time::{Instant, timeout};
 
 use crate::cli::output::{self, Format, say};
@@ -199,7 +199,8 @@ async fn start() -> anyhow::Result<(Front, LocalCluster)> {
     Err(last.context("no ports")?).context("no free ports were found")
 }
 
-/// What the cluster has in the end, for each record that was asked for or had an effect.
+/// What the cluster has in the end, for each record that was asked for or had an effect. For
+/// one that has expired, it is what the service has heard last.
 async fn left(
     cluster: &LocalCluster,
     exchanges: &[Exchange],
@@ -212,7 +213,7 @@ async fn left(
     let endpoints = cluster.nodes().iter().map(|node| above(&node.rpc, PORTS / 2));
     let endpoints = endpoints.collect::<anyhow::Result<Vec<_>>>()?;
     let client = Client::builder().endpoints(endpoints).timeout(FINISH).build()?;
-    let mut left = BTreeMap::new();
+    let mut left = last_heard(exchanges);
     for (scope, key) in names {
         let Ok(name) = tenure_client::Name::new(&scope, &key) else { continue };
         let (view, _) = client.get(&name, Consistency::Linearizable).await?;
@@ -225,4 +226,33 @@ async fn left(
         left.insert((scope, key), found);
     }
     Ok(left)
+}
+
+/// For each record, the last holder that has not released it.
+fn last_heard(exchanges: &[Exchange]) -> BTreeMap<Name, Left> {
+    let mut holders: BTreeMap<(Name, u64), Left> = BTreeMap::new();
+    for one in exchanges {
+        let heard = one.heard.as_ref();
+        let Some(token) = one.token.or(heard.and_then(|heard| heard.token)) else { continue };
+        let holder = ((one.scope.clone(), one.key.clone()), token);
+        let held = Left::InProgress { token };
+        match heard.map(|heard| heard.word.as_str()) {
+            Some("acquired") => {
+                holders.entry(holder).or_insert(held);
+            }
+            Some("completed" | "already_complete") if one.operation == Operation::Complete => {
+                holders.insert(holder, Left::Complete { token });
+            }
+            _ if one.operation == Operation::Release && holders.get(&holder) == Some(&held) => {
+                holders.remove(&holder);
+            }
+            _ => {}
+        }
+    }
+    let mut last = BTreeMap::new();
+    // In the order of their tokens, so the last holder stays.
+    for ((name, _), left) in holders {
+        last.insert(name, left);
+    }
+    last
 }
