@@ -62,7 +62,7 @@ pub enum Finding {
         /// The token of the effect.
         token: u64,
     },
-    /// Several holders had their effect one after the other, under rising tokens.
+    /// The record had several effects, under tokens that never went back.
     Repeated {
         /// Their tokens.
         tokens: Vec<u64>,
@@ -130,10 +130,8 @@ fn judge_one(tokens: &[u64], left: Option<Left>) -> Option<Finding> {
     if left.is_none_or(|left| left.token() < last) {
         return Some(Finding::Unexplained { token: last });
     }
-    // A sink may write the same effect twice under one token: that is the same holder.
-    let mut holders = tokens.to_vec();
-    holders.dedup();
-    (holders.len() > 1).then_some(Finding::Repeated { tokens: holders })
+    // Also under one token: an attempt that resumes has it again, and a replay names it.
+    (tokens.len() > 1).then(|| Finding::Repeated { tokens: tokens.to_vec() })
 }
 
 #[cfg(test)]
@@ -153,7 +151,6 @@ mod tests {
     #[test]
     fn one_effect_of_the_holder_that_completed_is_right() {
         assert_eq!(found(&[7], Some(Left::Complete { token: 7 })), None);
-        assert_eq!(found(&[7, 7], Some(Left::Complete { token: 7 })), None);
         assert_eq!(found(&[], Some(Left::InProgress { token: 7 })), None);
     }
 
@@ -165,6 +162,12 @@ mod tests {
         // The second one died before its effect, or its effect is still to come.
         assert_eq!(found(&[5], Some(Left::Complete { token: 7 })), None);
         assert_eq!(found(&[5], Some(Left::InProgress { token: 5 })), None);
+    }
+
+    #[test]
+    fn two_effects_under_one_token_are_repeated() {
+        let repeated = Finding::Repeated { tokens: vec![7, 7] };
+        assert_eq!(found(&[7, 7], Some(Left::Complete { token: 7 })), Some(repeated));
     }
 
     #[test]

@@ -232,7 +232,7 @@ fn title(finding: &Finding) -> String {
             format!("an effect with token {token} that no record explains")
         }
         Finding::Repeated { tokens } => {
-            format!("{} effects, under rising tokens {tokens:?}", tokens.len())
+            format!("{} effects, under the tokens {tokens:?}", tokens.len())
         }
     }
 }
