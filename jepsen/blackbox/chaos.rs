@@ -234,3 +234,11 @@ fn a_record_that_has_expired_still_explains_its_effect() {
     let verdict = verdict_on(&one_effect("--ttl 1ms", "$TENURE_TOKEN"));
     assert_eq!((&verdict["effects"], &verdict["wrong"]), (&json!(1), &json!(0)), "{verdict}");
 }
+
+#[test]
+fn a_service_that_does_nothing_or_fails_is_not_tested() {
+    let verdict = verdict_on("exit 3");
+    assert_eq!(verdict["verdict"], "not tested");
+    let why = verdict["not_tested"].to_string();
+    assert!(why.contains("no effect") && why.contains("CMD has failed"), "{why}");
+}

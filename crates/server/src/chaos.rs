@@ -86,6 +86,8 @@ struct Ended {
     started: Instant,
     faults: Vec<faults::Entry>,
     lost_answers: u64,
+    /// Whether the service has ended by itself, with another exit code than 0.
+    has_failed: bool,
     exchanges: Vec<Exchange>,
     effects: Vec<sink::Written>,
     left: BTreeMap<Name, Left>,
@@ -150,24 +152,30 @@ async fn play(args: &Args, effects: &Path) -> anyhow::Result<Ended> {
         never = &mut follow => match never {},
     }
     let finishing = async {
-        if timeout(FINISH, faults.child.ended()).await.is_err() {
+        let has_finished = timeout(FINISH, faults.child.ended()).await.is_ok();
+        if !has_finished {
             say(format_args!("CMD has not finished within {FINISH:?}: it is stopped"));
             faults.child.stop(GRACE).await;
         }
+        has_finished
     };
-    tokio::select! {
-        () = finishing => {}
+    let has_finished = tokio::select! {
+        has_finished = finishing => has_finished,
         never = &mut follow => match never {},
-    }
+    };
     let Faults { front, cluster, child, entries, mut exchanges, lost_answers, .. } = faults;
-    if let (None, _) = child.result().await.map_err(|error| Unusable(error.to_string()))? {
-        say("CMD was killed before it had finished");
+    let (code, _) = child.result().await.map_err(|error| Unusable(error.to_string()))?;
+    match code {
+        None => say("CMD was killed before it had finished"),
+        Some(0) => {}
+        Some(code) => say(format_args!("CMD has exited with {code}")),
     }
+    let has_failed = has_finished && code != Some(0);
     let effects = sink.read(started)?;
     exchanges.extend(front.take_exchanges());
     let left = left(&cluster, &exchanges, &effects).await?;
     cluster.stop(std::future::pending()).await;
-    Ok(Ended { seed, started, faults: entries, lost_answers, exchanges, effects, left })
+    Ok(Ended { seed, started, faults: entries, lost_answers, has_failed, exchanges, effects, left })
 }
 
 /// Starts three nodes and the ports before them, on free ports.

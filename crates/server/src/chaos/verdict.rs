@@ -49,7 +49,16 @@ pub(super) fn tell(args: &Args, format: Format, ended: &Ended) -> anyhow::Result
     let (wrong, repeated): (BTreeMap<_, _>, BTreeMap<_, _>) =
         found.into_iter().partition(|(_, finding)| finding.is_wrong());
     let counts = Counts::of(ended);
-    let missing = counts.missing(&args.faults);
+    let mut missing = counts.missing(&args.faults);
+    if effects.is_empty() {
+        missing.push("there was no effect: let CMD write each to the file in TENURE_EFFECTS");
+    }
+    if ended.faults.is_empty() {
+        missing.push("there was no fault: let CMD work for as long as --seconds");
+    }
+    if ended.has_failed {
+        missing.push("CMD has failed: let it go on after an error, and exit with 0");
+    }
     let is_wrong = !wrong.is_empty() || args.exactly_once && !repeated.is_empty();
     let verdict = match (is_wrong, missing.is_empty()) {
         (true, _) => Verdict::Invalid,
@@ -81,6 +90,7 @@ pub(super) fn tell(args: &Args, format: Format, ended: &Ended) -> anyhow::Result
     });
     if let (Format::Json, Value::Object(members)) = (format, &mut summary) {
         members.insert("findings".to_owned(), Value::Array(told));
+        members.insert("not_tested".to_owned(), json!(missing));
     }
     output::object(format, &summary.to_string())?;
     Ok(output::exit(verdict.exit()))
