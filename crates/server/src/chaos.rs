@@ -155,8 +155,9 @@ async fn play(args: &Args, effects: &Path) -> anyhow::Result<Ended> {
         let has_finished = timeout(FINISH, faults.child.ended()).await.is_ok();
         if !has_finished {
             say(format_args!("CMD has not finished within {FINISH:?}: it is stopped"));
-            faults.child.stop(GRACE).await;
         }
+        // Also after its end: it may have left processes in the background.
+        faults.child.stop(GRACE).await;
         has_finished
     };
     let has_finished = tokio::select! {
