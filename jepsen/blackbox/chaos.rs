@@ -200,6 +200,8 @@ fn what_cannot_be_run_or_read_is_one_line_and_not_tested() {
     };
     assert!(chaos(&["--", "/no/such/command"]).contains("command not found"));
     assert!(chaos(&["--effects", used.to_str().unwrap(), "--", "true"]).contains("another run"));
+    let folder = directory.path().to_str().unwrap();
+    assert!(chaos(&["--effects", folder, "--", "true"]).contains("no plain file"));
     let write = format!("echo nonsense >{}", broken.display());
     assert!(
         chaos(&["--effects", broken.to_str().unwrap(), "--", "sh", "-c", &write])
@@ -249,4 +251,16 @@ fn no_process_of_the_service_outlives_the_run() {
     verdict_on(&format!("sleep 60 >/dev/null 2>&1 & echo $! >{}", file.path().display()));
     let pid = std::fs::read_to_string(file.path()).unwrap();
     assert!(!std::path::Path::new("/proc").join(pid.trim()).exists(), "{pid} still runs");
+}
+
+#[test]
+fn a_service_finds_the_file_for_its_effects_from_any_directory() {
+    let script = format!("mkdir app && cd app && {}", one_effect("", "$TENURE_TOKEN"));
+    assert_eq!(verdict_on(&script)["effects"], 1);
+}
+
+#[test]
+fn a_failure_of_the_run_itself_is_no_verdict_on_the_service() {
+    let output = tenure(&["chaos", "--", "true"]).env("TMPDIR", "/no/such/folder").output();
+    assert_eq!(output.unwrap().status.code(), Some(2));
 }

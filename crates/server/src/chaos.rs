@@ -95,23 +95,24 @@ struct Ended {
 
 /// Runs the service under faults. Returns the exit code.
 pub(crate) async fn run(args: Args, format: Format) -> anyhow::Result<ExitCode> {
+    // Elsewhere an error exits with 1. Here that would say that the service is wrong.
+    Ok(Box::pin(play_and_tell(&args, format)).await.unwrap_or_else(|error| {
+        say(format_args!("tenure: {error:#}"));
+        output::exit(NOT_TESTED)
+    }))
+}
+
+async fn play_and_tell(args: &Args, format: Format) -> anyhow::Result<ExitCode> {
     let mut stop = Stop::new()?;
     let directory = tempfile::tempdir().context("cannot make a temporary directory")?;
     let effects = args.effects.clone().unwrap_or_else(|| directory.path().join("effects.jsonl"));
+    // The service may change its directory.
+    let effects = std::path::absolute(effects).context("cannot find the file for the effects")?;
     let ended = tokio::select! {
-        ended = play(&args, &effects) => ended,
+        ended = play(args, &effects) => ended,
         () = stop.asked() => Err(Unusable("stopped: nothing is known".to_owned()).into()),
     };
-    match ended {
-        Ok(ended) => verdict::tell(&args, format, &ended),
-        Err(error) => match error.downcast::<Unusable>() {
-            Ok(Unusable(why)) => {
-                say(format_args!("tenure: {why}"));
-                Ok(output::exit(NOT_TESTED))
-            }
-            Err(error) => Err(error),
-        },
-    }
+    verdict::tell(args, format, &ended?)
 }
 
 /// The command or the file with the effects cannot be used.
