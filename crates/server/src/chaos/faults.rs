@@ -179,7 +179,7 @@ impl Faults {
                 self.child.pause();
                 sleep(pause).await;
                 self.child.resume();
-                format!("CMD for {pause:?}, longer than its lease of {lease:?}")
+                format!("CMD for {pause:?}, with a lease of {lease:?}")
             }
         }))
     }

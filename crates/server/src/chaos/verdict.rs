@@ -79,6 +79,9 @@ pub(super) fn tell(args: &Args, format: Format, ended: &Ended) -> anyhow::Result
         told.push(json!({"scope": name.0, "key": name.1, "what": story.title,
             "is_wrong": finding.is_wrong(), "story": story.lines(), "page": page}));
     }
+    if !told.is_empty() {
+        say(format_args!("each finding has a page with its timeline in {}", args.report.display()));
+    }
     for why in &missing {
         say(format_args!("not tested: {why}"));
     }

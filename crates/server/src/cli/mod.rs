@@ -173,6 +173,9 @@ enum Command {
     /// Starts three nodes, and CMD with TENURE_ENDPOINTS and TENURE_HTTP. Faults come and go on a
     /// schedule that is drawn from the seed. Then CMD may finish. Its sink has written a line of
     /// JSON to FILE (TENURE_EFFECTS) for each effect: {"scope": .., "key": .., "token": ..}.
+    ///
+    /// CMD makes its own load: it delivers each key to several workers, with leases of a few
+    /// seconds. If it has not ended a minute after the last fault, it is stopped.
     #[command(after_help = chaos::EXIT_CODES)]
     Chaos(chaos::Args),
     /// Measure the throughput and latency of a cluster
