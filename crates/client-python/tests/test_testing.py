@@ -106,3 +106,15 @@ def test_a_mistake_is_told(tenure_cluster: Cluster) -> None:
         tenure_cluster.answer("tired", "complete")
     with pytest.raises(ValueError, match="needs a cluster of 3 nodes"):
         tenure_cluster.crash_leader()
+
+
+def test_the_environment_of_another_cluster_does_not_count(
+    tenure_cluster: Cluster, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setenv("TENURE_CA", "/production/ca.crt")
+    monkeypatch.setenv("TENURE_CREDENTIAL_FILE", "/production/admin.credential")
+    monkeypatch.setenv("http_proxy", "http://127.0.0.1:1")
+    monkeypatch.setenv("no_proxy", "")
+    with tenure_cluster.client() as client:
+        assert isinstance(client.acquire("mail", "order-1"), Acquired)
+    tenure_cluster.advance(1)

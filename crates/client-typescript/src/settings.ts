@@ -117,7 +117,7 @@ function findCredential(options: ClientOptions): string | undefined {
 
 function findCertificates(options: ClientOptions): string | undefined {
   const ca = options.ca ?? variable("TENURE_CA");
-  if (ca === undefined) {
+  if (!ca) {
     return undefined;
   }
   const text = ca.includes("-----BEGIN") ? ca : readFile(ca, "ca");

@@ -98,7 +98,8 @@ export class TestCluster implements AsyncDisposable {
 
   /** A client of this cluster. */
   client(options: ClientOptions = {}): Client {
-    return new Client(this.endpoints, options);
+    // A CA or a credential in the environment is for another cluster.
+    return new Client(this.endpoints, { ca: "", credential: "", ...options });
   }
 
   /**

@@ -108,6 +108,16 @@ test("each port of a node is an endpoint", async () => {
   }
 });
 
+test("a cluster for tests ignores the environment of another cluster", async (context) => {
+  await using cluster = await startTestCluster();
+  const before = process.env;
+  context.after(() => {
+    process.env = before;
+  });
+  process.env = { ...before, TENURE_CA: "/production/ca.crt", TENURE_CREDENTIAL: "tnr_a_b" };
+  assert.equal((await cluster.client().acquire("mail", "order-1")).outcome, "acquired");
+});
+
 test("an RPC port leads to the HTTP port", async () => {
   const { listener, seen } = granting();
   const http = await address(createHttp(listener));

@@ -52,7 +52,7 @@ class Settings:
         if not endpoints:
             raise InvalidArgument("give some, or set TENURE_ENDPOINTS", "endpoints")
         secret = find_credential(credential, credential_file)
-        ca = ca or os.environ.get("TENURE_CA")
+        ca = (os.environ.get("TENURE_CA") if ca is None else ca) or None
         is_secured = bool(tls or ca or secret)
         route = Route(
             endpoints,

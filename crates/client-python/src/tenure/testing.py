@@ -85,6 +85,8 @@ class Cluster:
 
     def client(self, **settings: Any) -> Client:
         """A client of this cluster. The settings are those of :class:`tenure.Client`."""
+        # A CA or a credential in the environment is for another cluster.
+        settings = {"ca": "", "credential": "", **settings}
         return Client(self.endpoints, **settings)
 
     def advance(self, by: Seconds) -> int:
@@ -160,8 +162,10 @@ class Cluster:
             method=method,
             data=None if body is None else json.dumps(body).encode(),
         )
+        # A proxy from the environment does not reach this machine's loopback.
+        direct = urllib.request.build_opener(urllib.request.ProxyHandler({}))
         try:
-            with urllib.request.urlopen(request, timeout=ANSWER) as answer:  # noqa: S310
+            with direct.open(request, timeout=ANSWER) as answer:
                 return json.load(answer)
         except urllib.error.HTTPError as error:
             with error:
