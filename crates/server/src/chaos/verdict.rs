@@ -222,8 +222,9 @@ impl Story {
 
     fn lines(&self) -> Vec<String> {
         let line = |row: &Row| {
-            let Row { who, from, what, came, .. } = row;
-            format!("{:9.3} s  {who:12} {what}: {came}", *from as f64 / 1e9)
+            let Row { who, from, until, what, came, .. } = row;
+            let (from, until) = (*from as f64 / 1e9, *until as f64 / 1e9);
+            format!("{from:9.3} to {until:7.3} s  {who:12} {what}: {came}")
         };
         self.rows.iter().map(line).collect()
     }
