@@ -77,6 +77,9 @@ fn the_command_line_moves_the_time_and_makes_faults() {
 
     let alone = cluster.run(&["test", "leader", "crash"]);
     assert_eq!(alone.status.code(), Some(2), "{alone:?}");
+    let unknown = output(&["test", "fault", "answer", "tired", "--endpoints", &cluster.rpc]);
+    let said = String::from_utf8_lossy(&unknown.stderr);
+    assert_eq!((unknown.status.code(), said.lines().count()), (Some(2), 1), "{unknown:?}");
     cluster.dev.signal(Signal::TERM);
     assert_eq!(cluster.dev.ends_within(END).code(), Some(0));
 }

@@ -198,6 +198,15 @@ impl Args {
                 say("tenure: this cluster is not for tests: start one with `tenure dev --test`");
                 Ok(output::exit(Code::NotFound.row().exit))
             }
+            Ok(answer)
+                if answer.status == Code::InvalidArgument.row().status
+                    && format != Format::Json =>
+            {
+                let problem: Value = serde_json::from_slice(&answer.body).unwrap_or_default();
+                let detail = problem.get("detail").and_then(Value::as_str);
+                say(format_args!("tenure: {}", detail.unwrap_or("the call is not valid")));
+                Ok(output::exit(Code::InvalidArgument.row().exit))
+            }
             Ok(answer) => nodes::print(format, &answer),
             Err(code) => Ok(code),
         }
