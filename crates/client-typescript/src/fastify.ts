@@ -11,7 +11,8 @@ import type { IncomingMessage, ServerResponse } from "node:http";
 
 import type { Client } from "./client.js";
 import { Gate, type IdempotencyOptions, type MaybePrincipal, Running } from "./idempotency/gate.js";
-import { guard } from "./idempotency/node.js";
+import { answer, guard } from "./idempotency/node.js";
+import type { Reply } from "./idempotency/stored.js";
 import type { Lease } from "./lease.js";
 
 export type { IdempotencyOptions, MaybePrincipal };
@@ -26,12 +27,13 @@ export interface FastifyReply {
   readonly raw: ServerResponse;
   code(status: number): unknown;
   header(name: string, value: string): unknown;
+  hijack(): unknown;
   send(body: Uint8Array): unknown;
 }
 
 /** The hook of {@link idempotency}, for `preParsing`. */
 export interface FastifyIdempotency<R> {
-  (request: R, reply: FastifyReply): Promise<undefined>;
+  (request: R, reply: FastifyReply, payload: unknown, next: (error?: Error) => void): void;
   /** Starts no more handlers. Resolves when all running ones have ended and are recorded. */
   drain(): Promise<void>;
   /** The name of the record of a principal's key. */
@@ -57,19 +59,38 @@ export function idempotency<R extends FastifyRequest>(
   options: IdempotencyOptions = {},
 ): FastifyIdempotency<R> {
   const gate = new Gate(client, service, options);
-  const hook = async (request: R, reply: FastifyReply): Promise<undefined> => {
+  const run = async (request: R, reply: FastifyReply, next: () => void) => {
     const admitted = await guard(gate, request.raw, reply.raw, () => principal(request));
     if (admitted instanceof Running) {
       leases.set(request, admitted.lease);
     } else if (admitted !== "pass") {
-      reply.code(admitted.status);
-      admitted.fields.forEach(([name, value]) => reply.header(name, value));
-      reply.send(Buffer.from(admitted.body));
+      send(reply, admitted);
+      return;
     }
-    return undefined;
+    next();
+  };
+  // The hook must not be async. Fastify would go on to the handler unless the answer is written
+  // already, and any `onSend` hook may delay that.
+  const hook = (request: R, reply: FastifyReply, _: unknown, next: (error?: Error) => void) => {
+    run(request, reply, next).catch((error: unknown) => {
+      next(error instanceof Error ? error : new Error(String(error)));
+    });
   };
   return Object.assign(hook, {
     drain: () => gate.drain(),
     nameOf: (account: string, key: string) => gate.nameOf(account, key),
   });
+}
+
+/** Answers in the handler's place. */
+function send(reply: FastifyReply, given: Reply): void {
+  if (given.fields.some(([name]) => name === "idempotent-replayed")) {
+    // The `onSend` hooks have changed this response before it was stored.
+    reply.hijack();
+    answer(reply.raw, given);
+    return;
+  }
+  reply.code(given.status);
+  given.fields.forEach(([name, value]) => reply.header(name, value));
+  reply.send(Buffer.from(given.body));
 }

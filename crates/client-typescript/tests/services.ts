@@ -174,7 +174,7 @@ export interface Answered {
 }
 
 /** Sends a request. By default it is always the same one, with the same key. */
-export async function ask(service: Service, asked: Asked = {}): Promise<Answered> {
+export async function ask(service: Pick<Service, "port">, asked: Asked = {}): Promise<Answered> {
   const { account = "ada", body = "500", keys = ['"k"'], method = "POST" } = asked;
   const request = httpRequest({
     method,

@@ -1,0 +1,62 @@
+/** Tests of the middleware beside the hooks and habits of services. A scripted node answers. */
+
+import assert from "node:assert/strict";
+import type { AddressInfo } from "node:net";
+import { type TestContext, test } from "node:test";
+import { setImmediate } from "node:timers/promises";
+
+import fastify, { type FastifyInstance } from "fastify";
+
+import * as forFastify from "../src/fastify.js";
+import { ACQUIRED, IN_PROGRESS, Node, REPLAY, respond } from "./scripted.js";
+import { ask } from "./services.js";
+
+/** A node with one record. It replays what it was completed with. */
+function remembering(): Node {
+  const node = new Node();
+  node.answers["/v1/acquire"] = () => {
+    const [first] = node.bodies("/v1/complete");
+    const payload = { type: null, ...(first?.["payload"] as object) };
+    return respond(200, first === undefined ? ACQUIRED : { ...REPLAY, payload });
+  };
+  return node;
+}
+
+function guarded(node: Node): FastifyInstance {
+  const hook = forFastify.idempotency(node.client(), "payments", () => "ada");
+  return fastify().addHook("preParsing", hook);
+}
+
+async function listen(context: TestContext, app: FastifyInstance): Promise<AddressInfo> {
+  await app.listen({ port: 0, host: "127.0.0.1" });
+  context.after(() => app.close());
+  return app.server.address() as AddressInfo;
+}
+
+test("fastify runs no handler for a duplicate while a hook delays its answer", async (context) => {
+  const node = remembering();
+  const app = guarded(node);
+  let runs = 0;
+  app.addHook("onSend", (_request, _reply, payload) => setImmediate(payload));
+  app.post("/payments", () => `paid ${String((runs += 1))}`);
+  const service = await listen(context, app);
+  assert.equal((await ask(service)).body, "paid 1");
+  assert.equal((await ask(service)).body, "paid 1");
+  assert.equal(runs, 1);
+  node.steps.push(respond(409, IN_PROGRESS));
+  assert.equal((await ask(service)).status, 409);
+  assert.equal((await ask(service, { keys: [] })).status, 400);
+  assert.equal(runs, 1);
+});
+
+test("fastify replays a response as it was sent", async (context) => {
+  const app = guarded(remembering());
+  app.addHook("onSend", (_request, _reply, payload, done) => {
+    done(null, `[${String(payload)}]`);
+  });
+  app.post("/payments", (_, reply) => reply.header("link", ["<a>", "<b>"]).send("paid"));
+  const service = await listen(context, app);
+  for (const { body, headers } of [await ask(service), await ask(service)]) {
+    assert.deepEqual([body, headers["link"]], ["[paid]", "<a>, <b>"]);
+  }
+});
