@@ -60,3 +60,27 @@ test("fastify replays a response as it was sent", async (context) => {
     assert.deepEqual([body, headers["link"]], ["[paid]", "<a>, <b>"]);
   }
 });
+
+test("fastify runs no handler after a later hook has refused the request", async (context) => {
+  const app = guarded(remembering());
+  let runs = 0;
+  app.addHook("preHandler", async (_, reply) => {
+    await setImmediate();
+    reply.code(403).send("not yours");
+  });
+  app.post("/payments", () => `paid ${String((runs += 1))}`);
+  const { body, status } = await ask(await listen(context, app));
+  assert.deepEqual([status, body, runs], [403, "not yours", 0]);
+});
+
+test("a second answer of a handler does not change the first", async (context) => {
+  const app = guarded(remembering());
+  app.post("/payments", (_, reply) => {
+    reply.hijack();
+    reply.raw.end("paid");
+    reply.raw.statusCode = 500;
+    reply.raw.end("failed");
+  });
+  const { body, status } = await ask(await listen(context, app));
+  assert.deepEqual([status, body], [200, "paid"]);
+});

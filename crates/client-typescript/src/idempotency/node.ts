@@ -198,6 +198,11 @@ class HeldResponse {
       configurable: true,
       get: () => this.#hasBegun,
     });
+    // Fastify asks this before it goes on from a hook to the handler.
+    Object.defineProperty(response, "writableEnded", {
+      configurable: true,
+      get: () => this.#ended !== undefined,
+    });
   }
 
   #writeHead(given: unknown[]): ServerResponse {
@@ -220,7 +225,7 @@ class HeldResponse {
     if (callback !== undefined) {
       process.nextTick(callback);
     }
-    if (chunk !== undefined && this.#state !== "over") {
+    if (chunk !== undefined && this.#state !== "over" && this.#ended === undefined) {
       this.#chunks.push(chunk);
       this.#size += chunk.length;
     }
@@ -238,10 +243,10 @@ class HeldResponse {
 
   #finish(given: unknown[]): ServerResponse {
     const { callback, chunk } = readArguments(given);
-    this.#ended ??= { callback };
     if (chunk !== undefined) {
       this.#write([chunk]);
     }
+    this.#ended ??= { callback };
     this.#hasBegun = true;
     if (this.#state === "held") {
       const head = this.#head();
@@ -283,7 +288,10 @@ class HeldResponse {
     // The lease counts as lost as soon as either has started.
     this.#state = "deciding";
     clearTimeout(this.#abandoned);
+    const { statusCode } = this.#response;
     const marks = await start();
+    // The client must get the status that the record has.
+    this.#response.statusCode = statusCode;
     this.#open();
     if (this.#response.destroyed) {
       return;
@@ -322,6 +330,7 @@ class HeldResponse {
   #open(): void {
     this.#state = "open";
     Reflect.deleteProperty(this.#response, "headersSent");
+    Reflect.deleteProperty(this.#response, "writableEnded");
   }
 
   /** Answers in the handler's place. */
