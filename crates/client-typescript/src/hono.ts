@@ -83,9 +83,8 @@ async function conclude(
   context: HonoContext,
   next: () => Promise<void>,
 ): Promise<Response | undefined> {
-  const { lost } = running.lease;
   const isLost = new Promise<"lost">((resolve) => {
-    lost.addEventListener("abort", () => {
+    running.whenTaken(() => {
       resolve("lost");
     });
   });

@@ -8,8 +8,9 @@ import { setImmediate } from "node:timers/promises";
 import fastify, { type FastifyInstance } from "fastify";
 
 import * as forFastify from "../src/fastify.js";
+import { until } from "./conditions.js";
 import { ACQUIRED, IN_PROGRESS, Node, REPLAY, respond } from "./scripted.js";
-import { ask } from "./services.js";
+import { FRAMEWORKS, type Handler, ask } from "./services.js";
 
 /** A node with one record. It replays what it was completed with. */
 function remembering(): Node {
@@ -84,3 +85,20 @@ test("a second answer of a handler does not change the first", async (context) =
   const { body, status } = await ask(await listen(context, app));
   assert.deepEqual([status, body], [200, "paid"]);
 });
+
+for (const [framework, start] of Object.entries(FRAMEWORKS)) {
+  test(`${framework} records a handler that has outlasted its heartbeats`, async (context) => {
+    const node = remembering();
+    let runs = 0;
+    const handler: Handler = async ({ lease }) => {
+      runs += 1;
+      node.answers["/v1/extend"] = () => "unsent";
+      await until(() => lease?.lost.aborted);
+      return { status: 201, body: "paid" };
+    };
+    const service = await start(node.client(), handler, { leaseMs: 300 });
+    context.after(() => service.close());
+    const [first, retry] = [await ask(service), await ask(service)];
+    assert.deepEqual([runs, first.body, retry.body], [1, "paid", "paid"]);
+  });
+}

@@ -318,7 +318,7 @@ for (const [framework, start] of Object.entries(FRAMEWORKS)) {
     test("a handler whose lease is lost is answered for, and may run again", async () => {
       const account = nobody();
       const { handler, open, runs } = gated();
-      const service = await start(client, handler, { log, leaseMs: 600 });
+      const service = await start(client, handler, { log, leaseMs: 3000 });
       const { key, scope } = await service.nameOf(account, "k");
       await cluster.fault("steal", { op: "extend", scope, key });
       const first = await ask(service, { account });

@@ -281,6 +281,19 @@ export class Running {
     this.#admission = admission;
   }
 
+  /**
+   * Calls `tell` if the cluster says that the token holds nothing. A lease that has only expired is
+   * no reason to give up: nothing stops the handler, and its response may still be recorded.
+   */
+  whenTaken(tell: () => void): void {
+    const { lost } = this.lease;
+    lost.addEventListener("abort", () => {
+      if ((lost.reason as LeaseLost).reason !== "expired") {
+        tell();
+      }
+    });
+  }
+
   /** The answer after the lease was lost. The handler goes on, and nobody gets its response. */
   lost(): Reply {
     const { leave, log, retryAfterS } = this.#admission;

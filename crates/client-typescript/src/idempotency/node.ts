@@ -151,7 +151,7 @@ class HeldResponse {
         this.#break();
       }
     });
-    running.lease.lost.addEventListener("abort", () => {
+    running.whenTaken(() => {
       if (this.#state === "held") {
         this.#end(running.lost());
       }
