@@ -102,3 +102,13 @@ for (const [framework, start] of Object.entries(FRAMEWORKS)) {
     assert.deepEqual([runs, first.body, retry.body], [1, "paid", "paid"]);
   });
 }
+
+test("methods and header fields may be named in any case", async (context) => {
+  const handler: Handler = () => ({ status: 201, headers: [["set-cookie", "a=b"]], body: "" });
+  const options = { methods: ["post"], unstoredHeaders: ["Set-Cookie"] };
+  const service = await FRAMEWORKS.express(remembering().client(), handler, options);
+  context.after(() => service.close());
+  await ask(service);
+  const { headers } = await ask(service);
+  assert.deepEqual([headers["idempotent-replayed"], headers["set-cookie"]], ["true", undefined]);
+});

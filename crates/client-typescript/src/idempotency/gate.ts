@@ -169,7 +169,7 @@ export class Gate {
    */
   async admit(incoming: Incoming): Promise<"pass" | Reply | Running> {
     const { methods, optional, requestLimit, strict } = this.#options;
-    if (!methods.includes(incoming.method)) {
+    if (!methods.some((method) => method.toUpperCase() === incoming.method)) {
       return "pass";
     }
     const found = readKey(incoming.keys, strict);

@@ -64,7 +64,11 @@ export function write({ body, fields, status }: Reply, leftOut: readonly string[
     .filter(([name]) => name === "connection")
     .flatMap(([, value]) => value.split(","))
     .map((name) => name.trim().toLowerCase());
-  const dropped = new Set([...OF_ONE_MESSAGE, ...named, ...leftOut]);
+  const dropped = new Set([
+    ...OF_ONE_MESSAGE,
+    ...named,
+    ...leftOut.map((name) => name.toLowerCase()),
+  ]);
   if (hasType) {
     dropped.add("content-type");
   }
