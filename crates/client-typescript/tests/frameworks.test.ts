@@ -112,3 +112,15 @@ test("methods and header fields may be named in any case", async (context) => {
   const { headers } = await ask(service);
   assert.deepEqual([headers["idempotent-replayed"], headers["set-cookie"]], ["true", undefined]);
 });
+
+test("a request that fastify injects is a request", async () => {
+  const app = guarded(remembering());
+  let runs = 0;
+  app.all("/", ({ body }) => ({ body, run: (runs += 1) }));
+  const headers = { "idempotency-key": "k" };
+  const pay = () => app.inject({ method: "POST", url: "/", headers, body: { cents: 5 } });
+  for (const answered of [await pay(), await pay()]) {
+    assert.deepEqual(answered.json(), { body: { cents: 5 }, run: 1 });
+  }
+  assert.equal((await app.inject("/")).statusCode, 200);
+});

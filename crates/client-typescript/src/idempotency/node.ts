@@ -32,7 +32,8 @@ export async function guard(
     method: request.method ?? "",
     // Express removes the path of a router from `url`.
     target: originalUrl ?? url,
-    keys: request.headersDistinct["idempotency-key"] ?? [],
+    // Injected requests have only `headers`. There, several fields are joined, and so are no key.
+    keys: [request.headers["idempotency-key"] ?? []].flat(),
     principal,
     read: (limit) => readBody(request, limit),
     gone: gone.signal,
@@ -83,7 +84,7 @@ async function readBody(
       }
       if (size > limit) {
         end("too large");
-      } else if (request.complete) {
+      } else if (request.complete || (encoding === undefined && size === Number(length))) {
         // The stream has not told its end yet, and so takes its bytes back.
         const whole = Buffer.concat(chunks);
         if (size > 0) {
