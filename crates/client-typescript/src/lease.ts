@@ -141,7 +141,10 @@ export class Lease implements AsyncDisposable {
   close(): void {
     this.#beats.abort();
     this.#cancelBeat();
-    this.#cancelAlarm();
+    // Work that has the signal must still hear when the lease runs out.
+    if (this.#lost.signal.aborted) {
+      this.#cancelAlarm();
+    }
   }
 
   /**

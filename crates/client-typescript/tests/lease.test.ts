@@ -12,6 +12,7 @@ import {
   PayloadTooLarge,
   StorageFull,
   Unavailable,
+  Unsure,
 } from "../src/index.js";
 import { Term } from "../src/term.js";
 import { until } from "./conditions.js";
@@ -238,4 +239,11 @@ test("an action that is no action is refused and not recorded", async () => {
   );
   assert.equal(node.bodies("/v1/complete").length, 0);
   assert.equal(node.bodies("/v1/release").length, 2);
+});
+
+test("a signal that was given away is aborted when a kept lease runs out", async () => {
+  const lease = await new Node().client().lease("s", "k", { leaseMs: 300 });
+  const signal = lease.lost;
+  await lease.end(new Unsure("it may be charged"));
+  await until(() => signal.aborted);
 });
