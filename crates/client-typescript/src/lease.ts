@@ -281,9 +281,17 @@ function definiteLoss(error: unknown): LeaseLost | undefined {
 }
 
 /**
- * Whether an action has thrown {@link Unsure}. An `instanceof` is not enough: a program that both
- * imports and requires this package has two copies of the class.
+ * Whether an action has thrown {@link Unsure}, alone or inside another error. An `instanceof` is not
+ * enough: a program that both imports and requires this package has two copies of the class.
  */
-function isUnsure(error: unknown): boolean {
-  return error instanceof Unsure || (error instanceof Error && error.name === "Unsure");
+function isUnsure(thrown: unknown): boolean {
+  const found = new Set([thrown]);
+  for (const error of found) {
+    if (error instanceof Unsure || (error instanceof Error && error.name === "Unsure")) {
+      return true;
+    }
+    const { cause, errors, suppressed } = Object(error) as Record<string, unknown>;
+    [cause, errors, suppressed].flat().forEach((inner) => found.add(inner));
+  }
+  return false;
 }

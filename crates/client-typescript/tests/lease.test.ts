@@ -247,3 +247,19 @@ test("a signal that was given away is aborted when a kept lease runs out", async
   await lease.end(new Unsure("it may be charged"));
   await until(() => signal.aborted);
 });
+
+test("an Unsure inside another error keeps the record", async () => {
+  const node = new Node();
+  const unsure = new Unsure("it may be charged");
+  const circle = new Error("it is its own cause");
+  circle.cause = circle;
+  for (const [error, releases] of [
+    [new Error("no receipt", { cause: unsure }), 0],
+    [new AggregateError([circle, unsure]), 0],
+    [Object.assign(new Error("a disposal failed"), { suppressed: unsure }), 0],
+    [circle, 1],
+  ] as const) {
+    await assert.rejects(node.client().once("s", "k", () => Promise.reject(error)));
+    assert.equal(node.bodies("/v1/release").length, releases, error.message);
+  }
+});
