@@ -262,7 +262,13 @@ function textOr(value: unknown, other: string): string {
 }
 
 function encode(body: Body): string {
-  const encoded = JSON.stringify(body);
+  const encoded = JSON.stringify(body, (field, value: unknown) => {
+    // JSON would make null of it, and a node would take its default.
+    if (typeof value === "number" && !Number.isFinite(value)) {
+      throw new InvalidArgument("must be a finite number", field);
+    }
+    return value;
+  });
   // Most bodies are far below the limit, whatever their characters.
   const size = encoded.length * 3 <= BODY_BYTES ? 0 : new TextEncoder().encode(encoded).length;
   if (size > BODY_BYTES) {

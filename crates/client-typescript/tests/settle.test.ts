@@ -441,3 +441,10 @@ test("an abort ends a call with its reason", async () => {
   await assert.rejects(call, reason);
   await assert.rejects(node.client().acquire("s", "k", { signal: stop.signal }), reason);
 });
+
+test("a ttl that JSON cannot say is refused", async () => {
+  for (const ttlMs of [Infinity, NaN]) {
+    const once = new Node().client().once("s", "k", () => 1, { ttlMs });
+    await assert.rejects(once, { name: "InvalidArgument", field: "ttl_ms" });
+  }
+});
