@@ -3,8 +3,10 @@
 from __future__ import annotations
 
 import asyncio
+import builtins
 import concurrent.futures
 import json
+import sys
 import threading
 from typing import TYPE_CHECKING, Any
 
@@ -178,3 +180,17 @@ def test_no_heartbeat_is_sent_without_a_block() -> None:
     held = node.client().lease("s", "k", lease=0.05)
     assert held.lost.wait(5)
     assert node.count("/v1/extend") == 0
+
+
+def test_an_unsure_inside_another_error_keeps_the_record() -> None:
+    unsure = Unsure("it may be charged")
+    caused, followed, circle = OSError(), OSError(), OSError()
+    caused.__cause__, followed.__context__, circle.__cause__ = unsure, unsure, circle
+    errors: list[Exception] = [caused, followed, circle]
+    if sys.version_info >= (3, 11):
+        errors.append(builtins.ExceptionGroup("of a task group", [circle, unsure]))
+    for error in errors:
+        node = Node()
+        with pytest.raises(type(error)), node.client().lease("s", "k"):
+            raise error
+        assert node.count("/v1/release") == (1 if error is circle else 0)

@@ -81,7 +81,7 @@ class Held:
         the record must not be released."""
         if self._term.was_lost():
             self._cluster.happened("lost", self.scope)
-        if isinstance(error, Unsure):
+        if _is_unsure(error):
             self.keep()
         return min(self._term.release_within(), self._cluster.timeout)
 
@@ -100,6 +100,23 @@ class Held:
         """Logs a heartbeat that failed. Returns the pause before the next one, in seconds."""
         log.info("no heartbeat for %s: %s", self.scope, error)
         return self._term.pause_after_failure()
+
+
+def _is_unsure(raised: BaseException | None) -> bool:
+    """Whether an action has raised :class:`Unsure`. A task group may have wrapped it, or a cleanup
+    may have failed after it."""
+    left: list[object] = [raised]
+    seen: set[int] = set()
+    while left:
+        error = left.pop()
+        if isinstance(error, Unsure):
+            return True
+        if isinstance(error, BaseException) and id(error) not in seen:
+            seen.add(id(error))
+            group = getattr(error, "exceptions", ())
+            left += [error.__cause__, error.__context__]
+            left += group if isinstance(group, tuple) else ()
+    return False
 
 
 current: ContextVar[Held | None] = ContextVar("tenure_lease", default=None)
