@@ -380,3 +380,9 @@ def test_errors_cross_processes(error: TenureError) -> None:
     assert str(again) == str(error)
     assert again.can_commit == error.can_commit
     assert set(again.__dict__) == set(error.__dict__)
+
+
+def test_a_gateway_s_code_of_any_shape_is_followed_by_another_send() -> None:
+    odd = respond(502, {"code": {"upstream": "reset"}})
+    answer, _, _ = drive(complete(cluster()), odd, respond(200, COMPLETED))
+    assert isinstance(answer, Completed)

@@ -160,7 +160,7 @@ def deliver(request: Request, route: Route, limits: Limits) -> Call[Reply]:
             if isinstance(event, Response):
                 route.heard(event.headers.get("x-tenure-leader"))
                 reply = _read_json(event)
-                code = reply.get("code")
+                code = str(reply.get("code") or "")
                 is_answer = event.status == 200 or code in ANSWERS
                 if is_answer and not request.goes_on(reply, whole_wait > wait):
                     # A refusal alone is no reason: a region that is cut off answers duplicates.
