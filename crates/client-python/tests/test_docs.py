@@ -23,7 +23,7 @@ ENDPOINTS = "127.0.0.1:7601,127.0.0.1:7602,127.0.0.1:7603"
 
 def test_the_readme_s_examples_run(cluster: Cluster, capsys: pytest.CaptureFixture[str]) -> None:
     blocks = re.findall(r"```python\n(.*?)```", README.read_text(), re.DOTALL)
-    assert len(blocks) == 8
+    assert len(blocks) == 9
     shared: dict[str, Any] = {}
     for block in blocks:
         code = block.replace(ENDPOINTS, ",".join(cluster.endpoints))

@@ -179,6 +179,61 @@ class RecordComplete:
     at: At
 
 
+@dataclass(frozen=True)
+class Listed:
+    """A record of a listing. A listing has no payloads, so ``payload`` is always None."""
+
+    scope: str
+    key: str
+    record: RecordInProgress | RecordComplete
+
+
+@dataclass(frozen=True)
+class Erased:
+    """An erase has come to its end."""
+
+    deleted: int
+    """How many records it deleted. If an answer was lost on the way, there may have been more."""
+    kept: int
+    """How many records it left because they are IN_PROGRESS."""
+    through_index: int
+    """A member that has applied this log index has erased them all."""
+    pending: tuple[int, ...]
+    """The members that have not applied it yet."""
+    at: At
+
+
+@dataclass(frozen=True)
+class Member:
+    """A member of the cluster. ``role`` is "leader", "voter" or "learner"."""
+
+    id: int
+    http: str
+    rpc: str
+    role: str
+    matched_index: int | None
+    silent_ms: int | None
+    """How long the answering node has heard nothing of it. None if it cannot know."""
+
+
+@dataclass(frozen=True)
+class ClusterStatus:
+    """The cluster, as the node ``id`` sees it. ``leader`` is the id of a member."""
+
+    cluster_id: str
+    incarnation: str | None
+    id: int
+    role: str
+    leader: int | None
+    term: int
+    members: tuple[Member, ...]
+    last_index: int
+    committed_index: int
+    applied_index: int
+    snapshot_index: int | None
+    clock_ms: int
+
+
 Acquisition = Union[Acquired, Replay, InProgress]
 Record = Union[RecordInProgress, RecordComplete, Absent]
 Waited = Union[Replay, Absent, LeaseExpired, TimedOut]

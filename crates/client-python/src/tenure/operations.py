@@ -12,9 +12,9 @@ from __future__ import annotations
 import base64
 import time
 from collections.abc import Sequence
-from dataclasses import replace
+from dataclasses import fields, replace
 from typing import Any, Callable, TypeVar
-from urllib.parse import quote
+from urllib.parse import quote, urlencode
 
 from tenure import clock
 from tenure.answers import (
@@ -23,10 +23,14 @@ from tenure.answers import (
     Acquisition,
     Answer,
     At,
+    ClusterStatus,
     Completed,
+    Erased,
     Extended,
     InProgress,
     LeaseExpired,
+    Listed,
+    Member,
     Payload,
     Purged,
     Record,
@@ -242,6 +246,54 @@ def purge(cluster: Cluster, limit: int | None, limits: Limits) -> Call[Purged]:
         raise OutcomeUnknown("the node's answer is not one to a purge") from None
 
 
+def page(
+    cluster: Cluster, scope: str | None, query: dict[str, str | int | None], limits: Limits
+) -> Call[tuple[list[Listed], str | None]]:
+    """Lists one page of a scope, or of all scopes. Also returns the token of the next page."""
+    path = "/v1/records" if scope is None else f"/v1/scopes/{_segment(scope, 'scope')}/keys"
+    given = {name: value for name, value in query.items() if value is not None}
+    # The node refuses what is not UTF-8, in its own words.
+    path += "?" + urlencode(given, errors="surrogatepass", quote_via=quote)
+    request = Request("GET", path, lambda _: None, Repeat.READ)
+    reply = yield from deliver(request, cluster.route, limits)
+    return _read(reply, _page)
+
+
+def status(cluster: Cluster, limits: Limits) -> Call[ClusterStatus]:
+    """Asks one node what it knows of its cluster."""
+    request = Request("GET", "/v1/cluster", lambda _: None, Repeat.READ)
+    reply = yield from deliver(request, cluster.route, limits)
+    return _read(reply, _status)
+
+
+def erase(cluster: Cluster, what: dict[str, Any], limits: Limits) -> Call[Erased]:
+    """Deletes records, in as many requests as it takes.
+
+    The first is not sent again after an unknown outcome, because it could then delete the result of
+    a later run. The others may be, because their page token says when the erase began.
+    """
+    body = dict(what)
+    request = Request("POST", "/v1/erase", lambda _: body, Repeat.NAMELESS)
+    deleted = kept = 0
+    while True:
+        try:
+            answer = (yield from deliver(request, cluster.route, limits)).body
+        except TenureError as error:
+            if "page_token" not in body:
+                raise
+            detail = f"the erase broke off after {deleted} records"
+            raise OutcomeUnknown(detail, seen=error) from error
+        try:
+            deleted, kept = deleted + answer["deleted"], kept + answer["kept"]
+            body["page_token"] = answer["next_page_token"]
+            if body["page_token"] is None:
+                through, pending = answer["erased_through"]["index"], tuple(answer["pending"])
+                return Erased(deleted, kept, through, pending, _at(answer))
+        except (KeyError, TypeError):
+            raise OutcomeUnknown("the node's answer is not one to an erase") from None
+        request = replace(request, repeat=Repeat.NAMED)
+
+
 def settle(cluster: Cluster, command: Command, reply: Reply) -> Answer:
     """The outcome of a logical call after the answer to one send."""
     try:
@@ -326,10 +378,11 @@ _READERS: dict[type, dict[str, Callable[[Any, Reply, At], Answer]]] = {
 
 
 def _record(reply: Reply) -> Record:
-    body = reply.body
-    at = _at(body)
-    if body.get("code") == "absent":
-        return Absent(at)
+    at = _at(reply.body)
+    return Absent(at) if reply.body.get("code") == "absent" else _present(reply.body, at)
+
+
+def _present(body: dict[str, Any], at: At) -> RecordInProgress | RecordComplete:
     if body["state"] == "in_progress":
         return RecordInProgress(
             body["token"],
@@ -350,6 +403,25 @@ def _record(reply: Reply) -> Record:
         body["fingerprint"],
         at,
     )
+
+
+def _page(reply: Reply) -> tuple[list[Listed], str | None]:
+    at = _at(reply.body)
+    listed = [
+        Listed(one["scope"], one["key"], _present({**one, "payload": None}, at))
+        for one in reply.body["records"]
+    ]
+    return listed, reply.body["next_page_token"]
+
+
+def _status(reply: Reply) -> ClusterStatus:
+    # A newer node may tell more than these classes have.
+    known = {field.name: reply.body[field.name] for field in fields(ClusterStatus)}
+    known["leader"] = known["leader"] and known["leader"]["id"]
+    known["members"] = tuple(
+        Member(*(member[field.name] for field in fields(Member))) for member in known["members"]
+    )
+    return ClusterStatus(**known)
 
 
 def _waited(reply: Reply) -> Waited:

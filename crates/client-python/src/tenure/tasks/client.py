@@ -5,19 +5,23 @@ The client for threads is made from this file: see ``tests/test_twin.py``.
 
 from __future__ import annotations
 
+import builtins
 import functools
 import time
-from collections.abc import Awaitable, Coroutine, Sequence
+from collections.abc import AsyncIterator, Awaitable, Coroutine, Sequence
 from dataclasses import replace
-from typing import TYPE_CHECKING, Any, Callable, TypeVar, overload
+from typing import TYPE_CHECKING, Any, Callable, Literal, TypeVar, overload
 
 from tenure import operations
 from tenure.answers import (
     Acquired,
     Acquisition,
     Answer,
+    ClusterStatus,
     Completed,
+    Erased,
     Extended,
+    Listed,
     Payload,
     Purged,
     Record,
@@ -33,6 +37,7 @@ from tenure.commands import (
     Duration,
     Extend,
     Release,
+    milliseconds,
     new_attempt,
 )
 from tenure.defaults import LEASE, WAIT
@@ -190,9 +195,65 @@ class AsyncClient(Settings):
             operations.purge(self._cluster, limit, self._cluster.limits(timeout))
         )
 
+    async def list(
+        self,
+        scope: str | None = None,
+        *,
+        prefix: str | None = None,
+        state: Literal["in_progress", "complete"] | None = None,
+        older_than: Duration | None = None,
+        page_size: int = 100,
+        timeout: Duration | None = None,
+    ) -> AsyncIterator[Listed]:
+        """Yields the records of a scope in the order of their keys, or those of all scopes. They
+        may be out of date. Pages are read as they are needed, each within ``timeout``.
+
+        ``prefix`` is for one scope. ``older_than`` is for all scopes, and counts from the acquire.
+        """
+        query: dict[str, str | int | None] = {
+            "prefix": prefix,
+            "state": state,
+            "older_than_ms": None if older_than is None else milliseconds(older_than, "older_than"),
+            "page_size": page_size,
+        }
+        while True:
+            call = operations.page(self._cluster, scope, query, self._cluster.limits(timeout))
+            page, query["page_token"] = await self._connections.drive(call)
+            for listed in page:
+                yield listed
+            if query["page_token"] is None:
+                return
+
+    async def cluster(self, *, timeout: Duration | None = None) -> ClusterStatus:
+        """The members and the leader, as the answering node sees them. It needs no quorum."""
+        call = operations.status(self._cluster, self._cluster.limits(timeout))
+        return await self._connections.drive(call)
+
+    async def erase(
+        self,
+        scope: str,
+        key: str | None = None,
+        *,
+        prefix: str | None = None,
+        all_keys: bool = False,
+        in_progress: Literal["keep", "delete"] = "keep",
+        timeout: Duration | None = None,
+    ) -> Erased:
+        """Deletes records before their time, so that their actions may run again. Give exactly one
+        of ``key``, ``prefix`` and ``all_keys``. A large erase takes several requests, each within
+        ``timeout``. What is acquired meanwhile stays.
+
+        After :class:`OutcomeUnknown`, any part may be erased. Another call also erases the results
+        of actions that have run again since.
+        """
+        which = {"key": key, "prefix": prefix, "all": all_keys or None}
+        what = {"scope": scope, **which, "in_progress": in_progress}
+        call = operations.erase(self._cluster, what, self._cluster.limits(timeout))
+        return await self._connections.drive(call)
+
     async def batch(
         self, commands: Sequence[Command], *, timeout: Duration | None = None
-    ) -> list[Answer | TenureError]:
+    ) -> builtins.list[Answer | TenureError]:
         """Runs independent commands in one log entry. Returns an answer or an error for each, in
         order."""
         call = operations.batch(self._cluster, commands, self._cluster.limits(timeout))
