@@ -21,7 +21,6 @@ if TYPE_CHECKING:
 
 TABLE = Path(__file__).parents[2] / "api" / "tests" / "defaults.json"
 LEFT_TO_THE_NODE = {"ttl_ms", "ttl_min_ms", "ttl_max_ms"}
-OF_OTHER_CLIENTS = {"record_within_ms"}
 
 
 def test_the_defaults_are_those_of_all_clients() -> None:
@@ -32,8 +31,7 @@ def test_the_defaults_are_those_of_all_clients() -> None:
         if name.isupper()
     }
     in_ms = {name: value * 1000 if name.endswith("_ms") else value for name, value in mine.items()}
-    others = LEFT_TO_THE_NODE | OF_OTHER_CLIENTS
-    assert in_ms == {name: value for name, value in table.items() if name not in others}
+    assert in_ms == {name: value for name, value in table.items() if name not in LEFT_TO_THE_NODE}
 
 
 @pytest.mark.parametrize("kind", [Client, AsyncClient])

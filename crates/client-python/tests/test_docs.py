@@ -23,7 +23,7 @@ ENDPOINTS = "127.0.0.1:7601,127.0.0.1:7602,127.0.0.1:7603"
 
 def test_the_readme_s_examples_run(cluster: Cluster, capsys: pytest.CaptureFixture[str]) -> None:
     blocks = re.findall(r"```python\n(.*?)```", README.read_text(), re.DOTALL)
-    assert len(blocks) == 9
+    assert len(blocks) == 10
     shared: dict[str, Any] = {}
     for block in blocks:
         code = block.replace(ENDPOINTS, ",".join(cluster.endpoints))
@@ -54,7 +54,7 @@ def test_the_package_installs_alone_and_typed(tmp_path: Path) -> None:
     subprocess.run([*install, str(README.parent)], check=True)
     assert (tmp_path / "tenure" / "py.typed").is_file()
     # -S: no site-packages, so nothing but the standard library.
-    run = [sys.executable, "-S", "-c", "import tenure; print(tenure.__file__)"]
+    run = [sys.executable, "-S", "-c", "import tenure.asgi, tenure.wsgi; print(tenure.__file__)"]
     environment = {**os.environ, "PYTHONPATH": str(tmp_path)}
     printed = subprocess.run(run, env=environment, check=True, capture_output=True, text=True)
     assert printed.stdout.strip() == str(tmp_path / "tenure" / "__init__.py")

@@ -8,7 +8,8 @@ Before a caller runs an action, it *acquires* a record that is named by a scope 
 one caller gets the record, runs the action under a lease, and *completes* the record with the
 result. Every duplicate gets this result. :meth:`Client.once` does all of this. There are methods
 for the single commands, too. :class:`AsyncClient` is the same for asyncio, and
-:mod:`tenure.powertools` is for AWS Lambda.
+:mod:`tenure.powertools` is for AWS Lambda. :mod:`tenure.asgi` and :mod:`tenure.wsgi` give web
+services the header field ``Idempotency-Key``.
 
 Invariants
 ----------

@@ -32,3 +32,5 @@ PAUSE_MIN = 0.01
 """First pause between two sends of a call. The pauses double."""
 PAUSE_MAX = 0.5
 """Longest pause between two sends, unless a node asks for a longer one."""
+RECORD_WITHIN = 5 * 60.0
+"""How long a middleware goes on trying to record a response."""

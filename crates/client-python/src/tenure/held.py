@@ -123,6 +123,6 @@ current: ContextVar[Held | None] = ContextVar("tenure_lease", default=None)
 
 
 def current_lease() -> Held | None:
-    """The lease of the running action, if ``once`` started it: its fencing token, and whether the
-    action may have run before."""
+    """The lease of the running action, if ``once`` or a middleware started it: its fencing token,
+    and whether the action may have run before."""
     return current.get()

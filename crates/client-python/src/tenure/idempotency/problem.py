@@ -1,0 +1,86 @@
+"""The middleware's own answers, as RFC 9457 problems. This is the only table of them."""
+
+from __future__ import annotations
+
+import json
+from typing import NamedTuple
+
+from tenure.idempotency.stored import Reply
+
+
+class _Row(NamedTuple):
+    status: int
+    title: str
+    detail: str = ""
+    retryable: bool = False
+    outcome: str = "refused"
+
+
+_ROWS = {
+    "key_missing": _Row(
+        400,
+        "Idempotency-Key is missing",
+        "send an Idempotency-Key that is new for each new request, and the same for its retries",
+    ),
+    "key_malformed": _Row(400, "Idempotency-Key is malformed"),
+    "body_broken": _Row(
+        400,
+        "The request's body broke off",
+        "nothing was run: send it again with the same key",
+        retryable=True,
+    ),
+    "no_principal": _Row(
+        403,
+        "The request is nobody's",
+        "keys are kept for each principal, and this request has none",
+    ),
+    "in_progress": _Row(
+        409,
+        "A request is outstanding for this Idempotency-Key",
+        "it is being run: send it again with the same key for its response",
+        retryable=True,
+    ),
+    "response_not_kept": _Row(409, "Run before, and the response was not kept"),
+    "body_too_large": _Row(413, "The request's body is over the limit"),
+    "key_reused": _Row(
+        422,
+        "Idempotency-Key is already used",
+        "it came with another method, path, query or body: a new request takes a new key",
+    ),
+    "record_unreadable": _Row(
+        500,
+        "The record holds no response",
+        "it is not run again: the record of this key was not written by this layer, or by a "
+        "later version of it",
+    ),
+    "response_broken": _Row(
+        500,
+        "The response's body broke off",
+        "it was run, and is not run again with this key",
+        outcome="unknown",
+    ),
+    "internal": _Row(
+        500, "The service met a defect of its own", "nothing was run: the service's log has more"
+    ),
+    "store_unreachable": _Row(
+        503,
+        "The store of idempotency keys does not answer",
+        "nothing was run: send it again with the same key",
+        retryable=True,
+    ),
+}
+
+
+class Problem(Exception):
+    """A request gets ``reply`` instead of a handler's response."""
+
+    def __init__(self, code: str, detail: str = "", **more: int) -> None:
+        super().__init__(code)
+        row = _ROWS[code]
+        document = {"type": f"urn:tenure:problem:{code}", "code": code, **row._asdict(), **more}
+        document["detail"] = detail or row.detail
+        fields = [("content-type", "application/problem+json")]
+        if code in ("in_progress", "store_unreachable"):
+            # The holder's lease may be much longer, but most handlers end long before it.
+            fields.append(("retry-after", "1"))
+        self.reply = Reply(row.status, fields, json.dumps(document).encode())

@@ -1,0 +1,142 @@
+"""Tests of the middleware without a framework: what it stores, and what odd servers do to it."""
+
+from __future__ import annotations
+
+import asyncio
+import io
+import sys
+from collections.abc import Iterator
+from typing import Any
+from wsgiref.util import setup_testing_defaults
+from wsgiref.validate import validator
+
+import pytest
+
+from scripted import Node
+from tenure import InvalidArgument, Payload, Unsure, asgi, wsgi
+from tenure.idempotency.gate import Gate, Options, fingerprint_of
+from tenure.idempotency.stored import Reply, read, write
+
+WHOLE = {"http-response": "1", "status": "201", "fields": "x-a: caf\xe9\x85\nx-a: \n"}
+TEXT = [("content-type", "text/plain")]
+
+
+def test_fingerprints_and_payloads_are_those_of_the_rust_layer() -> None:
+    assert fingerprint_of("POST", b"/payments", b'{"amount":5}')[:8] == "72b9f873"
+    kept = [*TEXT, ("x-a", "caf\xe9\x85"), ("x-a", "")]
+    dropped = [("Connection", "close, X-Hop"), ("x-hop", "1"), ("Date", "now"), ("x-secret", "s")]
+    payload = write(Reply(201, kept + dropped, b"\xff"), ["X-Secret"])
+    assert payload == Payload(b"\xff", "text/plain", WHOLE)
+    assert read(payload) == Reply(201, kept, b"\xff")
+
+
+def test_fields_that_no_record_takes_leave_a_mark() -> None:
+    for value in ("x" * 16 * 1024, "a\nset-cookie: b", "\u0100"):
+        assert read(write(Reply(201, [("x-a", value)], b""), [])) == 201
+
+
+def test_what_was_written_by_others_is_not_read() -> None:
+    for more in ({"http-response": "2"}, {"status": "99"}, {"fields": "a b: c\n"}, {"zip": "1"}):
+        assert read(Payload(attributes={**WHOLE, **more})) is None
+
+
+def test_wrong_options_are_refused_at_the_start() -> None:
+    for options in (Options(methods="POST"), Options(response_limit=2 << 20), Options(ttl=-1)):
+        with pytest.raises(InvalidArgument):
+            Gate("payments", options)
+    with pytest.raises(InvalidArgument):
+        Gate("a:b", Options())
+    assert Gate("payments", Options(methods=["put"])).covers("Put", "k")
+
+
+def call(node: Node, app: Any, **more: str) -> tuple[str, bytes]:
+    """Sends a request. The standard library checks both sides of the middleware for PEP 3333."""
+    environ = {
+        "REQUEST_METHOD": "POST",
+        "HTTP_IDEMPOTENCY_KEY": "k",
+        "QUERY_STRING": "",
+        "wsgi.input": io.BytesIO(b"500"),
+        **more,
+    }
+    setup_testing_defaults(environ)
+    lines: list[str] = []
+    guarded: Any = validator(wsgi.Idempotency(validator(app), node.client(), "s", lambda _: "ada"))
+    response = guarded(environ, lambda line, _: lines.append(line))
+    body = b"".join(response)
+    response.close()
+    return lines[0], body
+
+
+def test_an_application_may_write_its_body() -> None:
+    def app(_: Any, start: Any) -> list[bytes]:
+        start("201 Paid", TEXT)(b"pa")
+        return [b"id"]
+
+    assert call(Node(), app) == ("201 Paid", b"paid")
+    for length in ("4", "1000"):
+        assert b"body_broken" in call(Node(), app, CONTENT_LENGTH=length)[1]
+
+
+@pytest.mark.parametrize(("first", "path"), [(b"", "/v1/release"), (b"half", "/v1/complete")])
+def test_an_error_replaces_a_response_until_its_first_byte(first: bytes, path: str) -> None:
+    def app(_: Any, start: Any) -> Iterator[bytes]:
+        start("200 OK", TEXT)
+        yield first
+        try:
+            int("no number")
+        except ValueError:
+            start("500 Failed", TEXT, sys.exc_info())
+
+    node = Node()
+    assert call(node, app)[0].startswith("500")
+    assert [send.path for send in node.sends] == ["/v1/acquire", path]
+
+
+async def request(app: asgi.App, **more: Any) -> None:
+    messages: asyncio.Queue[asgi.Message] = asyncio.Queue()
+    messages.put_nowait({"type": "http.request"})
+    head = {"type": "http", "method": "POST", "path": "/", "headers": [(b"idempotency-key", b"k")]}
+    await app({**head, **more}, messages.get, asyncio.Queue[asgi.Message]().put)
+
+
+@pytest.mark.parametrize("error", [Unsure, asyncio.CancelledError])
+def test_a_handler_that_is_unsure_or_cut_off_is_not_released(error: type[BaseException]) -> None:
+    def app(*_: Any) -> Any:
+        raise error
+
+    node = Node()
+    with pytest.raises(error):
+        call(node, app)
+    with pytest.raises(error):
+        asyncio.run(request(asgi.Idempotency(app, node.async_client(), "s", lambda _: "ada")))
+    assert [send.path for send in node.sends] == ["/v1/acquire"] * 2
+
+
+def test_a_request_that_its_server_cancels_is_recorded_before_the_shutdown() -> None:
+    async def run() -> None:
+        node, begun, go = Node(), asyncio.Event(), asyncio.Event()
+
+        async def app(scope: asgi.Scope, receive: asgi.Receive, send: asgi.Send) -> None:
+            if scope["type"] == "lifespan":
+                await receive()
+                return
+            begun.set()
+            await go.wait()
+            assert scope["extensions"] == {"tls": {}}
+            await send({"type": "http.response.start", "status": 201})
+            await send({"type": "http.response.body"})
+
+        guarded = asgi.Idempotency(app, node.async_client(), "s", lambda _: "ada")
+        serving = asyncio.ensure_future(
+            request(guarded, extensions={"tls": {}, "http.response.pathsend": {}})
+        )
+        await begun.wait()
+        serving.cancel()
+        await asyncio.wait([serving])
+        go.set()
+        messages: asyncio.Queue[asgi.Message] = asyncio.Queue()
+        messages.put_nowait({"type": "lifespan.shutdown"})
+        await guarded({"type": "lifespan"}, messages.get, messages.put)
+        assert [send.path for send in node.sends] == ["/v1/acquire", "/v1/complete"]
+
+    asyncio.run(run())

@@ -1,0 +1,236 @@
+"""Tests of the middleware on each framework, over real HTTP, while clients or handlers fail."""
+
+from __future__ import annotations
+
+import contextlib
+import json
+import threading
+import urllib.request
+from collections.abc import Iterator
+from pathlib import Path
+from typing import Any, Callable
+
+import pytest
+
+from cluster import PATIENCE, wait_for
+from services import ASGI, WSGI, Answered, Handled, Handler, Service, read, serve_asgi, serve_wsgi
+from tenure import AsyncClient, current_lease
+from tenure.idempotency import Options, scope_of
+from tenure.testing import Cluster
+
+TABLE = Path(__file__).parents[2] / "idempotency" / "tests" / "cases.json"
+CASES = json.loads(TABLE.read_text())["cases"]
+
+Start = Callable[..., Service]
+
+
+@pytest.fixture(scope="module")
+def store() -> Iterator[Cluster]:
+    with Cluster() as cluster:
+        yield cluster
+
+
+@pytest.fixture(params=[*ASGI, *WSGI])
+def start(request: pytest.FixtureRequest, store: Cluster, key: str) -> Iterator[Start]:
+    """Starts instances of a service. Its name is new for each test, and so are its records."""
+
+    def start(handler: Handler, on: str = request.param, **given: Any) -> Service:
+        options = Options(**given)
+        if on in ASGI:
+            served = serve_asgi(ASGI[on](handler), AsyncClient(store.endpoints), key, options)
+        else:
+            served = serve_wsgi(WSGI[on](handler), store.client(), key, options)
+        return stack.enter_context(served)
+
+    with contextlib.ExitStack() as stack:
+        yield start
+        store.clear_faults()
+
+
+class Payments:
+    """A handler that counts its runs. If it is gated, they wait for ``go``."""
+
+    def __init__(self, gated: bool = False) -> None:
+        self.bodies: list[bytes] = []
+        self.answer: Handled | None = None
+        self.go = threading.Event()
+        if not gated:
+            self.go.set()
+
+    def __call__(self, body: bytes) -> Handled:
+        self.bodies.append(body)
+        assert self.go.wait(PATIENCE)
+        return self.answer or Handled(201, f"paid {len(self.bodies)}")
+
+    def begun(self) -> None:
+        wait_for(lambda: self.bodies, "the handler runs")
+
+
+def check(answered: Answered, **expected: Any) -> None:
+    if "problem" in expected:
+        check_problem(answered, **expected["problem"])
+        return
+    assert (answered.status, answered.body) == (expected["status"], expected["body"])
+    assert answered.headers["idempotent-replayed"] == ("true" if expected.get("replayed") else None)
+    assert answered.headers["idempotency-recorded"] == expected.get("recorded")
+    for name, value in expected.get("headers", []):
+        assert answered.headers.get_all(name) == [value]
+    for name in expected.get("without", []):
+        assert name not in answered.headers
+
+
+def check_problem(answered: Answered, **problem: Any) -> None:
+    assert answered.status == problem["status"], answered.body
+    assert answered.headers["content-type"] == "application/problem+json"
+    document = json.loads(answered.body)
+    assert document == {**document, **problem, "type": f"urn:tenure:problem:{problem['code']}"}
+
+
+def waiters(store: Cluster, count: int) -> None:
+    def are_there() -> bool:
+        with urllib.request.urlopen(f"http://{store.endpoints[0]}/metrics") as answer:
+            return f"tenure_waiters {count}" in answer.read().decode().splitlines()
+
+    wait_for(are_there, f"{count} waiters")
+
+
+@pytest.mark.parametrize("case", CASES, ids=lambda case: case["name"])
+def test_it_answers_as_the_table_for_all_languages_says(start: Start, case: Any) -> None:
+    pay = Payments()
+    service = start(pay, **case.get("settings", {}))
+    for step in case["steps"]:
+        pay.bodies.clear()
+        pay.answer = Handled(**step["handler"]) if "handler" in step else None
+        check(service.ask(**step["request"]), **step["answer"])
+        assert pay.bodies == ([step["request"].get("body", "500").encode()] if pay.answer else [])
+
+
+def test_duplicates_on_three_instances_run_the_handler_once(start: Start, store: Cluster) -> None:
+    pay = Payments(gated=True)
+    services = [start(pay, *on, wait=PATIENCE) for on in ([], ["flask"], ["fastapi"])]
+    sent = [service.send(path="/a%2Fb%20c?d=%C3%A9") for service in services * 4]
+    waiters(store, 11)
+    pay.go.set()
+    answers = [read(one) for one in sent]
+    assert {answer.body for answer in answers} == {"paid 1"}
+    assert sum("idempotent-replayed" in answer.headers for answer in answers) == 11
+
+
+def test_a_handler_goes_on_when_its_client_has_gone(start: Start) -> None:
+    pay = Payments(gated=True)
+    service = start(pay)
+    with contextlib.closing(service.send()):
+        pay.begun()
+    duplicate = service.ask()
+    check_problem(duplicate, status=409, code="in_progress", retryable=True)
+    assert duplicate.headers["retry-after"] == "1"
+    check_problem(service.ask(body="501"), status=422, code="key_reused")
+    pay.go.set()
+    wait_for(lambda: service.ask().status != 409, "it is recorded")
+    check(service.ask(), status=201, body="paid 1", replayed=True)
+
+
+@pytest.mark.parametrize("start", list(ASGI), indirect=True)
+def test_a_duplicate_that_hangs_up_leaves_the_queue(start: Start, store: Cluster) -> None:
+    pay = Payments(gated=True)
+    service = start(pay, wait=60)
+    first = service.send()
+    pay.begun()
+    with contextlib.closing(service.send()):
+        waiters(store, 1)
+    waiters(store, 0)
+    pay.go.set()
+    check(read(first), status=201, body="paid 1")
+
+
+def test_a_body_in_chunks_is_the_same_body(start: Start) -> None:
+    pay, body = Payments(), "x" * 300_000
+    service = start(pay, request_limit=len(body))
+    check(service.ask(body=body, chunked=True), status=201, body="paid 1")
+    check(service.ask(body=body), status=201, body="paid 1", replayed=True)
+    check_problem(service.ask(body=body + "x", chunked=True), status=413, code="body_too_large")
+    assert pay.bodies == [body.encode()]
+
+
+def test_a_stream_is_replayed_and_a_large_one_passes_through(start: Start) -> None:
+    service = start(lambda body: Handled(200, ["abc"] * int(body)), response_limit=30)
+    for replayed in (False, True):
+        check(service.ask(body="10"), status=200, body="abc" * 10, replayed=replayed)
+    check(service.ask(keys=["large"], body="20"), status=200, body="abc" * 20)
+    check_problem(service.ask(keys=["large"], body="20"), status=409, code="response_not_kept")
+
+
+def test_a_request_whose_response_breaks_off_never_runs_again(start: Start) -> None:
+    def parts() -> Iterator[str]:
+        yield "half"
+        raise ValueError("cut")
+
+    service = start(lambda _: Handled(200, parts()))
+    check_problem(service.ask(), status=500, code="response_broken", outcome="unknown")
+    check_problem(service.ask(), status=409, code="response_not_kept", response_status=200)
+
+
+def test_an_error_is_released_unless_the_handler_keeps_its_lease(
+    start: Start, store: Cluster
+) -> None:
+    told: list[bool] = []
+
+    def fail(_: bytes) -> Handled:
+        lease = current_lease()
+        assert lease is not None
+        told.append(lease.may_have_run)
+        if len(told) == 2:
+            lease.keep()
+        raise ValueError("on fire")
+
+    service = start(fail)
+    assert [service.ask().status for _ in range(3)] == [500, 500, 409]
+    store.advance(31)
+    service.ask()
+    assert told == [False, False, True]
+
+
+def test_without_the_store_nothing_runs(start: Start, store: Cluster) -> None:
+    pay = Payments()
+    store.answer("storage_full", "acquire")
+    check_problem(start(pay).ask(), status=503, code="store_unreachable", outcome="refused")
+    assert not pay.bodies
+
+
+def test_a_response_that_is_refused_is_marked_and_recorded_later(
+    start: Start, store: Cluster
+) -> None:
+    service = start(Payments(), wait=PATIENCE)
+    store.answer("storage_full", "complete", times=2)
+    check(service.ask(), status=201, body="paid 1", recorded="false")
+    check(service.ask(), status=201, body="paid 1", replayed=True)
+
+
+def test_a_handler_that_has_outlasted_its_heartbeats_is_recorded(
+    start: Start, store: Cluster
+) -> None:
+    def pay(_: bytes) -> Handled:
+        lease = current_lease()
+        assert lease is not None
+        fault = store.lose_request("extend", times=1000)
+        wait_for(lambda: lease.lost.is_set() and store.fired(fault), "the heartbeats fail")
+        return Handled(201, "paid")
+
+    service = start(pay, lease=0.6)
+    for replayed in (False, True):
+        check(service.ask(), status=201, body="paid", replayed=replayed)
+
+
+def test_a_response_whose_record_was_stolen_is_marked(
+    start: Start, store: Cluster, key: str
+) -> None:
+    store.steal(scope_of(key, "ada"), "k", "complete")
+    check(start(Payments()).ask(), status=201, body="paid 1", recorded="false")
+
+
+def test_a_record_that_is_no_response_is_not_run_again(
+    start: Start, store: Cluster, key: str
+) -> None:
+    with store.client() as client:
+        client.once(scope_of(key, "ada"), "k", lambda: "foreign")
+    check_problem(start(Payments()).ask(), status=500, code="record_unreadable")
