@@ -1,0 +1,33 @@
+"""A Celery task that runs once for an order, however often it is sent or delivered.
+
+Set TENURE_ENDPOINTS and CELERY_BROKER_URL, and run ``celery -A celery_receipts worker``.
+"""
+
+from celery import Celery
+
+from tenure import AlreadyInProgress, Client, LeaseLost, OutcomeUnknown, Unavailable, Unsure
+
+app = Celery("receipts")
+client = Client()
+
+
+def deliver(order: str) -> str:
+    """The effect. Give ``receipts/ORDER`` to the provider as its idempotency key, because a worker
+    may die between the effect and its record."""
+    print("sending the receipt of", order)
+    return f"sent {order}"
+
+
+@app.task(
+    # If a worker dies, the broker delivers its message again.
+    acks_late=True,
+    reject_on_worker_lost=True,
+    # A duplicate must not be dropped while the holder may still die. Add the effect's own errors.
+    autoretry_for=(AlreadyInProgress, LeaseLost, OutcomeUnknown, Unavailable, Unsure),
+    retry_backoff=True,
+    retry_backoff_max=30,
+    max_retries=None,
+)
+def send_receipt(order: str) -> str:
+    # The key is the order. The task's id would differ when a producer sends it twice.
+    return client.once("receipts", order, lambda: deliver(order)).value
