@@ -162,6 +162,17 @@ fn a_failure_is_released_unless_it_is_to_be_recorded() {
     assert_eq!(code(&bench.output("start", &[], "exit 0")), 0, "it was released");
 }
 
+#[test]
+fn a_command_that_fails_leaves_no_process_beside_the_next_one() {
+    let bench = Bench::start();
+    let script = "touch on; (while [ -e on ]; do sleep 0.05; done) > /dev/null 2>&1 & \
+                  echo $! > worker";
+    assert_eq!(code(&bench.output("k", &[], &format!("{script}; kill -KILL $$"))), 128 + 9);
+    until_dead(bench.number("worker"));
+    assert_eq!(code(&bench.output("k", &[], script)), 0);
+    assert!(lives(bench.number("worker")), "a command that succeeds may leave a daemon");
+}
+
 /// A failure that may have had its effect is kept until its lease runs out.
 #[test]
 fn the_next_caller_is_told_of_a_failure_that_was_kept() {

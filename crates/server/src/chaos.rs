@@ -166,7 +166,7 @@ async fn play(args: &Args, effects: &Path) -> anyhow::Result<Ended> {
         never = &mut follow => match never {},
     };
     let Faults { front, cluster, child, entries, mut exchanges, lost_answers, .. } = faults;
-    let (code, _) = child.result().await.map_err(|error| Unusable(error.to_string()))?;
+    let (code, _) = child.result(false).await.map_err(|error| Unusable(error.to_string()))?;
     match code {
         None => say("CMD was killed before it had finished"),
         Some(0) => {}

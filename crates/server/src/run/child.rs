@@ -167,8 +167,19 @@ impl Child {
     /// The exit code and the output of a command that has ended, or the reason why it could not be
     /// started. The code is 128 + n if signal n has ended the command. It is `None` if the command
     /// was killed by its watcher or together with it.
-    pub(crate) async fn result(mut self) -> Result<(Option<u8>, Recording), NotStarted> {
-        self.watcher.dismiss();
+    ///
+    /// If the command has failed and `failure_runs_again`, all its descendants are killed. They
+    /// would act beside the next holder.
+    pub(crate) async fn result(
+        mut self,
+        failure_runs_again: bool,
+    ) -> Result<(Option<u8>, Recording), NotStarted> {
+        let has_failed = self.kept.lock().code != Some(0);
+        if has_failed && failure_runs_again {
+            self.watcher.end();
+        } else {
+            self.watcher.dismiss();
+        }
         // The command may have stopped its whole group, which includes the watcher.
         let _ = kill_process(self.group, Signal::CONT);
         self.leave().await;

@@ -156,7 +156,7 @@ impl Job {
                 }
             }
         }
-        let (code, recording) = match child.result().await {
+        let (code, recording) = match child.result(self.on_failure != OnFailure::Record).await {
             Ok(result) => result,
             Err(error) => return Ok(not_started(lease, &error).await),
         };
