@@ -543,6 +543,7 @@ fn a_result_is_recorded_once_the_cluster_is_back_or_the_exit_code_says_that_it_i
         if is_ended {
             run.signal(Signal::USR1);
             run.signal(Signal::TERM);
+            run.signal(Signal::INT);
             assert_eq!(run.ends_within(SOON).code(), Some(9));
         }
         for id in 1..=3 {
@@ -566,6 +567,18 @@ fn a_result_is_recorded_once_the_cluster_is_back_or_the_exit_code_says_that_it_i
     }
     assert_eq!(bench.runs(), 2);
     bench.cluster.assert_sound();
+}
+
+#[test]
+fn a_signal_after_the_end_of_the_command_does_not_cost_its_result() {
+    let mut bench = Bench::start();
+    let mut run = ends_without_cluster(&mut bench, "k");
+    run.signal(Signal::TERM);
+    for id in 1..=3 {
+        bench.cluster.resume(id);
+    }
+    assert_eq!(run.ends_within(SOON).code(), Some(0));
+    assert_eq!(bench.output("k", &[], "echo again").stdout, b"done\n");
 }
 
 #[test]

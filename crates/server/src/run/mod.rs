@@ -17,7 +17,7 @@ use tenure_api::{Code, Refusal, exit_code};
 use tenure_client::{
     CompleteError, Lease, LeaseError, LeaseRequest, Leased, Lost, Payload, TookOver,
 };
-use tokio::time::{Instant, interval, sleep};
+use tokio::time::{Instant, interval, sleep, timeout};
 
 use crate::cli::output::{exit, say};
 use crate::cli::records::{Story, said_refusal};
@@ -42,6 +42,9 @@ const STOPPED: u8 = 11;
 const LOOKS: u32 = 10;
 /// How long to try to record the result of a command.
 const RECORD_WITHIN: Duration = Duration::from_secs(5 * 60);
+/// How long the tries go on after a signal. An election fits, and so does this into the ten seconds
+/// that containers get to stop.
+const LAST_TRIES: Duration = Duration::from_secs(8);
 /// The pause between two tries.
 const PAUSE: Duration = Duration::from_millis(500);
 
@@ -223,7 +226,8 @@ enum NotRecorded {
 
 /// Records the result. Tries again while the cluster does not accept it, because without a record
 /// the command would run again. Heartbeats keep the lease meanwhile. Gives up if the lease is lost,
-/// after [`RECORD_WITHIN`], or when a signal asks this process to end.
+/// after [`RECORD_WITHIN`], or [`LAST_TRIES`] after a signal that asks this process to end. A
+/// second signal ends it at once.
 async fn record(
     lease: &Lease,
     payload: &Arc<Payload>,
@@ -250,9 +254,13 @@ async fn record(
         }
         Err(error.into())
     };
+    let interrupted = async {
+        signals.end().await;
+        let _ = timeout(LAST_TRIES, signals.end()).await;
+    };
     tokio::select! {
         recorded = complete => recorded,
-        () = signals.end() => Err(NotRecorded::Interrupted),
+        () = interrupted => Err(NotRecorded::Interrupted),
     }
 }
 
