@@ -444,6 +444,24 @@ fn a_wrapper_that_is_stopped_for_longer_than_its_lease_has_lost_its_command() {
     }
 }
 
+#[test]
+fn a_stopped_wrapper_records_a_command_only_if_it_came_to_its_end() {
+    let bench = Bench::start();
+    let runs = [("whole", "", 0), ("cut", "sleep 30 &", 11)].map(|(key, rest, expected)| {
+        let script = format!("echo $PPID > {key}; while [ -e {key} ]; do sleep 0.05; done; {rest}");
+        let run = Process::start(&mut bench.run(key, &["--lease", "4s"], &script));
+        let watcher = bench.number(key);
+        run.signal(Signal::STOP);
+        std::fs::remove_file(bench.path(key)).unwrap();
+        (run, watcher, expected)
+    });
+    for (mut run, watcher, expected) in runs {
+        until_dead(watcher);
+        run.signal(Signal::CONT);
+        assert_eq!(run.ends_within(SOON).code(), Some(expected));
+    }
+}
+
 /// The command and its child ignore SIGTERM. Both must be dead before the lease ends, which is at
 /// least one lease after the nodes were stopped.
 /// A holder whose action takes several leases, while its wall clock jumps an hour and back.

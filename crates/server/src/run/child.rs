@@ -14,7 +14,7 @@ use tokio::time::{sleep, timeout};
 use super::exec;
 use super::launch::{self, Exported, Launched, NotStarted};
 use super::recording::{Recording, Stream, write_all};
-use super::watcher::Watcher;
+use super::watcher::{HAS_KILLED, Watcher};
 
 /// Size of one read from an output, in bytes.
 const CHUNK: usize = 64 * 1024;
@@ -183,7 +183,12 @@ impl Child {
         // The command may have stopped its whole group, which includes the watcher.
         let _ = kill_process(self.group, Signal::CONT);
         self.leave().await;
+        let watcher_code = self.process.try_wait().ok().flatten().and_then(|status| status.code());
         let mut kept = self.kept.lock();
+        if !has_failed && watcher_code == Some(i32::from(HAS_KILLED)) {
+            // The first process has succeeded, but the work of its descendants was cut off.
+            kept.code = None;
+        }
         if let Some(report) = kept.failure.take() {
             return Err(launch::reported(&self.command, &report));
         }

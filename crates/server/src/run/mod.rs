@@ -40,6 +40,8 @@ pub(crate) use recording::{OUTPUT_MAX, ReadError, Run};
 const STOPPED: u8 = 11;
 /// How often during a lease the watcher gets a new time limit for the command.
 const LOOKS: u32 = 10;
+/// How long the threads that follow a command get to notice that it has ended.
+const CATCH_UP: Duration = Duration::from_millis(250);
 /// How long to try to record the result of a command.
 const RECORD_WITHIN: Duration = Duration::from_secs(5 * 60);
 /// How long the tries go on after a signal. An election fits, and so does this into the ten seconds
@@ -138,6 +140,11 @@ impl Job {
                 biased;
                 () = child.ended() => break,
                 lost = lease.lost() => {
+                    // The command may have ended while this process was stopped. Its token may still
+                    // hold the record.
+                    if timeout(CATCH_UP.min(self.grace / 4), child.ended()).await.is_ok() {
+                        break;
+                    }
                     // A part of the command has run, so the next holder must wait until the lease
                     // ends.
                     lease.expire_on_drop();

@@ -34,6 +34,9 @@ use tokio::signal::unix::{SignalKind, signal};
 use super::exec::{report, start_command};
 use super::signals::{PASSED_ON, Signals};
 
+/// The exit code of a watcher that has killed a process.
+pub(super) const HAS_KILLED: u8 = 3;
+
 /// The watcher, as `tenure run` controls it.
 #[derive(Debug)]
 pub(crate) struct Watcher {
@@ -130,8 +133,9 @@ pub(crate) async fn watch(job: Watch) -> anyhow::Result<ExitCode> {
             () = until(&note) => break,
         }
     }
+    let code = if children().is_empty() { 0 } else { HAS_KILLED };
     end_all();
-    Ok(ExitCode::FAILURE)
+    Ok(ExitCode::from(code))
 }
 
 /// Receives the command's standard streams and the note.
