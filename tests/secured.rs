@@ -5,11 +5,11 @@ use std::time::Duration;
 
 use hyper::Method;
 use serde_json::{Value, json};
-use tenure_api::Refusal;
 use tenure_api::frame::{
     Ask, Change, ClientFrame, Consistency, List, Records, Reply, Request, ServerFrame,
 };
 use tenure_api::greeting::{self, Hello, MAGIC, Role, Secret, Welcome};
+use tenure_api::{NEXT_ID, NodeAddress, Refusal};
 use tenure_client::Client;
 use tenure_network::{AuditOutcome, Places};
 use tenure_state_machine::{Acquire, ClusterVersion, Command, Complete, Name, Purge, Token};
@@ -172,6 +172,32 @@ async fn the_audit_has_refused_callers_and_changes_by_operators_but_no_key() {
     assert_eq!(events[4].on.as_deref(), Some(id.as_str()));
     assert!(events[4].index > events[3].index, "{events:?}");
     assert!(!format!("{events:?}").contains("alice"), "{events:?}");
+}
+
+#[tokio::test]
+async fn an_outsider_neither_floods_the_audit_nor_passes_for_the_admin_in_it() {
+    let cluster = secured(3).await;
+    let node = cluster.followers().await[0];
+    let forged = format!("{}x", &FIRST_ADMIN[..FIRST_ADMIN.len() - 1]);
+    let forged = access(&cluster, Some(&forged));
+    let outsider = cluster.caller_with(node, forged.as_ref()).await.unwrap();
+    cluster.audit.events();
+    // A follower refuses this as invalid. So no leader sees the credential, and no login fails.
+    let invalid = NodeAddress { id: NEXT_ID, http: String::new(), rpc: "x".repeat(4000) };
+    for _ in 0..1500 {
+        outsider.change(Change::Add(invalid.clone())).await.unwrap_err();
+    }
+    let flood = cluster.audit.events();
+    assert!(flood.len() < 1200, "{} events", flood.len());
+    for event in &flood {
+        assert!(event.claimed && event.on.as_ref().unwrap().len() < 200, "{event:?}");
+    }
+
+    assert_eq!(cluster.http(node).post("/v1/purge", json!({})).await.unwrap().status, 200);
+    let change = cluster.audit.events().remove(0);
+    assert_eq!((change.outcome, change.claimed), (AuditOutcome::Granted, false));
+    let counted: u64 = flood.iter().map(|event| 1 + event.left_out).sum();
+    assert_eq!(counted + change.left_out, 1500);
 }
 
 #[tokio::test]

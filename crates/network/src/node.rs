@@ -195,6 +195,7 @@ impl Node {
                 node: identity.node_id,
                 state: state.clone(),
                 time: Arc::clone(&time),
+                refusals: parking_lot::Mutex::default(),
             },
             request_timeout: config.request_timeout,
             stopping: CancellationToken::new(),

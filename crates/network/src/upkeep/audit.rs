@@ -5,25 +5,38 @@
 //!   are none: the metrics count them.
 //! - **A2** No event has a key, a payload or a secret. Records are named as
 //!   [`NameKey`](tenure_state_machine::NameKey) names them.
+//! - **A3** Anybody can cause refusals, and the audit has a bounded size. So refusals get [`BURST`]
+//!   events at once, and then one a second; the rest is counted. Otherwise they would push out the
+//!   changes. What was granted is never left out, nor is any request of an operator.
 
 use std::fmt;
 use std::net::IpAddr;
 use std::sync::Arc;
+use std::time::Duration;
 
+use parking_lot::Mutex;
 use serde::Serialize;
 use tenure_api::erase::EraseWhat;
 use tenure_api::frame::{Ask, Change, Reply};
 use tenure_api::{NEXT_ID, Refusal};
-use tenure_state_machine::access::Principal;
+use tenure_state_machine::access::{ClusterVerb, Need, Principal};
 use tenure_state_machine::limits::SCOPE_CHARS;
 use tenure_state_machine::quota::QuotaDone;
 use tenure_state_machine::{Answer, Command, Name};
 use tenure_storage::StateStore;
+use tokio::time::Instant;
 
 use crate::leader::authorize::Authority;
 use crate::leader::cluster_time::LeaderTime;
 use crate::request::origin::{Origin, Reach};
 use crate::upkeep::metrics::{ask_name, command_name};
+
+/// A3: most refusals that are noted at once.
+const BURST: u32 = 1000;
+/// A3: the time after which one more is noted.
+const EVERY: Duration = Duration::from_secs(1);
+/// Most characters of what an event concerns. A record's name in logs fits.
+const ON_CHARS: usize = SCOPE_CHARS + 32;
 
 /// Keeps the events of a node's audit.
 pub trait AuditLog: fmt::Debug + Send + Sync {
@@ -38,9 +51,11 @@ pub struct AuditEvent {
     pub unix_ms: u64,
     /// The node that was asked.
     pub node: u64,
-    /// The id of the caller's credential. If `why` is `unauthenticated`, the caller has only
-    /// claimed it. None without a credential, for another node, and on an open node.
+    /// The id of the caller's credential. None without a credential, for another node, and on an open
+    /// node.
     pub who: Option<String>,
+    /// Whether the caller has only claimed `who`, as far as this node knows. Ids are public.
+    pub claimed: bool,
     /// The address of the caller.
     pub from: Option<IpAddr>,
     /// The request, as the metrics name it.
@@ -53,6 +68,8 @@ pub struct AuditEvent {
     pub why: Option<&'static str>,
     /// A change is in the log at this index, or before it.
     pub index: Option<u64>,
+    /// How many refusals were left out since the event before, because there were too many.
+    pub left_out: u64,
 }
 
 /// What became of a request.
@@ -74,6 +91,31 @@ pub(crate) struct Audit {
     pub(crate) node: u64,
     pub(crate) state: StateStore,
     pub(crate) time: Arc<LeaderTime>,
+    pub(crate) refusals: Mutex<Refusals>,
+}
+
+/// The rate of refusals in the audit (A3).
+#[derive(Debug, Default)]
+pub(crate) struct Refusals {
+    /// When the whole burst is free again.
+    free_at: Option<Instant>,
+    left_out: u64,
+}
+
+impl Refusals {
+    /// Returns how many events were left out before this one. None if it is left out, too.
+    fn pass(&mut self, is_limited: bool) -> Option<u64> {
+        if is_limited {
+            let now = Instant::now();
+            let free_at = self.free_at.unwrap_or(now).max(now) + EVERY;
+            if free_at > now + EVERY * BURST {
+                self.left_out += 1;
+                return None;
+            }
+            self.free_at = Some(free_at);
+        }
+        Some(std::mem::take(&mut self.left_out))
+    }
 }
 
 /// The end of a request: the log index of a change, or the refusal.
@@ -150,12 +192,40 @@ impl Audit {
         index: Option<u64>,
     ) {
         let Some(log) = &self.log else { return };
+        let (is_known, operates) = self.standing(origin.authority);
+        let is_granted = outcome == AuditOutcome::Granted;
+        let Some(left_out) = self.refusals.lock().pass(!is_granted && !operates) else { return };
+        // The text of a refused request may not have been checked.
+        let on = on.map(|on| on.chars().take(ON_CHARS).collect::<String>());
         let who = match origin.authority {
             Authority::Client(Some(Principal { id, .. })) => Some(id.to_string()),
             Authority::Client(None) | Authority::Full | Authority::Open => None,
         };
         let (unix_ms, node, from) = (self.time.unix_ms(), self.node, origin.from);
-        log.take(&AuditEvent { unix_ms, node, who, from, what, on, outcome, why, index });
+        let claimed = who.is_some() && !is_known && !is_granted;
+        log.take(&AuditEvent {
+            unix_ms,
+            node,
+            who,
+            claimed,
+            from,
+            what,
+            on,
+            outcome,
+            why,
+            index,
+            left_out,
+        });
+    }
+
+    /// Whether this node knows the caller's credential to be valid, and to be an operator's.
+    fn standing(&self, authority: Authority) -> (bool, bool) {
+        let Authority::Client(principal) = authority else { return (true, true) };
+        let clock_ms = self.time.estimate_ms().unwrap_or(0).max(self.state.applied().clock_ms);
+        let access = self.state.access();
+        let grants = access.grants(principal.as_ref(), clock_ms);
+        let operate = Need::Cluster(ClusterVerb::Operate);
+        (grants.is_some(), grants.is_some_and(|grants| grants.allow(&operate)))
     }
 
     fn on(&self, ask: &Ask) -> Option<String> {
@@ -163,8 +233,7 @@ impl Audit {
             Ask::Command { command, .. } => self.concerns(command),
             Ask::Get { name, .. } | Ask::Wait { name, .. } => Some(self.log_name(name)),
             Ask::Erase(erase) => Some(self.erased(&erase.what)),
-            // It may not have been checked yet.
-            Ask::List(list) => Some(list.scope.chars().take(SCOPE_CHARS).collect()),
+            Ask::List(list) => Some(list.scope.clone()),
             Ask::Change(Change::Add(node) | Change::Join(node)) if node.id == NEXT_ID => {
                 Some(node.rpc.clone())
             }
