@@ -330,6 +330,32 @@ async fn callers_without_a_credential_lock_out_neither_the_operator_nor_clients(
 }
 
 #[tokio::test]
+async fn a_worker_cannot_keep_the_operator_from_revoking_it() {
+    let places = Places { strangers: 4, clients: 4, peers: 40, operators: 2 };
+    let options = Options { nodes: 1, secured: true, ..Options::default() };
+    let cluster = Cluster::start_with(options.with(|config| config.places = places)).await;
+    let (id, worker) = create(&cluster, json!({"role": "worker:test"})).await;
+    let tls = access(&cluster, None).unwrap().tls;
+    let address = cluster.http(1).address();
+    let head = format!(
+        "POST /v1/credentials HTTP/1.1\r\nHost: {address}\r\nAuthorization: Bearer {worker}\r\n\
+         Expect: 100-continue\r\nContent-Length: 10\r\n\r\n"
+    );
+    let mut held = Vec::new();
+    for _ in 0..4 {
+        let Socket { mut read, mut write } = tls.dial(&address.to_string()).await.unwrap();
+        write.write_all(head.as_bytes()).await.unwrap();
+        write.flush().await.unwrap();
+        within(LIMIT, "the node has read the head", read.read_u8()).await.unwrap();
+        held.push((read, write));
+    }
+    let path = format!("/v1/credentials/{id}");
+    let revoked = cluster.http(1).ask(Method::DELETE, &path, &[], String::new()).await.unwrap();
+    assert_eq!(revoked.status, 200, "{}", revoked.text);
+    drop(held);
+}
+
+#[tokio::test]
 async fn a_client_cannot_forward_and_cannot_speak_as_a_peer() {
     let cluster = secured(1).await;
     let admin = access(&cluster, Some(FIRST_ADMIN));

@@ -157,6 +157,7 @@ async fn read_requests(
         let accepted = may_ask
             .and_then(|()| may_forward.inspect_err(|refusal| client.forged(connected, refusal)))
             .and_then(|()| accept(place, &permits, &request, is_proven));
+        place.check_operator(|| client.login.as_ref().is_none_or(Login::operates));
         let permit = match accepted {
             Ok(permit) => permit,
             Err(refusal) => {

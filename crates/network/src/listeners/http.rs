@@ -79,12 +79,13 @@ async fn serve(
     let service = service_fn(|mut request: hyper::Request<hyper::body::Incoming>| {
         let origin = Origin::of(request.headers(), from, &app.security);
         let login = Login::new(&app.logins, from, origin.authority);
-        let is_proven = login.is_none_or(|login| login.is_proven());
-        let place = begin(place, request.uri().path(), is_proven);
+        let is_proven = login.as_ref().is_none_or(Login::is_proven);
+        let begun = begin(place, request.uri().path(), is_proven);
+        place.check_operator(|| login.as_ref().is_none_or(Login::operates));
         request.extensions_mut().insert(origin);
         let router = &router;
         async move {
-            match place {
+            match begun {
                 Ok(_place) => router.call(request).await,
                 Err(refusal) => Ok(send(Response::refused(&refusal))),
             }

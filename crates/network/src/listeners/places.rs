@@ -21,6 +21,8 @@
 //!   knows to be valid. An unproven one never gets the place of an operator. A request in flight
 //!   does not protect it, nor does an answer that it has not read, and it is replaced before proven
 //!   ones. So an outsider cannot take the places of those for whom the node works.
+//! - **C7** In the place of an operator, only a caller that may operate counts as proven. So no
+//!   client can keep the operator from revoking its credential.
 
 use std::collections::BTreeMap;
 use std::io::{self, IoSlice};
@@ -297,6 +299,14 @@ impl Place {
         connections.role_group(at.0).connections.remove(&at.1);
         *at = (role, number);
         Ok(())
+    }
+
+    /// C7. Called after each [`Place::take`], whatever it has returned.
+    pub(crate) fn check_operator(&self, operates: impl FnOnce() -> bool) {
+        let (role, _) = *self.at.lock();
+        if role == Role::Operator && !operates() {
+            self.connection.is_proven.store(false, Ordering::Relaxed);
+        }
     }
 
     /// Each request in flight on this connection holds one of these permits.

@@ -14,6 +14,7 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 use tenure_api::Refusal;
+use tenure_state_machine::access::{ClusterVerb, Need};
 use tokio::time::Instant;
 
 use crate::leader::LeaderService;
@@ -120,6 +121,12 @@ impl Login {
     /// Whether the credential is valid by what this node has applied.
     pub(crate) fn is_proven(&self) -> bool {
         self.logins.leader.check(None, self.authority).is_ok()
+    }
+
+    /// Whether the credential is an operator's by what this node has applied.
+    pub(crate) fn operates(&self) -> bool {
+        let need = Need::Cluster(ClusterVerb::Operate);
+        self.logins.leader.check(Some(&need), self.authority).is_ok()
     }
 
     /// Checks that the caller may send a request now (K7).
