@@ -383,6 +383,32 @@ async fn a_client_cannot_forward_and_cannot_speak_as_a_peer() {
 }
 
 #[tokio::test]
+async fn the_audit_has_a_forged_request_but_no_liveness_check() {
+    let cluster = secured(1).await;
+    let caller = cluster.caller(1).await;
+    cluster.audit.events();
+    caller.ask_as(Ask::Batch(Vec::new()), LIMIT, true).await.unwrap_err();
+    assert!(cluster.audit.events().is_empty());
+    caller.ask_as(Ask::Grants, LIMIT, true).await.unwrap_err();
+    assert_eq!(cluster.audit.events()[0].what, "forward");
+}
+
+#[tokio::test]
+async fn a_client_that_greets_as_a_peer_is_refused() {
+    let cluster = secured(1).await;
+    let tls = access(&cluster, None).unwrap().tls;
+    let Socket { read, mut write } = tls.dial(&cluster.address(1).rpc).await.unwrap();
+    let role = Role::Peer { node_id: 2, called: 1, founding: None, seen: None };
+    let credential = Some(Secret(FIRST_ADMIN.to_owned()));
+    let mut bytes = MAGIC.to_vec();
+    greeting::push(&mut bytes, &Hello { credential, ..Hello::new(None, role) });
+    write.write_all(&bytes).await.unwrap();
+    let welcome: Welcome = Frames::new(read).greeting().await.unwrap();
+    assert!(matches!(welcome, Welcome::Refused { .. }), "{welcome:?}");
+    assert!(cluster.audit.events().iter().any(|event| event.what == "raft"));
+}
+
+#[tokio::test]
 async fn a_node_joins_through_a_follower() {
     let mut cluster = secured(3).await;
     let follower = cluster.followers().await[0];
