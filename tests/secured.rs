@@ -118,6 +118,18 @@ async fn each_request_needs_a_credential_that_counts_and_allows_it() {
 }
 
 #[tokio::test]
+async fn a_credential_expires_on_the_followers_of_an_idle_cluster() {
+    let cluster = secured(3).await;
+    let (_, brief) = create(&cluster, json!({"role": "monitoring", "expires_in_ms": 500})).await;
+    cluster.settled().await;
+    let http = cluster.http(cluster.followers().await[0]).with(access(&cluster, Some(&brief)));
+    eventually("the follower refuses it", async || {
+        (http.get("/v1/cluster").await?.status == 401).then_some(())
+    })
+    .await;
+}
+
+#[tokio::test]
 async fn health_checks_need_no_credential() {
     let cluster = secured(1).await;
     let http = cluster.http(1).with(access(&cluster, None));

@@ -84,7 +84,8 @@ impl LeaderService {
     ) -> Result<Option<&'a Grants>, Refusal> {
         let Authority::Client(principal) = authority else { return Ok(None) };
         let principal = principal.as_ref();
-        let clock_ms = self.time.present().map_or(0, |present| present.ms);
+        // The applied clock stands still in an idle cluster. So a follower needs its estimate (K5).
+        let clock_ms = self.time.estimate_ms().unwrap_or(0);
         let clock_ms = clock_ms.max(self.state.applied().clock_ms);
         // The operator's configured credential counts while the cluster has none.
         let is_first = access.is_empty() && self.first_admin.is_some();
