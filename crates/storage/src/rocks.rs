@@ -2,7 +2,7 @@
 
 use std::fs::{self, File, OpenOptions, TryLockError};
 use std::io::{self, Read, Seek, SeekFrom, Write};
-use std::os::unix::fs::OpenOptionsExt as _;
+use std::os::unix::fs::{DirBuilderExt as _, OpenOptionsExt as _};
 use std::path::Path;
 use std::sync::Arc;
 
@@ -360,7 +360,8 @@ fn create_dir(dir: &Path) -> io::Result<()> {
     }
     let parent = dir.parent().unwrap_or(Path::new(""));
     create_dir(parent)?;
-    match fs::create_dir(dir) {
+    // Other users of the machine would read every record without a credential.
+    match fs::DirBuilder::new().mode(0o700).create(dir) {
         Err(error) if error.kind() != io::ErrorKind::AlreadyExists => return Err(error),
         _ => {}
     }
@@ -525,6 +526,8 @@ mod tests {
         create_dir(&deep).unwrap();
         create_dir(&deep).unwrap();
         assert!(deep.is_dir());
+        let mode = std::os::unix::fs::MetadataExt::mode(&fs::metadata(&deep).unwrap());
+        assert_eq!(mode & 0o077, 0, "only its owner can enter it");
         fs::write(path.path().join("file"), "").unwrap();
         assert!(create_dir(&path.path().join("file/d")).is_err());
     }
