@@ -40,10 +40,11 @@ const SCP: &str = r#"
 for to; do :; done
 while [ $# -gt 1 ]; do cp -r "$1" "$MACHINES/${to%%:*}/${to#*:}" || exit; shift; done"#;
 
-/// A node ends with the test, notes its process id, and writes its log to a file.
+/// A node ends with the test, notes its process id, and writes its log to a file. It may dump core.
 const TENURE: &str = r#"
 [ "$1" = server ] || exec "$TENURE_REAL" "$@"
 echo $$ > pid
+ulimit -S -c "$(ulimit -H -c)"
 exec "$TENURE_REAL" "$@" --exit-with-parent < "$MACHINES/alive" >> log 2>&1"#;
 
 /// `systemctl start|stop|restart tenure`, with `Restart=on-failure` for as long as the test runs.
@@ -280,6 +281,7 @@ fn no_secret_and_no_key_is_in_any_log_in_the_audit_or_in_the_metrics() {
             machines.ports.http(id)
         );
         written.push_str(&machines.run(&metrics));
+        machines.run(&format!("grep -E 'core file size +0 ' /proc/{}/limits", machines.pid(id)));
     }
     for secret in secrets {
         assert!(secret.len() > 9 && !written.contains(&secret), "{secret} is in\n{written}");

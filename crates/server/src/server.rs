@@ -104,6 +104,11 @@ fn run_node(
     dropped_log_lines: Arc<AtomicU64>,
 ) -> anyhow::Result<()> {
     warn_of_seeded_bug()?;
+    if config.tls.is_some() {
+        // A core dump would have the node's key, and the credentials of its callers.
+        let none = Rlimit { current: Some(0), ..getrlimit(Resource::Core) };
+        setrlimit(Resource::Core, none).context("cannot turn off core dumps")?;
+    }
     let mut runtime = tokio::runtime::Builder::new_multi_thread();
     if config.worker_threads > 0 {
         runtime.worker_threads(config.worker_threads);
