@@ -22,7 +22,7 @@ use tenure_transport::{Dialler as _, Socket};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 
 /// Each kind of request, with a role that may send it. The scope is `test`.
-const REQUESTS: [(&str, &str, &str, &str); 26] = [
+const REQUESTS: [(&str, &str, &str, &str); 32] = [
     ("POST", "/v1/acquire", r#"{"scope":"test","key":"k"}"#, "worker:test"),
     ("POST", "/v1/complete", r#"{"scope":"test","key":"k","token":1}"#, "worker:test"),
     ("POST", "/v1/release", r#"{"scope":"test","key":"k","token":1}"#, "worker:test"),
@@ -34,6 +34,8 @@ const REQUESTS: [(&str, &str, &str, &str); 26] = [
     ("GET", "/v1/scopes/test/keys/k/payload", "", "reader"),
     ("GET", "/v1/scopes/test/keys", "", "reader"),
     ("POST", "/v1/erase", r#"{"scope":"test","key":"k"}"#, "operator"),
+    ("POST", "/v1/erase", r#"{"scope":"test","all":true}"#, "operator"),
+    ("POST", "/v1/erase", r#"{"scope":"test","prefix":"k"}"#, "operator"),
     ("POST", "/v1/purge", "{}", "operator"),
     ("GET", "/v1/quotas", "", "operator"),
     ("POST", "/v1/quotas", r#"{"scope":"none","records":1}"#, "operator"),
@@ -44,10 +46,19 @@ const REQUESTS: [(&str, &str, &str, &str); 26] = [
     ("POST", "/v1/cluster/transfer", r#"{"to":99}"#, "operator"),
     ("POST", "/v1/cluster/prefer", r#"{"regions":[]}"#, "operator"),
     ("POST", "/v1/cluster/finalize", "", "operator"),
+    (
+        "POST",
+        "/v1/cluster/members",
+        r#"{"id":1,"http":"127.0.0.1:1","rpc":"127.0.0.1:2"}"#,
+        "operator",
+    ),
+    ("POST", "/v1/cluster/members/99/address", r#"{"http":"h:1","rpc":"h:2"}"#, "operator"),
+    ("POST", "/v1/cluster/members/99/promote", "", "operator"),
     ("DELETE", "/v1/cluster/members/99", "", "operator"),
     ("GET", "/v1/backup", "", "admin"),
     ("GET", "/v1/credentials", "", "admin"),
     ("POST", "/v1/credentials", r#"{"role":"reader"}"#, "admin"),
+    ("POST", "/v1/credentials/none/rotate", r#"{"overlap_ms":0}"#, "admin"),
     ("DELETE", "/v1/credentials/none", "", "admin"),
 ];
 
@@ -245,7 +256,18 @@ async fn frames_are_refused_as_bodies_are() {
         (Ask::List(list), false),
         (Ask::Command { command: purge, wait_ms: 0 }, false),
         (Ask::Change(Change::Transfer { to: 99 }), false),
+        (
+            Ask::Change(Change::Join(NodeAddress {
+                id: 99,
+                http: "h:1".to_owned(),
+                rpc: "h:2".to_owned(),
+            })),
+            false,
+        ),
+        (Ask::Credentials, false),
+        (Ask::Quotas, false),
     ];
+    cluster.settled().await;
     for node in cluster.ids() {
         let stranger = cluster.caller_with(node, access(&cluster, None).as_ref()).await.unwrap();
         let worker = access(&cluster, Some(&worker));
