@@ -19,12 +19,13 @@ mod bodies;
 mod commands;
 mod disk;
 mod frames;
+mod logins;
 
 /// A fuzz target. Returns whether it accepted the bytes.
 pub type Target = fn(&[u8]) -> bool;
 
 /// All targets, with their names.
-pub const TARGETS: [(&str, Target); 9] = [
+pub const TARGETS: [(&str, Target); 11] = [
     ("client_frame", frames::client),
     ("peer_frame", frames::peer),
     ("frame_stream", frames::stream),
@@ -34,6 +35,8 @@ pub const TARGETS: [(&str, Target); 9] = [
     ("received_snapshot", disk::received_snapshot),
     ("body", bodies::body),
     ("commands", commands::walk),
+    ("credential", logins::credential),
+    ("certificate", logins::certificate),
 ];
 
 /// Runs a target with these bytes.

@@ -1,5 +1,7 @@
 //! Writes the seeds of all corpora: a few small valid inputs for each target. Run it again after a
 //! change of a format: `cargo run --release -p tenure-fuzz-targets --example seeds`.
+//!
+//! The seeds of `certificate` are not written here: `openssl req -x509` has made them.
 
 #![allow(
     clippy::unwrap_used,
@@ -247,6 +249,7 @@ async fn main() {
     received_snapshot().await;
     let mut bodies = corpus("body");
     BODIES.iter().for_each(|body| bodies.add(body.as_bytes()));
+    corpus("credential").add(format!("tnr_seed_{}", "0".repeat(43)).as_bytes());
     let mut walks = corpus("commands");
     for seed in 0..4 {
         let mut bytes = [0; 600];
