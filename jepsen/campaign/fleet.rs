@@ -80,6 +80,8 @@ pub(crate) struct Fleet {
     settings: Vec<(&'static str, String)>,
     /// The library that injects disk and clock faults, if the run needs it.
     preloaded: Option<PathBuf>,
+    /// The folder that `tenure init` has written, if the cluster is secured.
+    secured: Option<PathBuf>,
     /// Wrong behaviour of nodes that was found while faults were healed.
     pub(crate) wrong: Vec<String>,
     pub(crate) links: Links,
@@ -104,6 +106,8 @@ pub(crate) struct Needs {
     pub(crate) seed: u64,
     /// Hosts without a node at the start.
     pub(crate) spare: usize,
+    /// TLS on all connections, and a credential in each request.
+    pub(crate) secure: bool,
 }
 
 impl Fleet {
@@ -138,11 +142,15 @@ impl Fleet {
             first: (1..=nodes).map(|host| (host as u64, host)).collect(),
             settings,
             preloaded: needs.preloaded.then(preload),
+            secured: None,
             wrong: Vec::new(),
             links,
             next_id: nodes as u64 + 1,
             endpoints: Arc::default(),
         };
+        if needs.secure {
+            fleet.secure()?;
+        }
         for (id, host) in fleet.first.clone() {
             fleet.add(id, host, None)?;
         }
@@ -161,6 +169,32 @@ impl Fleet {
         if self.has_regions && until(READY_WITHIN, prefer).is_none() {
             return Err(io::Error::other("the cluster takes no preference for regions"));
         }
+        Ok(())
+    }
+
+    /// Makes a certificate for each host, and lets this process send its requests as the first admin.
+    fn secure(&mut self) -> io::Result<()> {
+        let folder = self.store.join("secure");
+        let mut init = tenure(&["init", "--out"]);
+        init.arg(&folder);
+        for host in 1..=self.hosts {
+            init.arg("--node").arg(format!("{host}={},{}", self.http(host), self.rpc(host)));
+        }
+        let made = init.output()?;
+        if !made.status.success() {
+            return Err(io::Error::other(String::from_utf8_lossy(&made.stderr).into_owned()));
+        }
+        let credential = folder.join("admin.credential");
+        let text = std::fs::read_to_string(&credential)?;
+        http::secure(&std::fs::read(folder.join("ca.crt"))?, text.trim());
+        // The rest of the configurations does not fit: they name the spare hosts as first nodes.
+        let config = std::fs::read_to_string(folder.join("node-1/tenure.toml"))?;
+        let admin = config.lines().find_map(|line| line.strip_prefix("first_admin = "));
+        let admin = admin.ok_or_else(|| io::Error::other("there is no first admin"))?;
+        self.settings.push(("TENURE_FIRST_ADMIN", admin.trim_matches('"').to_owned()));
+        // A node that joins asks an HTTP port for the members.
+        self.settings.push(("TENURE_CREDENTIAL_FILE", credential.display().to_string()));
+        self.secured = Some(folder);
         Ok(())
     }
 
@@ -239,7 +273,15 @@ impl Fleet {
         }
         let (host, joins, data_dir) = (member.host, member.joins.clone(), member.data_dir.clone());
         let log = OpenOptions::new().create(true).append(true).open(self.log_path(id))?;
-        let mut server = tenure(&["server", "--insecure", "--exit-with-parent"]);
+        let mut server = tenure(&["server", "--exit-with-parent"]);
+        if let Some(folder) = &self.secured {
+            let own = folder.join(format!("node-{host}"));
+            server.arg("--tls-cert").arg(own.join("node.crt"));
+            server.arg("--tls-key").arg(own.join("node.key"));
+            server.arg("--tls-ca").arg(own.join("ca.crt"));
+        } else {
+            server.arg("--insecure");
+        }
         server.args([
             "--id",
             &id.to_string(),

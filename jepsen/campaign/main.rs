@@ -70,6 +70,9 @@ struct Arguments {
     /// Number of threads that send requests
     #[arg(long, default_value_t = 8, value_parser = clap::value_parser!(u64).range(1..=100))]
     workers: u64,
+    /// Secure the cluster: TLS on all connections, and a credential in each request
+    #[arg(long)]
+    secure: bool,
     /// Directory for the results
     #[arg(long, default_value = "jepsen/store/last")]
     store: PathBuf,
@@ -148,6 +151,7 @@ fn run(arguments: &Arguments, rung: Rung) -> io::Result<ExitCode> {
         seed,
         regions: arguments.workload == Workload::Regions,
         spare: if churns { 1 } else { 0 },
+        secure: arguments.secure,
     };
     std::fs::create_dir_all(&arguments.store)?;
     let store = arguments.store.canonicalize()?;
@@ -175,6 +179,7 @@ fn run(arguments: &Arguments, rung: Rung) -> io::Result<ExitCode> {
     let mut report = Report::new(serde_json::json!({
         "workload": workload.name(), "nemesis": names, "seed": seed, "seconds": arguments.seconds,
         "nodes": arguments.nodes, "workers": arguments.workers, "rung": rung.name(),
+        "secure": arguments.secure,
     }));
     let from = load.acknowledged();
     let goes_on =

@@ -102,6 +102,9 @@ fn one(
     run.args(["--seconds", &arguments.seconds.to_string(), "--seed", &seed.to_string()]);
     run.args(["--nodes", &arguments.nodes.to_string()]);
     run.args(["--workers", &arguments.workers.to_string()]);
+    if arguments.secure {
+        run.arg("--secure");
+    }
     if let Some(rung) = arguments.rung.map(Rung::word) {
         run.args(["--rung", rung]);
     }

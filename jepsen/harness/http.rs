@@ -2,14 +2,51 @@
 
 use std::io::{self, Read as _, Write as _};
 use std::net::{TcpStream, ToSocketAddrs as _};
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
+use rustls::crypto::aws_lc_rs;
+use rustls::pki_types::pem::PemObject as _;
+use rustls::pki_types::{CertificateDer, ServerName};
+use rustls::{ClientConfig, ClientConnection, RootCertStore, Stream};
 use serde_json::Value;
 
 /// Timeout for opening a connection.
 const CONNECT: Duration = Duration::from_secs(2);
 /// Timeout for reads and writes. It is longer than any request may take, except for a long wait.
 const ANSWER: Duration = Duration::from_secs(20);
+
+/// How this process reaches its secured cluster: TLS, and a credential.
+static SECURED: OnceLock<(Arc<ClientConfig>, String)> = OnceLock::new();
+
+/// From now on, all connections of this process speak TLS and trust this CA, which is PEM. All
+/// requests carry the credential. So this is for a process with one cluster, and not for tests.
+///
+/// # Panics
+/// When the CA cannot be read, and at the second call.
+pub fn secure(ca: &[u8], credential: &str) {
+    let mut roots = RootCertStore::empty();
+    roots.add(CertificateDer::from_pem_slice(ca).unwrap()).unwrap();
+    let config = ClientConfig::builder_with_provider(Arc::new(aws_lc_rs::default_provider()))
+        .with_safe_default_protocol_versions()
+        .unwrap()
+        .with_root_certificates(roots)
+        .with_no_client_auth();
+    assert!(SECURED.set((Arc::new(config), credential.to_owned())).is_ok(), "secured twice");
+}
+
+/// Makes the handshake of TLS, if this process has a secured cluster. It ends before the first
+/// request, so that a failure means that nothing was sent.
+fn handshake(stream: &mut TcpStream) -> io::Result<Option<Box<ClientConnection>>> {
+    let Some((config, _)) = SECURED.get() else { return Ok(None) };
+    let name = ServerName::IpAddress(stream.peer_addr()?.ip().into());
+    let mut tls = ClientConnection::new(Arc::clone(config), name).map_err(io::Error::other)?;
+    stream.set_read_timeout(Some(CONNECT))?;
+    while tls.is_handshaking() {
+        tls.complete_io(stream)?;
+    }
+    Ok(Some(Box::new(tls)))
+}
 
 /// An answer of a node.
 #[derive(Debug, Clone)]
@@ -55,6 +92,7 @@ impl Answer {
 #[derive(Debug)]
 pub struct Connection {
     stream: TcpStream,
+    tls: Option<Box<ClientConnection>>,
     read: Vec<u8>,
 }
 
@@ -65,11 +103,12 @@ impl Connection {
     /// Those of the network. Nothing was sent.
     pub fn open(address: &str) -> io::Result<Self> {
         let address = address.to_socket_addrs()?.next().ok_or(io::ErrorKind::NotFound)?;
-        let stream = TcpStream::connect_timeout(&address, CONNECT)?;
+        let mut stream = TcpStream::connect_timeout(&address, CONNECT)?;
         stream.set_nodelay(true)?;
+        let tls = handshake(&mut stream)?;
         stream.set_read_timeout(Some(ANSWER))?;
         stream.set_write_timeout(Some(ANSWER))?;
-        Ok(Self { stream, read: Vec::new() })
+        Ok(Self { stream, tls, read: Vec::new() })
     }
 
     /// Whether an idle connection is still open. A request on a connection that the node has
@@ -96,10 +135,13 @@ impl Connection {
     /// # Errors
     /// Those of the network.
     pub fn send(&mut self, bytes: &[u8]) -> io::Result<()> {
-        self.stream.write_all(bytes)
+        let Some(tls) = self.tls.as_deref_mut() else { return self.stream.write_all(bytes) };
+        let mut stream = Stream::new(tls, &mut self.stream);
+        stream.write_all(bytes)?;
+        stream.flush()
     }
 
-    /// Reads bytes until the node closes the connection.
+    /// Reads bytes until the node closes the connection. They are not decrypted.
     ///
     /// # Errors
     /// Those of the network, and a timeout if the node sends nothing and does not close it.
@@ -155,7 +197,10 @@ impl Connection {
 
     fn more(&mut self) -> io::Result<()> {
         let mut some = [0; 16 * 1024];
-        let read = self.stream.read(&mut some)?;
+        let read = match self.tls.as_deref_mut() {
+            Some(tls) => Stream::new(tls, &mut self.stream).read(&mut some)?,
+            None => self.stream.read(&mut some)?,
+        };
         if read == 0 {
             return Err(io::ErrorKind::UnexpectedEof.into());
         }
@@ -196,6 +241,9 @@ pub fn request(method: &str, path: &str, headers: &[(&str, &str)], body: &[u8]) 
     let mut head = format!("{method} {path} HTTP/1.1\r\nContent-Length: {}\r\n", body.len());
     if !headers.iter().any(|(name, _)| name.eq_ignore_ascii_case("host")) {
         head.push_str("Host: 127.0.0.1\r\n");
+    }
+    if let Some((_, credential)) = SECURED.get() {
+        head.push_str(&format!("Authorization: Bearer {credential}\r\n"));
     }
     for (name, value) in headers {
         head.push_str(&format!("{name}: {value}\r\n"));
