@@ -72,6 +72,7 @@ struct Args {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, clap::ValueEnum)]
 enum SystemName {
     Tenure,
+    TenureSecure,
     Etcd,
     Zookeeper,
     Nats,
@@ -80,14 +81,22 @@ enum SystemName {
 }
 
 impl SystemName {
-    const ALL: [Self; 6] =
-        [Self::Tenure, Self::Etcd, Self::Zookeeper, Self::Nats, Self::RedisAlways, Self::Postgres];
+    const ALL: [Self; 7] = [
+        Self::Tenure,
+        Self::TenureSecure,
+        Self::Etcd,
+        Self::Zookeeper,
+        Self::Nats,
+        Self::RedisAlways,
+        Self::Postgres,
+    ];
 }
 
 impl std::fmt::Display for SystemName {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.write_str(match self {
             Self::Tenure => "tenure",
+            Self::TenureSecure => "tenure-secure",
             Self::Etcd => "etcd",
             Self::Zookeeper => "zookeeper",
             Self::Nats => "nats",
@@ -205,7 +214,12 @@ impl Visit<'_> {
     ) -> anyhow::Result<()> {
         match self.system {
             SystemName::Tenure => {
-                self.measure_system::<systems::tenure::Tenure>(programs, directory, cells).await
+                self.measure_system::<systems::tenure::Tenure<false>>(programs, directory, cells)
+                    .await
+            }
+            SystemName::TenureSecure => {
+                self.measure_system::<systems::tenure::Tenure<true>>(programs, directory, cells)
+                    .await
             }
             SystemName::Etcd => {
                 self.measure_system::<systems::etcd::Etcd>(programs, directory, cells).await

@@ -52,6 +52,7 @@ fn p99(cell: &Cell) -> Option<f64> {
 fn colour(system: SystemName) -> RGBColor {
     match system {
         SystemName::Tenure => RGBColor(200, 30, 45),
+        SystemName::TenureSecure => RGBColor(235, 130, 140),
         SystemName::Etcd => RGBColor(30, 110, 190),
         SystemName::Zookeeper => RGBColor(120, 90, 60),
         SystemName::Nats => RGBColor(40, 150, 90),

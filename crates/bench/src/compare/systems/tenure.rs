@@ -1,22 +1,24 @@
 //! Three nodes, started by `tenure dev`.
 
 use std::fs;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::sync::Arc;
 
 use anyhow::Context as _;
 use serde::Deserialize;
+use tenure_api::greeting::Secret;
 use tenure_bench::{Native, Payloads};
-use tenure_client::{Client, Config};
+use tenure_client::{Client, ClientTls, Config};
 
 use super::{Peer, Programs};
 use crate::processes::{Processes, ports_are_free};
 
 const BASE_PORT: u16 = 17_600;
 
+/// With `SECURE`, all connections speak TLS, and the clients have a credential.
 #[derive(Debug)]
-pub(crate) struct Tenure {
+pub(crate) struct Tenure<const SECURE: bool> {
     _processes: Processes,
     ready: Ready,
 }
@@ -25,6 +27,8 @@ pub(crate) struct Tenure {
 #[derive(Debug, Deserialize)]
 struct Ready {
     nodes: Vec<Node>,
+    ca: Option<PathBuf>,
+    credential_file: Option<PathBuf>,
 }
 
 #[derive(Debug, Deserialize)]
@@ -33,7 +37,7 @@ struct Node {
     pid: u32,
 }
 
-impl Peer for Tenure {
+impl<const SECURE: bool> Peer for Tenure<SECURE> {
     type Driver = Native;
     /// The client opens its own connections.
     const CONNECTIONS: usize = 1;
@@ -44,6 +48,9 @@ impl Peer for Tenure {
         let mut dev = Command::new(&programs.tenure);
         dev.args(["-o", "json", "dev", "--base-port", &BASE_PORT.to_string(), "--data-dir"]);
         dev.arg(directory.join("data"));
+        if SECURE {
+            dev.arg("--secure");
+        }
         processes.spawn("dev", &mut dev)?;
         let log = directory.join("dev.log");
         let ready = processes
@@ -68,10 +75,14 @@ impl Peer for Tenure {
     ) -> anyhow::Result<Vec<Arc<Native>>> {
         let payloads = Payloads::new(payload.len())?;
         let endpoints: Vec<_> = self.ready.nodes.iter().map(|node| node.rpc.clone()).collect();
-        let connect = |_| {
-            let client = Client::new(Config::new(endpoints.clone()));
-            Arc::new(Native::new(client, payloads.clone()))
+        let mut config = Config::new(endpoints);
+        if let (Some(ca), Some(credential)) = (&self.ready.ca, &self.ready.credential_file) {
+            config.tls = Some(ClientTls::new(Some(fs::read(ca)?.as_slice()))?);
+            config.credential = Some(Secret(fs::read_to_string(credential)?.trim().to_owned()));
+        }
+        let connect = |_| -> anyhow::Result<Arc<Native>> {
+            Ok(Arc::new(Native::new(Client::new(config.clone())?, payloads.clone())))
         };
-        Ok((0..connections).map(connect).collect())
+        (0..connections).map(connect).collect()
     }
 }
