@@ -5,9 +5,11 @@
 
 #![allow(clippy::unwrap_used, missing_docs, reason = "a benchmark that fails should say where")]
 
+use std::hint::black_box;
 use std::sync::Arc;
 
 use criterion::{BatchSize, Criterion, Throughput, criterion_group, criterion_main};
+use tenure_state_machine::access::{AccessChange, CredentialId, Grants, Need, Principal, Verb};
 use tenure_state_machine::{
     Acquire, Answer, Attempt, Command, Complete, Counters, Entry, Extend, Holder, MemoryStore,
     Name, Payload, Purge, Token, apply,
@@ -140,5 +142,22 @@ fn benchmarks(c: &mut Criterion) {
     group.finish();
 }
 
-criterion_group!(all, benchmarks);
+/// What a secured node does for each command, with 1000 credentials.
+fn authorize(c: &mut Criterion) {
+    let (counters, store) = (Counters::default(), MemoryStore::default());
+    let mut machine = Machine { counters, store, stamp_ms: 1 };
+    let principal = |number: u64| Principal::draw(CredentialId::draw(number), &[7; 32]).0;
+    for number in 0..1000 {
+        let grants = Grants::of_role("worker:bench").unwrap();
+        let create = AccessChange::create(principal(number), "", grants, None).unwrap();
+        machine.run(vec![Command::Access(create)]);
+    }
+    let (caller, need) = (principal(500), Need::Scope("bench", Verb::Run));
+    let access = &machine.counters.access;
+    c.bench_function("authorize", |b| {
+        b.iter(|| access.grants(Some(black_box(&caller)), 1).unwrap().allow(black_box(&need)));
+    });
+}
+
+criterion_group!(all, benchmarks, authorize);
 criterion_main!(all);
