@@ -451,6 +451,14 @@ async fn a_node_joins_through_a_follower() {
 }
 
 #[tokio::test]
+async fn a_batch_without_a_valid_command_needs_a_credential_too() {
+    let cluster = secured(1).await;
+    let http = cluster.http(1).with(access(&cluster, None));
+    let answer = http.post("/v1/batch", json!({"commands": [{"acquire": {}}]})).await;
+    assert_eq!(answer.unwrap().status, 401);
+}
+
+#[tokio::test]
 async fn in_a_batch_only_the_command_without_a_grant_is_refused() {
     let cluster = secured(3).await;
     let (_, worker) = create(&cluster, json!({"role": "worker:test"})).await;

@@ -303,6 +303,9 @@ async fn batch(State(app): Shared, origin: Origin, body: Body) -> AxumResponse {
         let parsed = body::batch(&read(&app, body, Priority::Other).await?, fresh_attempt)?;
         let valid: Vec<Command> = parsed.iter().flatten().cloned().collect();
         let answered = if valid.is_empty() {
+            let deadline = Instant::now() + app.config.request_timeout;
+            let allowed = app.router.authorize(None, origin.authority, deadline).await;
+            allowed.inspect_err(|refusal| app.router.audit.denied(&origin, "batch", refusal))?;
             let (reply, via) = (Reply::Batch(Vec::new()), Via::Local);
             Answered { reply, via, reservations: Reservations::default() }
         } else {
