@@ -106,6 +106,19 @@ async fn a_node_of_another_cluster_or_with_another_ca_or_an_old_certificate_is_n
 }
 
 #[tokio::test]
+async fn a_node_that_is_dialled_checks_the_cluster_of_the_caller() {
+    let ca = Ca::new();
+    // It names both clusters, so that the caller does not give up first.
+    let both = ca.sign("c", |params| {
+        params.subject_alt_names.push(SanType::URI(cluster_uri("other").try_into().unwrap()));
+    });
+    let node = NodeTls::new("c", &both).unwrap();
+    let (_, is_peer) = meet(&node, |net| ca.node("other").dialler(net)).await;
+    let why = is_peer.unwrap().unwrap_err();
+    assert!(why.contains("urn:tenure:peer:other"), "{why}");
+}
+
+#[tokio::test]
 async fn a_client_refuses_a_node_of_another_name_or_ca() {
     let ca = Ca::new();
     let named = ca.sign("c", |params| {
