@@ -162,6 +162,11 @@ struct Settings {
     #[arg(long, env = "TENURE_TLS_CA", value_name = "FILE")]
     #[serde(alias = "tls-ca")]
     tls_ca: Option<PathBuf>,
+    /// HTTP clients also need a certificate that one of these CAs has signed, in PEM. That includes
+    /// probes; `tenure cluster` and its like then need a proxy, or a node without this setting
+    #[arg(long, env = "TENURE_HTTP_CLIENT_CA", value_name = "FILE")]
+    #[serde(alias = "http-client-ca")]
+    http_client_ca: Option<PathBuf>,
     /// The id of a first admin credential and the SHA-256 of its secret; it counts only while the
     /// cluster has no credential
     #[arg(long, env = "TENURE_FIRST_ADMIN", value_name = "ID:SHA256")]
@@ -386,9 +391,18 @@ impl Homes {
 impl Settings {
     /// The same settings, with relative paths taken from `homes`.
     fn within(mut self, homes: &Homes) -> Self {
-        let Self { data_dir, tls_cert, tls_key, tls_ca, admin_socket, audit_log, .. } = &mut self;
+        let Self {
+            data_dir,
+            tls_cert,
+            tls_key,
+            tls_ca,
+            http_client_ca,
+            admin_socket,
+            audit_log,
+            ..
+        } = &mut self;
         for (home, paths) in [
-            (&homes.reads, vec![tls_cert, tls_key, tls_ca]),
+            (&homes.reads, vec![tls_cert, tls_key, tls_ca, http_client_ca]),
             (&homes.writes, vec![data_dir, audit_log]),
             (&homes.socket, vec![admin_socket]),
         ] {
@@ -434,6 +448,7 @@ impl Settings {
             tls_cert: self.tls_cert.or(below.tls_cert),
             tls_key: self.tls_key.or(below.tls_key),
             tls_ca: self.tls_ca.or(below.tls_ca),
+            http_client_ca: self.http_client_ca.or(below.http_client_ca),
             first_admin: self.first_admin.or(below.first_admin),
             metrics_open: self.metrics_open || below.metrics_open,
             insecure: self.insecure || below.insecure,
@@ -492,7 +507,12 @@ impl Settings {
         ensure!(worker_threads <= 1024, "worker_threads must be 1024 or less");
         let purge_interval_ms = self.purge_interval_ms.unwrap_or(1000);
         let tls = match (self.tls_cert, self.tls_key, self.tls_ca) {
-            (Some(certificate), Some(key), Some(ca)) => Some(TlsFiles { certificate, key, ca }),
+            (Some(certificate), Some(key), Some(ca)) => {
+                Some(TlsFiles { certificate, key, ca, http_client_ca: self.http_client_ca })
+            }
+            (None, None, None) if self.http_client_ca.is_some() => {
+                bail!("http_client_ca needs tls_cert")
+            }
             (None, None, None) => None,
             _ => bail!("tls_cert, tls_key and tls_ca are needed together, or none of them"),
         };
@@ -641,6 +661,7 @@ mod tests {
             certificate: directory.path().join("node.crt"),
             key: "/keys/node.key".into(),
             ca: "b/ca.crt".into(),
+            http_client_ca: None,
         };
         assert_eq!(config.tls, Some(expected));
     }

@@ -30,16 +30,24 @@ pub(crate) struct TlsFiles {
     pub(crate) key: PathBuf,
     /// The CAs that the node trusts. There are two during a rotation.
     pub(crate) ca: PathBuf,
+    /// The CAs of HTTP clients, if those must have certificates.
+    pub(crate) http_client_ca: Option<PathBuf>,
 }
 
 impl TlsFiles {
     /// Reads the files. Fails if others can read the key, or if a file does not hold what it should.
     pub(crate) fn read(&self) -> anyhow::Result<NodePem> {
-        let Self { certificate, key, ca } = self;
-        let pem = NodePem { certificate: read(certificate)?, key: read_key(key)?, ca: read(ca)? };
-        Certificate::all(&pem.certificate).with_context(|| certificate.display().to_string())?;
-        Certificate::all(&pem.ca).with_context(|| ca.display().to_string())?;
-        Ok(pem)
+        let certificates = |path: &PathBuf| {
+            let pem = read(path)?;
+            Certificate::all(&pem).with_context(|| path.display().to_string())?;
+            anyhow::Ok(pem)
+        };
+        Ok(NodePem {
+            certificate: certificates(&self.certificate)?,
+            key: read_key(&self.key)?,
+            ca: certificates(&self.ca)?,
+            http_client_ca: self.http_client_ca.as_ref().map(certificates).transpose()?,
+        })
     }
 
     /// The id of the cluster that the node's certificate names.
@@ -82,13 +90,14 @@ impl TlsFiles {
     }
 
     fn names(&self) -> String {
-        let Self { certificate, key, ca } = self;
+        let Self { certificate, key, ca, .. } = self;
         format!("{}, {} and {}", certificate.display(), key.display(), ca.display())
     }
 
     /// What the files hold now. None for one that cannot be read.
-    fn contents(&self) -> [Option<Vec<u8>>; 3] {
-        [&self.certificate, &self.key, &self.ca].map(|path| fs::read(path).ok())
+    fn contents(&self) -> [Option<Vec<u8>>; 4] {
+        [Some(&self.certificate), Some(&self.key), Some(&self.ca), self.http_client_ca.as_ref()]
+            .map(|path| fs::read(path?).ok())
     }
 }
 
@@ -159,7 +168,7 @@ struct Reload {
     files: TlsFiles,
     tls: NodeTls,
     /// What the files held at the last look.
-    seen: [Option<Vec<u8>>; 3],
+    seen: [Option<Vec<u8>>; 4],
     /// Why the files were refused then.
     refused: Option<String>,
 }
@@ -230,7 +239,12 @@ mod tests {
     fn write(ca: &str, authority: &Authority, lifetime: Duration) -> (TempDir, TlsFiles) {
         let dir = tempfile::tempdir().unwrap();
         let path = |name: &str| dir.path().join(name);
-        let files = TlsFiles { certificate: path("crt"), key: path("key"), ca: path("ca") };
+        let files = TlsFiles {
+            certificate: path("crt"),
+            key: path("key"),
+            ca: path("ca"),
+            http_client_ca: None,
+        };
         fs::write(&files.ca, ca).unwrap();
         renew(&files, authority, lifetime);
         (dir, files)

@@ -26,6 +26,7 @@ use rustls::client::verify_server_cert_signed_by_trust_anchor;
 use rustls::crypto::{CryptoProvider, aws_lc_rs, verify_tls12_signature, verify_tls13_signature};
 use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName, UnixTime};
+use rustls::server::danger::ClientCertVerifier;
 use rustls::server::{ParsedCertificate, WebPkiClientVerifier};
 use rustls::version::TLS13;
 use rustls::{
@@ -54,6 +55,8 @@ pub struct NodePem {
     pub key: Vec<u8>,
     /// One or more CA certificates. While a CA is replaced, this has the old one and the new one.
     pub ca: Vec<u8>,
+    /// If given, the HTTP port takes only clients with a certificate that one of these CAs has signed.
+    pub http_client_ca: Option<Vec<u8>>,
 }
 
 /// Why certificates or a key cannot be used.
@@ -253,7 +256,7 @@ impl Live {
             .with_single_cert(chain.clone(), key.clone_key())
             .map_err(TlsError::Key)?;
         let mut http = server()?
-            .with_no_client_auth()
+            .with_client_cert_verifier(http_clients(pem, &provider)?)
             .with_single_cert(chain.clone(), key.clone_key())
             .map_err(TlsError::Key)?;
         http.alpn_protocols = vec![b"http/1.1".to_vec()];
@@ -274,6 +277,18 @@ impl Live {
             not_after: NotAfter { certificate: facts.not_after, ca },
         })
     }
+}
+
+/// Which certificates the HTTP port asks of its clients.
+fn http_clients(
+    pem: &NodePem,
+    provider: &Arc<CryptoProvider>,
+) -> Result<Arc<dyn ClientCertVerifier>, TlsError> {
+    let Some(ca) = &pem.http_client_ca else { return Ok(WebPkiClientVerifier::no_client_auth()) };
+    let authorities = certificates(ca).ok_or(TlsError::Missing("the CA of HTTP clients"))?;
+    let roots = Arc::new(roots(&authorities)?);
+    let verifier = WebPkiClientVerifier::builder_with_provider(roots, Arc::clone(provider)).build();
+    verifier.map_err(|error| TlsError::Malformed(error.to_string()))
 }
 
 /// The certificates in a PEM text. None if there are none, or if one is damaged.

@@ -33,7 +33,12 @@ impl Ca {
             vec![ExtendedKeyUsagePurpose::ServerAuth, ExtendedKeyUsagePurpose::ClientAuth];
         change(&mut params);
         let certificate = params.signed_by(&key, &self.0).unwrap().pem().into_bytes();
-        NodePem { certificate, key: key.serialize_pem().into_bytes(), ca: self.pem() }
+        NodePem {
+            certificate,
+            key: key.serialize_pem().into_bytes(),
+            ca: self.pem(),
+            http_client_ca: None,
+        }
     }
 
     fn pem(&self) -> Vec<u8> {
@@ -217,4 +222,25 @@ fn files_that_do_not_fit_are_named() {
     }
     let other = of(ca.sign("other", |_| {}));
     assert!(other.contains("peer:other") && other.contains("peer:c"), "{other}");
+}
+
+#[tokio::test]
+async fn the_http_port_can_ask_for_a_certificate_of_another_ca() {
+    let (ca, of_clients) = (Ca::new(), Ca::new());
+    let pem = NodePem { http_client_ca: Some(of_clients.pem()), ..ca.sign("c", |_| {}) };
+    let node = NodeTls::new("c", &pem).unwrap();
+    let both = [ca.pem(), of_clients.pem()].concat();
+    let client = NodeTls::new("c", &NodePem { ca: both, ..of_clients.sign("c", |_| {}) }).unwrap();
+    let net = Arc::new(Memory::default());
+    let listener = net.listen("node:1");
+    let without: Arc<dyn Dialler> =
+        Arc::new(ClientTls::new(Some(&ca.pem())).unwrap().over(net.clone()));
+    for (dialler, is_taken) in
+        [(client.dialler(net.clone()), true), (ca.node("c").dialler(net), false), (without, false)]
+    {
+        let accept = async { node.accept_http(listener.accept().await.unwrap().0).await };
+        let (_socket, accepted) = tokio::join!(dialler.dial("node:1"), accept);
+        assert_eq!(accepted.is_ok(), is_taken);
+    }
+    assert!(meet(&node, |net| client.dialler(net)).await.1.is_err(), "that CA makes no peers");
 }

@@ -55,7 +55,12 @@ impl Ca {
         params.extended_key_usages =
             vec![ExtendedKeyUsagePurpose::ServerAuth, ExtendedKeyUsagePurpose::ClientAuth];
         let certificate = params.signed_by(&key, &self.issuer).unwrap().pem().into_bytes();
-        NodePem { certificate, key: key.serialize_pem().into_bytes(), ca: self.pem() }
+        NodePem {
+            certificate,
+            key: key.serialize_pem().into_bytes(),
+            ca: self.pem(),
+            http_client_ca: None,
+        }
     }
 
     fn pem(&self) -> Vec<u8> {
