@@ -627,3 +627,31 @@ async fn the_client_crate_works_with_a_credential_and_through_a_change_of_leader
     let ran = client.once("test", "a").run(async |_| Ok::<_, std::convert::Infallible>(9)).await;
     assert_eq!(ran.unwrap().into_inner(), 7);
 }
+
+#[tokio::test]
+async fn a_credential_has_a_last_use_and_a_rate_that_spares_holders() {
+    let options = Options { nodes: 1, secured: true, ..Options::default() };
+    let cluster =
+        Cluster::start_with(options.with(|config| config.credential_rate = 1.try_into().ok()))
+            .await;
+    let (id, worker) = create(&cluster, json!({"role": "worker:test"})).await;
+    let (_, other) = create(&cluster, json!({"role": "worker:test"})).await;
+    let was_used = async || {
+        let listed = cluster.http(1).get("/v1/credentials").await.unwrap().json();
+        let mut listed = listed["credentials"].as_array().unwrap().iter();
+        listed.find(|one| one["id"] == id).unwrap()["last_used_ms"].is_u64()
+    };
+    let status = async |credential: &str, path, body: &Value| {
+        let http = cluster.http(1).with(access(&cluster, Some(credential)));
+        http.post(path, body.clone()).await.unwrap().status
+    };
+    let record = json!({"scope": "test", "key": "k"});
+    let batch = json!({"commands": vec![json!({"acquire": record}); 100]});
+    let forged = FIRST_ADMIN.replace("firstadmin00", &id);
+    assert_eq!((status(&forged, "/v1/batch", &batch).await, was_used().await), (401, false));
+    assert_eq!((status(&worker, "/v1/batch", &batch).await, was_used().await), (200, true));
+    assert_eq!(status(&worker, "/v1/acquire", &record).await, 429);
+    let held = json!({"scope": "test", "key": "k", "token": 1});
+    assert_eq!(status(&worker, "/v1/complete", &held).await, 200);
+    assert_eq!(status(&other, "/v1/acquire", &record).await, 200);
+}

@@ -113,6 +113,9 @@ pub struct ListedCredential {
     pub created_ms: u64,
     /// Its deadline. None if it never expires.
     pub expires_ms: Option<u64>,
+    /// Its last use at the node that was asked over HTTP, to a second. None if it had none there.
+    #[serde(skip)]
+    pub last_used_ms: Option<u64>,
 }
 
 impl ListedCredential {
@@ -129,6 +132,7 @@ impl From<&Credential> for ListedCredential {
             id: credential.id,
             name: credential.name.clone(),
             grants: credential.grants.clone(),
+            last_used_ms: None,
             created_ms: credential.created_ms,
             expires_ms: credential.expires_ms,
         }
@@ -143,6 +147,7 @@ pub(crate) struct CredentialLine<'a> {
     grants: GrantsBody<'a>,
     created_ms: u64,
     expires_ms: Option<u64>,
+    last_used_ms: Option<u64>,
 }
 
 #[derive(Debug, Serialize)]
@@ -184,6 +189,7 @@ impl<'a> From<&'a ListedCredential> for CredentialLine<'a> {
             id: credential.id.as_str(),
             name: &credential.name,
             grants: GrantsBody { scopes: scopes.iter().map(scope).collect(), cluster },
+            last_used_ms: credential.last_used_ms,
             created_ms: credential.created_ms,
             expires_ms: credential.expires_ms,
         }

@@ -237,6 +237,7 @@ fn credential_list() -> Reply {
         name: name.into(),
         grants: Grants::of_role(role).unwrap(),
         created_ms: 500,
+        last_used_ms: None,
         expires_ms,
     };
     let credentials = vec![

@@ -1,6 +1,7 @@
 //! The settings of a node.
 
 use std::collections::BTreeMap;
+use std::num::NonZeroU32;
 use std::time::Duration;
 
 use openraft::SnapshotPolicy;
@@ -87,6 +88,8 @@ pub struct Config {
     pub request_timeout: Duration,
     /// Most requests that may wait for records at the same time.
     pub max_waiters: usize,
+    /// Most requests of one credential in a second, without those of holders and operators.
+    pub credential_rate: Option<NonZeroU32>,
     /// Most bytes that all requests and their answers may take in memory.
     pub memory: usize,
     /// Most connections that each port keeps, for each role.
@@ -126,6 +129,7 @@ impl Default for Config {
             purge_interval: Duration::from_millis(1000),
             request_timeout: Duration::from_millis(3000),
             max_waiters: 100_000,
+            credential_rate: None,
             memory: 512 * 1024 * 1024,
             places: Places::default(),
             min_free_disk: 256 * 1024 * 1024,

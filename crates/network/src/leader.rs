@@ -270,6 +270,7 @@ impl LeaderService {
     }
 
     async fn credentials(&self, deadline: Instant) -> Outcome<Reply> {
+        self.refresh_clock(deadline).await;
         self.read_index(deadline).await?;
         let (access, applied) = self.state.access_at();
         let credentials = ListedCredential::all(&access, applied.clock_ms);

@@ -49,6 +49,7 @@ use crate::request::forward::Forwarder;
 use crate::request::logins::Logins;
 use crate::request::lost_admin::LostAdmin;
 use crate::request::router::Router;
+use crate::request::usage::Usage;
 use crate::security::Security;
 use crate::upkeep::audit::{Audit, AuditLog};
 use crate::upkeep::backups::Backups;
@@ -200,8 +201,9 @@ impl Node {
             request_timeout: config.request_timeout,
             stopping: CancellationToken::new(),
             budget: Budget::new(config.memory),
+            usage: Arc::new(Usage::new(config.credential_rate)),
         });
-        let logins = Arc::new(Logins::new(Arc::clone(&router.leader)));
+        let logins = Arc::new(Logins::new(Arc::clone(&router.leader), Arc::clone(&router.usage)));
         let shared = Arc::new(App {
             router: Arc::clone(&router),
             members,

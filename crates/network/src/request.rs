@@ -10,4 +10,5 @@ pub(crate) mod origin;
 pub(crate) mod router;
 pub(crate) mod stale;
 pub(crate) mod undecided;
+pub(crate) mod usage;
 pub(crate) mod weight;

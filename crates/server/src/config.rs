@@ -2,6 +2,7 @@
 //! this order. The keys in the file are the names of the flags.
 
 use std::collections::BTreeSet;
+use std::num::NonZeroU32;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 use tenure_state_machine::access::{CredentialId, Principal};
@@ -136,6 +137,11 @@ struct Settings {
     #[arg(long, env = "TENURE_MAX_CONNECTIONS", value_name = "N")]
     #[serde(alias = "max-connections")]
     max_connections: Option<usize>,
+    /// Most requests of one credential at this node in a second. Heartbeats, completes, releases and
+    /// operators are never refused for it; 0 means no limit [default: 0]
+    #[arg(long, env = "TENURE_CREDENTIAL_RATE", value_name = "N")]
+    #[serde(alias = "credential-rate")]
+    credential_rate: Option<u32>,
     /// Number of threads that serve requests; 0 means one for each processor [default: 0]
     #[arg(long, env = "TENURE_WORKER_THREADS", value_name = "N")]
     #[serde(alias = "worker-threads")]
@@ -301,6 +307,8 @@ pub(crate) struct Config {
     pub(crate) max_waiters: usize,
     /// Most connections on each port, at least 64.
     pub(crate) max_connections: usize,
+    /// Most requests of one credential in a second.
+    pub(crate) credential_rate: Option<NonZeroU32>,
     /// Number of threads that serve requests, at most 1024. 0 means one for each processor.
     pub(crate) worker_threads: usize,
     /// Allowed host names for HTTP, besides IP addresses and localhost. The node's own is included.
@@ -442,6 +450,7 @@ impl Settings {
             local_replay_ms: self.local_replay_ms.or(below.local_replay_ms),
             max_waiters: self.max_waiters.or(below.max_waiters),
             max_connections: self.max_connections.or(below.max_connections),
+            credential_rate: self.credential_rate.or(below.credential_rate),
             worker_threads: self.worker_threads.or(below.worker_threads),
             hosts: if self.hosts.is_empty() { below.hosts } else { self.hosts },
             min_free_disk_mb: self.min_free_disk_mb.or(below.min_free_disk_mb),
@@ -541,6 +550,7 @@ impl Settings {
             local_replay: Duration::from_millis(self.local_replay_ms.unwrap_or(10_000)),
             max_waiters: self.max_waiters.unwrap_or(100_000),
             max_connections,
+            credential_rate: self.credential_rate.and_then(NonZeroU32::new),
             worker_threads,
             hosts,
             min_free_disk_bytes: self

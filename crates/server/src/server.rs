@@ -565,6 +565,7 @@ fn network(config: &Config, descriptors: usize) -> tenure_network::Config {
         request_timeout: config.request_timeout,
         local_replay: config.local_replay,
         max_waiters: config.max_waiters,
+        credential_rate: config.credential_rate,
         places: Places::within(connections(config.max_connections, descriptors)),
         min_free_disk: config.min_free_disk_bytes,
         hosts: config.hosts.clone(),

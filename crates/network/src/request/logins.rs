@@ -20,6 +20,7 @@ use tokio::time::Instant;
 use crate::leader::LeaderService;
 use crate::leader::authorize::Authority;
 use crate::request::origin::{Origin, Reach};
+use crate::request::usage::Usage;
 
 /// Failures in a row that cost no pause: a wrong setting in a few processes that start together.
 const FREE: u32 = 10;
@@ -39,6 +40,7 @@ pub(crate) struct Logins {
     /// Knows which credentials are valid.
     leader: Arc<LeaderService>,
     failures: Mutex<Failures>,
+    usage: Arc<Usage>,
 }
 
 /// The failures in a row from each address.
@@ -93,8 +95,8 @@ impl Failures {
 }
 
 impl Logins {
-    pub(crate) fn new(leader: Arc<LeaderService>) -> Self {
-        Self { leader, failures: Mutex::default() }
+    pub(crate) fn new(leader: Arc<LeaderService>, usage: Arc<Usage>) -> Self {
+        Self { leader, failures: Mutex::default(), usage }
     }
 }
 
@@ -129,11 +131,14 @@ impl Login {
         self.logins.leader.check(Some(&need), self.authority).is_ok()
     }
 
-    /// Checks that the caller may send a request now (K7).
+    /// Checks that the caller may send a request now (K7), and notes the use of its credential.
     ///
     /// # Errors
     /// [`Refusal::Overloaded`], with the pause that is left.
     pub(crate) fn check(&self) -> Result<(), Refusal> {
+        if let Authority::Client(Some(principal)) = &self.authority {
+            self.logins.usage.note(principal.id, || self.is_proven());
+        }
         let mut failures = self.logins.failures.lock();
         if !failures.0.contains_key(&self.from) {
             return Ok(());

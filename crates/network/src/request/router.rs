@@ -8,7 +8,7 @@ use std::time::Duration;
 use tenure_api::frame::{Ask, Change, Consistency, Decided, Records, Reply};
 use tenure_api::greeting::Build;
 use tenure_api::{NodeAddress, Refusal};
-use tenure_state_machine::access::{Grants, Need};
+use tenure_state_machine::access::{ClusterVerb, Grants, Need};
 use tenure_state_machine::placement::PlacementChange;
 use tenure_state_machine::quota::QuotaChange;
 use tenure_state_machine::seeded::{SeededBug, seeded};
@@ -24,11 +24,12 @@ use crate::local::bound::Bound;
 use crate::membership::changes::Members;
 use crate::raft::roles::Roles;
 use crate::request::admitted::Admitted;
-use crate::request::budget::{Budget, Reservation, Reservations, overloaded};
+use crate::request::budget::{Budget, Priority, Reservation, Reservations, overloaded};
 use crate::request::forward::Forwarder;
 use crate::request::logins::Login;
 use crate::request::origin::{Origin, Reach};
 use crate::request::undecided::{PAUSE, Undecided};
+use crate::request::usage::Usage;
 use crate::request::{stale, weight};
 use crate::upkeep::audit::Audit;
 use crate::upkeep::metrics::Metrics;
@@ -50,6 +51,7 @@ pub(crate) struct Router {
     /// Cancelled when the node stops, before it transfers leadership.
     pub(crate) stopping: CancellationToken,
     pub(crate) budget: Budget,
+    pub(crate) usage: Arc<Usage>,
 }
 
 /// An answer, and the memory that it takes until it is written.
@@ -85,6 +87,7 @@ impl Router {
             false => Ok(()),
         };
         let reservation = allowed().and_then(|()| ask.check()).and_then(|()| {
+            self.check_rate(&ask, &origin)?;
             self.budget.requests.try_take(weight::request(&ask), weight::priority(&ask))
         });
         let deadlines = Deadlines::new(wait_ms(&ask), budget, self.request_timeout);
@@ -101,6 +104,20 @@ impl Router {
                 Err(refusal)
             }
         }
+    }
+
+    /// The node that the client has asked keeps its rate. Holders and operators have none.
+    fn check_rate(&self, ask: &Ask, origin: &Origin) -> Result<(), Refusal> {
+        let Authority::Client(Some(principal)) = &origin.authority else { return Ok(()) };
+        let is_limited = || {
+            let operates =
+                self.leader.check(Some(&Need::Cluster(ClusterVerb::Operate)), origin.authority);
+            matches!(operates, Err(Refusal::PermissionDenied { .. }))
+                && origin.reach != Reach::Forwarded
+                && weight::priority(ask) == Priority::Other
+        };
+        let count = if let Ask::Batch(commands) = ask { commands.len() } else { 1 };
+        self.usage.take(principal.id, count.try_into().unwrap_or(u32::MAX), is_limited)
     }
 
     /// Admits a request and answers it.

@@ -198,6 +198,7 @@ struct Listed {
     name: String,
     grants: Grants,
     expires_ms: Option<u64>,
+    last_used_ms: Option<u64>,
 }
 
 #[derive(Deserialize)]
@@ -222,14 +223,16 @@ fn table(answer: &Answer) -> anyhow::Result<comfy_table::Table> {
     let listing: Listing =
         serde_json::from_slice(&answer.body).context("the answer is no list of credentials")?;
     let mut table = output::table();
-    table.set_header(["id", "name", "allows", "expires in"]);
+    table.set_header(["id", "name", "allows", "used at this node", "expires in"]);
     for one in listing.credentials {
-        let left = |ms: u64| {
-            // Whole seconds are enough for people.
-            Millis(ms.saturating_sub(listing.at.now_ms) / 1000 * 1000).to_string()
-        };
-        let expires = one.expires_ms.map_or("never".to_owned(), left);
-        table.add_row([one.id, output::harmless(&one.name), one.grants.text(), expires]);
+        // Whole seconds are enough for people.
+        let between = |from: u64, to: u64| Millis(to.saturating_sub(from) / 1000 * 1000);
+        let now_ms = listing.at.now_ms;
+        let expires =
+            one.expires_ms.map_or("never".to_owned(), |ms| between(now_ms, ms).to_string());
+        let used =
+            one.last_used_ms.map_or("-".to_owned(), |ms| format!("{} ago", between(ms, now_ms)));
+        table.add_row([one.id, output::harmless(&one.name), one.grants.text(), used, expires]);
     }
     Ok(table)
 }

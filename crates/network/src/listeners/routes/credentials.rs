@@ -10,7 +10,7 @@ use tenure_api::{Refusal, Response, credentials};
 use tenure_state_machine::access::{AccessChange, CredentialId, Principal};
 use tenure_state_machine::{ClusterVersion, Command};
 
-use super::{EncodedResponse, NO_BUDGET, Shared, answer, ask, command, encode, invalid, read};
+use super::{EncodedResponse, NO_BUDGET, Shared, answer, command, encode, invalid, read};
 use crate::listeners::app::App;
 use crate::request::budget::Priority;
 use crate::request::origin::Origin;
@@ -23,7 +23,16 @@ pub(super) async fn list(State(app): Shared, origin: Origin) -> AxumResponse {
     let answered = async {
         // An older leader could not decode the request.
         app.router.leader.check_needs(SINCE).map_err(Undecided::refusal)?;
-        ask(&app, origin, Ask::Credentials).await
+        let mut listed = app.router.ask(Ask::Credentials, NO_BUDGET, origin).await?;
+        if let Reply::Credentials { credentials, at } = &mut listed.reply {
+            let now_ms = app.time.estimate_ms().unwrap_or(at.now_ms);
+            for credential in credentials {
+                let unused = app.router.usage.unused_for(credential.id);
+                let unused_ms = unused.and_then(|time| u64::try_from(time.as_millis()).ok());
+                credential.last_used_ms = unused_ms.map(|ms| now_ms.saturating_sub(ms));
+            }
+        }
+        encode(&app, listed, |reply| Response::reply(&reply, "")).await
     };
     answer(answered.await)
 }
