@@ -8,7 +8,7 @@ use tenure_network::Places;
 use tenure_tests::{Caller, Cluster, Options, acquire, eventually, name, token_of};
 use tokio::net::TcpStream;
 
-const FEW: Places = Places { strangers: 8, clients: 4, peers: 40, operators: 2 };
+const FEW: Places = Places { strangers: 8, clients: 4, peers: 40, operators: 2, per_address: None };
 const CROWD: usize = 60;
 
 async fn cluster() -> Cluster {

@@ -35,7 +35,8 @@ const REST: Duration = Duration::from_secs(60);
 const REST_EVERY: u64 = 8;
 const AFTERMATH: Duration = Duration::from_secs(10);
 /// Connections that each port accepts. The crowd wants more. Clients get enough for every worker.
-const PLACES: Places = Places { strangers: 6, clients: 10, peers: 40, operators: 4 };
+const PLACES: Places =
+    Places { strangers: 6, clients: 10, peers: 40, operators: 4, per_address: None };
 /// Most that a clock deviates from real time, as a fraction.
 const DRIFT: f64 = 0.09;
 /// The speed of the clock with [`Defect::WildClock`].

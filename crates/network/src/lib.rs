@@ -49,13 +49,13 @@
 //! - **B1..B6** (`request::budget`): memory of requests and answers, and which are refused first.
 //! - **O1, O2** (`listeners::outbox`): answers that a client does not read, and their order.
 //! - **V1..V4** (`raft::receive`): which messages of another node are accepted, and when.
-//! - **C1..C5** (`listeners::places`): which connections a port keeps when it has too many.
+//! - **C1..C8** (`listeners::places`): which connections a port keeps when it has too many.
 //! - **K1..K10** (`security`, `leader::authorize`, `leader::first_admin`, `request::logins`,
 //!   `listeners::intake`, `request::lost_admin`): which connections are encrypted, and what their
 //!   callers may do.
-//! - **L1..L5** (`local`): how late the present of any leader can be, as a follower knows it.
+//! - **L1..L7** (`local`): how late the present of any leader can be, as a follower knows it.
 //! - **G1..G5** (`regions`): where the leader is, and timing from measured round trips.
-//! - **A1, A2** (`upkeep::audit`): which requests the audit has, and what it never has.
+//! - **A1..A3** (`upkeep::audit`): which requests the audit has, and what it never has.
 //! - **X1, X2** (`listeners::pending`): each request is answered once, and never proposed after
 //!   that.
 //!

@@ -2,7 +2,7 @@
 //! this order. The keys in the file are the names of the flags.
 
 use std::collections::BTreeSet;
-use std::num::NonZeroU32;
+use std::num::{NonZeroU32, NonZeroUsize};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 use tenure_state_machine::access::{CredentialId, Principal};
@@ -137,6 +137,10 @@ struct Settings {
     #[arg(long, env = "TENURE_MAX_CONNECTIONS", value_name = "N")]
     #[serde(alias = "max-connections")]
     max_connections: Option<usize>,
+    /// Most connections of clients from one address, on each port; 0 means no limit [default: 0]
+    #[arg(long, env = "TENURE_CONNECTIONS_PER_ADDRESS", value_name = "N")]
+    #[serde(alias = "connections-per-address")]
+    connections_per_address: Option<usize>,
     /// Most requests of one credential at this node in a second. Heartbeats, completes, releases and
     /// operators are never refused for it; 0 means no limit [default: 0]
     #[arg(long, env = "TENURE_CREDENTIAL_RATE", value_name = "N")]
@@ -307,6 +311,8 @@ pub(crate) struct Config {
     pub(crate) max_waiters: usize,
     /// Most connections on each port, at least 64.
     pub(crate) max_connections: usize,
+    /// Most connections of clients from one address.
+    pub(crate) connections_per_address: Option<NonZeroUsize>,
     /// Most requests of one credential in a second.
     pub(crate) credential_rate: Option<NonZeroU32>,
     /// Number of threads that serve requests, at most 1024. 0 means one for each processor.
@@ -450,6 +456,7 @@ impl Settings {
             local_replay_ms: self.local_replay_ms.or(below.local_replay_ms),
             max_waiters: self.max_waiters.or(below.max_waiters),
             max_connections: self.max_connections.or(below.max_connections),
+            connections_per_address: self.connections_per_address.or(below.connections_per_address),
             credential_rate: self.credential_rate.or(below.credential_rate),
             worker_threads: self.worker_threads.or(below.worker_threads),
             hosts: if self.hosts.is_empty() { below.hosts } else { self.hosts },
@@ -550,6 +557,7 @@ impl Settings {
             local_replay: Duration::from_millis(self.local_replay_ms.unwrap_or(10_000)),
             max_waiters: self.max_waiters.unwrap_or(100_000),
             max_connections,
+            connections_per_address: self.connections_per_address.and_then(NonZeroUsize::new),
             credential_rate: self.credential_rate.and_then(NonZeroU32::new),
             worker_threads,
             hosts,

@@ -566,7 +566,10 @@ fn network(config: &Config, descriptors: usize) -> tenure_network::Config {
         local_replay: config.local_replay,
         max_waiters: config.max_waiters,
         credential_rate: config.credential_rate,
-        places: Places::within(connections(config.max_connections, descriptors)),
+        places: Places {
+            per_address: config.connections_per_address,
+            ..Places::within(connections(config.max_connections, descriptors))
+        },
         min_free_disk: config.min_free_disk_bytes,
         hosts: config.hosts.clone(),
         token_floor: config.token_floor,

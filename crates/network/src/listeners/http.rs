@@ -34,7 +34,7 @@ const HANDSHAKE: Duration = Duration::from_secs(5);
 /// Time for the head of a request to arrive. Also the longest pause between two requests.
 const HEAD: Duration = Duration::from_secs(30);
 /// Most bytes in the head of a request.
-const HEAD_BYTES: usize = 32 * 1024;
+const HEAD_BYTES: usize = 16 * 1024;
 /// Time for requests in flight to end when the node stops.
 const DRAIN: Duration = Duration::from_secs(10);
 

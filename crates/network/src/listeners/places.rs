@@ -23,10 +23,13 @@
 //!   ones. So an outsider cannot take the places of those for whom the node works.
 //! - **C7** In the place of an operator, only a caller that may operate counts as proven. So no
 //!   client can keep the operator from revoking its credential.
+//! - **C8** One address has at most [`Places::per_address`] places of clients. Beyond that, C1 and C3
+//!   hold among its own connections.
 
 use std::collections::BTreeMap;
 use std::io::{self, IoSlice};
 use std::net::IpAddr;
+use std::num::NonZeroUsize;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU8, Ordering};
@@ -70,11 +73,13 @@ pub struct Places {
     pub peers: usize,
     /// Connections of the operator, for metrics, members and snapshots.
     pub operators: usize,
+    /// Connections of clients from one address. None means no limit: they may share a gateway.
+    pub per_address: Option<NonZeroUsize>,
 }
 
 impl Default for Places {
     fn default() -> Self {
-        Self { strangers: 1000, clients: 10_000, peers: 500, operators: 100 }
+        Self { strangers: 1000, clients: 10_000, peers: 500, operators: 100, per_address: None }
     }
 }
 
@@ -87,7 +92,7 @@ impl Places {
         let peers = most.peers.min(connections / 4);
         let operators = most.operators.min(connections / 16);
         let clients = most.clients.min(connections - strangers - peers - operators);
-        Self { strangers, clients, peers, operators }
+        Self { strangers, clients, peers, operators, ..most }
     }
 
     fn of(&self, role: Role) -> usize {
@@ -209,7 +214,11 @@ impl Connections {
     fn admit(&mut self, role: Role, places: &Places, connection: &Arc<Connection>) -> Option<u64> {
         let number = self.last + 1;
         let role_group = self.role_group(role);
-        if role_group.connections.len() >= places.of(role) {
+        let is_own = |other: &Connection| other.from == connection.from;
+        let own = || role_group.connections.values().filter(|other| is_own(other)).count();
+        if role == Role::Client && places.per_address.is_some_and(|most| own() >= most.get()) {
+            role_group.evict(role_group.idle(is_own)?);
+        } else if role_group.connections.len() >= places.of(role) {
             let first = if role == Role::Stranger {
                 let greedy = role_group.greedy();
                 greedy.and_then(|from| role_group.idle(|connection| connection.from == from))
@@ -218,10 +227,7 @@ impl Connections {
             };
             let idle = first.or_else(|| role_group.idle(|_| true));
             let idle = idle.filter(|_| !seeded(SeededBug::IdleKeepPlaces))?;
-            role_group.hand = idle + 1;
-            if let Some(closed) = role_group.connections.remove(&idle) {
-                closed.evicted.cancel();
-            }
+            role_group.evict(idle);
         }
         role_group.connections.insert(number, Arc::clone(connection));
         self.last = number;
@@ -230,6 +236,13 @@ impl Connections {
 }
 
 impl SameRole {
+    fn evict(&mut self, number: u64) {
+        self.hand = number + 1;
+        if let Some(closed) = self.connections.remove(&number) {
+            closed.evicted.cancel();
+        }
+    }
+
     /// Finds an idle connection by the clock algorithm: the first round marks quiet connections,
     /// the second finds one that is still marked. Only those that `may_go` are looked at.
     fn idle(&self, may_go: impl Fn(&Connection) -> bool) -> Option<u64> {
@@ -408,7 +421,7 @@ mod tests {
     const HERE: IpAddr = IpAddr::V4(std::net::Ipv4Addr::LOCALHOST);
 
     fn port() -> Arc<Port> {
-        Port::new(Places { strangers: 2, clients: 3, peers: 1, operators: 1 })
+        Port::new(Places { strangers: 2, clients: 3, peers: 1, operators: 1, per_address: None })
     }
 
     async fn stranger(port: &Arc<Port>) -> Place {
@@ -460,8 +473,28 @@ mod tests {
     }
 
     #[tokio::test]
+    async fn an_address_at_its_limit_replaces_only_its_own_clients() {
+        let port = Port::new(Places { per_address: NonZeroUsize::new(1), ..Places::default() });
+        let first = client(&port).await.unwrap();
+        let request = first.requests().try_acquire_owned().unwrap();
+        let other = port.enter([10, 0, 0, 1].into()).await.unwrap();
+        set(&other, QUIET);
+        other.take(Role::Client, true).unwrap();
+        assert!(client(&port).await.is_err());
+        drop(request);
+        client(&port).await.unwrap();
+        assert!(is_closed(&first) && !is_closed(&other));
+    }
+
+    #[tokio::test]
     async fn an_address_with_many_strangers_loses_its_own_first() {
-        let port = Port::new(Places { strangers: 4, clients: 1, peers: 1, operators: 1 });
+        let port = Port::new(Places {
+            strangers: 4,
+            clients: 1,
+            peers: 1,
+            operators: 1,
+            per_address: None,
+        });
         let enter = async |last: u8| {
             let place = port.enter([10, 0, 0, last].into()).await.unwrap();
             set(&place, QUIET);
@@ -544,7 +577,8 @@ mod tests {
     #[test]
     fn a_small_limit_is_divided_and_a_large_one_gives_the_defaults() {
         assert_eq!(Places::within(1 << 20), Places::default());
-        let few = Places { strangers: 48, clients: 216, peers: 96, operators: 24 };
+        let few =
+            Places { strangers: 48, clients: 216, peers: 96, operators: 24, per_address: None };
         assert_eq!(Places::within(384), few);
     }
 }
