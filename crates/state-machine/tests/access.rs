@@ -310,3 +310,10 @@ fn rotated(secrets: &mut Vec<(u8, u64)>, secret: u8, now: u64, end: u64) -> Answ
     let ends = secrets.iter().map(|(_, end)| *end).filter(|end| *end < u64::MAX);
     Ok(AccessDone::Rotated { overlap_until_ms: ends.max() })
 }
+
+#[test]
+fn the_verb_operate_erases_in_every_scope_and_reads_nothing() {
+    let grants = Grants { scopes: Vec::new(), cluster: BTreeSet::from([ClusterVerb::Operate]) };
+    assert!(grants.allow(&Need::Scope("mail", Verb::Erase)));
+    assert!(!grants.allow(&Need::Scope("mail", Verb::Read)));
+}

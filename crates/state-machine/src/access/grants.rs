@@ -128,6 +128,7 @@ impl Grants {
         let has = |verb| self.cluster.contains(&verb);
         has(ClusterVerb::Admin)
             || match need {
+                Need::Scope(_, Verb::Erase) if has(ClusterVerb::Operate) => true,
                 Need::Scope(scope, verb) => {
                     self.scopes.iter().any(|grant| grant.scope.has(scope) && grant.allows(*verb))
                 }
