@@ -23,6 +23,41 @@ pub(crate) struct Access {
     /// credential itself]
     #[arg(long, global = true, value_name = "FILE")]
     credential_file: Option<PathBuf>,
+    /// A TOML file with `ca`, and `credential` or `credential_file`; flags and variables override it
+    #[arg(long, global = true, env = "TENURE_CLIENT_CONFIG", value_name = "FILE")]
+    config: Option<PathBuf>,
+}
+
+/// The file of `--config`. Relative paths in it begin at its folder.
+#[derive(Debug, Default, serde::Deserialize)]
+#[serde(deny_unknown_fields)]
+struct Configured {
+    ca: Option<PathBuf>,
+    credential: Option<Secret>,
+    #[serde(alias = "credential-file")]
+    credential_file: Option<PathBuf>,
+}
+
+impl Configured {
+    fn read(file: &Path) -> Result<Self, Invalid> {
+        // The error of the parser would show the line with the secret.
+        let wrong = |_| {
+            let reason = "must be TOML with the texts ca, credential or credential_file";
+            Invalid::argument("config", format!("{} {reason}", file.display()))
+        };
+        let mut configured: Self = toml::from_slice(&read(file, "config")?).map_err(wrong)?;
+        for path in configured.ca.iter_mut().chain(&mut configured.credential_file) {
+            *path = file.with_file_name(&*path);
+        }
+        Ok(configured)
+    }
+
+    fn credential(&self) -> Result<Option<Secret>, Invalid> {
+        match &self.credential {
+            Some(Secret(text)) => checked("credential in --config", text).map(Some),
+            None => self.credential_file.as_deref().map(read_credential).transpose(),
+        }
+    }
 }
 
 /// What a client needs for a secured cluster. Without TLS there is no credential: it would be sent
@@ -36,22 +71,28 @@ pub(crate) struct Keys {
 impl Access {
     /// The access that the environment gives, with the CA of this file.
     pub(crate) fn with_ca(ca: &Path) -> Self {
-        Self { ca: Some(ca.to_owned()), credential_file: None }
+        Self { ca: Some(ca.to_owned()), ..Self::default() }
     }
 
     /// The access with the CA and the credential in these files.
     pub(crate) fn of(ca: PathBuf, credential: PathBuf) -> Self {
-        Self { ca: Some(ca), credential_file: Some(credential) }
+        Self { ca: Some(ca), credential_file: Some(credential), config: None }
     }
 
     /// Reads the files. `addresses` are those of the nodes: one with `https://` asks for TLS, too.
     pub(crate) fn keys(&self, addresses: &[String]) -> Result<Keys, Invalid> {
-        let credential = self.credential()?;
+        let configured =
+            self.config.as_deref().map(Configured::read).transpose()?.unwrap_or_default();
+        let credential = match self.credential()? {
+            None => configured.credential()?,
+            given => given,
+        };
+        let ca = self.ca.as_deref().or(configured.ca.as_deref());
         let is_https = addresses.iter().any(|address| address.starts_with("https://"));
-        if self.ca.is_none() && credential.is_none() && !is_https {
+        if ca.is_none() && credential.is_none() && !is_https {
             return Ok(Keys::default());
         }
-        Ok(Keys { tls: Some(tls(self.ca.as_deref())?), credential })
+        Ok(Keys { tls: Some(tls(ca)?), credential })
     }
 
     fn credential(&self) -> Result<Option<Secret>, Invalid> {
@@ -63,10 +104,13 @@ impl Access {
                 None => return Ok(None),
             },
         };
-        let name = file.display().to_string();
-        let text = read(&file, "credential-file")?;
-        checked(&name, &String::from_utf8_lossy(&text)).map(Some)
+        read_credential(&file).map(Some)
     }
+}
+
+fn read_credential(file: &Path) -> Result<Secret, Invalid> {
+    let text = read(file, "credential-file")?;
+    checked(&file.display().to_string(), &String::from_utf8_lossy(&text))
 }
 
 /// TLS that trusts the CAs of this file, or those of the machine.
@@ -87,4 +131,26 @@ fn checked(from: &str, text: &str) -> Result<Secret, Invalid> {
     let text = text.trim();
     Principal::from_text(text).map_err(|_| Invalid::argument("credential", reason()))?;
     Ok(Secret(text.to_owned()))
+}
+
+#[cfg(test)]
+mod tests {
+    use tenure_state_machine::access::CredentialId;
+
+    use super::*;
+
+    #[test]
+    fn a_configuration_has_the_credential_and_no_error_shows_it() {
+        let (_, secret) = Principal::draw(CredentialId::new("w1").unwrap(), &rand::random());
+        let (secret, folder) = (secret.as_str(), tempfile::tempdir().unwrap());
+        std::fs::write(folder.path().join("beside"), secret).unwrap();
+        let of = |text: &str| {
+            std::fs::write(folder.path().join("client.toml"), text).unwrap();
+            Configured::read(&folder.path().join("client.toml"))?.credential()
+        };
+        assert_eq!(of(&format!("credential = '{secret}'")).unwrap().unwrap().0, secret);
+        assert_eq!(of("credential_file = 'beside'").unwrap().unwrap().0, secret);
+        let error = of(&format!("credential = {secret}")).unwrap_err().to_string();
+        assert!(error.contains("client.toml") && !error.contains(secret), "{error}");
+    }
 }
