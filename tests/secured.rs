@@ -78,6 +78,15 @@ async fn create(cluster: &Cluster, body: Value) -> (String, String) {
     (text("id"), text("credential"))
 }
 
+/// A forged credential, an expired one and a revoked one.
+async fn worthless(cluster: &Cluster) -> [String; 3] {
+    let (_, expired) = create(cluster, json!({"role": "operator", "expires_in_ms": 1})).await;
+    let (id, revoked) = create(cluster, json!({"role": "admin"})).await;
+    let (http, path) = (cluster.http(cluster.leader().await), format!("/v1/credentials/{id}"));
+    assert_eq!(http.ask(Method::DELETE, &path, &[], String::new()).await.unwrap().status, 200);
+    [format!("{}x", &FIRST_ADMIN[..FIRST_ADMIN.len() - 1]), expired, revoked]
+}
+
 fn access(cluster: &Cluster, credential: Option<&str>) -> Option<Access> {
     cluster.ca.as_ref().map(|ca| ca.access(credential))
 }
@@ -85,15 +94,9 @@ fn access(cluster: &Cluster, credential: Option<&str>) -> Option<Access> {
 #[tokio::test]
 async fn each_request_needs_a_credential_that_counts_and_allows_it() {
     let cluster = secured(3).await;
-    let leader = cluster.leader().await;
     let (_, wrong_scope) = create(&cluster, json!({"role": "worker:other"})).await;
-    let (_, expired) = create(&cluster, json!({"role": "operator", "expires_in_ms": 1})).await;
-    let (revoked_id, revoked) = create(&cluster, json!({"role": "admin"})).await;
-    let path = format!("/v1/credentials/{revoked_id}");
-    let deleted = cluster.http(leader).ask(Method::DELETE, &path, &[], String::new()).await;
-    assert_eq!(deleted.unwrap().status, 200);
+    let [forged, expired, revoked] = worthless(&cluster).await;
     let unknown = FIRST_ADMIN.replace("firstadmin", "lastxadmin");
-    let forged = format!("{}x", &FIRST_ADMIN[..FIRST_ADMIN.len() - 1]);
     let mut wrong = Vec::new();
     for node in cluster.ids() {
         for (method, path, body, role) in REQUESTS {
@@ -238,6 +241,7 @@ async fn the_metrics_say_until_when_each_certificate_is_valid() {
 async fn frames_are_refused_as_bodies_are() {
     let cluster = secured(3).await;
     let (_, worker) = create(&cluster, json!({"role": "worker:test"})).await;
+    let [forged, expired, revoked] = worthless(&cluster).await;
     let get = |consistency| Ask::Get { name: name("k"), consistency };
     let list = List {
         scope: "test".to_owned(),
@@ -269,12 +273,18 @@ async fn frames_are_refused_as_bodies_are() {
     ];
     cluster.settled().await;
     for node in cluster.ids() {
-        let stranger = cluster.caller_with(node, access(&cluster, None).as_ref()).await.unwrap();
+        let mut strangers = Vec::new();
+        for credential in [None, Some(&*forged), Some(&*expired), Some(&*revoked)] {
+            let access = access(&cluster, credential);
+            strangers.push(cluster.caller_with(node, access.as_ref()).await.unwrap());
+        }
         let worker = access(&cluster, Some(&worker));
         let worker = cluster.caller_with(node, worker.as_ref()).await.unwrap();
         for (ask, allowed) in &asks {
-            let refused = stranger.ask(ask.clone()).await;
-            assert_eq!(refused, Err(NoAnswer::Refused(Refusal::Unauthenticated)), "{ask:?}");
+            for stranger in &strangers {
+                let refused = stranger.ask(ask.clone()).await;
+                assert_eq!(refused, Err(NoAnswer::Refused(Refusal::Unauthenticated)), "{ask:?}");
+            }
             let answer = worker.ask(ask.clone()).await;
             let denied = matches!(answer, Err(NoAnswer::Refused(Refusal::PermissionDenied { .. })));
             assert_eq!(denied, !allowed, "{ask:?} on node {node}: {answer:?}");
