@@ -16,6 +16,7 @@ use std::io::Write as _;
 use std::process::ExitCode;
 
 use clap::Parser as _;
+use clap::error::ErrorKind;
 
 /// Faster than the C library's allocator when one thread frees what another has allocated.
 #[global_allocator]
@@ -46,11 +47,33 @@ mod sink;
 mod tls;
 
 fn main() -> ExitCode {
-    match cli::Cli::parse().run() {
+    let cli = match cli::Cli::try_parse() {
+        Ok(cli) => cli,
+        Err(error) => return refuse(&error),
+    };
+    match cli.run() {
         Ok(code) => code,
         Err(error) => {
             let _ = writeln!(std::io::stderr(), "tenure: {error:#}");
             ExitCode::FAILURE
         }
     }
+}
+
+/// Tells of a wrong argument in one line, as of every other error. Help is printed as it is.
+fn refuse(error: &clap::Error) -> ExitCode {
+    let of_one_argument = [
+        ErrorKind::InvalidValue,
+        ErrorKind::ValueValidation,
+        ErrorKind::InvalidSubcommand,
+        ErrorKind::UnknownArgument,
+    ];
+    if !of_one_argument.contains(&error.kind()) {
+        error.exit();
+    }
+    let text = error.to_string();
+    let parts = text.split("\n\n").filter(|part| !part.starts_with("Usage:"));
+    let joined = |part: &str| part.lines().map(str::trim).collect::<Vec<_>>().join(" ");
+    let _ = writeln!(std::io::stderr(), "{}", parts.map(joined).collect::<Vec<_>>().join(". "));
+    ExitCode::from(2)
 }

@@ -384,3 +384,20 @@ fn a_backup_is_saved_through_a_forwarded_port() {
     let output = output(&["backup", "save", "-", "--endpoints", &address]);
     assert_eq!(output.stdout, b"all", "{output:?}");
 }
+
+#[test]
+fn a_wrong_argument_is_told_in_one_line() {
+    for (args, word) in [
+        ("chaos --faults meteor -- true", "meteor"),
+        ("test fault meteor", "meteor"),
+        ("test clock advance -5s", "-5"),
+        ("cluster prefer EU", "a-z"),
+        ("server --profile far", "lan, wan or auto"),
+    ] {
+        let mut command = std::process::Command::new(env!("CARGO_BIN_EXE_tenure"));
+        let ended = command.args(args.split(' ')).output().unwrap();
+        let said = String::from_utf8_lossy(&ended.stderr);
+        assert_eq!((ended.status.code(), said.lines().count()), (Some(2), 1), "{said}");
+        assert!(said.contains(word), "{said}");
+    }
+}
