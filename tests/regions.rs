@@ -265,3 +265,20 @@ async fn a_client_asks_its_region_for_duplicates_and_the_leader_when_its_region_
     run(Command::Acquire(acquire("newer"))).await;
     assert_eq!(cluster.metric(3, "forwarded_total").await, forwarded, "one timeout, once");
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_leader_whose_quorum_is_far_answers_duplicates_without_it() {
+    let cluster = in_regions(options()).await;
+    cluster.transfer(1).await;
+    for to in [2, 3] {
+        cluster.links.delay(End::Node(1), End::Node(to), Duration::from_millis(10));
+    }
+    let leader = cluster.caller(1).await;
+    let token = token_of(&leader.acquire(acquire("k"), 0).await.unwrap());
+    leader.command(complete("k", token)).await.unwrap();
+    eventually("the leader answers by its bound", async || {
+        let again = leader.acquire(acquire("k"), 0).await.ok()?;
+        (is_local(again.at) && cluster.node(1).present().is_some()).then_some(())
+    })
+    .await;
+}

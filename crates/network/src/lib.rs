@@ -53,7 +53,7 @@
 //! - **K1..K10** (`security`, `leader::authorize`, `leader::first_admin`, `request::logins`,
 //!   `listeners::intake`, `request::lost_admin`): which connections are encrypted, and what their
 //!   callers may do.
-//! - **L1..L7** (`local`): how late the present of any leader can be, as a follower knows it.
+//! - **L1..L8** (`local`): how late the present of any leader can be, as a follower knows it.
 //! - **G1..G5** (`regions`): where the leader is, and timing from measured round trips.
 //! - **A1..A3** (`upkeep::audit`): which requests the audit has, and what it never has.
 //! - **X1, X2** (`listeners::pending`): each request is answered once, and never proposed after

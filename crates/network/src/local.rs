@@ -1,4 +1,4 @@
-//! Local replay: a node that does not lead answers duplicates by itself.
+//! Local replay: a node answers duplicates by itself.
 //!
 //! A COMPLETE record changes only when its ttl has passed (R2 of the state machine). So a node that
 //! has applied the completion knows what the leader would answer, as long as it also knows that
@@ -22,6 +22,8 @@
 //!   forwarded: what this node does not have may exist.
 //! - **L7** The caller must be allowed to have the answer, by the credentials that this node has applied.
 //!   They are as fresh as the bound. If they do not allow it, the leader decides (K3).
+//! - **L8** A leader whose quorum is in another region does the same, with ticks that it commits itself.
+//!   A read index would cost it a round trip there. The bound does not rest on its leadership.
 //!
 //! So an erase, or a credential that was revoked, can go on at other nodes for
 //! [`Config::local_replay`](crate::Config::local_replay) at most. All other answers are linearizable:

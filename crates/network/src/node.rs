@@ -303,16 +303,22 @@ impl Node {
 
     fn spawn_for_regions(&self, measured: Arc<Measured>) {
         let App { router, members, metrics, state, raft, time, config, .. } = &*self.shared;
-        let (roles, bound, dialler) =
-            (router.roles.clone(), Arc::clone(&router.bound), members.dialler.clone());
-        self.spawn(Ticks { state: state.clone(), dialler: dialler.clone(), roles, bound }.run());
+        let (bound, dialler) = (Arc::clone(&router.bound), members.dialler.clone());
+        let ticks = Ticks {
+            state: state.clone(),
+            dialler: dialler.clone(),
+            proposer: members.proposer.clone(),
+            roles: router.roles.clone(),
+            bound: Arc::clone(&bound),
+        };
+        self.spawn(ticks.run());
         self.spawn(prefer::run(members.clone(), Arc::clone(&measured)));
         if config.profile == Profile::Auto {
             self.spawn(timing::run(raft.clone(), Arc::clone(time), Arc::clone(&measured)));
         }
         if config.profile == Profile::Auto || config.region.is_some() {
             let (metrics, heartbeat) = (Arc::clone(metrics), config.heartbeat);
-            self.spawn(Probes { dialler, metrics, measured, heartbeat }.run());
+            self.spawn(Probes { dialler, metrics, measured, bound, heartbeat }.run());
         }
     }
 

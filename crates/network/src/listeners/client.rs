@@ -347,7 +347,10 @@ impl Client {
                 return None;
             }
         };
-        let decides = admitted.is_authorized && self.router.serves();
+        // L8.
+        let may_replay = self.router.bound.quorum_is_far()
+            && matches!(admitted.ask, Ask::Command { command: Command::Acquire(_), .. });
+        let decides = admitted.is_authorized && self.router.serves() && !may_replay;
         let command = match admitted.ask {
             Ask::Command { command, wait_ms: 0 } if decides && !is_operators(&command) => command,
             ask @ (Ask::Command { .. }

@@ -1,6 +1,7 @@
 //! The upper bound of every leader's present: L1, L2 and L4 of [`super`].
 
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use parking_lot::Mutex;
@@ -24,6 +25,7 @@ pub(crate) struct Bound {
     fresh: Duration,
     tick: Mutex<Option<Tick>>,
     wanted: Notify,
+    quorum_is_far: AtomicBool,
 }
 
 /// A tick that this node has applied.
@@ -38,12 +40,27 @@ struct Tick {
 impl Bound {
     /// A tick counts for the time `fresh`.
     pub(crate) fn new(clock: Arc<dyn Clock>, fresh: Duration) -> Self {
-        Self { clock, fresh, tick: Mutex::default(), wanted: Notify::new() }
+        Self {
+            clock,
+            fresh,
+            tick: Mutex::default(),
+            wanted: Notify::new(),
+            quorum_is_far: AtomicBool::new(false),
+        }
     }
 
     /// How long a tick counts. Zero if this node needs no bound.
     pub(crate) fn fresh(&self) -> Duration {
         self.fresh
+    }
+
+    /// L8: whether this node uses the bound even while it leads.
+    pub(crate) fn quorum_is_far(&self) -> bool {
+        self.quorum_is_far.load(Ordering::Relaxed)
+    }
+
+    pub(crate) fn set_quorum_is_far(&self, is_far: bool) {
+        self.quorum_is_far.store(is_far, Ordering::Relaxed);
     }
 
     /// A request has come that this node could answer if it had a bound.

@@ -7,8 +7,9 @@ use std::time::Duration;
 use tenure_state_machine::seeded::{SeededBug, seeded};
 use tenure_storage::{Applied, StateStore};
 use tokio::sync::watch;
-use tokio::time::{sleep, timeout};
+use tokio::time::{Instant, sleep, timeout};
 
+use crate::leader::propose::Proposer;
 use crate::local::bound::Bound;
 use crate::raft::messages::{PeerAnswer, PeerMessage};
 use crate::raft::roles::Roles;
@@ -26,6 +27,7 @@ const PROTOCOL: u16 = 4;
 pub(crate) struct Ticks {
     pub(crate) state: StateStore,
     pub(crate) dialler: PeerDialler,
+    pub(crate) proposer: Proposer,
     pub(crate) roles: watch::Receiver<Roles>,
     pub(crate) bound: Arc<Bound>,
 }
@@ -54,6 +56,20 @@ impl Ticks {
     }
 
     async fn ask(&self) -> io::Result<()> {
+        let leads = self.roles.borrow().serves;
+        if leads { self.commit().await } else { self.ask_leader().await }
+    }
+
+    /// L8. The proposer returns when the tick is applied (L3).
+    async fn commit(&self) -> io::Result<()> {
+        let asked = self.bound.now();
+        let ticked = self.proposer.tick(Instant::now() + self.dialler.answer_within).await;
+        ticked.map_err(|why| io::Error::other(why.refusal()))?;
+        self.bound.learn(asked, self.state.applied().clock_ms);
+        Ok(())
+    }
+
+    async fn ask_leader(&self) -> io::Result<()> {
         let leader = self.roles.borrow().other_leader.clone();
         let leader = leader.ok_or_else(|| io::Error::other("no other node leads"))?;
         // L5: a node without an incarnation would accept any leader.

@@ -8,6 +8,7 @@ use futures_util::future::join_all;
 use parking_lot::Mutex;
 use tokio::time::{Instant, sleep, timeout};
 
+use crate::local::bound::Bound;
 use crate::raft::messages::{PeerAnswer, PeerMessage};
 use crate::raft::send::{PeerConnection, PeerDialler};
 use crate::upkeep::metrics::Metrics;
@@ -18,6 +19,8 @@ const EVERY: Duration = Duration::from_secs(1);
 const WINDOW: Duration = Duration::from_secs(5 * 60);
 /// The round trip is the median of this many probes. So a short stall does not change it.
 const SAMPLES: usize = 9;
+/// A quorum is in another region if its round trip is at least this long.
+const FAR: Duration = Duration::from_millis(5);
 /// The oldest protocol version that has probes.
 const PROTOCOL: u16 = 4;
 
@@ -39,6 +42,11 @@ impl Measured {
         samples.get(samples.len().checked_sub(1)? / 2).copied()
     }
 
+    /// The round trip to the nearest majority of these voters. None if no majority answers.
+    pub(crate) fn to_quorum(&self, voters: impl Iterator<Item = u64>) -> Option<Duration> {
+        of_quorum(voters.map(|id| self.round_trip(id)).collect())
+    }
+
     /// The records that clients of a member were granted within [`WINDOW`].
     pub(crate) fn first_attempts(&self, id: u64) -> u64 {
         self.0.lock().get(&id).map_or(0, |measured| measured.first_attempts)
@@ -53,6 +61,11 @@ impl Measured {
         measured.round_trips.truncate(SAMPLES);
         measured.round_trips.len()
     }
+}
+
+fn of_quorum(mut round_trips: Vec<Option<Duration>>) -> Option<Duration> {
+    round_trips.sort_unstable_by_key(|time| time.unwrap_or(Duration::MAX));
+    *round_trips.get(round_trips.len() / 2)?
 }
 
 /// Readings of a counter within [`WINDOW`].
@@ -73,6 +86,7 @@ pub(crate) struct Probes {
     pub(crate) dialler: PeerDialler,
     pub(crate) metrics: Arc<Metrics>,
     pub(crate) measured: Arc<Measured>,
+    pub(crate) bound: Arc<Bound>,
     pub(crate) heartbeat: Duration,
 }
 
@@ -98,6 +112,9 @@ impl Probes {
             }
             links = join_all(probes).await.into_iter().flatten().collect();
             self.measured.0.lock().retain(|id, _| *id == this || links.contains_key(id));
+            if let Some(round_trip) = self.measured.to_quorum(members.voter_ids()) {
+                self.bound.set_quorum_is_far(round_trip >= FAR);
+            }
             sleep(EVERY).await;
         }
     }
@@ -146,6 +163,18 @@ mod tests {
         assert_eq!(after(&[]), None);
         assert_eq!(after(&[80, 900, 80, 80, 80, 80, 80, 700]), Some(80));
         assert_eq!(after(&[150; 5]), Some(150));
+    }
+
+    #[test]
+    fn the_nearest_majority_counts() {
+        let ms = |voters: &[Option<u64>]| {
+            of_quorum(voters.iter().map(|ms| ms.map(Duration::from_millis)).collect())
+                .map(|time| time.as_millis())
+        };
+        assert_eq!(ms(&[Some(150), Some(0), Some(80)]), Some(80));
+        assert_eq!(ms(&[Some(150), Some(0), None]), Some(150));
+        assert_eq!(ms(&[Some(0), Some(1), Some(80), Some(81), Some(150)]), Some(80));
+        assert_eq!(ms(&[Some(0), None, None]), None);
     }
 
     #[test]

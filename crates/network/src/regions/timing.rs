@@ -23,7 +23,7 @@ const LONGEST: Duration = Duration::from_secs(3);
 
 pub(crate) async fn run(raft: Raft, time: Arc<LeaderTime>, measured: Arc<Measured>) {
     loop {
-        let timeout = election_timeout(raft.voter_ids().map(|id| measured.round_trip(id)));
+        let timeout = election_timeout(measured.to_quorum(raft.voter_ids()));
         if time.present().is_some() && raft.trigger().heartbeat().await.is_err() {
             return;
         }
@@ -34,12 +34,8 @@ pub(crate) async fn run(raft: Raft, time: Arc<LeaderTime>, measured: Arc<Measure
     }
 }
 
-/// The election timeout for these round trips to all voters. This node is one of them, with zero.
-fn election_timeout(voters: impl Iterator<Item = Option<Duration>>) -> Duration {
-    let mut round_trips: Vec<Duration> = voters.map(|time| time.unwrap_or(LONGEST)).collect();
-    round_trips.sort_unstable();
-    let of_quorum = round_trips.get(round_trips.len() / 2).copied().unwrap_or_default();
-    (of_quorum * ROUND_TRIPS).clamp(SHORTEST, LONGEST)
+fn election_timeout(to_quorum: Option<Duration>) -> Duration {
+    to_quorum.map_or(LONGEST, |round_trip| (round_trip * ROUND_TRIPS).clamp(SHORTEST, LONGEST))
 }
 
 #[cfg(test)]
@@ -47,14 +43,8 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_timeout_is_ten_round_trips_to_the_nearest_quorum_within_bounds() {
-        let ms = |voters: &[Option<u64>]| {
-            election_timeout(voters.iter().map(|ms| ms.map(Duration::from_millis))).as_millis()
-        };
-        assert_eq!(ms(&[Some(150), Some(0), Some(80)]), 800);
-        assert_eq!(ms(&[Some(150), Some(0), None]), 1500);
-        assert_eq!(ms(&[Some(0), Some(1), Some(80), Some(81), Some(150)]), 800);
-        assert_eq!(ms(&[Some(0), Some(1), Some(150)]), 500);
-        assert_eq!(ms(&[Some(0), None, None]), 3000);
+    fn the_timeout_is_ten_round_trips_within_bounds() {
+        let ms = |ms: Option<u64>| election_timeout(ms.map(Duration::from_millis)).as_millis();
+        assert_eq!([Some(1), Some(80), Some(900), None].map(ms), [500, 800, 3000, 3000]);
     }
 }

@@ -200,6 +200,11 @@ impl Router {
         self.leader.proposer.is_stuck()
     }
 
+    /// Whether this node answers a duplicate by its bound, if it can (L6, L8).
+    fn may_replay(&self, origin: &Origin) -> bool {
+        origin.reach == Reach::Cluster && (self.bound.quorum_is_far() || !self.serves())
+    }
+
     /// Which node knows an answer: this one, or the leader for which it asks.
     fn via(&self, else_by: Via) -> Via {
         if self.serves() { Via::Leader } else { else_by }
@@ -220,11 +225,11 @@ impl Router {
             self.authorize_here(admitted).await?;
             return Ok((stale::get(&self.leader.state, name)?, self.via(Via::Local)));
         }
-        if admitted.origin.reach == Reach::Cluster && !self.serves() {
+        if self.may_replay(&admitted.origin) {
             if let Some(reply) = local::answer(&self.leader, &self.bound, admitted) {
                 return Ok((reply, Via::Local));
             }
-            if admitted.deadlines.wait.is_some() {
+            if admitted.deadlines.wait.is_some() && !self.serves() {
                 return Box::pin(self.wait_from_afar(admitted)).await;
             }
         }
