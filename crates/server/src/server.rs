@@ -187,7 +187,10 @@ async fn serve(
     }
     let node = tokio::select! {
         started = start(&config, &security, dropped_log_lines) => started?,
-        _ = ends.recv() => return Ok(()),
+        _ = ends.recv() => {
+            notify(STOPPING);
+            return Ok(());
+        }
     };
     let admin_socket = config.admin_socket.as_deref().and_then(|path| offer_admin(path, &node));
     let id = node.status().id;
