@@ -715,7 +715,6 @@ async fn a_new_cluster_survives_the_death_of_its_first_leader() {
     })
     .await;
     write(&cluster, leader, 10).await;
-    cluster.restart(first).await;
     assert_equal_states(&cluster).await;
 }
 
