@@ -51,13 +51,13 @@ async fn waiters_on_all_connections_do_not_lock_out_probes_and_the_operator() {
     let held = json!({ "scope": "s", "key": "k", "lease_ms": 60_000 });
     let held = http.post("/v1/acquire", held).await.unwrap().json();
     let wait = json!({ "scope": "s", "key": "k", "timeout_ms": 60_000 });
-    let waiters: Vec<_> = (0..FEW.clients)
-        .map(|_| {
-            let (http, wait) = (http.clone(), wait.clone());
-            tokio::spawn(async move { http.post("/v1/wait", wait).await })
-        })
-        .collect();
-    cluster.waiters(cluster.leader().await, u64::try_from(FEW.clients).unwrap()).await;
+    // One at a time: the connection of the acquire may still have one of the places.
+    let mut waiters = Vec::new();
+    for count in (1..).take(FEW.clients) {
+        let (http, wait) = (http.clone(), wait.clone());
+        waiters.push(tokio::spawn(async move { http.post("/v1/wait", wait).await }));
+        cluster.waiters(cluster.leader().await, count).await;
+    }
     let silent = (0..CROWD).map(|_| TcpStream::connect(http.address()));
     let silent = join_all(silent).await;
     let refused = http.post("/v1/wait", wait.clone()).await.unwrap();
