@@ -23,6 +23,12 @@ fn options() -> Options {
     })
 }
 
+/// Forwarded requests use the links of clients, so those are cut, too.
+async fn cut_off(cluster: &Cluster, follower: u64) {
+    cluster.links.cut(End::Client, End::Node(cluster.leader().await));
+    cluster.isolate(follower);
+}
+
 fn is_local(at: At) -> bool {
     at.via == Some(Via::Local)
 }
@@ -47,7 +53,7 @@ async fn a_follower_that_is_cut_off_answers_duplicates_and_nothing_else() {
     .await;
     assert_eq!(by_leader.get(&name("k")).await.unwrap().1.via, None, "the leader has answered");
 
-    cluster.isolate(follower);
+    cut_off(&cluster, follower).await;
     let again = by_follower.acquire(acquire("k"), 0).await.unwrap();
     assert!(matches!(&again.answer, Answer::Replay(replay) if replay.token == token), "{again:?}");
     assert!(is_local(again.at), "{again:?}");
@@ -89,7 +95,7 @@ async fn a_follower_does_not_answer_for_a_record_that_may_have_expired() {
         matches!(read, Reply::Record { view: Some(_), .. }).then_some(())
     })
     .await;
-    cluster.isolate(follower);
+    cut_off(&cluster, follower).await;
     let got = by_follower.get(&name("short")).await;
     assert!(matches!(got, Err(NoAnswer::Refused(_))), "{got:?}");
 }
@@ -260,10 +266,11 @@ async fn a_client_asks_its_region_for_duplicates_and_the_leader_when_its_region_
 
     cluster.isolate(3);
     assert!(is_replayed_nearby().await, "a node that is cut off goes on");
+    cluster.links.cut(End::Client, End::Node(3));
     assert!(token_of(&run(Command::Acquire(acquire("new"))).await) > token);
-    let forwarded = cluster.metric(3, "forwarded_total").await;
-    run(Command::Acquire(acquire("newer"))).await;
-    assert_eq!(cluster.metric(3, "forwarded_total").await, forwarded, "one timeout, once");
+    // This call has no time for a second timeout.
+    let impatient = client.with_timeout(Duration::from_secs(3));
+    impatient.command(Command::Acquire(acquire("newer")), Duration::ZERO).await.unwrap();
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -56,7 +56,8 @@ pub fn assert_members(object: &Value, members: &[&str]) {
 /// When it has not.
 pub fn assert_at(body: &Value, is_read: bool) {
     let at = &body["at"];
-    assert_members(at, &["index", "slot", "term", "now_ms"]);
+    assert_members(at, &["index", "slot", "term", "now_ms", "via"]);
+    assert!(["leader", "forwarded", "local"].iter().any(|via| at["via"] == *via), "{body}");
     assert!(at["index"].is_u64() && at["term"].is_u64() && at["now_ms"].is_u64(), "{body}");
     assert_eq!(at["slot"].is_null(), is_read, "{body}");
 }
