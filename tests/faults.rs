@@ -226,6 +226,15 @@ async fn a_day_passes_in_a_moment() {
                 assert!(last.is_none_or(|last| token > last));
                 steals += u32::from(took_over.is_some());
                 last = Some(token);
+            } else if let Some(token) = last {
+                let beat = tenure_client::Extend {
+                    name: name.clone(),
+                    token,
+                    lease_ms: 1000,
+                    not_after_ms: None,
+                };
+                let (beat, _) = client.extend(beat).await.unwrap();
+                assert!(matches!(beat, tenure_client::ExtendOutcome::Extended { .. }), "{beat:?}");
             }
         }
         cluster.advance(step).await;
