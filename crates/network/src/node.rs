@@ -14,7 +14,7 @@ use tenure_api::NodeAddress;
 use tenure_storage::{Disk, FailStop, Member, Raft, StateStore, Storage};
 use tenure_transport::Dialler;
 use tokio::sync::watch;
-use tokio::time::{sleep, timeout};
+use tokio::time::{Instant, sleep, timeout};
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
@@ -59,6 +59,10 @@ use tenure_transport::Listener;
 
 /// Timeout for a connection to a peer.
 const DIAL: Duration = Duration::from_secs(1);
+/// The same over long links. TCP, TLS, the greetings and a first question take a round trip each.
+const DIAL_FAR: Duration = Duration::from_secs(2);
+/// Time between two checks of the spare connections.
+const SPARES_CHECK: Duration = Duration::from_millis(500);
 /// A peer that has not answered an append for this many election timeouts is dialled again.
 const ELECTIONS_TO_ANSWER: u32 = 5;
 /// Time between two checks of the free disk space.
@@ -155,9 +159,10 @@ impl Node {
             identity: Arc::clone(&own),
             time: Arc::clone(&time),
             net: Arc::clone(&net),
-            timeout: DIAL,
+            timeout: if config.profile == Profile::Lan { DIAL } else { DIAL_FAR },
             answer_within: config.election_max * ELECTIONS_TO_ANSWER,
             heartbeat_within: config.election_min,
+            spares: Arc::default(),
         };
         let raft = start_raft(&identity, &config, &dialler, &log, &state).await?;
         let (roles_out, roles) = watch::channel(Roles::default());
@@ -313,6 +318,9 @@ impl Node {
         };
         self.spawn(ticks.run());
         self.spawn(prefer::run(members.clone(), Arc::clone(&measured)));
+        if config.profile != Profile::Lan {
+            self.spawn(keep_spares(raft.clone(), dialler.clone()));
+        }
         if config.profile == Profile::Auto {
             self.spawn(timing::run(raft.clone(), Arc::clone(time), Arc::clone(&measured)));
         }
@@ -535,6 +543,26 @@ async fn recheck_members(raft: Raft, dialler: PeerDialler) {
         dialler.identity.stop_if_foreign();
         // Any caller can give such a reason, as often as it likes.
         sleep(RETRY).await;
+    }
+}
+
+/// Keeps a spare connection to each other voter. A node that is not admitted to Raft has none.
+async fn keep_spares(raft: Raft, dialler: PeerDialler) {
+    let dialler = &dialler;
+    loop {
+        if dialler.identity.is_admitted() {
+            let mut due = others(&raft, dialler);
+            due.retain(|(id, _)| {
+                raft.voter_ids().any(|voter| voter == *id) && dialler.spares.is_due(*id)
+            });
+            let dials = due.into_iter().map(|(id, rpc)| async move {
+                if let Ok(connection) = dialler.dial(id, &rpc).await {
+                    dialler.spares.put(id, connection, Instant::now());
+                }
+            });
+            join_all(dials).await;
+        }
+        sleep(SPARES_CHECK).await;
     }
 }
 

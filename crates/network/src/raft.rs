@@ -4,3 +4,4 @@ pub mod messages;
 pub(crate) mod receive;
 pub(crate) mod roles;
 pub(crate) mod send;
+pub(crate) mod spares;

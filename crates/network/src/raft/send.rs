@@ -33,6 +33,7 @@ use tokio::time::{Instant, sleep_until, timeout};
 use crate::leader::cluster_time::LeaderTime;
 use crate::membership::identity::Identity;
 use crate::raft::messages::{self, PeerAnswer, PeerFrame, PeerMessage};
+use crate::raft::spares::Spares;
 
 type Failed = RPCError<TypeConfig>;
 type Sent = AppendEntriesRequest<TypeConfig>;
@@ -57,6 +58,8 @@ pub(crate) struct PeerDialler {
     pub(crate) answer_within: Duration,
     /// The same for heartbeats. It is shorter, so that a connection that hangs is replaced soon.
     pub(crate) heartbeat_within: Duration,
+    /// Empty with the profile `lan`.
+    pub(crate) spares: Arc<Spares<PeerConnection>>,
 }
 
 /// An open connection to a peer.
@@ -223,9 +226,35 @@ impl Peer {
         .boxed()
     }
 
+    /// The spare connection to this peer and the time of its greetings, if it is still open.
+    fn spare(&self) -> Option<(PeerConnection, Instant)> {
+        let (mut connection, greeted) = self.dialler.spares.take(self.target)?;
+        let is_open = connection.frames.next().now_or_never().is_none();
+        is_open.then_some((connection, greeted))
+    }
+
+    /// A call of an election. It borrows the spare connection, if there is one.
+    async fn call_at_once(
+        &mut self,
+        limit: Duration,
+        message: impl FnOnce() -> PeerMessage,
+    ) -> Result<PeerAnswer, Failed> {
+        let Some((spare, greeted)) = self.spare() else { return self.call(limit, message).await };
+        self.connection = Some(spare);
+        let answer = self.call(limit, message).await;
+        if let Some(answered) = self.connection.take() {
+            self.dialler.spares.put(self.target, answered, greeted);
+        }
+        answer
+    }
+
     /// Opens a connection for streams if there is none. openraft gives up a heartbeat after one
     /// interval. The dial goes on in its own task, so the next heartbeat can use it.
     async fn connect_stream(&mut self) -> Result<(), Failed> {
+        if self.stream.is_none() && self.dialling.is_none() {
+            // The voters of a new leader must hear it before they stand themselves.
+            self.stream = self.spare().map(|(connection, _)| connection);
+        }
         if self.stream.is_some() {
             return Ok(());
         }
@@ -341,7 +370,7 @@ impl RaftNetworkV2<TypeConfig> for Peer {
         option: RPCOption,
     ) -> Result<VoteResponse<TypeConfig>, Failed> {
         let PeerAnswer::Vote(response) =
-            self.call(option.hard_ttl(), || PeerMessage::Vote(request.into())).await?
+            self.call_at_once(option.hard_ttl(), || PeerMessage::Vote(request.into())).await?
         else {
             return Err(broken(unexpected()));
         };
@@ -356,7 +385,7 @@ impl RaftNetworkV2<TypeConfig> for Peer {
         option: RPCOption,
     ) -> Result<VoteResponse<TypeConfig>, Failed> {
         let PeerAnswer::Vote(response) =
-            self.call(option.hard_ttl(), || PeerMessage::PreVote(request.into())).await?
+            self.call_at_once(option.hard_ttl(), || PeerMessage::PreVote(request.into())).await?
         else {
             return Err(broken(unexpected()));
         };
@@ -369,7 +398,7 @@ impl RaftNetworkV2<TypeConfig> for Peer {
         option: RPCOption,
     ) -> Result<TransferLeaderResponse<TypeConfig>, Failed> {
         let PeerAnswer::Transfer(response) =
-            self.call(option.hard_ttl(), || PeerMessage::Transfer(request.into())).await?
+            self.call_at_once(option.hard_ttl(), || PeerMessage::Transfer(request.into())).await?
         else {
             return Err(broken(unexpected()));
         };
@@ -561,6 +590,7 @@ mod tests {
             timeout: Duration::from_secs(1),
             answer_within: Duration::from_secs(5),
             heartbeat_within: Duration::from_secs(5),
+            spares: Arc::default(),
         };
         let (here, there) = tokio::io::duplex(1024);
         let (read, write) = tokio::io::split(here);
