@@ -213,6 +213,22 @@ async fn the_leader_moves_to_the_preferred_region_and_all_nodes_keep_the_placeme
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn the_leader_does_not_move_to_a_full_disk() {
+    let mut cluster = in_regions(options()).await;
+    cluster.disk(2).set_free_bytes(0);
+    // A node that starts looks at its disk at once, and has no earlier answers to its probes.
+    for id in [2, 1] {
+        cluster.crash(id).await;
+        cluster.restart(id).await;
+    }
+    cluster.settled().await;
+    cluster.transfer(1).await;
+    let prefer = json!({ "regions": ["us", "ap"] });
+    assert_eq!(cluster.http(1).post("/v1/cluster/prefer", prefer).await.unwrap().status, 200);
+    until_it_leads(&cluster, 3).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn the_leader_follows_the_first_attempts() {
     let cluster = in_regions(options()).await;
     cluster.transfer(1).await;

@@ -229,6 +229,7 @@ impl Node {
         let measured = Arc::<Measured>::default();
         let peers = PeerService {
             measured: Arc::clone(&measured),
+            disk_full,
             raft: raft.clone(),
             state: state.clone(),
             time: Arc::clone(&time),

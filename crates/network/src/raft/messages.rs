@@ -123,6 +123,8 @@ pub enum PeerAnswer {
     Probed {
         /// The records that clients of this node were granted in the last five minutes.
         first_attempts: u64,
+        /// Whether it would refuse acquires and completes as a leader, for lack of disk space.
+        is_full: bool,
     },
 }
 
@@ -311,7 +313,7 @@ mod tests {
             PeerAnswer::Seen(true),
             PeerAnswer::Failed("no".to_owned()),
             PeerAnswer::Ticked { index: 9 },
-            PeerAnswer::Probed { first_attempts: 7 },
+            PeerAnswer::Probed { first_attempts: 7, is_full: true },
         ]
     }
 

@@ -14,6 +14,7 @@
 use std::collections::VecDeque;
 use std::io;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use futures_util::{FutureExt, StreamExt, stream};
@@ -52,6 +53,7 @@ pub(crate) struct PeerService {
     pub(crate) identity: Arc<Identity>,
     pub(crate) proposer: Proposer,
     pub(crate) measured: Arc<Measured>,
+    pub(crate) disk_full: Arc<AtomicBool>,
     /// How long a leader waits for the next answer of a stream.
     pub(crate) answer_within: Duration,
     pub(crate) heard: watch::Sender<HeardLeader>,
@@ -215,6 +217,7 @@ impl PeerService {
             }
             PeerMessage::Probe => PeerAnswer::Probed {
                 first_attempts: self.measured.first_attempts(self.identity.node_id),
+                is_full: self.disk_full.load(Ordering::Relaxed),
             },
             PeerMessage::Tick => {
                 let ticked = self.proposer.tick(Instant::now() + self.answer_within).await;

@@ -55,8 +55,9 @@ async fn round(
             members.place(PlacementChange::Member { id, region: site.region }, deadline).await?;
         }
     }
-    let ready =
+    let mut ready =
         health.ready(&voters(&status, &placement, members.election_timeout), status.last_index);
+    ready.retain(|id| !measured.is_full(*id));
     let first_attempts = |id| measured.first_attempts(id);
     let Some(to) = choose(&placement, status.id, &ready, first_attempts, present.ms) else {
         return Ok(());

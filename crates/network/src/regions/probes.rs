@@ -32,6 +32,7 @@ pub(crate) struct Measured(Mutex<BTreeMap<u64, Measurement>>);
 struct Measurement {
     round_trips: VecDeque<Duration>,
     first_attempts: u64,
+    is_full: bool,
 }
 
 impl Measured {
@@ -50,6 +51,11 @@ impl Measured {
     /// The records that clients of a member were granted within [`WINDOW`].
     pub(crate) fn first_attempts(&self, id: u64) -> u64 {
         self.0.lock().get(&id).map_or(0, |measured| measured.first_attempts)
+    }
+
+    /// Whether a member has said that its disk is full.
+    pub(crate) fn is_full(&self, id: u64) -> bool {
+        self.0.lock().get(&id).is_some_and(|measured| measured.is_full)
     }
 
     /// Returns the number of samples that there are now.
@@ -132,8 +138,9 @@ impl Probes {
         }
         let (frame, sent) = (self.dialler.frame(PeerMessage::Probe), Instant::now());
         let answer = timeout(self.dialler.timeout, link.connection.call(&frame)).await;
-        let Ok(Ok(PeerAnswer::Probed { first_attempts })) = answer else { return None };
+        let Ok(Ok(PeerAnswer::Probed { first_attempts, is_full })) = answer else { return None };
         let samples = self.measured.note(id, sent.elapsed(), first_attempts);
+        self.measured.0.lock().entry(id).or_default().is_full = is_full;
         let round_trip = self.measured.round_trip(id)?;
         if samples == SAMPLES && round_trip >= self.heartbeat && !link.has_warned {
             link.has_warned = true;
