@@ -306,3 +306,21 @@ async fn a_leader_whose_quorum_is_far_answers_duplicates_without_it() {
     })
     .await;
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_client_leaves_a_node_of_its_region_that_takes_all_the_time_of_a_call() {
+    let cluster = in_regions(options()).await;
+    cluster.transfer(1).await;
+    cluster.isolate(3);
+    eventually("node 3 has no leader", async || {
+        cluster.node(3).status().leader.is_none().then_some(())
+    })
+    .await;
+    let endpoints = [1, 2, 3].map(|id| cluster.address(id).rpc);
+    let client = Client::builder().endpoints(endpoints).region("ap").build().unwrap();
+    let client = client.with_timeout(Duration::from_millis(500));
+    eventually("the leader answers", async || {
+        client.command(Command::Acquire(acquire("k")), Duration::ZERO).await.ok()
+    })
+    .await;
+}

@@ -2,12 +2,13 @@
 
 from __future__ import annotations
 
+import time
 from typing import Any
 
 import pytest
 
 from scripted import LOST, Node, _Threads, respond
-from tenure import Client, InvalidArgument
+from tenure import Client, InvalidArgument, OutcomeUnknown
 from tenure.call import Event, Send
 
 
@@ -48,6 +49,29 @@ def test_a_region_that_is_down_is_searched_once() -> None:
         nodes.of_us.acquire("s", "k")
     assert nodes.hosts("/livez") == ["eu", "us", "ap"]
     assert nodes.hosts("/v1/acquire") == ["eu"] * 3
+
+
+class Slow(Regions):
+    """A node that is down takes all the time that it is given."""
+
+    def __init__(self, monkeypatch: pytest.MonkeyPatch) -> None:
+        super().__init__()
+        self.now = time.monotonic()
+        monkeypatch.setattr(time, "monotonic", lambda: self.now)
+
+    def answer(self, send: Send) -> Event:
+        self.now += send.budget if send.address.host in self.down else 0
+        return super().answer(send)
+
+
+def test_a_node_that_takes_all_the_time_of_a_call_is_left(monkeypatch: pytest.MonkeyPatch) -> None:
+    nodes = Slow(monkeypatch)
+    nodes.of_us.acquire("s", "k")
+    nodes.down.add("us")
+    with pytest.raises(OutcomeUnknown):
+        nodes.of_us.acquire("s", "k", timeout=2)
+    nodes.of_us.acquire("s", "k", timeout=2)
+    assert nodes.hosts("/v1/acquire") == ["us", "us", "eu"]
 
 
 def test_a_wrong_name_is_refused() -> None:

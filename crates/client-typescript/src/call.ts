@@ -116,6 +116,10 @@ class Delivery {
         }
         restMs = sent;
       }
+      // With so little time left, the leader may never get to show that it answers.
+      if (isNear && this.#isRetry && this.#deadline - performance.now() < timeoutMs / 2) {
+        region?.leave(address);
+      }
       if (this.#unsettled && this.#call.repeat === "nameless") {
         throw this.#failure();
       }

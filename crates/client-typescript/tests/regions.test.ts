@@ -3,16 +3,20 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
 
-import { Client, type Fetch, InvalidArgument } from "../src/index.js";
-import { Node, respond } from "./scripted.js";
+import { Client, type Fetch, InvalidArgument, OutcomeUnknown } from "../src/index.js";
+import { Node, type Step, respond } from "./scripted.js";
 
 /** Nodes that are named like their regions. The one in eu leads, and the client is in us. */
-function regions(): { client: Client; down: Set<string>; hosts: (path: string) => string[] } {
+function regions(failure: Step = "lost"): {
+  client: Client;
+  down: Set<string>;
+  hosts: (path: string) => string[];
+} {
   const [node, down] = [new Node(), new Set<string>()];
   const fetch: Fetch = async (url, init) => {
     const { hostname, pathname } = new URL(url);
     if (pathname !== "/v1/cluster" && down.has(hostname)) {
-      node.steps.push("lost");
+      node.steps.push(failure);
     } else if (pathname === "/livez") {
       node.steps.push(respond(200, "ok", { "x-tenure-region": hostname }));
     }
@@ -41,6 +45,15 @@ test("a region that is down is searched once", async () => {
   await client.acquire("s", "k");
   assert.deepEqual(hosts("/livez").sort(), ["ap", "eu", "us"]);
   assert.deepEqual(hosts("/v1/acquire"), ["eu", "eu"]);
+});
+
+test("a node that takes all the time of a call is left", async () => {
+  const { client, down, hosts } = regions("never");
+  await client.acquire("s", "k");
+  down.add("us");
+  await assert.rejects(client.acquire("s", "k", { timeoutMs: 300 }), OutcomeUnknown);
+  await client.acquire("s", "k");
+  assert.deepEqual(hosts("/v1/acquire"), ["us", "us", "eu"]);
 });
 
 test("a wrong name is refused", () => {

@@ -146,7 +146,7 @@ def deliver(request: Request, route: Route, limits: Limits) -> Call[Reply]:
     near = first = route.near.node if request.near else None
     while True:
         address, rest = route.pick() if first is None else (first, 0.0)
-        first = None
+        was_near, first = first is not None, None
         if rest == 0:
             now = time.monotonic()
             whole_wait = max(0.0, waits_until - now)
@@ -191,6 +191,9 @@ def deliver(request: Request, route: Route, limits: Limits) -> Call[Reply]:
                 # The last send may have had no time. Then an earlier obstacle says more.
                 if obstacle is None or time.monotonic() < deadline:
                     obstacle = found
+        # With so little time left, the leader may never get to show that it answers.
+        if was_near and first is None and deadline - time.monotonic() < limits.timeout / 2:
+            route.near.leave(address)
         if unsettled and request.repeat is Repeat.NAMELESS:
             break
         rest = max(rest, pause * random.uniform(0.5, 1.0))  # noqa: S311 - it spreads load

@@ -356,6 +356,12 @@ impl Client {
                     (obstacle, pause)
                 }
             };
+            // With so little time left, the leader may never get to show that it answers.
+            if let (Some(region), Some(failed), None) = (&self.near, &near, &before)
+                && deadline.saturating_duration_since(Instant::now()) < self.timeout() / 2
+            {
+                region.leave(failed);
+            }
             // If the deadline ends the last try, the obstacle before it says more.
             let obstacle = match (obstacle, before.take()) {
                 (Obstacle::NoConnection, Some(before)) => before,

@@ -93,8 +93,9 @@ impl Near {
         self.has_searched.send_replace(true);
     }
 
-    /// Leaves a node for a while, after the leader has answered a call that this node could not. A
-    /// failure alone is no reason: in a region that is cut off, the node still answers duplicates.
+    /// Leaves a node for a while, after the leader has answered a call that this node could not, or
+    /// after it has failed and taken most of a call's time. A failure alone is no reason: in a region
+    /// that is cut off, the node still answers duplicates.
     pub(crate) fn leave(&self, connection: &Arc<Connection>) {
         let mut state = self.state.lock();
         if state.current.take_if(|current| Arc::ptr_eq(current, connection)).is_some() {
