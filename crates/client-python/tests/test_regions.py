@@ -10,6 +10,7 @@ import pytest
 from scripted import LOST, Node, _Threads, respond
 from tenure import Client, InvalidArgument, OutcomeUnknown
 from tenure.call import Event, Send
+from tenure.near import REST
 
 
 class Regions(Node):
@@ -72,6 +73,16 @@ def test_a_node_that_takes_all_the_time_of_a_call_is_left(monkeypatch: pytest.Mo
         nodes.of_us.acquire("s", "k", timeout=2)
     nodes.of_us.acquire("s", "k", timeout=2)
     assert nodes.hosts("/v1/acquire") == ["us", "us", "eu"]
+
+
+def test_a_search_goes_on_where_the_last_one_ran_out(monkeypatch: pytest.MonkeyPatch) -> None:
+    nodes = Slow(monkeypatch)
+    nodes.down.add("eu")
+    with pytest.raises(OutcomeUnknown):
+        nodes.of_us.acquire("s", "k", timeout=1)
+    nodes.now += REST
+    nodes.of_us.acquire("s", "k", timeout=1)
+    assert nodes.hosts("/livez")[:2] == ["eu", "us"]
 
 
 def test_a_wrong_name_is_refused() -> None:

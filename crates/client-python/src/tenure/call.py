@@ -217,6 +217,7 @@ def _search(route: Route, deadline: float) -> Call[None]:
             until = min(began + PROBE, deadline)
             if until <= began:
                 break
+            route.near.asked[endpoint] = began
             event = yield Send(address, "GET", "/livez", None, until - began)
             if isinstance(event, Failed) and event.is_no_http:
                 yield from _move_on(address, event, route, until)

@@ -31,6 +31,8 @@ class Near(Generic[Node]):
         self.node: Node | None = None
         self.elsewhere: set[Node] = set()
         """Endpoints that have named another region. They are not asked again."""
+        self.asked: dict[Node, float] = {}
+        """When each endpoint was last asked for its region."""
         self._rests_until = 0.0
         self._lock = Lock()
 

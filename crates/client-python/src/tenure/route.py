@@ -96,8 +96,10 @@ class Route:
         return all(known.tls for known in self._endpoints)
 
     def maybe_near(self) -> list[Address]:
-        """The endpoints that may be in the client's region."""
-        return [known for known in self._endpoints if known not in self.near.elsewhere]
+        """The endpoints that may be in the client's region. A search may have no time for all, so
+        those that were asked last come last."""
+        maybe = [known for known in self._endpoints if known not in self.near.elsewhere]
+        return sorted(maybe, key=lambda known: self.near.asked.get(known, 0.0))
 
     def http_of(self, endpoint: Address) -> Address:
         """The HTTP address of an endpoint, as far as it is known."""
