@@ -9,7 +9,7 @@ use tenure_state_machine::access::{CredentialId, Principal};
 use tenure_state_machine::restore::check_floor;
 use tenure_state_machine::{ClusterVersion, Versions};
 
-use anyhow::{Context as _, bail, ensure};
+use anyhow::{Context as _, anyhow, bail, ensure};
 use serde::Deserialize;
 use tenure_api::{NEXT_ID, NodeAddress};
 use tenure_network::Profile;
@@ -370,8 +370,14 @@ impl Args {
 fn read(path: &Path) -> anyhow::Result<Settings> {
     let text =
         std::fs::read_to_string(path).with_context(|| format!("cannot read {}", path.display()))?;
-    let settings: Settings = toml::from_str(&text)
-        .with_context(|| format!("{} is not a configuration", path.display()))?;
+    let settings: Settings = toml::from_str(&text).map_err(|mut error| {
+        let before = error.span().and_then(|span| text.get(..span.start)).unwrap_or_default();
+        let line = before.matches('\n').count() + 1;
+        // This may be the file of a client. The parser would show the line with its credential.
+        error.set_input(None);
+        let reason = error.to_string().trim_end().replace('\n', " ");
+        anyhow!("{} is not a configuration: line {line}: {reason}", path.display())
+    })?;
     Ok(settings.within(&Homes::of(path)))
 }
 
@@ -682,6 +688,15 @@ mod tests {
             http_client_ca: None,
         };
         assert_eq!(config.tls, Some(expected));
+    }
+
+    #[test]
+    fn the_file_of_a_client_is_refused_without_its_credential() {
+        let directory = tempfile::tempdir().unwrap();
+        let path = directory.path().join("client.toml");
+        std::fs::write(&path, "\ncredential = 'tnr_a_b'\n").unwrap();
+        let error = format!("{:#}", read(&path).map(drop).unwrap_err());
+        assert!(error.contains("line 2") && !error.contains("tnr_a_b"), "{error}");
     }
 
     #[test]
