@@ -54,9 +54,11 @@ class Links:
 
     async def _serve(self, region, port, from_caller, to_caller):
         with contextlib.suppress(OSError), contextlib.closing(to_caller):
-            ends = (region, self._region_of(to_caller.get_extra_info("peername")[1]))
+            began, caller = self._loop.time(), to_caller.get_extra_info("peername")[1]
+            # The lookup is slow, and must not hold up the other connections.
+            ends = (region, await asyncio.to_thread(self._region_of, caller))
             # The handshake of TCP.
-            await asyncio.sleep(self.round_trip(*ends))
+            await asyncio.sleep(began + self.round_trip(*ends) - self._loop.time())
             from_node, to_node = await asyncio.open_connection("127.0.0.1", port)
             await asyncio.gather(
                 self._carry(ends, from_caller, to_node), self._carry(ends, from_node, to_caller)
