@@ -53,6 +53,9 @@ Caveats
   connections.
 - If a process forks while a call is in flight, the calls of the child may hang. Fork first, or make
   the client after the fork.
+- P6 does not hold in a forked child. Its copy of a lease learns nothing of the parent's heartbeats,
+  complete or release, and reads as held until the deadline that it had at the fork. So wait for
+  children, or end them, before the block ends.
 
 How it is built: :mod:`tenure.call` and :mod:`tenure.operations` are generators without I/O. They
 decide what to send, and what an answer means. The packages ``threads`` and ``tasks`` run them over
