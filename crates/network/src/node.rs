@@ -537,11 +537,18 @@ fn others(raft: &Raft, dialler: &PeerDialler) -> Vec<(u64, String)> {
 
 /// D4 and D7: greets all members again each time that another node gives a reason to.
 async fn recheck_members(raft: Raft, dialler: PeerDialler) {
-    loop {
-        dialler.identity.recheck_requested().await;
+    let greet_all = || async {
         dialler.identity.clear_foreign();
         join_all(others(&raft, &dialler).iter().map(|(id, rpc)| dialler.dial(*id, rpc))).await;
-        dialler.identity.stop_if_foreign();
+    };
+    loop {
+        dialler.identity.recheck_requested().await;
+        greet_all().await;
+        // The answers of one round may be far apart. Two rounds have a moment in between.
+        if dialler.identity.foreign_majority().is_some() {
+            greet_all().await;
+            dialler.identity.stop_if_foreign();
+        }
         // Any caller can give such a reason, as often as it likes.
         sleep(RETRY).await;
     }

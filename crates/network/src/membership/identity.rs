@@ -19,7 +19,7 @@
 //!   because of a committed incarnation. One that is not committed may still be overwritten by the
 //!   leader.
 //! - **D4** A node stops if a majority of its voters has another incarnation: then its own disk is
-//!   the foreign one. Before it stops, it dials all of them again. Only these answers count, not
+//!   the foreign one. Before it stops, it dials all of them twice. Only these answers count, not
 //!   earlier ones, and not what a caller says.
 //! - **D5** A node with an empty disk may take part in Raft only if its id was never seen to vote
 //!   or to acknowledge anything. Otherwise a voter that has lost its disk could vote twice. The
@@ -441,16 +441,16 @@ impl Identity {
         self.foreign.lock().clear();
     }
 
+    /// Another incarnation, if a majority of the voters has answered with one.
+    pub(crate) fn foreign_majority(&self) -> Option<Incarnation> {
+        let voters: Vec<u64> = self.state.membership().voter_ids().collect();
+        let answers = self.foreign.lock();
+        voters.iter().filter_map(|voter| answers.get(voter)).nth(voters.len() / 2).copied()
+    }
+
     /// D4: stops this node if a majority of its voters has answered with another incarnation.
     pub(crate) fn stop_if_foreign(&self) {
-        let Some(mine) = self.state.founding() else {
-            return;
-        };
-        let answers = self.foreign.lock();
-        let membership = self.state.membership();
-        let voters: Vec<u64> = membership.voter_ids().collect();
-        let mut foreign = voters.iter().filter_map(|voter| answers.get(voter));
-        let Some(theirs) = foreign.nth(voters.len() / 2) else {
+        let (Some(mine), Some(theirs)) = (self.state.founding(), self.foreign_majority()) else {
             return;
         };
         let (id, dir, cluster) = (self.node_id, self.dir.display(), &self.cluster_id);
