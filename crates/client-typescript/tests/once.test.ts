@@ -143,10 +143,11 @@ test("a duplicate that may not wait is told who runs it", async () => {
 test("after an error, a duplicate that waits has its own try", async () => {
   const key = newAttempt();
   let go = (): void => undefined;
+  const mayGo = new Promise<void>((resolve) => {
+    go = resolve;
+  });
   const first = client.once("once", key, async () => {
-    await new Promise<void>((resolve) => {
-      go = resolve;
-    });
+    await mayGo;
     throw new Error("first");
   });
   first.catch(() => undefined);
