@@ -104,15 +104,13 @@ class Cluster:
             return None
 
     def waiters(self) -> int:
-        """Number of requests that wait for a record, on all nodes."""
-        total = 0
+        """Number of requests that wait at the leader. A follower also counts what it forwards."""
+        counts = []
         for endpoint in self.endpoints:
             with urllib.request.urlopen(f"http://{endpoint}/metrics", timeout=5) as answer:
                 lines = answer.read().decode().splitlines()
-            total += sum(
-                int(line.split()[1]) for line in lines if line.startswith("tenure_waiters ")
-            )
-        return total
+            counts += [int(line.split()[1]) for line in lines if line.startswith("tenure_waiters ")]
+        return max(counts)
 
     def leader(self) -> int:
         """Waits for a node that reports itself as the leader, and returns its number."""
