@@ -637,3 +637,10 @@ fn what_is_no_run_or_no_request_is_told_apart() {
     assert_eq!(code(&nowhere.output().unwrap()), 8);
     assert!(!Path::new(&bench.path("runs")).exists(), "nothing was run");
 }
+
+#[test]
+fn a_command_whose_watcher_is_killed_keeps_its_record() {
+    let bench = Bench::start();
+    assert_eq!(code(&bench.output("k", &[], "kill -9 $PPID; sleep 30")), 128 + 9);
+    assert_eq!(code(&bench.output("k", &[], "exit 0")), 4, "its lease has to run out");
+}

@@ -118,6 +118,8 @@ enum Command {
     /// They are killed if this process is killed, or is stopped for too long. INT, TERM, HUP, QUIT,
     /// USR1, USR2 and Ctrl-Z are passed on to CMD. CMD runs in its own process group, so it cannot
     /// read from a terminal. It counts as ended when it has exited and its output is closed.
+    /// A second process, `tenure watch`, does the killing. If that one is killed, descendants of CMD
+    /// may live on; the lease then runs out, and the next holder is told.
     #[command(after_help = "Examples:
   tenure run --scope cron --key \"report-$(date +\\%F)\" -- ./report --mail   # once a day; in a crontab, too
   tenure run --scope deploy --key v42 --wait 60s -- ./migrate     # wait for the one that runs

@@ -175,13 +175,15 @@ impl Job {
             self.say_stopped(&lost);
             return Ok(exit(STOPPED));
         }
+        // Without its watcher, a descendant in another process group may still act.
+        let has_ended = code.is_some();
         let code = code.unwrap_or(killed_by(Signal::KILL));
-        if code != 0 && self.on_failure == OnFailure::Release {
+        if code != 0 && has_ended && self.on_failure == OnFailure::Release {
             give_up(lease).await;
             return Ok(exit(code));
         }
         lease.expire_on_drop();
-        if code != 0 && self.on_failure == OnFailure::Keep {
+        if code != 0 && self.on_failure != OnFailure::Record {
             return Ok(exit(code));
         }
         let payload = Arc::new(recording.into_payload(code)?);
