@@ -248,7 +248,11 @@ fn a_service_that_does_nothing_or_fails_is_not_tested() {
 #[test]
 fn no_process_of_the_service_outlives_the_run() {
     let file = tempfile::NamedTempFile::new().unwrap();
-    verdict_on(&format!("sleep 60 >/dev/null 2>&1 & echo $! >{}", file.path().display()));
+    let verdict = verdict_on(&format!(
+        "setsid sleep 60 >/dev/null 2>&1 & echo $! >{}",
+        file.path().display()
+    ));
+    assert!(!verdict["not_tested"].to_string().contains("CMD has failed"), "{verdict}");
     let pid = std::fs::read_to_string(file.path()).unwrap();
     assert!(!std::path::Path::new("/proc").join(pid.trim()).exists(), "{pid} still runs");
 }

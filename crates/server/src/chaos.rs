@@ -166,7 +166,10 @@ async fn play(args: &Args, effects: &Path) -> anyhow::Result<Ended> {
         never = &mut follow => match never {},
     };
     let Faults { front, cluster, child, entries, mut exchanges, lost_answers, .. } = faults;
+    let has_succeeded = child.has_succeeded();
     let (code, _) = child.result(false).await.map_err(|error| Unusable(error.to_string()))?;
+    // What it has left in the background is no failure of a service.
+    let code = code.or(has_succeeded.then_some(0));
     match code {
         None => say("CMD was killed before it had finished"),
         Some(0) => {}

@@ -106,6 +106,11 @@ impl Child {
         let _ = self.ended.wait_for(|ended| *ended == PARTS).await;
     }
 
+    /// Whether the first process of the command has exited with 0.
+    pub(crate) fn has_succeeded(&self) -> bool {
+        self.kept.lock().code == Some(0)
+    }
+
     /// Sends a signal to the whole process group.
     pub(crate) fn signal(&self, signal: Signal) {
         // The group may be gone. Its number is still reserved, because the watcher is not reaped
@@ -174,7 +179,7 @@ impl Child {
         mut self,
         failure_runs_again: bool,
     ) -> Result<(Option<u8>, Recording), NotStarted> {
-        let has_failed = self.kept.lock().code != Some(0);
+        let has_failed = !self.has_succeeded();
         if has_failed && failure_runs_again {
             self.watcher.end();
         } else {
