@@ -132,14 +132,14 @@ impl Faults {
         let hold = self.draw(HOLD_MS);
         Ok(Some(match fault {
             Fault::Kill => {
-                let node = self.node().await?;
+                let node = self.node(fault).await?;
                 self.cluster.kill(node)?;
                 sleep(hold).await;
                 self.cluster.spawn(node)?;
                 format!("node {node} for {hold:?}")
             }
             Fault::Pause => {
-                let node = self.node().await?;
+                let node = self.node(fault).await?;
                 let pid = i32::try_from(self.cluster.node(node)?.pid).ok().and_then(Pid::from_raw);
                 let pid = pid.context("the node has no process")?;
                 kill_process(pid, Signal::STOP).context("cannot stop the node")?;
@@ -148,7 +148,7 @@ impl Faults {
                 format!("node {node} for {hold:?}")
             }
             Fault::Partition => {
-                let node = self.node().await?;
+                let node = self.node(fault).await?;
                 self.front.isolate(node);
                 sleep(hold).await;
                 self.front.heal();
@@ -184,11 +184,12 @@ impl Faults {
         }))
     }
 
-    /// A node that runs: two times in three the leader.
-    async fn node(&mut self) -> anyhow::Result<u64> {
+    /// A node that runs: the leader for the first fault of a kind, and then two times in three.
+    async fn node(&mut self, fault: Fault) -> anyhow::Result<u64> {
         let nodes: Vec<u64> = self.cluster.nodes().iter().map(|node| node.id).collect();
         let drawn = nodes.choose(&mut self.rng).copied().context("there are no nodes")?;
-        if self.rng.random_range(0..3) > 0 {
+        let is_first = self.entries.iter().all(|entry| entry.fault != fault);
+        if self.rng.random_range(0..3) > 0 || is_first {
             for node in self.cluster.nodes() {
                 if self
                     .cluster
