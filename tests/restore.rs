@@ -11,7 +11,9 @@ use tenure_network::StartError;
 use tenure_state_machine::Answer;
 use tenure_storage::backup::{Begin, Reader, restore};
 use tenure_storage::{Disk, Member};
-use tenure_tests::{Caller, Cluster, End, NoAnswer, Options, acquire, complete, token_of};
+use tenure_tests::{
+    Caller, Cluster, End, LIMIT, NoAnswer, Options, acquire, complete, token_of, within,
+};
 
 const HOLD_MS: u64 = 60_000;
 
@@ -118,7 +120,9 @@ async fn empty_nodes_begin_no_other_cluster_beside_a_restored_one() {
     begin_again(&mut cluster, &file).await;
     cluster.wipe(2);
     cluster.wipe(3);
-    for started in cluster.start_nodes(&[2, 3]).await {
+    let together = within(LIMIT, "both give up", cluster.start_nodes(&[2, 3])).await;
+    let alone = within(LIMIT, "it gives up without the other", cluster.try_restart(3)).await;
+    for started in together.into_iter().chain([alone]) {
         assert!(matches!(started, Err(StartError::BeganAgain { .. })), "{started:?}");
     }
     assert_eq!(cluster.leader().await, 1);

@@ -383,16 +383,20 @@ impl Node {
             Admission::Bootstrap(members) => {
                 let others = members.iter().filter(|(other, _)| **other != id);
                 let others = others.map(|(other, member)| (*other, member.rpc.as_str()));
+                // Another empty node may have given up already, and never answers. The members
+                // still get the time to say that this node was one of them.
+                let successor = &dialler.identity.met_successor;
+                let is_late = successor.cancelled().then(|()| sleep(dialler.timeout * 2));
                 let was_here = tokio::select! {
                     biased;
                     is_seen = enter::is_seen(dialler, others, id) => is_seen,
                     () = dialler.identity.has_outgrown(members) => true,
+                    () = is_late => false,
                 };
                 if was_here {
                     return Err(StartError::LostItsData { id });
                 }
-                // All others have greeted now.
-                let began_again = dialler.identity.has_met_successor();
+                let began_again = successor.is_cancelled();
                 if began_again { Err(StartError::BeganAgain { id }) } else { Ok(()) }
             }
         }

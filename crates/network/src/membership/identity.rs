@@ -128,8 +128,8 @@ pub(crate) struct Identity {
     pub(crate) removed: CancellationToken,
     /// The members that have answered with another incarnation since all were last asked.
     foreign: Mutex<BTreeMap<u64, Incarnation>>,
-    /// Whether a node that this one has called belongs to a cluster that was restored or recovered.
-    has_met_successor: AtomicBool,
+    /// Cancelled when a node that this one has called is of a later generation than the first (D8).
+    pub(crate) met_successor: CancellationToken,
     /// The build of this node, with the cluster versions that it supports.
     pub(crate) build: Build,
     /// The builds of the other nodes, by their last greetings.
@@ -160,7 +160,7 @@ impl Identity {
             last_call: watch::Sender::new(None),
             removed: CancellationToken::new(),
             foreign: Mutex::default(),
-            has_met_successor: AtomicBool::new(false),
+            met_successor: CancellationToken::new(),
             build: Build::knowing(storage.versions),
             builds: Mutex::default(),
         }
@@ -391,15 +391,10 @@ impl Identity {
         )))
     }
 
-    /// D8: whether a node that this one has called is of a later generation than the first.
-    pub(crate) fn has_met_successor(&self) -> bool {
-        self.has_met_successor.load(Ordering::Acquire)
-    }
-
     /// D8: stops this node if the member that it has called is of a later generation.
     fn check_not_replaced(&self, node_id: u64, theirs: Option<Founding>) -> io::Result<()> {
         if theirs.is_some_and(|theirs| theirs.incarnation.generation > 1) {
-            self.has_met_successor.store(true, Ordering::Release);
+            self.met_successor.cancel();
         }
         let (Some(mine), Some(theirs)) = (self.state.founding(), theirs) else { return Ok(()) };
         let (mine, theirs) = (mine.incarnation, theirs.incarnation);
