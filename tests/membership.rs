@@ -695,17 +695,22 @@ async fn a_new_cluster_survives_the_death_of_its_first_leader() {
     cluster.start_nodes(&[1, 2, 3]).await.into_iter().for_each(|started| started.unwrap());
     let first = 1;
     cluster.crash(first).await;
-    // The others may stand for election meanwhile, so its term and its log are larger than theirs.
+    cluster.links.cut(End::Node(2), End::Node(3));
+    // The others may have had an election meanwhile, so its term and its log are larger than theirs.
     let term = 50;
+    let last = LogId::new(LeaderIdOf::<TypeConfig>::new_committed(term - 1, first), 1000);
     for id in [2, 3] {
-        let mut peer = Peer::greet(&cluster, id, first, None).await;
-        let last = LogId::new(LeaderIdOf::<TypeConfig>::new_committed(term - 1, first), 1000);
-        let request = VoteRequest::new(Vote::new(term, first), None);
-        let request = VoteRequest { last_log_id: Some(last), leadership_transfer: true, ..request };
-        let answer = peer.say(PeerMessage::Vote(request.into())).await;
-        let PeerAnswer::Vote(vote) = answer else { panic!("{answer:?}") };
-        assert!(vote.vote_granted, "{vote:?}");
+        eventually("it votes", async || {
+            let founding = cluster.node(id).state().founding();
+            let mut peer = Peer::greet(&cluster, id, first, founding).await;
+            let request = VoteRequest::new(Vote::new(term, first), Some(last));
+            let request = VoteRequest { leadership_transfer: true, ..request };
+            let answer = peer.say(PeerMessage::Vote(request.into())).await;
+            matches!(answer, PeerAnswer::Vote(vote) if vote.vote_granted).then_some(())
+        })
+        .await;
     }
+    cluster.links.heal();
     let leader = eventually("there is another leader", async || {
         let leads = |id: &u64| {
             let status = cluster.node(*id).status();

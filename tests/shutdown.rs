@@ -232,16 +232,26 @@ async fn a_stopped_cluster_starts_again_as_it_was() {
 
 #[tokio::test]
 async fn a_leader_that_is_left_alone_says_that_the_others_are_silent() {
-    let mut cluster = Cluster::start(3).await;
-    let leader = cluster.leader().await;
-    let followers = cluster.followers().await;
-    cluster.shutdown(followers[0]).await;
-    // It hands over. No majority is left to accept the first entry of the next leader.
-    cluster.shutdown(leader).await;
+    let is_silent = |ms: Option<u64>| ms.is_some_and(|ms| ms > 2000);
+    // A leader that stops may be gone before its vote is sent. Then this begins again.
+    let (cluster, last) = eventually("the last node leads", async || {
+        let mut cluster = Cluster::start(3).await;
+        cluster.settled().await;
+        let (leader, followers) = (cluster.leader().await, cluster.followers().await);
+        cluster.shutdown(followers[0]).await;
+        cluster.caller(leader).await.acquire(acquire("k"), 0).await.ok()?;
+        // It hands over. No majority is left to accept the first entry of the next leader.
+        cluster.shutdown(leader).await;
+        let leads = async || {
+            (cluster.node(followers[1]).status().role == tenure_api::NodeRole::Leader).then_some(())
+        };
+        tokio::time::timeout(ms(1000), eventually("it leads", leads)).await.ok()?;
+        Some((cluster, followers[1]))
+    })
+    .await;
     eventually("both are silent", async || {
-        let members = cluster.node(followers[1]).status().members;
-        let silent = members.iter().filter(|member| member.silent_ms.is_some_and(|ms| ms > 2000));
-        (silent.count() == 2).then_some(())
+        let members = cluster.node(last).status().members;
+        (members.iter().filter(|member| is_silent(member.silent_ms)).count() == 2).then_some(())
     })
     .await;
 }

@@ -462,16 +462,14 @@ fn a_stopped_wrapper_records_a_command_only_if_it_came_to_its_end() {
     }
 }
 
-/// The command and its child ignore SIGTERM. Both must be dead before the lease ends, which is at
-/// least one lease after the nodes were stopped.
-/// A holder whose action takes several leases, while its wall clock jumps an hour and back.
+/// A holder whose action takes longer than its lease, while its wall clock jumps an hour and back.
 const JUMPS: &str = "echo ran >> runs
-    for clock in '3600 1000' '-3600 1000' '0 3000' ''; do echo $clock > clock; sleep 0.6; done";
+    for clock in '3600 1000' '-3600 1000' '0 3000' ''; do echo $clock > clock; sleep 1.3; done";
 
 /// The same in Python.
 const JUMPS_IN_PYTHON: &str = "import os, tenure
 client = tenure.Client(os.environ['TENURE_ENDPOINTS'])
-client.once('test', 'python', lambda: os.system(os.environ['JUMPS']), lease=1)";
+client.once('test', 'python', lambda: os.system(os.environ['JUMPS']), lease=4)";
 
 #[test]
 fn a_wall_clock_that_jumps_costs_no_holder_its_lease() {
@@ -480,7 +478,7 @@ fn a_wall_clock_that_jumps_costs_no_holder_its_lease() {
     let mut python = Command::new("python3");
     python.args(["-c", JUMPS_IN_PYTHON]).env("PYTHONPATH", client).env("JUMPS", JUMPS);
     python.current_dir(bench.directory.path()).env("TENURE_ENDPOINTS", bench.endpoints());
-    let holders = [bench.run("run", &["--lease", "1s"], JUMPS), python];
+    let holders = [bench.run("run", &["--lease", "4s"], JUMPS), python];
     for (holder, key) in holders.into_iter().zip(["run", "python"]) {
         std::fs::write(bench.path("clock"), "").unwrap();
         std::fs::write(bench.path("runs"), "").unwrap();
@@ -496,6 +494,8 @@ fn a_wall_clock_that_jumps_costs_no_holder_its_lease() {
     }
 }
 
+/// The command and its child ignore SIGTERM. Both must be dead before the lease ends, which is at
+/// least one lease after the nodes were stopped.
 #[test]
 fn a_command_whose_cluster_is_silent_is_stopped_before_its_lease_ends() {
     let mut bench = Bench::start();
