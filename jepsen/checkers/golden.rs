@@ -170,6 +170,23 @@ fn a_good_history_passes() {
 }
 
 #[test]
+fn a_waiter_with_a_local_answer_may_have_had_a_grant_that_it_never_saw() {
+    let mut body = replayed(3, "r", 12, 12).body().unwrap().clone();
+    body["at"]["via"] = "local".into();
+    let history = |granted_at: u64| {
+        [
+            event((0, 1), acquire("a"), granted(1, 1, None)),
+            event((2, 9), acquire("waiter"), Outcome::Answered(body.clone())),
+            event((4, 5), acquire("b"), granted(3, 11, Some((2, "waiter", granted_at)))),
+            event((6, 7), complete(3, "r"), completed(3, 12)),
+        ]
+    };
+    passes(&history(6));
+    // Its lease counts like any other.
+    assert!(!judge(&history(7)).violations.is_empty());
+}
+
+#[test]
 fn overlapping_requests_may_take_effect_in_either_order() {
     passes(&[
         event((0, 9), acquire("a"), granted(1, 1, None)),

@@ -108,9 +108,25 @@ pub fn judge(events: &[Event]) -> Judgement {
     let of_leaders = events.iter().filter(|event| !local::is_local(event));
     let of_leaders: Vec<Event> = of_leaders.cloned().collect();
     let mut judgement = check_log(&of_leaders);
-    judgement.and(replay::replay(&of_leaders));
-    judgement.and(search::search(&of_leaders));
+    let mut of_keys = check_keys(&of_leaders);
+    // Each unknown request multiplies the orders to try. So these are added only where they may be
+    // needed.
+    let unexplained = of_keys.violations.iter().filter_map(|found| found.key.as_deref());
+    let forwarded = local::forwarded(events, &unexplained.collect());
+    if !forwarded.is_empty() {
+        let mut all = [of_leaders, forwarded].concat();
+        all.sort_by_key(|event| event.started);
+        of_keys = check_keys(&all);
+    }
+    judgement.and(of_keys);
     judgement.and(local::check(events));
+    judgement
+}
+
+/// The checks that look at each key alone.
+fn check_keys(events: &[Event]) -> Judgement {
+    let mut judgement = replay::replay(events);
+    judgement.and(search::search(events));
     judgement
 }
 

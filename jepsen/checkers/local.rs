@@ -3,8 +3,12 @@
 //! Such a node may be behind, so the log index of its answer says nothing about real time. But it only
 //! hands out results of COMPLETE records, and these stay the same until they expire. So an answer is
 //! right at any time between the completion and the end of the record, and wrong after that.
+//!
+//! An acquire that waits is also forwarded. The leader may grant it, and this answer may be lost. When
+//! the lease was stolen and the record is complete, the node answers with that result. So such an
+//! acquire has a second half with an unknown outcome: see [`forwarded`].
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use crate::history::{Event, Op, Outcome};
 use crate::log::{answered, payload_text};
@@ -56,6 +60,24 @@ pub fn check(events: &[Event]) -> Judgement {
         wrong(Kind::StaleRead, "the record had expired", vec![(*shows).clone(), event.clone()])
     });
     Judgement { violations: found.collect(), undecided: Vec::new() }
+}
+
+/// The acquires of `keys` that got a local answer and may also have been granted, as requests with an
+/// unknown outcome. These are the ones that started before the completion was acknowledged.
+#[must_use]
+pub fn forwarded(events: &[Event], keys: &BTreeSet<&str>) -> Vec<Event> {
+    let of_keys = events.iter().filter(|event| keys.contains(event.key.as_str()));
+    let (local, others): (Vec<&Event>, Vec<&Event>) = of_keys.partition(|event| is_local(event));
+    let completes = completes(&others);
+    let acquires = local.into_iter().filter(|event| matches!(event.op, Op::Acquire { .. }));
+    let early = acquires.filter_map(|event| {
+        let token = event.outcome.body()?["token"].as_u64()?;
+        let made = completes.get(&(event.key.as_str(), token))?;
+        let is_late = made.iter().any(|one| !one.outcome.is_unknown() && one.ended < event.started);
+        let outcome = Outcome::Unknown("it was forwarded, and answered by its node".to_owned());
+        (!is_late).then(|| Event { outcome, ..event.clone() })
+    });
+    early.collect()
 }
 
 /// The requests that may have completed a record, by its key and their token.

@@ -29,6 +29,10 @@
 //! [`Config::local_replay`](crate::Config::local_replay) at most. All other answers are linearizable:
 //! nothing that this node has missed can change the record before `expires`.
 //!
+//! An acquire that waits is forwarded too. If the leader grants it and this answer is lost, the lease
+//! runs out unused. The caller may then get the result of the next holder from this node. Other callers
+//! see the same as after an unknown outcome and a retry.
+//!
 //! `crates/REGIONS.md` has the proof, what it assumes, and what breaks it. The simulator knows the
 //! true time, and compares the bounds of all nodes with all leaders at every step.
 //!
