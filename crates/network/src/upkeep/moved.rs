@@ -60,8 +60,13 @@ async fn tell(app: &App, this: &NodeAddress, members: &StoredMembership) -> Resu
     }
     let dialler = &app.members.dialler;
     let mut reason = "there is no other member".to_owned();
-    for (id, member) in members.nodes().filter(|(id, _)| **id != this.id) {
-        let at = dialler.identity.addresses.of(*id, member).rpc;
+    // M4: the others may have moved too.
+    let places = members.nodes().filter(|(id, _)| **id != this.id).flat_map(|(id, member)| {
+        let others = dialler.identity.addresses.others(*id, &member.rpc);
+        others.into_iter().chain([member.rpc.clone()]).map(|at| (*id, at))
+    });
+    let places: Vec<(u64, String)> = places.collect();
+    for (id, at) in places {
         match enter::ask(dialler, &at, change.clone(), LIMIT).await {
             Ok(Ok(_)) => return Ok(()),
             Ok(Err(refusal)) => reason = refusal.to_string(),
