@@ -252,7 +252,10 @@ impl LeaderService {
                 let (waited, at) = Box::pin(self.wait(name, deadlines, authority)).await?;
                 Ok(Reply::Waited { waited, at })
             }
-            Ask::Credentials => Box::pin(self.credentials(deadlines.answer)).await,
+            Ask::Credentials => {
+                self.check_needs(AccessChange::SINCE)?;
+                Box::pin(self.credentials(deadlines.answer)).await
+            }
             Ask::Quotas => {
                 Box::pin(self.read_index(deadlines.answer)).await?;
                 let (quotas, applied) = self.state.quotas_at();

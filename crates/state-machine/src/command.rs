@@ -303,7 +303,8 @@ impl Command {
             | Self::Purge(_)
             | Self::Incarnation(_) => ClusterVersion::FIRST,
             Self::Erase(_) => ClusterVersion(2),
-            Self::Access(_) | Self::SkipTokens(_) | Self::NameKey(_) => ClusterVersion(3),
+            Self::Access(_) => AccessChange::SINCE,
+            Self::SkipTokens(_) | Self::NameKey(_) => ClusterVersion(3),
             Self::EraseMany(_) => EraseMany::SINCE,
             Self::Place(_) => PlacementChange::SINCE,
             Self::Quota(_) | Self::CountRecords(_) => QuotaChange::SINCE,

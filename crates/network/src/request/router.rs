@@ -8,7 +8,7 @@ use std::time::Duration;
 use tenure_api::frame::{Ask, Change, Consistency, Decided, Records, Reply};
 use tenure_api::greeting::Build;
 use tenure_api::{NodeAddress, Refusal};
-use tenure_state_machine::access::{ClusterVerb, Grants, Need};
+use tenure_state_machine::access::{AccessChange, ClusterVerb, Grants, Need};
 use tenure_state_machine::placement::PlacementChange;
 use tenure_state_machine::quota::QuotaChange;
 use tenure_state_machine::seeded::{SeededBug, seeded};
@@ -488,13 +488,13 @@ fn needs(ask: &Ask) -> ClusterVersion {
         Ask::Command { command, .. } => command.needs(),
         Ask::Batch(commands) => commands.iter().map(Command::needs).max().unwrap_or_default(),
         Ask::Erase(_) => EraseMany::SINCE,
+        Ask::Credentials => AccessChange::SINCE,
         Ask::Quotas => QuotaChange::SINCE,
         Ask::Change(Change::Prefer(_)) => PlacementChange::SINCE,
         Ask::Get { .. }
         | Ask::Wait { .. }
         | Ask::List(_)
         | Ask::Change(_)
-        | Ask::Credentials
         | Ask::Grants
         | Ask::Records(_) => ClusterVersion::FIRST,
     }

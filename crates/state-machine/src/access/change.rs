@@ -6,6 +6,7 @@ use std::sync::Arc;
 use serde::{Deserialize, Serialize};
 
 use super::{Access, Credential, CredentialId, Grants, Principal, Secret};
+use crate::ClusterVersion;
 use crate::invalid::{Invalid, in_length, in_range};
 use crate::limits::{
     CREDENTIAL_MAX_MS, CREDENTIAL_NAME_CHARS, CREDENTIAL_SECRETS, CREDENTIALS, CREDENTIALS_BYTES,
@@ -76,6 +77,9 @@ pub enum AccessRefused {
 }
 
 impl AccessChange {
+    /// The first cluster version with credentials.
+    pub const SINCE: ClusterVersion = ClusterVersion(3);
+
     /// Creates a credential. `expires_in_ms` is none for one that never expires.
     ///
     /// # Errors

@@ -7,22 +7,16 @@ use axum::extract::{Path, State};
 use axum::response::Response as AxumResponse;
 use tenure_api::frame::{Ask, Reply};
 use tenure_api::{Refusal, Response, credentials};
+use tenure_state_machine::Command;
 use tenure_state_machine::access::{AccessChange, CredentialId, Principal};
-use tenure_state_machine::{ClusterVersion, Command};
 
 use super::{EncodedResponse, NO_BUDGET, Shared, answer, command, encode, invalid, read};
 use crate::listeners::app::App;
 use crate::request::budget::Priority;
 use crate::request::origin::Origin;
-use crate::request::undecided::Undecided;
-
-/// The first cluster version with credentials.
-const SINCE: ClusterVersion = ClusterVersion(3);
 
 pub(super) async fn list(State(app): Shared, origin: Origin) -> AxumResponse {
     let answered = async {
-        // An older leader could not decode the request.
-        app.router.leader.check_needs(SINCE).map_err(Undecided::refusal)?;
         let mut listed = app.router.ask(Ask::Credentials, NO_BUDGET, origin).await?;
         if let Reply::Credentials { credentials, at } = &mut listed.reply {
             let now_ms = app.time.estimate_ms().unwrap_or(at.now_ms);
