@@ -40,7 +40,9 @@ use crate::tls::watch;
 
 /// Only errors of openraft are logged by default. The module `management` is off: its errors are
 /// about operators' commands that come too early, and the operator gets them as the answer.
-const OPENRAFT: &str = "openraft=error,openraft::raft::api::management=off";
+/// `stream_append` reports every stop of Raft as an error, also a clean one.
+const OPENRAFT: &str =
+    "openraft=error,openraft::raft::api::management=off,openraft::raft::stream_append=off";
 /// File descriptors that are used if there is no limit.
 const DESCRIPTORS_MAX: usize = 1 << 20;
 /// Descriptors are divided into eighths: three for the connections of each port, one for the files
