@@ -400,8 +400,8 @@ async fn a_failed_write_stops_the_node_with_one_reason() {
         let disk = SimulatedDisk::default();
         let node = Node::open(&disk).unwrap();
         let received = node.receive(&snapshot).unwrap();
-        // The first write of an install succeeds: it is the sync of the log.
-        disk.fail_writes_after(u64::from(what == "install"));
+        // An install first writes its version to the log, and syncs it: one group or two.
+        disk.fail_writes_after(if what == "install" { 2 } else { 0 });
         let failed = match what {
             "append" => node.append(entries()).await.is_err(),
             "apply" => {
