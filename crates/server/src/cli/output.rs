@@ -3,6 +3,7 @@
 use std::fmt;
 use std::io::{self, IsTerminal as _, Write as _};
 use std::process::ExitCode;
+use std::time::Duration;
 
 use anyhow::Context as _;
 use base64::Engine as _;
@@ -11,6 +12,7 @@ use comfy_table::{Table, presets};
 use serde::de::{Deserialize, Deserializer, MapAccess, Visitor};
 use serde_json::Value;
 use tenure_api::{Content, Response};
+use tokio::time::Instant;
 
 use super::listing;
 
@@ -45,11 +47,14 @@ pub(crate) fn say(text: impl fmt::Display) {
     let _ = writeln!(io::stderr(), "{text}");
 }
 
-/// Shows progress on standard error. On a terminal, one line is updated. Elsewhere only the first
-/// message is printed.
+/// Shortest time between two lines of progress in a file or a pipe.
+const PROGRESS_PAUSE: Duration = Duration::from_secs(10);
+
+/// Shows progress on standard error. On a terminal, one line is updated. Elsewhere a line is printed
+/// from time to time.
 #[derive(Debug, Default)]
 pub(crate) struct Progress {
-    is_shown: bool,
+    last_shown: Option<Instant>,
 }
 
 impl Progress {
@@ -59,18 +64,18 @@ impl Progress {
         let _ = if stderr.is_terminal() {
             // Returns to the first column, and clears the rest of the line.
             write!(stderr, "\r{text}\x1b[K")
-        } else if self.is_shown {
-            Ok(())
+        } else if self.last_shown.is_some_and(|last| last.elapsed() < PROGRESS_PAUSE) {
+            return;
         } else {
             writeln!(stderr, "{text}")
         };
-        self.is_shown = true;
+        self.last_shown = Some(Instant::now());
     }
 }
 
 impl Drop for Progress {
     fn drop(&mut self) {
-        if self.is_shown && io::stderr().is_terminal() {
+        if self.last_shown.is_some() && io::stderr().is_terminal() {
             say("");
         }
     }
