@@ -15,8 +15,9 @@ use std::process::Command;
 use serde_json::Value;
 
 /// The crates of this workspace, each with those that it may depend on.
-const INNER: [(&str, &[&str]); 17] = [
+const INNER: [(&str, &[&str]); 18] = [
     ("tenure-state-machine", &[]),
+    ("tenure-console", &[]),
     ("tenure-api", &["tenure-state-machine"]),
     ("tenure-storage", &["tenure-state-machine"]),
     ("tenure-transport", &["tenure-api", "tenure-state-machine"]),
@@ -25,7 +26,13 @@ const INNER: [(&str, &[&str]); 17] = [
     ("tenure-idempotency", &["tenure-client", "tenure-state-machine"]),
     (
         "tenure-network",
-        &["tenure-api", "tenure-state-machine", "tenure-storage", "tenure-transport"],
+        &[
+            "tenure-api",
+            "tenure-console",
+            "tenure-state-machine",
+            "tenure-storage",
+            "tenure-transport",
+        ],
     ),
     (
         "tenure-testing",

@@ -202,7 +202,8 @@ impl Machine {
             http: None,
             admission: self.admission.lock().clone(),
             audit: None,
-            dropped_log_lines: Default::default(),
+            process: None,
+            tracing: None,
             security: Default::default(),
         };
         let started = tokio::select! {

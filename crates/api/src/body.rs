@@ -23,6 +23,8 @@ use crate::refusal::{NEXT_ID, NodeAddress, Refusal};
 pub const HTTP_BODY_BYTES: usize = 8 * 1024 * 1024;
 /// Longest address of a node, in bytes: a DNS name, a colon and a port.
 const ADDRESS_BYTES: usize = 255 + 6;
+/// Longest reason of an operator, in characters.
+const REASON_CHARS: usize = 200;
 
 /// `{scope, key, attempt?, holder?, lease_ms?, ttl_ms?, wait_ms?, fingerprint?, not_after_ms?}`
 ///
@@ -55,6 +57,22 @@ pub fn complete(body: &[u8]) -> Result<Complete, Refusal> {
 /// [`Refusal::InvalidArgument`].
 pub fn release(body: &[u8]) -> Result<Release, Refusal> {
     read_release(&mut Fields::read(body)?)
+}
+
+/// `{scope, key, token, reason, not_after_ms?}`: an operator ends the lease of a holder.
+///
+/// # Errors
+/// [`Refusal::InvalidArgument`].
+pub fn with_reason(body: &[u8]) -> Result<(Release, String), Refusal> {
+    let mut fields = Fields::read(body)?;
+    let reason = fields.need_text("reason")?.into_owned();
+    let is_too_long = reason.chars().count() > REASON_CHARS;
+    if is_too_long || reason.trim().is_empty() || reason.contains(char::is_control) {
+        return Err(
+            fields.refuse("reason", format!("must be a line of 1 to {REASON_CHARS} characters"))
+        );
+    }
+    Ok((read_release(&mut fields)?, reason))
 }
 
 /// `{scope, key, token, lease_ms, not_after_ms?}`

@@ -22,6 +22,7 @@ use crate::credentials::ListedCredential;
 use crate::erase::{EraseRequest, Erased};
 use crate::quotas::ListedQuota;
 use crate::refusal::{NodeAddress, Refusal};
+use crate::trace::TraceParent;
 use crate::view::{Listed, View};
 
 /// Largest frame, in bytes. A batch or an answer with 8 MiB of payload fits.
@@ -49,6 +50,13 @@ pub enum ClientFrame {
         request: Request,
         /// The client's credential.
         client: Option<Principal>,
+    },
+    /// The request in the next frame is part of a trace. Protocol 5.
+    Trace {
+        /// The request's id.
+        id: u64,
+        /// The caller's span.
+        parent: TraceParent,
     },
 }
 

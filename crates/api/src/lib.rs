@@ -73,6 +73,7 @@ pub mod erase;
 mod exit;
 pub mod frame;
 pub mod greeting;
+pub mod history;
 mod json;
 mod problem;
 pub mod query;
@@ -80,6 +81,7 @@ pub mod quotas;
 mod refusal;
 mod response;
 mod shape;
+mod trace;
 mod view;
 
 pub use cluster::{
@@ -92,6 +94,7 @@ pub use problem::{Code, Outcome, Row};
 pub use refusal::{NEXT_ID, NodeAddress, Refusal};
 pub use response::{Content, Response};
 pub use shape::listed;
+pub use trace::TraceParent;
 pub use view::{Listed, View, ViewState};
 
 /// The description of the HTTP API: OpenAPI 3.1, as JSON.

@@ -94,6 +94,18 @@ pub fn now<'a>(pairs: impl IntoIterator<Item = (&'a str, &'a str)>) -> Result<bo
     }
 }
 
+/// The only parameter of a request, which is a number and may be missing.
+///
+/// # Errors
+/// [`Refusal::InvalidArgument`] on the parameter.
+pub fn only_number<'a>(
+    name: &str,
+    pairs: impl IntoIterator<Item = (&'a str, &'a str)>,
+) -> Result<Option<u64>, Refusal> {
+    let [text] = known([name], pairs)?;
+    number(name, text)
+}
+
 /// Checks that there are no parameters.
 ///
 /// # Errors

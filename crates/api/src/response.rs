@@ -254,7 +254,8 @@ impl Response {
         Self::problem(&Problem::of_request(Code::MethodNotAllowed, detail, request_id))
     }
 
-    fn ok<T: Serialize>(value: &T) -> Self {
+    /// A response with status 200 and a body of JSON.
+    pub fn ok<T: Serialize>(value: &T) -> Self {
         Self::json(200, Content::Json, write(value))
     }
 

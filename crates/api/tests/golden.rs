@@ -508,6 +508,8 @@ fn frames_keep_the_bytes_of_their_protocol_version() {
         add(&word, &codec::encode(&ClientFrame::Request(request)).unwrap());
     }
     add("Cancel", &codec::encode(&ClientFrame::Cancel { id: 3 }).unwrap());
+    let parent = tenure_api::TraceParent::new(10, 11, true).unwrap();
+    add("Trace", &codec::encode(&ClientFrame::Trace { id: 3, parent }).unwrap());
     let decided = |answer| Decided { answer, at: AT };
     let mut replies: Vec<_> =
         answers().into_iter().map(|answer| Ok(Reply::Answer(decided(answer)))).collect();

@@ -10,3 +10,4 @@ pub(crate) mod operations;
 pub(crate) mod route;
 pub(crate) mod send;
 pub(crate) mod settle;
+mod trace;

@@ -210,7 +210,7 @@ pub use once::request::{LeaseError, LeaseRequest, Leased};
 pub use once::run::{Done, Once};
 pub use tenure_api::defaults;
 pub use tenure_api::frame::{Consistency, Decided, List, Records, Waited};
-pub use tenure_api::{Listed, NodeAddress, Refusal, View, ViewState};
+pub use tenure_api::{Listed, NodeAddress, Refusal, TraceParent, View, ViewState};
 pub use tenure_state_machine::placement::Region;
 pub use tenure_state_machine::{
     Acquire, Answer, At, Attempt, Command, Complete, Completion, Erase, Extend, Fingerprint,

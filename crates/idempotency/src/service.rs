@@ -11,7 +11,7 @@ use http::header::{HeaderName, HeaderValue};
 use http::request::Parts;
 use http::{Request, Response};
 use http_body::Body;
-use tenure_client::{LeaseError, Leased, Name, Payload};
+use tenure_client::{LeaseError, Leased, Name, Payload, TraceParent};
 use tokio::sync::{OwnedSemaphorePermit, TryAcquireError};
 use tower_service::Service;
 use tracing::{debug, error};
@@ -131,7 +131,10 @@ where
             TryAcquireError::NoPermits => Problem::TooManyRunning { retry_after_s },
             TryAcquireError::Closed => Problem::ShuttingDown { retry_after_s },
         })?;
-    let asked = settings.client.lease(name.scope(), name.key()).fingerprint(fingerprint);
+    let parent = parts.headers.get(TraceParent::HEADER);
+    let client =
+        settings.client.in_trace(parent.and_then(|value| TraceParent::read(value.as_bytes())));
+    let asked = client.lease(name.scope(), name.key()).fingerprint(fingerprint);
     let asked = asked.lease(settings.lease).ttl(settings.ttl).wait(settings.wait);
     match Box::pin(asked.acquire()).await {
         Ok(Leased::Held(lease)) => Ok(Admitted::Run(lease, permit, body)),

@@ -109,6 +109,10 @@ pub struct Config {
     pub local_replay: Duration,
     /// If this node begins a new cluster, all tokens are larger than this one.
     pub token_floor: u64,
+    /// A request with this latency is logged. Zero turns that off.
+    pub slow: Duration,
+    /// Whether the node keeps a history of its cluster. It then calls each member once a second.
+    pub history: bool,
 }
 
 impl Default for Config {
@@ -138,6 +142,8 @@ impl Default for Config {
             insecure: false,
             local_replay: Duration::ZERO,
             token_floor: 0,
+            slow: Duration::ZERO,
+            history: false,
         }
     }
 }

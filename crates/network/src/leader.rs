@@ -50,6 +50,7 @@ use crate::leader::propose::{FutureCaller, ProposalCaller, Proposer};
 use crate::leader::queue::Waiters;
 use crate::leader::quotas::Rates;
 use crate::leader::read_index::{ReadIndex, ReadIndexCaller};
+use crate::observe::stages::Stopwatch;
 use crate::request::undecided::{Undecided, check_version, internal};
 use crate::request::weight;
 
@@ -224,6 +225,7 @@ impl LeaderService {
         ask: &Ask,
         deadlines: Deadlines,
         authority: Authority,
+        stopwatch: &Stopwatch,
     ) -> Outcome<Reply> {
         self.authorize(ask, authority).map_err(Undecided::Refused)?;
         match ask {
@@ -231,6 +233,9 @@ impl LeaderService {
                 let (asked, answer) = (command.clone(), deadlines.answer);
                 let ask = |caller: FutureCaller<_>| self.decide(asked, caller);
                 let decided = FutureCaller::outcome(answer, ask).await?;
+                if let Answer::InProgress { .. } = decided.answer {
+                    stopwatch.waits_until(deadlines.wait);
+                }
                 let waited = self.after_wait(command, decided, deadlines, authority);
                 Ok(Reply::Answer(waited.await?))
             }
@@ -249,6 +254,7 @@ impl LeaderService {
                 Ok(Reply::Record { view, at: read_at(applied) })
             }
             Ask::Wait { name, .. } => {
+                stopwatch.waits_until(deadlines.wait);
                 let (waited, at) = Box::pin(self.wait(name, deadlines, authority)).await?;
                 Ok(Reply::Waited { waited, at })
             }
@@ -566,8 +572,7 @@ pub(crate) struct Deadlines {
 impl Deadlines {
     /// For a request that waits up to `wait_ms`. Its sender gives it `budget` in total. This node
     /// gives it `limit` on top of the wait.
-    pub(crate) fn new(wait_ms: u64, budget: Duration, limit: Duration) -> Self {
-        let now = Instant::now();
+    pub(crate) fn new(now: Instant, wait_ms: u64, budget: Duration, limit: Duration) -> Self {
         let wait = Duration::from_millis(wait_ms);
         Self {
             wait: (wait_ms > 0).then(|| now + wait.min(budget)),

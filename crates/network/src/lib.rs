@@ -56,6 +56,7 @@
 //! - **L1..L8** (`local`): how late the present of any leader can be, as a follower knows it.
 //! - **G1..G5** (`regions`): where the leader is, and timing from measured round trips.
 //! - **A1..A3** (`upkeep::audit`): which requests the audit has, and what it never has.
+//! - **S1..S4** (`observe`): what metrics, traces and the history count, and what they never have.
 //! - **X1, X2** (`listeners::pending`): each request is answered once, and never proposed after
 //!   that.
 //!
@@ -89,6 +90,7 @@ mod listeners;
 mod local;
 mod membership;
 mod node;
+mod observe;
 mod raft;
 mod regions;
 mod request;
@@ -100,6 +102,9 @@ pub use error::StartError;
 pub use listeners::places::Places;
 pub use membership::newcomer::Newcomer;
 pub use node::{Admission, Node, Setup};
+pub use observe::metrics::{Process, ProcessUsage};
+pub use observe::spans::{Exporter, Span, TracedRequest, Tracing};
+pub use observe::stages::Stage;
 pub use raft::messages;
 pub use request::lost_admin::LostAdmin;
 pub use security::Security;

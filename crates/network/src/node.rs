@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use futures_util::FutureExt;
@@ -38,6 +38,11 @@ use crate::membership::addresses::Addresses;
 use crate::membership::changes::Members;
 use crate::membership::enter;
 use crate::membership::identity::Identity;
+use crate::observe::history::Recorder;
+use crate::observe::metrics::{Metrics, Process};
+use crate::observe::monitor::Monitor;
+use crate::observe::spans::Tracing;
+use crate::observe::vitals::Reporter;
 use crate::raft::receive::PeerService;
 use crate::raft::roles::{self, Follow, HeardLeader, Roles};
 use crate::raft::send::{Network, PeerDialler};
@@ -53,7 +58,6 @@ use crate::request::usage::Usage;
 use crate::security::Security;
 use crate::upkeep::audit::{Audit, AuditLog};
 use crate::upkeep::backups::Backups;
-use crate::upkeep::metrics::Metrics;
 use crate::upkeep::{joint, leaderless, moved, silent, slow_disk, trim};
 use tenure_transport::Listener;
 
@@ -108,8 +112,10 @@ pub struct Setup {
     pub admission: Admission,
     /// Keeps the audit. None for a node without one.
     pub audit: Option<Arc<dyn AuditLog>>,
-    /// The number of log lines that the process has dropped. It is shown in the node's metrics.
-    pub dropped_log_lines: Arc<AtomicU64>,
+    /// The process, for the metrics. None for a node that shares it with others.
+    pub process: Option<Arc<dyn Process>>,
+    /// None for a node without traces.
+    pub tracing: Option<Tracing>,
 }
 
 /// A running node.
@@ -142,7 +148,7 @@ impl Node {
 
     async fn start_parts(setup: Setup) -> Result<Self, StartError> {
         let Setup { storage, disk, config, clock, security, rpc, http, .. } = setup;
-        let Setup { net, admission, audit, dropped_log_lines, .. } = setup;
+        let Setup { net, admission, audit, process, tracing, .. } = setup;
         let net = security.dialler(net);
         let (address, addresses) = (config.address.clone(), Addresses::new(config.peers.clone()));
         let site =
@@ -153,7 +159,7 @@ impl Node {
         let bound = Arc::new(Bound::new(clock, config.local_replay));
         let waiters = Waiters::new(config.max_waiters, Arc::clone(&time));
         state.set_observer(Arc::clone(&waiters) as Arc<_>);
-        let metrics = Metrics::new(&log.counters(), &state.counters(), dropped_log_lines);
+        let metrics = Metrics::new(&log.counters(), &state.counters(), &own.build);
         let metrics = Arc::new(metrics);
         let dialler = PeerDialler {
             identity: Arc::clone(&own),
@@ -166,7 +172,8 @@ impl Node {
         };
         let raft = start_raft(&identity, &config, &dialler, &log, &state).await?;
         let (roles_out, roles) = watch::channel(Roles::default());
-        let proposer = Proposer::start(raft.clone(), Arc::clone(&time), Arc::clone(&metrics));
+        let proposer =
+            Proposer::start(raft.clone(), Arc::clone(&time), Arc::clone(&metrics), log.times());
         let disk_full = Arc::new(AtomicBool::new(false));
         let (read_index, rounds) =
             ReadIndex::new(raft.clone(), state.clone(), config.request_timeout);
@@ -195,7 +202,13 @@ impl Node {
             members: members.clone(),
             forwarder: Forwarder::new(identity.cluster_id.clone(), net, DIAL),
             roles,
-            metrics: Arc::clone(&metrics),
+            monitor: Monitor {
+                metrics: Arc::clone(&metrics),
+                times: log.times(),
+                tracing,
+                slow: config.slow,
+                last_line: parking_lot::Mutex::default(),
+            },
             audit: Audit {
                 log: audit,
                 node: identity.node_id,
@@ -213,7 +226,18 @@ impl Node {
             router: Arc::clone(&router),
             members,
             metrics: Arc::clone(&metrics),
-            waiters: Arc::clone(&waiters),
+            reporter: Arc::new(Reporter {
+                metrics: Arc::clone(&metrics),
+                waiters: Arc::clone(&waiters),
+                state: state.clone(),
+                log: log.clone(),
+                security: security.clone(),
+                disk: disk.clone(),
+                from_disk: parking_lot::Mutex::default(),
+            }),
+            recorder: Arc::new(Recorder::new(time.unix_ms())),
+            process,
+            searching: Arc::default(),
             state: state.clone(),
             raft: raft.clone(),
             log: log.clone(),
@@ -229,6 +253,7 @@ impl Node {
         let measured = Arc::<Measured>::default();
         let peers = PeerService {
             measured: Arc::clone(&measured),
+            reporter: Arc::clone(&shared.reporter),
             disk_full,
             raft: raft.clone(),
             state: state.clone(),
@@ -342,6 +367,10 @@ impl Node {
             self.admit(dialler, &admission).await?;
         }
         dialler.identity.admit();
+        let App { recorder, reporter, members, config, .. } = &*self.shared;
+        if config.history {
+            self.spawn(Arc::clone(recorder).run(Arc::clone(reporter), members.clone()));
+        }
         match admission {
             Admission::Bootstrap(members) => self.initialize(members).await,
             Admission::None | Admission::Join(_) => Ok(()),

@@ -1,11 +1,10 @@
-//! Background work: keeps the log short, watches the disk and the leader, and counts what the node
-//! does.
+//! Background work: keeps the log short, watches the disk and the leader, and writes backups and
+//! the audit.
 
 pub(crate) mod audit;
 pub(crate) mod backups;
 pub(crate) mod joint;
 pub(crate) mod leaderless;
-pub(crate) mod metrics;
 pub(crate) mod moved;
 pub(crate) mod silent;
 pub(crate) mod slow_disk;

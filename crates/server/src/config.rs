@@ -16,6 +16,7 @@ use tenure_network::Profile;
 use tenure_state_machine::placement::Region;
 
 use crate::cli::http;
+use crate::otlp::Collector;
 use crate::tls::TlsFiles;
 
 /// Flags of `tenure server`.
@@ -201,6 +202,20 @@ struct Settings {
     #[arg(long, env = "TENURE_AUDIT_LOG", value_name = "FILE")]
     #[serde(alias = "audit-log")]
     audit_log: Option<PathBuf>,
+    /// Log a request that takes longer, not counting its wait, with where its time went; at most one
+    /// line a second; 0 means never [default: 500]
+    #[arg(long, env = "TENURE_SLOW_MS", value_name = "MS")]
+    #[serde(alias = "slow-ms")]
+    slow_ms: Option<u64>,
+    /// Send traces to this OpenTelemetry collector, by OTLP over HTTP, like http://localhost:4318. A
+    /// request is traced if its caller has sampled it [default: no traces]
+    #[arg(long, env = "TENURE_OTLP_ENDPOINT", value_name = "URL")]
+    #[serde(alias = "otlp-endpoint")]
+    otlp_endpoint: Option<String>,
+    /// Also trace one in N of the requests that come without a trace; 0 means none [default: 0]
+    #[arg(long, env = "TENURE_TRACE_ONE_IN", value_name = "N")]
+    #[serde(alias = "trace-one-in")]
+    trace_one_in: Option<u32>,
     /// Log level, or a filter like tenure_network=debug,info [default: info]
     #[arg(long, env = "TENURE_LOG_LEVEL", value_name = "LEVEL")]
     #[serde(alias = "log-level")]
@@ -334,6 +349,12 @@ pub(crate) struct Config {
     pub(crate) admin_socket: Option<PathBuf>,
     /// The file for the audit, if there is one.
     pub(crate) audit_log: Option<PathBuf>,
+    /// A request with this latency is logged. Zero means never.
+    pub(crate) slow: Duration,
+    /// Where traces go, if there are any.
+    pub(crate) collector: Option<Collector>,
+    /// One in so many requests without a trace begins one.
+    pub(crate) trace_one_in: Option<NonZeroU32>,
     /// A filter of tracing-subscriber.
     pub(crate) log_level: String,
     /// How log lines look.
@@ -476,6 +497,9 @@ impl Settings {
             insecure: self.insecure || below.insecure,
             admin_socket: self.admin_socket.or(below.admin_socket),
             audit_log: self.audit_log.or(below.audit_log),
+            slow_ms: self.slow_ms.or(below.slow_ms),
+            otlp_endpoint: self.otlp_endpoint.or(below.otlp_endpoint),
+            trace_one_in: self.trace_one_in.or(below.trace_one_in),
             log_level: self.log_level.or(below.log_level),
             log_format: self.log_format.or(below.log_format),
         }
@@ -540,6 +564,9 @@ impl Settings {
         };
         ensure!(tls.is_some() || self.first_admin.is_none(), "first_admin needs tls_cert");
         ensure!(tls.is_none() || !self.insecure, "insecure and tls_cert exclude each other");
+        let collector = self.otlp_endpoint.map(|url| url.parse()).transpose()?;
+        let trace_one_in = self.trace_one_in.and_then(NonZeroU32::new);
+        ensure!(collector.is_some() || trace_one_in.is_none(), "trace_one_in needs otlp_endpoint");
         let run = || Some(PathBuf::from(RUN)).filter(|run| run.is_dir());
         let admin_socket = self.admin_socket.or_else(|| Some(run()?.join(ADMIN_SOCKET)));
         let admin_socket = admin_socket.filter(|_| tls.is_some());
@@ -576,6 +603,9 @@ impl Settings {
             insecure: self.insecure,
             admin_socket,
             audit_log: self.audit_log,
+            slow: Duration::from_millis(self.slow_ms.unwrap_or(500)),
+            collector,
+            trace_one_in,
             log_level: self.log_level.unwrap_or_else(|| "info".to_owned()),
             log_format: self.log_format.unwrap_or_default(),
             exit_with_parent,

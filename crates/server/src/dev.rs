@@ -147,6 +147,10 @@ fn announce(format: Format, cluster: &LocalCluster, leader: u64) -> anyhow::Resu
         table.add_row([&id, role, &node.http, &node.rpc, &pid, &log]);
     }
     output::line(table)?;
+    if let Some(node) = nodes.first() {
+        let scheme = if secured.is_some() { "https" } else { "http" };
+        say(format_args!("console: {scheme}://{}/console/", node.http));
+    }
     let addresses = nodes.iter().map(|node| &*node.rpc);
     say(format_args!(
         "ready; Ctrl-C stops it. In another terminal:\n  {}\n  tenure acquire mail order-1",

@@ -3,6 +3,7 @@
 //! - `cli`: the commands, their flags and their exit codes
 //! - `server`, `config`, `join`, `tls`: a node, its settings and its certificate
 //! - `log`, `audit`: the node's log, and the file with its audit
+//! - `otlp`, `process`: the node's traces, and its process
 //! - `notify`: tells the service manager that the node serves
 //! - `doctor`: checks a node's machine
 //! - `man`: writes the manual pages
@@ -39,7 +40,9 @@ mod join;
 mod log;
 mod man;
 mod notify;
+mod otlp;
 mod pki;
+mod process;
 mod replay;
 mod run;
 mod server;

@@ -11,15 +11,14 @@ use std::net::ToSocketAddrs as _;
 use std::path::Path;
 use std::process::ExitCode;
 use std::sync::Arc;
-use std::sync::atomic::AtomicU64;
 use std::time::Duration;
 use tenure_transport::Tcp;
 
 use anyhow::{Context as _, bail, ensure};
-use rustix::process::{self, Resource, Rlimit, getrlimit, setrlimit};
+use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use tenure_api::{NEXT_ID, NodeAddress};
 use tenure_network::clock::RealClock;
-use tenure_network::{Admission, AuditLog, Node, Places, Security, Setup};
+use tenure_network::{Admission, AuditLog, Node, Places, Security, Setup, Tracing};
 use tenure_state_machine::seeded;
 use tenure_storage::{Disk, Member, OpenError, Storage};
 use tokio::net::TcpListener;
@@ -36,6 +35,7 @@ use crate::identify;
 use crate::join;
 use crate::log::Log;
 use crate::notify::{READY, STOPPING, notify};
+use crate::process::ThisProcess;
 use crate::tls::watch;
 
 /// Only errors of openraft are logged by default. The module `management` is off: its errors are
@@ -57,8 +57,6 @@ const SECURED_TEXT: &str =
     "This node has served with a certificate. Without one, it does not start.\n";
 /// Time limit for tasks that still run after the node has stopped.
 const END_WITHIN: Duration = Duration::from_secs(3);
-/// Time for the log's thread to write the last line.
-const LAST_LINE: Duration = Duration::from_millis(100);
 /// Time limit for a node that was asked to stop. It drains its requests for up to 10 s of this.
 const STOP_WITHIN: Duration = Duration::from_secs(20);
 
@@ -81,8 +79,9 @@ pub(crate) fn run(args: Args) -> anyhow::Result<ExitCode> {
     };
     let log = Log::start("log", std::io::stderr()).context("cannot start the log")?;
     trace(filter, config.log_format, &log);
-    end_on_panic(Arc::clone(&log));
-    let ended = run_node(config, security, log.dropped());
+    let process = ThisProcess::new(Arc::clone(&log));
+    process.end_on_panic();
+    let ended = run_node(config, security, &process);
     // The last line also goes through the log, so that it cannot block on a reader that is gone.
     if let Err(error) = &ended {
         let _ = (&*log).write_all(format!("tenure: {error:#}\n").as_bytes());
@@ -100,11 +99,7 @@ pub(crate) fn run(args: Args) -> anyhow::Result<ExitCode> {
 #[error("{0}")]
 struct Misconfigured(String);
 
-fn run_node(
-    config: Config,
-    security: Security,
-    dropped_log_lines: Arc<AtomicU64>,
-) -> anyhow::Result<()> {
+fn run_node(config: Config, security: Security, process: &Arc<ThisProcess>) -> anyhow::Result<()> {
     warn_of_seeded_bug()?;
     if config.tls.is_some() {
         // A core dump would have the node's key, and the credentials of its callers.
@@ -116,7 +111,7 @@ fn run_node(
         runtime.worker_threads(config.worker_threads);
     }
     let runtime = runtime.enable_all().build().context("cannot start a runtime")?;
-    let ended = runtime.block_on(serve(config, security, dropped_log_lines));
+    let ended = runtime.block_on(serve(config, security, process));
     // All important data is on disk. But a thread that still uses RocksDB when the process ends
     // makes it abort, because its static data is gone. This was seen after a failed sync.
     runtime.shutdown_timeout(END_WITHIN);
@@ -168,19 +163,10 @@ fn warn_of_seeded_bug() -> anyhow::Result<()> {
     Ok(())
 }
 
-/// A panic means a broken invariant. The process logs it and exits at once.
-fn end_on_panic(log: Arc<Log>) {
-    std::panic::set_hook(Box::new(move |panic| {
-        tracing::error!("this node has a defect and stops: {panic}");
-        log.flush();
-        std::process::exit(1);
-    }));
-}
-
 async fn serve(
     config: Config,
     security: Security,
-    dropped_log_lines: Arc<AtomicU64>,
+    process: &Arc<ThisProcess>,
 ) -> anyhow::Result<()> {
     check_loopback(&config)?;
     let mut ends = ends(config.exit_with_parent)?;
@@ -188,7 +174,7 @@ async fn serve(
         tokio::spawn(watch(files.clone(), tls.clone(), hangups()?));
     }
     let node = tokio::select! {
-        started = start(&config, &security, dropped_log_lines) => started?,
+        started = start(&config, &security, process) => started?,
         _ = ends.recv() => {
             notify(STOPPING);
             return Ok(());
@@ -206,7 +192,7 @@ async fn serve(
         End::Asked => tracing::info!("stopping; a second signal ends it at once"),
     }
     notify(STOPPING);
-    end_after(STOP_WITHIN);
+    process.end_after(STOP_WITHIN);
     if let Some(serving) = admin_socket {
         serving.abort();
     }
@@ -214,7 +200,7 @@ async fn serve(
         () = node.shutdown() => {}
         _ = ends.recv() => {
             tracing::warn!("stopped without draining");
-            end_after(END_WITHIN);
+            process.end_after(END_WITHIN);
         }
     }
     Ok(())
@@ -230,24 +216,6 @@ fn offer_admin(path: &Path, node: &Node) -> Option<JoinHandle<()>> {
             None
         }
     }
-}
-
-/// Ends the process after `limit`, if it has not ended by then. A disk that hangs can block every
-/// thread that waits for it, and the end of the process, too. Nothing is lost: what was acknowledged
-/// is on disk, as before a crash.
-fn end_after(limit: Duration) {
-    std::thread::spawn(move || {
-        std::thread::sleep(limit);
-        tracing::warn!("the node does not stop, perhaps because its disk hangs: the process ends");
-        // RocksDB waits for its own threads when a process exits.
-        std::thread::spawn(|| {
-            std::thread::sleep(END_WITHIN);
-            process::kill_process(process::getpid(), process::Signal::KILL)
-        });
-        // The log's thread writes the line meanwhile.
-        std::thread::sleep(LAST_LINE);
-        std::process::exit(0);
-    });
 }
 
 /// Why a node stops.
@@ -338,14 +306,14 @@ pub(crate) fn ends(exit_with_parent: bool) -> anyhow::Result<mpsc::Receiver<()>>
 async fn start(
     config: &Config,
     security: &Security,
-    dropped_log_lines: Arc<AtomicU64>,
+    process: &Arc<ThisProcess>,
 ) -> anyhow::Result<Node> {
-    let refused = match start_as(config, security, Arc::clone(&dropped_log_lines)).await {
+    let refused = match start_as(config, security, process).await {
         Err(error) if identify::may_be_replaced(&error) => error,
         started => return started,
     };
     match identify::as_replacement(config, security).await? {
-        Some(config) => start_as(&config, security, dropped_log_lines).await,
+        Some(config) => start_as(&config, security, process).await,
         None => Err(refused),
     }
 }
@@ -353,7 +321,7 @@ async fn start(
 async fn start_as(
     config: &Config,
     security: &Security,
-    dropped_log_lines: Arc<AtomicU64>,
+    process: &Arc<ThisProcess>,
 ) -> anyhow::Result<Node> {
     let descriptors = raise_descriptors();
     let listen = |address: String| async move {
@@ -376,6 +344,7 @@ async fn start_as(
     let disk = Disk::real_with(descriptors / EIGHTHS);
     let (storage, admission) = enter(&disk, config, security).await?;
     check_secured(config, &storage)?;
+    let exporter = config.collector.clone().map(|it| it.start(&storage.identity, process));
     let setup = Setup {
         storage,
         disk: (disk, config.data_dir.clone()),
@@ -386,7 +355,8 @@ async fn start_as(
         http: Some(Box::new(http)),
         admission,
         audit,
-        dropped_log_lines,
+        process: Some(Arc::clone(process) as Arc<_>),
+        tracing: exporter.map(|exporter| Tracing { exporter, one_in: config.trace_one_in }),
         security: security.clone(),
     };
     // The ports are open. The node may wait for the other first ones from here on, which are perhaps
@@ -578,6 +548,8 @@ fn network(config: &Config, descriptors: usize) -> tenure_network::Config {
         min_free_disk: config.min_free_disk_bytes,
         hosts: config.hosts.clone(),
         token_floor: config.token_floor,
+        slow: config.slow,
+        history: true,
         ..tenure_network::Config::default()
     }
 }

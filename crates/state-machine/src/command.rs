@@ -269,6 +269,24 @@ impl Command {
         self.name().map_or(&[], std::slice::from_ref)
     }
 
+    /// The holder that an acquire names.
+    #[must_use]
+    pub fn holder(&self) -> Option<&Holder> {
+        if let Self::Acquire(acquire) = self { Some(&acquire.holder) } else { None }
+    }
+
+    /// The token that must hold the record.
+    #[must_use]
+    pub fn token(&self) -> Option<Token> {
+        let (Self::Complete(Complete { token, .. })
+        | Self::Release(Release { token, .. })
+        | Self::Extend(Extend { token, .. })) = self
+        else {
+            return None;
+        };
+        Some(*token)
+    }
+
     /// The deadline of the request itself.
     #[must_use]
     pub fn not_after_ms(&self) -> Option<u64> {

@@ -176,7 +176,7 @@ mod types;
 mod work;
 
 pub use fail::FailStop;
-pub use log::LogStore;
+pub use log::{EntryTimes, LogStore, LogTimes};
 pub use observe::{Changes, LogCounters, Observer, StateCounters};
 pub use open::{DirLock, Disk, Identity, OpenError, SeenVoters, Storage, hand_over, open, open_as};
 pub use simulated::SimulatedDisk;

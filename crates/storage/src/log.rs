@@ -38,11 +38,13 @@ use crate::work::Workers;
 
 mod memory;
 mod stored;
+mod times;
 mod weight;
 mod writer;
 
 use memory::{Memory, Reading};
 use stored::{PURGED, VOTE, key};
+pub use times::{EntryTimes, LogTimes};
 use writer::{Completion, Writer};
 
 /// A read for replication stops at this size, in bytes, but returns at least one entry.
@@ -76,6 +78,7 @@ struct Shared {
     /// When the writer began its current write; none while it is idle.
     writing: Mutex<Option<Instant>>,
     counters: LogCounters,
+    times: Arc<LogTimes>,
     fail: FailStop,
     /// The cluster versions that this build supports.
     versions: Versions,
@@ -98,6 +101,7 @@ impl LogStore {
             durable: watch::Sender::new(0),
             writing: Mutex::default(),
             counters: LogCounters::default(),
+            times: Arc::default(),
             fail,
             versions,
             _lock: lock,
@@ -122,6 +126,21 @@ impl LogStore {
     #[must_use]
     pub fn counters(&self) -> LogCounters {
         self.shared.counters.clone()
+    }
+
+    /// When the last entries were appended, synced and committed.
+    #[must_use]
+    pub fn times(&self) -> Arc<LogTimes> {
+        Arc::clone(&self.shared.times)
+    }
+
+    /// Reads the entries with `first <= index < end` that are not purged. Blocks. An entry has up
+    /// to a MiB.
+    ///
+    /// # Errors
+    /// If the log cannot be read; then the node stops.
+    pub fn read(&self, first: u64, end: u64) -> io::Result<Vec<LogEntry>> {
+        self.shared.entries(first, end, usize::MAX)
     }
 
     /// Index of the first and of the last entry: (0, 0) on a new log, and (n + 1, n) if all entries
@@ -364,7 +383,7 @@ impl RaftLogReader<TypeConfig> for LogStore {
         range: R,
     ) -> io::Result<Vec<LogEntry>> {
         let (first, end) = bounds(&range);
-        self.shared.entries(first, end, usize::MAX)
+        self.read(first, end)
     }
 
     async fn read_vote(&mut self) -> io::Result<Option<Vote>> {
@@ -438,7 +457,10 @@ impl RaftLogStorage<TypeConfig> for LogStore {
 
     async fn save_committed(&mut self, committed: Option<LogId>) -> io::Result<()> {
         self.shared.fail.check()?;
-        committed.into_iter().for_each(|id| self.shared.memory.write().commit(id));
+        if let Some(id) = committed {
+            self.shared.memory.write().commit(id);
+            self.shared.times.passed(id.index + 1, |times| &mut times.committed);
+        }
         Ok(())
     }
 
@@ -465,6 +487,7 @@ impl RaftLogStorage<TypeConfig> for LogStore {
         self.shared.fail.guard("the log may not be written", follows)?;
         change_entries(&mut memory, &mut batch, |memory| memory.add_raises(&entries))?;
         let sequence = self.submit(&mut memory, batch, count, Completion::Append(flushed))?;
+        entries.iter().for_each(|entry| self.shared.times.appended(entry.index()));
         memory.append(sequence, entries);
         Ok(())
     }

@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use parking_lot::{Mutex, MutexGuard};
+use tenure_api::TraceParent;
 use tenure_api::frame::{Ask, ClientFrame, IN_FLIGHT, Request, ServerFrame};
 use tenure_state_machine::access::Principal;
 use tenure_state_machine::{Command, codec};
@@ -54,7 +55,7 @@ pub(crate) fn places(ask: &Ask) -> u32 {
 
 /// On whose behalf a request is sent.
 #[derive(Debug, Clone)]
-pub(crate) enum Sender {
+pub enum Sender {
     /// This process itself.
     Own,
     /// A client whose request a node forwards.
@@ -244,10 +245,11 @@ impl Calls {
         ask: Ask,
         budget_ms: u64,
         sender: Sender,
+        trace: Option<TraceParent>,
     ) -> Result<(u64, AnswerReceiver), ConnectionError> {
         let mut state = self.lock();
         let idle = state.unsent.is_empty();
-        let sent = state.send(ask, budget_ms, sender)?;
+        let sent = state.send(ask, budget_ms, sender, trace)?;
         drop(state);
         if idle {
             self.pushed.notify_one();
@@ -272,7 +274,7 @@ impl Calls {
         }
         let budget_ms = u64::try_from(LOOK.as_millis()).unwrap_or(u64::MAX);
         // As if forwarded, so that no node counts it as a request of a client.
-        let sent = state.send(Ask::Batch(Vec::new()), budget_ms, Sender::Forwarded);
+        let sent = state.send(Ask::Batch(Vec::new()), budget_ms, Sender::Forwarded, None);
         state.question = sent.ok().map(|(id, _)| id);
         drop(state);
         self.pushed.notify_one();
@@ -331,12 +333,17 @@ impl State {
         ask: Ask,
         budget_ms: u64,
         sender: Sender,
+        trace: Option<TraceParent>,
     ) -> Result<(u64, AnswerReceiver), ConnectionError> {
         if let Some(broken) = &self.broken {
             return Err(ConnectionError::NotSent(NotSent::Broken(broken.clone())));
         }
         self.last_id = self.last_id.wrapping_add(1);
         let id = self.last_id;
+        if let Some(parent) = trace {
+            // A trace is never too large for a frame.
+            let _ = wire::push(&mut self.unsent, &ClientFrame::Trace { id, parent });
+        }
         let starts_at = self.taken.saturating_add(self.unsent.len() as u64);
         let forwarded = !matches!(sender, Sender::Own);
         let request = Request { id, budget_ms, forwarded, ask };

@@ -7,9 +7,9 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use tenure_api::TraceParent;
 use tenure_api::frame::{Ask, REQUEST_BYTES, ServerFrame};
 use tenure_api::greeting::Hello;
-use tenure_state_machine::access::Principal;
 use tenure_state_machine::placement::Region;
 use tenure_state_machine::{ClusterVersion, Incarnation};
 use tokio::sync::SemaphorePermit;
@@ -185,28 +185,20 @@ impl Connection {
         forwarded: bool,
     ) -> Result<ServerFrame, ConnectionError> {
         let sender = if forwarded { Sender::Forwarded } else { Sender::Own };
-        self.call_as(sender, ask, budget).await
+        self.call_as(sender, None, ask, budget).await
     }
 
-    /// As [`Connection::call`], for a node of a secured cluster that forwards the request of a client.
-    /// `client` is its credential.
-    pub async fn forward(
-        &self,
-        client: Option<Principal>,
-        ask: Ask,
-        budget: impl Into<Budget>,
-    ) -> Result<ServerFrame, ConnectionError> {
-        self.call_as(Sender::ForwardedFor(client), ask, budget).await
-    }
-
-    async fn call_as(
+    /// As [`Connection::call`], on behalf of `sender`, and as part of a trace. A node of an older
+    /// build gets the request without the trace.
+    pub async fn call_as(
         &self,
         sender: Sender,
+        trace: Option<TraceParent>,
         ask: Ask,
         budget: impl Into<Budget>,
     ) -> Result<ServerFrame, ConnectionError> {
         let places = places(&ask);
-        let made = self.exchange(places, || Some(ask), budget, sender).await?;
+        let made = self.exchange(places, || Some(ask), budget, sender, trace).await?;
         // `make` always gives a request here, so there is an answer.
         made.ok_or(ConnectionError::NotSent(NotSent::Full))
     }
@@ -219,7 +211,7 @@ impl Connection {
         make: impl FnOnce() -> Option<Ask>,
         budget: impl Into<Budget>,
     ) -> Result<Option<ServerFrame>, ConnectionError> {
-        self.exchange(places, make, budget, Sender::Own).await
+        self.exchange(places, make, budget, Sender::Own, None).await
     }
 
     async fn exchange(
@@ -228,6 +220,7 @@ impl Connection {
         make: impl FnOnce() -> Option<Ask>,
         budget: impl Into<Budget>,
         sender: Sender,
+        trace: Option<TraceParent>,
     ) -> Result<Option<ServerFrame>, ConnectionError> {
         let Budget { silence, whole } = budget.into();
         let deadline = Instant::now() + whole.min(BUDGET_MAX);
@@ -241,7 +234,8 @@ impl Connection {
         if needed > spoken {
             return Err(ConnectionError::NotSent(NotSent::TooNew { spoken, needed }));
         }
-        let (id, answer) = self.calls.send(ask, budget_ms, sender)?;
+        let trace = trace.filter(|_| spoken >= TraceParent::PROTOCOL);
+        let (id, answer) = self.calls.send(ask, budget_ms, sender, trace)?;
         let is_large = is_large(places.num_permits());
         let _forget = Forget { calls: &self.calls, id, places: Some(places) };
         let moved = || self.calls.lock().moved(id, is_large);

@@ -40,7 +40,7 @@ mod tcp;
 pub mod tls;
 pub mod wire;
 
-pub use calls::places_for;
+pub use calls::{Sender, places_for};
 pub use connection::{Budget, Connection, ConnectionError, NotSent};
 pub use dial::{DialError, DialTimeouts};
 pub use memory::Memory;

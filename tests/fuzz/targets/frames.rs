@@ -32,7 +32,7 @@ pub(crate) fn client(bytes: &[u8]) -> bool {
                 ClientFrame::Request(Request { ask, .. })
                 | ClientFrame::Forwarded { request: Request { ask, .. }, .. },
             ) => checked(&ask),
-            Some(ClientFrame::Cancel { .. }) => true,
+            Some(ClientFrame::Cancel { .. } | ClientFrame::Trace { .. }) => true,
             None => false,
         },
         _ => decoded::<ServerFrame>(rest).is_some(),

@@ -7,7 +7,7 @@ use std::time::Duration;
 use tenure_api::defaults::{REQUEST_WAIT_MAX_MS, WAIT_MAX_MS};
 use tenure_api::erase::{EraseRequest, Erased};
 use tenure_api::frame::{Ask, Consistency, Decided, List, Records, Reply, Waited};
-use tenure_api::{Listed, View};
+use tenure_api::{Listed, TraceParent, View};
 use tenure_state_machine::{Answer, At, Command, Holder, Invalid, Name};
 use tokio::time::{Instant, sleep, sleep_until};
 
@@ -18,6 +18,7 @@ use crate::call::near::Near;
 use crate::call::route::Route;
 use crate::call::send::{Failure, Patience, send};
 use crate::call::settle::{settle, settle_refusal};
+use crate::call::trace;
 use crate::events::Events;
 use crate::lease::boottime::{BootTime, RealBootTime};
 use crate::lease::heartbeat::Keeper;
@@ -38,6 +39,7 @@ pub struct Client {
     /// None without a region.
     near: Option<Arc<Near>>,
     timeout: Duration,
+    trace: Option<TraceParent>,
 }
 
 /// What clones of a client share.
@@ -117,7 +119,7 @@ impl Client {
         let flights = Arc::default();
         let shared = Shared { send_timeout, retry, holder, clock, time, keeper, flights, events };
         let near = region.map(|region| Near::new(region, Arc::clone(&route)));
-        Ok(Self { shared: Arc::new(shared), route, near, timeout })
+        Ok(Self { shared: Arc::new(shared), route, near, timeout, trace: None })
     }
 
     /// Time limit for a call with all its retries, not counting a wait.
@@ -129,6 +131,16 @@ impl Client {
     #[must_use]
     pub fn with_timeout(&self, timeout: Duration) -> Self {
         Self { timeout, ..self.clone() }
+    }
+
+    /// The same client, whose calls are part of a trace: the spans of the nodes become children of
+    /// `parent`. Heartbeats are in no trace.
+    ///
+    /// With the feature `opentelemetry` this is rarely needed. Each call then takes OpenTelemetry's
+    /// current span as its parent, and `parent` only if there is none.
+    #[must_use]
+    pub fn in_trace(&self, parent: Option<TraceParent>) -> Self {
+        Self { trace: parent, ..self.clone() }
     }
 
     /// The same client on the connection of its heartbeats, which outlives the caller's runtime.
@@ -317,6 +329,7 @@ impl Client {
         let deadline = waits_until + self.timeout.min(CALL_MAX);
         let mut unsettled = false;
         let mut pauses = self.shared.retry.pauses();
+        let trace = trace::current().or(self.trace);
         let mut before = None;
         let near = match &self.near {
             Some(near) if may_be_duplicate(&ask(wait)) => near.connection(deadline).await,
@@ -330,32 +343,33 @@ impl Client {
                 send_timeout: self.shared.send_timeout,
             };
             let first = near.clone().filter(|_| before.is_none());
-            let (obstacle, asked_pause) = match send(&self.route, first, &ask, patience).await {
-                Ok(reply) if waits_until > longest && has_waited(&reply) => {
-                    // The node ends a wait early when another call waits with the same attempt.
-                    // Without a pause, the two calls would end each other's waits as fast as they
-                    // can.
-                    let pause = pauses.next().unwrap_or(self.shared.retry.pause_max);
-                    sleep_until(longest.min(Instant::now() + pause.min(CALL_MAX))).await;
-                    continue;
-                }
-                Ok(reply) => {
-                    if let (Some(region), Some(failed), Some(_)) = (&self.near, &near, before) {
-                        region.leave(failed);
+            let (obstacle, asked_pause) =
+                match send(&self.route, first, &ask, patience, trace).await {
+                    Ok(reply) if waits_until > longest && has_waited(&reply) => {
+                        // The node ends a wait early when another call waits with the same attempt.
+                        // Without a pause, the two calls would end each other's waits as fast as they
+                        // can.
+                        let pause = pauses.next().unwrap_or(self.shared.retry.pause_max);
+                        sleep_until(longest.min(Instant::now() + pause.min(CALL_MAX))).await;
+                        continue;
                     }
-                    return Ok(Delivered { reply, unsettled });
-                }
-                Err(Failure { end: Some(refusal), .. }) if repeat == Repeat::Read => {
-                    return Err(CallError::Refused(refusal));
-                }
-                Err(Failure { end: Some(refusal), .. }) => {
-                    return Err(settle_refusal(refusal, unsettled));
-                }
-                Err(Failure { end: None, obstacle, unknown, pause }) => {
-                    unsettled |= unknown && repeat != Repeat::Read;
-                    (obstacle, pause)
-                }
-            };
+                    Ok(reply) => {
+                        if let (Some(region), Some(failed), Some(_)) = (&self.near, &near, before) {
+                            region.leave(failed);
+                        }
+                        return Ok(Delivered { reply, unsettled });
+                    }
+                    Err(Failure { end: Some(refusal), .. }) if repeat == Repeat::Read => {
+                        return Err(CallError::Refused(refusal));
+                    }
+                    Err(Failure { end: Some(refusal), .. }) => {
+                        return Err(settle_refusal(refusal, unsettled));
+                    }
+                    Err(Failure { end: None, obstacle, unknown, pause }) => {
+                        unsettled |= unknown && repeat != Repeat::Read;
+                        (obstacle, pause)
+                    }
+                };
             // With so little time left, the leader may never get to show that it answers.
             if let (Some(region), Some(failed), None) = (&self.near, &near, &before)
                 && deadline.saturating_duration_since(Instant::now()) < self.timeout() / 2

@@ -3,14 +3,14 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use tenure_api::Refusal;
 use tenure_api::frame::{Ask, Reply};
+use tenure_api::{Refusal, TraceParent};
 use tokio::time::Instant;
 
 use crate::call::error::Obstacle;
 use crate::call::route::Route;
 use crate::call::settle::may_commit;
-use tenure_transport::{Budget, Connection, ConnectionError, NotSent};
+use tenure_transport::{Budget, Connection, ConnectionError, NotSent, Sender};
 
 /// The client leaves a node that has not answered for this long. A shorter silence may come from a
 /// long distance or a slow disk. In that case the connection itself checks whether the node is
@@ -59,6 +59,7 @@ pub(crate) async fn send(
     near: Option<Arc<Connection>>,
     ask: impl FnOnce(Duration) -> Ask,
     patience: Patience,
+    trace: Option<TraceParent>,
 ) -> Result<Reply, Failure> {
     let connection = match near {
         Some(near) => near,
@@ -68,7 +69,7 @@ pub(crate) async fn send(
     let wait = patience.waits_until.saturating_duration_since(now);
     let silence = wait.saturating_add(patience.send_timeout);
     let budget = Budget { silence, whole: patience.deadline.saturating_duration_since(now) };
-    match connection.call(ask(wait), budget, false).await {
+    match connection.call_as(Sender::Own, trace, ask(wait), budget).await {
         Ok(frame) => {
             route.heard(&connection, frame.leader.as_ref());
             frame.reply.map_err(|refusal| refused(route, &connection, refusal))

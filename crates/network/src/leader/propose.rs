@@ -21,17 +21,17 @@ use openraft::vote::leader_id_std::CommittedLeaderId;
 use tenure_api::frame::Decided;
 use tenure_state_machine::limits::ENTRY_BYTES;
 use tenure_state_machine::{Answers, At, Command, Entry};
-use tenure_storage::{LogId, Raft, TypeConfig};
+use tenure_storage::{LogId, LogTimes, Raft, TypeConfig};
 use tokio::sync::mpsc::error::TrySendError;
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::{Instant, timeout_at};
 
 use crate::leader::cluster_time::LeaderTime;
 use crate::leader::flow::{COMMAND_WEIGHT, Flow};
+use crate::observe::metrics::Metrics;
 use crate::request::budget::{Priority, overloaded};
 use crate::request::undecided::Undecided;
 use crate::request::weight;
-use crate::upkeep::metrics::Metrics;
 
 /// Most proposals in the queue; more are refused as overload. At 20 000 a second this is half a
 /// second.
@@ -140,11 +140,23 @@ impl ProposalCaller for FutureCaller<Vec<Decided>> {
 
 impl Proposer {
     /// Starts the proposer's task. It ends when the last handle is dropped.
-    pub(crate) fn start(raft: Raft, time: Arc<LeaderTime>, metrics: Arc<Metrics>) -> Self {
+    pub(crate) fn start(
+        raft: Raft,
+        time: Arc<LeaderTime>,
+        metrics: Arc<Metrics>,
+        times: Arc<LogTimes>,
+    ) -> Self {
         let (queue, proposals) = mpsc::channel(QUEUE);
         let flow = Arc::new(Flow::default());
-        let task =
-            Task { raft, time, metrics, proposals, flow: Arc::clone(&flow), left_over: None };
+        let task = Task {
+            raft,
+            time,
+            metrics,
+            times,
+            proposals,
+            flow: Arc::clone(&flow),
+            left_over: None,
+        };
         tokio::spawn(task.run());
         Self { queue, flow }
     }
@@ -203,6 +215,7 @@ struct Task {
     raft: Raft,
     time: Arc<LeaderTime>,
     metrics: Arc<Metrics>,
+    times: Arc<LogTimes>,
     proposals: mpsc::Receiver<Proposal>,
     flow: Arc<Flow>,
     /// A proposal that did not fit into the last entry. It goes into the next one.
@@ -256,17 +269,20 @@ impl Task {
         let (responder, answer) = ProgressResponder::complete_only();
         let leader = CommittedLeaderId::new(present.term);
         self.flow.entry_proposed();
-        let proposed = Arc::clone(&entry);
+        let (proposed, proposed_at) = (Arc::clone(&entry), Instant::now());
         let handed = self.raft.write(entry).with_leader(leader).responder(responder).await;
         let callers = batch.callers;
         if handed.is_err() {
             self.flow.entry_finished(weight);
             return callers.refuse(Undecided::Unknown, &proposed.commands);
         }
-        let flow = Arc::clone(&self.flow);
+        let (flow, times) = (Arc::clone(&self.flow), Arc::clone(&self.times));
         tokio::spawn(async move {
             let result: Option<ClientWriteResult<TypeConfig>> = answer.await.ok();
             flow.entry_finished(weight);
+            if let Some(Ok(response)) = &result {
+                times.proposed(response.log_id.index, proposed_at);
+            }
             callers.distribute(result, &proposed.commands);
         });
     }

@@ -6,22 +6,20 @@ use std::time::Duration;
 
 use openraft::async_runtime::WatchReceiver;
 use openraft::{Instant as _, RaftSnapshotBuilder};
-use tenure_api::{ClusterStatus, Refusal, SnapshotTaken};
+use tenure_api::{ClusterStatus, MemberRole, Refusal, SILENT_MS, SnapshotTaken};
 use tenure_storage::{LogStore, Raft, StateStore};
 
 use crate::config::Config;
 use crate::leader::cluster_time::LeaderTime;
-use crate::leader::queue::Waiters;
 use crate::membership::changes::Members;
+use crate::observe::history::Recorder;
+use crate::observe::metrics::{GaugeValues, Metrics, Process};
+use crate::observe::vitals::Reporter;
 use crate::request::logins::Logins;
 use crate::request::router::Router;
 use crate::request::undecided::internal;
 use crate::security::Security;
 use crate::upkeep::backups::Backups;
-use crate::upkeep::metrics::{GaugeValues, Metrics};
-
-/// The purge backlog is counted up to this many records.
-const PURGE_COUNTED: u64 = 100_000;
 
 /// The parts of the node that the HTTP API and the metrics use.
 #[derive(Debug)]
@@ -29,7 +27,11 @@ pub(crate) struct App {
     pub(crate) router: Arc<Router>,
     pub(crate) members: Members,
     pub(crate) metrics: Arc<Metrics>,
-    pub(crate) waiters: Arc<Waiters>,
+    pub(crate) reporter: Arc<Reporter>,
+    pub(crate) recorder: Arc<Recorder>,
+    pub(crate) process: Option<Arc<dyn Process>>,
+    /// Locked while the log is searched for a record, so that such searches take one core at most.
+    pub(crate) searching: Arc<tokio::sync::Mutex<()>>,
     pub(crate) state: StateStore,
     pub(crate) raft: Raft,
     pub(crate) log: LogStore,
@@ -55,15 +57,25 @@ impl App {
     pub(crate) async fn gauge_values(&self) -> GaugeValues {
         let status = self.members.status();
         let (first_index, last_index) = self.log.bounds();
-        let present = self.time.present().map_or(status.clock_ms, |present| present.ms);
-        let due = self.state.blocking(move |state| state.count_due(present, PURGE_COUNTED)).await;
+        self.reporter.read_disk(self.time.present().map(|present| present.ms)).await;
+        let process = self.process.clone();
+        let process =
+            self.state.blocking(move |_| Ok(process.map(|process| process.usage()))).await;
+        let voters = status.members.iter().filter(|member| member.role != MemberRole::Learner);
+        let heard = voters.clone().filter(|voter| voter.silent_ms.is_some_and(|ms| ms < SILENT_MS));
         GaugeValues {
-            waiters: u64::try_from(self.waiters.count()).unwrap_or(u64::MAX),
-            purge_backlog: due.unwrap_or(0),
+            vitals: self.reporter.report().vitals,
+            process: process.ok().flatten().unwrap_or_default(),
+            waiters_limit: self.config.max_waiters as u64,
+            min_free_disk: self.config.min_free_disk,
+            present_ms: self.time.estimate_ms().unwrap_or(0).max(status.clock_ms),
+            has_leader: self.hears_leader(),
+            voters: voters.count() as u64,
+            voters_heard: heard.count() as u64,
+            cluster_version: status.cluster_version.0.into(),
             first_index,
             last_index,
             committed_index: status.committed_index,
-            applied_index: status.applied_index,
             snapshot_index: status.snapshot_index.unwrap_or(0),
             clock_ms: status.clock_ms,
             term: status.term,
@@ -79,7 +91,7 @@ impl App {
         if !self.recovered.load(Ordering::Relaxed) {
             return Some("what was committed before the start is not applied again yet");
         }
-        if self.leader_silence().is_some_and(|silence| silence < self.config.silent()) {
+        if self.hears_leader() {
             return None;
         }
         let roles = self.router.roles.borrow();
@@ -90,6 +102,10 @@ impl App {
         } else {
             "the leader is silent"
         })
+    }
+
+    fn hears_leader(&self) -> bool {
+        self.leader_silence().is_some_and(|silence| silence < self.config.silent())
     }
 
     /// The time since this node last heard its leader or, if it leads itself, a majority. None if it

@@ -8,8 +8,8 @@ use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use tenure_api::Refusal;
 use tenure_api::frame::{Ask, ClientFrame, Decided, FRAME_BYTES, Reply, Request, ServerFrame};
+use tenure_api::{Refusal, TraceParent};
 use tenure_state_machine::{Command, Via};
 use tenure_transport::wire::{self, Frames};
 use tenure_transport::{ReadHalf, WriteHalf};
@@ -26,6 +26,7 @@ use crate::listeners::intake::{self, Received};
 use crate::listeners::outbox::Outbox;
 use crate::listeners::pending::{Pending, PendingRequest, Resources};
 use crate::listeners::places::{MAX_REQUESTS, Place, Role};
+use crate::observe::names::command_name;
 use crate::request::admitted::Admitted;
 use crate::request::budget::{Priority, Reservation, Reservations, overloaded};
 use crate::request::logins::Login;
@@ -35,7 +36,6 @@ use crate::request::undecided::Undecided;
 use crate::request::weight;
 use crate::security::Connected;
 use crate::upkeep::audit::is_operators;
-use crate::upkeep::metrics::command_name;
 
 /// Time for a client to close its side after its last answer was written.
 const LINGER: Duration = Duration::from_secs(1);
@@ -117,6 +117,7 @@ async fn read_requests(
     let refusals = Arc::new(Semaphore::new(MAX_REQUESTS));
     let mut requests = JoinSet::new();
     let mut waiting = JoinMap::new();
+    let mut trace = None;
     loop {
         let next = async {
             let next = intake::next(&mut frames, &client.router, client.login.as_ref());
@@ -143,6 +144,10 @@ async fn read_requests(
                 waiting.abort(&id);
                 continue;
             }
+            Received::Frame(ClientFrame::Trace { id, parent }) => {
+                trace = Some((id, parent));
+                continue;
+            }
             Received::Frame(ClientFrame::Request(request)) => (request, connected.authority()),
             Received::Frame(ClientFrame::Forwarded { request, client }) => {
                 (request, connected.authority_for(client))
@@ -165,7 +170,10 @@ async fn read_requests(
                 continue;
             }
         };
-        let Some((admitted, permit)) = client.take(request, authority, permit) else { continue };
+        let parent = trace.take_if(|(traced, _)| *traced == id).map(|(_, parent)| parent);
+        let Some((admitted, permit)) = client.take(request, authority, parent, permit) else {
+            continue;
+        };
         let client = Arc::clone(&client);
         let task = async move {
             let answered = client.router.run(admitted).await;
@@ -285,7 +293,9 @@ impl PendingCommand {
     /// Starts a task that sends the command to the current leader, on this node or another.
     fn move_to_task(self, command: Command, has_run: bool) {
         let Self { client, number } = self;
-        let Some((deadline, origin)) = client.pending.move_to_task(number) else { return };
+        let Some((deadline, origin, stopwatch)) = client.pending.move_to_task(number) else {
+            return;
+        };
         let table = Arc::clone(&client);
         let task = tokio::spawn(async move {
             let ask = Ask::Command { command, wait_ms: 0 };
@@ -293,7 +303,8 @@ impl PendingCommand {
             // The table holds the reservation.
             let reservation = Reservation::default();
             let is_authorized = false;
-            let admitted = Admitted { ask, deadlines, origin, is_authorized, reservation, has_run };
+            let admitted =
+                Admitted { ask, deadlines, origin, stopwatch, is_authorized, reservation, has_run };
             let answered = client.router.run(admitted).await;
             if let Some(PendingRequest { id, resources, .. }) = client.pending.take(number) {
                 client.push_answered(id, answered, resources.permit);
@@ -321,7 +332,7 @@ impl Client {
     /// K1: notes that a client has spoken as a node.
     fn forged(&self, connected: Connected, refusal: &Refusal) {
         let authority = connected.authority();
-        let origin = Origin { reach: Reach::Cluster, authority, from: Some(self.from) };
+        let origin = Origin { reach: Reach::Cluster, authority, from: Some(self.from), span: None };
         self.router.audit.denied(&origin, "forward", refusal);
         if let Some(login) = &self.login {
             login.failed();
@@ -334,11 +345,13 @@ impl Client {
         self: &Arc<Self>,
         request: Request,
         authority: Authority,
+        parent: Option<TraceParent>,
         permit: OwnedSemaphorePermit,
     ) -> Option<(Admitted, OwnedSemaphorePermit)> {
         let Request { id, budget_ms, forwarded, ask } = request;
         let reach = if forwarded { Reach::Forwarded } else { Reach::Cluster };
-        let origin = Origin { reach, authority, from: Some(self.from) };
+        let span = self.router.monitor.sample(parent, forwarded);
+        let origin = Origin { reach, authority, from: Some(self.from), span };
         let admitted = match self.router.admit(ask, Duration::from_millis(budget_ms), origin) {
             Ok(admitted) => admitted,
             Err(refusal) => {
@@ -365,24 +378,26 @@ impl Client {
             | Ask::Erase(_)
             | Ask::Quotas) => return Some((Admitted { ask, ..admitted }, permit)),
         };
-        let Admitted { deadlines, origin, reservation, .. } = admitted;
+        let Admitted { deadlines, origin, stopwatch, reservation, .. } = admitted;
         let operation = command_name(&command);
         let resources = Resources { permit, reservations: [reservation, Reservation::default()] };
         let deadline = deadlines.answer;
-        let number =
-            self.pending.insert(PendingRequest { id, deadline, origin, operation, resources });
+        let number = self.pending.insert(PendingRequest {
+            id,
+            deadline,
+            origin,
+            stopwatch,
+            operation,
+            resources,
+        });
         self.router.leader.decide(command, PendingCommand { client: Arc::clone(self), number });
         None
     }
 
     fn finish(self: &Arc<Self>, waiting: PendingRequest, decided: Result<Decided, Refusal>) {
         let decided = decided.map_err(with_seeded_error);
-        if waiting.origin.reach != Reach::Forwarded {
-            self.router.metrics.command_answered(waiting.operation, decided.as_ref());
-            if decided.is_ok() {
-                self.router.metrics.answered_via(Via::Leader);
-            }
-        }
+        let PendingRequest { operation, origin, stopwatch, .. } = &waiting;
+        self.router.monitor.decided(operation, origin, stopwatch, decided.as_ref());
         self.push(waiting.id, decided.map(Reply::Answer), waiting.resources);
     }
 

@@ -13,7 +13,7 @@ use axum::response::Response as AxumResponse;
 use http_body_util::{BodyExt as _, Limited};
 use hyper::body::Body as _;
 use tenure_api::body::HTTP_BODY_BYTES;
-use tenure_api::{Refusal, Response};
+use tenure_api::{Refusal, Response, TraceParent};
 use tokio::time::timeout;
 
 use crate::leader::authorize::Authority;
@@ -22,7 +22,6 @@ use crate::listeners::app::App;
 use crate::listeners::intake::UNPROVEN;
 use crate::request::logins::Login;
 use crate::request::origin::{Origin, Reach};
-use crate::security::Security;
 
 /// Largest body that is read before the caller's credential has counted, in bytes.
 const UNPROVEN_BYTES: u64 = UNPROVEN as u64;
@@ -34,19 +33,26 @@ const NO_FORWARD: &str = "x-no-forward";
 const LEADER: HeaderName = HeaderName::from_static("x-tenure-leader");
 /// The header with the region of this node.
 const REGION: HeaderName = HeaderName::from_static("x-tenure-region");
+/// The header with the caller's span in a request, and with this node's span in an answer.
+const TRACE: HeaderName = HeaderName::from_static(TraceParent::HEADER);
+/// With this header a browser says which page has caused a request.
+const FETCH_SITE: HeaderName = HeaderName::from_static("sec-fetch-site");
 
 impl Origin {
     /// The origin of an HTTP request with these headers.
-    pub(super) fn of(headers: &HeaderMap, from: IpAddr, security: &Security) -> Self {
+    pub(super) fn of(headers: &HeaderMap, from: IpAddr, app: &App) -> Self {
         let forbids = headers.get(NO_FORWARD).is_some_and(|value| value.as_bytes() == b"1");
         let reach = if forbids { Reach::ThisNode } else { Reach::Cluster };
-        Self { reach, authority: security.authority(headers.get(AUTHORIZATION)), from: Some(from) }
+        let parent = headers.get(TRACE).and_then(|value| TraceParent::read(value.as_bytes()));
+        let span = app.router.monitor.sample(parent, false);
+        let authority = app.security.authority(headers.get(AUTHORIZATION));
+        Self { reach, authority, from: Some(from), span }
     }
 
     /// The origin that the port has noted with a request.
     pub(super) fn noted(noted: &Extensions) -> Self {
         let (reach, authority) = (Reach::ThisNode, Authority::Client(None));
-        noted.get().copied().unwrap_or(Self { reach, authority, from: None })
+        noted.get().copied().unwrap_or(Self { reach, authority, from: None, span: None })
     }
 }
 
@@ -57,10 +63,15 @@ pub(crate) async fn guard(
     request: Request,
     next: Next,
 ) -> AxumResponse {
-    let mut response = match forbidden(request.headers(), &app.config.hosts) {
+    let span = Origin::noted(request.extensions()).span;
+    let detail = forbidden(request.headers(), &app.config.hosts).or_else(|| other_site(&request));
+    let mut response = match detail {
         Some(detail) => send(Response::forbidden(detail)),
         None => log_in(&app, request, next).await,
     };
+    if let Some(Ok(span)) = span.map(|span| HeaderValue::try_from(span.own.to_string())) {
+        response.headers_mut().insert(TRACE, span);
+    }
     let leader = match app.router.other_leader() {
         Some(leader) => Some(leader.http),
         None => app.time.present().map(|_| app.config.address.http.clone()),
@@ -132,6 +143,16 @@ fn forbidden(headers: &HeaderMap, hosts: &[String]) -> Option<&'static str> {
         origin.is_some_and(|origin| origin.eq_ignore_ascii_case(host))
     });
     (!own).then_some("the Origin is not this node's own")
+}
+
+/// A browser sends no `Origin` for images, scripts and links. Other sites may link to the console,
+/// whose files have no data.
+fn other_site(request: &Request) -> Option<&'static str> {
+    let site = request.headers().get(FETCH_SITE)?;
+    let is_console = ["/console", "/console/"].contains(&request.uri().path());
+    let is_allowed = site == "same-origin" || site == "none" || is_console;
+    (!is_allowed)
+        .then_some("Sec-Fetch-Site says that a page of another origin has sent the request")
 }
 
 fn is_own_host(host: &str, hosts: &[String]) -> bool {

@@ -77,7 +77,7 @@ async fn serve(
     http.timer(TokioTimer::new()).header_read_timeout(HEAD).max_buf_size(HEAD_BYTES);
     let router = TowerToHyperService::new(router);
     let service = service_fn(|mut request: hyper::Request<hyper::body::Incoming>| {
-        let origin = Origin::of(request.headers(), from, &app.security);
+        let origin = Origin::of(request.headers(), from, app);
         let login = Login::new(&app.logins, from, origin.authority);
         let is_proven = login.as_ref().is_none_or(Login::is_proven);
         let begun = begin(place, request.uri().path(), is_proven);
@@ -109,8 +109,8 @@ async fn serve(
     }
 }
 
-/// Gives the connection a place for this kind of request. Health checks need none, because they are
-/// answered at once.
+/// Gives the connection a place for this kind of request. Health checks and the files of the console
+/// need none, because they are answered at once.
 fn begin(
     place: &Place,
     path: &str,
@@ -118,6 +118,7 @@ fn begin(
 ) -> Result<Option<OwnedSemaphorePermit>, Refusal> {
     let role = match path {
         "/livez" | "/readyz" => return Ok(None),
+        path if path.starts_with("/console") => return Ok(None),
         "/metrics" | "/v1/backup" => Role::Operator,
         path if path.starts_with("/v1/cluster") || path.starts_with("/v1/credentials") => {
             Role::Operator

@@ -14,6 +14,7 @@ use tokio::task::AbortHandle;
 use tokio::time::{Instant, sleep_until};
 
 use crate::leader::propose::ProposalState;
+use crate::observe::stages::Stopwatch;
 use crate::request::budget::Reservations;
 use crate::request::origin::Origin;
 use crate::request::undecided::Undecided;
@@ -27,6 +28,7 @@ pub(crate) struct PendingRequest {
     pub(crate) deadline: Instant,
     /// Where it comes from.
     pub(crate) origin: Origin,
+    pub(crate) stopwatch: Stopwatch,
     /// Its name in the metrics.
     pub(crate) operation: &'static str,
     /// Released when its answer is written.
@@ -94,11 +96,11 @@ impl Pending {
     /// Marks a request that still waits as handled by a task of its own, and returns its deadline
     /// and its origin. The task must start after this call. Otherwise, if the deadline passed in
     /// between, the request would be reported as not proposed.
-    pub(crate) fn move_to_task(&self, number: u64) -> Option<(Instant, Origin)> {
+    pub(crate) fn move_to_task(&self, number: u64) -> Option<(Instant, Origin, Stopwatch)> {
         let mut table = self.table.lock();
         let (waiting, handler) = table.waiting.get_mut(&number)?;
         *handler = Handler::Task(None);
-        Some((waiting.deadline, waiting.origin))
+        Some((waiting.deadline, waiting.origin, waiting.stopwatch.clone()))
     }
 
     /// Sets the task of a request after [`Pending::move_to_task`]. Aborts the task if the request
@@ -188,7 +190,13 @@ mod tests {
         PendingRequest {
             id,
             deadline: Instant::now() + Duration::from_millis(ms),
-            origin: Origin { reach: Reach::Cluster, authority: Authority::Full, from: None },
+            origin: Origin {
+                reach: Reach::Cluster,
+                authority: Authority::Full,
+                from: None,
+                span: None,
+            },
+            stopwatch: Stopwatch::since(Instant::now()),
             operation: "acquire",
             resources: Resources { permit, reservations: Reservations::default() },
         }

@@ -1,6 +1,10 @@
 //! The routes of the HTTP API.
 
+mod cluster;
+mod console;
 mod credentials;
+mod history;
+mod leases;
 mod quotas;
 
 use std::borrow::Cow;
@@ -13,18 +17,17 @@ use axum::Router;
 use axum::body::Body;
 use axum::extract::rejection::PathRejection;
 use axum::extract::{FromRequestParts, Path, RawQuery, Request, State};
-use axum::http::header::{CONTENT_TYPE, X_CONTENT_TYPE_OPTIONS};
 use axum::http::request::Parts;
-use axum::http::{HeaderName, HeaderValue, StatusCode, Uri};
+use axum::http::{StatusCode, Uri};
 use axum::middleware::{from_fn, from_fn_with_state};
-use axum::response::{IntoResponse as _, Response as AxumResponse};
+use axum::response::Response as AxumResponse;
 use axum::routing::{get, post};
 use http_body_util::{BodyExt, LengthLimitError, Limited};
 use hyper::body::{Body as _, Frame};
 use percent_encoding::percent_decode_str;
 use tenure_api::body::{self, HTTP_BODY_BYTES};
 use tenure_api::erase::EraseRequest;
-use tenure_api::frame::{Ask, Change, Decided, Reply};
+use tenure_api::frame::{Ask, Decided, Reply};
 use tenure_api::{Refusal, Response, query};
 use tenure_state_machine::access::{ClusterVerb, Need, Verb};
 use tenure_state_machine::{Attempt, ClusterVersion, Command, Name, Via};
@@ -44,8 +47,6 @@ use crate::request::weight;
 const BODY: Duration = Duration::from_secs(30);
 /// Bytes of a body that need no reservation. Every command without a payload fits.
 const FREE: usize = 8 * 1024;
-/// The header with this node's RPC address.
-const RPC: HeaderName = HeaderName::from_static("x-tenure-rpc");
 /// HTTP requests have no time budget of their own. This is longer than all limits of the node.
 const NO_BUDGET: Duration = Duration::from_secs(24 * 60 * 60);
 
@@ -74,6 +75,7 @@ pub(crate) fn router(app: Arc<App>) -> Router {
         .route("/v1/complete", post(complete))
         .route("/v1/release", post(release))
         .route("/v1/extend", post(extend))
+        .route("/v1/force_release", post(leases::force_release))
         .route("/v1/wait", post(wait))
         .route("/v1/purge", post(purge))
         .route("/v1/erase", post(erase))
@@ -81,26 +83,29 @@ pub(crate) fn router(app: Arc<App>) -> Router {
         .route("/v1/log-name", post(log_name))
         .route(record, get(get_record))
         .route(&format!("{record}/payload"), get(get_payload))
+        .route(&format!("{record}/history"), get(history::of_record))
         .route("/v1/scopes/{scope}/keys", get(list))
         .route("/v1/records", get(records))
-        .route("/v1/cluster", get(cluster))
-        .route("/v1/cluster/members", post(add_member))
-        .route("/v1/cluster/members/{id}/address", post(relocate))
-        .route("/v1/cluster/members/{id}/promote", post(promote))
-        .route("/v1/cluster/members/{id}", axum::routing::delete(remove))
-        .route("/v1/cluster/transfer", post(transfer))
-        .route("/v1/cluster/prefer", post(prefer))
-        .route("/v1/cluster/finalize", post(finalize))
-        .route("/v1/cluster/snapshot", post(snapshot))
+        .route("/v1/cluster", get(cluster::status))
+        .route("/v1/cluster/history", get(history::of_cluster))
+        .route("/v1/cluster/members", post(cluster::add_member))
+        .route("/v1/cluster/members/{id}/address", post(cluster::relocate))
+        .route("/v1/cluster/members/{id}/promote", post(cluster::promote))
+        .route("/v1/cluster/members/{id}", axum::routing::delete(cluster::remove))
+        .route("/v1/cluster/transfer", post(cluster::transfer))
+        .route("/v1/cluster/prefer", post(cluster::prefer))
+        .route("/v1/cluster/finalize", post(cluster::finalize))
+        .route("/v1/cluster/snapshot", post(cluster::snapshot))
         .route("/v1/credentials", get(credentials::list).post(credentials::create))
         .route("/v1/credentials/{id}", axum::routing::delete(credentials::revoke))
         .route("/v1/credentials/{id}/rotate", post(credentials::rotate))
         .route("/v1/quotas", get(quotas::list).post(quotas::set).delete(quotas::remove))
-        .route("/v1/backup", get(backup))
+        .route("/v1/backup", get(cluster::backup))
         .route("/livez", get(livez))
         .route("/readyz", get(readyz))
         .route("/metrics", get(metrics))
         .route("/openapi.json", get(openapi))
+        .merge(console::router())
         .fallback(async || send(Response::not_found()))
         .layer(from_fn(use_own_errors))
         .layer(from_fn_with_state(Arc::clone(&app), guard))
@@ -424,89 +429,6 @@ async fn records(State(app): Shared, RawQuery(query): RawQuery, origin: Origin) 
     answer(answered.await)
 }
 
-async fn cluster(State(app): Shared, origin: Origin) -> AxumResponse {
-    let status =
-        || Response::cluster(app.members.status(), &app.state.placement(), app.config.insecure);
-    let mut response = answer(observe(&app, origin).map(|()| status()));
-    // A worker may not see the cluster, but has to find the port for native clients.
-    if response.status() == StatusCode::FORBIDDEN
-        && let Ok(rpc) = HeaderValue::from_str(&app.config.address.rpc)
-    {
-        response.headers_mut().insert(RPC, rpc);
-    }
-    response
-}
-
-async fn add_member(State(app): Shared, origin: Origin, body: Body) -> AxumResponse {
-    let answered = async {
-        let node = body::member(&read(&app, body, Priority::Other).await?)?;
-        ask(&app, origin, Ask::Change(Change::Add(node))).await
-    };
-    answer(answered.await)
-}
-
-async fn relocate(
-    State(app): Shared,
-    origin: Origin,
-    Path(id): Path<String>,
-    body: Body,
-) -> AxumResponse {
-    let answered = async {
-        let node =
-            body::address_of(body::node_id(&id)?, &read(&app, body, Priority::Other).await?)?;
-        allow(&app, origin, "add_member", Need::Cluster(ClusterVerb::Operate)).await?;
-        // The leader would add an unknown node.
-        if !app.members.status().members.iter().any(|member| member.id == node.id) {
-            return Err(invalid(Some("id"), "is no member of this cluster"));
-        }
-        ask(&app, origin, Ask::Change(Change::Add(node))).await
-    };
-    answer(answered.await)
-}
-
-async fn transfer(State(app): Shared, origin: Origin, body: Body) -> AxumResponse {
-    let answered = async {
-        let to = body::transfer(&read(&app, body, Priority::Other).await?)?;
-        ask(&app, origin, Ask::Change(Change::Transfer { to })).await
-    };
-    answer(answered.await)
-}
-
-async fn prefer(State(app): Shared, origin: Origin, body: Body) -> AxumResponse {
-    let answered = async {
-        let prefer = body::prefer(&read(&app, body, Priority::Other).await?)?;
-        app.router.ask(Ask::Change(Change::Prefer(prefer.clone())), NO_BUDGET, origin).await?;
-        Ok(Response::preferred(&prefer))
-    };
-    answer(answered.await)
-}
-
-async fn promote(
-    State(app): Shared,
-    origin: Origin,
-    Path(id): Path<String>,
-    RawQuery(query): RawQuery,
-) -> AxumResponse {
-    let answered = async {
-        let id = body::node_id(&id)?;
-        let now = query::now(borrowed(&pairs(query.as_deref())?))?;
-        ask(&app, origin, Ask::Change(Change::Promote { id, now })).await
-    };
-    answer(answered.await)
-}
-
-async fn remove(State(app): Shared, origin: Origin, Path(id): Path<String>) -> AxumResponse {
-    let answered = async {
-        let id = body::node_id(&id)?;
-        ask(&app, origin, Ask::Change(Change::Remove { id })).await
-    };
-    answer(answered.await)
-}
-
-async fn finalize(State(app): Shared, origin: Origin) -> AxumResponse {
-    answer(ask(&app, origin, Ask::Change(Change::Finalize)).await)
-}
-
 /// Lets the leader decide whether the caller may do something on this node (K3).
 async fn allow(
     app: &App,
@@ -517,33 +439,6 @@ async fn allow(
     let deadline = Instant::now() + app.config.request_timeout;
     let allowed = app.router.authorize(Some(need), origin.authority, deadline).await;
     allowed.inspect_err(|refusal| app.router.audit.denied(&origin, what, refusal))
-}
-
-async fn snapshot(State(app): Shared, origin: Origin) -> AxumResponse {
-    let answered = async {
-        allow(&app, origin, "snapshot", Need::Cluster(ClusterVerb::Operate)).await?;
-        Ok(Response::snapshot(&app.snapshot().await?))
-    };
-    answer(answered.await)
-}
-
-/// Streams a backup. It has an end of its own, and so has the body: an answer that was cut off cannot
-/// be taken for a whole one. It has every payload, and the hash of every credential.
-async fn backup(State(app): Shared, origin: Origin) -> AxumResponse {
-    let started = async {
-        allow(&app, origin, "backup", Need::Cluster(ClusterVerb::Admin)).await?;
-        let parts = app.backups.write().await?;
-        app.router.audit.note(&origin, "backup", None, Ok(None));
-        Ok::<_, Refusal>(parts)
-    };
-    match started.await {
-        Ok(parts) => (
-            [(CONTENT_TYPE, "application/octet-stream"), (X_CONTENT_TYPE_OPTIONS, "nosniff")],
-            Body::from_stream(parts),
-        )
-            .into_response(),
-        Err(refusal) => send(Response::refused(&refusal)),
-    }
 }
 
 /// Whether the process runs. Never needs a quorum.
@@ -565,7 +460,7 @@ async fn metrics(State(app): Shared, origin: Origin) -> AxumResponse {
     {
         return send(Response::refused(&refusal));
     }
-    let text = app.metrics.render(app.gauge_values().await);
+    let text = app.metrics.render(&app.gauge_values().await);
     plain(StatusCode::OK, "application/openmetrics-text; version=1.0.0; charset=utf-8", text)
 }
 

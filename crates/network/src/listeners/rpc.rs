@@ -100,7 +100,7 @@ async fn serve(
     let welcome = service.welcome(&hello, &is_peer);
     if let (Role::Peer { .. }, Err(_)) = (role, &is_peer) {
         let authority = Authority::Client(None);
-        let origin = Origin { reach: Reach::Cluster, authority, from: Some(from) };
+        let origin = Origin { reach: Reach::Cluster, authority, from: Some(from), span: None };
         service.router.audit.denied(&origin, "raft", &Refusal::Unauthenticated);
     }
     let mut bytes = Vec::new();

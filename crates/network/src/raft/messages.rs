@@ -10,6 +10,9 @@ use serde::{Deserialize, Serialize};
 use tenure_storage::Chunk;
 use tenure_storage::encoded::{self, Entry, LogId, SnapshotMeta};
 
+pub use crate::observe::tally::Counts;
+pub use crate::observe::vitals::Report;
+
 mod forms;
 
 pub(crate) use forms::{stream_result, streamed, transfer_response, transferred};
@@ -57,6 +60,8 @@ pub enum PeerMessage {
     Tick,
     /// Measures the round trip. Answered with [`PeerAnswer::Probed`]. Protocol 4.
     Probe,
+    /// Asks for the receiver's counts. Answered with [`PeerAnswer::Reported`]. Protocol 5.
+    Report,
 }
 
 /// Entries for a follower's log. Without entries it is a heartbeat.
@@ -126,6 +131,8 @@ pub enum PeerAnswer {
         /// Whether it would refuse acquires and completes as a leader, for lack of disk space.
         is_full: bool,
     },
+    /// To [`PeerMessage::Report`]. Protocol 5.
+    Reported(Box<Report>),
 }
 
 /// What became of an append.
@@ -194,7 +201,8 @@ impl PeerMessage {
             | Self::SnapshotChunk(_)
             | Self::HaveYouSeen { .. }
             | Self::Tick
-            | Self::Probe => None,
+            | Self::Probe
+            | Self::Report => None,
         }
     }
 }
@@ -213,7 +221,8 @@ impl PeerAnswer {
             | Self::Seen(_)
             | Self::Failed(_)
             | Self::Ticked { .. }
-            | Self::Probed { .. } => false,
+            | Self::Probed { .. }
+            | Self::Reported(_) => false,
         }
     }
 }
@@ -284,13 +293,30 @@ mod tests {
             PeerMessage::HaveYouSeen { node_id: 3 },
             PeerMessage::Tick,
             PeerMessage::Probe,
+            PeerMessage::Report,
         ]
+    }
+
+    fn report() -> Report {
+        use tenure_api::history::{OutcomeClass, Vitals};
+        let vitals = Vitals {
+            applied_index: 1,
+            waiters: 2,
+            purge_backlog: 3,
+            log_bytes: 4,
+            snapshot_bytes: 5,
+            disk_free_bytes: Some(6),
+            tls_not_after_s: Some(7),
+        };
+        let answers = OutcomeClass::ALL.map(|class| ((class, 8), 9)).into();
+        Report { vitals, counts: Counts { answers, slow: 10 } }
     }
 
     fn answers() -> Vec<PeerAnswer> {
         let vote = || Vote::new(3, 1).into();
         let log_id = LogId { term: 2, index: 8 };
         vec![
+            PeerAnswer::Reported(Box::new(report())),
             PeerAnswer::Append(Appended::Success),
             PeerAnswer::Append(Appended::PartialSuccess(Some(log_id))),
             PeerAnswer::Append(Appended::Conflict),

@@ -32,6 +32,7 @@ use crate::leader::cluster_time::LeaderTime;
 use crate::leader::propose::Proposer;
 use crate::listeners::socket;
 use crate::membership::identity::Identity;
+use crate::observe::vitals::Reporter;
 use crate::raft::messages::{self, Append, PeerAnswer, PeerFrame, PeerMessage};
 use crate::raft::roles::HeardLeader;
 use crate::regions::probes::Measured;
@@ -53,6 +54,7 @@ pub(crate) struct PeerService {
     pub(crate) identity: Arc<Identity>,
     pub(crate) proposer: Proposer,
     pub(crate) measured: Arc<Measured>,
+    pub(crate) reporter: Arc<Reporter>,
     pub(crate) disk_full: Arc<AtomicBool>,
     /// How long a leader waits for the next answer of a stream.
     pub(crate) answer_within: Duration,
@@ -117,7 +119,8 @@ fn voted_in(message: &PeerMessage) -> Option<u64> {
         PeerMessage::PreVote(_)
         | PeerMessage::HaveYouSeen { .. }
         | PeerMessage::Tick
-        | PeerMessage::Probe => None,
+        | PeerMessage::Probe
+        | PeerMessage::Report => None,
         PeerMessage::Vote(request) => Some(request.vote.term),
         PeerMessage::Append(_)
         | PeerMessage::Stream(_)
@@ -215,6 +218,7 @@ impl PeerService {
             PeerMessage::HaveYouSeen { node_id } => {
                 PeerAnswer::Seen(self.identity.has_seen(node_id))
             }
+            PeerMessage::Report => PeerAnswer::Reported(Box::new(self.reporter.report())),
             PeerMessage::Probe => PeerAnswer::Probed {
                 first_attempts: self.measured.first_attempts(self.identity.node_id),
                 is_full: self.disk_full.load(Ordering::Relaxed),

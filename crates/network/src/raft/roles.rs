@@ -12,7 +12,7 @@ use crate::leader::cluster_time::LeaderTime;
 use crate::leader::propose::Proposer;
 use crate::leader::queue::Waiters;
 use crate::membership::identity::{self, Identity};
-use crate::upkeep::metrics::Metrics;
+use crate::observe::metrics::Metrics;
 
 /// Who leads, as far as this node knows.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]

@@ -9,9 +9,9 @@ use parking_lot::Mutex;
 use tokio::time::{Instant, sleep, timeout};
 
 use crate::local::bound::Bound;
+use crate::observe::metrics::Metrics;
 use crate::raft::messages::{PeerAnswer, PeerMessage};
 use crate::raft::send::{PeerConnection, PeerDialler};
-use crate::upkeep::metrics::Metrics;
 
 /// Pause between two probes of a member.
 const EVERY: Duration = Duration::from_secs(1);

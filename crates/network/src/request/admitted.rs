@@ -3,6 +3,7 @@
 use tenure_api::frame::Ask;
 
 use crate::leader::Deadlines;
+use crate::observe::stages::Stopwatch;
 use crate::request::budget::Reservation;
 use crate::request::origin::Origin;
 
@@ -12,6 +13,7 @@ pub(crate) struct Admitted {
     pub(crate) ask: Ask,
     pub(crate) deadlines: Deadlines,
     pub(crate) origin: Origin,
+    pub(crate) stopwatch: Stopwatch,
     /// Whether the caller was authorized, because this node led when the request arrived (K4).
     pub(crate) is_authorized: bool,
     /// For the request and a small answer.

@@ -9,11 +9,12 @@ use parking_lot::Mutex;
 use tenure_api::NodeAddress;
 use tenure_api::frame::{Ask, Reply};
 use tenure_api::greeting::{Hello, Role};
-use tenure_transport::{Connection, DialTimeouts, Dialler};
+use tenure_transport::{Connection, DialTimeouts, Dialler, Sender};
 use tokio::time::{Instant, timeout_at};
 
 use crate::leader::authorize::Authority;
 use crate::membership::identity;
+use crate::request::origin::Origin;
 use crate::request::undecided::Undecided;
 
 /// Most connections to the leader. Each carries some thousand requests, including long waits.
@@ -49,17 +50,17 @@ impl Forwarder {
         &self,
         leader: &NodeAddress,
         ask: Ask,
-        authority: Authority,
+        origin: &Origin,
         deadline: Instant,
     ) -> Result<Reply, Undecided> {
         let connection = timeout_at(deadline, self.connection(leader)).await;
         let Ok(Some(connection)) = connection else { return Err(Undecided::NotProposed) };
         let budget = deadline.saturating_duration_since(Instant::now());
-        let answered = match authority {
-            Authority::Full | Authority::Open => connection.call(ask, budget, true).await,
-            Authority::Client(client) => connection.forward(client, ask, budget).await,
+        let sender = match origin.authority {
+            Authority::Full | Authority::Open => Sender::Forwarded,
+            Authority::Client(client) => Sender::ForwardedFor(client),
         };
-        match answered {
+        match connection.call_as(sender, origin.span.map(|span| span.own), ask, budget).await {
             Ok(frame) => frame.reply.map_err(Undecided::from),
             Err(error) if error.is_sent() => Err(Undecided::Unknown),
             Err(_) => Err(Undecided::NotProposed),

@@ -117,7 +117,12 @@ impl Login {
 
     /// The origin of its requests.
     pub(crate) fn origin(&self) -> Origin {
-        Origin { reach: Reach::Cluster, authority: self.authority, from: Some(self.from) }
+        Origin {
+            reach: Reach::Cluster,
+            authority: self.authority,
+            from: Some(self.from),
+            span: None,
+        }
     }
 
     /// Whether the credential is valid by what this node has applied.

@@ -39,7 +39,12 @@ impl LostAdmin {
             let (principal, text) = Principal::draw(id, &rand::random());
             let admin = AccessChange::create(principal, NAME, Grants::of_role("admin")?, None)?;
             let ask = Ask::Command { command: Command::Access(admin), wait_ms: 0 };
-            let origin = Origin { reach: Reach::ThisNode, authority: Authority::Full, from: None };
+            let origin = Origin {
+                reach: Reach::ThisNode,
+                authority: Authority::Full,
+                from: None,
+                span: None,
+            };
             let reply = self.0.ask(ask, LIMIT, origin).await?.reply;
             if let Reply::Answer(decided) = reply
                 && matches!(decided.answer, Answer::Access(Ok(_)))

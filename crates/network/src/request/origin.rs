@@ -3,6 +3,7 @@
 use std::net::IpAddr;
 
 use crate::leader::authorize::Authority;
+use crate::observe::spans::Span;
 
 /// Where a request comes from.
 #[derive(Debug, Clone, Copy)]
@@ -11,6 +12,8 @@ pub(crate) struct Origin {
     pub(crate) authority: Authority,
     /// The address of the caller, if it is known.
     pub(crate) from: Option<IpAddr>,
+    /// Its span on this node, if it is traced.
+    pub(crate) span: Option<Span>,
 }
 
 /// How far a request may be forwarded.

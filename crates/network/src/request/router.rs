@@ -22,6 +22,8 @@ use crate::leader::{Deadlines, LeaderService, erase};
 use crate::local;
 use crate::local::bound::Bound;
 use crate::membership::changes::Members;
+use crate::observe::monitor::Monitor;
+use crate::observe::stages::Stopwatch;
 use crate::raft::roles::Roles;
 use crate::request::admitted::Admitted;
 use crate::request::budget::{Budget, Priority, Reservation, Reservations, overloaded};
@@ -32,7 +34,6 @@ use crate::request::undecided::{PAUSE, Undecided};
 use crate::request::usage::Usage;
 use crate::request::{stale, weight};
 use crate::upkeep::audit::Audit;
-use crate::upkeep::metrics::Metrics;
 
 /// Time for a replaced leader to return forwarded requests. After that it is assumed to hang.
 const HAND_BACK: Duration = Duration::from_secs(1);
@@ -45,7 +46,7 @@ pub(crate) struct Router {
     pub(crate) members: Members,
     pub(crate) forwarder: Forwarder,
     pub(crate) roles: watch::Receiver<Roles>,
-    pub(crate) metrics: Arc<Metrics>,
+    pub(crate) monitor: Monitor,
     pub(crate) audit: Audit,
     pub(crate) request_timeout: Duration,
     /// Cancelled when the node stops, before it transfers leadership.
@@ -80,7 +81,7 @@ impl Router {
         budget: Duration,
         origin: Origin,
     ) -> Result<Admitted, Refusal> {
-        let is_authorized = self.serves();
+        let (arrived, is_authorized) = (Instant::now(), self.serves());
         let allowed = || match is_authorized {
             true => self.leader.authorize(&ask, origin.authority),
             // The leader decides.
@@ -90,17 +91,24 @@ impl Router {
             self.check_rate(&ask, &origin)?;
             self.budget.requests.try_take(weight::request(&ask), weight::priority(&ask))
         });
-        let deadlines = Deadlines::new(wait_ms(&ask), budget, self.request_timeout);
+        let deadlines = Deadlines::new(arrived, wait_ms(&ask), budget, self.request_timeout);
+        let stopwatch = Stopwatch::since(arrived);
         match reservation {
             Ok(reservation) => {
                 let has_run = false;
-                Ok(Admitted { ask, deadlines, origin, is_authorized, reservation, has_run })
+                Ok(Admitted {
+                    ask,
+                    deadlines,
+                    origin,
+                    stopwatch,
+                    is_authorized,
+                    reservation,
+                    has_run,
+                })
             }
             Err(refusal) => {
-                if origin.reach != Reach::Forwarded {
-                    self.metrics.answered(&ask, Err(&refusal));
-                    self.audit.answered(&ask, &origin, Err(&refusal));
-                }
+                self.monitor.answered(&ask, &origin, &stopwatch, Err(&refusal));
+                self.audit.answered(&ask, &origin, Err(&refusal));
                 Err(refusal)
             }
         }
@@ -134,14 +142,9 @@ impl Router {
     pub(crate) async fn run(&self, admitted: Admitted) -> Result<Answered, Refusal> {
         let Admitted { ask, origin, .. } = &admitted;
         let answered = self.answer_within_budget(&admitted).await.map_err(with_seeded_error);
-        if origin.reach != Reach::Forwarded {
-            let reply = answered.as_ref().map(|(reply, ..)| reply);
-            self.metrics.answered(ask, reply);
-            self.audit.answered(ask, origin, reply);
-            if let Ok((_, via, _)) = &answered {
-                self.metrics.answered_via(*via);
-            }
-        }
+        let answer = answered.as_ref().map(|(reply, via, _)| (reply, *via));
+        self.monitor.answered(ask, origin, &admitted.stopwatch, answer);
+        self.audit.answered(ask, origin, answer.map(|(reply, _)| reply));
         let (reply, via, reservation) = answered?;
         Ok(Answered { reply, via, reservations: [admitted.reservation, reservation] })
     }
@@ -298,7 +301,8 @@ impl Router {
         let asked = Admitted {
             ask: Ask::Grants,
             deadlines: Deadlines { wait: None, answer: deadline },
-            origin: Origin { reach: Reach::Cluster, authority, from: None },
+            origin: Origin { reach: Reach::Cluster, authority, from: None, span: None },
+            stopwatch: Stopwatch::since(Instant::now()),
             is_authorized: false,
             reservation: Reservation::default(),
             has_run: false,
@@ -326,14 +330,14 @@ impl Router {
     /// no record gets older. Only the leader can move the clock. So it answers if there is one.
     /// Without it, an open node lists what it has. Callers see only the scopes that they may list.
     async fn list_records(&self, admitted: &Admitted, records: &Records) -> Result<Reply, Refusal> {
-        let Admitted { ask, deadlines, origin, .. } = admitted;
+        let Admitted { deadlines, origin, .. } = admitted;
         let left = deadlines.answer.saturating_duration_since(Instant::now());
         let soon = Deadlines { answer: deadlines.answer - left / 2, ..*deadlines };
         if self.serves() {
             self.leader.refresh_clock(soon.answer).await;
         } else if origin.reach == Reach::Cluster
             && let Some(leader) = self.other_leader()
-            && let Ok(reply) = self.forward(&leader, ask, soon, origin.authority).await
+            && let Ok(reply) = self.forward(&leader, admitted, soon).await
         {
             return Ok(reply);
         }
@@ -356,7 +360,7 @@ impl Router {
                 other @ Some(_) if origin.reach != Reach::Cluster => {
                     return Err(Refusal::NotLeader { leader: other });
                 }
-                Some(leader) => self.forward(&leader, ask, *deadlines, origin.authority).await,
+                Some(leader) => self.forward(&leader, admitted, *deadlines).await,
                 None => Err(Undecided::NotProposed),
             };
             match asked {
@@ -386,16 +390,16 @@ impl Router {
             let erased = erase::run(&self.leader, &self.members, request, deadlines.answer);
             return Box::pin(erased).await;
         }
-        self.leader.answer(ask, *deadlines, origin.authority).await
+        self.leader.answer(ask, *deadlines, origin.authority, &admitted.stopwatch).await
     }
 
     async fn forward(
         &self,
         leader: &NodeAddress,
-        ask: &Ask,
+        admitted: &Admitted,
         deadlines: Deadlines,
-        authority: Authority,
     ) -> Result<Reply, Undecided> {
+        let Admitted { ask, origin, stopwatch, .. } = admitted;
         // An older leader could not decode the command. But this node's cluster version may be out
         // of date. So if the leader's build knows the command, the leader decides whether the
         // cluster allows it.
@@ -406,14 +410,16 @@ impl Router {
                 return Err(refused);
             }
         }
-        self.metrics.forwarded.inc();
+        self.monitor.metrics.forwarded.inc();
+        // Only the leader knows whether the request has to wait.
+        stopwatch.waits_until(deadlines.wait);
         let ask = with_remaining_wait(ask.clone(), deadlines.wait);
         let mut deadline = deadlines.answer;
         if seeded(SeededBug::RetryAppliedTwice) {
             deadline = deadline.min(Instant::now() + 10 * PAUSE);
         }
         tokio::select! {
-            answered = self.forwarder.forward(leader, ask, authority, deadline) => answered,
+            answered = self.forwarder.forward(leader, ask, origin, deadline) => answered,
             // Only requests with a wait need this. All others end soon.
             () = self.replaced(leader), if deadlines.wait.is_some() => Err(Undecided::Unknown),
             () = self.stopping.cancelled(), if deadlines.wait.is_some() => Err(Undecided::Unknown),

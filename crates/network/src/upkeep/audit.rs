@@ -28,8 +28,8 @@ use tokio::time::Instant;
 
 use crate::leader::authorize::Authority;
 use crate::leader::cluster_time::LeaderTime;
+use crate::observe::names::{ask_name, command_name};
 use crate::request::origin::{Origin, Reach};
-use crate::upkeep::metrics::{ask_name, command_name};
 
 /// A3: most refusals that are noted at once.
 const BURST: u32 = 1000;
@@ -70,6 +70,9 @@ pub struct AuditEvent {
     pub index: Option<u64>,
     /// How many refusals were left out since the event before, because there were too many.
     pub left_out: u64,
+    /// Why an operator has ended a lease, in the operator's words.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub reason: Option<String>,
 }
 
 /// What became of a request.
@@ -121,6 +124,35 @@ impl Refusals {
 /// The end of a request: the log index of a change, or the refusal.
 type End<'a> = Result<Option<u64>, &'a Refusal>;
 
+/// The fields of an [`AuditEvent`] that say how the request has ended.
+#[derive(Clone, Copy)]
+struct Verdict {
+    outcome: AuditOutcome,
+    why: Option<&'static str>,
+    index: Option<u64>,
+}
+
+impl Verdict {
+    fn of(end: End<'_>) -> Self {
+        let outcome = match end {
+            Ok(_) => AuditOutcome::Granted,
+            Err(Refusal::OutcomeUnknown) => AuditOutcome::Unknown,
+            Err(_) => AuditOutcome::Refused,
+        };
+        let why = end.err().map(|refusal| refusal.code().row().code);
+        Self { outcome, why, index: end.ok().flatten() }
+    }
+
+    fn of_reply(reply: Result<&Reply, &Refusal>) -> Self {
+        match reply {
+            Ok(Reply::Answer(decided)) if is_refused(&decided.answer) => {
+                Self { outcome: AuditOutcome::Refused, why: None, index: None }
+            }
+            Ok(_) | Err(_) => Self::of(reply.map(index)),
+        }
+    }
+}
+
 impl Audit {
     /// Notes an answered request, if it belongs into the audit (A1).
     pub(crate) fn answered(&self, ask: &Ask, origin: &Origin, reply: Result<&Reply, &Refusal>) {
@@ -139,20 +171,7 @@ impl Audit {
             return;
         }
         if is_change(ask) || reply.is_err_and(is_denied) {
-            let end = reply.map(index);
-            match reply {
-                Ok(Reply::Answer(decided)) if is_refused(&decided.answer) => {
-                    self.push(
-                        origin,
-                        ask_name(ask),
-                        self.on(ask),
-                        AuditOutcome::Refused,
-                        None,
-                        None,
-                    );
-                }
-                Ok(_) | Err(_) => self.note(origin, ask_name(ask), self.on(ask), end),
-            }
+            self.push(origin, ask_name(ask), self.on(ask), Verdict::of_reply(reply), None);
         }
     }
 
@@ -171,15 +190,22 @@ impl Audit {
         on: Option<String>,
         end: End<'_>,
     ) {
-        match end {
-            Ok(index) => self.push(origin, what, on, AuditOutcome::Granted, None, index),
-            Err(refusal) => {
-                let is_unknown = *refusal == Refusal::OutcomeUnknown;
-                let outcome =
-                    if is_unknown { AuditOutcome::Unknown } else { AuditOutcome::Refused };
-                self.push(origin, what, on, outcome, Some(refusal.code().row().code), None);
-            }
-        }
+        self.push(origin, what, on, Verdict::of(end), None);
+    }
+
+    /// Notes that an operator has ended a lease, or tried to. The node's log has it, too, so that the
+    /// reason is kept on a node without an audit.
+    pub(crate) fn forced(
+        &self,
+        origin: &Origin,
+        what: &'static str,
+        name: &Name,
+        reason: String,
+        reply: Result<&Reply, &Refusal>,
+    ) {
+        let (record, verdict) = (self.log_name(name), Verdict::of_reply(reply));
+        tracing::info!(record, outcome = ?verdict.outcome, reason, "{what}");
+        self.push(origin, what, Some(record), verdict, Some(reason));
     }
 
     fn push(
@@ -187,10 +213,10 @@ impl Audit {
         origin: &Origin,
         what: &'static str,
         on: Option<String>,
-        outcome: AuditOutcome,
-        why: Option<&'static str>,
-        index: Option<u64>,
+        verdict: Verdict,
+        reason: Option<String>,
     ) {
+        let Verdict { outcome, why, index } = verdict;
         let Some(log) = &self.log else { return };
         let (is_known, operates) = self.standing(origin.authority);
         let is_granted = outcome == AuditOutcome::Granted;
@@ -215,6 +241,7 @@ impl Audit {
             why,
             index,
             left_out,
+            reason,
         });
     }
 
@@ -286,7 +313,13 @@ fn is_denied(refusal: &Refusal) -> bool {
 
 /// Whether an operator's change was refused by the log.
 fn is_refused(answer: &Answer) -> bool {
-    matches!(answer, Answer::Access(Err(_)) | Answer::Quota(QuotaDone::Absent | QuotaDone::Full))
+    matches!(
+        answer,
+        Answer::Access(Err(_))
+            | Answer::Quota(QuotaDone::Absent | QuotaDone::Full)
+            | Answer::LeaseLost(_)
+            | Answer::TooLate
+    )
 }
 
 /// Whether a request is an operator's change.

@@ -93,7 +93,8 @@ impl Backups {
         // COMPLETE one this node could answer by itself, from its old state.
         let name = Name::new("any", &uuid::Uuid::now_v7().to_string())?;
         let read = Ask::Get { name, consistency: Consistency::Linearizable };
-        let origin = Origin { reach: Reach::Cluster, authority: Authority::Full, from: None };
+        let origin =
+            Origin { reach: Reach::Cluster, authority: Authority::Full, from: None, span: None };
         let committed = match self.router.ask(read, CATCH_UP, origin).await.map(|it| it.reply) {
             Ok(Reply::Record { at, .. }) => Some(at.index),
             Ok(_) | Err(_) => self.log.committed_index(),

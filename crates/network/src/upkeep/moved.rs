@@ -54,7 +54,8 @@ pub(crate) async fn announce(app: &App) {
 async fn tell(app: &App, this: &NodeAddress, members: &StoredMembership) -> Result<(), String> {
     let change = Change::Add(this.clone());
     if app.router.serves() {
-        let origin = Origin { reach: Reach::ThisNode, authority: Authority::Full, from: None };
+        let origin =
+            Origin { reach: Reach::ThisNode, authority: Authority::Full, from: None, span: None };
         let asked = app.router.ask(Ask::Change(change), LIMIT, origin).await;
         return asked.map(|_| ()).map_err(|refusal| refusal.to_string());
     }

@@ -152,6 +152,19 @@ impl Client {
         body: Option<String>,
         limit: Duration,
     ) -> Result<Answer, HttpError> {
+        let body = ("application/json", body.unwrap_or_default().into());
+        self.request_with(address, method, path, body, limit).await
+    }
+
+    /// As [`Client::request`], with a body of any media type.
+    pub(crate) async fn request_with(
+        &self,
+        address: &str,
+        method: Method,
+        path: &str,
+        body: (&str, Bytes),
+        limit: Duration,
+    ) -> Result<Answer, HttpError> {
         let address = host_port(address);
         let socket = self.connect(address, limit).await?;
         match timeout(limit, self.exchange(address, socket, method, path, body)).await {
@@ -166,18 +179,18 @@ impl Client {
         socket: TokioIo<Socket>,
         method: Method,
         path: &str,
-        body: Option<String>,
+        (media_type, body): (&str, Bytes),
     ) -> Result<Answer, HttpError> {
         let mut request = Request::builder()
             .method(method)
             .uri(path)
             .header(HOST, address)
             .header(CONNECTION, "close")
-            .header(CONTENT_TYPE, "application/json");
+            .header(CONTENT_TYPE, media_type);
         if let Some(credential) = &self.credential {
             request = request.header(AUTHORIZATION, credential);
         }
-        let body = Full::new(Bytes::from(body.unwrap_or_default()));
+        let body = Full::new(body);
         let request = request.body(body).map_err(|source| HttpError::Body {
             address: address.to_owned(),
             source: source.into(),

@@ -22,6 +22,7 @@ mod replace;
 mod restore;
 mod run;
 mod test;
+mod top;
 
 use std::future::Future;
 use std::path::PathBuf;
@@ -139,6 +140,12 @@ enum Command {
 
     /// Show or change the members of the cluster
     Cluster(cluster::Args),
+    /// Watch the cluster live: members, throughput and latency by outcome, elections
+    ///
+    /// Without a terminal it prints one screen, and with -o json the samples of the last 15 minutes.
+    /// Each node shows the same in a browser, at /console/.
+    #[command(after_help = "Example:\n  tenure top --endpoints 127.0.0.1:7601")]
+    Top(nodes::Nodes),
     /// Create, list, revoke or rotate credentials
     Credential(credential::Args),
     /// Set, list or remove quotas: how many records a scope may have, and how many new ones a second
@@ -223,6 +230,7 @@ impl Cli {
             Command::Watch(job) => block_on(Threads::One, watch(job)),
             Command::Become(job) => Ok(become_command(&job)),
             Command::Cluster(args) => block_on(Threads::One, args.run(format)),
+            Command::Top(nodes) => block_on(Threads::One, top::run(nodes, format)),
             Command::Credential(args) => block_on(Threads::One, args.run(format)),
             Command::Quota(args) => block_on(Threads::One, args.run(format)),
             Command::AdminCredential(args) => args.run(),

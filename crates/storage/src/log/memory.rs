@@ -209,15 +209,19 @@ impl Memory {
         while self.pending.front().is_some_and(|pending| pending.sequence <= sequence) {
             self.pending.pop_front();
         }
-        // After a truncation a later append may have lower indexes than an earlier one.
-        let pending = self.pending.iter().map(|pending| pending.first).min();
-        let keep_from = pending.unwrap_or(u64::MAX);
+        let keep_from = self.first_pending();
         while self.tail.len() > CACHED_ENTRIES || self.tail_bytes > CACHED_BYTES {
             match self.tail.front() {
                 Some(front) if front.entry.index() < keep_from => self.pop_front(),
                 _ => return,
             }
         }
+    }
+
+    /// All entries before this index are durable.
+    pub(super) fn first_pending(&self) -> u64 {
+        // After a truncation a later append may have lower indexes than an earlier one.
+        self.pending.iter().map(|pending| pending.first).min().unwrap_or(u64::MAX)
     }
 
     fn pop_front(&mut self) {

@@ -141,8 +141,11 @@ fn finish(shared: &Shared, group: Vec<Write>, written: &io::Result<()>) {
         Err(error) => Err(io::Error::new(error.kind(), error.to_string())),
     };
     if let (Ok(()), Some(last)) = (written, group.last()) {
+        let mut memory = shared.memory.write();
+        memory.mark_durable(last.sequence);
+        shared.times.passed(memory.first_pending(), |times| &mut times.synced);
+        drop(memory);
         shared.durable.send_replace(last.sequence);
-        shared.memory.write().mark_durable(last.sequence);
     }
     for write in group {
         match write.done {

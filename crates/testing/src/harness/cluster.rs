@@ -10,7 +10,7 @@ use tenure_api::frame::Change;
 use tenure_api::greeting::Secret;
 use tenure_api::{NodeAddress, NodeRole};
 use tenure_client::Client;
-use tenure_network::{Admission, Config, Node, Setup, StartError};
+use tenure_network::{Admission, Config, Node, Setup, StartError, Tracing};
 use tenure_state_machine::placement::Region;
 use tenure_state_machine::{ClusterVersion, Versions};
 use tenure_storage::{Disk, Member, SimulatedDisk, Storage, open_as};
@@ -46,6 +46,8 @@ pub struct Options {
     pub cluster_id: String,
     /// Whether each node has a thread of its own. Such a node can be paused.
     pub own_threads: bool,
+    /// How all nodes trace, if they do.
+    pub tracing: Option<Tracing>,
 }
 
 impl Default for Options {
@@ -55,6 +57,7 @@ impl Default for Options {
             election_min: Duration::from_millis(250),
             election_max: Duration::from_millis(500),
             purge_interval: Duration::from_millis(50),
+            history: true,
             ..Config::default()
         };
         Self {
@@ -65,6 +68,7 @@ impl Default for Options {
             max_version: ClusterVersion::NEWEST,
             cluster_id: "test".to_owned(),
             own_threads: false,
+            tracing: None,
             secured: false,
         }
     }
@@ -230,7 +234,8 @@ impl Cluster {
             http: Some(Box::new(http)),
             admission,
             audit: Some(self.audit.clone()),
-            dropped_log_lines: Default::default(),
+            process: None,
+            tracing: self.options.tracing.clone(),
             security: self.ca.as_ref().map(Ca::node).unwrap_or_default(),
         };
         let node = Box::pin(Node::start(setup)).await?;

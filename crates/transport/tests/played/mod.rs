@@ -207,6 +207,7 @@ async fn serve(socket: Socket, welcome: Welcome, seen: UnboundedSender<Seen>) {
                     Seen::Request(request, line.clone())
                 }
                 ClientFrame::Cancel { id } => Seen::Cancel(id),
+                ClientFrame::Trace { .. } => continue,
             };
             let _ = seen.send(item);
         }

@@ -1,0 +1,54 @@
+// Calls the HTTP API of the node that has served the page.
+
+const CREDENTIAL = "tenure.credential";
+
+export const isLoggedIn = () => sessionStorage.getItem(CREDENTIAL) !== null;
+export const logIn = (credential) => sessionStorage.setItem(CREDENTIAL, credential);
+export const logOut = () => sessionStorage.removeItem(CREDENTIAL);
+
+/** A refusal of the node, or the lack of an answer. */
+class Problem extends Error {
+  constructor({ code, detail, outcome, verb }) {
+    super(code === "permission_denied" ? `This credential lacks the grant “${verb}”.` : detail);
+    this.code = code;
+    /** Whether it is certain that nothing was changed. */
+    this.isRefused = outcome === "refused";
+  }
+}
+
+/** Returns the body of the answer, or throws a Problem. */
+export async function call(method, path, body) {
+  const headers = isLoggedIn() ? { authorization: `Bearer ${sessionStorage.getItem(CREDENTIAL)}` } : {};
+  const signal = AbortSignal.timeout(method === "GET" ? 5e3 : 300e3);
+  const request = { method, headers, signal, cache: "no-store", body: JSON.stringify(body) };
+  let response, answer;
+  try {
+    response = await fetch(`../v1/${path}`, request);
+    answer = await response.json();
+  } catch {
+    throw new Problem({ code: "no_answer", detail: "This node does not answer." });
+  }
+  if (response.ok) return answer;
+  if (response.status === 401) dispatchEvent(new Event("unauthenticated"));
+  throw new Problem(answer);
+}
+
+/** A read for a page. It throws once the operator has left that page, so no late answer is shown. */
+export async function get(path, query, signal) {
+  const answer = await call("GET", `${path}?${new URLSearchParams(query)}`);
+  signal.throwIfAborted();
+  return answer;
+}
+
+/** A browser takes these parts out of a path, however they are encoded. */
+export const fitsPath = (text) => text !== "." && text !== "..";
+
+export const keysPath = (scope) => `scopes/${encodeURIComponent(scope)}/keys`;
+
+/** Runs `work` until `signal`, while the tab is visible. It may return its next pause, in ms. */
+export async function repeat(signal, work) {
+  while (!signal.aborted) {
+    const pause = document.hidden ? undefined : await work();
+    await new Promise((resolve) => setTimeout(resolve, pause ?? 1000));
+  }
+}

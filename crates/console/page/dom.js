@@ -1,0 +1,32 @@
+// Makes elements. A string always becomes a text node, never markup (Y1).
+
+export const byId = (id) => document.getElementById(id);
+
+function filled(element, attributes, children) {
+  for (const [name, value] of Object.entries(attributes)) element.setAttribute(name, value);
+  element.append(...children);
+  return element;
+}
+
+export const html = (tag, attributes, ...children) => filled(document.createElement(tag), attributes, children);
+
+export const svg = (tag, attributes, ...children) =>
+  filled(document.createElementNS("http://www.w3.org/2000/svg", tag), attributes, children);
+
+export const row = (cells) => html("tr", {}, ...cells.map((cell) => html("td", {}, ...[cell ?? "–"].flat())));
+
+export const fact = ([name, value]) => html("div", {}, html("dt", {}, name), html("dd", {}, value ?? "–"));
+
+export const bad = (text) => html("span", { class: "bad" }, text);
+
+/** Gives `parent` these children. What has not changed stays, and so do the focus and a selection. */
+export function update(parent, children) {
+  children.forEach((child, place) => {
+    const node = child instanceof Node ? child : new Text(child);
+    const old = parent.childNodes[place];
+    if (old === undefined) parent.append(node);
+    else if (old.cloneNode().isEqualNode(node.cloneNode())) update(old, [...node.childNodes]);
+    else old.replaceWith(node);
+  });
+  while (parent.childNodes.length > children.length) parent.lastChild.remove();
+}

@@ -1,0 +1,26 @@
+// Numbers for people.
+
+const short = new Intl.NumberFormat("en", { maximumSignificantDigits: 3, useGrouping: false });
+const compact = new Intl.NumberFormat("en", { notation: "compact", maximumSignificantDigits: 3 });
+
+export const count = (number) => compact.format(number);
+
+function scaled(number, step, [unit, ...larger]) {
+  const fits = number < 1000 || larger.length === 0;
+  return fits ? `${short.format(number)} ${unit}` : scaled(number / step, step, larger);
+}
+
+export const size = (bytes) => scaled(bytes, 1024, ["B", "KiB", "MiB", "GiB", "TiB"]);
+
+export const latency = (us) => scaled(us, 1000, ["µs", "ms", "s"]);
+
+/** Milliseconds in their two largest units. */
+export function duration(ms) {
+  const whole = (unit) => Math.floor(Math.max(ms, 0) / unit);
+  const [days, hours, minutes, seconds] = [86400e3, 3600e3, 60e3, 1e3].map(whole);
+  if (days > 0) return `${days} d ${hours % 24} h`;
+  if (hours > 0) return `${hours} h ${minutes % 60} min`;
+  return minutes > 0 ? `${minutes} min ${seconds % 60} s` : `${seconds} s`;
+}
+
+export const words = (name) => name.replaceAll("_", " ");

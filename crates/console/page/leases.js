@@ -1,0 +1,53 @@
+// Counts the leases in progress by their age. For that the leader has to read every record.
+
+import { get, repeat } from "./api.js";
+import { bad, byId, row, update } from "./dom.js";
+
+const AGES = [["under 10 s", 10e3], ["under 1 min", 60e3], ["under 10 min", 600e3], ["under 1 h", 3600e3], ["older", Infinity]];
+/** The page counts again after so many times as long as a count takes. That bounds its cost. */
+const REST = 2000;
+
+export function countLeases(signal) {
+  const [note, button] = [byId("ages-note"), byId("count-leases")];
+  const count = async (pages) => {
+    const ages = AGES.map(([name, below]) => ({ name, below, all: 0, over: 0 }));
+    const query = { state: "in_progress", page_size: 1000, page_token: "" };
+    button.disabled = true;
+    try {
+      for (let read = 1; query.page_token !== null && read <= pages; read++) {
+        const page = await get("records", query, signal);
+        for (const record of page.records) {
+          const age = ages.find(({ below }) => page.at.now_ms - record.acquired_ms < below);
+          age.all++;
+          if (record.lease_left_ms === 0) age.over++;
+        }
+        query.page_token = page.next_page_token;
+        draw(ages);
+        note.textContent = `Counting: page ${read}…`;
+      }
+      const time = new Date().toTimeString().slice(0, 8);
+      const isAll = query.page_token === null;
+      note.textContent = isAll ? `As of ${time}, in the scopes that you may list.` : "Only the first records are counted. Counting all adds load on the leader.";
+      button.textContent = isAll ? "Count again" : "Count all";
+    } catch (problem) {
+      if (!signal.aborted) note.textContent = `Not counted. ${problem.message}`;
+    }
+    button.disabled = false;
+  };
+  // A count of all is not replaced by one of the first page.
+  const asked = new AbortController();
+  button.onclick = () => {
+    asked.abort();
+    count(Infinity);
+  };
+  draw(AGES.map(([name]) => ({ name })));
+  repeat(AbortSignal.any([signal, asked.signal]), async () => {
+    const started = performance.now();
+    await count(1);
+    return Math.min(Math.max((performance.now() - started) * REST, 10e3), 300e3);
+  });
+}
+
+function draw(ages) {
+  update(byId("ages"), ages.map(({ name, all, over }) => row([name, all, over > 0 ? bad(over) : over])));
+}

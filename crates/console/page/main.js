@@ -1,0 +1,92 @@
+// Chooses the page by the address, and keeps the line about the state of the cluster.
+
+import { get, isLoggedIn, logIn, logOut, repeat } from "./api.js";
+import { byId, html, update } from "./dom.js";
+import { countLeases } from "./leases.js";
+import { consoleOf, health } from "./members.js";
+import { drawOverview } from "./overview.js";
+import { openRecord } from "./record.js";
+import { openSearch } from "./search.js";
+
+const PAGES = new Map([["overview", countLeases], ["search", openSearch], ["record", openRecord]]);
+const SAMPLES = 15 * 60;
+const POLL_MS = 2000;
+
+/** Ends the requests of the page that is shown. */
+let visit = new AbortController();
+const seen = { cluster: undefined, history: { unix_ms: Date.now(), members: {}, samples: [] } };
+
+function show(name) {
+  visit.abort();
+  visit = new AbortController();
+  byId("confirm").close();
+  for (const page of document.querySelectorAll(".page")) page.hidden = page.id !== `${name}-page`;
+  for (const link of document.querySelectorAll("nav a")) link.ariaCurrent = link.hash === `#${name}`;
+  byId("log-out").hidden = !isLoggedIn();
+  document.querySelector(`#${name}-page h1`).focus({ preventScroll: true });
+  return visit.signal;
+}
+
+function route() {
+  const [wanted, query] = location.hash.slice(1).split("?");
+  const name = PAGES.has(wanted) ? wanted : "overview";
+  const signal = show(name);
+  drawOverview(seen);
+  repeat(signal, () => watchCluster(signal));
+  PAGES.get(name)(signal, new URLSearchParams(query));
+}
+
+function say(level, ...text) {
+  byId("state").dataset.level = level;
+  update(byId("state"), text);
+}
+
+async function watchCluster(signal) {
+  try {
+    const { samples } = seen.history;
+    const cluster = await get("cluster", {}, signal);
+    const news = await get("cluster/history", { after_ms: samples.at(-1)?.unix_ms ?? 0 }, signal);
+    // After a restart, the node's clock may be behind the samples from before.
+    const kept = samples.filter((sample) => sample.unix_ms <= news.unix_ms);
+    seen.history = { ...news, samples: [...kept, ...news.samples].slice(-SAMPLES) };
+    seen.cluster = cluster;
+    const [level, text] = health(seen);
+    if (cluster.insecure) say("bad", `INSECURE: open to all. ${text}`);
+    else say(level, text);
+    drawOverview(seen);
+  } catch (problem) {
+    if (signal.aborted) return 0;
+    if (problem.code === "permission_denied") {
+      say("warn", `The cluster is not shown. ${problem.message}`);
+      // Each refusal is a line in the audit.
+      return 3600e3;
+    }
+    const others = seen.cluster?.members.filter(({ id }) => id !== seen.cluster.id) ?? [];
+    const links = others.map((member) => html("a", { href: consoleOf(member) }, `Open node ${member.id}`));
+    say("bad", `${problem.message} The figures are out of date.`, ...links);
+  }
+  return POLL_MS;
+}
+
+addEventListener("unauthenticated", () => {
+  if (!byId("login-page").hidden) return;
+  say("warn", isLoggedIn() ? "This credential is wrong, expired or revoked." : "This cluster needs a credential.");
+  logOut();
+  show("login");
+  byId("login").credential.focus();
+});
+
+byId("login").onsubmit = (event) => {
+  event.preventDefault();
+  logIn(event.target.credential.value.trim());
+  // Nothing stays on the page that an earlier credential has read.
+  location.reload();
+};
+byId("log-out").onclick = () => {
+  logOut();
+  location.reload();
+};
+byId("window").onchange = () => drawOverview(seen);
+addEventListener("resize", () => drawOverview(seen));
+addEventListener("hashchange", route);
+route();

@@ -1,0 +1,87 @@
+// The members, their health, and what an operator can do with one.
+
+import { call } from "./api.js";
+import { confirm } from "./confirm.js";
+import { bad, byId, html, row, update } from "./dom.js";
+import { count, size } from "./format.js";
+
+const SILENT_MS = 3000;
+
+const ACTIONS = {
+  "Make leader": (id) => ({
+    title: `Make node ${id} the leader?`,
+    effect: "Requests pause for a moment. No lease is lost. A preferred region may take leadership back.",
+    change: () => call("POST", "cluster/transfer", { to: id }),
+  }),
+  Promote: (id) => ({
+    title: `Give node ${id} a vote?`,
+    effect: "It then counts for the majority. This is refused until the node has caught up.",
+    change: () => call("POST", `cluster/members/${id}/promote`),
+  }),
+  Snapshot: (id) => ({
+    title: `Take a snapshot on node ${id}?`,
+    effect: "The node reads all its records once. Requests go on, and may be slower meanwhile.",
+    change: () => call("POST", "cluster/snapshot"),
+  }),
+  Remove: (id) => ({
+    title: `Remove node ${id} for good?`,
+    effect: "The node stops, and its id can never be used again. With fewer voters, the cluster may survive fewer failures.",
+    change: () => call("DELETE", `cluster/members/${id}`),
+  }),
+};
+
+byId("members").onclick = ({ target }) => {
+  if (target.dataset.node) confirm(ACTIONS[target.textContent](Number(target.dataset.node)));
+};
+
+export const consoleOf = (member) => `${location.protocol}//${member.http}/console/`;
+
+/** A member of an older build sends no reports. Then only Raft's own messages say that it lives. */
+const isSilent = (member, history) => !history.members[member.id] && (member.silent_ms ?? Infinity) >= SILENT_MS;
+
+/** The level and the text of the line at the top. */
+export function health({ cluster, history }) {
+  if (cluster.leader === null) {
+    return ["bad", `No leader: node ${cluster.id} hears none. Nothing can be acquired until a majority of the voters reach each other.`];
+  }
+  const leads = `Node ${cluster.leader.id} leads.`;
+  if (history.samples.length < 2) return ["warn", `${leads} This node has just started.`];
+  const silent = cluster.members.filter((member) => isSilent(member, history));
+  if (silent.length === 0) return ["good", `${leads} All members answer.`];
+  const voters = (members) => members.filter(({ role }) => role !== "learner").length;
+  const spare = Math.floor((voters(cluster.members) - 1) / 2) - voters(silent);
+  const missing = `No answer from node ${silent.map(({ id }) => id).join(", ")}.`;
+  if (spare < 0) return ["bad", `No majority. ${missing} Nothing can be acquired without one.`];
+  return ["warn", `${leads} ${missing}${spare === 0 ? " One more failure stops all writes." : ""}`];
+}
+
+function certificate(end_s, now_ms) {
+  const days = Math.floor((end_s - now_ms / 1000) / 86400);
+  return days < 30 ? bad(days < 0 ? "expired" : `${days} days`) : `${days} days`;
+}
+
+function buttons({ id, role }, isThisNode) {
+  const names = [{ voter: "Make leader", learner: "Promote" }[role], isThisNode && "Snapshot", "Remove"];
+  const button = (name) => html("button", { "data-node": id, "aria-label": `${name}: node ${id}` }, name);
+  return names.filter(Boolean).map(button);
+}
+
+export function drawMembers({ cluster, history }) {
+  const ahead = Math.max(...Object.values(history.members).map((vitals) => vitals.applied_index));
+  const byRegion = (a, b) => (a.region ?? "").localeCompare(b.region ?? "") || a.id - b.id;
+  const rows = cluster.members.toSorted(byRegion).map((member) => {
+    const [vitals, isThisNode] = [history.members[member.id], member.id === cluster.id];
+    const sizes = [vitals?.disk_free_bytes, vitals?.log_bytes, vitals?.snapshot_bytes];
+    return row([
+      member.region,
+      isThisNode ? `${member.id} (this)` : html("a", { href: consoleOf(member), title: member.http }, `node ${member.id}`),
+      member.role,
+      isSilent(member, history) ? bad("silent") : vitals && count(ahead - vitals.applied_index),
+      ...sizes.map((bytes) => (Number.isFinite(bytes) ? size(bytes) : null)),
+      member.version?.build,
+      vitals?.tls_not_after_s && certificate(vitals.tls_not_after_s, history.unix_ms),
+      buttons(member, isThisNode),
+    ]);
+  });
+  update(byId("members"), rows);
+}

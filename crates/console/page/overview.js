@@ -1,0 +1,43 @@
+// The first page: the figures of the cluster.
+
+import { bad, byId, fact, html, row, update } from "./dom.js";
+import { count, latency, words } from "./format.js";
+import { drawMembers } from "./members.js";
+import { plot } from "./plot.js";
+
+const CLASSES = ["acquired", "completed", "replay", "in_progress", "stolen", "lease_lost", "unavailable", "other"];
+
+const answers = (sample, name) => sample.outcomes[name]?.count ?? 0;
+const rate = (sample, name) => (answers(sample, name) * 1000) / sample.length_ms;
+const p99 = (sample, name) => sample.outcomes[name]?.p99_us;
+
+/** Without a cluster it draws the same boxes, empty. */
+export function drawOverview({ cluster, history }) {
+  if (byId("overview-page").hidden) return;
+  const [to, from] = [history.unix_ms, history.unix_ms - byId("window").value * 60e3];
+  const samples = history.samples.filter((sample) => sample.unix_ms > from);
+  const last = samples.at(-1);
+  const total = (name) => samples.reduce((sum, sample) => sum + answers(sample, name), 0);
+  const tiles = {
+    Leader: cluster && (cluster.leader ? `node ${cluster.leader.id}` : bad("none")),
+    Term: cluster?.term,
+    Steals: last && count(total("stolen")),
+    "Lost leases": last && count(total("lease_lost")),
+    Waiters: last && count(last.waiters),
+    "Purge backlog": last && count(last.purge_backlog),
+  };
+  update(byId("tiles"), Object.entries(tiles).map(fact));
+
+  const shown = { samples, from, to, names: CLASSES.filter(total) };
+  plot(byId("throughput"), { ...shown, value: rate, format: count });
+  plot(byId("latency"), { ...shown, value: p99, format: latency });
+  const outcomes = CLASSES.map((name) => {
+    const now = last?.outcomes[name];
+    const key = html("span", { class: `key ${name}` }, words(name));
+    return row([key, last && count(total(name)), now && count(Math.round(rate(last, name))), now && latency(now.p50_us), now && latency(now.p99_us)]);
+  });
+  update(byId("outcomes"), outcomes);
+  if (cluster === undefined) return;
+  update(byId("cluster-id"), [cluster.cluster_id.slice(0, 16)]);
+  drawMembers({ cluster, history });
+}

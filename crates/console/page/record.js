@@ -1,0 +1,120 @@
+// The page of one record.
+
+import { call, fitsPath, get, keysPath, repeat } from "./api.js";
+import { confirm } from "./confirm.js";
+import { bad, byId, fact, row, update } from "./dom.js";
+import { duration, size, words } from "./format.js";
+
+const PREVIEW_BYTES = 16 * 1024;
+/** The ttl of a record under the steal policy "manual". */
+const NEVER = Number.MAX_SAFE_INTEGER;
+
+const ENDS = [
+  ["force-release", "force_release", "Release by force", "The next caller runs the action as if it had never begun, and the holder’s result is refused."],
+  ["hand-over", "hand_over", "Hand over", "The next caller takes the record over, and is told that the action may have run. The holder’s result is refused."],
+];
+
+export function openRecord(signal, asked) {
+  const name = { scope: asked.get("scope") ?? "", key: asked.get("key") ?? "" };
+  byId("record-name").textContent = `${name.scope} / ${name.key}`;
+  for (const part of ["facts", "payload", "history", "history-note"]) byId(part).replaceChildren();
+  const path = `${keysPath(name.scope)}/${encodeURIComponent(name.key)}`;
+  const read = reader(name, path, signal);
+  let record, readAt, version;
+  const draw = () => record && update(byId("facts"), facts(record, performance.now() - readAt).map(fact));
+  offerEnds(name);
+  repeat(signal, async () => {
+    record = await read();
+    readAt = performance.now();
+    if (signal.aborted) return 0;
+    draw();
+    offerEnds(name, record);
+    if (version !== `${record.state} ${record.token}`) {
+      version = `${record.state} ${record.token}`;
+      byId("payload").textContent = preview(record);
+      showHistory(path, signal);
+    }
+    // A result hardly ever changes, and may have a MiB.
+    return record.state === "complete" || record.isDenied ? 60e3 : 2000;
+  });
+  repeat(signal, draw);
+}
+
+/** Reads a record. The role "operator" may only list, and so sees all but the payload. */
+function reader({ scope, key }, path, signal) {
+  let mayRead = fitsPath(key);
+  return async function read() {
+    if (!fitsPath(scope)) return { state: "unknown", why: "A browser cannot name this scope. Use tenure get." };
+    try {
+      if (mayRead) return await get(path, {}, signal);
+      const { records, at } = await get(keysPath(scope), { prefix: key, page_size: 1 }, signal);
+      if (records[0]?.key !== key) return { state: "absent" };
+      // The clock of an idle cluster stands still. A listing of all scopes moves it.
+      const moved = await get("records", { page_size: 1 }, signal).catch(() => ({ at }));
+      return { ...records[0], at: moved.at };
+    } catch (problem) {
+      if (problem.code === "absent") return { state: "absent" };
+      const isDenied = problem.code === "permission_denied";
+      if (!isDenied || !mayRead) return { state: "unknown", why: problem.message, isDenied };
+      mayRead = false;
+      return read();
+    }
+  };
+}
+
+function facts(record, elapsed_ms) {
+  if (record.at === undefined) return [["State", record.state], ["Note", record.why ?? "The next acquire is granted."]];
+  const now = record.at.now_ms + elapsed_ms;
+  const ago = (ms) => `${duration(now - ms)} ago`;
+  const ends = (ms) => (ms > now ? `in ${duration(ms - now)}` : bad(ago(ms)));
+  const times = record.state === "complete"
+    ? { Completed: ago(record.completed_ms), Expires: ends(record.expires_ms) }
+    : { Acquired: ago(record.acquired_ms), "Lease ends": ends(record.lease_until_ms), "Ttl ends": record.ttl_until_ms === NEVER ? "never: only an operator ends this lease" : ends(record.ttl_until_ms) };
+  return Object.entries({ State: words(record.state), Holder: record.holder || null, Token: record.token, ...times, Fingerprint: record.fingerprint });
+}
+
+/** Always text, whatever the type says. */
+function preview({ state, payload }) {
+  if (state !== "complete") return "Only a complete record has one.";
+  if (payload === undefined) return "Not shown: that needs the grant “read”.";
+  if (payload === null) return "The action has stored none.";
+  const body = atob(payload.body);
+  const bytes = Uint8Array.from(body.slice(0, PREVIEW_BYTES), (byte) => byte.charCodeAt(0));
+  const cut = body.length > PREVIEW_BYTES ? `, the first ${size(PREVIEW_BYTES)} shown` : "";
+  const attributes = Object.entries(payload.attributes).map((pair) => pair.join(": "));
+  return [`${payload.type ?? "no type"}, ${size(body.length)}${cut}`, ...attributes, "", new TextDecoder().decode(bytes)].join("\n");
+}
+
+function offerEnds(name, { state, token, holder } = {}) {
+  for (const [id, path, verb, effect] of ENDS) {
+    byId(id).disabled = state !== "in_progress";
+    byId(id).onclick = () => confirm({
+      title: `${verb}: token ${token}${holder && ` of ${holder}`}?`,
+      effect: `${effect} The holder is not stopped. If it still runs, or has had its effect, the action can happen twice.`,
+      needsReason: true,
+      change: (reason) => call("POST", path, { ...name, token, reason }),
+    });
+  }
+}
+
+function showHistory(path, signal) {
+  const [note, more, rows, query] = [byId("history-note"), byId("more-history"), [], {}];
+  const search = async () => {
+    more.hidden = true;
+    try {
+      const page = await get(`${path}/history`, query, signal);
+      for (const { index, stamp_ms, command, holder, token } of page.commands) {
+        const stamp = new Date(stamp_ms).toISOString().replace("T", " ").slice(0, 19);
+        rows.push(row([index, stamp, words(command), holder, token]));
+      }
+      byId("history").replaceChildren(...rows);
+      query.before = page.next_before;
+      more.hidden = page.next_before === null;
+      note.textContent = "The commands that the log still has, refused ones too. Most duplicates never enter it.";
+    } catch (problem) {
+      if (!signal.aborted) note.textContent = `Not shown. ${problem.message}`;
+    }
+  };
+  more.onclick = search;
+  search();
+}

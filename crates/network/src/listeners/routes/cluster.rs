@@ -1,0 +1,132 @@
+//! The routes that show and change the cluster itself.
+
+use axum::body::Body;
+use axum::extract::{Path, RawQuery, State};
+use axum::http::header::{CONTENT_TYPE, X_CONTENT_TYPE_OPTIONS};
+use axum::http::{HeaderName, HeaderValue, StatusCode};
+use axum::response::{IntoResponse as _, Response as AxumResponse};
+use tenure_api::frame::{Ask, Change};
+use tenure_api::{Refusal, Response, body, query};
+use tenure_state_machine::access::{ClusterVerb, Need};
+
+use super::{NO_BUDGET, Shared, allow, answer, ask, borrowed, invalid, observe, pairs, read};
+use crate::listeners::answers::send;
+use crate::request::budget::Priority;
+use crate::request::origin::Origin;
+
+/// The header with this node's RPC address.
+const RPC: HeaderName = HeaderName::from_static("x-tenure-rpc");
+
+pub(super) async fn status(State(app): Shared, origin: Origin) -> AxumResponse {
+    let status =
+        || Response::cluster(app.members.status(), &app.state.placement(), app.config.insecure);
+    let mut response = answer(observe(&app, origin).map(|()| status()));
+    // A worker may not see the cluster, but has to find the port for native clients.
+    if response.status() == StatusCode::FORBIDDEN
+        && let Ok(rpc) = HeaderValue::from_str(&app.config.address.rpc)
+    {
+        response.headers_mut().insert(RPC, rpc);
+    }
+    response
+}
+
+pub(super) async fn add_member(State(app): Shared, origin: Origin, body: Body) -> AxumResponse {
+    let answered = async {
+        let node = body::member(&read(&app, body, Priority::Other).await?)?;
+        ask(&app, origin, Ask::Change(Change::Add(node))).await
+    };
+    answer(answered.await)
+}
+
+pub(super) async fn relocate(
+    State(app): Shared,
+    origin: Origin,
+    Path(id): Path<String>,
+    body: Body,
+) -> AxumResponse {
+    let answered = async {
+        let node =
+            body::address_of(body::node_id(&id)?, &read(&app, body, Priority::Other).await?)?;
+        allow(&app, origin, "add_member", Need::Cluster(ClusterVerb::Operate)).await?;
+        // The leader would add an unknown node.
+        if !app.members.status().members.iter().any(|member| member.id == node.id) {
+            return Err(invalid(Some("id"), "is no member of this cluster"));
+        }
+        ask(&app, origin, Ask::Change(Change::Add(node))).await
+    };
+    answer(answered.await)
+}
+
+pub(super) async fn transfer(State(app): Shared, origin: Origin, body: Body) -> AxumResponse {
+    let answered = async {
+        let to = body::transfer(&read(&app, body, Priority::Other).await?)?;
+        ask(&app, origin, Ask::Change(Change::Transfer { to })).await
+    };
+    answer(answered.await)
+}
+
+pub(super) async fn prefer(State(app): Shared, origin: Origin, body: Body) -> AxumResponse {
+    let answered = async {
+        let prefer = body::prefer(&read(&app, body, Priority::Other).await?)?;
+        app.router.ask(Ask::Change(Change::Prefer(prefer.clone())), NO_BUDGET, origin).await?;
+        Ok(Response::preferred(&prefer))
+    };
+    answer(answered.await)
+}
+
+pub(super) async fn promote(
+    State(app): Shared,
+    origin: Origin,
+    Path(id): Path<String>,
+    RawQuery(query): RawQuery,
+) -> AxumResponse {
+    let answered = async {
+        let id = body::node_id(&id)?;
+        let now = query::now(borrowed(&pairs(query.as_deref())?))?;
+        ask(&app, origin, Ask::Change(Change::Promote { id, now })).await
+    };
+    answer(answered.await)
+}
+
+pub(super) async fn remove(
+    State(app): Shared,
+    origin: Origin,
+    Path(id): Path<String>,
+) -> AxumResponse {
+    let answered = async {
+        let id = body::node_id(&id)?;
+        ask(&app, origin, Ask::Change(Change::Remove { id })).await
+    };
+    answer(answered.await)
+}
+
+pub(super) async fn finalize(State(app): Shared, origin: Origin) -> AxumResponse {
+    answer(ask(&app, origin, Ask::Change(Change::Finalize)).await)
+}
+
+pub(super) async fn snapshot(State(app): Shared, origin: Origin) -> AxumResponse {
+    let answered = async {
+        allow(&app, origin, "snapshot", Need::Cluster(ClusterVerb::Operate)).await?;
+        Ok(Response::snapshot(&app.snapshot().await?))
+    };
+    answer(answered.await)
+}
+
+/// Streams a backup. It has an end of its own, and so has the body: an answer that was cut off cannot
+/// be taken for a whole one. It has every payload, and the hash of every credential.
+pub(super) async fn backup(State(app): Shared, origin: Origin) -> AxumResponse {
+    let started = async {
+        allow(&app, origin, "backup", Need::Cluster(ClusterVerb::Admin)).await?;
+        let parts = app.backups.write().await?;
+        app.router.audit.note(&origin, "backup", None, Ok(None));
+        Ok::<_, Refusal>(parts)
+    };
+    match started.await {
+        Ok(parts) => (
+            [(CONTENT_TYPE, "application/octet-stream"), (X_CONTENT_TYPE_OPTIONS, "nosniff")],
+            Body::from_stream(parts),
+        )
+            .into_response(),
+        Err(refusal) => send(Response::refused(&refusal)),
+    }
+}

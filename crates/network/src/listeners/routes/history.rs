@@ -1,0 +1,68 @@
+//! The routes that show what happened lately. The node that is asked answers them itself.
+
+use std::sync::Arc;
+
+use axum::extract::{RawQuery, State};
+use axum::response::Response as AxumResponse;
+use tenure_api::{Refusal, Response, query};
+use tenure_state_machine::access::{Need, Verb};
+use tokio::time::timeout;
+
+use super::{EncodedResponse, NamePath, Shared, allow, answer, borrowed, name, observe, pairs};
+use crate::listeners::app::App;
+use crate::observe::record;
+use crate::request::budget::{Reservation, overloaded};
+use crate::request::origin::Origin;
+use crate::request::undecided::internal;
+
+/// More than a sample takes as JSON, in bytes.
+const SAMPLE_BYTES: usize = 1024;
+
+pub(super) async fn of_cluster(
+    State(app): Shared,
+    RawQuery(query): RawQuery,
+    origin: Origin,
+) -> AxumResponse {
+    let answered = async {
+        observe(&app, origin)?;
+        let after_ms = query::only_number("after_ms", borrowed(&pairs(query.as_deref())?))?;
+        let history = app.recorder.after(after_ms.unwrap_or(0));
+        let weight = history.samples.len() * SAMPLE_BYTES;
+        let reservations = reserve(&app, weight)?;
+        let response = app.router.encode(weight, move || Response::ok(&history)).await?;
+        Ok(EncodedResponse { response, reservations })
+    };
+    answer(answered.await)
+}
+
+/// Needs `list`, because it shows what a listing shows: holders and tokens, and no payloads.
+pub(super) async fn of_record(
+    State(app): Shared,
+    path: NamePath,
+    RawQuery(query): RawQuery,
+    origin: Origin,
+) -> AxumResponse {
+    let answered = async {
+        let name = name(path)?;
+        let before = query::only_number("before", borrowed(&pairs(query.as_deref())?))?;
+        allow(&app, origin, "history", Need::Scope(name.scope(), Verb::List)).await?;
+        let turn =
+            timeout(app.config.request_timeout, Arc::clone(&app.searching).lock_owned()).await;
+        let turn = turn.map_err(|_| overloaded("this node searches its log for other callers"))?;
+        let log = app.log.clone();
+        let found = app.state.blocking(move |state| {
+            let _turn = turn;
+            let before = before.unwrap_or(u64::MAX).min(state.applied().index + 1);
+            Ok(Response::ok(&record::search(&log, &name, before)?))
+        });
+        let response = found.await.map_err(|error| internal(&error))?;
+        Ok(EncodedResponse { reservations: reserve(&app, response.body.len())?, response })
+    };
+    answer(answered.await)
+}
+
+fn reserve(app: &App, bytes: usize) -> Result<[Reservation; 2], Refusal> {
+    let reservation = app.router.budget.answers.try_take(bytes);
+    let reservation = reservation.ok_or_else(|| overloaded("there is no room for the answer"))?;
+    Ok([Reservation::default(), reservation])
+}

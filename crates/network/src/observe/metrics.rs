@@ -1,0 +1,392 @@
+//! The metrics of a node, as OpenMetrics. A test writes `crates/METRICS.md` from them.
+
+use std::fmt::Debug;
+use std::num::NonZeroU128;
+use std::sync::atomic::AtomicU64;
+use std::time::Duration;
+
+use prometheus_client::encoding::text::{encode, encode_registry};
+use prometheus_client::encoding::{EncodeLabelValue, LabelValueEncoder};
+use prometheus_client::metrics::counter::{ConstCounter, Counter};
+use prometheus_client::metrics::exemplar::HistogramWithExemplars;
+use prometheus_client::metrics::family::Family;
+use prometheus_client::metrics::gauge::{ConstGauge, Gauge};
+use prometheus_client::metrics::histogram::{Histogram, exponential_buckets};
+use prometheus_client::registry::Registry;
+use tenure_api::greeting::Build;
+use tenure_api::history::{OutcomeClass, Vitals};
+use tenure_state_machine::Via;
+use tenure_storage::{LogCounters, StateCounters};
+use tenure_transport::tls::NotAfter;
+
+use crate::observe::names::class;
+use crate::observe::spans::Span;
+use crate::observe::tally::{Counts, Tally};
+
+const PREFIX: &str = "tenure";
+
+/// The process that a node runs in.
+pub trait Process: Debug + Send + Sync {
+    /// What it uses now. May block for some milliseconds.
+    fn usage(&self) -> ProcessUsage;
+}
+
+/// What a process uses. Zero where the system does not say it.
+#[derive(Debug, Clone, Copy, Default)]
+pub struct ProcessUsage {
+    /// The time since its start.
+    pub uptime: Duration,
+    /// The CPU time of all its threads.
+    pub cpu: Duration,
+    /// Its resident memory, in bytes.
+    pub resident_bytes: u64,
+    /// Its open file descriptors.
+    pub open_fds: u64,
+    /// The limit for those.
+    pub max_fds: u64,
+    /// Log lines that it has dropped.
+    pub dropped_log_lines: u64,
+    /// Traced requests that have not reached the collector.
+    pub dropped_traces: u64,
+}
+
+/// The counters of one node.
+#[derive(Debug)]
+pub(crate) struct Metrics {
+    registry: Registry,
+    operations: Family<Operation, Counter>,
+    /// By [`Via`]. This and the next are arrays, so that a request looks up no labels for them.
+    answers: [Counter; 3],
+    /// By [`OutcomeClass`].
+    latencies: [Latency; OutcomeClass::ALL.len()],
+    tally: Tally,
+    steals: Counter,
+    leases_lost: Counter,
+    slow: Counter,
+    commands_per_entry: Histogram,
+    /// Leader changes that this node has seen.
+    pub(crate) leader_changes: Counter,
+    /// Requests that this node has forwarded to the leader.
+    pub(crate) forwarded: Counter,
+}
+
+type Label<V = &'static str> = [(&'static str, V); 1];
+type Latency = HistogramWithExemplars<Label<TraceId>>;
+
+#[derive(Debug, Clone, PartialEq, Eq, Hash, prometheus_client::encoding::EncodeLabelSet)]
+struct Operation {
+    operation: &'static str,
+    outcome: &'static str,
+}
+
+#[derive(Debug)]
+struct TraceId(NonZeroU128);
+
+impl EncodeLabelValue for TraceId {
+    fn encode(&self, encoder: &mut LabelValueEncoder<'_>) -> std::fmt::Result {
+        std::fmt::Write::write_fmt(encoder, format_args!("{:032x}", self.0))
+    }
+}
+
+/// The state of a node at the moment of a scrape.
+#[derive(Debug, Clone, Default)]
+pub(crate) struct GaugeValues {
+    pub(crate) vitals: Vitals,
+    pub(crate) waiters_limit: u64,
+    pub(crate) first_index: u64,
+    pub(crate) last_index: u64,
+    pub(crate) committed_index: u64,
+    pub(crate) snapshot_index: u64,
+    pub(crate) min_free_disk: u64,
+    pub(crate) clock_ms: u64,
+    pub(crate) present_ms: u64,
+    pub(crate) term: u64,
+    pub(crate) leads: bool,
+    pub(crate) has_leader: bool,
+    pub(crate) voters: u64,
+    pub(crate) voters_heard: u64,
+    pub(crate) cluster_version: u64,
+    /// The ids of other members, and for how many milliseconds each has been silent.
+    pub(crate) silent_ms: Vec<(u64, u64)>,
+    /// Infinite if this node has written no backup.
+    pub(crate) backup_age_seconds: f64,
+    /// None for a node without certificates.
+    pub(crate) not_after: Option<NotAfter>,
+    pub(crate) process: ProcessUsage,
+}
+
+impl Metrics {
+    pub(crate) fn new(log: &LogCounters, state: &StateCounters, build: &Build) -> Self {
+        let mut r = Registry::with_prefix(PREFIX);
+        let builds = Family::<_, Gauge>::default();
+        let labels =
+            [("version", build.build.clone()), ("max_cluster_version", build.max.to_string())];
+        builds.get_or_create(&labels).set(1);
+        r.register("build_info", "Always 1; the labels name the build", builds);
+        let operations = Family::default();
+        r.register("operations", "Answered requests by outcome", operations.clone());
+        let answers = Family::<Label, Counter>::default();
+        r.register("answers", "Answers by the node that knew them", answers.clone());
+        // From 0.1 ms to 6.6 s.
+        let latency = || Latency::new(exponential_buckets(100e-6, 2.0, 17));
+        let latencies = Family::<Label, Latency>::new_with_constructor(latency);
+        let help = "Latency on this node without waits for a record, with exemplars";
+        r.register("request_seconds", help, latencies.clone());
+        let commands_per_entry = Histogram::new(exponential_buckets(1.0, 2.0, 9));
+        r.register(
+            "commands_per_entry",
+            "Commands that share a log entry",
+            commands_per_entry.clone(),
+        );
+        register_storage(&mut r, log, state);
+        let mut counter = |name, help| {
+            let counter = Counter::default();
+            r.register(name, help, counter.clone());
+            counter
+        };
+        Self {
+            operations,
+            answers: [Via::Leader, Via::Forwarded, Via::Local]
+                .map(|via| answers.get_or_create_owned(&[("via", via.name())])),
+            latencies: OutcomeClass::ALL
+                .map(|class| latencies.get_or_create_owned(&[("class", class.name())])),
+            tally: Tally::default(),
+            steals: counter("steals", "Expired leases taken over"),
+            leases_lost: counter("leases_lost", "Tokens refused as lost"),
+            slow: counter("slow_requests", "Requests with a latency over `slow_ms`"),
+            commands_per_entry,
+            leader_changes: counter("leader_changes", "Leaders seen"),
+            forwarded: counter("forwarded", "Requests sent on to the leader"),
+            registry: r,
+        }
+    }
+
+    /// Counts a proposed log entry, by its number of commands.
+    pub(crate) fn entry_proposed(&self, commands: usize) {
+        self.commands_per_entry.observe(f64::from(u32::try_from(commands).unwrap_or(u32::MAX)));
+    }
+
+    /// Counts a request. A refused one has no `via`.
+    pub(super) fn answered(&self, via: Option<Via>, is_slow: bool) {
+        if let Some(answers) = via.and_then(|via| self.answers.get(via as usize)) {
+            answers.inc();
+        }
+        if is_slow {
+            self.slow.inc();
+        }
+    }
+
+    /// Counts the outcome of a request, or of one command in a batch.
+    pub(super) fn count(
+        &self,
+        operation: &'static str,
+        outcome: &'static str,
+        latency: Duration,
+        span: Option<&Span>,
+    ) {
+        self.operations.get_or_create(&Operation { operation, outcome }).inc();
+        let class = class(outcome);
+        self.tally.add(class, latency);
+        if let Some(latencies) = self.latencies.get(class as usize) {
+            let exemplar = span.map(|span| [("trace_id", TraceId(span.own.trace_id))]);
+            latencies.observe(latency.as_secs_f64(), exemplar, None);
+        }
+        if class == OutcomeClass::Stolen {
+            self.steals.inc();
+        } else if class == OutcomeClass::LeaseLost {
+            self.leases_lost.inc();
+        }
+    }
+
+    /// All answers of this node so far.
+    pub(super) fn counts(&self) -> Counts {
+        self.tally.counts(self.slow.get())
+    }
+
+    /// How many new records the clients of this node were granted so far.
+    pub(crate) fn granted(&self) -> u64 {
+        let granted = Operation { operation: "acquire", outcome: "acquired" };
+        self.operations.get(&granted).map_or(0, |counter| counter.get())
+    }
+
+    /// All metrics as text, with their current values.
+    pub(crate) fn render(&self, values: &GaugeValues) -> String {
+        let mut moment = Registry::with_prefix(PREFIX);
+        values.register_numbers(&mut moment);
+        values.register_others(&mut moment);
+        values.process.register(&mut moment);
+        let mut text = String::new();
+        if encode_registry(&mut text, &self.registry).and(encode(&mut text, &moment)).is_err() {
+            // Writing to a string does not fail. If it did, an empty page would look like a healthy
+            // node.
+            tracing::error!("the metrics could not be written");
+        }
+        text
+    }
+}
+
+fn register_storage(r: &mut Registry, log: &LogCounters, state: &StateCounters) {
+    r.register("log_syncs", "Synced batches of the log", log.syncs.clone());
+    r.register("log_entries", "Log entries written", log.entries.clone());
+    r.register("log_bytes", "Bytes of log entries written", log.bytes.clone());
+    r.register("log_sync_seconds", "Writing and syncing a batch", log.seconds.clone());
+    r.register("apply_entries", "Log entries applied", state.entries.clone());
+    r.register("apply_commands", "Commands applied", state.commands.clone());
+    r.register("apply_seconds", "Applying a batch of entries", state.seconds.clone());
+    r.register("snapshots_built", "Snapshots built", state.snapshots_built.clone());
+    r.register(
+        "snapshots_installed",
+        "Snapshots received and installed",
+        state.snapshots_installed.clone(),
+    );
+}
+
+impl GaugeValues {
+    fn register_numbers(&self, r: &mut Registry) {
+        for (name, value, help) in [
+            ("waiters", self.vitals.waiters, "Requests that wait for a record"),
+            ("waiters_limit", self.waiters_limit, "Most requests that may wait: `max_waiters`"),
+            (
+                "purge_backlog",
+                self.vitals.purge_backlog,
+                "Records due for purging, up to 100000; 0 on a follower",
+            ),
+            ("log_first_index", self.first_index, "First kept log index"),
+            ("log_last_index", self.last_index, "Last log index"),
+            (
+                "log_size_bytes",
+                self.vitals.log_bytes,
+                "Size of the commands in the log, to within a few MiB",
+            ),
+            ("committed_index", self.committed_index, "Last committed log index"),
+            ("applied_index", self.vitals.applied_index, "Last applied log index"),
+            ("snapshot_index", self.snapshot_index, "Last index of the snapshot"),
+            ("snapshot_size_bytes", self.vitals.snapshot_bytes, "Size of the newest snapshot"),
+            (
+                "disk_min_free_bytes",
+                self.min_free_disk,
+                "With less free space, a leader refuses acquires",
+            ),
+            (
+                "clock_ms",
+                self.clock_ms,
+                "The cluster clock; it stands still while nothing is written",
+            ),
+            ("present_ms", self.present_ms, "The leader's present time, as this node estimates it"),
+            ("term", self.term, "The node's Raft term"),
+            ("leads", self.leads.into(), "Whether the node leads"),
+            (
+                "has_leader",
+                self.has_leader.into(),
+                "Whether the node hears a leader or, as the leader, a majority",
+            ),
+            ("voters", self.voters, "Members with a vote"),
+            (
+                "voters_heard",
+                self.voters_heard,
+                "Voters heard in the last 3 s; only a leader hears all",
+            ),
+            (
+                "cluster_version",
+                self.cluster_version,
+                "The version of the rules that the cluster follows",
+            ),
+        ] {
+            r.register(name, help, ConstGauge::new(value));
+        }
+    }
+
+    fn register_others(&self, r: &mut Registry) {
+        if let Some(free) = self.vitals.disk_free_bytes {
+            r.register(
+                "disk_free_bytes",
+                "Free space for the data directory",
+                ConstGauge::new(free),
+            );
+        }
+        let silence = Family::<Label<u64>, Gauge<f64, AtomicU64>>::default();
+        for (peer, ms) in &self.silent_ms {
+            silence.get_or_create(&[("peer", *peer)]).set(Duration::from_millis(*ms).as_secs_f64());
+        }
+        let help = "Time since the node has heard a peer; a follower hears its leader only";
+        r.register("peer_silence_seconds", help, silence);
+        let help = "Age of the last backup that this node has written; infinite if it wrote none";
+        r.register("backup_age_seconds", help, ConstGauge::new(self.backup_age_seconds));
+        if let Some(NotAfter { certificate, ca }) = self.not_after {
+            let ends = Family::<Label, Gauge>::default();
+            for (name, until) in [("node", certificate), ("ca", ca)] {
+                ends.get_or_create(&[("certificate", name)]).set(until);
+            }
+            r.register(
+                "tls_not_after_seconds",
+                "Until when a certificate is valid, since 1970",
+                ends,
+            );
+        }
+    }
+}
+
+impl ProcessUsage {
+    fn register(&self, r: &mut Registry) {
+        let (cpu, uptime) = (self.cpu.as_secs_f64(), self.uptime.as_secs());
+        r.register("process_cpu_seconds", "CPU time of all threads", ConstCounter::new(cpu));
+        for (name, value, help) in [
+            ("process_uptime_seconds", uptime, "Time since the start"),
+            ("process_resident_memory_bytes", self.resident_bytes, "Resident memory"),
+            ("process_open_fds", self.open_fds, "Open file descriptors"),
+            ("process_max_fds", self.max_fds, "The limit of file descriptors"),
+        ] {
+            r.register(name, help, ConstGauge::new(value));
+        }
+        for (name, value, help) in [
+            ("dropped_log_lines", self.dropped_log_lines, "Log lines that nothing read in time"),
+            ("dropped_traces", self.dropped_traces, "Traced requests that no collector took"),
+        ] {
+            r.register(name, help, ConstCounter::new(value));
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::io::Write as _;
+
+    use super::*;
+
+    const HEAD: &str = "# Metrics
+
+`GET /metrics` on each node. A test in `network/src/observe/metrics.rs` writes this page.
+
+| name | type | unit | labels | meaning |
+|---|---|---|---|---|";
+
+    /// One row from the lines of a metric: its help, its type, and its first value.
+    fn row(metric: &str) -> String {
+        let lines: Vec<&str> = metric.lines().collect();
+        let (name, help) = lines[0].split_once(' ').unwrap();
+        let kind = lines[1].rsplit(' ').next().unwrap();
+        let total = if kind == "counter" { "_total" } else { "" };
+        let unit = name.rsplit('_').next().filter(|unit| ["seconds", "ms", "bytes"].contains(unit));
+        let labels = lines[2].split(['{', ',']).filter_map(|pair| Some(pair.split_once('=')?.0));
+        let (unit, labels) = (unit.unwrap_or_default(), labels.collect::<Vec<_>>().join(", "));
+        format!("| `{name}{total}` | {kind} | {unit} | {labels} | {help} |")
+    }
+
+    /// After a change, run it with `UPDATE_GOLDENFILES=1`.
+    #[test]
+    fn the_page_of_metrics_has_those_of_the_code() {
+        let metrics = Metrics::new(&Default::default(), &Default::default(), &Build::this());
+        metrics.count("acquire", "acquired", Duration::ZERO, None);
+        let text = metrics.render(&GaugeValues {
+            vitals: Vitals { disk_free_bytes: Some(1), ..Vitals::default() },
+            silent_ms: vec![(2, 0)],
+            not_after: Some(NotAfter { certificate: 1, ca: 1 }),
+            ..GaugeValues::default()
+        });
+        let mut rows: Vec<String> = text.split("# HELP ").skip(1).map(row).collect();
+        rows.sort();
+        let mut mint = goldenfile::Mint::new("..");
+        writeln!(mint.new_goldenfile("METRICS.md").unwrap(), "{HEAD}\n{}", rows.join("\n"))
+            .unwrap();
+    }
+}
