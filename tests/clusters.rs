@@ -24,6 +24,7 @@ mod moving;
 mod once;
 mod outcomes;
 mod places;
+mod policies;
 mod purge;
 mod quotas;
 mod reads;

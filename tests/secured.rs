@@ -22,7 +22,7 @@ use tenure_transport::{Dialler as _, Socket};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 
 /// Each kind of request, with a role that may send it. The scope is `test`.
-const REQUESTS: [(&str, &str, &str, &str); 32] = [
+const REQUESTS: [(&str, &str, &str, &str); 42] = [
     ("POST", "/v1/acquire", r#"{"scope":"test","key":"k"}"#, "worker:test"),
     ("POST", "/v1/complete", r#"{"scope":"test","key":"k","token":1}"#, "worker:test"),
     ("POST", "/v1/release", r#"{"scope":"test","key":"k","token":1}"#, "worker:test"),
@@ -36,6 +36,36 @@ const REQUESTS: [(&str, &str, &str, &str); 32] = [
     ("POST", "/v1/erase", r#"{"scope":"test","key":"k"}"#, "operator"),
     ("POST", "/v1/erase", r#"{"scope":"test","all":true}"#, "operator"),
     ("POST", "/v1/erase", r#"{"scope":"test","prefix":"k"}"#, "operator"),
+    ("POST", "/v1/acquire_all", r#"{"names":[{"scope":"test","key":"m"}]}"#, "worker:test"),
+    (
+        "POST",
+        "/v1/complete_all",
+        r#"{"names":[{"scope":"test","key":"m"}],"token":1}"#,
+        "worker:test",
+    ),
+    (
+        "POST",
+        "/v1/release_all",
+        r#"{"names":[{"scope":"test","key":"m"}],"token":1}"#,
+        "worker:test",
+    ),
+    (
+        "POST",
+        "/v1/extend_all",
+        r#"{"names":[{"scope":"test","key":"m"}],"token":1,"lease_ms":9}"#,
+        "worker:test",
+    ),
+    (
+        "POST",
+        "/v1/force_release",
+        r#"{"scope":"other","key":"k","token":1,"reason":"r"}"#,
+        "operator",
+    ),
+    ("POST", "/v1/hand_over", r#"{"scope":"other","key":"k","token":1,"reason":"r"}"#, "operator"),
+    ("POST", "/v1/policies", r#"{"scope":"other","steal":"auto"}"#, "operator"),
+    ("GET", "/v1/policies", "", "operator"),
+    ("GET", "/v1/scopes/test/keys/k/history", "", "reader"),
+    ("GET", "/v1/cluster/history", "", "monitoring"),
     ("POST", "/v1/purge", "{}", "operator"),
     ("GET", "/v1/quotas", "", "operator"),
     ("POST", "/v1/quotas", r#"{"scope":"none","records":1}"#, "operator"),
@@ -664,4 +694,15 @@ async fn a_credential_has_a_last_use_and_a_rate_that_spares_holders() {
     let held = json!({"scope": "test", "key": "k", "token": 1});
     assert_eq!(status(&worker, "/v1/complete", &held).await, 200);
     assert_eq!(status(&other, "/v1/acquire", &record).await, 200);
+}
+
+#[tokio::test]
+async fn a_command_on_several_records_needs_a_grant_for_each() {
+    let cluster = secured(3).await;
+    let (_, worker) = create(&cluster, json!({"role": "worker:test"})).await;
+    let names = json!({"names": [{"scope": "test", "key": "k"}, {"scope": "other", "key": "k"}]});
+    for node in cluster.ids() {
+        let http = cluster.http(node).with(access(&cluster, Some(&worker)));
+        assert_eq!(http.post("/v1/acquire_all", names.clone()).await.unwrap().status, 403);
+    }
 }

@@ -379,16 +379,16 @@ fn a_rolling_upgrade_with_a_step_back_gives_no_wrong_answer() {
     }
     run.install(second, new[&second].clone());
     assert_eq!(version(), before);
-    // A request of version 3. It finds no record, so the history stays complete.
-    let erase = json!({ "scope": "unused", "all": true });
-    if before.as_u64() < Some(3) {
+    // A request of version 4. It changes no record, so the history stays complete.
+    let policy = json!({ "scope": "unused", "steal": "manual" });
+    if before.as_u64() < Some(4) {
         eventually("a new request is refused", READY_WITHIN, || {
-            let answer = http::post(&node, "/v1/erase", &erase);
+            let answer = http::post(&node, "/v1/policies", &policy);
             (answer.body()["code"] == "version_not_finalized").then_some(())
         });
     }
     run.operate(first, "/v1/cluster/finalize", &json!({}));
-    run.operate(first, "/v1/erase", &erase);
+    run.operate(first, "/v1/policies", &policy);
     run.wait_for_answers(BETWEEN);
     assert_restorable(&node);
     run.finish(&[("completions", 20), ("replays", 40), ("fail-overs", 3)]);

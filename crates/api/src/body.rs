@@ -3,6 +3,7 @@
 //! A body is read in three steps. First, all known fields are taken by name and type. Then any
 //! field that is left is refused as unknown. Last, the values are checked against the limits.
 
+use std::borrow::Cow;
 use std::collections::BTreeMap;
 use std::net::Ipv6Addr;
 
@@ -11,9 +12,10 @@ use base64::engine::general_purpose::STANDARD;
 use serde_json::value::RawValue;
 use tenure_state_machine::limits::{BATCH_BYTES, BATCH_COMMANDS, TOKEN_MAX, WAIT_MAX_MS};
 use tenure_state_machine::placement::{Preference, REGION_CHARS};
+use tenure_state_machine::policy::{SetPolicy, Steal};
 use tenure_state_machine::{
-    Acquire, Attempt, Command, Complete, Extend, Fingerprint, Holder, Name, Payload, Purge,
-    Release, Token, command,
+    Acquire, All, Attempt, Command, Complete, Extend, Fingerprint, Holder, Name, Payload, Purge,
+    Release, Token, Transition, check_scope, command,
 };
 
 use crate::json::{Fields, refuse};
@@ -39,7 +41,7 @@ pub fn acquire(
 ) -> Result<(Acquire, u64), Refusal> {
     let mut fields = Fields::read(body)?;
     let wait_ms = fields.number("wait_ms")?;
-    let acquire = read_acquire(&mut fields, fresh_attempt)?;
+    let acquire = read_acquire(&mut fields, None, fresh_attempt)?;
     Ok((acquire, wait_within("wait_ms", wait_ms.unwrap_or(0))?))
 }
 
@@ -48,7 +50,7 @@ pub fn acquire(
 /// # Errors
 /// [`Refusal::InvalidArgument`], [`Refusal::PayloadTooLarge`].
 pub fn complete(body: &[u8]) -> Result<Complete, Refusal> {
-    read_complete(&mut Fields::read(body)?)
+    read_complete(&mut Fields::read(body)?, None)
 }
 
 /// `{scope, key, token, not_after_ms?}`
@@ -56,7 +58,7 @@ pub fn complete(body: &[u8]) -> Result<Complete, Refusal> {
 /// # Errors
 /// [`Refusal::InvalidArgument`].
 pub fn release(body: &[u8]) -> Result<Release, Refusal> {
-    read_release(&mut Fields::read(body)?)
+    read_release(&mut Fields::read(body)?, None)
 }
 
 /// `{scope, key, token, reason, not_after_ms?}`: an operator ends the lease of a holder.
@@ -72,7 +74,7 @@ pub fn with_reason(body: &[u8]) -> Result<(Release, String), Refusal> {
             fields.refuse("reason", format!("must be a line of 1 to {REASON_CHARS} characters"))
         );
     }
-    Ok((read_release(&mut fields)?, reason))
+    Ok((read_release(&mut fields, None)?, reason))
 }
 
 /// `{scope, key, token, lease_ms, not_after_ms?}`
@@ -80,7 +82,51 @@ pub fn with_reason(body: &[u8]) -> Result<(Release, String), Refusal> {
 /// # Errors
 /// [`Refusal::InvalidArgument`].
 pub fn extend(body: &[u8]) -> Result<Extend, Refusal> {
-    read_extend(&mut Fields::read(body)?)
+    read_extend(&mut Fields::read(body)?, None)
+}
+
+/// The body of `acquire_all`, `complete_all`, `release_all` or `extend_all`, by that name: as for one
+/// record, with `names: [{scope, key}, ...]` for its name, and without `wait_ms`.
+///
+/// # Errors
+/// [`Refusal::InvalidArgument`], [`Refusal::PayloadTooLarge`].
+pub fn all(
+    command: &str,
+    body: &[u8],
+    fresh_attempt: impl FnOnce() -> Attempt,
+) -> Result<Command, Refusal> {
+    let mut fields = Fields::read(body)?;
+    let items = fields.list("names")?.ok_or_else(|| fields.missing("names"))?;
+    let read = |(place, item)| read_name(Fields::at(format!("names.{place}"), item)?);
+    let names = items.into_iter().enumerate().map(read).collect::<Result<Vec<_>, _>>()?;
+    let name = Some(names.first().ok_or_else(|| fields.refuse("names", "must not be empty"))?);
+    let first = match command {
+        "acquire_all" => Transition::Acquire(read_acquire(&mut fields, name, fresh_attempt)?),
+        "complete_all" => Transition::Complete(read_complete(&mut fields, name)?),
+        "release_all" => Transition::Release(read_release(&mut fields, name)?),
+        "extend_all" => Transition::Extend(read_extend(&mut fields, name)?),
+        _ => return Err(refuse(None, "there is no such command on several records")),
+    };
+    let command = Command::All(Box::new(All { names, first }));
+    command.check()?;
+    Ok(command)
+}
+
+/// `{scope, steal: "auto" | "manual"}`
+///
+/// # Errors
+/// [`Refusal::InvalidArgument`].
+pub fn policy(body: &[u8]) -> Result<SetPolicy, Refusal> {
+    let mut fields = Fields::read(body)?;
+    let scope = fields.need_text("scope")?.into_owned();
+    let steal = match &*fields.need_text("steal")? {
+        "auto" => Steal::Auto,
+        "manual" => Steal::Manual,
+        _ => return Err(fields.refuse("steal", "must be auto or manual")),
+    };
+    fields.finish()?;
+    check_scope(&scope)?;
+    Ok(SetPolicy { scope, steal })
 }
 
 /// `{limit?, not_after_ms?}`
@@ -115,10 +161,13 @@ pub fn wait(body: &[u8]) -> Result<(Name, u64), Refusal> {
 /// # Errors
 /// [`Refusal::InvalidArgument`].
 pub fn name(body: &[u8]) -> Result<Name, Refusal> {
-    let mut fields = Fields::read(body)?;
-    let (scope, key) = (fields.need_text("scope")?, fields.need_text("key")?);
+    read_name(Fields::read(body)?)
+}
+
+fn read_name(mut fields: Fields<'_>) -> Result<Name, Refusal> {
+    let (scope, key) = scope_and_key(&mut fields, None)?;
     fields.finish()?;
-    Ok(Name::new(&scope, &key)?)
+    Name::new(&scope, &key).map_err(|invalid| fields.invalid(invalid))
 }
 
 /// `{commands: [{"acquire": {...}}, ...]}`
@@ -163,6 +212,11 @@ pub fn check_batch<'a>(
         match command {
             Command::Complete(complete) => {
                 size = size.saturating_add(complete.payload.as_ref().map_or(0, |p| p.size()));
+            }
+            Command::All(_) | Command::HandOver(_) | Command::Policy(_) => {
+                let reason =
+                    "must have only acquire, complete, release and extend, each of one record";
+                return Err(refuse(Some("commands".to_owned()), reason));
             }
             Command::Purge(_) | Command::Erase(_) | Command::Access(_) | Command::Quota(_) => {
                 let reason =
@@ -298,20 +352,32 @@ fn batched(
             if fields.take("wait_ms")?.is_some() {
                 return Err(fields.refuse("wait_ms", "must not be given in a batch"));
             }
-            read_acquire(&mut fields, fresh_attempt).map(Command::Acquire)
+            read_acquire(&mut fields, None, fresh_attempt).map(Command::Acquire)
         }
-        "complete" => read_complete(&mut inner()?).map(Command::Complete),
-        "release" => read_release(&mut inner()?).map(Command::Release),
-        "extend" => read_extend(&mut inner()?).map(Command::Extend),
+        "complete" => read_complete(&mut inner()?, None).map(Command::Complete),
+        "release" => read_release(&mut inner()?, None).map(Command::Release),
+        "extend" => read_extend(&mut inner()?, None).map(Command::Extend),
         _ => Err(outer.refuse(&kind, "is no command of a batch")),
     }
 }
 
+/// Takes the name from the fields, unless it is the `first` of several.
+fn scope_and_key<'a, 'f: 'a>(
+    fields: &mut Fields<'f>,
+    first: Option<&'a Name>,
+) -> Result<(Cow<'a, str>, Cow<'a, str>), Refusal> {
+    Ok(match first {
+        Some(name) => (name.scope().into(), name.key().into()),
+        None => (fields.need_text("scope")?, fields.need_text("key")?),
+    })
+}
+
 fn read_acquire(
     fields: &mut Fields<'_>,
+    first: Option<&Name>,
     fresh_attempt: impl FnOnce() -> Attempt,
 ) -> Result<Acquire, Refusal> {
-    let (scope, key) = (fields.need_text("scope")?, fields.need_text("key")?);
+    let (scope, key) = scope_and_key(fields, first)?;
     let (attempt, holder) = (fields.text("attempt")?, fields.text("holder")?);
     let (lease_ms, ttl_ms) = (fields.number("lease_ms")?, fields.number("ttl_ms")?);
     let fingerprint = fields.text("fingerprint")?;
@@ -331,8 +397,8 @@ fn read_acquire(
     check().map_err(|invalid| fields.invalid(invalid))
 }
 
-fn read_complete(fields: &mut Fields<'_>) -> Result<Complete, Refusal> {
-    let (scope, key) = (fields.need_text("scope")?, fields.need_text("key")?);
+fn read_complete(fields: &mut Fields<'_>, first: Option<&Name>) -> Result<Complete, Refusal> {
+    let (scope, key) = scope_and_key(fields, first)?;
     let (token, ttl_ms) = (fields.need_number("token")?, fields.number("ttl_ms")?);
     let parts = fields.object("payload")?.map(|mut payload| Parts::read(&mut payload));
     let parts = parts.transpose()?;
@@ -350,8 +416,8 @@ fn read_complete(fields: &mut Fields<'_>) -> Result<Complete, Refusal> {
     check().map_err(|invalid| fields.invalid(invalid))
 }
 
-fn read_release(fields: &mut Fields<'_>) -> Result<Release, Refusal> {
-    let (scope, key) = (fields.need_text("scope")?, fields.need_text("key")?);
+fn read_release(fields: &mut Fields<'_>, first: Option<&Name>) -> Result<Release, Refusal> {
+    let (scope, key) = scope_and_key(fields, first)?;
     let token = fields.need_number("token")?;
     let not_after_ms = fields.number("not_after_ms")?;
     fields.finish()?;
@@ -360,8 +426,8 @@ fn read_release(fields: &mut Fields<'_>) -> Result<Release, Refusal> {
     check().map_err(|invalid| fields.invalid(invalid))
 }
 
-fn read_extend(fields: &mut Fields<'_>) -> Result<Extend, Refusal> {
-    let (scope, key) = (fields.need_text("scope")?, fields.need_text("key")?);
+fn read_extend(fields: &mut Fields<'_>, first: Option<&Name>) -> Result<Extend, Refusal> {
+    let (scope, key) = scope_and_key(fields, first)?;
     let (token, lease_ms) = (fields.need_number("token")?, fields.need_number("lease_ms")?);
     let not_after_ms = fields.number("not_after_ms")?;
     fields.finish()?;

@@ -212,6 +212,10 @@ impl Ask {
     #[must_use]
     pub fn protocol(&self) -> u16 {
         match self {
+            Self::Command {
+                command: Command::All(_) | Command::HandOver(_) | Command::Policy(_),
+                ..
+            } => 5,
             Self::Command { command: Command::Access(_) | Command::Quota(_), .. }
             | Self::Change(Change::Prefer(_)) => 4,
             Self::Command { .. }

@@ -19,7 +19,7 @@ pub const MAGIC: [u8; 8] = *b"tenure\r\n";
 /// A new variant or field in a frame is a new version. Versions 1 and 2 had an older greeting.
 /// Version 4 has credentials and listings over all scopes. What is new in it is sent only to nodes
 /// that speak it ([`Ask::protocol`](crate::frame::Ask::protocol)).
-/// Version 5 has traces, and the reports from which nodes make their histories.
+/// Version 5 has traces, reports for the history, and the commands of cluster version 4.
 pub const PROTOCOLS: Versions = Versions { min: 3, max: 5 };
 /// Largest greeting, in bytes.
 pub const GREETING_BYTES: usize = 4096;

@@ -5,9 +5,9 @@ use std::borrow::Cow;
 
 use serde::{Serialize, Serializer};
 use tenure_state_machine::access::{AccessRefused, ScopePattern};
-use tenure_state_machine::limits::QUOTAS;
+use tenure_state_machine::limits::{MANUAL_SCOPES, QUOTAS};
 use tenure_state_machine::quota::{QuotaDone, QuotaExceeded};
-use tenure_state_machine::{At, Fingerprint, Holder, LeaseLost, Token};
+use tenure_state_machine::{At, Blocker, Fingerprint, Holder, LeaseLost, Token};
 
 use crate::refusal::{NodeAddress, QUOTA_RETRY_AFTER_MS, Refusal};
 
@@ -76,6 +76,8 @@ pub enum Code {
     LastAdmin,
     /// There are too many credentials, or too many valid secrets of one.
     CredentialsFull,
+    /// Some of several records are COMPLETE, and they have no common result.
+    PartlyComplete,
 }
 
 /// The properties of a code.
@@ -97,7 +99,7 @@ pub struct Row {
 
 impl Code {
     /// All codes, sorted by status.
-    pub const ALL: [Self; 24] = [
+    pub const ALL: [Self; 25] = [
         Self::InvalidArgument,
         Self::Unauthenticated,
         Self::Forbidden,
@@ -110,6 +112,7 @@ impl Code {
         Self::VersionNotFinalized,
         Self::LastAdmin,
         Self::CredentialsFull,
+        Self::PartlyComplete,
         Self::LeaseLost,
         Self::PayloadTooLarge,
         Self::NotLeader,
@@ -144,6 +147,7 @@ impl Code {
             Self::VersionNotFinalized => (409, "version_not_finalized", "The cluster's version is older than the command", NEVER, Refused, 1),
             Self::LastAdmin           => (409, "last_admin", "It is the last admin credential that never expires", NEVER, Refused, 1),
             Self::CredentialsFull     => (409, "credentials_full", "There is no room for another credential or secret", NEVER, Refused, 1),
+            Self::PartlyComplete      => (409, "partly_complete", "Only some of the records have this result", NEVER, Refused, 1),
             Self::LeaseLost           => (412, "lease_lost", "The token holds nothing", NEVER, Refused, 5),
             Self::PayloadTooLarge     => (413, "payload_too_large", "The payload is over its limit", NEVER, Refused, 7),
             Self::NotLeader           => (421, "not_leader", "This node does not lead", AGAIN, Refused, 8),
@@ -197,6 +201,8 @@ pub(crate) struct Problem<'a> {
     detail: Cow<'a, str>,
     more: More<'a>,
     retry_after_ms: Option<u64>,
+    /// Which of several records it concerns.
+    position: Option<u32>,
     at: Option<At>,
 }
 
@@ -213,6 +219,8 @@ enum More<'a> {
         holder: &'a str,
         token: u64,
         fingerprint_differs: bool,
+        #[serde(skip_serializing_if = "std::ops::Not::not")]
+        expired: bool,
     },
     Lost {
         reason: &'static str,
@@ -256,7 +264,14 @@ impl<'a> Problem<'a> {
     pub(crate) fn plain(code: Code, detail: impl Into<Cow<'a, str>>) -> Self {
         let soon = matches!(code, Code::NoLeader | Code::ShuttingDown);
         let retry_after_ms = soon.then_some(RETRY_AFTER_MS);
-        Self { code, detail: detail.into(), more: More::Nothing {}, retry_after_ms, at: None }
+        Self {
+            code,
+            detail: detail.into(),
+            more: More::Nothing {},
+            retry_after_ms,
+            position: None,
+            at: None,
+        }
     }
 
     /// A problem with a request id, under which the node's log has details.
@@ -311,10 +326,14 @@ impl<'a> Problem<'a> {
         fingerprint_differs: bool,
         at: At,
     ) -> Self {
-        let detail = format!("the holder's lease runs for {retry_after_ms} ms more");
+        let expired = retry_after_ms == 0;
+        let detail = match expired {
+            true => "the holder's lease has expired, and only an operator may end it".to_owned(),
+            false => format!("the holder's lease runs for {retry_after_ms} ms more"),
+        };
         let (holder, token) = (holder.as_str(), token.get());
-        let more = More::Held { retry_after_ms, holder, token, fingerprint_differs };
-        let retry_after_ms = Some(retry_after_ms);
+        let more = More::Held { retry_after_ms, holder, token, fingerprint_differs, expired };
+        let retry_after_ms = Some(if expired { RETRY_AFTER_MS } else { retry_after_ms });
         Self { more, retry_after_ms, at: Some(at), ..Self::plain(Code::InProgress, detail) }
     }
 
@@ -342,6 +361,31 @@ impl<'a> Problem<'a> {
         };
         let more = More::Lost { reason, current_token };
         Self { more, at: Some(at), ..Self::plain(Code::LeaseLost, detail) }
+    }
+
+    /// The problem when one of several records refuses.
+    pub(crate) fn blocked(position: u32, by: &'a Blocker, at: At) -> Self {
+        let problem = match by {
+            Blocker::InProgress { retry_after_ms, holder, token, fingerprint_differs } => {
+                Self::in_progress(*retry_after_ms, holder, *token, *fingerprint_differs, at)
+            }
+            Blocker::FingerprintMismatch(stored, received) => {
+                Self::fingerprint_mismatch(stored, received, at)
+            }
+            Blocker::LeaseLost(lost) => Self::lease_lost(lost, at),
+            Blocker::Complete => Self::plain(
+                Code::PartlyComplete,
+                "the record at this position is complete: read it, or acquire the others alone",
+            ),
+        };
+        Self { position: Some(position), at: Some(at), ..problem }
+    }
+
+    /// The problem when no further scope can have a steal policy.
+    pub(crate) fn policies_full(at: At) -> Self {
+        let detail = format!("{MANUAL_SCOPES} scopes are manual already: set one to auto");
+        let more = More::Argument { field: None };
+        Self { more, at: Some(at), ..Self::plain(Code::InvalidArgument, detail) }
     }
 
     /// The problem when the request's own deadline has passed.
@@ -417,6 +461,8 @@ impl Serialize for Problem<'_> {
             #[serde(flatten)]
             more: &'a More<'a>,
             #[serde(skip_serializing_if = "Option::is_none")]
+            position: Option<u32>,
+            #[serde(skip_serializing_if = "Option::is_none")]
             at: Option<At>,
         }
         let Row { status, code, title, retryable, outcome, exit: _ } = self.code.row();
@@ -429,6 +475,7 @@ impl Serialize for Problem<'_> {
             retryable,
             outcome,
             more: &self.more,
+            position: self.position,
             at: self.at,
         }
         .serialize(serializer)

@@ -6,6 +6,7 @@
 use serde::Serialize;
 use tenure_state_machine::access::{CredentialId, CredentialText};
 use tenure_state_machine::placement::{Placement, Preference};
+use tenure_state_machine::policy::ManualScopes;
 use tenure_state_machine::{At, Name};
 
 use crate::cluster::{ClusterReport, ClusterStatus, SnapshotTaken};
@@ -217,6 +218,12 @@ impl Response {
     #[must_use]
     pub fn preferred(prefer: &Preference) -> Self {
         Self::ok(&serde_json::json!({ "outcome": "preferred", "prefer": prefer }))
+    }
+
+    /// The response to `GET /v1/policies`.
+    #[must_use]
+    pub fn policies(manual: &ManualScopes) -> Self {
+        Self::ok(&serde_json::json!({ "manual": manual }))
     }
 
     /// The response to `POST /v1/log-name`.

@@ -70,6 +70,17 @@ pub(crate) fn said(decided: &Decided) -> Result<Outcome<'_>, Problem<'_>> {
             at,
         },
         Answer::TooLate => return Err(Problem::too_late(at)),
+        Answer::AcquiredAll { token, lease_until_ms, resumed, took_over } => Outcome::AcquiredAll {
+            token: token.get(),
+            lease_until_ms: *lease_until_ms,
+            resumed: *resumed,
+            took_over: took_over.iter().map(|one| one.as_ref().map(Into::into)).collect(),
+            at,
+        },
+        Answer::Blocked { position, by } => return Err(Problem::blocked(*position, by, at)),
+        Answer::HandedOver => Outcome::HandedOver { at },
+        Answer::Policy { is_set: true } => Outcome::Set { at },
+        Answer::Policy { is_set: false } => return Err(Problem::policies_full(at)),
         Answer::Noted => Outcome::Noted { at },
         Answer::Access(Ok(done)) => match *done {
             AccessDone::Created { expires_ms } => Outcome::Created { expires_ms, at },
@@ -98,6 +109,17 @@ pub(crate) enum Outcome<'a> {
         ttl_until_ms: u64,
         resumed: bool,
         took_over: Option<TookOverBody<'a>>,
+        at: At,
+    },
+    #[serde(rename = "acquired")]
+    AcquiredAll {
+        token: u64,
+        lease_until_ms: u64,
+        resumed: bool,
+        took_over: Vec<Option<TookOverBody<'a>>>,
+        at: At,
+    },
+    HandedOver {
         at: At,
     },
     Replay(ReplayBody<'a>),
@@ -145,7 +167,7 @@ pub(crate) enum Outcome<'a> {
     Revoked {
         at: At,
     },
-    /// A quota was set.
+    /// A quota or a policy was set.
     Set {
         at: At,
     },

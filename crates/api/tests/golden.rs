@@ -26,8 +26,8 @@ use tenure_state_machine::access::{
 use tenure_state_machine::placement::{Placement, Preference};
 use tenure_state_machine::quota::{QuotaChange, QuotaDone, QuotaExceeded, QuotaLimits};
 use tenure_state_machine::{
-    Acquire, Answer, At, Attempt, ClusterVersion, Command, Complete, Completion, Erase, Extend,
-    Fingerprint, Holder, LeaseLost, Name, Payload, Purge, Release, Replay, Token, TookOver,
+    Acquire, Answer, At, Attempt, Blocker, ClusterVersion, Command, Complete, Completion, Erase,
+    Extend, Fingerprint, Holder, LeaseLost, Name, Payload, Purge, Release, Replay, Token, TookOver,
     Versions, codec,
 };
 
@@ -131,6 +131,26 @@ fn answers() -> Vec<Answer> {
         Answer::Quota(QuotaDone::Removed),
         Answer::Quota(QuotaDone::Absent),
         Answer::Quota(QuotaDone::Full),
+        Answer::AcquiredAll {
+            token: token(7),
+            lease_until_ms: 9000,
+            resumed: false,
+            took_over: vec![None],
+        },
+        Answer::Blocked {
+            position: 1,
+            by: Blocker::InProgress {
+                retry_after_ms: 0,
+                holder: Holder::default(),
+                token: token(7),
+                fingerprint_differs: false,
+            },
+        },
+        Answer::Blocked { position: 2, by: Blocker::Complete },
+        Answer::Blocked { position: 3, by: Blocker::LeaseLost(LeaseLost::Absent) },
+        Answer::HandedOver,
+        Answer::Policy { is_set: true },
+        Answer::Policy { is_set: false },
     ]
 }
 
@@ -493,6 +513,24 @@ fn requests() -> Vec<Ask> {
     all
 }
 
+fn requests_of_protocol_5() -> [Ask; 6] {
+    use tenure_api::body;
+    let all = |command, more| {
+        let text =
+            format!(r#"{{"names":[{{"scope":"s","key":"a"}},{{"scope":"s","key":"b"}}],{more}}}"#);
+        body::all(command, text.as_bytes(), || unreachable!()).unwrap()
+    };
+    let commands = [
+        all("acquire_all", r#""attempt":"a""#),
+        all("complete_all", r#""token":7"#),
+        all("release_all", r#""token":7"#),
+        all("extend_all", r#""token":7,"lease_ms":8"#),
+        Command::HandOver(body::release(br#"{"scope":"s","key":"k","token":7}"#).unwrap()),
+        Command::Policy(body::policy(br#"{"scope":"s","steal":"manual"}"#).unwrap()),
+    ];
+    commands.map(|command| Ask::Command { command, wait_ms: 0 })
+}
+
 /// A changed or new line means a new protocol version. Raise `PROTOCOLS.max` in src/greeting.rs,
 /// and keep support for the version before.
 #[test]
@@ -502,7 +540,7 @@ fn frames_keep_the_bytes_of_their_protocol_version() {
         let hex: String = bytes.iter().map(|byte| format!("{byte:02x}")).collect();
         writeln!(text, "{kind}\n    {hex}").unwrap();
     };
-    for ask in requests() {
+    for ask in requests().into_iter().chain(requests_of_protocol_5()) {
         let word = format!("{ask:?}");
         let request = Request { id: 3, budget_ms: 1000, forwarded: true, ask };
         add(&word, &codec::encode(&ClientFrame::Request(request)).unwrap());

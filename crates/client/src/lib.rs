@@ -213,8 +213,9 @@ pub use tenure_api::frame::{Consistency, Decided, List, Records, Waited};
 pub use tenure_api::{Listed, NodeAddress, Refusal, TraceParent, View, ViewState};
 pub use tenure_state_machine::placement::Region;
 pub use tenure_state_machine::{
-    Acquire, Answer, At, Attempt, Command, Complete, Completion, Erase, Extend, Fingerprint,
-    Holder, Invalid, LeaseLost, Name, Payload, Purge, Release, Replay, Token, TookOver, Via,
+    Acquire, All, Answer, At, Attempt, Blocker, Command, Complete, Completion, Erase, Extend,
+    Fingerprint, Holder, Invalid, LeaseLost, Name, Payload, Purge, Release, Replay, Token,
+    TookOver, Transition, Via,
 };
 pub use tenure_transport::tls::ClientTls;
 pub use tenure_transport::wire::Broken;

@@ -38,7 +38,7 @@ use tenure_api::{Refusal, View};
 use tenure_state_machine::access::{AccessChange, Need, Principal, Verb};
 use tenure_state_machine::seeded::{SeededBug, seeded};
 use tenure_state_machine::{
-    Acquire, AcquireVerdict, Answer, At, ClusterVersion, Command, Name, Record, State,
+    Acquire, AcquireVerdict, Answer, At, ClusterVersion, Command, Name, Record, State, Transition,
     judge_acquire, time, visible,
 };
 use tenure_storage::{Applied, StateStore};
@@ -359,6 +359,9 @@ impl LeaderService {
             | Command::NameKey(_)
             | Command::EraseMany(_)
             | Command::Quota(_)
+            | Command::All(_)
+            | Command::HandOver(_)
+            | Command::Policy(_)
             | Command::CountRecords(_) => Ok(0),
         };
         match ask {
@@ -408,7 +411,10 @@ impl LeaderService {
             | Command::NameKey(_)
             | Command::EraseMany(_)
             | Command::Quota(_)
+            | Command::HandOver(_)
+            | Command::Policy(_)
             | Command::CountRecords(_) => false,
+            Command::All(all) => !matches!(all.first, Transition::Release(_)),
         };
         if self.disk_full.load(Ordering::Relaxed) && commands.iter().any(grows) {
             return Err(Undecided::Refused(Refusal::StorageFull));
@@ -443,7 +449,7 @@ impl LeaderService {
     /// has the end of the hold, so no leader grants anything before it.
     fn check_not_held(&self, commands: &[Command]) -> Outcome<()> {
         let Some(held_until_ms) = self.state.held_until_ms() else { return Ok(()) };
-        if !commands.iter().any(|command| matches!(command, Command::Acquire(_))) {
+        if !commands.iter().any(|command| command.acquire().is_some()) {
             return Ok(());
         }
         match time::left(held_until_ms, self.present()?.ms) {

@@ -3,6 +3,7 @@
 
 pub(crate) mod admitted;
 pub(crate) mod budget;
+pub(crate) mod catch_up;
 pub(crate) mod forward;
 pub(crate) mod logins;
 pub(crate) mod lost_admin;

@@ -18,6 +18,23 @@ use tenure_state_machine::{
 
 /// Longest line, in bytes: a body, and the JSON around it.
 const LINE_BYTES: usize = body::HTTP_BODY_BYTES + 1024;
+/// What a line with a stamp can ask for.
+const STEPS: [&str; 14] = [
+    "acquire",
+    "complete",
+    "release",
+    "extend",
+    "acquire_all",
+    "complete_all",
+    "release_all",
+    "extend_all",
+    "policy",
+    "hand_over",
+    "purge",
+    "erase",
+    "tick",
+    "get",
+];
 
 /// Writes an answer to `output` for each line of `input`. Returns whether every line was
 /// well-formed: the answer to any other line is a refusal.
@@ -106,7 +123,7 @@ impl Replay {
         let mut fields = Fields::read(line)?;
         let stamp_ms = fields.number("at")?;
         let mut steps = Vec::new();
-        for name in ["acquire", "complete", "release", "extend", "purge", "erase", "tick", "get"] {
+        for name in STEPS {
             if let Some(raw) = fields.take(name)? {
                 steps.push((name, raw.get().as_bytes()));
             }
@@ -120,9 +137,10 @@ impl Replay {
             _ => {
                 return Err(Refusal::InvalidArgument {
                     field: None,
-                    reason: "a line must have exactly one of acquire, complete, release, extend, \
-                             purge, erase, tick, get, \"snapshot\":true and \"hash\":true"
-                        .to_owned(),
+                    reason: format!(
+                        "a line must have exactly one of {}, \"snapshot\":true and \"hash\":true",
+                        STEPS.join(", ")
+                    ),
                 });
             }
         };
@@ -131,13 +149,12 @@ impl Replay {
     }
 
     fn step(&self, name: &str, body: &[u8]) -> Result<Step, Refusal> {
+        let attempt = Attempt::new(format!("without attempt, line {}", self.line))?;
         let command = match name {
-            "acquire" => {
-                let attempt = format!("without attempt, line {}", self.line);
-                let attempt = Attempt::new(attempt)?;
-                let (acquire, _wait_ms) = body::acquire(body, || attempt)?;
-                Command::Acquire(acquire)
-            }
+            "acquire" => Command::Acquire(body::acquire(body, || attempt)?.0),
+            name if name.ends_with("_all") => body::all(name, body, || attempt)?,
+            "policy" => Command::Policy(body::policy(body)?),
+            "hand_over" => Command::HandOver(body::with_reason(body)?.0),
             "complete" => Command::Complete(body::complete(body)?),
             "release" => Command::Release(body::release(body)?),
             "extend" => Command::Extend(body::extend(body)?),

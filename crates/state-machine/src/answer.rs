@@ -100,7 +100,8 @@ pub enum Answer {
     Replay(Replay),
     /// Refused: another attempt holds the record.
     InProgress {
-        /// The rest of the holder's lease, in milliseconds.
+        /// The rest of the holder's lease, in milliseconds. 0 if it has expired, and only an operator
+        /// can end it (H1).
         retry_after_ms: u64,
         /// The current holder.
         holder: Holder,
@@ -155,6 +156,54 @@ pub enum Answer {
     QuotaExceeded(QuotaExceeded),
     /// The effect of a change of a quota, or why it was refused.
     Quota(QuotaDone),
+    /// The caller now holds all the records, with one token.
+    AcquiredAll {
+        /// The fencing token.
+        token: Token,
+        /// The first deadline of their leases, in milliseconds of cluster time.
+        lease_until_ms: u64,
+        /// Whether this attempt already held them (rule R8).
+        resumed: bool,
+        /// For each name, the previous holder if its expired lease was stolen.
+        took_over: Vec<Option<TookOver>>,
+    },
+    /// Refused: one of several records does not allow the command, and so none has changed.
+    Blocked {
+        /// Its position in the names, from 0.
+        position: u32,
+        /// Its state.
+        by: Blocker,
+    },
+    /// The next acquire takes the record over.
+    HandedOver,
+    /// The answer to a change of a steal policy.
+    Policy {
+        /// False if it was refused: too many scopes have a policy.
+        is_set: bool,
+    },
+}
+
+/// Why one record refuses a command on several. It does not contain an [`Answer`], because a decoder
+/// would follow such a type to any depth.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Blocker {
+    /// As [`Answer::InProgress`].
+    InProgress {
+        /// The rest of the holder's lease, in milliseconds.
+        retry_after_ms: u64,
+        /// The current holder.
+        holder: Holder,
+        /// The holder's token.
+        token: Token,
+        /// Whether the fingerprints differ.
+        fingerprint_differs: bool,
+    },
+    /// The record has the first fingerprint, and the request has the second.
+    FingerprintMismatch(Fingerprint, Fingerprint),
+    /// It is COMPLETE, and some other record does not have the same result.
+    Complete,
+    /// The token does not hold it.
+    LeaseLost(LeaseLost),
 }
 
 /// The holder whose expired lease was stolen.

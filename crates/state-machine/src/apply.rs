@@ -4,6 +4,8 @@
 //! a change, it then goes through [`Store::replace`]. A read judges an acquire with the same
 //! function, so its answer is always one that apply would give.
 
+mod all;
+
 use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
@@ -11,14 +13,16 @@ use serde::{Deserialize, Serialize};
 use crate::access::{Access, AccessChange};
 use crate::answer::{Answer, Answers, Completion, LeaseLost, Replay, TookOver};
 use crate::command::{Acquire, Command, Complete, Entry, Erase, EraseMany, Extend, Purge, Release};
+use crate::limits::TTL_DEFAULT_MS;
 use crate::name::Name;
 use crate::name_key::NameKey;
+use crate::policy::{ManualScopes, NEVER_MS};
 use crate::quota::Quotas;
 use crate::record::{Record, State, visible};
 use crate::restore::TOKEN_FLOOR_MAX;
 use crate::seeded::{self, SeededBug, seeded};
 use crate::store::Store;
-use crate::text::Fingerprint;
+use crate::text::{Attempt, Fingerprint};
 use crate::time;
 use crate::token::Token;
 use crate::version::ClusterVersion;
@@ -44,6 +48,10 @@ pub struct Counters {
     /// The quotas. Stored separately, because version 3 is the first that has any.
     #[serde(skip)]
     pub quotas: Quotas,
+    /// The scopes with a manual steal policy. Stored separately, because version 4 is the first that
+    /// has any.
+    #[serde(skip)]
+    pub manual: ManualScopes,
 }
 
 impl Counters {
@@ -98,6 +106,11 @@ fn apply_command<S: Store>(
         Command::Complete(complete) => apply_complete(counters.clock_ms, store, complete),
         Command::Release(release) => apply_release(counters, store, release),
         Command::Extend(extend) => apply_extend(counters.clock_ms, store, extend),
+        Command::All(all) => all::apply(counters, store, all),
+        Command::HandOver(held) => apply_hand_over(counters, store, held),
+        Command::Policy(policy) => {
+            Ok(Answer::Policy { is_set: policy.apply(&mut counters.manual) })
+        }
         Command::Purge(purge) => apply_purge(counters, store, purge),
         Command::Erase(erase) => apply_erase(counters, store, erase),
         Command::EraseMany(erase) => apply_erase_many(counters, store, erase),
@@ -153,8 +166,18 @@ pub fn judge_acquire(record: Option<&Record>, clock_ms: u64, acquire: &Acquire) 
     if time::is_too_late(acquire.not_after_ms, clock_ms) {
         return AcquireVerdict::Settled(Answer::TooLate);
     }
+    judge(record, clock_ms, Some(&acquire.attempt), acquire.fingerprint.as_ref())
+}
+
+/// Without an attempt, the caller is never the holder.
+fn judge(
+    record: Option<&Record>,
+    clock_ms: u64,
+    caller: Option<&Attempt>,
+    received: Option<&Fingerprint>,
+) -> AcquireVerdict {
     let Some(record) = visible(record, clock_ms) else { return AcquireVerdict::Grant(None) };
-    let (stored, received) = (record.fingerprint.as_ref(), acquire.fingerprint.as_ref());
+    let stored = record.fingerprint.as_ref();
     match &record.state {
         State::Complete { completed_ms, expires_ms, payload } => {
             AcquireVerdict::Settled(mismatch(stored, received).unwrap_or_else(|| {
@@ -166,13 +189,15 @@ pub fn judge_acquire(record: Option<&Record>, clock_ms: u64, acquire: &Acquire) 
                 })
             }))
         }
-        State::InProgress { attempt, .. } if *attempt == acquire.attempt => {
+        State::InProgress { attempt, .. } if Some(attempt) == caller => {
             match mismatch(stored, received) {
                 Some(refusal) => AcquireVerdict::Settled(refusal),
                 None => AcquireVerdict::Resume,
             }
         }
-        State::InProgress { lease_until_ms, .. } if time::has_passed(*lease_until_ms, clock_ms) => {
+        State::InProgress { lease_until_ms, .. }
+            if time::has_passed(*lease_until_ms, clock_ms) && !record.is_manual() =>
+        {
             AcquireVerdict::Grant(Some(TookOver {
                 token: record.token,
                 holder: record.holder.clone(),
@@ -215,22 +240,8 @@ fn apply_acquire<S: Store>(
             if seeded(SeededBug::TokenPerRecord) {
                 token = Token::after(old.map_or(0, |old| old.token.get()));
             }
-            assert!(old.is_none_or(|old| old.token < token), "I2: tokens strictly increase");
-            let lease_until_ms = time::after(clock_ms, acquire.lease_ms);
-            let ttl_until_ms = time::after(clock_ms, acquire.ttl_ms);
-            let new = Record {
-                token,
-                holder: acquire.holder.clone(),
-                fingerprint: acquire.fingerprint.clone(),
-                acquired_ms: clock_ms,
-                state: State::InProgress {
-                    attempt: acquire.attempt.clone(),
-                    ttl_ms: acquire.ttl_ms,
-                    lease_until_ms,
-                    ttl_until_ms,
-                },
-            };
-            replace(&mut counters.quotas, store, &acquire.name, old, Some(new))?;
+            let (lease_until_ms, ttl_until_ms) =
+                grant(counters, store, (&acquire.name, old), acquire, token)?;
             Ok(Answer::Acquired { token, lease_until_ms, ttl_until_ms, resumed: false, took_over })
         }
         AcquireVerdict::Resume => {
@@ -247,6 +258,37 @@ fn apply_acquire<S: Store>(
             })
         }
     }
+}
+
+/// Replaces the record `name` by one that `token` holds. Returns the deadlines of its lease and ttl.
+fn grant<S: Store>(
+    counters: &mut Counters,
+    store: &mut S,
+    (name, old): (&Name, Option<&Record>),
+    acquire: &Acquire,
+    token: Token,
+) -> Result<(u64, u64), S::Error> {
+    let clock_ms = counters.clock_ms;
+    assert!(old.is_none_or(|old| old.token < token), "I2: tokens strictly increase");
+    let lease_until_ms = time::after(clock_ms, acquire.lease_ms);
+    let ttl_until_ms = match counters.manual.contains(name.scope()) {
+        true => NEVER_MS,
+        false => time::after(clock_ms, acquire.ttl_ms),
+    };
+    let new = Record {
+        token,
+        holder: acquire.holder.clone(),
+        fingerprint: acquire.fingerprint.clone(),
+        acquired_ms: clock_ms,
+        state: State::InProgress {
+            attempt: acquire.attempt.clone(),
+            ttl_ms: acquire.ttl_ms,
+            lease_until_ms,
+            ttl_until_ms,
+        },
+    };
+    replace(&mut counters.quotas, store, name, old, Some(new))?;
+    Ok((lease_until_ms, ttl_until_ms))
 }
 
 /// Adds, removes or replaces a record, where quotas may count it (U1).
@@ -358,6 +400,32 @@ fn apply_extend<S: Store>(
                 store.replace(&extend.name, old.as_deref(), Some(new))?;
             }
             Ok(Answer::Extended { token: extend.token, lease_until_ms })
+        }
+    }
+}
+
+/// H4.
+fn apply_hand_over<S: Store>(
+    counters: &mut Counters,
+    store: &mut S,
+    seen: &Release,
+) -> Result<Answer, S::Error> {
+    let (old, clock_ms) = (store.get(&seen.name)?, counters.clock_ms);
+    match held(old.as_deref(), clock_ms, seen.token) {
+        Held::Lost(lost) => Ok(Answer::LeaseLost(lost)),
+        Held::Done { .. } => Ok(completed_before(seen.token)),
+        Held::Mine { record, ttl_ms } => {
+            let token = counters.next_token();
+            let Ok(attempt) = Attempt::new(format!("handed over as {token}")) else {
+                unreachable!()
+            };
+            // The next caller must still find it, also if results are kept for a moment only.
+            let ttl_until_ms = time::after(clock_ms, ttl_ms.max(TTL_DEFAULT_MS));
+            let state =
+                State::InProgress { attempt, ttl_ms, lease_until_ms: clock_ms, ttl_until_ms };
+            let new = Record { token, state, ..record.clone() };
+            replace(&mut counters.quotas, store, &seen.name, Some(record), Some(new))?;
+            Ok(Answer::HandedOver)
         }
     }
 }

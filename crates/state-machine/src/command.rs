@@ -1,5 +1,6 @@
 //! The entries of the log. THE LOG FORMAT: a new variant or field is a format change.
 
+use std::collections::BTreeSet;
 use std::fmt;
 use std::sync::Arc;
 
@@ -9,13 +10,14 @@ use crate::access::AccessChange;
 use crate::incarnation::Incarnation;
 use crate::invalid::{Invalid, in_range};
 use crate::limits::{
-    LEASE_DEFAULT_MS, LEASE_MAX_MS, LEASE_MIN_MS, PURGE_DEFAULT, PURGE_MAX, TTL_DEFAULT_MS,
-    TTL_MAX_MS, TTL_MIN_MS,
+    ALL_NAMES, BODY_BYTES, LEASE_DEFAULT_MS, LEASE_MAX_MS, LEASE_MIN_MS, PURGE_DEFAULT, PURGE_MAX,
+    TTL_DEFAULT_MS, TTL_MAX_MS, TTL_MIN_MS,
 };
-use crate::name::Name;
+use crate::name::{Name, check_scope};
 use crate::name_key::NameKey;
 use crate::payload::Payload;
 use crate::placement::PlacementChange;
+use crate::policy::SetPolicy;
 use crate::quota::{CountRecords, QuotaChange};
 use crate::text::{Attempt, Fingerprint, Holder};
 use crate::token::Token;
@@ -71,6 +73,12 @@ pub enum Command {
     CountRecords(CountRecords),
     /// Changes the placement of the members or of the leader. Only a leader proposes it.
     Place(PlacementChange),
+    /// Acquires, completes, releases or extends several records: all of them or none.
+    All(Box<All>),
+    /// Ends a lease for an operator, so that the next acquire takes the record over (H4).
+    HandOver(Release),
+    /// Sets the steal policy of a scope. Changes no record.
+    Policy(SetPolicy),
 }
 
 /// Acquires a record, or finds out who holds it or what its result is.
@@ -129,6 +137,66 @@ pub struct Extend {
     pub lease_ms: u64,
     /// After this moment of cluster time the command changes nothing (rule R10).
     pub not_after_ms: Option<u64>,
+}
+
+/// The same transition for several records (rule R14).
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct All {
+    /// 1 to [`ALL_NAMES`] different names.
+    pub names: Vec<Name>,
+    /// The transition of the first name. The others get the same.
+    pub first: Transition,
+}
+
+/// A command of a caller on one record.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Transition {
+    /// An acquire.
+    Acquire(Acquire),
+    /// A complete. Each record gets the payload, so it counts once for each.
+    Complete(Complete),
+    /// A release.
+    Release(Release),
+    /// An extend.
+    Extend(Extend),
+}
+
+impl Transition {
+    /// The same transition, as a command for the record `name`.
+    #[must_use]
+    pub fn of(&self, name: &Name) -> Command {
+        let name = name.clone();
+        match self.clone() {
+            Self::Acquire(acquire) => Command::Acquire(Acquire { name, ..acquire }),
+            Self::Complete(complete) => Command::Complete(Complete { name, ..complete }),
+            Self::Release(release) => Command::Release(Release { name, ..release }),
+            Self::Extend(extend) => Command::Extend(Extend { name, ..extend }),
+        }
+    }
+}
+
+impl All {
+    /// The command for each record by itself.
+    pub fn each(&self) -> impl Iterator<Item = Command> {
+        self.names.iter().map(|name| self.first.of(name))
+    }
+
+    fn check(&self) -> Result<(), Invalid> {
+        let count = self.names.len();
+        if !(1..=ALL_NAMES).contains(&count) || BTreeSet::from_iter(&self.names).len() < count {
+            return Err(Invalid::argument(
+                "names",
+                format!("must be 1 to {ALL_NAMES} different names"),
+            ));
+        }
+        if let Transition::Complete(Complete { payload: Some(payload), .. }) = &self.first {
+            let (limit, size) = (BODY_BYTES / count, payload.body().len());
+            if size > limit {
+                return Err(Invalid::PayloadTooLarge { limit, size });
+            }
+        }
+        self.each().try_for_each(|command| command.check())
+    }
 }
 
 /// Deletes purgeable records, oldest deadline first (rule R11).
@@ -230,7 +298,9 @@ impl Command {
             }
             Self::Access(change) => change.check()?,
             Self::Quota(change) => change.check()?,
-            Self::Release(_) | Self::Erase(_) => {}
+            Self::All(all) => all.check()?,
+            Self::Policy(policy) => check_scope(&policy.scope)?,
+            Self::Release(_) | Self::HandOver(_) | Self::Erase(_) => {}
         }
         Ok(())
     }
@@ -242,10 +312,11 @@ impl Command {
         match self {
             Self::Acquire(acquire) => Some(&acquire.name),
             Self::Complete(complete) => Some(&complete.name),
-            Self::Release(release) => Some(&release.name),
+            Self::Release(release) | Self::HandOver(release) => Some(&release.name),
             Self::Extend(extend) => Some(&extend.name),
             Self::Erase(erase) => Some(&erase.name),
-            Self::Purge(_)
+            Self::All(_)
+            | Self::Purge(_)
             | Self::Incarnation(_)
             | Self::SetVersion(_)
             | Self::Access(_)
@@ -254,6 +325,7 @@ impl Command {
             | Self::NameKey(_)
             | Self::EraseMany(_)
             | Self::Quota(_)
+            | Self::Policy(_)
             | Self::CountRecords(_) => None,
         }
     }
@@ -266,20 +338,32 @@ impl Command {
         {
             return names;
         }
+        if let Self::All(all) = self {
+            return &all.names;
+        }
         self.name().map_or(&[], std::slice::from_ref)
     }
 
-    /// The holder that an acquire names.
+    /// The acquire, if the command is one of one record or of several.
     #[must_use]
-    pub fn holder(&self) -> Option<&Holder> {
-        if let Self::Acquire(acquire) = self { Some(&acquire.holder) } else { None }
+    pub fn acquire(&self) -> Option<&Acquire> {
+        if let Self::All(all) = self
+            && let Transition::Acquire(acquire) = &all.first
+        {
+            return Some(acquire);
+        }
+        if let Self::Acquire(acquire) = self { Some(acquire) } else { None }
     }
 
     /// The token that must hold the record.
     #[must_use]
     pub fn token(&self) -> Option<Token> {
+        if let Self::All(all) = self {
+            return all.each().next()?.token();
+        }
         let (Self::Complete(Complete { token, .. })
         | Self::Release(Release { token, .. })
+        | Self::HandOver(Release { token, .. })
         | Self::Extend(Extend { token, .. })) = self
         else {
             return None;
@@ -293,7 +377,8 @@ impl Command {
         match self {
             Self::Acquire(acquire) => acquire.not_after_ms,
             Self::Complete(complete) => complete.not_after_ms,
-            Self::Release(release) => release.not_after_ms,
+            Self::Release(release) | Self::HandOver(release) => release.not_after_ms,
+            Self::All(all) => all.each().next()?.not_after_ms(),
             Self::Extend(extend) => extend.not_after_ms,
             Self::Purge(purge) => purge.not_after_ms,
             Self::Erase(erase) => erase.not_after_ms,
@@ -305,6 +390,7 @@ impl Command {
             | Self::Place(_)
             | Self::NameKey(_)
             | Self::Quota(_)
+            | Self::Policy(_)
             | Self::CountRecords(_) => None,
         }
     }
@@ -326,6 +412,7 @@ impl Command {
             Self::EraseMany(_) => EraseMany::SINCE,
             Self::Place(_) => PlacementChange::SINCE,
             Self::Quota(_) | Self::CountRecords(_) => QuotaChange::SINCE,
+            Self::All(_) | Self::HandOver(_) | Self::Policy(_) => ClusterVersion(4),
             Self::SetVersion(version) => *version,
         }
     }
@@ -342,7 +429,10 @@ impl Command {
             }
             Self::Complete(complete) => complete.payload.as_ref().map_or(0, |p| p.size()),
             Self::Access(change) => change.size(),
-            Self::Release(_)
+            Self::All(all) => all.each().map(|command| command.size()).sum(),
+            Self::Policy(policy) => policy.scope.len(),
+            Self::HandOver(_)
+            | Self::Release(_)
             | Self::Extend(_)
             | Self::Purge(_)
             | Self::Incarnation(_)

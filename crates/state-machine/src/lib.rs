@@ -62,8 +62,12 @@
 //!   `in_progress` is set. If it concerns many records, it keeps those that were acquired after it
 //!   began. So it may be repeated, or go on under another leader, and never deletes the result of a
 //!   later run.
+//! - **R14** A command on several records changes all of them or none. An acquire gives them one
+//!   token, and never waits while it holds some of them, so there is no deadlock. It replays only if
+//!   one token has completed all of them with the same payload.
 //!
-//! The rules of credentials are in [`access`], and those of quotas in [`quota`].
+//! The rules of credentials are in [`access`], those of quotas in [`quota`], and those of steal
+//! policies in [`policy`].
 //!
 //! # Invariants
 //!
@@ -73,7 +77,7 @@
 //! - **I1** At most one holder per name at any index.
 //! - **I2** Tokens strictly increase over the whole log.
 //! - **I3** The clock never goes back.
-//! - **I4** A lease ends only by release, completion, steal, purge or erase.
+//! - **I4** A lease ends only by release, completion, steal, purge, erase or hand-over.
 //! - **I5** No answer depends on whether a purge has run, except that a quota is exceeded.
 //! - **I6** A refusal changes no record and takes no token.
 //! - **I7** The same entries give byte-equal logical snapshots: [`snapshot`].
@@ -95,7 +99,7 @@
 //!   paused holder may wake up after its lease was stolen.
 //! - Commands from outside are checked by their types and by [`Command::check`]. apply trusts the
 //!   log.
-//! - Scopes have no settings but quotas. There is no transaction over two records.
+//! - Scopes have no settings but quotas and steal policies.
 
 pub mod access;
 mod answer;
@@ -109,6 +113,7 @@ mod name;
 mod name_key;
 mod payload;
 pub mod placement;
+pub mod policy;
 pub mod quota;
 mod record;
 pub mod restore;
@@ -120,9 +125,11 @@ pub mod time;
 mod token;
 mod version;
 
-pub use answer::{Answer, Answers, At, Completion, LeaseLost, Replay, TookOver, Via};
+pub use answer::{Answer, Answers, At, Blocker, Completion, LeaseLost, Replay, TookOver, Via};
 pub use apply::{AcquireVerdict, Counters, apply, judge_acquire};
-pub use command::{Acquire, Command, Complete, Entry, Erase, EraseMany, Extend, Purge, Release};
+pub use command::{
+    Acquire, All, Command, Complete, Entry, Erase, EraseMany, Extend, Purge, Release, Transition,
+};
 pub use incarnation::{Founding, Incarnation, Reached};
 pub use invalid::Invalid;
 pub use name::{Name, check_scope};

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use serde::{Deserialize, Serialize};
 
 use crate::payload::Payload;
+use crate::policy::NEVER_MS;
 use crate::text::{Attempt, Fingerprint, Holder};
 use crate::time;
 use crate::token::Token;
@@ -65,6 +66,12 @@ impl Record {
             }
             State::Complete { expires_ms, .. } => *expires_ms,
         }
+    }
+
+    /// Whether it is IN_PROGRESS, and no acquire may steal it (H1).
+    #[must_use]
+    pub fn is_manual(&self) -> bool {
+        matches!(self.state, State::InProgress { ttl_until_ms: NEVER_MS, .. })
     }
 
     /// Whether a deadline of the record lies between the clock and the leader's present time. If

@@ -36,6 +36,9 @@ const WITH_NAME_KEY: u8 = 4;
 /// The format version of the first chunk if it also contains quotas. Then the secret for names may be
 /// missing.
 const WITH_QUOTAS: u8 = 5;
+/// The format version of the first chunk if it also contains steal policies. Then there may be no
+/// quotas.
+const WITH_POLICIES: u8 = 6;
 
 /// Why bytes could not be restored.
 #[derive(Debug, thiserror::Error)]
@@ -43,7 +46,7 @@ pub enum RestoreError {
     /// The snapshot is incomplete, or has additional bytes at the end.
     #[error("the snapshot is cut short or has a tail")]
     Length,
-    /// The names, or the scopes of quotas, are not in strictly rising order.
+    /// The names, or the scopes of quotas or policies, are not in strictly rising order.
     #[error("the snapshot's records are out of order")]
     Order,
     /// The number of records differs from the one that was written.
@@ -85,9 +88,11 @@ impl<F: FnMut(&[u8])> Writer<F> {
     /// [`EncodeError`] if a value is over its limit.
     pub fn new(counters: &Counters, sink: F) -> Result<Self, EncodeError> {
         let mut writer = Self { sink, records: 0 };
-        let Counters { version, access, name_key, quotas, .. } = counters;
-        let sealed = if !quotas.is_empty() {
-            let quotas: Vec<(&Quota, u64)> = quotas.iter().collect();
+        let Counters { version, access, name_key, quotas, manual, .. } = counters;
+        let quotas: Vec<(&Quota, u64)> = quotas.iter().collect();
+        let sealed = if !manual.is_empty() {
+            codec::seal(WITH_POLICIES, &(counters, version, access, name_key, quotas, manual))?
+        } else if !quotas.is_empty() {
             codec::seal(WITH_QUOTAS, &(counters, version, access, name_key, quotas))?
         } else if let Some(name_key) = name_key {
             codec::seal(WITH_NAME_KEY, &(counters, version, access, name_key))?
@@ -271,12 +276,23 @@ fn restore_counters(header: &[u8]) -> Result<Counters, RestoreError> {
             if quotas.is_empty() {
                 return Err(RestoreError::NoQuotas);
             }
-            if !quotas.is_sorted_by(|(one, _): &(Quota, u64), (next, _)| one.scope < next.scope) {
+            Counters { version, access, name_key, quotas: restore_quotas(quotas)?, ..counters }
+        }
+        Some(&WITH_POLICIES) => {
+            let (counters, version, access, name_key, quotas, manual): (
+                Counters,
+                _,
+                _,
+                _,
+                _,
+                Vec<String>,
+            ) = codec::unseal(WITH_POLICIES, header)?;
+            if manual.is_empty() || !manual.is_sorted_by(|one, next| one < next) {
                 return Err(RestoreError::Order);
             }
-            let (table, used): (Vec<Quota>, Vec<u64>) = quotas.into_iter().unzip();
-            let quotas = Quotas::from_parts(table.into(), used.into());
-            Counters { version, access, name_key, quotas, ..counters }
+            let (quotas, manual) =
+                (restore_quotas(quotas)?, Arc::new(manual.into_iter().collect()));
+            Counters { version, access, name_key, quotas, manual, ..counters }
         }
         Some(_) | None => return Ok(codec::unseal(VERSION, header)?),
     };
@@ -284,6 +300,14 @@ fn restore_counters(header: &[u8]) -> Result<Counters, RestoreError> {
         return Err(RestoreError::Version(counters.version));
     }
     Ok(counters)
+}
+
+fn restore_quotas(quotas: Vec<(Quota, u64)>) -> Result<Quotas, RestoreError> {
+    if !quotas.is_sorted_by(|(one, _), (next, _)| one.scope < next.scope) {
+        return Err(RestoreError::Order);
+    }
+    let (table, used): (Vec<Quota>, Vec<u64>) = quotas.into_iter().unzip();
+    Ok(Quotas::from_parts(table.into(), used.into()))
 }
 
 fn chunk(bytes: &[u8]) -> Result<(&[u8], &[u8]), RestoreError> {

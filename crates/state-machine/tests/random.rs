@@ -48,6 +48,17 @@ fn every_walk_agrees_with_the_oracle_and_together_they_fill_every_cell() {
     assert!(strange.is_empty(), "met, but not in the rules: {strange:#?}");
 }
 
+#[test]
+fn commands_on_several_records_and_steal_policies_agree_with_the_oracle() {
+    let walk =
+        |seed| walk::several::walk(seed, STEPS).unwrap_or_else(|why| panic!("seed {seed}: {why}"));
+    let met: std::collections::BTreeSet<_> = (first_walk()..).take(600).flat_map(walk).collect();
+    assert_eq!(
+        Vec::from_iter(met).join(" "),
+        "AcquiredAll AlreadyComplete Blocked Completed Extended QuotaExceeded Released Replay TooLate"
+    );
+}
+
 /// This hash changes with the rules, with a stored format, and with the generator of walks. A
 /// commit that changes it must say which.
 #[test]

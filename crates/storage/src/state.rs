@@ -23,6 +23,7 @@ use openraft::{OptionalSend, RaftSnapshotBuilder};
 use parking_lot::{Mutex, RwLock};
 use tenure_state_machine::access::Access;
 use tenure_state_machine::placement::Placement;
+use tenure_state_machine::policy::ManualScopes;
 use tenure_state_machine::{
     ClusterVersion, Founding, Name, NameKey, Quotas, Record, snapshot, time,
 };
@@ -207,6 +208,12 @@ impl StateStore {
     pub fn quotas_at(&self) -> (Quotas, Applied) {
         let live = self.shared.live.read();
         (live.meta.counters.quotas.clone(), live.meta.applied())
+    }
+
+    /// The scopes with a manual steal policy, as of the last applied entry.
+    #[must_use]
+    pub fn manual_scopes(&self) -> ManualScopes {
+        Arc::clone(&self.shared.live.read().meta.counters.manual)
     }
 
     /// The credentials, and the position at which they were read (A3).

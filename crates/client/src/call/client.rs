@@ -169,11 +169,14 @@ impl Client {
             | Command::NameKey(_)
             | Command::EraseMany(_)
             | Command::Quota(_)
+            | Command::HandOver(_)
+            | Command::Policy(_)
             | Command::CountRecords(_) => Repeat::Nameless,
             Command::Acquire(_)
             | Command::Complete(_)
             | Command::Release(_)
-            | Command::Extend(_) => Repeat::Named,
+            | Command::Extend(_)
+            | Command::All(_) => Repeat::Named,
         };
         let ask = |left| Ask::Command { command: command.clone(), wait_ms: millis(left) };
         let sent_at = self.shared.clock.now();

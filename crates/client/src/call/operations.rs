@@ -74,6 +74,10 @@ impl AcquireOutcome {
             | Answer::Purged { .. }
             | Answer::Erased { .. }
             | Answer::Noted
+            | Answer::AcquiredAll { .. }
+            | Answer::Blocked { .. }
+            | Answer::HandedOver
+            | Answer::Policy { .. }
             | Answer::Access(_)
             | Answer::QuotaExceeded(_)
             | Answer::Quota(_) => return Err(CallError::foreign()),
@@ -219,6 +223,10 @@ impl Client {
             | Answer::Purged { .. }
             | Answer::Erased { .. }
             | Answer::Noted
+            | Answer::AcquiredAll { .. }
+            | Answer::Blocked { .. }
+            | Answer::HandedOver
+            | Answer::Policy { .. }
             | Answer::Access(_)
             | Answer::QuotaExceeded(_)
             | Answer::Quota(_) => return Err(CallError::foreign()),
@@ -250,6 +258,10 @@ impl Client {
             | Answer::Purged { .. }
             | Answer::Erased { .. }
             | Answer::Noted
+            | Answer::AcquiredAll { .. }
+            | Answer::Blocked { .. }
+            | Answer::HandedOver
+            | Answer::Policy { .. }
             | Answer::Access(_)
             | Answer::QuotaExceeded(_)
             | Answer::Quota(_) => return Err(CallError::foreign()),
@@ -283,6 +295,10 @@ impl Client {
             | Answer::Purged { .. }
             | Answer::Erased { .. }
             | Answer::Noted
+            | Answer::AcquiredAll { .. }
+            | Answer::Blocked { .. }
+            | Answer::HandedOver
+            | Answer::Policy { .. }
             | Answer::Access(_)
             | Answer::QuotaExceeded(_)
             | Answer::Quota(_) => return Err(CallError::foreign()),
@@ -315,6 +331,10 @@ impl Client {
             | Answer::LeaseLost(_)
             | Answer::Erased { .. }
             | Answer::Noted
+            | Answer::AcquiredAll { .. }
+            | Answer::Blocked { .. }
+            | Answer::HandedOver
+            | Answer::Policy { .. }
             | Answer::Access(_)
             | Answer::QuotaExceeded(_)
             | Answer::Quota(_) => return Err(CallError::foreign()),
@@ -349,6 +369,10 @@ impl Client {
             | Answer::LeaseLost(_)
             | Answer::Purged { .. }
             | Answer::Noted
+            | Answer::AcquiredAll { .. }
+            | Answer::Blocked { .. }
+            | Answer::HandedOver
+            | Answer::Policy { .. }
             | Answer::Access(_)
             | Answer::QuotaExceeded(_)
             | Answer::Quota(_) => return Err(CallError::foreign()),

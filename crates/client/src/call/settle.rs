@@ -71,6 +71,14 @@ enum Meaning {
 
 fn meaning(command: &Command, answer: &Answer) -> Meaning {
     match (command, answer) {
+        (Command::All(_), Answer::AcquiredAll { .. }) if command.acquire().is_some() => {
+            Meaning::Settles
+        }
+        // One record says nothing of the others, so this never counts as an earlier release.
+        (Command::All(_), Answer::Blocked { .. }) => Meaning::Refuses,
+        (Command::All(all), _) => {
+            all.each().next().map_or(Meaning::Foreign, |one| meaning(&one, answer))
+        }
         (Command::Acquire(_), Answer::Acquired { .. } | Answer::Replay(_))
         | (Command::Complete(_), Answer::Completed(_) | Answer::AlreadyComplete(_))
         | (Command::Release(_), Answer::Released)
@@ -78,11 +86,14 @@ fn meaning(command: &Command, answer: &Answer) -> Meaning {
         | (Command::Purge(_), Answer::Purged { .. })
         | (Command::Erase(_), Answer::Erased { .. })
         | (Command::Quota(_), Answer::Quota(_))
+        | (Command::Policy(_), Answer::Policy { .. })
+        | (Command::HandOver(_), Answer::HandedOver)
         | (Command::Access(_), Answer::Access(Ok(_))) => Meaning::Settles,
         (Command::Release(_), Answer::LeaseLost(LeaseLost::Absent | LeaseLost::Stolen { .. })) => {
             Meaning::ReleasedBefore
         }
         (_, Answer::TooLate)
+        | (Command::HandOver(_), Answer::LeaseLost(_))
         | (Command::Access(_), Answer::Access(Err(_)))
         | (Command::Acquire(_), Answer::InProgress { .. } | Answer::FingerprintMismatch { .. })
         | (Command::Complete(_) | Command::Release(_) | Command::Extend(_), Answer::LeaseLost(_)) => {

@@ -371,6 +371,10 @@ impl Beat<'_> {
             | Answer::Purged { .. }
             | Answer::Erased { .. }
             | Answer::Noted
+            | Answer::AcquiredAll { .. }
+            | Answer::Blocked { .. }
+            | Answer::HandedOver
+            | Answer::Policy { .. }
             | Answer::Access(_)
             | Answer::QuotaExceeded(_)
             | Answer::Quota(_) => Next::Again,

@@ -14,8 +14,8 @@
 
 use tenure_api::Refusal;
 use tenure_api::frame::{Ask, Change};
-use tenure_state_machine::Command;
 use tenure_state_machine::access::{Access, ClusterVerb, Grants, Need, Principal, Verb};
+use tenure_state_machine::{Command, Name};
 
 use crate::leader::LeaderService;
 
@@ -40,6 +40,12 @@ impl LeaderService {
     pub(crate) fn authorize(&self, ask: &Ask, authority: Authority) -> Result<(), Refusal> {
         if let Ask::Command { command, .. } = ask {
             check_open(command, authority)?;
+        }
+        // Its need is only that of its first record.
+        if let Ask::Command { command: Command::All(all), .. } = ask {
+            let runs =
+                |name: &Name| self.check(Some(&Need::Scope(name.scope(), Verb::Run)), authority);
+            all.names.iter().try_for_each(runs)?;
         }
         self.check(need(ask).as_ref(), authority)
     }
@@ -140,11 +146,17 @@ pub(crate) fn need(ask: &Ask) -> Option<Need<'_>> {
 
 fn need_of(command: &Command) -> Need<'_> {
     match command {
-        Command::Acquire(_) | Command::Complete(_) | Command::Release(_) | Command::Extend(_) => {
-            Need::Scope(command.name().map_or("", |name| name.scope()), Verb::Run)
+        Command::Acquire(_)
+        | Command::Complete(_)
+        | Command::Release(_)
+        | Command::Extend(_)
+        | Command::All(_) => {
+            Need::Scope(command.names().first().map_or("", |name| name.scope()), Verb::Run)
         }
         Command::Erase(erase) => Need::Scope(erase.name.scope(), Verb::Erase),
-        Command::Purge(_) | Command::Quota(_) => Need::Cluster(ClusterVerb::Operate),
+        Command::Purge(_) | Command::Quota(_) | Command::HandOver(_) | Command::Policy(_) => {
+            Need::Cluster(ClusterVerb::Operate)
+        }
         Command::Access(_)
         | Command::Incarnation(_)
         | Command::SetVersion(_)

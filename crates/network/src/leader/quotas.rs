@@ -40,24 +40,25 @@ const BURST: Duration = Duration::from_secs(1);
 pub(crate) struct Rates(Mutex<BTreeMap<ScopePattern, Instant>>);
 
 impl Rates {
-    /// Takes one new record from all quotas of `scope`, or from none.
-    fn take(&self, quotas: &Quotas, scope: &str) -> Result<(), QuotaExceeded> {
+    /// Takes one new record for each of `scopes` from all their quotas, or from none.
+    fn take(&self, quotas: &Quotas, scopes: &[&str]) -> Result<(), QuotaExceeded> {
         let limited = |quota: &Quota| Some((quota.scope.clone(), quota.limits.per_second?));
-        let limited: Vec<(ScopePattern, u32)> = quotas.of(scope).filter_map(limited).collect();
+        let limited: Vec<_> =
+            scopes.iter().flat_map(|scope| quotas.of(scope)).filter_map(limited).collect();
         if limited.is_empty() {
             return Ok(());
         }
-        let (now, mut expected) = (Instant::now(), self.0.lock());
-        let next = |(scope, per_second): (ScopePattern, u32)| {
+        let (now, mut expected, mut next) = (Instant::now(), self.0.lock(), BTreeMap::new());
+        for (scope, per_second) in limited {
             let first = expected.get(&scope).copied().unwrap_or(now).max(now);
-            let next = first + Duration::from_secs(1) / per_second;
-            if next > now + BURST {
+            let interval = Duration::from_secs(1) / per_second;
+            // Records that come together need room for one. Else more than a burst would never pass.
+            if first + interval > now + BURST {
                 let limit = u64::from(per_second);
                 return Err(QuotaExceeded { scope, limit, used: limit });
             }
-            Ok((scope, next))
-        };
-        let next = limited.into_iter().map(next).collect::<Result<Vec<_>, _>>()?;
+            *next.entry(scope).or_insert(first) += interval;
+        }
         expected.extend(next);
         // A moment that has passed is as good as none.
         if expected.len() > 2 * quotas.iter().count() {
@@ -70,17 +71,20 @@ impl Rates {
 impl LeaderService {
     /// U1: refuses an acquire that would add a record, if a rate of its scope is used up.
     pub(super) fn check_rates(&self, command: &Command) -> Outcome<()> {
-        let Command::Acquire(acquire) = command else { return Ok(()) };
+        if command.acquire().is_none() {
+            return Ok(());
+        }
         let (quotas, _) = self.state.quotas_at();
         if quotas.is_empty() {
             return Ok(());
         }
-        let (record, applied) = self.state.read(&acquire.name)?;
-        if visible(record, applied.clock_ms).is_some() {
-            return Ok(());
+        let mut scopes = Vec::new();
+        for name in command.names() {
+            let (record, applied) = self.state.read(name)?;
+            scopes.extend(visible(record, applied.clock_ms).is_none().then(|| name.scope()));
         }
         self.rates
-            .take(&quotas, acquire.name.scope())
+            .take(&quotas, &scopes)
             .map_err(|exceeded| Undecided::Refused(Refusal::QuotaExceeded { exceeded, at: None }))
     }
 }
@@ -161,7 +165,7 @@ mod tests {
             (ScopePattern::Exact("mail".into()), ScopePattern::Prefix("m".into()));
         let quotas = quotas(&[(exact.clone(), 10), (prefix.clone(), 12)]);
         let rates = Rates::default();
-        let take = |scope| rates.take(&quotas, scope).map_err(|exceeded| exceeded.scope);
+        let take = |scope| rates.take(&quotas, &[scope]).map_err(|exceeded| exceeded.scope);
         let burst = |scope| (0..100).take_while(|_| take(scope).is_ok()).count();
         assert_eq!((burst("mail"), take("mail")), (10, Err(exact)));
         // What was refused has used nothing of the prefix.

@@ -101,7 +101,8 @@ impl LeaderService {
                 }
                 None => {}
             }
-            self.wait_for_change(&place, place.is_front(), seen.0.as_deref(), wait).await;
+            let may_steal = place.is_front() && !seen.0.as_deref().is_some_and(Record::is_manual);
+            self.wait_for_change(&place, may_steal, seen.0.as_deref(), wait).await;
         }
     }
 

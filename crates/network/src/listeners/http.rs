@@ -125,7 +125,8 @@ fn begin(
         }
         _ => Role::Client,
     };
-    let holds = ["/v1/complete", "/v1/extend", "/v1/release"].contains(&path);
+    let holds =
+        ["/v1/complete", "/v1/extend", "/v1/release"].contains(&path.trim_end_matches("_all"));
     match place.take(role, is_proven) {
         Err(_) if holds => {}
         taken => taken?,

@@ -75,6 +75,12 @@ pub(crate) fn router(app: Arc<App>) -> Router {
         .route("/v1/complete", post(complete))
         .route("/v1/release", post(release))
         .route("/v1/extend", post(extend))
+        .route("/v1/acquire_all", post(all))
+        .route("/v1/complete_all", post(all))
+        .route("/v1/release_all", post(all))
+        .route("/v1/extend_all", post(all))
+        .route("/v1/policies", get(leases::policies).post(policy))
+        .route("/v1/hand_over", post(leases::hand_over))
         .route("/v1/force_release", post(leases::force_release))
         .route("/v1/wait", post(wait))
         .route("/v1/purge", post(purge))
@@ -271,8 +277,20 @@ commands!(
     complete: Complete of Holder,
     release: Release of Holder,
     extend: Extend of Holder,
-    purge: Purge of Other
+    purge: Purge of Other,
+    policy: Policy of Other
 );
+
+/// The commands on several records.
+async fn all(State(app): Shared, uri: Uri, origin: Origin, body: Body) -> AxumResponse {
+    let answered = async {
+        let name = uri.path().trim_start_matches("/v1/");
+        let priority = if name == "acquire_all" { Priority::Other } else { Priority::Holder };
+        let parsed = body::all(name, &read(&app, body, priority).await?, fresh_attempt)?;
+        command(&app, origin, parsed).await
+    };
+    answer(answered.await)
+}
 
 async fn erase(State(app): Shared, origin: Origin, body: Body) -> AxumResponse {
     let answered = async {

@@ -5,7 +5,7 @@ use tenure_api::frame::{Ask, Change, Decided, Reply, Waited};
 use tenure_api::history::OutcomeClass;
 use tenure_state_machine::access::AccessChange;
 use tenure_state_machine::quota::{QuotaChange, QuotaDone};
-use tenure_state_machine::{Answer, Command};
+use tenure_state_machine::{Answer, Blocker, Command, Transition};
 
 /// The name of a command in the metrics.
 pub(crate) fn command_name(command: &Command) -> &'static str {
@@ -29,6 +29,14 @@ pub(crate) fn command_name(command: &Command) -> &'static str {
         Command::Quota(QuotaChange::Set { .. }) => "set_quota",
         Command::Quota(QuotaChange::Remove(_)) => "remove_quota",
         Command::CountRecords(_) => "count_records",
+        Command::HandOver(_) => "hand_over",
+        Command::Policy(_) => "set_policy",
+        Command::All(all) => match all.first {
+            Transition::Acquire(_) => "acquire_all",
+            Transition::Complete(_) => "complete_all",
+            Transition::Release(_) => "release_all",
+            Transition::Extend(_) => "extend_all",
+        },
     }
 }
 
@@ -89,6 +97,8 @@ pub(super) fn answer_name(decided: &Decided) -> &'static str {
         Answer::Acquired { took_over: Some(_), .. } => "stolen",
         Answer::Acquired { .. } => "acquired",
         Answer::Replay(_) => "replay",
+        Answer::InProgress { retry_after_ms: 0, .. }
+        | Answer::Blocked { by: Blocker::InProgress { retry_after_ms: 0, .. }, .. } => "expired",
         Answer::InProgress { .. } => "in_progress",
         Answer::FingerprintMismatch { .. } => "fingerprint_mismatch",
         Answer::Completed(_) => "completed",
@@ -100,6 +110,18 @@ pub(super) fn answer_name(decided: &Decided) -> &'static str {
         Answer::Erased { .. } => "erased",
         Answer::TooLate => "too_late",
         Answer::Noted => "noted",
+        Answer::AcquiredAll { resumed: true, .. } => "resumed",
+        Answer::AcquiredAll { took_over, .. } if took_over.iter().any(Option::is_some) => "stolen",
+        Answer::AcquiredAll { .. } => "acquired",
+        Answer::Blocked { by, .. } => match by {
+            Blocker::InProgress { .. } => "in_progress",
+            Blocker::FingerprintMismatch(..) => "fingerprint_mismatch",
+            Blocker::Complete => "partly_complete",
+            Blocker::LeaseLost(_) => "lease_lost",
+        },
+        Answer::HandedOver => "handed_over",
+        Answer::Policy { is_set: true } => "ok",
+        Answer::Policy { is_set: false } => "refused",
         Answer::Access(Ok(_)) => "ok",
         Answer::Access(Err(_)) => "refused",
         Answer::QuotaExceeded(_) => "quota_exceeded",
@@ -113,7 +135,7 @@ pub(super) fn class(outcome: &str) -> OutcomeClass {
         "acquired" => OutcomeClass::Acquired,
         "completed" => OutcomeClass::Completed,
         "replay" => OutcomeClass::Replay,
-        "in_progress" => OutcomeClass::InProgress,
+        "in_progress" | "expired" => OutcomeClass::InProgress,
         "stolen" => OutcomeClass::Stolen,
         "lease_lost" => OutcomeClass::LeaseLost,
         "no_leader" | "shutting_down" | "restoring" | "overloaded" | "storage_full"

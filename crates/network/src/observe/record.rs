@@ -36,7 +36,7 @@ pub(crate) fn search(log: &LogStore, name: &Name, before: u64) -> io::Result<Rec
                 index: logged.log_id.index,
                 stamp_ms: entry.stamp_ms,
                 command: command_name(command),
-                holder: command.holder().map(|holder| holder.as_str().to_owned()),
+                holder: command.acquire().map(|acquire| acquire.holder.as_str().to_owned()),
                 token: command.token().map(|token| token.get()),
             }));
         }

@@ -61,7 +61,10 @@ pub(crate) fn priority_of(commands: &[Command]) -> Priority {
         | Command::NameKey(_)
         | Command::EraseMany(_)
         | Command::Quota(_)
+        | Command::HandOver(_)
+        | Command::Policy(_)
         | Command::CountRecords(_) => false,
+        Command::All(_) => command.acquire().is_none(),
     };
     if commands.iter().all(holds) { Priority::Holder } else { Priority::Other }
 }

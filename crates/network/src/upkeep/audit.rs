@@ -156,7 +156,12 @@ impl Verdict {
 impl Audit {
     /// Notes an answered request, if it belongs into the audit (A1).
     pub(crate) fn answered(&self, ask: &Ask, origin: &Origin, reply: Result<&Reply, &Refusal>) {
-        if self.log.is_none() || origin.reach == Reach::Forwarded {
+        // A node hands over only for an operator, and notes that with its reason.
+        let is_forced = matches!(
+            (ask, origin.authority),
+            (Ask::Command { command: Command::HandOver(_), .. }, Authority::Full)
+        );
+        if self.log.is_none() || origin.reach == Reach::Forwarded || is_forced {
             return;
         }
         if let (Ask::Batch(commands), Ok(Reply::Batch(results))) = (ask, reply) {
@@ -298,7 +303,10 @@ impl Audit {
         if let Command::Quota(change) = command {
             return Some(change.scope().to_string());
         }
-        command.name().map(|name| self.log_name(name))
+        if let Command::Policy(policy) = command {
+            return Some(format!("{}: {:?}", policy.scope, policy.steal));
+        }
+        command.names().first().map(|name| self.log_name(name))
     }
 
     fn log_name(&self, name: &Name) -> String {
@@ -319,6 +327,7 @@ fn is_refused(answer: &Answer) -> bool {
             | Answer::Quota(QuotaDone::Absent | QuotaDone::Full)
             | Answer::LeaseLost(_)
             | Answer::TooLate
+            | Answer::Policy { is_set: false }
     )
 }
 
@@ -342,7 +351,12 @@ fn is_change(ask: &Ask) -> bool {
 pub(crate) fn is_operators(command: &Command) -> bool {
     matches!(
         command,
-        Command::Access(_) | Command::Erase(_) | Command::Purge(_) | Command::Quota(_)
+        Command::Access(_)
+            | Command::Erase(_)
+            | Command::Purge(_)
+            | Command::Quota(_)
+            | Command::HandOver(_)
+            | Command::Policy(_)
     )
 }
 

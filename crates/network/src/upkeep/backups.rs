@@ -9,17 +9,13 @@ use futures_util::StreamExt as _;
 use futures_util::stream::{BoxStream, unfold};
 use openraft::RaftSnapshotBuilder as _;
 use tenure_api::Refusal;
-use tenure_api::frame::{Ask, Consistency, Reply};
-use tenure_state_machine::Name;
 use tenure_storage::{LogStore, StateStore};
 use tokio::runtime::Handle;
 use tokio::sync::mpsc;
-use tokio::time::timeout;
 
-use crate::leader::authorize::Authority;
 use crate::membership::identity::Identity;
 use crate::request::budget::overloaded;
-use crate::request::origin::{Origin, Reach};
+use crate::request::catch_up::catch_up;
 use crate::request::router::Router;
 use crate::request::undecided::internal;
 
@@ -28,8 +24,6 @@ const PARTS: usize = 2;
 /// A backup ends if its reader takes no part for this long. Until then it keeps its snapshot on
 /// disk.
 const STALLED: Duration = Duration::from_secs(60);
-/// Time for this node to apply what it lacks. After that another node should write the backup.
-const CATCH_UP: Duration = Duration::from_secs(10);
 
 /// Writes backups of this node's state, one at a time.
 #[derive(Debug)]
@@ -58,7 +52,7 @@ impl Backups {
         let Ok(writing) = Arc::clone(&self.writing).try_lock_owned() else {
             return Err(overloaded("this node writes another backup"));
         };
-        self.catch_up().await?;
+        catch_up(&self.router, &self.log).await?;
         let built = self.state.clone().build_snapshot().await;
         let snapshot = built.map_err(|error| internal(&error))?.snapshot;
         let (sender, parts) = mpsc::channel(PARTS);
@@ -83,28 +77,6 @@ impl Backups {
         });
         let next = |mut parts: Parts| async move { Some((parts.recv().await?, parts)) };
         Ok(unfold(parts, next).boxed())
-    }
-
-    /// Returns once this node has applied everything that was acknowledged before the call. A node
-    /// that has just started may be far behind. Without a leader, it applies everything that it
-    /// knows to be committed: this backup may be the last one.
-    async fn catch_up(&self) -> Result<(), Refusal> {
-        // A linearizable read says how far the cluster has come. No record has this name: for a
-        // COMPLETE one this node could answer by itself, from its old state.
-        let name = Name::new("any", &uuid::Uuid::now_v7().to_string())?;
-        let read = Ask::Get { name, consistency: Consistency::Linearizable };
-        let origin =
-            Origin { reach: Reach::Cluster, authority: Authority::Full, from: None, span: None };
-        let committed = match self.router.ask(read, CATCH_UP, origin).await.map(|it| it.reply) {
-            Ok(Reply::Record { at, .. }) => Some(at.index),
-            Ok(_) | Err(_) => self.log.committed_index(),
-        };
-        let mut applied = self.state.watch_applied();
-        let reached = applied.wait_for(|applied| Some(applied.index) >= committed);
-        match timeout(CATCH_UP, reached).await {
-            Ok(Ok(_)) => Ok(()),
-            Ok(Err(_)) | Err(_) => Err(overloaded("this node is behind: ask another one")),
-        }
     }
 
     /// The age of the data in the last backup that this node has written, in seconds. Infinite if

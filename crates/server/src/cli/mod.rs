@@ -21,6 +21,7 @@ mod recover;
 mod replace;
 mod restore;
 mod run;
+mod steal;
 mod test;
 mod top;
 
@@ -150,6 +151,8 @@ enum Command {
     Credential(credential::Args),
     /// Set, list or remove quotas: how many records a scope may have, and how many new ones a second
     Quota(quota::Args),
+    /// Say whether expired leases of a scope are taken over; end a lease as an operator
+    Steal(steal::Args),
     /// Print a new admin credential, on the machine of the leader, when all are lost
     ///
     /// Only root and the user of the node can do this.
@@ -192,7 +195,8 @@ enum Command {
     /// Run the pure state machine on standard input, without a cluster
     ///
     /// Each line is {"at": STAMP_MS, "acquire": {...}}, or the same with complete, release, extend,
-    /// purge, erase or get. They take the bodies of the HTTP API. "tick": {} only moves the clock.
+    /// their forms with _all, policy, hand_over, purge, erase or get.
+    /// They take the bodies of the HTTP API. "tick": {} only moves the clock.
     /// {"snapshot": true} and {"hash": true} check the state. Each answer is the HTTP body with its
     /// status. The exit code is 1 if a line was malformed.
     #[command(after_help = "Example:\n  \
@@ -233,6 +237,7 @@ impl Cli {
             Command::Top(nodes) => block_on(Threads::One, top::run(nodes, format)),
             Command::Credential(args) => block_on(Threads::One, args.run(format)),
             Command::Quota(args) => block_on(Threads::One, args.run(format)),
+            Command::Steal(args) => block_on(Threads::One, args.run(format)),
             Command::AdminCredential(args) => args.run(),
             Command::LogName(args) => block_on(Threads::One, args.run(format)),
             Command::Backup(args) => block_on(Threads::One, args.run(format)),

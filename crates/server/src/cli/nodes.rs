@@ -4,6 +4,7 @@ use std::process::ExitCode;
 use std::time::Duration;
 
 use anyhow::Context as _;
+use hyper::Method;
 use tenure_api::greeting::{Hello, Role};
 use tenure_api::{Code, Content, Response};
 use tenure_transport::{Connection, DialTimeouts, Dialler, Tcp};
@@ -46,6 +47,20 @@ pub(crate) struct Nodes {
 }
 
 impl Nodes {
+    /// Sends one request, as [`Nodes::ask`] does.
+    pub(crate) async fn request(
+        &self,
+        method: Method,
+        path: &str,
+        body: Option<serde_json::Value>,
+    ) -> Result<Answer, ExitCode> {
+        let body = body.map(|body| body.to_string());
+        let ask = async |client: &http::Client, address: &str, limit| {
+            client.request(address, method.clone(), path, body.clone(), limit).await
+        };
+        self.ask(method != Method::GET, ask).await
+    }
+
     /// Calls `ask` with a client, the address of each node and the time limit, until one can be
     /// connected. `changes` tells whether the request may have had an effect if its answer is lost.
     ///

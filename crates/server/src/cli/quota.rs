@@ -8,7 +8,7 @@ use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 use serde::Deserialize;
 use serde_json::{Value, json};
 
-use super::http::{self, Answer};
+use super::http::Answer;
 use super::nodes::{self, Nodes};
 use super::output::{self, Format};
 
@@ -93,11 +93,7 @@ impl Args {
     /// Runs the action and prints the answer. Returns the exit code.
     pub(crate) async fn run(self, format: Format) -> anyhow::Result<ExitCode> {
         let (method, path, body) = self.action.request();
-        let body = body.map(|body| body.to_string());
-        let ask = async |client: &http::Client, address: &str, limit| {
-            client.request(address, method.clone(), &path, body.clone(), limit).await
-        };
-        let answer = match self.nodes.ask(!matches!(self.action, Action::List), ask).await {
+        let answer = match self.nodes.request(method, &path, body).await {
             Ok(answer) => answer,
             Err(code) => return Ok(code),
         };

@@ -300,6 +300,13 @@ fn refused(error: &LeaseError) -> u8 {
             let is_unknown = refusal == Refusal::OutcomeUnknown;
             return exit_code(&Err(if is_unknown { Refusal::NoLeader } else { refusal }));
         }
+        LeaseError::InProgress { retry_after_ms: 0, token, .. } => {
+            say(format_args!(
+                "tenure: the lease of token {token} has expired, and in this scope only an operator \
+                 may end it: see `tenure steal --help`"
+            ));
+            return Code::InProgress.row().exit;
+        }
         LeaseError::InProgress { retry_after_ms, holder, token, .. } => {
             let (holder, token) = (holder.as_str(), token.get());
             say(format_args!(

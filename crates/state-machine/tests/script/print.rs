@@ -67,6 +67,10 @@ fn answer(answer: &Answer) -> String {
         Answer::Purged { deleted, more } => format!("purged deleted={deleted} more={more}"),
         Answer::TooLate => "too_late".to_owned(),
         Answer::Noted => "noted".to_owned(),
+        other @ (Answer::AcquiredAll { .. }
+        | Answer::Blocked { .. }
+        | Answer::HandedOver
+        | Answer::Policy { .. }) => format!("{other:?}"),
         Answer::Erased { deleted, kept } => format!("erased deleted={deleted} kept={kept}"),
         Answer::Access(done) => access(done),
         Answer::QuotaExceeded(exceeded) => format!("quota_exceeded {exceeded}"),

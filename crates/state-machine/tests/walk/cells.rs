@@ -111,6 +111,10 @@ pub(crate) fn label(answer: &Answer) -> &'static str {
         Answer::Erased { kept: 1.., .. } => "kept",
         Answer::Erased { .. } => "nothing",
         Answer::Noted => "noted",
+        Answer::AcquiredAll { .. }
+        | Answer::Blocked { .. }
+        | Answer::HandedOver
+        | Answer::Policy { .. } => "in no cell",
         Answer::Access(_) => "access",
         Answer::QuotaExceeded(_) => "quota_exceeded",
         Answer::Quota(_) => "quota",

@@ -110,6 +110,10 @@ impl Checker {
             | Answer::Purged { .. }
             | Answer::Erased { .. }
             | Answer::Noted
+            | Answer::AcquiredAll { .. }
+            | Answer::Blocked { .. }
+            | Answer::HandedOver
+            | Answer::Policy { .. }
             | Answer::Access(_)
             | Answer::QuotaExceeded(_)
             | Answer::Quota(_)
@@ -119,21 +123,5 @@ impl Checker {
 }
 
 fn token(command: &Command) -> Option<u64> {
-    match command {
-        Command::Complete(complete) => Some(complete.token.get()),
-        Command::Release(release) => Some(release.token.get()),
-        Command::Extend(extend) => Some(extend.token.get()),
-        Command::Acquire(_)
-        | Command::Purge(_)
-        | Command::Erase(_)
-        | Command::EraseMany(_)
-        | Command::Incarnation(_)
-        | Command::SetVersion(_)
-        | Command::Access(_)
-        | Command::SkipTokens(_)
-        | Command::Place(_)
-        | Command::NameKey(_)
-        | Command::Quota(_)
-        | Command::CountRecords(_) => None,
-    }
+    command.token().map(|token| token.get())
 }

@@ -11,6 +11,7 @@ pub(crate) mod cells;
 pub(crate) mod generate;
 mod invariants;
 mod oracle;
+pub(crate) mod several;
 pub(crate) mod shrink;
 
 use std::cell::Cell;

@@ -5,6 +5,7 @@
 use std::sync::Arc;
 
 use tenure_state_machine::access::ScopePattern;
+use tenure_state_machine::policy::NEVER_MS;
 use tenure_state_machine::quota::{CountRecords, Counting, QuotaChange, QuotaDone, QuotaExceeded};
 use tenure_state_machine::{
     Acquire, Answer, Command, Complete, Completion, Erase, EraseMany, Extend, Fingerprint, Holder,
@@ -14,8 +15,10 @@ use tenure_state_machine::{
 use super::cells::Cell;
 
 /// The state that the oracle expects.
-#[derive(Debug, Default)]
+#[derive(Debug, Default, Clone)]
 pub(crate) struct Oracle {
+    /// The scopes with the steal policy `manual`.
+    pub(crate) manual: Vec<String>,
     pub(crate) now: u64,
     pub(crate) tokens: u64,
     pub(crate) kept: Vec<Kept>,
@@ -43,7 +46,7 @@ pub(crate) struct Kept {
     pub(crate) lease_end: u64,
     /// The deadline of the ttl. It counts from the acquire, or from the completion.
     pub(crate) ttl_end: u64,
-    attempt: String,
+    pub(crate) attempt: String,
     holder: Holder,
     fingerprint: Option<Fingerprint>,
     acquired: u64,
@@ -79,7 +82,7 @@ fn sum(a: u64, b: u64) -> u64 {
 }
 
 impl Kept {
-    fn is(&self, name: &Name) -> bool {
+    pub(crate) fn is(&self, name: &Name) -> bool {
         self.scope == name.scope() && self.key == name.key()
     }
 
@@ -189,6 +192,9 @@ impl Oracle {
             | Command::Place(_)
             | Command::NameKey(_)
             | Command::Quota(_)
+            | Command::All(_)
+            | Command::HandOver(_)
+            | Command::Policy(_)
             | Command::CountRecords(_) => unreachable!("answered elsewhere"),
         };
         cells.push((row, column.text(), super::cells::label(&answer)));
@@ -221,6 +227,9 @@ impl Oracle {
             | Command::NameKey(_)
             | Command::EraseMany(_)
             | Command::Quota(_)
+            | Command::All(_)
+            | Command::HandOver(_)
+            | Command::Policy(_)
             | Command::CountRecords(_) => false,
         };
         let row = match command {
@@ -239,6 +248,9 @@ impl Oracle {
             Command::EraseMany(_) => "erase many",
             Command::Quota(_) => "quota",
             Command::CountRecords(_) => "count records",
+            Command::All(_) | Command::HandOver(_) | Command::Policy(_) => {
+                unreachable!("see several.rs")
+            }
         };
         let found = self.kept.iter().find(|kept| command.name().is_some_and(|n| kept.is(n)));
         let Some(kept) = found else { return (row, Column::Absent) };
@@ -270,7 +282,7 @@ impl Oracle {
             Column::MinePurgeable | Column::OthersPurgeable | Column::CompletePurgeable => {
                 self.grant(acquire, None)
             }
-            Column::OthersPassed => {
+            Column::OthersPassed if self.get(&acquire.name).1.unwrap().ttl_end != NEVER_MS => {
                 let old = self.find(&acquire.name).clone();
                 let took_over = TookOver {
                     token: token(old.token),
@@ -279,11 +291,11 @@ impl Oracle {
                 };
                 self.grant(acquire, Some(took_over))
             }
-            Column::OthersLive => {
+            Column::OthersLive | Column::OthersPassed => {
                 let now = self.now;
                 let kept = self.find(&acquire.name);
                 Answer::InProgress {
-                    retry_after_ms: kept.lease_end - now,
+                    retry_after_ms: kept.lease_end.saturating_sub(now),
                     holder: kept.holder.clone(),
                     token: token(kept.token),
                     fingerprint_differs: clash(kept, acquire).is_some(),
@@ -324,12 +336,13 @@ impl Oracle {
 
     fn grant(&mut self, acquire: &Acquire, took_over: Option<TookOver>) -> Answer {
         self.tokens += 1;
+        let is_manual = self.manual.iter().any(|scope| scope == acquire.name.scope());
         let kept = Kept {
             scope: acquire.name.scope().to_owned(),
             key: acquire.name.key().to_owned(),
             token: self.tokens,
             lease_end: sum(self.now, acquire.lease_ms),
-            ttl_end: sum(self.now, acquire.ttl_ms),
+            ttl_end: if is_manual { NEVER_MS } else { sum(self.now, acquire.ttl_ms) },
             attempt: acquire.attempt.as_str().to_owned(),
             holder: acquire.holder.clone(),
             fingerprint: acquire.fingerprint.clone(),
@@ -347,6 +360,19 @@ impl Oracle {
         self.kept.retain(|old| !old.is(&acquire.name));
         self.kept.push(kept);
         answer
+    }
+
+    /// A hand-over is refused when a release is.
+    pub(crate) fn hand_over(&mut self, seen: &Release) -> Answer {
+        let answer = self.clone().command(&Command::Release(seen.clone()), &mut Vec::new());
+        if answer != Answer::Released {
+            return answer;
+        }
+        self.tokens += 1;
+        let (token, now, kept) = (self.tokens, self.now, self.find(&seen.name));
+        (kept.token, kept.attempt) = (token, String::new());
+        (kept.lease_end, kept.ttl_end) = (now, sum(now, kept.ttl.max(86_400_000)));
+        Answer::HandedOver
     }
 
     fn lost(&mut self, column: Column, name: &Name) -> Answer {

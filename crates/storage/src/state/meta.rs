@@ -23,6 +23,7 @@ const ACCESS: &[u8] = b"access";
 const NAME_KEY: &[u8] = b"name key";
 const QUOTAS: &[u8] = b"quotas";
 const QUOTAS_USED: &[u8] = b"quotas used";
+const MANUAL: &[u8] = b"manual";
 const HOLD: &[u8] = b"hold";
 const PLACEMENT: &[u8] = b"placement";
 
@@ -66,7 +67,8 @@ impl Meta {
         let name_key = read(db, NAME_KEY)?;
         let (table, used) = (read(db, QUOTAS)?, read(db, QUOTAS_USED)?);
         let quotas = Quotas::from_parts(table.unwrap_or_default(), used.unwrap_or_default());
-        let counters = Counters { version, access, name_key, quotas, ..counters };
+        let manual = read(db, MANUAL)?.unwrap_or_default();
+        let counters = Counters { version, access, name_key, quotas, manual, ..counters };
         let applied = applied.map(Into::into);
         let earlier_term = 0;
         let placement = read(db, PLACEMENT)?.unwrap_or_default();
@@ -106,7 +108,7 @@ impl Meta {
         Ok(())
     }
 
-    /// Writes credentials, quotas and placement if they differ from those in the database. The
+    /// Writes credentials, quotas, policies and placement if the database has others. The
     /// tables may be large, and they change rarely. Without their keys there are none: earlier builds
     /// wrote none.
     pub(super) fn write_tables(&self, flushed: &Self, batch: &mut Batch) -> io::Result<()> {
@@ -117,6 +119,9 @@ impl Meta {
         }
         if used != flushed_used {
             put(batch, QUOTAS_USED, used)?;
+        }
+        if self.counters.manual != flushed.counters.manual {
+            put(batch, MANUAL, &self.counters.manual)?;
         }
         if self.placement != flushed.placement {
             put(batch, PLACEMENT, &self.placement)?;

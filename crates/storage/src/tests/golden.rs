@@ -90,8 +90,6 @@ async fn the_format_on_disk_has_not_changed() {
 /// In a file of its own: the cluster versions before it have none of this.
 #[tokio::test]
 async fn the_format_of_credentials_has_not_changed() {
-    let disk = SimulatedDisk::default();
-    let node = Node::open(&disk).unwrap();
     let principal = |id, hash| Principal { id: CredentialId::new(id).unwrap(), hash: [hash; 32] };
     let grant = |scope| ScopeGrant { scope, verbs: BTreeSet::from([Verb::Run, Verb::Read]) };
     let scopes = vec![
@@ -109,12 +107,28 @@ async fn the_format_of_credentials_has_not_changed() {
     ];
     let commands = [Command::SetVersion(ClusterVersion(3))].into_iter();
     let commands = commands.chain(changes.map(Command::Access)).collect();
+    let disk = disk_after(commands).await;
+    write_golden(&disk, "credentials.txt", |key| key == b"access" || key == 1_u64.to_be_bytes());
+}
+
+#[tokio::test]
+async fn the_format_of_steal_policies_has_not_changed() {
+    use tenure_state_machine::policy::{SetPolicy, Steal};
+    let policy = Command::Policy(SetPolicy { scope: "scope".to_owned(), steal: Steal::Manual });
+    let disk = disk_after(vec![Command::SetVersion(ClusterVersion(4)), policy]).await;
+    write_golden(&disk, "policies.txt", |key| key == b"manual" || key == 1_u64.to_be_bytes());
+    assert!(Node::open(&disk).unwrap().storage.state.manual_scopes().contains("scope"));
+}
+
+async fn disk_after(commands: Vec<Command>) -> SimulatedDisk {
+    let disk = SimulatedDisk::default();
+    let node = Node::open(&disk).unwrap();
     let entries = vec![blank(1, 0), normal(1, 1, Entry { stamp_ms: 7, commands })];
     node.append(entries.clone()).await.unwrap();
     node.apply(entries).await.unwrap();
     drop(node.build().await.unwrap());
     drop(node);
-    write_golden(&disk, "credentials.txt", |key| key == b"access" || key == 1_u64.to_be_bytes());
+    disk
 }
 
 /// Compares the values on the disk, as far as their keys are `wanted`, with a golden file.

@@ -14,10 +14,25 @@ use super::{NO_BUDGET, Shared, allow, answer, read};
 use crate::leader::authorize::Authority;
 use crate::listeners::app::App;
 use crate::request::budget::Priority;
+use crate::request::catch_up::catch_up;
 use crate::request::origin::Origin;
 
 pub(super) async fn force_release(State(app): Shared, origin: Origin, body: Body) -> AxumResponse {
     answer(force(app, origin, body, "force_release", Command::Release).await)
+}
+
+pub(super) async fn hand_over(State(app): Shared, origin: Origin, body: Body) -> AxumResponse {
+    answer(force(app, origin, body, "hand_over", Command::HandOver).await)
+}
+
+/// The scopes in which only an operator ends an expired lease.
+pub(super) async fn policies(State(app): Shared, origin: Origin) -> AxumResponse {
+    let answered = async {
+        allow(&app, origin, "list_policies", Need::Cluster(ClusterVerb::Operate)).await?;
+        catch_up(&app.router, &app.log).await?;
+        Ok(Response::policies(&app.state.manual_scopes()))
+    };
+    answer(answered.await)
 }
 
 /// The body names the token that the operator has seen, so a later holder is never hit.
