@@ -644,3 +644,55 @@ fn a_command_whose_watcher_is_killed_keeps_its_record() {
     assert_eq!(code(&bench.output("k", &[], "kill -9 $PPID; sleep 30")), 128 + 9);
     assert_eq!(code(&bench.output("k", &[], "exit 0")), 4, "its lease has to run out");
 }
+
+#[test]
+fn a_lock_lets_each_caller_run_and_never_two_at_once() {
+    let bench = Bench::start();
+    let script = "mkdir inside && echo $$ > pid && echo ran >> runs && \
+                  while [ -d inside ] && [ ! -e go ]; do sleep 0.01; done && rmdir inside";
+    let callers = [(); 3].map(|()| bench.run("k", &["--lock-only"], script).spawn().unwrap());
+    bench.number("pid");
+    assert_eq!(code(&bench.output("k", &["--lock-only", "-n"], script)), 4);
+    File::create(bench.path("go")).unwrap();
+    assert_eq!(callers.map(|mut caller| caller.wait().unwrap().code()), [Some(0); 3]);
+    assert_eq!(bench.runs(), 3);
+}
+
+#[test]
+fn a_timeout_ends_all_descendants_and_is_a_failure() {
+    let bench = Bench::start();
+    let script = "trap 'exit 0' TERM; setsid sleep 60 >&- 2>&- & echo $! > pid; wait";
+    assert_eq!(code(&bench.output("k", &["--timeout", "2s"], script)), 124);
+    assert!(!lives(bench.number("pid")));
+    let flags = ["--timeout", "1ms", "--grace", "100ms", "--on-failure", "record"];
+    assert_eq!(code(&bench.output("k", &flags, "sleep 60")), 124, "it was released");
+    assert_eq!(code(&bench.output("k", &[], "true")), 124, "it was recorded");
+}
+
+#[test]
+fn the_command_gets_its_period_its_input_and_its_variables() {
+    let bench = Bench::start();
+    std::fs::write(bench.path("env"), "# note\r\n\r\nA=b = c\r\nTENURE_KEY=mine\r\n").unwrap();
+    std::fs::write(bench.path("in"), "input ").unwrap();
+    let flags = ["--every", "24h", "--env-file", "env", "--stdin", "in"];
+    let output = bench.output("k", &flags, "cat; echo $A $TENURE_KEY");
+    let said = text(&output.stdout);
+    assert!(said.starts_with("input b = c k@2") && said.ends_with("T00:00:00Z\n"), "{output:?}");
+    for wrong in [&["--env-file", "in"][..], &["--stdin", "none"], &["--every=1h", "--ttl=1m"]] {
+        assert_eq!(code(&bench.output("k", wrong, "true")), 2, "{wrong:?}");
+    }
+}
+
+#[test]
+fn only_the_caller_that_has_run_the_command_notifies() {
+    let (bench, server) = (Bench::start(), std::net::TcpListener::bind("127.0.0.1:0").unwrap());
+    let url = format!("http://{}/ping", server.local_addr().unwrap());
+    // The server never answers. That must not change the exit code.
+    for _ in 0..2 {
+        assert_eq!(code(&bench.output("k", &["--notify-url", &url], "true")), 0);
+    }
+    server.set_nonblocking(true).unwrap();
+    let posted = std::io::read_to_string(server.accept().unwrap().0).unwrap();
+    assert!(posted.starts_with("POST /ping ") && posted.contains(r#""exit_code":0"#), "{posted}");
+    assert!(server.accept().is_err());
+}

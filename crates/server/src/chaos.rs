@@ -30,6 +30,7 @@ use crate::cli::output::{self, Format, say};
 use crate::dev::Stop;
 use crate::dev_cluster::{LocalCluster, LocalNode, LocalOptions, above, ending};
 use crate::run::child::Child;
+use crate::run::launch::Program;
 use crate::run::recording::Recording;
 use faults::{Fault, Faults};
 use sink::Sink;
@@ -140,7 +141,10 @@ async fn play(args: &Args, effects: &Path) -> anyhow::Result<Ended> {
         ("TENURE_CREDENTIAL", None),
         ("TENURE_CREDENTIAL_FILE", None),
     ];
-    let child = Child::start(&args.command, &exported, FOR_EVER, Recording::new(0));
+    let variables =
+        exported.map(|(name, value)| (name.to_owned(), value.map(str::to_owned))).into();
+    let program = Program { command: args.command.clone(), variables, stdin: None };
+    let child = Child::start(&program, FOR_EVER, Recording::new(0));
     let child = child.map_err(|error| Unusable(error.to_string()))?;
 
     let started = Instant::now();

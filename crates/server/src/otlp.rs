@@ -11,16 +11,13 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
-use anyhow::{Context as _, ensure};
-use hyper::Uri;
-use tenure_client::ClientTls;
+use anyhow::Context as _;
 use tenure_network::{Exporter, TracedRequest};
 use tenure_storage::Identity;
 use tokio::sync::mpsc;
 use tokio::time::sleep;
 
-use crate::cli::access::Keys;
-use crate::cli::http;
+use crate::cli::url::Url;
 use crate::process::ThisProcess;
 
 /// Most requests in the queue: about 3 MiB.
@@ -29,34 +26,21 @@ const QUEUE: usize = 4096;
 const BATCH: usize = 512;
 /// Pause after a batch that was not full.
 const GATHER: Duration = Duration::from_millis(200);
-/// Time for the collector's answer.
-const ANSWER: Duration = Duration::from_secs(5);
 
 /// Where a collector takes traces.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct Collector {
-    tls: Option<ClientTls>,
-    /// host:port.
-    address: String,
-    path: String,
-}
+pub(crate) struct Collector(Url);
 
 impl FromStr for Collector {
     type Err = anyhow::Error;
 
-    /// The error does not repeat the text, which may have a password.
+    /// Reads the base URL, or the one with `/v1/traces`.
     fn from_str(text: &str) -> anyhow::Result<Self> {
-        const FORM: &str =
-            "otlp_endpoint must be like http://localhost:4318, without user or query";
-        let url: Uri = text.parse().context(FORM)?;
-        let (scheme, authority) = url.scheme_str().zip(url.authority()).context(FORM)?;
-        ensure!(["http", "https"].contains(&scheme) && !text.contains(['@', '?']), FORM);
-        let tls = (scheme == "https").then(|| ClientTls::new(None)).transpose()?;
-        let (host, port) = (authority.host(), authority.port_u16());
-        ensure!(!host.is_empty() && (port.is_some() || authority == host), FORM);
-        let address = format!("{host}:{}", port.unwrap_or(if tls.is_some() { 443 } else { 80 }));
-        let base = url.path().trim_end_matches('/').trim_end_matches("/v1/traces");
-        Ok(Self { tls, address, path: format!("{base}/v1/traces") })
+        let mut url: Url = text.parse().context("otlp_endpoint")?;
+        if !url.path.contains("/v1/traces") {
+            url.path = format!("{}/v1/traces", url.path.trim_end_matches('/'));
+        }
+        Ok(Self(url))
     }
 }
 
@@ -98,7 +82,8 @@ impl Collector {
     ) {
         let (mut batch, mut has_failed) = (Vec::new(), false);
         while queued.recv_many(&mut batch, BATCH).await > 0 {
-            let posted = self.post(encode::request(&resource, &batch)).await;
+            let posted =
+                self.0.post("application/x-protobuf", encode::request(&resource, &batch)).await;
             match (&posted, has_failed) {
                 (Err(error), false) => tracing::warn!("traces are dropped: {error:#}"),
                 (Ok(()), true) => tracing::info!("the collector takes traces again"),
@@ -112,33 +97,6 @@ impl Collector {
                 sleep(GATHER).await;
             }
             batch.clear();
-        }
-    }
-
-    async fn post(&self, body: Vec<u8>) -> anyhow::Result<()> {
-        let Self { tls, address, path } = self;
-        let client = http::Client::new(Keys { tls: tls.clone(), credential: None });
-        let body = ("application/x-protobuf", body.into());
-        let status =
-            client.request_with(address, hyper::Method::POST, path, body, ANSWER).await?.status;
-        ensure!((200..300).contains(&status), "{address} answers {status}");
-        Ok(())
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn an_endpoint_is_a_base_or_the_whole_path() {
-        let read = |text: &str| text.parse().ok().map(|it: Collector| it.address + &it.path);
-        assert_eq!(read("http://[::1]:4318/").unwrap(), "[::1]:4318/v1/traces");
-        assert_eq!(read("http://a/otlp/v1/traces").unwrap(), "a:80/otlp/v1/traces");
-        for wrong in
-            ["", "a:4318", "grpc://a:4317", "http://u:p@a", "http://a:99999", "http://a/?b"]
-        {
-            assert_eq!(read(wrong), None, "{wrong}");
         }
     }
 }

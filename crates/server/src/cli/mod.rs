@@ -24,6 +24,7 @@ mod run;
 mod steal;
 mod test;
 mod top;
+pub(crate) mod url;
 
 use std::future::Future;
 use std::path::PathBuf;
@@ -69,7 +70,7 @@ Exit codes:
                               12  no valid credential, or it does not allow this
 
 tenure run exits as its command does: 128 + n if signal n ended it, 127 if it was not found, 126 if
-it cannot be executed; and with 9 if it ran and that could not be recorded.
+it cannot be executed, 124 after --timeout; and with 9 if it ran and that could not be recorded.
 
 Try it:
   tenure dev                                    # three nodes on this machine; Ctrl-C stops them
@@ -123,10 +124,10 @@ enum Command {
     /// A second process, `tenure watch`, does the killing. If that one is killed, descendants of CMD
     /// may live on; the lease then runs out, and the next holder is told.
     #[command(after_help = "Examples:
-  tenure run --scope cron --key \"report-$(date +\\%F)\" -- ./report --mail   # once a day; in a crontab, too
+  tenure run --scope cron --key report --every 24h -- ./report    # once a day, on any of the machines
   tenure run --scope deploy --key v42 --wait 60s -- ./migrate     # wait for the one that runs
-  tenure run --scope cron --key sync --ttl 1ms -- ./sync          # each time, but never two at a time")]
-    Run(run::Args),
+  tenure run --scope cron --key sync --lock-only -n -- ./sync     # each time, but never two at a time")]
+    Run(Box<run::Args>),
     /// Print the output that `tenure run` has recorded, on the same two streams
     ///
     /// The result of another program is printed as it is.

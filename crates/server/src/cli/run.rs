@@ -1,18 +1,25 @@
 //! `tenure run`: its flags.
 
+use std::collections::BTreeMap;
 use std::ffi::OsString;
+use std::fs::File;
+use std::path::{Path, PathBuf};
 use std::process::ExitCode;
-use std::time::Duration;
+use std::time::{Duration, UNIX_EPOCH};
 
 use rustix::process::getuid;
 use rustix::system::uname;
 use tenure_api::Code;
+use tenure_api::defaults::WAIT_MAX_MS;
+use tenure_network::clock::{Clock as _, RealClock};
 use tenure_state_machine::limits::{HOLDER_CHARS, LEASE_DEFAULT_MS, TTL_DEFAULT_MS};
 use tenure_state_machine::{Fingerprint, Invalid};
 
 use super::connect::Connect;
 use super::durations::Millis;
 use super::output::{exit, say};
+use super::url::Url;
+use crate::run::launch::Program;
 use crate::run::{Job, OUTPUT_MAX, OnFailure, margin};
 
 /// The default grace period is never longer than this.
@@ -36,13 +43,36 @@ pub(crate) struct Args {
     /// command runs
     #[arg(long, value_name = "DURATION", default_value_t = Millis(LEASE_DEFAULT_MS))]
     lease: Millis,
-    /// How long the result is kept
-    #[arg(long, value_name = "DURATION", default_value_t = Millis(TTL_DEFAULT_MS))]
-    ttl: Millis,
+    /// How long the result is kept [default: 24h, or twice --every if that is longer]
+    #[arg(long, value_name = "DURATION")]
+    ttl: Option<Millis>,
     /// How long to wait if another caller runs the command; if that one fails or dies meanwhile, this
-    /// one runs it
-    #[arg(long, value_name = "DURATION", default_value = "0s")]
-    wait: Millis,
+    /// one runs it [default: 0s, or 24h with --lock-only]
+    #[arg(short, long, value_name = "DURATION")]
+    wait: Option<Millis>,
+    /// Do not wait, also with --lock-only
+    #[arg(short, long, conflicts_with = "wait")]
+    no_wait: bool,
+    /// Store no result: each caller runs the command, but never two at the same time
+    #[arg(long, conflicts_with_all = ["every", "ttl", "on_failure", "fingerprint"])]
+    lock_only: bool,
+    /// Run once in each such period: its beginning is added to the key, as KEY@2026-12-01T03:00:00Z.
+    /// Periods count from 1970 in UTC, by the clock of this machine
+    #[arg(long, value_name = "PERIOD")]
+    every: Option<Millis>,
+    /// Stop the command after this time; that is a failure with the exit code 124
+    #[arg(long, value_name = "DURATION")]
+    timeout: Option<Millis>,
+    /// The command reads this file [default: the standard input of this process, unless a terminal]
+    #[arg(long, value_name = "FILE")]
+    stdin: Option<PathBuf>,
+    /// Variables for the command: lines of NAME=VALUE, taken as they are, and comments after #
+    #[arg(long, value_name = "FILE")]
+    env_file: Option<PathBuf>,
+    /// After running the command, post {scope, key, token, exit_code, seconds} there, once; a
+    /// duplicate posts nothing
+    #[arg(long, value_name = "URL")]
+    notify_url: Option<Url>,
     /// A hash of the request, 16 to 128 hex digits; the same key with another hash is refused
     #[arg(long, value_name = "HEX")]
     fingerprint: Option<String>,
@@ -79,6 +109,24 @@ impl Args {
         }
     }
 
+    fn key_and_ttl(&self, unix_ms: u64) -> Result<(String, Millis), Invalid> {
+        let Some(Millis(period)) = self.every else {
+            return Ok((self.key.clone(), self.ttl.unwrap_or(Millis(TTL_DEFAULT_MS))));
+        };
+        if period == 0 || !period.is_multiple_of(1000) {
+            return Err(Invalid::argument("every", "must be whole seconds, 1s or more"));
+        }
+        let ttl = self.ttl.unwrap_or(Millis(TTL_DEFAULT_MS.max(period.saturating_mul(2))));
+        if ttl.0 < period {
+            return Err(Invalid::argument(
+                "ttl",
+                "must not be shorter than --every: it would run again",
+            ));
+        }
+        let begin = UNIX_EPOCH + Duration::from_millis(unix_ms - unix_ms % period);
+        Ok((format!("{}@{}", self.key, humantime::format_rfc3339_seconds(begin)), ttl))
+    }
+
     fn job(self) -> Result<Job, Invalid> {
         let lease = self.lease.duration();
         let grace = self.grace.map_or((lease / 5).min(GRACE_DEFAULT), Millis::duration);
@@ -88,29 +136,55 @@ impl Args {
         if self.max_output > OUTPUT_MAX {
             return Err(Invalid::argument("max-output", format!("must be at most {OUTPUT_MAX}")));
         }
+        let (key, ttl) = self.key_and_ttl(RealClock::default().unix_ms())?;
+        let waits = self.lock_only && !self.no_wait;
+        let wait = self.wait.unwrap_or(Millis(if waits { WAIT_MAX_MS } else { 0 }));
+        let open = |file| File::open(file).map_err(|error| unreadable("stdin", file, &error));
+        let stdin = self.stdin.as_deref().map(open).transpose()?;
+        let variables = self.env_file.as_deref().map(variables).transpose()?.unwrap_or_default();
         let client = self.connect.client()?;
         let mut request = client
-            .lease(&self.scope, &self.key)
+            .lease(&self.scope, &key)
             .holder(self.holder.unwrap_or_else(this_process))
             .lease(lease)
-            .ttl(self.ttl.duration())
-            .wait(self.wait.duration())
+            .ttl(ttl.duration())
+            .wait(wait.duration())
             .margin(margin(lease, grace));
         if let Some(fingerprint) = self.fingerprint {
             request = request.fingerprint(Fingerprint::new(fingerprint)?);
         }
         Ok(Job {
             request,
-            command: self.command,
+            program: Program { command: self.command, variables, stdin },
+            timeout: self.timeout.map(Millis::duration).filter(|timeout| !timeout.is_zero()),
+            is_lock: self.lock_only,
+            notify: self.notify_url,
             lease,
             scope: self.scope,
-            key: self.key,
+            key,
             grace,
             on_failure: self.on_failure,
             replays_output: !self.quiet_replay,
             max_output: self.max_output,
         })
     }
+}
+
+fn unreadable(flag: &'static str, file: &Path, error: &std::io::Error) -> Invalid {
+    Invalid::argument(flag, format!("cannot read {}: {error}", file.display()))
+}
+
+/// Reads the file of `--env-file`. An error does not show the line, which may have a secret.
+fn variables(file: &Path) -> Result<BTreeMap<String, Option<String>>, Invalid> {
+    let text =
+        std::fs::read_to_string(file).map_err(|error| unreadable("env-file", file, &error))?;
+    let lines = (1..).zip(text.trim_start_matches('\u{feff}').lines().map(str::trim_start));
+    let is_name = |name: &str| !name.is_empty() && !name.contains(char::is_whitespace);
+    let read = |(number, line): (u64, &str)| match line.split_once('=') {
+        Some((name, value)) if is_name(name) => Ok((name.to_owned(), Some(value.to_owned()))),
+        _ => Err(Invalid::argument("env-file", format!("line {number} must be NAME=VALUE"))),
+    };
+    lines.filter(|(_, line)| !line.is_empty() && !line.starts_with('#')).map(read).collect()
 }
 
 /// `user@host:pid`, so that people find the process that holds a record.

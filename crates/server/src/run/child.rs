@@ -12,7 +12,7 @@ use tokio::sync::watch;
 use tokio::time::{sleep, timeout};
 
 use super::exec;
-use super::launch::{self, Exported, Launched, NotStarted};
+use super::launch::{self, Launched, NotStarted, Program};
 use super::recording::{Recording, Stream, write_all};
 use super::watcher::{HAS_KILLED, Watcher};
 
@@ -55,13 +55,11 @@ impl Child {
     /// Starts the command. It is killed after `allowed`, unless it is [allowed](Self::allow) more
     /// time.
     pub(crate) fn start(
-        command: &[OsString],
-        exported: &Exported<'_>,
+        program: &Program,
         allowed: Duration,
         recording: Recording,
     ) -> Result<Self, NotStarted> {
-        let Launched { process, watcher, stdout, stderr, mark } =
-            launch::launch(command, exported, allowed)?;
+        let Launched { process, watcher, stdout, stderr, mark } = launch::launch(program, allowed)?;
         let kept = Arc::new(Mutex::new(Kept { recording, code: None, failure: None }));
         let (ends, ended) = watch::channel(0);
         let group = Pid::from_child(&process);
@@ -97,7 +95,7 @@ impl Child {
             };
             pass_on(stderr, io::stderr(), keep);
         });
-        let command = command.to_vec();
+        let command = program.command.clone();
         Ok(Self { command, watcher, process, group, is_suspended: false, kept, ended })
     }
 
@@ -156,6 +154,13 @@ impl Child {
         self.watcher.end();
         let _ = timeout(KILLED_WITHIN, self.ended()).await;
         self.leave().await;
+    }
+
+    /// Stops the command. Returns whether all its descendants are known to be gone, and its output.
+    pub(crate) async fn cut_off(mut self, grace: Duration) -> (bool, Recording) {
+        self.stop(grace).await;
+        let is_gone = self.process.try_wait().ok().flatten().is_some_and(|it| it.code().is_some());
+        (is_gone, std::mem::replace(&mut self.kept.lock().recording, Recording::new(0)))
     }
 
     /// Waits for a short time until the watcher has ended. It may not end at all if it has a child

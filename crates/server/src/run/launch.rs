@@ -2,6 +2,7 @@
 //!
 //! The watcher starts the command through [`exec`](super::exec).
 
+use std::collections::BTreeMap;
 use std::ffi::{OsStr, OsString};
 use std::fs::File;
 use std::io::{self, IsTerminal as _, PipeReader};
@@ -40,8 +41,16 @@ impl NotStarted {
     }
 }
 
-/// Environment variables for the command. It does not inherit those without a value.
-pub(crate) type Exported<'a> = [(&'static str, Option<&'a str>)];
+/// What is started.
+#[derive(Debug)]
+pub(crate) struct Program {
+    /// The command and its arguments.
+    pub(crate) command: Vec<OsString>,
+    /// Its environment variables, beside the inherited ones. Those without a value are removed.
+    pub(crate) variables: BTreeMap<String, Option<String>>,
+    /// Its standard input, if that is not the one of this process.
+    pub(crate) stdin: Option<File>,
+}
 
 /// A command that is about to be started.
 #[derive(Debug)]
@@ -62,26 +71,22 @@ pub(crate) fn name(command: &[OsString]) -> String {
 
 /// Starts a command, with its output in pipes. It is killed after `allowed`, unless it is allowed
 /// more time.
-pub(crate) fn launch(
-    command: &[OsString],
-    exported: &Exported<'_>,
-    allowed: Duration,
-) -> Result<Launched, NotStarted> {
-    find(command.first().map_or(OsStr::new(""), OsString::as_os_str))?;
-    let launched = start_watcher(command, exported, allowed);
+pub(crate) fn launch(program: &Program, allowed: Duration) -> Result<Launched, NotStarted> {
+    let Program { command, variables, .. } = program;
+    let path = variables.get("PATH").cloned().flatten().map(Into::into);
+    find(command.first().map_or(OsStr::new(""), OsString::as_os_str), path)?;
+    let launched = start_watcher(program, allowed);
     launched.map_err(|error| NotStarted::not_executable(&name(command), error))
 }
 
-fn start_watcher(
-    command: &[OsString],
-    exported: &Exported<'_>,
-    allowed: Duration,
-) -> io::Result<Launched> {
+fn start_watcher(program: &Program, allowed: Duration) -> io::Result<Launched> {
     let mark = format!("{:032x}", rand::random::<u128>());
     let (watcher, line) = Watcher::new()?;
     // The command is not in the terminal's foreground group, so a read from the terminal would stop
     // it for ever.
-    let stdin: OwnedFd = if io::stdin().is_terminal() {
+    let stdin: OwnedFd = if let Some(file) = &program.stdin {
+        file.try_clone()?.into()
+    } else if io::stdin().is_terminal() {
         File::open("/dev/null")?.into()
     } else {
         io::stdin().as_fd().try_clone_to_owned()?
@@ -90,7 +95,7 @@ fn start_watcher(
     let (stderr, errors) = io::pipe()?;
     watcher.allow(allowed)?;
     let mut watch = Command::new(SELF);
-    for (name, value) in exported {
+    for (name, value) in &program.variables {
         match value {
             Some(value) => watch.env(name, value),
             None => watch.env_remove(name),
@@ -99,7 +104,7 @@ fn start_watcher(
     let process = watch
         .arg0("tenure")
         .args(["watch", "--mark", &mark, "--"])
-        .args(command)
+        .args(&program.command)
         .stdin(line)
         .stdout(Stdio::null())
         .process_group(0)
@@ -109,13 +114,14 @@ fn start_watcher(
 }
 
 /// Searches for a command as execvp(3) does, to give a clear error before anything is started.
-fn find(command: &OsStr) -> Result<(), NotStarted> {
+fn find(command: &OsStr, path: Option<OsString>) -> Result<(), NotStarted> {
     let name = &command.to_string_lossy();
     let mut found = None;
     if command.as_bytes().contains(&b'/') {
         found = Some(command.into());
     } else if !command.is_empty() {
-        let path = std::env::var_os("PATH").unwrap_or_else(|| "/bin:/usr/bin".into());
+        let path =
+            path.or_else(|| std::env::var_os("PATH")).unwrap_or_else(|| "/bin:/usr/bin".into());
         let mut places = std::env::split_paths(&path).map(|place| place.join(command));
         found = places.find(|place| is_command(place));
     }
@@ -148,8 +154,8 @@ mod tests {
 
     #[test]
     fn commands_are_found_as_shells_find_them() {
-        assert!(find(OsStr::new("sh")).is_ok());
-        assert!(find(OsStr::new("/bin/sh")).is_ok());
+        assert!(find(OsStr::new("sh"), None).is_ok());
+        assert!(find(OsStr::new("/bin/sh"), None).is_ok());
         for (name, code) in [
             ("", 127),
             ("no-such-command", 127),
@@ -157,7 +163,7 @@ mod tests {
             ("/", 126),
             ("/etc/passwd", 126),
         ] {
-            assert_eq!(find(OsStr::new(name)).unwrap_err().code(), code, "{name}");
+            assert_eq!(find(OsStr::new(name), None).unwrap_err().code(), code, "{name}");
         }
     }
 }

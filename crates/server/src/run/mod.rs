@@ -6,7 +6,6 @@
 //! with the watcher. `child` passes the output on and records it. `recording` stores the recording in
 //! a payload. `signals` receives the signals that are passed on. This file connects these parts.
 
-use std::ffi::OsString;
 use std::process::ExitCode;
 use std::sync::Arc;
 use std::time::Duration;
@@ -21,6 +20,7 @@ use tokio::time::{Instant, interval, sleep, timeout};
 
 use crate::cli::output::{exit, say};
 use crate::cli::records::{Story, said_refusal};
+use crate::cli::url::Url;
 
 pub(crate) mod child;
 pub(crate) mod exec;
@@ -30,7 +30,7 @@ mod signals;
 pub(crate) mod watcher;
 
 use child::Child;
-use launch::NotStarted;
+use launch::{NotStarted, Program};
 use recording::Recording;
 use signals::{JOB_CONTROL, PASSED_ON, Signals};
 
@@ -38,6 +38,8 @@ pub(crate) use recording::{OUTPUT_MAX, ReadError, Run};
 
 /// Exit code if the command was stopped because its lease was lost.
 const STOPPED: u8 = 11;
+/// Exit code if the command was stopped by `--timeout`, as with timeout(1).
+const TIMED_OUT: u8 = 124;
 /// How often during a lease the watcher gets a new time limit for the command.
 const LOOKS: u32 = 10;
 /// How long the threads that follow a command get to notice that it has ended.
@@ -55,8 +57,13 @@ const PAUSE: Duration = Duration::from_millis(500);
 pub(crate) struct Job {
     /// The request for the lease. Its margin is that of [`margin`].
     pub(crate) request: LeaseRequest,
-    /// The command and its arguments.
-    pub(crate) command: Vec<OsString>,
+    pub(crate) program: Program,
+    /// After this time the command is stopped, and has failed.
+    pub(crate) timeout: Option<Duration>,
+    /// Whether the record is released after a success, too.
+    pub(crate) is_lock: bool,
+    /// Is told how the command has ended, if it was this process that ran it.
+    pub(crate) notify: Option<Url>,
     /// The length of the lease.
     pub(crate) lease: Duration,
     /// The scope. It is exported to the command.
@@ -94,14 +101,23 @@ pub(crate) fn margin(lease: Duration, grace: Duration) -> Duration {
 
 impl Job {
     /// Runs the command or replays an earlier run. Returns the exit code.
-    pub(crate) async fn run(self) -> anyhow::Result<ExitCode> {
+    pub(crate) async fn run(mut self) -> anyhow::Result<ExitCode> {
         let mut signals = Signals::listen(&PASSED_ON)?;
         let leased = tokio::select! {
             leased = self.request.clone().acquire() => leased,
             signal = signals.next() => return Ok(exit(killed_by(signal))),
         };
         match leased {
-            Ok(Leased::Held(lease)) => self.act(lease, signals).await,
+            Ok(Leased::Held(lease)) => {
+                let (token, started) = (lease.token().get(), Instant::now());
+                let code = self.act(lease, signals).await?;
+                self.notify(token, code, started.elapsed()).await;
+                Ok(exit(code))
+            }
+            Ok(Leased::Replay(_)) if self.is_lock => {
+                say("tenure: this key has a stored result, so it is no lock: choose another key");
+                Ok(ExitCode::FAILURE)
+            }
             Ok(Leased::Replay(replay)) => match Run::read(replay.payload.as_deref()) {
                 Ok(run) => {
                     if self.replays_output {
@@ -118,39 +134,64 @@ impl Job {
         }
     }
 
-    async fn act(self, mut lease: Lease, mut signals: Signals) -> anyhow::Result<ExitCode> {
-        let recording = Recording::new(self.max_output);
-        let token = lease.token().get().to_string();
-        let took_over = lease.may_have_run().then(|| json_of(lease.took_over()));
+    /// Runs the command under the lease. Returns the exit code.
+    async fn act(&mut self, mut lease: Lease, mut signals: Signals) -> anyhow::Result<u8> {
         let exported = [
-            ("TENURE_TOKEN", Some(token.as_str())),
-            ("TENURE_SCOPE", Some(&self.scope)),
-            ("TENURE_KEY", Some(&self.key)),
-            ("TENURE_TOOK_OVER", took_over.as_deref()),
+            ("TENURE_TOKEN", Some(lease.token().to_string())),
+            ("TENURE_SCOPE", Some(self.scope.clone())),
+            ("TENURE_KEY", Some(self.key.clone())),
+            ("TENURE_TOOK_OVER", lease.may_have_run().then(|| json_of(lease.took_over()))),
         ];
+        self.program.variables.extend(exported.map(|(name, value)| (name.to_owned(), value)));
         let mut jobs = Signals::listen(&JOB_CONTROL)?;
         let allowed = lease.left().saturating_add(self.grace);
-        let mut child = match Child::start(&self.command, &exported, allowed, recording) {
+        let mut child = match Child::start(&self.program, allowed, Recording::new(self.max_output))
+        {
             Ok(child) => child,
             Err(error) => return Ok(not_started(lease, &error).await),
         };
+        let supervised = self.supervise(&mut child, &lease, &mut signals, &mut jobs);
+        let (code, recording) =
+            match timeout(self.timeout.unwrap_or(Duration::MAX), supervised).await {
+                Ok(Ok(())) => match child.result(self.on_failure != OnFailure::Record).await {
+                    Ok(result) => result,
+                    Err(error) => return Ok(not_started(lease, &error).await),
+                },
+                Ok(Err(lost)) => {
+                    // A part of the command has run, so the next holder must wait until the lease ends.
+                    lease.expire_on_drop();
+                    self.say_stopped(&lost);
+                    child.stop(self.grace).await;
+                    return Ok(STOPPED);
+                }
+                Err(_) => {
+                    self.say_stopped(&"--timeout has passed");
+                    let (is_gone, recording) = child.cut_off(self.grace).await;
+                    (is_gone.then_some(TIMED_OUT), recording)
+                }
+            };
+        self.conclude(lease, code, recording, signals).await
+    }
+
+    /// Passes signals on and keeps the watcher's limit ahead, until the command ends or the lease is
+    /// lost.
+    async fn supervise(
+        &self,
+        child: &mut Child,
+        lease: &Lease,
+        signals: &mut Signals,
+        jobs: &mut Signals,
+    ) -> Result<(), Lost> {
         let mut looks = interval(self.lease / LOOKS);
         loop {
             tokio::select! {
                 biased;
-                () = child.ended() => break,
+                () = child.ended() => return Ok(()),
+                // The command may have ended while this process was stopped. Its token may still
+                // hold the record.
                 lost = lease.lost() => {
-                    // The command may have ended while this process was stopped. Its token may still
-                    // hold the record.
-                    if timeout(CATCH_UP.min(self.grace / 4), child.ended()).await.is_ok() {
-                        break;
-                    }
-                    // A part of the command has run, so the next holder must wait until the lease
-                    // ends.
-                    lease.expire_on_drop();
-                    self.say_stopped(&lost);
-                    child.stop(self.grace).await;
-                    return Ok(exit(STOPPED));
+                    let ended = timeout(CATCH_UP.min(self.grace / 4), child.ended()).await;
+                    return ended.map_err(|_| lost);
                 }
                 signal = signals.next() => child.signal(signal),
                 signal = jobs.next() => match signal {
@@ -166,35 +207,52 @@ impl Job {
                 }
             }
         }
-        let (code, recording) = match child.result(self.on_failure != OnFailure::Record).await {
-            Ok(result) => result,
-            Err(error) => return Ok(not_started(lease, &error).await),
-        };
+    }
+
+    /// Completes the record, releases it, or lets its lease run out. Returns the exit code.
+    async fn conclude(
+        &self,
+        mut lease: Lease,
+        code: Option<u8>,
+        recording: Recording,
+        mut signals: Signals,
+    ) -> anyhow::Result<u8> {
         if let (None, Some(lost)) = (code, lease.why_lost()) {
             lease.expire_on_drop();
             self.say_stopped(&lost);
-            return Ok(exit(STOPPED));
+            return Ok(STOPPED);
         }
         // Without its watcher, a descendant in another process group may still act.
         let has_ended = code.is_some();
         let code = code.unwrap_or(killed_by(Signal::KILL));
-        if code != 0 && has_ended && self.on_failure == OnFailure::Release {
+        let releases = if code == 0 { self.is_lock } else { self.on_failure == OnFailure::Release };
+        if has_ended && releases {
             give_up(lease).await;
-            return Ok(exit(code));
+            return Ok(code);
         }
         lease.expire_on_drop();
         if code != 0 && self.on_failure != OnFailure::Record {
-            return Ok(exit(code));
+            return Ok(code);
         }
         let payload = Arc::new(recording.into_payload(code)?);
         match record(&lease, &payload, code, &mut signals).await {
-            Ok(()) => Ok(exit(code)),
-            Err(error) => Ok(exit(not_recorded(code, &error))),
+            Ok(()) => Ok(code),
+            Err(error) => Ok(not_recorded(code, &error)),
         }
     }
 
-    fn say_stopped(&self, lost: &Lost) {
-        say(format_args!("tenure: stopping {}: {lost}", launch::name(&self.command)));
+    /// A failure here does not change the exit code, because the command has run.
+    async fn notify(&self, token: u64, code: u8, took: Duration) {
+        let Self { notify: Some(url), scope, key, .. } = self else { return };
+        let seconds = took.as_secs_f64();
+        let body = json!({ "scope": scope, "key": key, "token": token, "exit_code": code, "seconds": seconds });
+        if let Err(error) = url.post("application/json", body.to_string().into()).await {
+            say(format_args!("tenure: --notify-url: {error:#}"));
+        }
+    }
+
+    fn say_stopped(&self, why: &dyn std::fmt::Display) {
+        say(format_args!("tenure: stopping {}: {why}", launch::name(&self.program.command)));
     }
 }
 
@@ -212,10 +270,10 @@ fn killed_by(signal: Signal) -> u8 {
     u8::try_from(signal.as_raw()).unwrap_or(0).saturating_add(128)
 }
 
-async fn not_started(lease: Lease, error: &NotStarted) -> ExitCode {
+async fn not_started(lease: Lease, error: &NotStarted) -> u8 {
     give_up(lease).await;
     say(format_args!("tenure: {error}"));
-    exit(error.code())
+    error.code()
 }
 
 async fn give_up(lease: Lease) {
