@@ -5,6 +5,8 @@
 //! At the end, each event must have exactly one accepted effect in the sink's file. The effects are
 //! counted in the file, not by the workers.
 
+mod plot;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::IsTerminal as _;
 use std::path::PathBuf;
@@ -308,10 +310,12 @@ async fn job(
         anyhow::Ok(())
     };
     let disturbing = disturb(&job, cluster, &bar);
+    let (mut looks, mut done) = (tokio::time::interval(LOOK_EVERY), Vec::new());
     let showing = async {
         loop {
+            looks.tick().await;
             bar.set_position(job.done.load(Ordering::Relaxed));
-            sleep(LOOK_EVERY).await;
+            done.push(bar.position());
         }
     };
     let ((), (leader_killed, without_leader)) = tokio::select! {
@@ -321,6 +325,7 @@ async fn job(
     };
     bar.finish_and_clear();
     let took = began.elapsed();
+    say(format_args!("\n{}", plot::throughput(&done, LOOK_EVERY, args.deliveries as u64 / 2)));
 
     say(format_args!("all deliveries are done; node {leader_killed} is started again"));
     cluster.spawn(leader_killed)?;

@@ -12,12 +12,8 @@ use tokio::time::sleep;
 use super::http::{self, Answer, HttpError};
 use super::nodes::{self, Nodes};
 use super::output::{self, Format, Progress};
-use super::replace::replace;
-
-/// Pause between two tries to promote a learner that is behind.
-pub(super) const AGAIN: Duration = Duration::from_millis(500);
-/// The path of the members.
-pub(super) const MEMBERS: &str = "/v1/cluster/members";
+use super::replace::{AGAIN, MEMBERS, replace};
+use super::terminal::warning;
 
 #[derive(Debug, clap::Args)]
 #[command(after_help = "Examples:
@@ -39,7 +35,11 @@ pub(crate) struct Args {
 #[derive(Debug, clap::Subcommand)]
 enum Action {
     /// Show the members, their roles, the leader, and the progress of each node
-    Status,
+    Status {
+        /// Show it again every two seconds
+        #[arg(long)]
+        watch: bool,
+    },
     /// Add a running node as a learner
     Add {
         /// Its id; it was never used before in this cluster
@@ -129,7 +129,9 @@ impl Action {
                 let body = serde_json::json!({ "http": http, "rpc": rpc });
                 (Method::POST, format!("{members}/{id}/address"), Some(body.to_string()))
             }
-            Self::Status | Self::Replace { .. } => (Method::GET, "/v1/cluster".to_owned(), None),
+            Self::Status { .. } | Self::Replace { .. } => {
+                (Method::GET, "/v1/cluster".to_owned(), None)
+            }
             Self::Add { id, http, rpc } => {
                 let body = serde_json::json!({ "id": id, "http": http, "rpc": rpc });
                 (Method::POST, members.to_owned(), Some(body.to_string()))
@@ -181,7 +183,7 @@ impl Action {
 
     fn changes(&self) -> bool {
         match self {
-            Self::Status => false,
+            Self::Status { .. } => false,
             Self::Add { .. }
             | Self::Address { .. }
             | Self::Replace { .. }
@@ -198,6 +200,13 @@ impl Action {
 impl Args {
     /// Runs the action and prints the answer. Returns the exit code.
     pub(crate) async fn run(self, format: Format) -> anyhow::Result<ExitCode> {
+        if let Action::Status { watch: true } = self.action {
+            return output::watch(format, async || self.once(format).await).await;
+        }
+        self.once(format).await
+    }
+
+    async fn once(&self, format: Format) -> anyhow::Result<ExitCode> {
         let ask = async |client: &http::Client, address: &str, limit| {
             self.action.ask(client, address, limit).await
         };
@@ -273,7 +282,8 @@ fn status_table(report: &ClusterReport) -> String {
             member.version.as_ref().map_or("-".to_owned(), |version| version.build.clone()),
         ]);
     }
-    let warnings: String = warnings(status).into_iter().map(|line| format!("\n{line}")).collect();
+    let warnings: String =
+        warnings(status).into_iter().map(|line| format!("\n{}", warning(line))).collect();
     let regions: String = regions(report).into_iter().map(|line| format!("\n{line}")).collect();
     format!("{facts}\n\n{members}{regions}{warnings}")
 }

@@ -14,7 +14,7 @@ use tokio::time::sleep;
 
 use super::connect::Connect;
 use super::output::{self, Format, Progress, say};
-use super::records::{Failure, Named};
+use super::reply::{Failure, Named};
 
 /// Pause before a node is asked again that has not applied the newest records yet.
 const BEHIND: Duration = Duration::from_millis(20);

@@ -1,13 +1,10 @@
 //! The table of a listing. Times are relative, so that a row fits a terminal.
 
-use std::io::{self, IsTerminal as _};
-
-use comfy_table::{ContentArrangement, Table};
-use rustix::termios::tcgetwinsize;
+use comfy_table::Table;
 use serde_json::Value;
 
 use super::durations::Rough;
-use super::output;
+use super::terminal;
 
 const COLUMNS: [&str; 7] = ["scope", "key", "state", "age", "ends", "token", "holder"];
 
@@ -16,10 +13,10 @@ const COLUMNS: [&str; 7] = ["scope", "key", "state", "age", "ends", "token", "ho
 /// The age counts from the acquire, or from the completion. What ends is the lease, or the time for
 /// which the result is kept.
 pub(super) fn table(records: &[Value], now_ms: u64) -> Table {
-    let mut table = output::table();
+    let mut table = terminal::table();
     table.set_header(COLUMNS);
     for record in records {
-        let text = |name: &str| record.get(name).map(output::text_of).unwrap_or_default();
+        let text = |name: &str| record.get(name).map(terminal::text_of).unwrap_or_default();
         let ms = |name: &str| record.get(name).and_then(Value::as_u64);
         let since = ms("acquired_ms").or(ms("completed_ms")).unwrap_or(now_ms);
         let ends = match (ms("lease_left_ms"), ms("expires_ms")) {
@@ -32,11 +29,6 @@ pub(super) fn table(records: &[Value], now_ms: u64) -> Table {
         let age = Rough(now_ms.saturating_sub(since)).to_string();
         let [scope, key, state] = ["scope", "key", "state"].map(text);
         table.add_row([scope, key, state, age, ends, text("token"), text("holder")]);
-    }
-    let width = tcgetwinsize(io::stdout()).map_or(0, |size| size.ws_col);
-    if io::stdout().is_terminal() && width > 0 {
-        // Long keys and holders are broken into several lines.
-        table.set_content_arrangement(ContentArrangement::Dynamic).set_width(width);
     }
     table
 }

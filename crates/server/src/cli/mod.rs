@@ -4,11 +4,13 @@ pub(crate) mod access;
 mod backup;
 mod cert;
 mod cluster;
+mod completions;
 pub(crate) mod connect;
 mod credential;
 pub(crate) mod durations;
 mod erase;
 pub(crate) mod http;
+mod list;
 mod listing;
 mod log_name;
 mod lost_admin;
@@ -16,12 +18,14 @@ mod nodes;
 pub(crate) mod output;
 mod quota;
 mod recorded;
-pub(crate) mod records;
+mod records;
 mod recover;
 mod replace;
+pub(crate) mod reply;
 mod restore;
 mod run;
 mod steal;
+mod terminal;
 mod test;
 mod top;
 pub(crate) mod url;
@@ -210,12 +214,11 @@ enum Command {
         #[arg(value_name = "DIR")]
         dir: PathBuf,
     },
-    /// Print completions for a shell
-    #[command(after_help = "Example:\n  tenure completions bash > /etc/bash_completion.d/tenure")]
-    Completions {
-        /// Which shell
-        shell: clap_complete::Shell,
-    },
+    /// Print or install completions for a shell
+    #[command(after_help = "Examples:
+  tenure completions --install
+  tenure completions bash > /etc/bash_completion.d/tenure")]
+    Completions(completions::Args),
 }
 
 impl Cli {
@@ -256,12 +259,7 @@ impl Cli {
                 man::write(Self::command(), &dir)?;
                 Ok(ExitCode::SUCCESS)
             }
-            Command::Completions { shell } => {
-                let (mut command, mut script) = (Self::command(), Vec::new());
-                clap_complete::generate(shell, &mut command, "tenure", &mut script);
-                output::write(&script)?;
-                Ok(ExitCode::SUCCESS)
-            }
+            Command::Completions(args) => args.run(Self::command()),
         }
     }
 }

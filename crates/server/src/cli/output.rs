@@ -8,13 +8,18 @@ use std::time::Duration;
 use anyhow::Context as _;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
-use comfy_table::{Table, presets};
+use comfy_table::Table;
+use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use serde::de::{Deserialize, Deserializer, MapAccess, Visitor};
 use serde_json::Value;
-use tenure_api::{Content, Response};
+use tenure_api::{Code, Content, Response};
+use tenure_state_machine::policy::NEVER_MS;
 use tokio::time::Instant;
 
+use super::durations::Rough;
 use super::listing;
+use super::terminal::text_of;
+pub(crate) use super::terminal::{harmless, table};
 
 /// The output format.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, clap::ValueEnum)]
@@ -88,10 +93,53 @@ pub(crate) fn response(format: Format, response: &Response) -> anyhow::Result<()
         (Format::Json, _) => line(body.trim_end()),
         (Format::Table, Some(Content::Problem)) => {
             say(table_of(&body)?);
+            if let Some(step) = next_step(&body) {
+                say(format_args!("\n{step}"));
+            }
             Ok(())
         }
         (Format::Table, _) => line(table_of(&body)?),
     }
+}
+
+/// What to do about a problem, where its detail does not say it.
+fn next_step(problem: &str) -> Option<&'static str> {
+    let problem: Value = serde_json::from_str(problem).ok()?;
+    Some(match problem.get("code")?.as_str()? {
+        "in_progress" if problem.get("expired").is_some() => "See `tenure steal --help`.",
+        "in_progress" => "With --wait 30s, this waits for the result or for its turn.",
+        "lease_lost" => "Stop the action. `tenure get` shows what became of the record.",
+        "fingerprint_mismatch" => "The key was used for another request: choose a new key.",
+        "no_leader" => "Check --endpoints. `tenure cluster status` shows which nodes are silent.",
+        "unauthenticated" => "Set TENURE_CREDENTIAL_FILE to a file with a valid credential.",
+        "permission_denied" => "An admin can make another one: `tenure credential create --help`.",
+        "quota_exceeded" => "`tenure quota list` shows the limits.",
+        _ => return None,
+    })
+}
+
+/// Shows something again every two seconds, until Ctrl-C or until no reader is left.
+pub(super) async fn watch(
+    format: Format,
+    show: impl AsyncFn() -> anyhow::Result<ExitCode>,
+) -> anyhow::Result<ExitCode> {
+    loop {
+        if format == Format::Table && io::stdout().is_terminal() {
+            // Goes to the top, and clears the screen.
+            write(b"\x1b[H\x1b[J")?;
+        }
+        let code = show().await?;
+        if is_unread() || code == exit(Code::InvalidArgument.row().exit) {
+            return Ok(code);
+        }
+        tokio::time::sleep(Duration::from_secs(2)).await;
+    }
+}
+
+/// Whether standard output is a pipe whose reader has gone.
+pub(super) fn is_unread() -> bool {
+    let stdout = io::stdout();
+    poll(&mut [PollFd::new(&stdout, PollFlags::empty())], Some(&Timespec::default())) == Ok(1)
 }
 
 /// Prints an object: JSON as it is, or as a table.
@@ -105,13 +153,6 @@ pub(crate) fn object(format: Format, json: &str) -> anyhow::Result<()> {
 /// Converts an exit code from the table of problems.
 pub(crate) fn exit(code: u8) -> ExitCode {
     ExitCode::from(code)
-}
-
-/// An empty table in the common style.
-pub(crate) fn table() -> Table {
-    let mut table = Table::new();
-    table.load_style(presets::NOTHING);
-    table
 }
 
 /// A table of names and values.
@@ -131,9 +172,9 @@ fn table_of(json: &str) -> anyhow::Result<String> {
     let member = |wanted: &str| {
         members.iter().find(|(name, _)| name == wanted).map_or(&Value::Null, |(_, value)| value)
     };
+    let now_ms = member("at").get("now_ms").and_then(Value::as_u64);
     if let Value::Array(records) = member("records") {
-        let now_ms = member("at").get("now_ms").and_then(Value::as_u64).unwrap_or_default();
-        let table = listing::table(records, now_ms);
+        let table = listing::table(records, now_ms.unwrap_or(0));
         return Ok(match member("next_page_token").as_str() {
             Some(token) => format!("{table}\n\nThere may be more: --page-token {token}"),
             None => table.to_string(),
@@ -143,7 +184,23 @@ fn table_of(json: &str) -> anyhow::Result<String> {
     for (name, value) in &members {
         flatten(name, value, &mut rows);
     }
+    if let Some(now_ms) = now_ms.filter(|_| io::stdout().is_terminal()) {
+        rows.iter_mut().for_each(|(name, text)| add_relative(name, text, now_ms));
+    }
     Ok(pairs(rows).to_string())
+}
+
+/// Adds to a moment of cluster time how far it is from now.
+fn add_relative(name: &str, text: &mut String, now_ms: u64) {
+    let is_moment = ["until_ms", "acquired_ms", "completed_ms", "expires_ms"]
+        .iter()
+        .any(|end| name.ends_with(end));
+    *text += &match text.parse().ok().filter(|_| is_moment) {
+        None => return,
+        Some(NEVER_MS) => " (never)".to_owned(),
+        Some(ms) if ms > now_ms => format!(" (in {})", Rough(ms - now_ms)),
+        Some(ms) => format!(" ({} ago)", Rough(now_ms - ms)),
+    };
 }
 
 fn flatten(name: &str, value: &Value, rows: &mut Vec<(String, String)>) {
@@ -167,29 +224,6 @@ fn flatten(name: &str, value: &Value, rows: &mut Vec<(String, String)>) {
         | Value::Array(_)
         | Value::Object(_) => rows.push((name.to_owned(), text_of(value))),
     }
-}
-
-/// A JSON value as text in a table.
-pub(super) fn text_of(value: &Value) -> String {
-    match value {
-        Value::Null => "-".to_owned(),
-        Value::String(text) => harmless(text),
-        Value::Bool(_) | Value::Number(_) | Value::Array(_) | Value::Object(_) => value.to_string(),
-    }
-}
-
-/// Escapes control characters. The text may come from an untrusted caller, and could control the
-/// terminal.
-pub(crate) fn harmless(text: &str) -> String {
-    let mut harmless = String::with_capacity(text.len());
-    for character in text.chars() {
-        if character.is_control() {
-            harmless.extend(character.escape_default());
-        } else {
-            harmless.push(character);
-        }
-    }
-    harmless
 }
 
 /// The members of a JSON object, in their order.

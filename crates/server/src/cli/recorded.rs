@@ -8,7 +8,7 @@ use tenure_state_machine::Payload;
 
 use super::connect::Connect;
 use super::output::{self, exit, say};
-use super::records::{Named, said_refusal};
+use super::reply::{Named, said_refusal};
 use crate::run::{ReadError, Run};
 
 #[derive(Debug, clap::Args)]

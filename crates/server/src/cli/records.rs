@@ -1,24 +1,25 @@
 //! The commands for records, over the native protocol.
 
 use std::collections::BTreeMap;
-use std::io::Read as _;
+use std::io::{IsTerminal as _, Read as _};
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 use std::time::Duration;
 
 use anyhow::Context as _;
-use tenure_api::frame::{Ask, Consistency, Decided, Records, Reply};
-use tenure_api::{Refusal, Response, exit_code, query};
-use tenure_client::{CallError, Client, Obstacle, new_attempt};
+use tenure_api::frame::{Ask, Consistency, Decided, Reply};
+use tenure_client::{CallError, Client, new_attempt};
 use tenure_state_machine::limits::BODY_BYTES;
 use tenure_state_machine::{
-    self as machine, Attempt, Fingerprint, Holder, Invalid, Name, Payload, Token, command,
+    self as machine, Attempt, Fingerprint, Holder, Payload, Token, command,
 };
 
 use super::connect::Connect;
 use super::durations::Millis;
 use super::erase::{Erase, Forget};
-use super::output::{self, Format, say};
+use super::list::List;
+use super::output::{Format, say};
+use super::reply::{Failure, Named, print};
 
 #[derive(Debug, clap::Subcommand)]
 pub(crate) enum Command {
@@ -67,21 +68,6 @@ pub(crate) enum Command {
   tenure list --state in_progress --older-than 10m    # what may be stuck
   tenure list mail --prefix order-")]
     List(List),
-}
-
-/// The name of a record.
-#[derive(Debug, clap::Args)]
-pub(crate) struct Named {
-    /// The scope: 1 to 128 characters, no ':'
-    scope: String,
-    /// The key: 1 to 255 characters
-    key: String,
-}
-
-impl Named {
-    pub(super) fn name(&self) -> Result<Name, Invalid> {
-        Name::new(&self.scope, &self.key)
-    }
 }
 
 #[derive(Debug, clap::Args)]
@@ -207,131 +193,25 @@ pub(crate) struct Purge {
     connect: Connect,
 }
 
-#[derive(Debug, clap::Args)]
-pub(crate) struct List {
-    /// The scope [default: all scopes]
-    scope: Option<String>,
-    /// Only keys of the scope with this prefix
-    #[arg(long, requires = "scope", default_value = "", hide_default_value = true)]
-    prefix: String,
-    /// Only records that were acquired at least this long ago, in all scopes
-    #[arg(long, value_name = "DURATION", conflicts_with = "scope")]
-    older_than: Option<Millis>,
-    /// Only records in this state: in_progress or complete
-    #[arg(long, default_value = "", hide_default_value = true)]
-    state: String,
-    /// Most records to show, 1 to 1000
-    #[arg(long, default_value_t = tenure_api::frame::PAGE_DEFAULT)]
-    page_size: u32,
-    /// The next_page_token of the previous page
-    #[arg(long, default_value = "", hide_default_value = true)]
-    page_token: String,
-    #[command(flatten)]
-    connect: Connect,
-}
-
-/// Why a command has no reply.
-#[derive(Debug)]
-pub(super) enum Failure {
-    /// The command is invalid, so it was not sent.
-    Invalid(Refusal),
-    /// The call failed. The command may have been sent.
-    Call(CallError),
-    /// The arguments could not be read.
-    Local(anyhow::Error),
-}
-
-impl From<Invalid> for Failure {
-    fn from(invalid: Invalid) -> Self {
-        Self::Invalid(invalid.into())
-    }
-}
-
-impl From<Refusal> for Failure {
-    fn from(refusal: Refusal) -> Self {
-        Self::Invalid(refusal)
-    }
-}
-
-impl From<CallError> for Failure {
-    fn from(error: CallError) -> Self {
-        Self::Call(error)
-    }
-}
-
 impl Command {
     /// Runs the command and prints the answer. Returns the exit code.
     pub(crate) async fn run(self, format: Format) -> anyhow::Result<ExitCode> {
-        let (reply, scope) = match self {
+        let reply = match self {
             Self::Erase(args) => match args.run(format).await {
                 Ok(exit) => return exit,
-                Err(failure) => (Err(failure), String::new()),
+                Err(failure) => Err(failure),
             },
-            Self::Acquire(args) => (args.run().await, String::new()),
-            Self::Complete(args) => (args.run().await, String::new()),
-            Self::Release(args) => (args.run().await, String::new()),
-            Self::Extend(args) => (args.run().await, String::new()),
-            Self::Get(args) => (args.run().await, String::new()),
-            Self::Wait(args) => (args.run().await, String::new()),
-            Self::Purge(args) => (args.run().await, String::new()),
-            Self::Forget(args) => (args.run().await, String::new()),
-            Self::List(args) => (args.run().await, args.scope.unwrap_or_default()),
+            Self::Acquire(args) => args.run().await,
+            Self::Complete(args) => args.run().await,
+            Self::Release(args) => args.run().await,
+            Self::Extend(args) => args.run().await,
+            Self::Get(args) => args.run().await,
+            Self::Wait(args) => args.run().await,
+            Self::Purge(args) => args.run().await,
+            Self::Forget(args) => args.run().await,
+            Self::List(args) => return args.run(format).await,
         };
-        let reply = match reply {
-            Ok(reply) => Ok(reply),
-            Err(Failure::Invalid(refusal)) => Err(refusal),
-            Err(Failure::Call(error)) => Err(refusal_of(&error)),
-            Err(Failure::Local(error)) => return Err(error),
-        };
-        let response = match &reply {
-            Ok(reply) => Response::reply(reply, &scope),
-            Err(refusal) => Response::refused(refusal),
-        };
-        output::response(format, &response)?;
-        Ok(output::exit(exit_code(&reply)))
-    }
-}
-
-/// Converts an error into the refusal that a node would have sent. Prints the full error to
-/// standard error.
-fn refusal_of(error: &CallError) -> Refusal {
-    if let CallError::Refused(refusal) = error {
-        return refusal.clone();
-    }
-    say(format_args!("tenure: {}", Story(error)));
-    match error {
-        CallError::Refused(refusal)
-        | CallError::Unavailable { last: Obstacle::Refusal(refusal) } => refusal.clone(),
-        CallError::Unavailable { .. } => Refusal::NoLeader,
-        CallError::Unknown { seen, .. } => {
-            if let Some(seen) = seen {
-                say(format_args!("tenure: a later send was answered: {:?}", seen.answer));
-            }
-            Refusal::OutcomeUnknown
-        }
-    }
-}
-
-/// As [`refusal_of`], for commands that print no response: says a refusal, too.
-pub(crate) fn said_refusal(error: &CallError) -> Refusal {
-    if let CallError::Refused(refusal) = error {
-        say(format_args!("tenure: {refusal}"));
-    }
-    refusal_of(error)
-}
-
-/// An error and its sources, on one line.
-pub(crate) struct Story<'a>(pub(crate) &'a dyn std::error::Error);
-
-impl std::fmt::Display for Story<'_> {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        write!(f, "{}", self.0)?;
-        let mut next = self.0.source();
-        while let Some(error) = next {
-            write!(f, ": {error}")?;
-            next = error.source();
-        }
-        Ok(())
+        print(format, reply, "")
     }
 }
 
@@ -362,6 +242,9 @@ impl Acquire {
             not_after_ms: self.not_after_ms,
         };
         let client = self.connect.client()?;
+        if self.attempt.is_none() && std::io::stderr().is_terminal() {
+            say(format_args!("to send the same try again: --attempt {}", attempt.as_str()));
+        }
         let sent = send(&client, machine::Command::Acquire(acquire), self.wait).await;
         if matches!(sent, Err(Failure::Call(CallError::Unknown { .. }))) {
             say(format_args!("tenure: send it again with --attempt {}", attempt.as_str()));
@@ -464,39 +347,5 @@ impl Purge {
             not_after_ms: self.not_after_ms,
         };
         send(&self.connect.client()?, machine::Command::Purge(purge), NO_WAIT).await
-    }
-}
-
-impl List {
-    async fn run(&self) -> Result<Reply, Failure> {
-        let page_size = self.page_size.to_string();
-        let parameters = [
-            ("state", self.state.as_str()),
-            ("page_size", page_size.as_str()),
-            ("page_token", self.page_token.as_str()),
-        ];
-        let Some(scope) = &self.scope else {
-            let older_than = self.older_than.map_or(0, |age| age.0).to_string();
-            let parameters = parameters.into_iter().chain([("older_than_ms", older_than.as_str())]);
-            return all_scopes(&self.connect.client()?, query::records(parameters)?).await;
-        };
-        let parameters = parameters.into_iter().chain([("prefix", self.prefix.as_str())]);
-        let page = query::list(scope, parameters)?;
-        let (records, next, at) = self.connect.client()?.list(page).await?;
-        Ok(Reply::List { records, next, at })
-    }
-}
-
-/// Lists records of all scopes until the page is full. A node stops earlier if few records match.
-async fn all_scopes(client: &Client, mut page: Records) -> Result<Reply, Failure> {
-    let mut found = Vec::new();
-    loop {
-        let (records, next, at) = client.records(page.clone()).await?;
-        page.page_size = page.page_size.saturating_sub(u32::try_from(records.len()).unwrap_or(0));
-        page.after.clone_from(&next);
-        found.extend(records);
-        if next.is_none() || page.page_size == 0 {
-            return Ok(Reply::Records { records: found, next, at });
-        }
     }
 }

@@ -10,9 +10,13 @@ use hyper::Method;
 use tenure_api::{ClusterStatus, Code, Member, MemberRole, Refusal, Response, SILENT_MS};
 use tokio::time::sleep;
 
-use super::cluster::{AGAIN, MEMBERS};
 use super::http::{self, Answer, HttpError};
 use super::output::{Progress, say};
+
+/// Pause between two tries to promote a learner that is behind.
+pub(super) const AGAIN: Duration = Duration::from_millis(500);
+/// The path of the members.
+pub(super) const MEMBERS: &str = "/v1/cluster/members";
 
 /// Asks one node for each step.
 struct Steps<'a> {

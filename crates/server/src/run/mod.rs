@@ -19,7 +19,7 @@ use tenure_client::{
 use tokio::time::{Instant, interval, sleep, timeout};
 
 use crate::cli::output::{exit, say};
-use crate::cli::records::{Story, said_refusal};
+use crate::cli::reply::{Story, said_refusal};
 use crate::cli::url::Url;
 
 pub(crate) mod child;

@@ -1,0 +1,117 @@
+//! What the commands for records share: the name of a record, and how a reply or a failure is told.
+
+use std::process::ExitCode;
+
+use tenure_api::frame::Reply;
+use tenure_api::{Refusal, Response, exit_code};
+use tenure_client::{CallError, Obstacle};
+use tenure_state_machine::{Invalid, Name};
+
+use super::output::{self, Format, say};
+
+/// The name of a record.
+#[derive(Debug, clap::Args)]
+pub(crate) struct Named {
+    /// The scope: 1 to 128 characters, no ':'
+    scope: String,
+    /// The key: 1 to 255 characters
+    key: String,
+}
+
+impl Named {
+    pub(super) fn name(&self) -> Result<Name, Invalid> {
+        Name::new(&self.scope, &self.key)
+    }
+}
+
+/// Why a command has no reply.
+#[derive(Debug)]
+pub(super) enum Failure {
+    /// The command is invalid, so it was not sent.
+    Invalid(Refusal),
+    /// The call failed. The command may have been sent.
+    Call(CallError),
+    /// The arguments could not be read.
+    Local(anyhow::Error),
+}
+
+impl From<Invalid> for Failure {
+    fn from(invalid: Invalid) -> Self {
+        Self::Invalid(invalid.into())
+    }
+}
+
+impl From<Refusal> for Failure {
+    fn from(refusal: Refusal) -> Self {
+        Self::Invalid(refusal)
+    }
+}
+
+impl From<CallError> for Failure {
+    fn from(error: CallError) -> Self {
+        Self::Call(error)
+    }
+}
+
+/// Prints a reply, and returns its exit code. `scope` is that of a listing.
+pub(super) fn print(
+    format: Format,
+    reply: Result<Reply, Failure>,
+    scope: &str,
+) -> anyhow::Result<ExitCode> {
+    let reply = match reply {
+        Ok(reply) => Ok(reply),
+        Err(Failure::Invalid(refusal)) => Err(refusal),
+        Err(Failure::Call(error)) => Err(refusal_of(&error)),
+        Err(Failure::Local(error)) => return Err(error),
+    };
+    let response = match &reply {
+        Ok(reply) => Response::reply(reply, scope),
+        Err(refusal) => Response::refused(refusal),
+    };
+    output::response(format, &response)?;
+    Ok(output::exit(exit_code(&reply)))
+}
+
+/// Converts an error into the refusal that a node would have sent. Prints the full error to
+/// standard error.
+fn refusal_of(error: &CallError) -> Refusal {
+    if let CallError::Refused(refusal) = error {
+        return refusal.clone();
+    }
+    say(format_args!("tenure: {}", Story(error)));
+    match error {
+        CallError::Refused(refusal)
+        | CallError::Unavailable { last: Obstacle::Refusal(refusal) } => refusal.clone(),
+        CallError::Unavailable { .. } => Refusal::NoLeader,
+        CallError::Unknown { seen, .. } => {
+            if let Some(seen) = seen {
+                say(format_args!("tenure: a later send was answered: {:?}", seen.answer));
+            }
+            Refusal::OutcomeUnknown
+        }
+    }
+}
+
+/// As [`refusal_of`], for commands that print no response: says a refusal, too.
+pub(crate) fn said_refusal(error: &CallError) -> Refusal {
+    if let CallError::Refused(refusal) = error {
+        say(format_args!("tenure: {refusal}"));
+    }
+    refusal_of(error)
+}
+
+/// An error and its sources, on one line.
+pub(crate) struct Story<'a>(pub(crate) &'a dyn std::error::Error);
+
+impl std::fmt::Display for Story<'_> {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        write!(f, "{}", self.0)?;
+        let mut next = self.0.source();
+        while let Some(error) = next {
+            write!(f, ": {error}")?;
+            next = error.source();
+        }
+        Ok(())
+    }
+}
