@@ -262,6 +262,18 @@ fn the_answers_of_a_node_match_the_description() {
         json!({ "commands": [{ "acquire": name("k") }, { "acquire": name("b") },
         { "release": held(&token) }, { "purge": {} }] }),
     );
+    let names = json!([name("one"), name("two")]);
+    let both = post("acquire_all", json!({ "names": names }))["token"].clone();
+    post("acquire_all", json!({ "names": names }));
+    post("acquire_all", json!({ "names": [name("none"), name("k")] }));
+    post("extend_all", json!({ "names": names, "token": both, "lease_ms": 9 }));
+    post("hand_over", json!({ "scope": "s", "key": "one", "token": both, "reason": "r" }));
+    post("force_release", json!({ "scope": "s", "key": "two", "token": both, "reason": "r" }));
+    post("complete_all", json!({ "names": names, "token": both }));
+    post("policies", json!({ "scope": "m", "steal": "manual" }));
+    check("GET", "/v1/policies", "/v1/policies", &Value::Null);
+    check("GET", "/v1/cluster/history", "/v1/cluster/history", &Value::Null);
+    check("GET", "/v1/scopes/s/keys/k/history", &format!("{record}/history"), &Value::Null);
     post("purge", json!({}));
     post("log-name", name("k"));
     post("log-name", json!({ "scope": "s" }));
