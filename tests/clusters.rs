@@ -21,6 +21,7 @@ mod idempotency;
 mod membership;
 mod memory;
 mod moving;
+mod observe;
 mod once;
 mod outcomes;
 mod places;

@@ -752,3 +752,14 @@ fn check_answer(answered: &Answered, expected: &Value) {
         assert!(!answered.headers.contains_key(name.as_str().unwrap()), "{answered:?}");
     }
 }
+
+#[tokio::test]
+async fn the_layer_continues_the_trace_of_its_request() {
+    let (cluster, collected) = crate::observe::traced(1, 0).await;
+    let service = Service::start(cluster.client(), Handler::default().pays()).await;
+    let parent = tenure_api::TraceParent::new(7, 8, true).unwrap().to_string();
+    let headers = [KEY, ADA, ("traceparent", &parent)];
+    service.http.ask(Method::POST, "/payments", &headers, String::new()).await.unwrap();
+    let traced: Vec<_> = collected.0.lock().iter().map(|request| request.operation).collect();
+    assert!(traced.ends_with(&["acquire", "complete"]), "{traced:?}");
+}

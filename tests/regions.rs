@@ -114,6 +114,22 @@ async fn a_waiter_counts_once_when_its_follower_becomes_the_leader() {
     assert!(matches!(waited, Waited::TimedOut { .. }), "{waited:?}");
 }
 
+#[tokio::test(flavor = "multi_thread")]
+async fn a_follower_wakes_its_waiter_without_an_answer_of_the_leader() {
+    let cluster = Cluster::start_with(options()).await;
+    let (leader, follower) = (cluster.leader().await, cluster.followers().await[0]);
+    let (by_leader, by_follower) = (cluster.caller(leader).await, cluster.caller(follower).await);
+    let token = token_of(&by_leader.acquire(acquire("k"), 0).await.unwrap());
+    let waiter = tokio::spawn(async move { by_follower.acquire(acquire("k"), 20_000).await });
+    cluster.waiters(leader, 1).await;
+    eventually("the follower has a bound", async || cluster.node(follower).latest_ms()).await;
+    // The forwarded request gets no answer. Raft goes on.
+    cluster.links.cut_one_way(End::Node(leader), End::Client);
+    by_leader.command(complete("k", token)).await.unwrap();
+    let woken = waiter.await.unwrap().unwrap();
+    assert!(matches!(woken.answer, Answer::Replay(_)) && is_local(woken.at), "{woken:?}");
+}
+
 /// Gets `k` until the node answers by itself. Returns the status.
 async fn local_status(http: &Http) -> u16 {
     eventually("the node answers by itself", async || {
@@ -138,7 +154,8 @@ async fn http_answers_and_metrics_say_which_node_knew_the_answer() {
     let metrics = by_follower.get("/metrics").await.unwrap().text;
     for via in ["forwarded", "local"] {
         let counter = format!("tenure_answers_total{{via=\"{via}\"}} ");
-        assert!(metrics.contains(&counter), "{counter} is not in {metrics}");
+        let (_, count) = metrics.split_once(&counter).unwrap();
+        assert!(!count.starts_with('0'), "{counter} has not counted");
     }
 }
 
