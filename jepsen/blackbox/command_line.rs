@@ -436,7 +436,7 @@ fn a_node_with_foreign_used_or_lost_data_does_not_start() {
         [("0.0.0.0:1", "127.0.0.1:2"), ("127.0.0.1:1", "[::]:2"), ("192.0.2.1:1", "127.0.0.1:2")]
     {
         let mut open = tenure(&["server", "--id", "9", "--http", http, "--rpc", rpc]);
-        refuses(open.args(foreign).arg("--data-dir").arg(empty.path()), "--insecure");
+        misconfigured(open.args(foreign).arg("--data-dir").arg(empty.path()), "--insecure");
     }
 
     let file = empty.path().join("tenure.toml");

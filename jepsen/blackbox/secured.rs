@@ -430,6 +430,41 @@ fn new_certificates_that_do_not_fit_are_refused_and_the_old_ones_stay() {
     assert_eq!(machines.curl(1, "/livez", "").unwrap().0, 200);
 }
 
+#[test]
+fn a_node_whose_ca_has_expired_names_the_file_and_exits_with_2() {
+    let said = Machines::new().run(
+        "tenure init --out cluster --node 1=127.0.0.1:1,127.0.0.1:2 >/dev/null 2>&1; \
+         openssl x509 -in cluster/ca.crt -signkey cluster/ca.key -days 0 -out cluster/node-1/ca.crt; \
+         timeout 30 tenure server --config cluster/node-1/tenure.toml || echo exit $?",
+    );
+    assert!(said.contains("node-1/ca.crt expired on") && said.ends_with("exit 2\n"), "{said}");
+}
+
+#[test]
+fn ten_thousand_stalled_handshakes_keep_no_client_out() {
+    use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
+    let limit = getrlimit(Resource::Nofile);
+    setrlimit(Resource::Nofile, Rlimit { current: limit.maximum, ..limit }).unwrap();
+    let rounds = limit.maximum.map_or(20, |most| (most.saturating_sub(500) / 500).clamp(1, 20));
+    let (cluster, mut stalled) = (Secured::of(1), Vec::new());
+    let (http, rpc) = (cluster.ports.http(1), cluster.ports.rpc(1));
+    for round in 0..rounds {
+        for address in [&http, &rpc].repeat(250) {
+            let mut socket = std::net::TcpStream::connect(address).unwrap();
+            // The beginning of a ClientHello. The node may have closed the connection already.
+            let _ = std::io::Write::write_all(&mut socket, &[0x16, 3, 1, 2, 0]);
+            stalled.push(socket);
+        }
+        let mut acquire = Command::new(binary());
+        acquire.args(["acquire", "s", &round.to_string(), "--deadline=4s", "--endpoints", &rpc]);
+        acquire
+            .env("TENURE_CA", &cluster.ca)
+            .env("TENURE_CREDENTIAL_FILE", &cluster.credential_file);
+        let acquired = acquire.output().unwrap();
+        assert!(acquired.status.success(), "{} stalled: {acquired:?}", stalled.len());
+    }
+}
+
 /// Each heading of the runbook, and the commands that bring its symptom about.
 const SYMPTOMS: [(&str, &str); 10] = [
     ("There is no leader", "stop 2; stop 3"),

@@ -242,7 +242,12 @@ fn security(config: &Config) -> anyhow::Result<Security> {
     let Some(files) = &config.tls else { return Ok(Security::Open) };
     let cluster_id =
         config.cluster_id.as_deref().context("the node's certificate names no cluster")?;
-    Ok(Security::Secured { tls: files.load(cluster_id)?, first_admin: config.first_admin })
+    let tls = files.load(cluster_id)?;
+    // The node's own certificate only gives a warning: a reload mends that without a restart.
+    let [_, ca] = files.ends(&tls);
+    let (file, until, command) = (ca.file.display(), &ca.until, ca.command);
+    ensure!(!ca.is_over(), "the CA in {file} expired on {until}: see `{command} --help`");
+    Ok(Security::Secured { tls, first_admin: config.first_admin })
 }
 
 /// Fails if the node would listen beyond loopback without TLS, unless `--insecure` allows it.
@@ -263,9 +268,11 @@ fn check_loopback(config: &Config) -> anyhow::Result<()> {
         let loopback = resolved.all(|address| address.ip().is_loopback());
         ensure!(
             loopback,
-            "{flag} {address} is not a loopback address, and the node has no certificate: everybody \
+            Misconfigured(format!(
+                "{flag} {address} is not a loopback address, and the node has no certificate: everybody \
              who reaches it could read and change every record. `tenure init` makes a secured \
              cluster; --insecure allows this one"
+            ))
         );
     }
     Ok(())
