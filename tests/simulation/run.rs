@@ -101,6 +101,7 @@ fn config(rng: &mut StdRng) -> Config {
         request_timeout: Duration::from_millis(rng.random_range(500..3000)),
         places: PLACES,
         local_replay: Duration::from_millis(rng.random_range(500..4000)),
+        history: rng.random(),
         ..Config::default()
     }
 }
