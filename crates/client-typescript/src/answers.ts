@@ -10,6 +10,8 @@ export interface At {
   readonly slot: number | null;
   readonly term: number;
   readonly nowMs: number;
+  /** Which node knew the answer: "leader", "forwarded" or "local". Older nodes do not say it. */
+  readonly via?: string;
 }
 
 /** A stored result. *No payload* (null) differs from an empty one. */

@@ -81,6 +81,7 @@ export function at(body: Body): At {
     slot: orNull(read, "slot", whole),
     term: whole(read, "term"),
     nowMs: whole(read, "now_ms"),
+    ...(typeof read["via"] === "string" && { via: read["via"] }),
   };
 }
 

@@ -19,6 +19,8 @@ class At:
     slot: int | None
     term: int
     now_ms: int
+    via: str | None = None
+    """Which node knew the answer: ``leader``, ``forwarded`` or ``local``."""
 
 
 @dataclass(frozen=True)

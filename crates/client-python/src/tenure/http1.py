@@ -14,6 +14,8 @@ from http.client import HTTPException, HTTPResponse
 from io import BytesIO
 from typing import IO, Any, cast
 
+from tenure.trace import traceparent
+
 HEAD_BYTES = 64 * 1024
 """Most bytes of an answer's head."""
 BODY_BYTES = 16 * 1024 * 1024
@@ -42,6 +44,8 @@ def request(
     head = f"{method} {path} HTTP/1.1\r\nHost: {host}\r\nUser-Agent: tenure-python\r\n"
     if credential is not None:
         head += f"Authorization: Bearer {credential}\r\n"
+    if (parent := traceparent()) is not None:
+        head += f"traceparent: {parent}\r\n"
     if body is None:
         return (head + "\r\n").encode("ascii")
     head += f"Content-Type: application/json\r\nContent-Length: {len(body)}\r\n\r\n"

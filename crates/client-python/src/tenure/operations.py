@@ -446,7 +446,7 @@ def _read(reply: Reply, read: Callable[[Reply], T]) -> T:
 
 def _at(body: dict[str, Any]) -> At:
     at = body["at"]
-    return At(at["index"], at["slot"], at["term"], at["now_ms"])
+    return At(at["index"], at["slot"], at["term"], at["now_ms"], at.get("via"))
 
 
 def _payload(payload: dict[str, Any] | None) -> Payload | None:
