@@ -1,0 +1,245 @@
+# promtool test rules alerts.test.yml: for each alert, an hour after which it fires, and one after
+# which it is silent.
+rule_files: [alerts.yml]
+tests:
+  - interval: 1m
+    input_series:
+      - { series: 'tenure_has_leader{job="tenure",instance="a"}', values: '0+0x60' }
+      - { series: 'tenure_has_leader{job="tenure",instance="b"}', values: '0+0x60' }
+    alert_rule_test:
+      - alertname: TenureNoLeader
+        eval_time: 60m
+        exp_alerts:
+          - exp_labels: { job: tenure, severity: critical }
+            exp_annotations:
+              summary: No node hears a leader. Start the missing voters, or open the way between them.
+  - interval: 1m
+    input_series:
+      - { series: 'tenure_has_leader{job="tenure",instance="a"}', values: '0+0x60' }
+      - { series: 'tenure_has_leader{job="tenure",instance="b"}', values: '1+0x60' }
+    alert_rule_test:
+      - alertname: TenureNoLeader
+        eval_time: 60m
+        exp_alerts: []
+  - interval: 1m
+    input_series:
+      - { series: 'up{job="tenure",instance="a"}', values: '0+0x60' }
+    alert_rule_test:
+      - alertname: TenureNodeDown
+        eval_time: 60m
+        exp_alerts:
+          - exp_labels: { job: tenure, instance: a, severity: warning }
+            exp_annotations:
+              summary: A node cannot be scraped. Run tenure doctor on its machine.
+  - interval: 1m
+    input_series:
+      - { series: 'up{job="tenure",instance="a"}', values: '1+0x60' }
+    alert_rule_test:
+      - alertname: TenureNodeDown
+        eval_time: 60m
+        exp_alerts: []
+  - interval: 1m
+    input_series:
+      - { series: 'tenure_voters{job="tenure",instance="a"}', values: '3+0x60' }
+      - { series: 'tenure_voters_heard{job="tenure",instance="a"}', values: '2+0x60' }
+      - { series: 'tenure_leads{job="tenure",instance="a"}', values: '1+0x60' }
+    alert_rule_test:
+      - alertname: TenureNoQuorumMargin
+        eval_time: 60m
+        exp_alerts:
+          - exp_labels: { job: tenure, severity: critical }
+            exp_annotations:
+              summary: One more failure stops all writes. tenure cluster status names the silent voters.
+  - interval: 1m
+    input_series:
+      - { series: 'tenure_voters{job="tenure",instance="a"}', values: '5+0x60' }
+      - { series: 'tenure_voters_heard{job="tenure",instance="a"}', values: '4+0x60' }
+      - { series: 'tenure_leads{job="tenure",instance="a"}', values: '1+0x60' }
+    alert_rule_test:
+      - alertname: TenureNoQuorumMargin
+        eval_time: 60m
+        exp_alerts: []
+  - interval: 1m
+    input_series:
+      - { series: 'tenure_log_sync_seconds_bucket{job="tenure",instance="a",le="0.05"}', values: '0+90x60' }
+      - { series: 'tenure_log_sync_seconds_bucket{job="tenure",instance="a",le="0.4"}', values: '0+100x60' }
+      - { series: 'tenure_log_sync_seconds_bucket{job="tenure",instance="a",le="+Inf"}', values: '0+100x60' }
+    alert_rule_test:
+      - alertname: TenureSlowFsync
+        eval_time: 60m
+        exp_alerts:
+          - exp_labels: { job: tenure, instance: a, severity: warning }
+            exp_annotations:
+              summary: The p99 of fsync is over 100 ms. Give the node a disk of its own.
+  - interval: 1m
+    input_series:
+      - { series: 'tenure_log_sync_seconds_bucket{job="tenure",instance="a",le="0.05"}', values: '0+100x60' }
+      - { series: 'tenure_log_sync_seconds_bucket{job="tenure",instance="a",le="0.4"}', values: '0+100x60' }
+      - { series: 'tenure_log_sync_seconds_bucket{job="tenure",instance="a",le="+Inf"}', values: '0+100x60' }
+    alert_rule_test:
+      - alertname: TenureSlowFsync
+        eval_time: 60m
+        exp_alerts: []
+  - interval: 1m
+    input_series:
+      - { series: 'tenure_leases_lost_total{job="tenure",instance="a"}', values: '0+1x60' }
+    alert_rule_test:
+      - alertname: TenureLeasesLost
+        eval_time: 60m
+        exp_alerts:
+          - exp_labels: { job: tenure, severity: warning }
+            exp_annotations:
+              summary: Holders lose their leases, so actions may run twice. Look for paused workers and short leases.
+  - interval: 1m
+    input_series:
+      - { series: 'tenure_leases_lost_total{job="tenure",instance="a"}', values: '100+0x60' }
+    alert_rule_test:
+      - alertname: TenureLeasesLost
+        eval_time: 60m
+        exp_alerts: []
+  - interval: 1m
+    input_series:
+      - { series: 'tenure_operations_total{job="tenure",instance="a",outcome="expired"}', values: '0+1x60' }
+    alert_rule_test:
+      - alertname: TenureLeaseNeedsOperator
+        eval_time: 60m
+        exp_alerts:
+          - exp_labels: { job: tenure, severity: warning }
+            exp_annotations:
+              summary: Callers meet an expired lease in a manual scope. See tenure steal --help.
+  - interval: 1m
+    input_series:
+      - { series: 'tenure_operations_total{job="tenure",instance="a",outcome="expired"}', values: '3+0x60' }
+    alert_rule_test:
+      - alertname: TenureLeaseNeedsOperator
+        eval_time: 60m
+        exp_alerts: []
+  - interval: 1m
+    input_series:
+      - { series: 'tenure_purge_backlog{job="tenure",instance="a"}', values: '100000+0x60' }
+    alert_rule_test:
+      - alertname: TenurePurgeBehind
+        eval_time: 60m
+        exp_alerts:
+          - exp_labels: { job: tenure, severity: warning }
+            exp_annotations:
+              summary: Records expire faster than they are purged, so the disks fill.
+  - interval: 1m
+    input_series:
+      - { series: 'tenure_purge_backlog{job="tenure",instance="a"}', values: '0+0x50 100000+0x10' }
+    alert_rule_test:
+      - alertname: TenurePurgeBehind
+        eval_time: 60m
+        exp_alerts: []
+  - interval: 1m
+    input_series:
+      - { series: 'tenure_disk_free_bytes{job="tenure",instance="a"}', values: '20000-100x60' }
+      - { series: 'tenure_disk_min_free_bytes{job="tenure",instance="a"}', values: '256+0x60' }
+    alert_rule_test:
+      - alertname: TenureDiskLow
+        eval_time: 60m
+        exp_alerts:
+          - exp_labels: { job: tenure, instance: a, severity: critical }
+            exp_annotations:
+              summary: The disk is almost full, or will be within four hours.
+  - interval: 1m
+    input_series:
+      - { series: 'tenure_disk_free_bytes{job="tenure",instance="a"}', values: '20000+0x60' }
+      - { series: 'tenure_disk_min_free_bytes{job="tenure",instance="a"}', values: '256+0x60' }
+    alert_rule_test:
+      - alertname: TenureDiskLow
+        eval_time: 60m
+        exp_alerts: []
+  - interval: 1m
+    input_series:
+      - { series: 'tenure_tls_not_after_seconds{job="tenure",instance="a",certificate="ca"}', values: '2000000+0x60' }
+    alert_rule_test:
+      - alertname: TenureCertificateExpires
+        eval_time: 60m
+        exp_alerts:
+          - exp_labels: { job: tenure, instance: a, severity: warning }
+            exp_annotations:
+              summary: A certificate or the CA expires within 30 days. See tenure cert --help.
+  - interval: 1m
+    input_series:
+      - { series: 'tenure_tls_not_after_seconds{job="tenure",instance="a",certificate="ca"}', values: '3000000+0x60' }
+    alert_rule_test:
+      - alertname: TenureCertificateExpires
+        eval_time: 60m
+        exp_alerts: []
+  - interval: 1m
+    input_series:
+      - { series: 'tenure_present_ms{job="tenure",instance="a"}', values: '0+66000x60' }
+      - { series: 'tenure_leads{job="tenure",instance="a"}', values: '1+0x60' }
+    alert_rule_test:
+      - alertname: TenureClockRate
+        eval_time: 60m
+        exp_alerts:
+          - exp_labels: { job: tenure, instance: a, severity: warning }
+            exp_annotations:
+              summary: The clock of the leader is more than 5 % fast or slow, and so are all leases.
+  - interval: 1m
+    input_series:
+      - { series: 'tenure_present_ms{job="tenure",instance="a"}', values: '0+60100x60' }
+      - { series: 'tenure_leads{job="tenure",instance="a"}', values: '1+0x60' }
+    alert_rule_test:
+      - alertname: TenureClockRate
+        eval_time: 60m
+        exp_alerts: []
+  - interval: 1m
+    input_series:
+      - { series: 'tenure_build_info{job="tenure",instance="a",version="1"}', values: '1+0x60' }
+      - { series: 'tenure_build_info{job="tenure",instance="b",version="2"}', values: '1+0x60' }
+    alert_rule_test:
+      - alertname: TenureVersionSkew
+        eval_time: 60m
+        exp_alerts:
+          - exp_labels: { job: tenure, severity: warning }
+            exp_annotations:
+              summary: The nodes run different builds. Finish the upgrade.
+  - interval: 1m
+    input_series:
+      - { series: 'tenure_build_info{job="tenure",instance="a",version="1"}', values: '1+0x20' }
+      - { series: 'tenure_build_info{job="tenure",instance="b",version="2"}', values: '1+0x60' }
+    alert_rule_test:
+      - alertname: TenureVersionSkew
+        eval_time: 60m
+        exp_alerts: []
+  - interval: 1m
+    input_series:
+      - { series: 'tenure_waiters{job="tenure",instance="a"}', values: '90+0x60' }
+      - { series: 'tenure_waiters_limit{job="tenure",instance="a"}', values: '100+0x60' }
+    alert_rule_test:
+      - alertname: TenureWaitersNearLimit
+        eval_time: 60m
+        exp_alerts:
+          - exp_labels: { job: tenure, instance: a, severity: warning }
+            exp_annotations:
+              summary: More waiters will soon be refused. Look for a stuck holder, or raise max_waiters.
+  - interval: 1m
+    input_series:
+      - { series: 'tenure_waiters{job="tenure",instance="a"}', values: '70+0x60' }
+      - { series: 'tenure_waiters_limit{job="tenure",instance="a"}', values: '100+0x60' }
+    alert_rule_test:
+      - alertname: TenureWaitersNearLimit
+        eval_time: 60m
+        exp_alerts: []
+  - interval: 1m
+    input_series:
+      - { series: 'tenure_backup_age_seconds{job="tenure",instance="a"}', values: '9000+0x60' }
+      - { series: 'tenure_backup_age_seconds{job="tenure",instance="b"}', values: '8000+0x60' }
+    alert_rule_test:
+      - alertname: TenureBackupOld
+        eval_time: 60m
+        exp_alerts:
+          - exp_labels: { job: tenure, severity: warning }
+            exp_annotations:
+              summary: No node has written a backup for two hours.
+  - interval: 1m
+    input_series:
+      - { series: 'tenure_backup_age_seconds{job="tenure",instance="a"}', values: '9000+0x60' }
+      - { series: 'tenure_backup_age_seconds{job="tenure",instance="b"}', values: '60+0x60' }
+    alert_rule_test:
+      - alertname: TenureBackupOld
+        eval_time: 60m
+        exp_alerts: []

@@ -1,0 +1,83 @@
+# Alerts for Prometheus. Scrape each cluster as one job with "tenure" in its name.
+# crates/RUNBOOK.md has the commands for each symptom.
+groups:
+  - name: tenure
+    rules:
+      - alert: TenureNoLeader
+        expr: max by (job) (tenure_has_leader) == 0
+        for: 30s
+        labels: { severity: critical }
+        annotations:
+          summary: No node hears a leader. Start the missing voters, or open the way between them.
+      - alert: TenureNodeDown
+        expr: up{job=~".*tenure.*"} == 0
+        for: 2m
+        labels: { severity: warning }
+        annotations:
+          summary: A node cannot be scraped. Run tenure doctor on its machine.
+      - alert: TenureNoQuorumMargin
+        expr: max by (job) (2 * (tenure_voters_heard - 1) <= tenure_voters and tenure_voters > 1 and tenure_leads == 1)
+        for: 2m
+        labels: { severity: critical }
+        annotations:
+          summary: One more failure stops all writes. tenure cluster status names the silent voters.
+      - alert: TenureSlowFsync
+        expr: histogram_quantile(0.99, rate(tenure_log_sync_seconds_bucket[5m])) > 0.1
+        for: 10m
+        labels: { severity: warning }
+        annotations:
+          summary: The p99 of fsync is over 100 ms. Give the node a disk of its own.
+      - alert: TenureLeasesLost
+        expr: sum by (job) (increase(tenure_leases_lost_total[10m])) > 5
+        for: 5m
+        labels: { severity: warning }
+        annotations:
+          summary: Holders lose their leases, so actions may run twice. Look for paused workers and short leases.
+      - alert: TenureLeaseNeedsOperator
+        expr: sum by (job) (increase(tenure_operations_total{outcome="expired"}[15m])) > 0
+        for: 1m
+        labels: { severity: warning }
+        annotations:
+          summary: Callers meet an expired lease in a manual scope. See tenure steal --help.
+      - alert: TenurePurgeBehind
+        expr: max by (job) (tenure_purge_backlog) >= 100000
+        for: 15m
+        labels: { severity: warning }
+        annotations:
+          summary: Records expire faster than they are purged, so the disks fill.
+      - alert: TenureDiskLow
+        expr: tenure_disk_free_bytes < 4 * tenure_disk_min_free_bytes or predict_linear(tenure_disk_free_bytes[1h], 4 * 3600) < tenure_disk_min_free_bytes
+        for: 10m
+        labels: { severity: critical }
+        annotations:
+          summary: The disk is almost full, or will be within four hours.
+      - alert: TenureCertificateExpires
+        expr: min by (job, instance) (tenure_tls_not_after_seconds) - time() < 30 * 86400
+        for: 10m
+        labels: { severity: warning }
+        annotations:
+          summary: A certificate or the CA expires within 30 days. See tenure cert --help.
+      - alert: TenureClockRate
+        expr: abs(deriv(tenure_present_ms[10m]) / 1000 - 1) > 0.05 and min_over_time(tenure_leads[10m]) == 1
+        for: 10m
+        labels: { severity: warning }
+        annotations:
+          summary: The clock of the leader is more than 5 % fast or slow, and so are all leases.
+      - alert: TenureVersionSkew
+        expr: count by (job) (count by (job, version, max_cluster_version) (tenure_build_info)) > 1
+        for: 45m
+        labels: { severity: warning }
+        annotations:
+          summary: The nodes run different builds. Finish the upgrade.
+      - alert: TenureWaitersNearLimit
+        expr: tenure_waiters / tenure_waiters_limit > 0.8
+        for: 5m
+        labels: { severity: warning }
+        annotations:
+          summary: More waiters will soon be refused. Look for a stuck holder, or raise max_waiters.
+      - alert: TenureBackupOld
+        expr: min by (job) (tenure_backup_age_seconds) > 2 * 3600
+        for: 10m
+        labels: { severity: warning }
+        annotations:
+          summary: No node has written a backup for two hours.

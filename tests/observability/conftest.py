@@ -1,0 +1,77 @@
+"""Real clusters, driven by the command line."""
+
+import json
+import os
+import signal
+import subprocess
+from contextlib import ExitStack
+from pathlib import Path
+
+import pytest
+
+from cluster import find_binary, free_base, wait_for
+from tenure import Client
+
+ROOT = Path(__file__).parents[2]
+
+
+class Dev:
+    """A cluster of `tenure dev`. ``settings`` are those of its nodes."""
+
+    def __init__(self, stack, folder, flags, settings):
+        self.stack, self.folder = stack, folder
+        self.env = {**os.environ, "PATH": f"{Path(find_binary()).parent}:{os.environ['PATH']}"}
+        self.env |= settings
+        place = ["--base-port", str(free_base()), "--data-dir", folder / "data"]
+        dev = self.start("tenure", "dev", "-o", "json", *place, *flags, stdout=subprocess.PIPE)
+        ready = json.loads(dev.stdout.readline())
+        self.nodes = {node["id"]: node for node in ready["nodes"]}
+        self.access = {name: ready[name] for name in ("ca", "credential_file") if name in ready}
+        self.env |= {f"TENURE_{name.upper()}": file for name, file in self.access.items()}
+        self.env["TENURE_ENDPOINTS"] = ",".join(node["http"] for node in ready["nodes"])
+        self.client = self.client_of(*self.nodes)
+        wait_for(lambda: self.run("list").returncode == 0, "the cluster answers")
+
+    def start(self, *command, **more):
+        """Starts a process that ends with the test."""
+        process = subprocess.Popen(command, **{"env": self.env, "cwd": self.folder, **more})
+        self.stack.enter_context(process)
+        self.stack.callback(process.terminate)
+        return process
+
+    def client_of(self, *nodes):
+        endpoints = [self.nodes[node]["http"] for node in nodes]
+        return self.stack.enter_context(Client(endpoints, follow_leader=False, **self.access))
+
+    def run(self, *words):
+        command = ["tenure", *words]
+        return subprocess.run(command, env=self.env, capture_output=True, text=True, timeout=60)
+
+    def json(self, *words):
+        return json.loads(self.run("-o", "json", *words).stdout)
+
+    def credential(self, role):
+        return self.json("credential", "create", "--role", role)["credential"]
+
+    def roles(self):
+        """The leader, and then the followers."""
+        leader = wait_for(lambda: self.json("cluster", "status")["leader"], "a leader")["id"]
+        return [leader, *(node for node in self.nodes if node != leader)]
+
+    def url(self, node):
+        return f"{'https' if self.access else 'http'}://{self.nodes[node]['http']}"
+
+    def kill(self, node):
+        os.kill(self.nodes[node]["pid"], signal.SIGKILL)
+
+    def restart(self, node):
+        self.nodes[node]["pid"] = self.start(*self.nodes[node]["command"]).pid
+
+    def logs(self):
+        return "".join(log.read_text() for log in (self.folder / "data").glob("*.log"))
+
+
+@pytest.fixture
+def dev(tmp_path):
+    with ExitStack() as stack:
+        yield lambda *flags, **settings: Dev(stack, tmp_path, flags, settings)

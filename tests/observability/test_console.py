@@ -1,0 +1,168 @@
+"""The console in Chromium."""
+
+import os
+import shutil
+from pathlib import Path
+from urllib.parse import urlencode
+
+import pytest
+from selenium import webdriver
+from selenium.webdriver import Keys
+
+from cluster import wait_for
+from tenure import Payload
+
+SHIFTS = """window.shifted = 0;
+new PerformanceObserver((all) => all.getEntries().forEach((one) => (shifted += one.value)))
+  .observe({ type: "layout-shift", buffered: true });"""
+ATTACK = "<img src=x onerror=alert(1)>'\"</td><script>alert(2)</script>#?&%2F/.."
+
+
+class Browser(webdriver.Chrome):
+    def one(self, selector):
+        return wait_for(lambda: self.find_elements("css selector", selector), selector)[0]
+
+    def text(self, selector):
+        script = "const it = document.querySelector(arguments[0]);"
+        return self.execute_script(script + "return it?.checkVisibility() && it.innerText", selector) or ""
+
+    def shows(self, selector, text):
+        try:
+            wait_for(lambda: text in self.text(selector), f"{selector} shows {text}")
+        except AssertionError as error:
+            raise AssertionError(f"{error}:\n{self.text('body')}") from None
+
+    def log_in(self, credential):
+        self.shows("#login-page", "Log in")
+        self.one("#login input").send_keys(credential, Keys.ENTER)
+
+    def confirm(self, selector, effect, reason=None):
+        """Presses a button, and confirms with the keyboard."""
+        wait_for(self.one(selector).is_enabled, f"{selector} is enabled")
+        self.one(selector).send_keys(Keys.ENTER)
+        self.shows("#confirm", effect)
+        if reason is not None:
+            self.switch_to.active_element.send_keys(reason)
+        self.one("#confirm-do").send_keys(Keys.ENTER)
+
+    def emulate(self, width, scheme):
+        size = {"width": width, "height": 1200, "deviceScaleFactor": 1, "mobile": False}
+        self.execute_cdp_cmd("Emulation.setDeviceMetricsOverride", size)
+        features = [{"name": "prefers-color-scheme", "value": scheme}]
+        self.execute_cdp_cmd("Emulation.setEmulatedMedia", {"features": features})
+
+    def inspect(self, name):
+        """Checks accessibility and width, and keeps a screenshot."""
+        self.save_screenshot(f"{os.environ['SCREENSHOTS']}/{name}.png")
+        self.execute_cdp_cmd("Runtime.evaluate", {"expression": Path(os.environ["AXE"]).read_text()})
+        found = self.execute_script("return axe.run({preload: false}).then((it) => it.violations)")
+        assert [(one["id"], [node["html"] for node in one["nodes"]]) for one in found] == []
+        assert self.execute_script("return document.documentElement.scrollWidth <= innerWidth")
+
+
+@pytest.fixture
+def browser():
+    options = webdriver.ChromeOptions()
+    options.accept_insecure_certs = True
+    for flag in ("--headless", "--no-sandbox", "--disable-dev-shm-usage", "--disable-gpu"):
+        options.add_argument(flag)
+    with Browser(options, webdriver.ChromeService(shutil.which("chromedriver"))) as browser:
+        browser.execute_cdp_cmd("Page.addScriptToEvaluateOnNewDocument", {"source": SHIFTS})
+        browser.emulate(1280, "light")
+        yield browser
+        assert [line for line in browser.get_log("browser") if line["source"] == "javascript"] == []
+
+
+def test_an_operator_logs_in_and_watches_a_leader_die_and_return(dev, browser):
+    cluster = dev("--secure")
+    leader, watched, third = cluster.roles()
+    browser.get(cluster.url(watched) + "/console")
+    browser.log_in("tnr_wrong")
+    browser.shows("#state", "wrong, expired or revoked")
+    browser.inspect("login")
+    browser.log_in(cluster.credential("operator"))
+    browser.shows("#state", f"Node {leader} leads. All members answer.")
+    browser.shows("#members", "days")
+    assert (browser.get_cookies(), browser.execute_script("return localStorage.length")) == ([], 0)
+    for order in range(30):
+        cluster.client.once("mail", f"order-{order % 10}", lambda: None)
+    browser.shows("#outcomes", "replay\t20")
+
+    cluster.kill(leader)
+    browser.shows("#state", f"No answer from node {leader}. One more failure stops all writes.")
+    browser.one("#throughput .election[d^=M]")
+    cluster.kill(third)
+    browser.shows("#state", "be acquired")
+    browser.inspect("no-leader")
+    cluster.restart(leader)
+    cluster.restart(third)
+    browser.shows("#state", "All members answer.")
+    successor = cluster.roles()[1]
+    browser.confirm(f"[aria-label='Make leader: node {successor}']", "No lease is lost")
+    browser.shows("#state", f"Node {successor} leads.")
+    cluster.kill(watched)
+    browser.shows("#state", f"Open node {leader}")
+
+
+def test_only_an_operator_releases_a_record_and_the_reason_is_kept(dev, browser):
+    cluster = dev("--secure", "--nodes=1")
+    for key in ("order-1", "other"):
+        cluster.client.acquire("mail", key, lease=600)
+    browser.get(cluster.url(1) + "/console/#search")
+    browser.log_in(cluster.credential("reader"))
+    browser.shows("#found-note", "2 found.")
+    browser.one("[name=scope]").send_keys("mail", Keys.TAB, "ord", Keys.ENTER)
+    browser.shows("#found-note", "1 found.")
+    browser.one("#found a").click()
+    browser.shows("#history", "acquire")
+    browser.confirm("#force-release", "can happen twice", "just looking")
+    browser.shows("#confirm-result", "nothing was changed. This credential lacks the grant “operate”")
+    browser.inspect("refused")
+    assert cluster.json("get", "mail", "order-1")["state"] == "in_progress"
+
+    browser.one("#confirm-close").click()
+    browser.one("#log-out").click()
+    browser.log_in(cluster.credential("operator"))
+    browser.shows("#facts", "in progress")
+    browser.confirm("#force-release", "can happen twice", "the worker is gone")
+    browser.shows("#facts", "absent")
+    browser.shows("#history", "release")
+    wait_for(lambda: "the worker is gone" in cluster.logs(), "the reason is logged")
+    assert "order-1" not in cluster.logs()
+
+
+def test_what_callers_have_stored_is_shown_as_text(dev, browser):
+    cluster = dev("--nodes=1")
+    token = cluster.json("acquire", ATTACK, ATTACK, "--holder", ATTACK)["token"]
+    cluster.client.complete(ATTACK, ATTACK, token, Payload(ATTACK.encode(), ATTACK, {ATTACK: ATTACK}))
+    browser.get(cluster.url(1) + "/console/#search?" + urlencode({"scope": ATTACK}))
+    browser.shows("#found", f"{ATTACK}\t{ATTACK}\tcomplete\t{ATTACK}")
+    browser.one("#found a").click()
+    browser.shows("#history", ATTACK)
+    assert browser.text("#record-page").count(ATTACK) == 8
+    assert browser.find_elements("css selector", "body img, body script") == []
+    loaded = browser.execute_script("return performance.getEntries().map((it) => it.toJSON())")
+    assert 0 < sum(file.get("decodedBodySize", 0) for file in loaded) < 150 * 1024
+    # The policy also stops a script of ours that makes a mistake.
+    assert browser.execute_script("try { document.body.innerHTML = 'a' } catch { return true }")
+    browser.get_log("browser")
+
+
+@pytest.mark.parametrize(("width", "scheme"), [(380, "light"), (800, "dark"), (1280, "light")])
+def test_each_page_is_accessible_and_nothing_moves_when_data_arrives(dev, browser, width, scheme):
+    cluster = dev()
+    browser.emulate(width, scheme)
+    browser.get(cluster.url(1) + "/console/#search")
+    browser.shows("#found-note", "No records")
+    cluster.client.acquire("mail", "k", lease=600)
+    for page, selector, text in [
+        ("overview", "#ages-note", "As of"),
+        ("search", "#found", "in progress"),
+        ("record?scope=mail&key=k", "#history", "acquire"),
+    ]:
+        browser.get("about:blank")
+        browser.get(f"{cluster.url(1)}/console/#{page}")
+        browser.shows(selector, text)
+        browser.shows("#state", "All members answer.")
+        assert browser.execute_script("return shifted") == 0, page
+        browser.inspect(f"{page.split('?')[0]}-{width}-{scheme}")
