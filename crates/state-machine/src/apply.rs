@@ -189,7 +189,9 @@ fn judge(
                 })
             }))
         }
-        State::InProgress { attempt, .. } if Some(attempt) == caller => {
+        State::InProgress { attempt, .. }
+            if Some(attempt) == caller && !record.is_handed_over() =>
+        {
             match mismatch(stored, received) {
                 Some(refusal) => AcquireVerdict::Settled(refusal),
                 None => AcquireVerdict::Resume,
@@ -393,6 +395,9 @@ fn apply_extend<S: Store>(
     match held(old.as_deref(), clock_ms, extend.token) {
         Held::Lost(lost) => Ok(Answer::LeaseLost(lost)),
         Held::Done { .. } => Ok(completed_before(extend.token)),
+        Held::Mine { record, .. } if record.is_handed_over() => {
+            Ok(Answer::LeaseLost(LeaseLost::Stolen { current_token: record.token }))
+        }
         Held::Mine { record, .. } => {
             let renewed = renew(record, clock_ms, extend.lease_ms);
             let Some((new, lease_until_ms, _)) = renewed else { unreachable!() };
@@ -416,13 +421,15 @@ fn apply_hand_over<S: Store>(
         Held::Done { .. } => Ok(completed_before(seen.token)),
         Held::Mine { record, ttl_ms } => {
             let token = counters.next_token();
-            let Ok(attempt) = Attempt::new(format!("handed over as {token}")) else {
-                unreachable!()
-            };
+            let Ok(attempt) = Attempt::new("handed over") else { unreachable!() };
             // The next caller must still find it, also if results are kept for a moment only.
             let ttl_until_ms = time::after(clock_ms, ttl_ms.max(TTL_DEFAULT_MS));
-            let state =
-                State::InProgress { attempt, ttl_ms, lease_until_ms: clock_ms, ttl_until_ms };
+            let state = State::InProgress {
+                attempt,
+                ttl_ms,
+                lease_until_ms: record.acquired_ms,
+                ttl_until_ms,
+            };
             let new = Record { token, state, ..record.clone() };
             replace(&mut counters.quotas, store, &seen.name, Some(record), Some(new))?;
             Ok(Answer::HandedOver)

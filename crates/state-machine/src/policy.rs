@@ -6,7 +6,7 @@
 //! - **H3** Its holder can complete, release and extend it as always, however late.
 //! - **H4** An operator can *hand over* any record that is IN_PROGRESS. It gets a token that no caller
 //!   was given, and a lease that has expired. So its holder is refused, and the next acquire takes it
-//!   over and is told so.
+//!   over and is told so. It cannot be resumed or extended, because that would hold it without H1.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;

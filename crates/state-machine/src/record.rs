@@ -74,6 +74,12 @@ impl Record {
         matches!(self.state, State::InProgress { ttl_until_ms: NEVER_MS, .. })
     }
 
+    /// Whether an operator has taken the record from its holder (H4). Only then does a lease end
+    /// where it began.
+    pub(crate) fn is_handed_over(&self) -> bool {
+        matches!(self.state, State::InProgress { lease_until_ms, .. } if lease_until_ms == self.acquired_ms)
+    }
+
     /// Whether a deadline of the record lies between the clock and the leader's present time. If
     /// so, an answer at the clock could differ from one at present.
     #[must_use]

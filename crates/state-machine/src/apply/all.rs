@@ -31,6 +31,11 @@ pub(super) fn apply<S: Store>(
         let lost = match held(record.as_deref(), counters.clock_ms, token) {
             Held::Lost(lost) => lost,
             Held::Done { .. } if !may_be_done => LeaseLost::Completed { current_token: token },
+            Held::Mine { record, .. }
+                if record.is_handed_over() && matches!(all.first, Transition::Extend(_)) =>
+            {
+                LeaseLost::Stolen { current_token: token }
+            }
             Held::Done { .. } | Held::Mine { .. } => continue,
         };
         return Ok(Answer::Blocked { position, by: Blocker::LeaseLost(lost) });

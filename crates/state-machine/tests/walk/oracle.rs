@@ -216,7 +216,8 @@ impl Oracle {
             Command::Acquire(acquire) => kept.attempt == acquire.attempt.as_str(),
             Command::Complete(complete) => kept.token == complete.token.get(),
             Command::Release(release) => kept.token == release.token.get(),
-            Command::Extend(extend) => kept.token == extend.token.get(),
+            // A record that was handed over has no attempt, and cannot be extended.
+            Command::Extend(extend) => kept.token == extend.token.get() && !kept.attempt.is_empty(),
             Command::Purge(_)
             | Command::Erase(_)
             | Command::Incarnation(_)
@@ -371,7 +372,7 @@ impl Oracle {
         self.tokens += 1;
         let (token, now, kept) = (self.tokens, self.now, self.find(&seen.name));
         (kept.token, kept.attempt) = (token, String::new());
-        (kept.lease_end, kept.ttl_end) = (now, sum(now, kept.ttl.max(86_400_000)));
+        (kept.lease_end, kept.ttl_end) = (kept.acquired, sum(now, kept.ttl.max(86_400_000)));
         Answer::HandedOver
     }
 
