@@ -696,3 +696,21 @@ fn only_the_caller_that_has_run_the_command_notifies() {
     assert!(posted.starts_with("POST /ping ") && posted.contains(r#""exit_code":0"#), "{posted}");
     assert!(server.accept().is_err());
 }
+
+#[test]
+fn a_command_that_was_cut_off_in_a_manual_scope_is_not_released() {
+    let bench = Bench::start();
+    let mut policy = tenure(&["steal", "policy", "test", "manual"]);
+    policy.env("TENURE_ENDPOINTS", &bench.cluster.nodes()[0].http);
+    eventually("the policy is set", SOON, || policy.output().ok().filter(|it| code(it) == 0));
+    assert_eq!(code(&bench.output("k", &[], "exit 1")), 1);
+    assert_eq!(code(&bench.output("k", &[], "kill -9 $$")), 137);
+    assert_eq!(code(&bench.output("k", &[], "true")), 4);
+}
+
+#[test]
+fn a_success_is_recorded_although_its_output_ends_after_the_timeout() {
+    let bench = Bench::start();
+    let output = bench.output("k", &["--timeout", "3s"], "(sleep 4; echo late) &");
+    assert_eq!((code(&output), &output.stdout[..]), (0, &b"late\n"[..]));
+}

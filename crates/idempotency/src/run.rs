@@ -92,11 +92,11 @@ async fn conclude<S, B, R>(
             .await;
         }
         Ended::Returned(Returned::Released(returned)) => {
-            lease.give_up().await;
+            give_up(lease).await;
             let _ = answer.send(Ok(returned));
         }
         Ended::Panicked(panic) => {
-            lease.give_up().await;
+            give_up(lease).await;
             let _ = answer.send(Err(panic));
         }
         Ended::Lost(lost) => {
@@ -104,6 +104,15 @@ async fn conclude<S, B, R>(
             let retry_after_s = settings.retry_after_s(Duration::MAX);
             let _ = answer.send(Ok(Ok(Problem::LeaseLost { retry_after_s }.response())));
         }
+    }
+}
+
+/// A handler that has failed may have had its effect. In a manual scope an operator decides that.
+async fn give_up(mut lease: Lease) {
+    if lease.is_manual() {
+        lease.expire_on_drop();
+    } else {
+        lease.give_up().await;
     }
 }
 

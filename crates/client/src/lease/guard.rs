@@ -104,7 +104,7 @@ impl Client {
         let lease_ms = u64::try_from(lease.as_millis()).unwrap_or(u64::MAX);
         let lease = Duration::from_millis(command::lease_ms(Some(lease_ms))?);
         let terms = Terms { lease, margin: lease / MARGIN_PART };
-        let grant = Grant { took_over: None, resumed: true };
+        let grant = Grant { took_over: None, resumed: true, is_manual: false };
         self.confirm(name, token, terms, grant).await
     }
 
@@ -206,11 +206,22 @@ impl Lease {
         self.hold.held.lost()
     }
 
-    /// Releases the record after an action that had no effect. If this fails, the lease expires.
+    /// Whether the record was acquired under the steal policy `manual`. False after
+    /// [`Client::adopt`], which does not learn it.
+    #[must_use]
+    pub fn is_manual(&self) -> bool {
+        self.hold.held.grant.is_manual
+    }
+
+    /// Releases the record after an action that had no effect. If this fails, the lease expires. A
+    /// lost lease in a manual scope is left to an operator: the action may have stopped halfway.
     ///
     /// # Dropping
     /// The release goes on in the background.
     pub async fn give_up(self) {
+        if self.is_manual() && self.is_lost() {
+            return;
+        }
         let (name, token) = (self.name().clone(), self.token());
         if let Err(error) = self.release().await {
             debug!(record = %name, %token, %error, "not released; it expires");

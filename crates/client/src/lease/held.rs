@@ -65,6 +65,8 @@ pub(crate) struct Grant {
     pub(crate) took_over: Option<TookOver>,
     /// Whether the attempt or the token held the record already.
     pub(crate) resumed: bool,
+    /// Whether the steal policy of its scope is known to be manual.
+    pub(crate) is_manual: bool,
 }
 
 /// A lease, shared by its guard, its handles and the heartbeats.

@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use tenure_api::defaults::{LEASE_MS, MARGIN_PART, TTL_MS, WAIT_MS};
+use tenure_state_machine::policy::NEVER_MS;
 use tenure_state_machine::{
     Acquire, Attempt, Fingerprint, Holder, Invalid, LeaseLost, Name, Replay, Token, command,
 };
@@ -232,8 +233,15 @@ impl LeaseRequest {
                 Err(error) => return Err(error.into()),
             };
             return match acquisition {
-                AcquireOutcome::Acquired { token, lease_until_ms, resumed, took_over, .. } => {
-                    let (name, grant) = (acquire.name, Grant { took_over, resumed });
+                AcquireOutcome::Acquired {
+                    token,
+                    lease_until_ms,
+                    ttl_until_ms,
+                    resumed,
+                    took_over,
+                } => {
+                    let is_manual = ttl_until_ms == NEVER_MS;
+                    let (name, grant) = (acquire.name, Grant { took_over, resumed, is_manual });
                     if grant.took_over.is_some() {
                         client.shared.events.tell(&name, Event::TookOver);
                     }

@@ -60,7 +60,7 @@ pub(crate) struct Args {
     /// Periods count from 1970 in UTC, by the clock of this machine
     #[arg(long, value_name = "PERIOD")]
     every: Option<Millis>,
-    /// Stop the command after this time; that is a failure with the exit code 124
+    /// Stop the command if it has not succeeded by then; that is a failure with the exit code 124
     #[arg(long, value_name = "DURATION")]
     timeout: Option<Millis>,
     /// The command reads this file [default: the standard input of this process, unless a terminal]

@@ -151,25 +151,29 @@ impl Job {
             Err(error) => return Ok(not_started(lease, &error).await),
         };
         let supervised = self.supervise(&mut child, &lease, &mut signals, &mut jobs);
-        let (code, recording) =
-            match timeout(self.timeout.unwrap_or(Duration::MAX), supervised).await {
-                Ok(Ok(())) => match child.result(self.on_failure != OnFailure::Record).await {
-                    Ok(result) => result,
-                    Err(error) => return Ok(not_started(lease, &error).await),
-                },
-                Ok(Err(lost)) => {
-                    // A part of the command has run, so the next holder must wait until the lease ends.
-                    lease.expire_on_drop();
-                    self.say_stopped(&lost);
-                    child.stop(self.grace).await;
-                    return Ok(STOPPED);
-                }
-                Err(_) => {
-                    self.say_stopped(&"--timeout has passed");
-                    let (is_gone, recording) = child.cut_off(self.grace).await;
-                    (is_gone.then_some(TIMED_OUT), recording)
-                }
-            };
+        let mut ended = timeout(self.timeout.unwrap_or(Duration::MAX), supervised).await;
+        if ended.is_err() && child.has_succeeded() {
+            // A slow reader of the output must not turn a success into a failure, which runs again.
+            ended = Ok(self.supervise(&mut child, &lease, &mut signals, &mut jobs).await);
+        }
+        let (code, recording) = match ended {
+            Ok(Ok(())) => match child.result(self.on_failure != OnFailure::Record).await {
+                Ok(result) => result,
+                Err(error) => return Ok(not_started(lease, &error).await),
+            },
+            Ok(Err(lost)) => {
+                // A part of the command has run, so the next holder must wait until the lease ends.
+                lease.expire_on_drop();
+                self.say_stopped(&lost);
+                child.stop(self.grace).await;
+                return Ok(STOPPED);
+            }
+            Err(_) => {
+                self.say_stopped(&"--timeout has passed");
+                let (is_gone, recording) = child.cut_off(self.grace).await;
+                (is_gone.then_some(TIMED_OUT), recording)
+            }
+        };
         self.conclude(lease, code, recording, signals).await
     }
 
@@ -226,7 +230,8 @@ impl Job {
         let has_ended = code.is_some();
         let code = code.unwrap_or(killed_by(Signal::KILL));
         let releases = if code == 0 { self.is_lock } else { self.on_failure == OnFailure::Release };
-        if has_ended && releases {
+        let was_cut_off = code == TIMED_OUT || code > 128 || (code != 0 && lease.is_lost());
+        if has_ended && releases && !(was_cut_off && lease.is_manual()) {
             give_up(lease).await;
             return Ok(code);
         }
