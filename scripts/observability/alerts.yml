@@ -4,7 +4,7 @@ groups:
   - name: tenure
     rules:
       - alert: TenureNoLeader
-        expr: max by (job) (tenure_has_leader) == 0
+        expr: max by (job) (tenure_has_leader) == 0 or max by (job) (up{job=~".*tenure.*"}) == 0
         for: 30s
         labels: { severity: critical }
         annotations:

@@ -24,7 +24,10 @@ class Browser(webdriver.Chrome):
 
     def text(self, selector):
         script = "const it = document.querySelector(arguments[0]);"
-        return self.execute_script(script + "return it?.checkVisibility() && it.innerText", selector) or ""
+        return (
+            self.execute_script(script + "return it?.checkVisibility() && it.innerText", selector)
+            or ""
+        )
 
     def shows(self, selector, text):
         try:
@@ -54,7 +57,9 @@ class Browser(webdriver.Chrome):
     def inspect(self, name):
         """Checks accessibility and width, and keeps a screenshot."""
         self.save_screenshot(f"{os.environ['SCREENSHOTS']}/{name}.png")
-        self.execute_cdp_cmd("Runtime.evaluate", {"expression": Path(os.environ["AXE"]).read_text()})
+        self.execute_cdp_cmd(
+            "Runtime.evaluate", {"expression": Path(os.environ["AXE"]).read_text()}
+        )
         found = self.execute_script("return axe.run({preload: false}).then((it) => it.violations)")
         assert [(one["id"], [node["html"] for node in one["nodes"]]) for one in found] == []
         assert self.execute_script("return document.documentElement.scrollWidth <= innerWidth")
@@ -116,7 +121,9 @@ def test_only_an_operator_releases_a_record_and_the_reason_is_kept(dev, browser)
     browser.one("#found a").click()
     browser.shows("#history", "acquire")
     browser.confirm("#force-release", "can happen twice", "just looking")
-    browser.shows("#confirm-result", "nothing was changed. This credential lacks the grant “operate”")
+    browser.shows(
+        "#confirm-result", "nothing was changed. This credential lacks the grant “operate”"
+    )
     browser.inspect("refused")
     assert cluster.json("get", "mail", "order-1")["state"] == "in_progress"
 
@@ -134,7 +141,9 @@ def test_only_an_operator_releases_a_record_and_the_reason_is_kept(dev, browser)
 def test_what_callers_have_stored_is_shown_as_text(dev, browser):
     cluster = dev("--nodes=1")
     token = cluster.json("acquire", ATTACK, ATTACK, "--holder", ATTACK)["token"]
-    cluster.client.complete(ATTACK, ATTACK, token, Payload(ATTACK.encode(), ATTACK, {ATTACK: ATTACK}))
+    cluster.client.complete(
+        ATTACK, ATTACK, token, Payload(ATTACK.encode(), ATTACK, {ATTACK: ATTACK})
+    )
     browser.get(cluster.url(1) + "/console/#search?" + urlencode({"scope": ATTACK}))
     browser.shows("#found", f"{ATTACK}\t{ATTACK}\tcomplete\t{ATTACK}")
     browser.one("#found a").click()

@@ -34,7 +34,12 @@ def test_all_metrics_exist_all_panels_have_data_and_dead_nodes_raise_alerts(dev)
     config = {"global": often, "scrape_configs": [job], "rule_files": [str(FILES / "alerts.yml")]}
     (cluster.folder / "config").write_text(json.dumps(config))
     address = f"127.0.0.1:{free_base() + 1}"
-    cluster.start("prometheus", "--config.file=config", "--storage.tsdb.path=tsdb", f"--web.listen-address={address}")
+    cluster.start(
+        "prometheus",
+        "--config.file=config",
+        "--storage.tsdb.path=tsdb",
+        f"--web.listen-address={address}",
+    )
 
     def query(text):
         text = re.sub(r"\$__\w+", "1m", text).replace("$job", "tenure")

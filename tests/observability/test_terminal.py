@@ -60,7 +60,9 @@ def test_width_colour_and_relative_times_are_for_terminals_only(dev):
     cluster.kill(2)
     cluster.kill(3)
     watch.shows(r"\x1b\[[\d;]+m(this node hears no|no majority)")
-    assert "\x1b" not in Terminal(cluster, "cluster", "status", NO_COLOR="1").shows("no (leader|majority)")
+    assert "\x1b" not in Terminal(cluster, "cluster", "status", NO_COLOR="1").shows(
+        "no (leader|majority)"
+    )
     assert "\x1b" not in cluster.run("cluster", "status").stdout
 
 
@@ -87,5 +89,7 @@ def test_run_passes_signals_on_as_the_first_process_of_a_container(dev):
         pytest.skip("this machine allows no namespaces")
     cluster = dev("--nodes=1")
     script = "trap 'exit 7' TERM; kill -TERM 1; while :; do sleep 0.1; done"
-    run = cluster.start(*container, "tenure", "run", "--scope=s", "--key=k", "--", "sh", "-c", script)
+    run = cluster.start(
+        *container, "tenure", "run", "--scope=s", "--key=k", "--", "sh", "-c", script
+    )
     assert (run.wait(20), cluster.run("get", "s", "k").returncode) == (7, 3)

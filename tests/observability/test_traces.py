@@ -21,7 +21,9 @@ class Collector(BaseHTTPRequestHandler):
         body = self.rfile.read(int(self.headers["Content-Length"]))
         for part in ExportTraceServiceRequest.FromString(body).resource_spans:
             node = int(attributes(part.resource)["service.instance.id"])
-            self.server.spans += [(node, span) for scope in part.scope_spans for span in scope.spans]
+            self.server.spans += [
+                (node, span) for scope in part.scope_spans for span in scope.spans
+            ]
         self.send_response(200)
         self.end_headers()
 
@@ -69,10 +71,18 @@ def test_a_trace_goes_from_the_caller_through_a_follower_to_the_log(dev, collect
     [forwarded] = children(follower, call.context.span_id.to_bytes(8, "big"))
     [decided] = children(leader, forwarded.span_id)
     stages = children(leader, decided.span_id)
-    assert " ".join(it.name for it in stages) == "admit before_wait wait queue propose fsync commit apply"
+    assert (
+        " ".join(it.name for it in stages)
+        == "admit before_wait wait queue propose fsync commit apply"
+    )
     assert attributes(forwarded)["tenure.via"] == granted.at.via == "forwarded"
     assert attributes(decided)["tenure.index"] == granted.at.index
-    assert call.start_time < decided.start_time_unix_nano < stages[-1].end_time_unix_nano < call.end_time
+    assert (
+        call.start_time
+        < decided.start_time_unix_nano
+        < stages[-1].end_time_unix_nano
+        < call.end_time
+    )
     [trace] = {span.trace_id.hex() for _, span in collector.spans}
     assert int(trace, 16) == call.context.trace_id
     assert f'# {{trace_id="{trace}"}}' in metrics(cluster, follower)
@@ -104,7 +114,11 @@ def test_the_line_of_a_slow_request_blames_the_slow_disk(dev, tmp_path):
     control.write_text("sync-slow 1100\n")
     cluster.client.acquire("mail", "secret-key")
     control.write_text("")
-    [line] = wait_for(lambda: [it for it in cluster.logs().splitlines() if "slow request" in it], "it")
+    [line] = wait_for(
+        lambda: [it for it in cluster.logs().splitlines() if "slow request" in it], "it"
+    )
     fields = json.loads(line)["fields"]
-    assert fields["latency_ms"] >= fields["fsync_ms"] >= 1000 > fields["queue_ms"] + fields["apply_ms"]
+    assert (
+        fields["latency_ms"] >= fields["fsync_ms"] >= 1000 > fields["queue_ms"] + fields["apply_ms"]
+    )
     assert "secret-key" not in line

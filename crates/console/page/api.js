@@ -18,7 +18,9 @@ class Problem extends Error {
 
 /** Returns the body of the answer, or throws a Problem. */
 export async function call(method, path, body) {
-  const headers = isLoggedIn() ? { authorization: `Bearer ${sessionStorage.getItem(CREDENTIAL)}` } : {};
+  const headers = isLoggedIn()
+    ? { authorization: `Bearer ${sessionStorage.getItem(CREDENTIAL)}` }
+    : {};
   const signal = AbortSignal.timeout(method === "GET" ? 5e3 : 300e3);
   const request = { method, headers, signal, cache: "no-store", body: JSON.stringify(body) };
   let response, answer;

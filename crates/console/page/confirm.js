@@ -2,7 +2,9 @@
 
 import { byId } from "./dom.js";
 
-const [dialog, form, result, close, confirmed] = ["", "-form", "-result", "-close", "-do"].map((part) => byId(`confirm${part}`));
+const [dialog, form, result, close, confirmed] = ["", "-form", "-result", "-close", "-do"].map(
+  (part) => byId(`confirm${part}`),
+);
 close.onclick = () => dialog.close();
 
 /** Says the `effect` of a change. If the operator agrees, calls `change` with the reason. */
@@ -25,6 +27,8 @@ export function confirm({ title, effect, needsReason = false, change }) {
 }
 
 function explain(problem) {
-  const outcome = problem.isRefused ? "Refused: nothing was changed." : "Unknown: it may still happen.";
+  const outcome = problem.isRefused
+    ? "Refused: nothing was changed."
+    : "Unknown: it may still happen.";
   return `${outcome} ${problem.message}`;
 }

@@ -8,14 +8,17 @@ function filled(element, attributes, children) {
   return element;
 }
 
-export const html = (tag, attributes, ...children) => filled(document.createElement(tag), attributes, children);
+export const html = (tag, attributes, ...children) =>
+  filled(document.createElement(tag), attributes, children);
 
 export const svg = (tag, attributes, ...children) =>
   filled(document.createElementNS("http://www.w3.org/2000/svg", tag), attributes, children);
 
-export const row = (cells) => html("tr", {}, ...cells.map((cell) => html("td", {}, ...[cell ?? "–"].flat())));
+export const row = (cells) =>
+  html("tr", {}, ...cells.map((cell) => html("td", {}, ...[cell ?? "–"].flat())));
 
-export const fact = ([name, value]) => html("div", {}, html("dt", {}, name), html("dd", {}, value ?? "–"));
+export const fact = ([name, value]) =>
+  html("div", {}, html("dt", {}, name), html("dd", {}, value ?? "–"));
 
 export const bad = (text) => html("span", { class: "bad" }, text);
 

@@ -3,7 +3,13 @@
 import { get, repeat } from "./api.js";
 import { bad, byId, row, update } from "./dom.js";
 
-const AGES = [["under 10 s", 10e3], ["under 1 min", 60e3], ["under 10 min", 600e3], ["under 1 h", 3600e3], ["older", Infinity]];
+const AGES = [
+  ["under 10 s", 10e3],
+  ["under 1 min", 60e3],
+  ["under 10 min", 600e3],
+  ["under 1 h", 3600e3],
+  ["older", Infinity],
+];
 /** The page counts again after so many times as long as a count takes. That bounds its cost. */
 const REST = 2000;
 
@@ -27,7 +33,9 @@ export function countLeases(signal) {
       }
       const time = new Date().toTimeString().slice(0, 8);
       const isAll = query.page_token === null;
-      note.textContent = isAll ? `As of ${time}, in the scopes that you may list.` : "Only the first records are counted. Counting all adds load on the leader.";
+      note.textContent = isAll
+        ? `As of ${time}, in the scopes that you may list.`
+        : "Only the first records are counted. Counting all adds load on the leader.";
       button.textContent = isAll ? "Count again" : "Count all";
     } catch (problem) {
       if (!signal.aborted) note.textContent = `Not counted. ${problem.message}`;
@@ -49,5 +57,8 @@ export function countLeases(signal) {
 }
 
 function draw(ages) {
-  update(byId("ages"), ages.map(({ name, all, over }) => row([name, all, over > 0 ? bad(over) : over])));
+  update(
+    byId("ages"),
+    ages.map(({ name, all, over }) => row([name, all, over > 0 ? bad(over) : over])),
+  );
 }

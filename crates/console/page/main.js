@@ -8,7 +8,11 @@ import { drawOverview } from "./overview.js";
 import { openRecord } from "./record.js";
 import { openSearch } from "./search.js";
 
-const PAGES = new Map([["overview", countLeases], ["search", openSearch], ["record", openRecord]]);
+const PAGES = new Map([
+  ["overview", countLeases],
+  ["search", openSearch],
+  ["record", openRecord],
+]);
 const SAMPLES = 15 * 60;
 const POLL_MS = 2000;
 
@@ -21,7 +25,8 @@ function show(name) {
   visit = new AbortController();
   byId("confirm").close();
   for (const page of document.querySelectorAll(".page")) page.hidden = page.id !== `${name}-page`;
-  for (const link of document.querySelectorAll("nav a")) link.ariaCurrent = link.hash === `#${name}`;
+  for (const link of document.querySelectorAll("nav a"))
+    link.ariaCurrent = link.hash === `#${name}`;
   byId("log-out").hidden = !isLoggedIn();
   document.querySelector(`#${name}-page h1`).focus({ preventScroll: true });
   return visit.signal;
@@ -62,7 +67,9 @@ async function watchCluster(signal) {
       return 3600e3;
     }
     const others = seen.cluster?.members.filter(({ id }) => id !== seen.cluster.id) ?? [];
-    const links = others.map((member) => html("a", { href: consoleOf(member) }, `Open node ${member.id}`));
+    const links = others.map((member) =>
+      html("a", { href: consoleOf(member) }, `Open node ${member.id}`),
+    );
     say("bad", `${problem.message} The figures are out of date.`, ...links);
   }
   return POLL_MS;
@@ -70,7 +77,12 @@ async function watchCluster(signal) {
 
 addEventListener("unauthenticated", () => {
   if (!byId("login-page").hidden) return;
-  say("warn", isLoggedIn() ? "This credential is wrong, expired or revoked." : "This cluster needs a credential.");
+  say(
+    "warn",
+    isLoggedIn()
+      ? "This credential is wrong, expired or revoked."
+      : "This cluster needs a credential.",
+  );
   logOut();
   show("login");
   byId("login").credential.focus();

@@ -10,7 +10,8 @@ const SILENT_MS = 3000;
 const ACTIONS = {
   "Make leader": (id) => ({
     title: `Make node ${id} the leader?`,
-    effect: "Requests pause for a moment. No lease is lost. A preferred region may take leadership back.",
+    effect:
+      "Requests pause for a moment. No lease is lost. A preferred region may take leadership back.",
     change: () => call("POST", "cluster/transfer", { to: id }),
   }),
   Promote: (id) => ({
@@ -25,7 +26,8 @@ const ACTIONS = {
   }),
   Remove: (id) => ({
     title: `Remove node ${id} for good?`,
-    effect: "The node stops, and its id can never be used again. With fewer voters, the cluster may survive fewer failures.",
+    effect:
+      "The node stops, and its id can never be used again. With fewer voters, the cluster may survive fewer failures.",
     change: () => call("DELETE", `cluster/members/${id}`),
   }),
 };
@@ -36,13 +38,17 @@ byId("members").onclick = ({ target }) => {
 
 export const consoleOf = (member) => `${location.protocol}//${member.http}/console/`;
 
-/** A member of an older build sends no reports. Then only Raft's own messages say that it lives. */
-const isSilent = (member, history) => !history.members[member.id] && (member.silent_ms ?? Infinity) >= SILENT_MS;
+/** Raft's own messages count first: a member with a hung disk still sends reports. */
+const isSilent = ({ id, silent_ms }, history) =>
+  typeof silent_ms === "number" ? silent_ms >= SILENT_MS : !history.members[id];
 
 /** The level and the text of the line at the top. */
 export function health({ cluster, history }) {
   if (cluster.leader === null) {
-    return ["bad", `No leader: node ${cluster.id} hears none. Nothing can be acquired until a majority of the voters reach each other.`];
+    return [
+      "bad",
+      `No leader: node ${cluster.id} hears none. Nothing can be acquired until a majority of the voters reach each other.`,
+    ];
   }
   const leads = `Node ${cluster.leader.id} leads.`;
   if (history.samples.length < 2) return ["warn", `${leads} This node has just started.`];
@@ -61,8 +67,13 @@ function certificate(end_s, now_ms) {
 }
 
 function buttons({ id, role }, isThisNode) {
-  const names = [{ voter: "Make leader", learner: "Promote" }[role], isThisNode && "Snapshot", "Remove"];
-  const button = (name) => html("button", { "data-node": id, "aria-label": `${name}: node ${id}` }, name);
+  const names = [
+    { voter: "Make leader", learner: "Promote" }[role],
+    isThisNode && "Snapshot",
+    "Remove",
+  ];
+  const button = (name) =>
+    html("button", { "data-node": id, "aria-label": `${name}: node ${id}` }, name);
   return names.filter(Boolean).map(button);
 }
 
@@ -74,7 +85,9 @@ export function drawMembers({ cluster, history }) {
     const sizes = [vitals?.disk_free_bytes, vitals?.log_bytes, vitals?.snapshot_bytes];
     return row([
       member.region,
-      isThisNode ? `${member.id} (this)` : html("a", { href: consoleOf(member), title: member.http }, `node ${member.id}`),
+      isThisNode
+        ? `${member.id} (this)`
+        : html("a", { href: consoleOf(member), title: member.http }, `node ${member.id}`),
       member.role,
       isSilent(member, history) ? bad("silent") : vitals && count(ahead - vitals.applied_index),
       ...sizes.map((bytes) => (Number.isFinite(bytes) ? size(bytes) : null)),

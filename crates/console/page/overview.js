@@ -5,7 +5,16 @@ import { count, latency, words } from "./format.js";
 import { drawMembers } from "./members.js";
 import { plot } from "./plot.js";
 
-const CLASSES = ["acquired", "completed", "replay", "in_progress", "stolen", "lease_lost", "unavailable", "other"];
+const CLASSES = [
+  "acquired",
+  "completed",
+  "replay",
+  "in_progress",
+  "stolen",
+  "lease_lost",
+  "unavailable",
+  "other",
+];
 
 const answers = (sample, name) => sample.outcomes[name]?.count ?? 0;
 const rate = (sample, name) => (answers(sample, name) * 1000) / sample.length_ms;
@@ -34,7 +43,13 @@ export function drawOverview({ cluster, history }) {
   const outcomes = CLASSES.map((name) => {
     const now = last?.outcomes[name];
     const key = html("span", { class: `key ${name}` }, words(name));
-    return row([key, last && count(total(name)), now && count(Math.round(rate(last, name))), now && latency(now.p50_us), now && latency(now.p99_us)]);
+    return row([
+      key,
+      last && count(total(name)),
+      now && count(Math.round(rate(last, name))),
+      now && latency(now.p50_us),
+      now && latency(now.p99_us),
+    ]);
   });
   update(byId("outcomes"), outcomes);
   if (cluster === undefined) return;

@@ -10,8 +10,18 @@ const PREVIEW_BYTES = 16 * 1024;
 const NEVER = Number.MAX_SAFE_INTEGER;
 
 const ENDS = [
-  ["force-release", "force_release", "Release by force", "The next caller runs the action as if it had never begun, and the holder’s result is refused."],
-  ["hand-over", "hand_over", "Hand over", "The next caller takes the record over, and is told that the action may have run. The holder’s result is refused."],
+  [
+    "force-release",
+    "force_release",
+    "Release by force",
+    "The next caller runs the action as if it had never begun, and the holder’s result is refused.",
+  ],
+  [
+    "hand-over",
+    "hand_over",
+    "Hand over",
+    "The next caller takes the record over, and is told that the action may have run. The holder’s result is refused.",
+  ],
 ];
 
 export function openRecord(signal, asked) {
@@ -21,7 +31,8 @@ export function openRecord(signal, asked) {
   const path = `${keysPath(name.scope)}/${encodeURIComponent(name.key)}`;
   const read = reader(name, path, signal);
   let record, readAt, version;
-  const draw = () => record && update(byId("facts"), facts(record, performance.now() - readAt).map(fact));
+  const draw = () =>
+    record && update(byId("facts"), facts(record, performance.now() - readAt).map(fact));
   offerEnds(name);
   repeat(signal, async () => {
     record = await read();
@@ -44,14 +55,16 @@ export function openRecord(signal, asked) {
 function reader({ scope, key }, path, signal) {
   let mayRead = fitsPath(key);
   return async function read() {
-    if (!fitsPath(scope)) return { state: "unknown", why: "A browser cannot name this scope. Use tenure get." };
+    if (!fitsPath(scope))
+      return { state: "unknown", why: "A browser cannot name this scope. Use tenure get." };
     try {
       if (mayRead) return await get(path, {}, signal);
-      const { records, at } = await get(keysPath(scope), { prefix: key, page_size: 1 }, signal);
-      if (records[0]?.key !== key) return { state: "absent" };
       // The clock of an idle cluster stands still. A listing of all scopes moves it.
-      const moved = await get("records", { page_size: 1 }, signal).catch(() => ({ at }));
-      return { ...records[0], at: moved.at };
+      await get("records", { page_size: 1 }, signal).catch(() => {});
+      const { records, at } = await get(keysPath(scope), { prefix: key, page_size: 1 }, signal);
+      if (records[0]?.key !== key)
+        return { state: "absent", why: "Not in this node's listing, which may lag." };
+      return { ...records[0], at };
     } catch (problem) {
       if (problem.code === "absent") return { state: "absent" };
       const isDenied = problem.code === "permission_denied";
@@ -63,14 +76,32 @@ function reader({ scope, key }, path, signal) {
 }
 
 function facts(record, elapsed_ms) {
-  if (record.at === undefined) return [["State", record.state], ["Note", record.why ?? "The next acquire is granted."]];
+  if (record.at === undefined)
+    return [
+      ["State", record.state],
+      ["Note", record.why ?? "The next acquire is granted."],
+    ];
   const now = record.at.now_ms + elapsed_ms;
   const ago = (ms) => `${duration(now - ms)} ago`;
   const ends = (ms) => (ms > now ? `in ${duration(ms - now)}` : bad(ago(ms)));
-  const times = record.state === "complete"
-    ? { Completed: ago(record.completed_ms), Expires: ends(record.expires_ms) }
-    : { Acquired: ago(record.acquired_ms), "Lease ends": ends(record.lease_until_ms), "Ttl ends": record.ttl_until_ms === NEVER ? "never: only an operator ends this lease" : ends(record.ttl_until_ms) };
-  return Object.entries({ State: words(record.state), Holder: record.holder || null, Token: record.token, ...times, Fingerprint: record.fingerprint });
+  const times =
+    record.state === "complete"
+      ? { Completed: ago(record.completed_ms), Expires: ends(record.expires_ms) }
+      : {
+          Acquired: ago(record.acquired_ms),
+          "Lease ends": ends(record.lease_until_ms),
+          "Ttl ends":
+            record.ttl_until_ms === NEVER
+              ? "never: only an operator ends this lease"
+              : ends(record.ttl_until_ms),
+        };
+  return Object.entries({
+    State: words(record.state),
+    Holder: record.holder || null,
+    Token: record.token,
+    ...times,
+    Fingerprint: record.fingerprint,
+  });
 }
 
 /** Always text, whatever the type says. */
@@ -82,18 +113,24 @@ function preview({ state, payload }) {
   const bytes = Uint8Array.from(body.slice(0, PREVIEW_BYTES), (byte) => byte.charCodeAt(0));
   const cut = body.length > PREVIEW_BYTES ? `, the first ${size(PREVIEW_BYTES)} shown` : "";
   const attributes = Object.entries(payload.attributes).map((pair) => pair.join(": "));
-  return [`${payload.type ?? "no type"}, ${size(body.length)}${cut}`, ...attributes, "", new TextDecoder().decode(bytes)].join("\n");
+  return [
+    `${payload.type ?? "no type"}, ${size(body.length)}${cut}`,
+    ...attributes,
+    "",
+    new TextDecoder().decode(bytes),
+  ].join("\n");
 }
 
 function offerEnds(name, { state, token, holder } = {}) {
   for (const [id, path, verb, effect] of ENDS) {
     byId(id).disabled = state !== "in_progress";
-    byId(id).onclick = () => confirm({
-      title: `${verb}: token ${token}${holder && ` of ${holder}`}?`,
-      effect: `${effect} The holder is not stopped. If it still runs, or has had its effect, the action can happen twice.`,
-      needsReason: true,
-      change: (reason) => call("POST", path, { ...name, token, reason }),
-    });
+    byId(id).onclick = () =>
+      confirm({
+        title: `${verb}: token ${token}${holder && ` of ${holder}`}?`,
+        effect: `Scope ${JSON.stringify(name.scope)}, key ${JSON.stringify(name.key)}. ${effect} The holder is not stopped. If it still runs, or has had its effect, the action can happen twice.`,
+        needsReason: true,
+        change: (reason) => call("POST", path, { ...name, token, reason }),
+      });
   }
 }
 
@@ -110,7 +147,8 @@ function showHistory(path, signal) {
       byId("history").replaceChildren(...rows);
       query.before = page.next_before;
       more.hidden = page.next_before === null;
-      note.textContent = "The commands that the log still has, refused ones too. Most duplicates never enter it.";
+      note.textContent =
+        "The commands that the log still has, refused ones too. Most duplicates never enter it.";
     } catch (problem) {
       if (!signal.aborted) note.textContent = `Not shown. ${problem.message}`;
     }

@@ -18,22 +18,33 @@ form.onsubmit = (event) => {
 };
 
 export function openSearch(signal, asked) {
-  const [scope, prefix, state] = ["scope", "prefix", "state"].map((name) => (form[name].value = asked.get(name) ?? ""));
-  const [path, query] = scope && fitsPath(scope) ? [keysPath(scope), { prefix, state }] : ["records", { state }];
+  const [scope, prefix, state] = ["scope", "prefix", "state"].map(
+    (name) => (form[name].value = asked.get(name) ?? ""),
+  );
+  const [path, query] =
+    scope && fitsPath(scope) ? [keysPath(scope), { prefix, state }] : ["records", { state }];
   const matches = (record) => (!scope || record.scope === scope) && record.key.startsWith(prefix);
-  const none = scope || state ? "No record matches." : "No records that you may list. Make one: tenure acquire mail order-1";
+  const none =
+    scope || state
+      ? "No record matches."
+      : "No records that you may list. Make one: tenure acquire mail order-1";
   const search = async () => {
     const before = found.rows.length;
     [note.textContent, more.hidden] = ["Searching…", true];
     try {
-      for (let read = 0; read < PAGES && query.page_token !== null && found.rows.length === before; read++) {
+      for (
+        let read = 0;
+        read < PAGES && query.page_token !== null && found.rows.length === before;
+        read++
+      ) {
         const page = await get(path, query, signal);
         found.append(...page.records.filter(matches).map((record) => line(record, page.at.now_ms)));
         query.page_token = page.next_page_token;
       }
       more.hidden = query.page_token === null;
       const { length } = found.rows;
-      note.textContent = more.hidden && length === 0 ? none : `${length} found${more.hidden ? "" : " so far"}.`;
+      note.textContent =
+        more.hidden && length === 0 ? none : `${length} found${more.hidden ? "" : " so far"}.`;
     } catch (problem) {
       if (!signal.aborted) note.textContent = problem.message;
     }
@@ -44,7 +55,18 @@ export function openSearch(signal, asked) {
 }
 
 function line({ scope, key, state, holder, token, ...times }, now_ms) {
-  const link = html("a", { href: `#record?${new URLSearchParams({ scope, key })}`, title: key }, key);
+  const link = html(
+    "a",
+    { href: `#record?${new URLSearchParams({ scope, key })}`, title: key },
+    key,
+  );
   const age = duration(now_ms - (times.acquired_ms ?? times.completed_ms));
-  return row([link, scope, times.lease_left_ms === 0 ? bad("lease is over") : words(state), holder, token, age]);
+  return row([
+    link,
+    scope,
+    times.lease_left_ms === 0 ? bad("lease is over") : words(state),
+    holder,
+    token,
+    age,
+  ]);
 }

@@ -138,10 +138,15 @@ impl Recorder {
 
     /// Asks a member for reports until its connection fails.
     async fn follow(self: Arc<Self>, dialler: PeerDialler, id: u64, address: String) {
-        if let Err(error) = self.ask_each_second(&dialler, id, &address).await {
+        let asked = self.ask_each_second(&dialler, id, &address).await;
+        let has_reported = self.recorded.lock().members.remove(&id).is_some();
+        if let Err(error) = asked {
             tracing::debug!(id, %error, "no report of a member");
+            // Both sides log a refused greeting.
+            if !has_reported && error.kind() != io::ErrorKind::ConnectionRefused {
+                sleep(RARELY).await;
+            }
         }
-        self.recorded.lock().members.remove(&id);
     }
 
     async fn ask_each_second(

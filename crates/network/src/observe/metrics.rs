@@ -123,7 +123,11 @@ impl Metrics {
             [("version", build.build.clone()), ("max_cluster_version", build.max.to_string())];
         builds.get_or_create(&labels).set(1);
         r.register("build_info", "Always 1; the labels name the build", builds);
-        let operations = Family::default();
+        let operations = Family::<_, Counter>::default();
+        // An alert watches these. Prometheus sees no increase in a series that begins at 1.
+        for operation in ["acquire", "acquire_all"] {
+            operations.get_or_create(&Operation { operation, outcome: "expired" }).inc_by(0);
+        }
         r.register("operations", "Answered requests by outcome", operations.clone());
         let answers = Family::<Label, Counter>::default();
         r.register("answers", "Answers by the node that knew them", answers.clone());

@@ -10,6 +10,7 @@ use ratatui::style::Stylize as _;
 use ratatui::text::Line;
 use ratatui::widgets::{Block, RenderDirection, Row, Sparkline, Table, Widget};
 use tenure_api::ClusterReport;
+use tenure_api::SILENT_MS;
 use tenure_api::history::{History, OutcomeClass, Sample, Vitals};
 
 use crate::cli::output::harmless;
@@ -97,7 +98,13 @@ impl Seen {
                 member.region.as_ref().map(ToString::to_string).unwrap_or_default(),
                 member.version.as_ref().map(|it| harmless(&it.build)).unwrap_or_default(),
             ];
-            cells.extend(members.get(&member.id).map_or(vec!["silent".to_owned()], vitals));
+            // A member with a hung disk still reports, and one of an older build never does.
+            let report = members.get(&member.id);
+            if member.silent_ms.map_or(report.is_none(), |ms| ms >= SILENT_MS) {
+                cells.push("silent".to_owned());
+            } else {
+                cells.extend(report.into_iter().flat_map(vitals));
+            }
             Row::new(cells)
         });
         let head =
