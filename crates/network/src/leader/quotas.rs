@@ -16,7 +16,7 @@ use tenure_api::Refusal;
 use tenure_state_machine::access::ScopePattern;
 use tenure_state_machine::limits::ENTRY_NAMES;
 use tenure_state_machine::quota::{CountRecords, Counting, Quota, QuotaExceeded};
-use tenure_state_machine::{AcquireVerdict, Command, Name, Quotas, judge_acquire, visible};
+use tenure_state_machine::{Command, Name, Quotas, visible};
 use tenure_storage::{Page, StateStore};
 use tokio::time::{Instant, sleep};
 
@@ -71,7 +71,9 @@ impl Rates {
 impl LeaderService {
     /// U1: refuses an acquire that would add a record, if a rate of its scope is used up.
     pub(super) fn check_rates(&self, command: &Command) -> Outcome<()> {
-        let Some(acquire) = command.acquire() else { return Ok(()) };
+        if command.acquire().is_none() {
+            return Ok(());
+        }
         let (quotas, _) = self.state.quotas_at();
         if quotas.is_empty() {
             return Ok(());
@@ -79,17 +81,6 @@ impl LeaderService {
         let mut scopes = Vec::new();
         for name in command.names() {
             let (record, applied) = self.state.read(name)?;
-            // One name that is held or complete refuses them all, so a caller that polls adds nothing.
-            let now_ms =
-                self.time.present().map_or(applied.clock_ms, |it| it.ms.max(applied.clock_ms));
-            if record.is_some()
-                && matches!(
-                    judge_acquire(record.as_deref(), now_ms, acquire),
-                    AcquireVerdict::Settled(_)
-                )
-            {
-                return Ok(());
-            }
             scopes.extend(visible(record, applied.clock_ms).is_none().then(|| name.scope()));
         }
         self.rates
