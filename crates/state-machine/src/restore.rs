@@ -20,6 +20,7 @@ use crate::apply::Counters;
 use crate::invalid::Invalid;
 use crate::limits::TOKEN_MAX;
 use crate::name::Name;
+use crate::policy::NEVER_MS;
 use crate::record::{Record, State, visible};
 use crate::text::Attempt;
 use crate::time;
@@ -92,7 +93,12 @@ impl Successor {
         if visible(Some(&record), self.counters.clock_ms).is_none() {
             return record;
         }
-        if let State::InProgress { attempt, lease_until_ms, .. } = &mut record.state {
+        // The old cluster may have used the hand-over after the backup. An operator decides again.
+        let is_manual = record.is_handed_over() && self.counters.manual.contains(name.scope());
+        if let State::InProgress { attempt, lease_until_ms, ttl_until_ms, .. } = &mut record.state {
+            if is_manual {
+                *ttl_until_ms = NEVER_MS;
+            }
             let before = record.token.get();
             record.token = self.counters.next_token();
             let after = record.token.get();
@@ -174,6 +180,18 @@ mod tests {
             let Ok(()) = new.replace(name, None, Some(successor.record(name, record.clone())));
         }
         (successor.counters().clone(), new)
+    }
+
+    #[test]
+    fn a_hand_over_in_a_manual_scope_needs_an_operator_again() {
+        let mut state = old();
+        state.0.manual = std::sync::Arc::new(["mail".to_owned()].into());
+        at(&mut state, 1000, Command::SetVersion(ClusterVersion::NEWEST));
+        let seen =
+            Release { name: name("short"), token: Token::new(2).unwrap(), not_after_ms: None };
+        assert_eq!(at(&mut state, 1000, Command::HandOver(seen)), Answer::HandedOver);
+        let answer = at(&mut succeeded(&state), 2 * HOLD_MS, acquire("short", "d", 9000));
+        assert!(matches!(answer, Answer::InProgress { retry_after_ms: 0, .. }), "{answer:?}");
     }
 
     #[test]
