@@ -665,8 +665,9 @@ fn a_timeout_ends_all_descendants_and_is_a_failure() {
     assert_eq!(code(&bench.output("k", &["--timeout", "2s"], script)), 124);
     assert!(!lives(bench.number("pid")));
     let flags = ["--timeout", "1ms", "--grace", "100ms", "--on-failure", "record"];
-    assert_eq!(code(&bench.output("k", &flags, "sleep 60")), 124, "it was released");
-    assert_eq!(code(&bench.output("k", &[], "true")), 124, "it was recorded");
+    assert_eq!(code(&bench.output("k", &[], "true")), 4, "its lease has to run out");
+    assert_eq!(code(&bench.output("l", &flags, "sleep 60")), 124);
+    assert_eq!(code(&bench.output("l", &[], "true")), 124, "it was recorded");
 }
 
 #[test]
@@ -678,6 +679,7 @@ fn the_command_gets_its_period_its_input_and_its_variables() {
     let output = bench.output("k", &flags, "cat; echo $A $TENURE_KEY");
     let said = text(&output.stdout);
     assert!(said.starts_with("input b = c k@2") && said.ends_with("T00:00:00Z\n"), "{output:?}");
+    assert_eq!(code(&bench.output("", &["--every=1h"], "true")), 2);
     for wrong in [&["--env-file", "in"][..], &["--stdin", "none"], &["--every=1h", "--ttl=1m"]] {
         assert_eq!(code(&bench.output("k", wrong, "true")), 2, "{wrong:?}");
     }
@@ -706,6 +708,13 @@ fn a_command_that_was_cut_off_in_a_manual_scope_is_not_released() {
     assert_eq!(code(&bench.output("k", &[], "exit 1")), 1);
     assert_eq!(code(&bench.output("k", &[], "kill -9 $$")), 137);
     assert_eq!(code(&bench.output("k", &[], "true")), 4);
+    let script = "trap 'exit 1' TERM; echo $$ > pid; while [ -e pid ]; do sleep 0.01; done";
+    let mut handles = bench.run("l", &[], script).spawn().unwrap();
+    bench.number("pid");
+    rustix::process::kill_process(rustix::process::Pid::from_child(&handles), Signal::TERM)
+        .unwrap();
+    assert_eq!(handles.wait().unwrap().code(), Some(1));
+    assert_eq!(code(&bench.output("l", &[], "true")), 4);
 }
 
 #[test]

@@ -13,7 +13,7 @@ use tenure_api::Code;
 use tenure_api::defaults::WAIT_MAX_MS;
 use tenure_network::clock::{Clock as _, RealClock};
 use tenure_state_machine::limits::{HOLDER_CHARS, LEASE_DEFAULT_MS, TTL_DEFAULT_MS};
-use tenure_state_machine::{Fingerprint, Invalid};
+use tenure_state_machine::{Fingerprint, Invalid, Name};
 
 use super::connect::Connect;
 use super::durations::Millis;
@@ -60,7 +60,8 @@ pub(crate) struct Args {
     /// Periods count from 1970 in UTC, by the clock of this machine
     #[arg(long, value_name = "PERIOD")]
     every: Option<Millis>,
-    /// Stop the command if it has not succeeded by then; that is a failure with the exit code 124
+    /// Stop the command unless its first process has succeeded by then; the exit code is 124, and
+    /// the record is not released
     #[arg(long, value_name = "DURATION")]
     timeout: Option<Millis>,
     /// The command reads this file [default: the standard input of this process, unless a terminal]
@@ -123,6 +124,8 @@ impl Args {
                 "must not be shorter than --every: it would run again",
             ));
         }
+        // The period would hide a key that is empty by mistake.
+        Name::new(&self.scope, &self.key)?;
         let begin = UNIX_EPOCH + Duration::from_millis(unix_ms - unix_ms % period);
         Ok((format!("{}@{}", self.key, humantime::format_rfc3339_seconds(begin)), ttl))
     }

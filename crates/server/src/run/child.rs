@@ -156,11 +156,10 @@ impl Child {
         self.leave().await;
     }
 
-    /// Stops the command. Returns whether all its descendants are known to be gone, and its output.
-    pub(crate) async fn cut_off(mut self, grace: Duration) -> (bool, Recording) {
+    /// Stops the command, and returns its output so far.
+    pub(crate) async fn cut_off(mut self, grace: Duration) -> Recording {
         self.stop(grace).await;
-        let is_gone = self.process.try_wait().ok().flatten().is_some_and(|it| it.code().is_some());
-        (is_gone, std::mem::replace(&mut self.kept.lock().recording, Recording::new(0)))
+        std::mem::replace(&mut self.kept.lock().recording, Recording::new(0))
     }
 
     /// Waits for a short time until the watcher has ended. It may not end at all if it has a child

@@ -150,8 +150,9 @@ impl Job {
             Ok(child) => child,
             Err(error) => return Ok(not_started(lease, &error).await),
         };
+        let limit = self.timeout.unwrap_or(Duration::MAX);
         let supervised = self.supervise(&mut child, &lease, &mut signals, &mut jobs);
-        let mut ended = timeout(self.timeout.unwrap_or(Duration::MAX), supervised).await;
+        let mut ended = timeout(limit, supervised).await;
         if ended.is_err() && child.has_succeeded() {
             // A slow reader of the output must not turn a success into a failure, which runs again.
             ended = Ok(self.supervise(&mut child, &lease, &mut signals, &mut jobs).await);
@@ -170,8 +171,8 @@ impl Job {
             }
             Err(_) => {
                 self.say_stopped(&"--timeout has passed");
-                let (is_gone, recording) = child.cut_off(self.grace).await;
-                (is_gone.then_some(TIMED_OUT), recording)
+                self.never_release();
+                (Some(TIMED_OUT), child.cut_off(self.grace).await)
             }
         };
         self.conclude(lease, code, recording, signals).await
@@ -180,7 +181,7 @@ impl Job {
     /// Passes signals on and keeps the watcher's limit ahead, until the command ends or the lease is
     /// lost.
     async fn supervise(
-        &self,
+        &mut self,
         child: &mut Child,
         lease: &Lease,
         signals: &mut Signals,
@@ -197,7 +198,13 @@ impl Job {
                     let ended = timeout(CATCH_UP.min(self.grace / 4), child.ended()).await;
                     return ended.map_err(|_| lost);
                 }
-                signal = signals.next() => child.signal(signal),
+                signal = signals.next() => {
+                    // The command may handle the signal, and exit with any code.
+                    if lease.is_manual() {
+                        self.never_release();
+                    }
+                    child.signal(signal);
+                }
                 signal = jobs.next() => match signal {
                     Signal::TSTP => child.suspend(),
                     // If the lease was lost meanwhile, the command is ended and must not continue.
@@ -210,6 +217,13 @@ impl Job {
                     }
                 }
             }
+        }
+    }
+
+    /// The command is interrupted, perhaps after its effect. The next holder must learn of that.
+    fn never_release(&mut self) {
+        if self.on_failure == OnFailure::Release {
+            self.on_failure = OnFailure::Keep;
         }
     }
 
@@ -230,7 +244,7 @@ impl Job {
         let has_ended = code.is_some();
         let code = code.unwrap_or(killed_by(Signal::KILL));
         let releases = if code == 0 { self.is_lock } else { self.on_failure == OnFailure::Release };
-        let was_cut_off = code == TIMED_OUT || code > 128 || (code != 0 && lease.is_lost());
+        let was_cut_off = code > 128 || (code != 0 && lease.is_lost());
         if has_ended && releases && !(was_cut_off && lease.is_manual()) {
             give_up(lease).await;
             return Ok(code);
