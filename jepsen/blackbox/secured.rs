@@ -435,7 +435,7 @@ fn a_node_whose_ca_has_expired_names_the_file_and_exits_with_2() {
     let said = Machines::new().run(
         "tenure init --out cluster --node 1=127.0.0.1:1,127.0.0.1:2 >/dev/null 2>&1; \
          openssl x509 -in cluster/ca.crt -signkey cluster/ca.key -days 0 -out cluster/node-1/ca.crt; \
-         timeout 30 tenure server --config cluster/node-1/tenure.toml || echo exit $?",
+         timeout 30 $TENURE_REAL server --config cluster/node-1/tenure.toml || echo exit $?",
     );
     assert!(said.contains("node-1/ca.crt expired on") && said.ends_with("exit 2\n"), "{said}");
 }

@@ -150,8 +150,10 @@ def test_what_callers_have_stored_is_shown_as_text(dev, browser):
     browser.shows("#history", ATTACK)
     assert browser.text("#record-page").count(ATTACK) == 8
     assert browser.find_elements("css selector", "body img, body script") == []
-    loaded = browser.execute_script("return performance.getEntries().map((it) => it.toJSON())")
-    assert 0 < sum(file.get("decodedBodySize", 0) for file in loaded) < 150 * 1024
+    loaded = browser.execute_script(
+        "return performance.getEntries().map((it) => it.decodedBodySize)"
+    )
+    assert 0 < sum(size or 0 for size in loaded) < 150 * 1024
     # The policy also stops a script of ours that makes a mistake.
     assert browser.execute_script("try { document.body.innerHTML = 'a' } catch { return true }")
     browser.get_log("browser")
