@@ -149,11 +149,12 @@ const ONLY: [(&str, &[&str]); 10] = [
 ];
 
 /// Terms under which we may ship what others wrote, and words that join them.
-const LICENCES: [&str; 14] = [
+const LICENCES: [&str; 15] = [
     "AND",
     "Apache-2.0",
     "BSD-2-Clause",
     "BSD-3-Clause",
+    "BSL-1.0",
     "CC0-1.0",
     "ISC",
     "LLVM-exception",
