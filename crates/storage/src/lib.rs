@@ -156,6 +156,7 @@
 //!   stored in the order in which they were written, not in the order of names.
 
 pub mod backup;
+mod data_dir;
 mod disk;
 pub mod encoded;
 mod fail;
@@ -175,14 +176,15 @@ mod txn;
 mod types;
 mod work;
 
+pub use data_dir::DirLock;
 pub use fail::FailStop;
 pub use log::{EntryTimes, LogStore, LogTimes};
 pub use observe::{Changes, LogCounters, Observer, StateCounters};
-pub use open::{DirLock, Disk, Identity, OpenError, SeenVoters, Storage, hand_over, open, open_as};
+pub use open::{Disk, Identity, OpenError, SeenVoters, Storage, hand_over, open, open_as};
 pub use simulated::SimulatedDisk;
 pub use snapshot::{Chunk, Receiver, Snapshot};
-pub use state::{Page, StateStore};
+pub use state::{Page, Raft, StateStore};
 pub use survivor::{RecoverError, Survey, recover, survey};
 pub use types::{
-    Applied, LogEntry, LogId, Member, Raft, SnapshotMeta, StoredMembership, TypeConfig, Vote,
+    Applied, LogEntry, LogId, Member, SnapshotMeta, StoredMembership, TypeConfig, Vote,
 };

@@ -28,11 +28,11 @@ use tenure_state_machine::{ClusterVersion, Founding, Reached, Versions};
 use tokio::sync::{oneshot, watch};
 use tokio::time::Instant;
 
+use crate::data_dir::DirLock;
 use crate::disk::{Batch, Database, Durability, Family};
 use crate::encoded;
 use crate::fail::FailStop;
 use crate::observe::LogCounters;
-use crate::open::{DirLock, REQUIRED_VERSION, seal_version};
 use crate::types::{LogEntry, LogId, StoredMembership, TypeConfig, Vote, founding};
 use crate::work::Workers;
 
@@ -43,7 +43,8 @@ mod weight;
 mod writer;
 
 use memory::{Memory, Reading};
-use stored::{PURGED, VOTE, key};
+pub(crate) use stored::required_version;
+use stored::{PURGED, REQUIRED_VERSION, VOTE, key};
 pub use times::{EntryTimes, LogTimes};
 use writer::{Completion, Writer};
 
@@ -277,7 +278,7 @@ impl LogStore {
         let mut memory = self.shared.memory.write();
         memory.state_version = version;
         let mut batch = Batch::default();
-        batch.put(Family::Meta, REQUIRED_VERSION, seal_version(memory.required_version())?);
+        batch.put(Family::Meta, REQUIRED_VERSION, stored::seal(&memory.required_version())?);
         self.submit(&mut memory, batch, 0, Completion::Ignored).map(drop)
     }
 
@@ -346,7 +347,7 @@ impl Shared {
             if stored.is_empty() {
                 return Ok(tail);
             }
-            let read = stored::read(&*self.db, stored, &mut reading);
+            let read = stored::read(&*self.db, stored, &mut |entry| reading.take(entry));
             if self.memory.read().removals == removals {
                 self.fail.guard("the log could not be read", read)?;
                 reading.extend(tail);
@@ -513,7 +514,11 @@ impl RaftLogStorage<TypeConfig> for LogStore {
 }
 
 /// The values of a log that has no entries yet and continues after `last`, which is committed.
-pub(crate) fn beginning_after(last: LogId, node_id: u64) -> io::Result<Batch> {
+pub(crate) fn beginning_after(
+    last: LogId,
+    node_id: u64,
+    version: ClusterVersion,
+) -> io::Result<Batch> {
     let mut batch = Batch::default();
     mark_purged(&mut batch, last)?;
     // As if this node had led in the term of `last`. With a vote that no majority has granted, the
@@ -521,6 +526,7 @@ pub(crate) fn beginning_after(last: LogId, node_id: u64) -> io::Result<Batch> {
     let vote = Vote::new_committed(last.committed_leader_id().term, node_id);
     batch.put(Family::Meta, VOTE, stored::seal(&encoded::Vote::from(vote))?);
     batch.put(Family::Meta, stored::COMMITTED, stored::seal(&encoded::LogId::from(last))?);
+    batch.put(Family::Meta, REQUIRED_VERSION, stored::seal(&version)?);
     Ok(batch)
 }
 
@@ -535,7 +541,7 @@ fn change_entries(
     change(memory);
     let required = memory.required_version();
     if required != before {
-        batch.put(Family::Meta, REQUIRED_VERSION, seal_version(required)?);
+        batch.put(Family::Meta, REQUIRED_VERSION, stored::seal(&required)?);
     }
     Ok(())
 }

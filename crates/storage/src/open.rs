@@ -11,6 +11,7 @@ use serde::{Deserialize, Serialize};
 use tenure_state_machine::codec::{self, DecodeError, EncodeError};
 use tenure_state_machine::{ClusterVersion, Reached, Versions};
 
+use crate::data_dir::{DirLock, LOG, NEW_LOG, STATE};
 use crate::disk::{self, Batch, Database, Durability, Family, Layout};
 use crate::fail::FailStop;
 use crate::log::{self, LogStore, Surveyed};
@@ -30,22 +31,11 @@ const VERSION: u8 = 1;
 /// The default number of files that are open at once.
 #[cfg(feature = "rocksdb")]
 const OPEN_FILES: usize = 1000;
-pub(crate) const LOG: &str = "log";
-/// The log while [`create_log`] writes it.
-pub(crate) const NEW_LOG: &str = "log.tmp";
-/// The file that is locked while a process uses the directory.
-pub(crate) const LOCK: &str = "LOCK";
-/// The directory of the state's generations.
-pub(crate) const STATE: &str = "state";
-pub(crate) const SNAPSHOTS: &str = "snapshots";
 const IDENTITY: &[u8] = b"identity";
 /// The key of the id that the node had when it lost its disk, if it got another one ([`hand_over`]).
 const LOST: &[u8] = b"lost";
 const SEEN: &[u8] = b"seen";
 const REACHED: &[u8] = b"reached";
-/// The key of the cluster version that a build must know to read this directory. A missing value
-/// means the first version.
-pub(crate) const REQUIRED_VERSION: &[u8] = b"needs";
 /// A voter's progress is written again after this many entries.
 const WRITTEN_EVERY: u64 = 1000;
 
@@ -216,16 +206,6 @@ pub struct Storage {
     pub versions: Versions,
 }
 
-/// Locks the data directory for this process until the last clone is dropped.
-#[derive(Clone)]
-pub struct DirLock(#[expect(dead_code, reason = "held, not read")] Arc<dyn Send + Sync>);
-
-impl std::fmt::Debug for DirLock {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.write_str("DirLock")
-    }
-}
-
 /// The voters that this node has seen, and how far each had come: a voter is seen when it votes or
 /// acknowledges an append. A seen voter that comes back empty has lost its disk, and could vote
 /// twice. One that comes back with an older log has an earlier copy of its disk.
@@ -297,11 +277,6 @@ impl SeenVoters {
     }
 }
 
-/// Seals the value of [`REQUIRED_VERSION`].
-pub(crate) fn seal_version(version: ClusterVersion) -> io::Result<Vec<u8>> {
-    codec::seal(VERSION, &version).map_err(io::Error::other)
-}
-
 /// Opens the data directory of node `node_id`, and creates it if it does not exist. `cluster_id`
 /// may be none if the directory was used before. A node that has lost its disk may have another id now
 /// ([`hand_over`]): [`Storage::identity`] has it.
@@ -355,8 +330,8 @@ pub fn open_as(
             identity
         }
     };
-    let required: Option<ClusterVersion> = read_meta(&*db, REQUIRED_VERSION).map_err(unusable)?;
-    if let Some(found) = required.filter(|required| required.0 > versions.max) {
+    let found = log::required_version(&*db).map_err(unusable)?;
+    if found.0 > versions.max {
         return Err(OpenError::NewerCluster { dir: dir.to_owned(), found, known: versions });
     }
     let fail = FailStop::default();
@@ -431,9 +406,8 @@ pub(crate) fn create_log(
     let db = files.open(&dir.join(NEW_LOG), Layout::Log)?;
     let identity = Identity { format: FORMAT, cluster_id: cluster_id.to_owned(), node_id };
     let identity = codec::seal(VERSION, &identity).map_err(io::Error::other)?;
-    let mut batch = log::beginning_after(last, node_id)?;
+    let mut batch = log::beginning_after(last, node_id, version)?;
     batch.put(Family::Meta, IDENTITY, identity);
-    batch.put(Family::Meta, REQUIRED_VERSION, seal_version(version)?);
     db.write(batch, Durability::Synced)?;
     drop(db);
     files.rename(&dir.join(NEW_LOG), &dir.join(LOG))

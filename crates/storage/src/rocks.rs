@@ -15,8 +15,8 @@ use rustix::fs::OFlags;
 
 use tenure_state_machine::seeded::{SeededBug, seeded};
 
+use crate::data_dir::LOCK;
 use crate::disk::{Batch, Change, Database, Disk, Durability, Family, Layout, Visit};
-use crate::open::LOCK;
 
 mod wal;
 

@@ -30,11 +30,11 @@ use tenure_state_machine::{
 use tokio::sync::watch;
 use tokio::time::Instant;
 
+use crate::data_dir::{DirLock, SNAPSHOTS, STATE};
 use crate::disk::{Database, Disk, Family, Layout};
 use crate::fail::FailStop;
 use crate::log::LogStore;
 use crate::observe::{Observer, StateCounters};
-use crate::open::{DirLock, SNAPSHOTS, STATE};
 use crate::snapshot::{Receiver, Snapshot, Snapshots};
 use crate::types::{
     Applied, LogId, SnapshotMeta, StoredMembership, TypeConfig, command_bytes, founding,
@@ -50,14 +50,13 @@ mod memtables;
 mod meta;
 mod read_cache;
 mod records;
+mod stored;
 
 #[cfg(test)]
 pub(crate) use apply::names;
 use flusher::Flusher;
 pub(crate) use generation::Generation;
 use generation::Reader;
-#[cfg(test)]
-pub(crate) use generation::unseal_record;
 pub(crate) use install::newest_generation;
 pub(crate) use load::Loader;
 pub(crate) use memtables::Changed;
@@ -66,7 +65,11 @@ pub(crate) use memtables::{Memtable, batch};
 pub(crate) use meta::Meta;
 pub use records::Page;
 pub(crate) use records::write_logical;
+#[cfg(test)]
+pub(crate) use stored::unseal_record;
 
+/// The handle of the Raft node that runs in this process.
+pub type Raft = openraft::Raft<TypeConfig, StateStore>;
 type OpenraftSnapshot = openraft::alias::SnapshotOf<TypeConfig, Arc<Snapshot>>;
 
 /// The state of one node. Clones share it. Dropping the last clone waits for the flusher.

@@ -13,12 +13,11 @@ use openraft::{RaftLogReader as _, RaftSnapshotBuilder as _};
 use tenure_state_machine::{Counters, Incarnation};
 
 use crate::backup::{self, Begin, BeginError, Begun, MemberSaved, Reader};
+use crate::data_dir::{LOG, SNAPSHOTS, STATE};
 use crate::disk::{Disk as Files, Layout};
 use crate::encoded::{LogId, Vote};
 use crate::log::{LogStore, Surveyed};
-use crate::open::{
-    Disk, Identity, LOG, OpenError, SNAPSHOTS, STATE, Storage, open, read_identity, read_lost_id,
-};
+use crate::open::{Disk, Identity, OpenError, Storage, open, read_identity, read_lost_id};
 use crate::snapshot::Snapshot;
 use crate::state::{Meta, StateStore, newest_generation};
 

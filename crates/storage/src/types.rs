@@ -8,8 +8,6 @@ use openraft::impls::leader_id_std;
 use serde::{Deserialize, Serialize};
 use tenure_state_machine::{Answers, ClusterVersion, Command, Entry, Founding};
 
-use crate::state::StateStore;
-
 openraft::declare_raft_types!(
     /// The type parameters of openraft. Entries are shared, because a cached entry goes to two
     /// followers and to apply. A term has only one leader, so the term alone identifies it.
@@ -20,8 +18,6 @@ openraft::declare_raft_types!(
         LeaderId = leader_id_std::LeaderId<u64, u64>,
 );
 
-/// The handle of the Raft node that runs in this process.
-pub type Raft = openraft::Raft<TypeConfig, StateStore>;
 /// The id of a log entry: term and index.
 pub type LogId = openraft::alias::LogIdOf<TypeConfig>;
 /// A log entry: a blank, a membership or an [`Entry`].

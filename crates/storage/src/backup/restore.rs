@@ -18,8 +18,9 @@ use tenure_state_machine::{
 };
 
 use super::{BackupError, Reader, Summary};
+use crate::data_dir::{LOCK, LOG, NEW_LOG, SNAPSHOTS, STATE};
 use crate::disk::Disk as Files;
-use crate::open::{Disk, LOCK, LOG, NEW_LOG, SNAPSHOTS, STATE, create_log};
+use crate::open::{Disk, create_log};
 use crate::snapshot::Snapshots;
 use crate::state::{Loader, Meta};
 use crate::types::{LogId, Member, Membership, StoredMembership};

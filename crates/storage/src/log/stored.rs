@@ -6,14 +6,13 @@ use std::ops::{ControlFlow, Range};
 use openraft::entry::RaftEntry;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
+use tenure_state_machine::ClusterVersion;
 use tenure_state_machine::codec::{self, DecodeError};
 use tenure_state_machine::seeded::{SeededBug, seeded};
 
 use crate::disk::{Database, Family};
 use crate::encoded;
 use crate::types::{LogEntry, LogId};
-
-use super::memory::Reading;
 
 /// The format of sealed values in the log's database.
 const VERSION: u8 = 1;
@@ -29,6 +28,9 @@ pub(super) const PURGED: &[u8] = b"purged";
 pub(super) const COMMITTED: &[u8] = b"committed";
 /// The cluster clock in the last backup that this node has written.
 pub(super) const BACKED_UP: &[u8] = b"backup";
+/// The key of the cluster version that a build must know to read this directory. A missing value
+/// means the first version.
+pub(super) const REQUIRED_VERSION: &[u8] = b"needs";
 /// A value without a meaning: see [`super::LogStore::sync`].
 pub(super) const BARRIER: &[u8] = b"barrier";
 
@@ -75,6 +77,11 @@ pub(super) fn read_meta<T: DeserializeOwned>(
     stored.map(|bytes| unseal(&bytes).map_err(|error| damaged(&what(), error))).transpose()
 }
 
+/// The cluster version that a build must know to open this log.
+pub(crate) fn required_version(db: &dyn Database) -> io::Result<ClusterVersion> {
+    Ok(read_meta(db, REQUIRED_VERSION)?.unwrap_or_default())
+}
+
 fn unseal_entry(index: u64, bytes: &[u8]) -> io::Result<LogEntry> {
     let unsealed = unseal::<encoded::Entry>(bytes);
     let entry = unsealed.map_err(|error| damaged(&format!("log entry {index}"), error))?;
@@ -109,11 +116,11 @@ fn scan(db: &dyn Database, first: u64, visit: Visit<'_>) -> io::Result<()> {
     failed.map_or(Ok(()), Err)
 }
 
-/// Reads entries until `reading` is full. Fails if one of them is missing.
+/// Reads entries until `take` returns false. Fails if one of them is missing.
 pub(super) fn read(
     db: &dyn Database,
     indexes: Range<u64>,
-    reading: &mut Reading,
+    take: &mut dyn FnMut(LogEntry) -> bool,
 ) -> io::Result<()> {
     let mut next = indexes.start;
     let mut full = false;
@@ -121,7 +128,7 @@ pub(super) fn read(
         if index >= indexes.end {
             return Ok(ControlFlow::Break(()));
         }
-        full = !reading.take(unseal_entry(index, value)?);
+        full = !take(unseal_entry(index, value)?);
         next = index + 1;
         Ok(if full { ControlFlow::Break(()) } else { ControlFlow::Continue(()) })
     })?;

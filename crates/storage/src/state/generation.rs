@@ -15,14 +15,12 @@ use std::sync::Arc;
 
 use parking_lot::Mutex;
 use tenure_state_machine::seeded::{SeededBug, seeded};
-use tenure_state_machine::{Name, Record, codec};
+use tenure_state_machine::{Name, Record};
 
 use crate::disk::{Database, Directory, Disk, Family, Layout};
 
 use super::memtables::{Changed, Changes, Memtable, Memtables};
-
-/// The format of sealed values in the state's database.
-pub(crate) const VERSION: u8 = 1;
+use super::stored::{name_in_key, unseal_record};
 
 #[derive(Debug)]
 pub(crate) struct Generation {
@@ -223,18 +221,6 @@ impl Reader {
     }
 }
 
-/// A record's key in the deadline index. The order of keys is the order of purging.
-pub(super) fn deadline_key(deadline_ms: u64, name: &Name) -> Vec<u8> {
-    let mut key = Vec::with_capacity(8 + name.as_stored().len());
-    key.extend_from_slice(&deadline_ms.to_be_bytes());
-    key.extend_from_slice(name.as_stored());
-    key
-}
-
-fn name_in_key(key: &[u8]) -> io::Result<Name> {
-    Name::from_stored(key.get(8..).unwrap_or_default()).map_err(|error| damaged(&error))
-}
-
 /// Called with a key of the deadline index and its deadline. Returns whether to continue.
 type VisitDeadline<'a> = &'a mut dyn FnMut(&[u8], u64) -> io::Result<ControlFlow<()>>;
 
@@ -253,12 +239,4 @@ fn scan_deadlines(db: &dyn Database, from: &[u8], visit: VisitDeadline<'_>) -> i
 
 fn unseal(sealed: Option<Vec<u8>>) -> io::Result<Option<Arc<Record>>> {
     sealed.map(|sealed| unseal_record(&sealed).map(Arc::new)).transpose()
-}
-
-pub(crate) fn unseal_record(sealed: &[u8]) -> io::Result<Record> {
-    codec::unseal(VERSION, sealed).map_err(|error| damaged(&error))
-}
-
-fn damaged(error: &dyn std::fmt::Display) -> io::Error {
-    io::Error::new(io::ErrorKind::InvalidData, format!("the state is damaged: {error}"))
 }

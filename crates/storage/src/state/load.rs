@@ -9,7 +9,7 @@ use tenure_state_machine::{Name, Record, codec};
 use crate::disk::{Batch, Database, Disk, Durability, Family, Layout};
 
 use super::Meta;
-use super::generation::{VERSION, deadline_key};
+use super::stored::{VERSION, deadline_key};
 
 /// Records are written in batches of this size, in bytes.
 const BATCH_BYTES: usize = 4 * 1024 * 1024;

@@ -17,16 +17,14 @@ use tenure_state_machine::{Name, Record, codec};
 use crate::disk::{Batch, Family};
 
 use super::Meta;
-use super::generation::{VERSION, deadline_key};
-use super::read_cache::ReadCache;
+use super::read_cache::{ENTRY_BYTES, ReadCache};
+use super::stored::{VERSION, deadline_key};
 
 /// The active memtable is full at this size, in bytes. It then holds some thousand records: enough
 /// that most are completed before the flush, and few enough that the flush hardly slows others.
 pub(super) const MEMTABLE_BYTES: usize = 2 * 1024 * 1024;
 /// Size in bytes of the newer half of the flushed changes. The older half has the same size.
 const HALF_BYTES: usize = 8 * 1024 * 1024;
-/// Approximate memory of a change, in bytes, without its name and its record.
-pub(super) const ENTRY_BYTES: usize = 160;
 
 /// A changed record: its new value, and its deadline before the change.
 #[derive(Debug, Clone)]

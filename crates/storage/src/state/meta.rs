@@ -14,7 +14,7 @@ use crate::disk::{Batch, Database, Family};
 use crate::encoded;
 use crate::types::{Applied, LogId, StoredMembership};
 
-use super::generation::VERSION;
+use super::stored::VERSION;
 
 const META: &[u8] = b"state";
 const FOUNDING: &[u8] = b"founding";

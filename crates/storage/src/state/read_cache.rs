@@ -16,8 +16,8 @@ use std::sync::Arc;
 use parking_lot::Mutex;
 use tenure_state_machine::{Name, Record};
 
-use super::memtables::ENTRY_BYTES;
-
+/// Approximate memory of an entry of a map, in bytes, without its name and its record.
+pub(super) const ENTRY_BYTES: usize = 160;
 /// A half is full at this size, in bytes.
 const HALF_BYTES: usize = 4 * 1024 * 1024;
 

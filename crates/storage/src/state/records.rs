@@ -8,7 +8,7 @@ use tenure_state_machine::{Counters, Name, Record, snapshot};
 use crate::disk::{Database, Family};
 use crate::types::Applied;
 
-use super::generation::unseal_record;
+use super::stored::unseal_record;
 
 /// Which records a list returns, and where it stops.
 #[derive(Debug, Clone, Copy)]
