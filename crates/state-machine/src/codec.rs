@@ -120,6 +120,14 @@ pub fn seal<T: Serialize>(version: u8, value: &T) -> Result<Vec<u8>, EncodeError
 /// # Errors
 /// [`DecodeError`]: too short, another version, damaged, or malformed.
 pub fn unseal<T: DeserializeOwned>(known: u8, bytes: &[u8]) -> Result<T, DecodeError> {
+    decode(check_seal(known, bytes)?)
+}
+
+/// Checks the version and the checksum of a sealed value, and returns its encoding.
+///
+/// # Errors
+/// [`DecodeError`]: too short, another version, or damaged.
+pub fn check_seal(known: u8, bytes: &[u8]) -> Result<&[u8], DecodeError> {
     let Some((&[found, a, b, c, d], body)) = bytes.split_first_chunk::<SEAL>() else {
         return Err(DecodeError::Short(bytes.len()));
     };
@@ -131,5 +139,5 @@ pub fn unseal<T: DeserializeOwned>(known: u8, bytes: &[u8]) -> Result<T, DecodeE
     if computed != stored && !seeded(SeededBug::DamageServed) {
         return Err(DecodeError::Checksum { computed, stored });
     }
-    decode(body)
+    Ok(body)
 }

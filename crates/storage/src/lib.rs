@@ -144,9 +144,10 @@
 //!   of the file, RocksDB takes the record for a torn write and ignores the rest of the log. Any
 //!   other damage is refused, except what a power cut leaves of a record that was never synced:
 //!   `src/rocks/wal.rs` tells the two apart.
-//! - A start reads and checks the whole log, which takes some seconds for a large one. A node with
-//!   a damaged entry must not vote as if it had it. Snapshots keep the log short: about 100 000
-//!   entries or a GiB, however many records there are.
+//! - A start checks the place and the checksum of every log entry. It cannot leave that for later: a
+//!   node with a damaged entry must not vote as if it had it. It decodes only the entries that are
+//!   not committed or not in the state, unless a raise of the version is not committed yet.
+//!   Snapshots keep the log short: about 100 000 entries or a GiB, however many records there are.
 //! - The state's tables are checked when they are read, not at the start. Damage in a record that
 //!   is rarely used is found by a read, a compaction or the hash of a snapshot. Then the node
 //!   stops.

@@ -113,9 +113,10 @@ impl LogStore {
 
     /// What a log holds that is not opened. Checks all entries.
     pub(crate) fn survey(db: &dyn Database) -> io::Result<Surveyed> {
-        let Memory { purged, last, vote, .. } = Memory::load(db)?;
+        let memory = Memory::load(db)?;
+        let Memory { last, vote, .. } = memory;
         let mut membership = None;
-        stored::check(db, purged, &mut |entry| {
+        stored::decode_from(db, memory.first(), &mut |entry| {
             if let EntryPayload::Membership(members) = &entry.payload {
                 membership = Some(StoredMembership::new(Some(entry.log_id()), members.clone()));
             }

@@ -18,6 +18,8 @@ use super::weight::Weight;
 const CACHED_ENTRIES: usize = 32 * 1024;
 /// Most bytes of durable entries that stay in memory.
 const CACHED_BYTES: usize = 64 * 1024 * 1024;
+/// Approximate memory of an entry without its commands, in bytes.
+const ENTRY_BYTES: usize = 128;
 
 /// The log as submitted to the writer, durable or not.
 #[derive(Debug, Default)]
@@ -61,7 +63,7 @@ struct Pending {
 }
 
 impl Memory {
-    /// Reads and checks the whole log (L1).
+    /// Checks the whole log (L1). Decodes only the entries that are not known to be committed.
     pub(super) fn load(db: &dyn Database) -> io::Result<Self> {
         let log_id = |name| {
             let stored = stored::read_meta::<encoded::LogId>(db, name)?;
@@ -69,21 +71,35 @@ impl Memory {
         };
         let purged = log_id(stored::PURGED)?;
         let vote = stored::read_meta::<encoded::Vote>(db, stored::VOTE)?;
-        let (mut last, mut weight, mut raises) = (purged, Weight::default(), Vec::new());
-        stored::check(db, purged, &mut |entry| {
-            last = Some(entry.log_id());
-            weight.add(entry.index(), size(entry));
-            raises.extend(raised(entry).map(|version| (entry.index(), version)));
-        })?;
-        Ok(Self {
+        let mut memory = Self {
             vote: vote.map(Vote::try_from).transpose()?,
             committed: log_id(stored::COMMITTED)?,
             purged,
-            last,
-            weight,
-            raises,
+            last: purged,
             ..Self::default()
-        })
+        };
+        stored::check(db, memory.first(), &mut |id, bytes| {
+            memory.last = Some(id);
+            memory.weight.add(id.index, ENTRY_BYTES + bytes);
+        })?;
+        memory.raises = memory.load_raises(db)?;
+        Ok(memory)
+    }
+
+    /// Only a truncation needs to know which entry has raised the version, and it removes no committed
+    /// entry. So the stored version stands for all committed raises, unless there is a later raise.
+    fn load_raises(&self, db: &dyn Database) -> io::Result<Vec<(u64, ClusterVersion)>> {
+        let raises_from = |first| {
+            let mut raises = Vec::new();
+            stored::decode_from(db, first, &mut |entry| raises.extend(raise(entry)))
+                .map(|()| raises)
+        };
+        if let Some(committed) = self.committed.filter(|id| id.index >= self.first())
+            && raises_from(committed.index + 1)?.is_empty()
+        {
+            return Ok(vec![(committed.index, stored::required_version(db)?)]);
+        }
+        raises_from(self.first())
     }
 
     /// The index of the first entry; if there is none, of the next one.
@@ -154,8 +170,7 @@ impl Memory {
 
     /// Records which entries raise the cluster version. Call this before they are appended.
     pub(super) fn add_raises(&mut self, entries: &[LogEntry]) {
-        let raised = |entry: &LogEntry| raised(entry).map(|version| (entry.index(), version));
-        self.raises.extend(entries.iter().filter_map(raised));
+        self.raises.extend(entries.iter().filter_map(raise));
     }
 
     /// Does nothing when there is no entry after `last`. Purged entries stay purged.
@@ -265,9 +280,13 @@ impl Reading {
     }
 }
 
+fn raise(entry: &LogEntry) -> Option<(u64, ClusterVersion)> {
+    raised(entry).map(|version| (entry.index(), version))
+}
+
 /// Approximate memory of an entry, in bytes.
 fn size(entry: &LogEntry) -> usize {
-    128 + command_bytes(entry)
+    ENTRY_BYTES + command_bytes(entry)
 }
 
 #[cfg(test)]

@@ -1,5 +1,6 @@
 //! The log's format on disk.
 
+use std::borrow::Cow;
 use std::io;
 use std::ops::{ControlFlow, Range};
 
@@ -59,13 +60,14 @@ fn stuff(sealed: &[u8]) -> Vec<u8> {
     stuffed
 }
 
-fn unseal<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, DecodeError> {
-    let Some((&STUFFED, stuffed)) = bytes.split_first() else {
-        return codec::unseal(VERSION, bytes);
-    };
+fn unstuff(bytes: &[u8]) -> Cow<'_, [u8]> {
+    let Some((&STUFFED, stuffed)) = bytes.split_first() else { return bytes.into() };
     let runs = stuffed.chunks(RUN + 1).filter_map(<[u8]>::split_last);
-    let sealed: Vec<&[u8]> = runs.map(|(_, run)| run).collect();
-    codec::unseal(VERSION, &sealed.concat())
+    runs.map(|(_, run)| run).collect::<Vec<_>>().concat().into()
+}
+
+fn unseal<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, DecodeError> {
+    codec::unseal(VERSION, &unstuff(bytes))
 }
 
 pub(super) fn read_meta<T: DeserializeOwned>(
@@ -86,11 +88,23 @@ fn unseal_entry(index: u64, bytes: &[u8]) -> io::Result<LogEntry> {
     let unsealed = unseal::<encoded::Entry>(bytes);
     let entry = unsealed.map_err(|error| damaged(&format!("log entry {index}"), error))?;
     let entry = entry.into_log_entry()?;
-    if entry.index() == index {
-        Ok(entry)
-    } else {
-        Err(damaged(&format!("log entry {index}"), format_args!("it says {}", entry.index())))
+    check_index(index, entry.index())?;
+    Ok(entry)
+}
+
+/// Checks the whole entry by its checksum, and decodes only its first field.
+fn unseal_id(index: u64, bytes: &[u8]) -> io::Result<LogId> {
+    let id = codec::check_seal(VERSION, &unstuff(bytes)).and_then(codec::decode_beginning);
+    let id: encoded::LogId = id.map_err(|error| damaged(&format!("log entry {index}"), error))?;
+    check_index(index, id.index)?;
+    Ok(id.into())
+}
+
+fn check_index(index: u64, found: u64) -> io::Result<()> {
+    if found == index {
+        return Ok(());
     }
+    Err(damaged(&format!("log entry {index}"), format_args!("it says {found}")))
 }
 
 /// Called with an index and the sealed entry. Returns whether to continue.
@@ -139,13 +153,26 @@ pub(super) fn read(
     }
 }
 
-/// Reads and checks the whole log, and calls `visit` with every entry.
+/// Checks the place and the checksum of each entry from `first` on, without decoding its commands.
+/// Calls `visit` with its id and its stored size in bytes.
 pub(super) fn check(
     db: &dyn Database,
-    purged: Option<LogId>,
+    first: u64,
+    visit: &mut dyn FnMut(LogId, usize),
+) -> io::Result<()> {
+    scan(db, first, &mut |index, value| {
+        visit(unseal_id(index, value)?, value.len());
+        Ok(ControlFlow::Continue(()))
+    })
+}
+
+/// Calls `visit` with each entry from `first` on.
+pub(super) fn decode_from(
+    db: &dyn Database,
+    first: u64,
     visit: &mut dyn FnMut(&LogEntry),
 ) -> io::Result<()> {
-    scan(db, purged.map_or(0, |purged| purged.index + 1), &mut |index, value| {
+    scan(db, first, &mut |index, value| {
         visit(&unseal_entry(index, value)?);
         Ok(ControlFlow::Continue(()))
     })

@@ -382,3 +382,86 @@ async fn a_record_that_cannot_be_read_stops_the_node() {
     let reason = node.storage.fail.reason().unwrap();
     assert!(reason.starts_with("the state could not be read: the state is damaged: "), "{reason}");
 }
+
+/// Writes the committed index, which needs a sync of something else.
+async fn commit(node: &Node, index: u64) {
+    node.storage.log.clone().save_committed(Some(log_id(1, index))).await.unwrap();
+    node.storage.log.sync().await.unwrap();
+}
+
+#[tokio::test]
+async fn a_start_checks_committed_entries_without_decoding_them() {
+    let disk = SimulatedDisk::default();
+    let node = Node::open(&disk).unwrap();
+    node.append((0..5).map(|index| blank(1, index)).collect()).await.unwrap();
+    commit(&node, 3).await;
+    drop(node);
+    let open_with = |value| {
+        let db = disk::Disk::open(&disk, &dir().join("log"), Layout::Log).unwrap();
+        let mut batch = Batch::default();
+        batch.put(Family::Logs, 2_u64.to_be_bytes(), value);
+        db.write(batch, Durability::Synced).unwrap();
+        Node::open(&disk)
+    };
+    // A log id, and a kind of entry that does not exist.
+    let undecodable = |index: u64| codec::seal(1, &(1_u64, index, u32::MAX)).unwrap();
+    let mut flipped = undecodable(2);
+    *flipped.last_mut().unwrap() ^= 1;
+    for (value, why) in [(flipped, "checksum"), (undecodable(7), "it says 7")] {
+        let error = open_with(value).unwrap_err().to_string();
+        assert!(error.contains(why), "{error}");
+    }
+    let node = open_with(undecodable(2)).unwrap();
+    assert_eq!(node.storage.log.bounds(), (0, 4));
+    node.entries(0, 5).await.unwrap_err();
+}
+
+#[tokio::test]
+async fn a_committed_raise_stays_when_a_later_one_is_undone() {
+    let raise = |index, to| {
+        let commands = vec![Command::SetVersion(ClusterVersion(to))];
+        normal(1, index, Entry { stamp_ms: 1, commands })
+    };
+    for restart_after in [1, 2] {
+        let disk = SimulatedDisk::default();
+        let entries = [raise(0, 2), raise(1, 3), blank(1, 2)];
+        let node = Node::open(&disk).unwrap();
+        node.append(entries[..restart_after].to_vec()).await.unwrap();
+        commit(&node, 0).await;
+        drop(node);
+        let node = Node::open(&disk).unwrap();
+        node.append(entries[restart_after..].to_vec()).await.unwrap();
+        node.storage.log.clone().truncate_after(Some(log_id(1, 0))).await.unwrap();
+        drop(node);
+        let oldest = Versions { min: 1, max: 1 };
+        let error = open_as(&Disk::simulated(&disk), &dir(), 1, None, oldest).unwrap_err();
+        assert!(
+            matches!(error, OpenError::NewerCluster { found: ClusterVersion(2), .. }),
+            "{error}"
+        );
+    }
+}
+
+#[tokio::test]
+#[ignore = "writes a log of 2 GiB, and needs a quiet machine"]
+#[expect(clippy::print_stderr, reason = "the figure is for the results page")]
+async fn a_node_with_ten_million_entries_starts_within_ten_seconds() {
+    const ENTRIES: u64 = 10_000_000;
+    let path = tempfile::tempdir().unwrap();
+    let node = Node::open_at(&Disk::real(), path.path()).unwrap();
+    let mut draw = Entries::new(1);
+    for first in (0..ENTRIES).step_by(10_000) {
+        let entries: Vec<_> = (first..first + 10_000).map(|index| draw.next(1, index)).collect();
+        node.append(entries.clone()).await.unwrap();
+        node.apply(entries).await.unwrap();
+    }
+    commit(&node, ENTRIES - 1).await;
+    node.build().await.unwrap();
+    drop(node);
+    let began = tokio::time::Instant::now();
+    let node = Node::open_at(&Disk::real(), path.path()).unwrap();
+    assert_eq!(node.start().await.unwrap(), Some(log_id(1, ENTRIES - 1)));
+    let seconds = began.elapsed().as_secs_f64();
+    eprintln!("{} MiB in {seconds:.1} s", node.storage.log.bytes_after(0) >> 20);
+    assert!(seconds < 10.0);
+}
