@@ -13,6 +13,8 @@ use tenure_tests::{
 };
 
 const OLD: ClusterVersion = ClusterVersion::FIRST;
+/// The newest build that runs together with [`OLD`].
+const NEXT: ClusterVersion = ClusterVersion(3);
 const NEW: ClusterVersion = ClusterVersion::NEWEST;
 
 fn old() -> Options {
@@ -57,7 +59,7 @@ async fn new_commands_are_refused_until_all_members_are_new_and_the_version_is_f
             assert!(reason.contains("knows cluster version 1"), "{reason}");
         }
         cluster.shutdown(id).await;
-        cluster.install(id, NEW).await;
+        cluster.install(id, NEXT).await;
         cluster.restart(id).await;
         cluster.settled().await;
         // Also through the new node, whichever node leads.
@@ -70,7 +72,7 @@ async fn new_commands_are_refused_until_all_members_are_new_and_the_version_is_f
     cluster.install(2, OLD).await;
     cluster.restart(2).await;
     cluster.shutdown(2).await;
-    cluster.install(2, NEW).await;
+    cluster.install(2, NEXT).await;
     let away = finalize(&cluster).await;
     assert!(matches!(away, Err(NoAnswer::Refused(Refusal::Overloaded { .. }))), "{away:?}");
     cluster.restart(2).await;
@@ -110,8 +112,8 @@ async fn an_older_build_neither_starts_on_newer_data_nor_joins_a_newer_cluster()
 
 #[tokio::test(flavor = "multi_thread")]
 async fn an_older_first_member_keeps_a_new_cluster_at_its_version() {
-    let options =
-        Options::default().with(|config| config.request_timeout = Duration::from_secs(10));
+    let options = Options { max_version: NEXT, ..Options::default() }
+        .with(|config| config.request_timeout = Duration::from_secs(10));
     let mut cluster = Cluster::prepare(options).await;
     cluster.install(2, OLD).await;
     for started in cluster.start_nodes(&[1, 2, 3]).await {
@@ -135,4 +137,22 @@ async fn a_node_that_is_too_old_for_a_token_floor_stops() {
     };
     let why = within(LIMIT, "the node stops", stopped).await;
     assert!(why.contains("token floor"), "{why}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_build_three_versions_ahead_neither_starts_nor_joins_and_can_go_back() {
+    let mut cluster = Cluster::start_with(old()).await;
+    cluster.settled().await;
+    cluster.shutdown(3).await;
+    for id in [3, 4] {
+        cluster.install(id, ClusterVersion(4)).await;
+    }
+    for started in [cluster.try_restart(3).await, cluster.join(4).await] {
+        let said = started.unwrap_err().to_string();
+        assert!(said.contains("cluster version 1") && said.contains("with 4"), "{said}");
+    }
+    cluster.install(3, OLD).await;
+    cluster.restart(3).await;
+    cluster.settled().await;
+    assert_eq!(cluster.node(3).status().members.len(), 3);
 }

@@ -23,6 +23,8 @@ use crate::links::{Links, address};
 pub(crate) const CLUSTER: &str = "simulated";
 /// The incarnation of the cluster that the foreign disks come from.
 pub(crate) const FOREIGN: Incarnation = Incarnation { generation: 1, random: 0 };
+/// The oldest build that may run together with this one.
+pub(crate) const OLDER: ClusterVersion = ClusterVersion(ClusterVersion::NEWEST.0 - 2);
 /// Longest time of one operation on a healthy disk, in microseconds.
 const DISK_MAX_US: u64 = 3_000;
 /// The same on a slow disk.

@@ -19,7 +19,7 @@ use crate::Defect;
 use crate::clients::Clients;
 use crate::invariants::Checker;
 use crate::links::{CLIENTS, LATENCY, Links, host};
-use crate::machine::{Machine, member};
+use crate::machine::{Machine, OLDER, member};
 use crate::nemesis::Nemesis;
 use crate::trace::Trace;
 
@@ -124,7 +124,7 @@ impl Run {
         let first: BTreeMap<_, _> = ids.iter().map(|id| (*id, member(*id))).collect();
         let drift = if rng.random() { DRIFT } else { 0.0 };
         let is_old = rng.random_range(0..3) == 0;
-        let max_version = if is_old { ClusterVersion::FIRST } else { ClusterVersion::NEWEST };
+        let max_version = if is_old { OLDER } else { ClusterVersion::NEWEST };
         let (links, mut machines) = (Links::default(), BTreeMap::new());
         for id in &ids {
             let is_wild = defect == Some(Defect::WildClock) && *id == 1;

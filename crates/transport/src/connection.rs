@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use tenure_api::TraceParent;
 use tenure_api::frame::{Ask, REQUEST_BYTES, ServerFrame};
-use tenure_api::greeting::Hello;
+use tenure_api::greeting::{Build, Hello};
 use tenure_state_machine::placement::Region;
 use tenure_state_machine::{ClusterVersion, Incarnation};
 use tokio::sync::SemaphorePermit;
@@ -100,14 +100,7 @@ impl ConnectionError {
 #[derive(Debug)]
 pub struct Connection {
     address: String,
-    cluster_id: String,
-    node_id: u64,
-    version: ClusterVersion,
-    /// The protocol version of the frames.
-    protocol: u16,
-    incarnation: Option<Incarnation>,
-    http: Option<String>,
-    region: Option<Region>,
+    node: Node,
     calls: Arc<Calls>,
     task: AbortHandle,
 }
@@ -140,31 +133,24 @@ impl Connection {
             .map_err(|_| late("greet", timeouts.hello))?
             .map_err(|source| DialError::Hello { address: address.to_owned(), source })?;
         let node = welcomed(address, wanted, welcome)?;
-        let Node { cluster_id, node_id, version, protocol, incarnation, http, region } = node;
 
         let calls = Arc::new(Calls::new());
         let served = Served(Arc::clone(&calls));
         let task = tokio::spawn(run(served, frames, write)).abort_handle();
-        debug!(address, node_id, "connected");
-        let address = address.to_owned();
-        Ok(Self {
-            address,
-            cluster_id,
-            node_id,
-            version,
-            protocol,
-            incarnation,
-            http,
-            region,
-            calls,
-            task,
-        })
+        debug!(address, node_id = node.node_id, "connected");
+        Ok(Self { address: address.to_owned(), node, calls, task })
+    }
+
+    /// The build of the node.
+    #[must_use]
+    pub fn build(&self) -> &Build {
+        &self.node.build
     }
 
     /// The region of the node, if it has one.
     #[must_use]
     pub fn region(&self) -> Option<&Region> {
-        self.region.as_ref()
+        self.node.region.as_ref()
     }
 
     /// Sends a request and waits for its answer, at most for `budget`. This includes the wait for a
@@ -230,7 +216,7 @@ impl Connection {
         let told = left.saturating_sub(TRAVEL_MAX.min(left / 10));
         let budget_ms = u64::try_from(told.as_millis()).unwrap_or(u64::MAX);
         let Some(ask) = make() else { return Ok(None) };
-        let (spoken, needed) = (self.protocol, ask.protocol());
+        let (spoken, needed) = (self.node.protocol, ask.protocol());
         if needed > spoken {
             return Err(ConnectionError::NotSent(NotSent::TooNew { spoken, needed }));
         }
@@ -291,31 +277,31 @@ impl Connection {
     /// The id of the node's cluster.
     #[must_use]
     pub fn cluster_id(&self) -> &str {
-        &self.cluster_id
+        &self.node.cluster_id
     }
 
     /// The node's HTTP address, host:port. None if it does not say it.
     #[must_use]
     pub fn http(&self) -> Option<&str> {
-        self.http.as_deref().filter(|http| !http.is_empty())
+        self.node.http.as_deref().filter(|http| !http.is_empty())
     }
 
     /// The node's id.
     #[must_use]
     pub fn node_id(&self) -> u64 {
-        self.node_id
+        self.node.node_id
     }
 
     /// The incarnation of the node's cluster at the time of the greeting. None if it had none yet.
     #[must_use]
     pub fn incarnation(&self) -> Option<Incarnation> {
-        self.incarnation
+        self.node.incarnation
     }
 
     /// The cluster's version at the time of the greeting.
     #[must_use]
     pub fn version(&self) -> ClusterVersion {
-        self.version
+        self.node.version
     }
 }
 

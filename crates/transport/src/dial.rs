@@ -4,7 +4,7 @@ use std::io;
 use std::time::Duration;
 
 use tenure_api::defaults::DIAL_TIMEOUT_MS;
-use tenure_api::greeting::{self, Hello, MAGIC, PROTOCOLS, SPEAKS_TLS, Welcome};
+use tenure_api::greeting::{self, Build, Hello, MAGIC, PROTOCOLS, SPEAKS_TLS, Welcome};
 use tenure_state_machine::placement::Region;
 use tenure_state_machine::{ClusterVersion, Incarnation, Versions};
 use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt};
@@ -125,7 +125,9 @@ where
 }
 
 /// The node at the other end, as its greeting says.
+#[derive(Debug)]
 pub(crate) struct Node {
+    pub(crate) build: Build,
     pub(crate) cluster_id: String,
     pub(crate) node_id: u64,
     pub(crate) version: ClusterVersion,
@@ -157,6 +159,7 @@ pub(crate) fn welcomed(
             Err(DialError::Protocol { address, build: build.build, found })
         }
         Welcome::Accepted {
+            build,
             cluster_id,
             node_id,
             version,
@@ -171,7 +174,16 @@ pub(crate) fn welcomed(
             }
             _ => {
                 let incarnation = founding.map(|founding| founding.incarnation);
-                Ok(Node { cluster_id, node_id, version, protocol, incarnation, http, region })
+                Ok(Node {
+                    build,
+                    cluster_id,
+                    node_id,
+                    version,
+                    protocol,
+                    incarnation,
+                    http,
+                    region,
+                })
             }
         },
     }

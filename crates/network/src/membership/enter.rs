@@ -120,6 +120,7 @@ pub(crate) async fn ask(
     let cluster_id = Some(dialler.identity.cluster_id.clone());
     let connection = connect(&*dialler.net, member, cluster_id, dialler.timeout).await?;
     dialler.identity.check_version(connection.version())?;
+    dialler.identity.check_called_build(connection.node_id(), connection.build())?;
     let answer = connection.call(Ask::Change(change), limit, false).await;
     Ok(answer.map_err(io::Error::other)?.reply)
 }

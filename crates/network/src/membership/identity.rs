@@ -48,6 +48,9 @@
 //!   its greeting. A node that hears no leader greets all members now and then, so a removed one
 //!   learns of it even if it never stands for election.
 //!
+//! - **D10** Builds whose newest cluster versions are three or more apart exchange no Raft messages,
+//!   because no test runs them together. A node that meets such a member while it starts stops.
+//!
 //! Data directories of earlier builds have no incarnation. The first leader with this build gives
 //! their cluster one. The other nodes get it from the log or from a snapshot.
 //!
@@ -96,6 +99,8 @@ use crate::regions::greeted::{Site, Sites};
 const LIMIT: Duration = Duration::from_secs(10);
 /// The first protocol in which a greeting can say that a node was removed.
 const REMOVED_SINCE: u16 = 4;
+/// Most that the newest cluster versions of two builds may differ (D10).
+const VERSIONS_APART: u16 = 2;
 /// Pause before the incarnation is proposed again after a refusal.
 const PAUSE: Duration = Duration::from_millis(25);
 
@@ -252,7 +257,7 @@ impl Identity {
                 ..
             } => {
                 check_called(called, node_id)?;
-                self.builds.lock().insert(node_id, build);
+                self.builds.lock().insert(node_id, build.clone());
                 self.check_not_replaced(node_id, founding)?;
                 self.check_incarnation(node_id, founding).inspect_err(|_| {
                     let foreign = founding.map(|theirs| (called, theirs.incarnation));
@@ -260,6 +265,7 @@ impl Identity {
                 })?;
                 self.check_not_behind(seen).map_err(io::Error::other)?;
                 self.check_version(version)?;
+                self.check_called_build(node_id, &build)?;
                 if let Some(warning) = self.sites.hear(node_id, Site { region, profile }) {
                     tracing::warn!("{warning}");
                 }
@@ -289,10 +295,11 @@ impl Identity {
         }
     }
 
-    /// D2: whether this node accepts Raft messages from the node that has opened a connection. The
+    /// D2, D10: whether this node accepts Raft messages from the node that has opened a connection. The
     /// error says why not.
     pub(crate) fn check_peer(&self, node_id: u64, founding: Option<Founding>) -> io::Result<()> {
         self.check_incarnation(node_id, founding)?;
+        self.build_of(node_id).map_or(Ok(()), |build| self.check_build(node_id, &build))?;
         if founding.is_none() && self.state.founding().is_some() {
             return Err(io::Error::other(
                 "this node has an incarnation, and the other has none yet",
@@ -413,6 +420,25 @@ impl Identity {
     /// Stops this node if its build does not know the cluster version.
     pub(crate) fn check_version(&self, version: ClusterVersion) -> io::Result<()> {
         self.log.must_know(version)
+    }
+
+    /// D10 for a member that this node has called. Stops this node if it is still starting.
+    pub(crate) fn check_called_build(&self, node_id: u64, build: &Build) -> io::Result<()> {
+        self.check_build(node_id, build).inspect_err(|reason| {
+            if self.is_admitted() { tracing::error!("{reason}") } else { self.fail.raise(reason) }
+        })
+    }
+
+    fn check_build(&self, node_id: u64, theirs: &Build) -> io::Result<()> {
+        let mine = &self.build;
+        if mine.max.abs_diff(theirs.max) <= VERSIONS_APART {
+            return Ok(());
+        }
+        Err(io::Error::other(format!(
+            "node {node_id} runs build {} with cluster version {}, and this node build {} with {}: \
+             they are too far apart, upgrade all nodes to a version between them first",
+            theirs.build, theirs.max, mine.build, mine.max
+        )))
     }
 
     /// The build of a node. None if this node has had no contact with it.
