@@ -75,6 +75,7 @@ pub mod frame;
 pub mod greeting;
 pub mod history;
 mod json;
+mod parameters;
 mod problem;
 pub mod query;
 pub mod quotas;

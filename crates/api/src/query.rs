@@ -8,7 +8,7 @@ use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use tenure_state_machine::{Name, check_scope};
 
 use crate::frame::{Consistency, List, PAGE_DEFAULT, Phase, Records, check_page_size};
-use crate::json::{SHOWN_CHARS, refuse};
+use crate::parameters::{invalid, known};
 use crate::refusal::Refusal;
 
 /// `?prefix=&state=&page_size=&page_token=` of a listing.
@@ -143,32 +143,4 @@ fn text_of(token: &str) -> Option<String> {
 
 fn no_page_token() -> Refusal {
     invalid("page_token", "must be the next_page_token of a page before")
-}
-
-fn known<'a, const N: usize>(
-    names: [&str; N],
-    pairs: impl IntoIterator<Item = (&'a str, &'a str)>,
-) -> Result<[Option<&'a str>; N], Refusal> {
-    given(names, pairs).map(|values| values.map(|value| value.filter(|value| !value.is_empty())))
-}
-
-/// As [`known`], but an empty parameter counts as given.
-pub(crate) fn given<'a, const N: usize>(
-    names: [&str; N],
-    pairs: impl IntoIterator<Item = (&'a str, &'a str)>,
-) -> Result<[Option<&'a str>; N], Refusal> {
-    let mut values = [None; N];
-    for (name, value) in pairs {
-        let place = names.iter().position(|known| *known == name);
-        match place.and_then(|place| values.get_mut(place)) {
-            None => return Err(invalid(name, "is unknown here")),
-            Some(Some(_)) => return Err(invalid(name, "must be given only once")),
-            Some(slot) => *slot = Some(value),
-        }
-    }
-    Ok(values)
-}
-
-pub(crate) fn invalid(name: &str, reason: &str) -> Refusal {
-    refuse(Some(name.chars().take(SHOWN_CHARS).collect()), reason)
 }

@@ -7,7 +7,7 @@ use tenure_state_machine::quota::{QuotaChange, QuotaLimits};
 
 use crate::credentials::PatternBody;
 use crate::json::Fields;
-use crate::query;
+use crate::parameters;
 use crate::refusal::Refusal;
 
 /// `{scope | scope_prefix, records?, per_second?}`
@@ -36,9 +36,9 @@ pub fn remove<'a>(
     pairs: impl IntoIterator<Item = (&'a str, &'a str)>,
 ) -> Result<QuotaChange, Refusal> {
     // The empty prefix is one, too.
-    let [exact, prefix] = query::given(["scope", "scope_prefix"], pairs)?;
+    let [exact, prefix] = parameters::given(["scope", "scope_prefix"], pairs)?;
     let scope = pattern(exact, prefix);
-    let change = scope.map_err(|(field, reason)| query::invalid(field, reason))?;
+    let change = scope.map_err(|(field, reason)| parameters::invalid(field, reason))?;
     let change = QuotaChange::Remove(change);
     change.check()?;
     Ok(change)
