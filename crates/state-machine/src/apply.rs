@@ -19,12 +19,11 @@ use crate::name_key::NameKey;
 use crate::policy::{ManualScopes, NEVER_MS};
 use crate::quota::Quotas;
 use crate::record::{Record, State, visible};
-use crate::restore::TOKEN_FLOOR_MAX;
 use crate::seeded::{self, SeededBug, seeded};
 use crate::store::Store;
 use crate::text::{Attempt, Fingerprint};
 use crate::time;
-use crate::token::Token;
+use crate::token::{TOKEN_FLOOR_MAX, Token};
 use crate::version::ClusterVersion;
 
 /// The state other than the records.
@@ -344,6 +343,16 @@ fn held(record: Option<&Record>, clock_ms: u64, token: Token) -> Held<'_> {
     }
 }
 
+/// As [`held`], but no token extends a record that was handed over.
+fn held_for_extend(record: Option<&Record>, clock_ms: u64, token: Token) -> Held<'_> {
+    match held(record, clock_ms, token) {
+        Held::Mine { record, .. } if record.is_handed_over() => {
+            Held::Lost(LeaseLost::Stolen { current_token: record.token })
+        }
+        other @ (Held::Mine { .. } | Held::Done { .. } | Held::Lost(_)) => other,
+    }
+}
+
 fn apply_complete<S: Store>(
     clock_ms: u64,
     store: &mut S,
@@ -392,12 +401,9 @@ fn apply_extend<S: Store>(
     extend: &Extend,
 ) -> Result<Answer, S::Error> {
     let old = store.get(&extend.name)?;
-    match held(old.as_deref(), clock_ms, extend.token) {
+    match held_for_extend(old.as_deref(), clock_ms, extend.token) {
         Held::Lost(lost) => Ok(Answer::LeaseLost(lost)),
         Held::Done { .. } => Ok(completed_before(extend.token)),
-        Held::Mine { record, .. } if record.is_handed_over() => {
-            Ok(Answer::LeaseLost(LeaseLost::Stolen { current_token: record.token }))
-        }
         Held::Mine { record, .. } => {
             let renewed = renew(record, clock_ms, extend.lease_ms);
             let Some((new, lease_until_ms, _)) = renewed else { unreachable!() };

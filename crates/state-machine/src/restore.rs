@@ -24,6 +24,7 @@ use crate::policy::NEVER_MS;
 use crate::record::{Record, State, visible};
 use crate::text::Attempt;
 use crate::time;
+pub use crate::token::TOKEN_FLOOR_MAX;
 
 /// The last token of a new cluster is at least this much above the last one in the backup. The old
 /// cluster cannot have given so many after it.
@@ -31,8 +32,6 @@ const TOKENS_SKIPPED: u64 = 1 << 32;
 /// For each millisecond since 1970, a new cluster skips this many tokens: more than any cluster
 /// gives in a millisecond. So its tokens are larger even if the backup is old, or not the latest.
 const TOKENS_PER_MS: u64 = 1 << 11;
-/// Largest last token of a cluster that begins, so that enough tokens are left for it.
-pub const TOKEN_FLOOR_MAX: u64 = (1 << 53) - (1 << 50);
 
 /// All tokens of a new cluster are larger than this one. It begins from a state with `last_token`
 /// at `unix_ms` (milliseconds since 1970). `floor` is the largest token that anything outside of

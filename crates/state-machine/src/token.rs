@@ -7,6 +7,9 @@ use serde::{Deserialize, Serialize};
 use crate::invalid::{Invalid, in_range};
 use crate::limits::TOKEN_MAX;
 
+/// Largest last token of a cluster that begins, so that enough tokens are left for it.
+pub const TOKEN_FLOOR_MAX: u64 = (1 << 53) - (1 << 50);
+
 /// The fencing token of one acquisition: 1 to 2^53 - 1. Tokens strictly increase over the whole
 /// cluster and are never reused (rule R4). A sink that remembers the highest token for each key can
 /// refuse late writers.

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use super::{AcquireVerdict, Counters, Held, apply_command, grant, held, judge};
+use super::{AcquireVerdict, Counters, Held, apply_command, grant, held, held_for_extend, judge};
 use crate::answer::{Answer, Blocker, LeaseLost, Replay, TookOver};
 use crate::command::{Acquire, All, Transition};
 use crate::quota::QuotaExceeded;
@@ -27,15 +27,11 @@ pub(super) fn apply<S: Store>(
         Transition::Release(release) => (release.token, false),
         Transition::Extend(extend) => (extend.token, false),
     };
+    let held = if matches!(all.first, Transition::Extend(_)) { held_for_extend } else { held };
     for (position, record) in (0..).zip(&records) {
         let lost = match held(record.as_deref(), counters.clock_ms, token) {
             Held::Lost(lost) => lost,
             Held::Done { .. } if !may_be_done => LeaseLost::Completed { current_token: token },
-            Held::Mine { record, .. }
-                if record.is_handed_over() && matches!(all.first, Transition::Extend(_)) =>
-            {
-                LeaseLost::Stolen { current_token: token }
-            }
             Held::Done { .. } | Held::Mine { .. } => continue,
         };
         return Ok(Answer::Blocked { position, by: Blocker::LeaseLost(lost) });
