@@ -17,7 +17,7 @@ use tokio::sync::{Notify, Semaphore, SemaphorePermit, oneshot};
 use tokio::time::{Instant, MissedTickBehavior, interval_at};
 use tracing::debug;
 
-use crate::connection::{ConnectionError, NotSent};
+use crate::error::{ConnectionError, NotSent};
 use crate::wire::{self, Broken, Frames, KEPT_BYTES, READ_BYTES};
 
 /// Most requests in flight. This is one less than the node allows, so that a liveness check always

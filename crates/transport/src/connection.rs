@@ -21,6 +21,7 @@ use crate::calls::{
     AnswerReceiver, Calls, Forget, Sender, Served, is_large, places, places_for, run,
 };
 use crate::dial::{DialError, DialTimeouts, Node, greet, welcomed};
+use crate::error::{ConnectionError, NotSent};
 use crate::net::{Dialler, Socket};
 use crate::wire::{Broken, Frames};
 
@@ -43,56 +44,6 @@ pub struct Budget {
 impl From<Duration> for Budget {
     fn from(whole: Duration) -> Self {
         Self { silence: whole, whole }
-    }
-}
-
-/// Why a call has no answer, and whether its request may have reached the node.
-#[derive(Debug, Clone, thiserror::Error)]
-pub enum ConnectionError {
-    /// No byte of the request was sent, and none will be.
-    #[error("not sent")]
-    NotSent(#[source] NotSent),
-    /// The request was sent, at least in part. The connection broke before the answer.
-    #[error("sent, and no answer: the connection broke")]
-    Lost(#[source] Broken),
-    /// There was no answer within the budget. The request was sent or may still be sent. It was
-    /// cancelled on the node.
-    #[error("sent, and no answer in time")]
-    NoAnswer,
-}
-
-/// Why a request was not sent.
-#[derive(Debug, Clone, thiserror::Error)]
-pub enum NotSent {
-    /// The connection was broken already.
-    #[error("the connection is broken")]
-    Broken(#[source] Broken),
-    /// The connection was full for the whole budget.
-    #[error("too many requests are in flight on the connection")]
-    Full,
-    /// The request is too large for a frame.
-    #[error("the request is larger than a frame may be")]
-    TooLarge,
-    /// The node's build is older than the request.
-    #[error(
-        "the node speaks protocol {spoken}, and the request needs {needed}: update the node first"
-    )]
-    TooNew {
-        /// The protocol version of the connection.
-        spoken: u16,
-        /// The first protocol version that has the request.
-        needed: u16,
-    },
-}
-
-impl ConnectionError {
-    /// Whether the node may have got the request. Then the outcome of a command is unknown.
-    #[must_use]
-    pub fn is_sent(&self) -> bool {
-        match self {
-            Self::NotSent(_) => false,
-            Self::Lost(_) | Self::NoAnswer => true,
-        }
     }
 }
 

@@ -34,6 +34,7 @@
 mod calls;
 mod connection;
 mod dial;
+mod error;
 mod memory;
 mod net;
 mod tcp;
@@ -41,8 +42,9 @@ pub mod tls;
 pub mod wire;
 
 pub use calls::{Sender, places_for};
-pub use connection::{Budget, Connection, ConnectionError, NotSent};
+pub use connection::{Budget, Connection};
 pub use dial::{DialError, DialTimeouts};
+pub use error::{ConnectionError, NotSent};
 pub use memory::Memory;
 pub use net::{Accepting, Dialler, Dialling, Listener, ReadHalf, Socket, WriteHalf};
 pub use tcp::Tcp;
