@@ -15,7 +15,7 @@ use crate::dev_test;
 use crate::init::{Folder, exports};
 
 /// The default base port. HTTP ports are base + id, RPC ports are base + 100 + id.
-pub(crate) const BASE_PORT: u16 = 7600;
+const BASE_PORT: u16 = 7600;
 /// How often the nodes are checked.
 const LOOK_EVERY: Duration = Duration::from_millis(100);
 
@@ -87,7 +87,7 @@ pub(crate) async fn run(args: Args, format: Format) -> anyhow::Result<ExitCode> 
         return Ok(dev_test::refuse(&mistake));
     }
     if test.test {
-        return test.run(nodes, base_port, format).await;
+        return test.run(nodes, base_port.unwrap_or(BASE_PORT), format).await;
     }
     let mut stop = Stop::new()?;
     let default_port = BASE_PORT;

@@ -23,6 +23,7 @@ use tokio::time::{Instant, sleep};
 use crate::cli::access::Access;
 use crate::cli::http;
 use crate::init::{CA_DAYS, Folder, NODE_DAYS, Plan, new_cluster_id};
+use crate::shell::quoted;
 
 /// Most nodes. With more, HTTP and RPC ports would overlap.
 const NODES_MAX: u64 = 99;
@@ -81,16 +82,6 @@ impl LocalNode {
     /// The file with the node's output.
     pub(crate) fn log(&self) -> &Path {
         &self.log
-    }
-}
-
-/// Quotes a word for a shell, if necessary.
-pub(crate) fn quoted(word: &str) -> String {
-    let plain = |c: char| c.is_ascii_alphanumeric() || "-_./:=,@%+".contains(c);
-    if !word.is_empty() && word.chars().all(plain) {
-        word.to_owned()
-    } else {
-        format!("'{}'", word.replace('\'', r"'\''"))
     }
 }
 
@@ -629,14 +620,5 @@ mod tests {
         let alone = worker_threads(1);
         assert!(worker_threads(2) * 2 >= alone && worker_threads(2) <= alone);
         assert_eq!(worker_threads(10_000), 1);
-    }
-
-    #[test]
-    fn commands_can_be_pasted_into_a_shell() {
-        assert_eq!(quoted("--bootstrap"), "--bootstrap");
-        assert_eq!(quoted("1=127.0.0.1:7601,127.0.0.1:7701"), "1=127.0.0.1:7601,127.0.0.1:7701");
-        assert_eq!(quoted("a b"), "'a b'");
-        assert_eq!(quoted("it's"), r"'it'\''s'");
-        assert_eq!(quoted(""), "''");
     }
 }

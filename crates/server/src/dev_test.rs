@@ -11,7 +11,6 @@ use tenure_api::{Code, NodeAddress};
 use tenure_testing::TestCluster;
 
 use crate::cli::output::{self, Format, say};
-use crate::dev::BASE_PORT;
 use crate::server::ends;
 
 /// Most nodes. Each has its own thread.
@@ -55,7 +54,7 @@ impl Flags {
     pub(crate) async fn run(
         self,
         nodes: Option<u64>,
-        base_port: Option<u16>,
+        base_port: u16,
         format: Format,
     ) -> anyhow::Result<ExitCode> {
         let mut ends = ends(self.exit_with_parent)?;
@@ -63,8 +62,8 @@ impl Flags {
             .nodes(nodes.unwrap_or(1))
             .listen_on(self.bind.unwrap_or(Ipv4Addr::LOCALHOST.into()));
         // Zero stands for any free ports, as everywhere.
-        if base_port != Some(0) {
-            cluster = cluster.base_port(base_port.unwrap_or(BASE_PORT));
+        if base_port != 0 {
+            cluster = cluster.base_port(base_port);
         }
         let cluster = cluster.try_start().await.context("the cluster did not start")?;
         announce(format, cluster.leader().await, cluster.nodes())?;

@@ -16,7 +16,7 @@ use tenure_transport::Tcp;
 use tokio::time::{Instant, sleep};
 
 use crate::config::{Config, Entrance};
-use crate::server::{entrance, member};
+use crate::entrance::{entrance, member};
 
 /// Time for the first try to let go of the data directory.
 const CLOSES: Duration = Duration::from_secs(5);

@@ -19,8 +19,8 @@ use tenure_state_machine::access::{CredentialId, Principal};
 
 use crate::cli::output::{self, Format};
 use crate::config::{self, ADMIN_SOCKET, first_node};
-use crate::dev_cluster::quoted;
 use crate::pki::{Authority, DAY};
+use crate::shell::quoted;
 
 /// Names of the files. SECURITY.md of the crates shows them in commands.
 pub(crate) const CA: &str = "ca.crt";

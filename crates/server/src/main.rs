@@ -1,7 +1,7 @@
 //! The binary `tenure`: a node, the command line, and tools that start a whole cluster.
 //!
 //! - `cli`: the commands, their flags and their exit codes
-//! - `server`, `config`, `join`, `tls`: a node, its settings and its certificate
+//! - `server`, `config`, `entrance`, `join`, `tls`: a node, its settings and its certificate
 //! - `log`, `audit`: the node's log, and the file with its audit
 //! - `otlp`, `process`: the node's traces, and its process
 //! - `notify`: tells the service manager that the node serves
@@ -34,6 +34,7 @@ mod dev;
 mod dev_cluster;
 mod dev_test;
 mod doctor;
+mod entrance;
 mod identify;
 mod init;
 mod join;
@@ -46,6 +47,7 @@ mod process;
 mod replay;
 mod run;
 mod server;
+mod shell;
 mod sink;
 mod tls;
 

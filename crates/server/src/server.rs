@@ -16,11 +16,11 @@ use tenure_transport::Tcp;
 
 use anyhow::{Context as _, bail, ensure};
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
-use tenure_api::{NEXT_ID, NodeAddress};
+use tenure_api::NEXT_ID;
 use tenure_network::clock::RealClock;
 use tenure_network::{Admission, AuditLog, Node, Places, Security, Setup, Tracing};
 use tenure_state_machine::seeded;
-use tenure_storage::{Disk, Member, OpenError, Storage};
+use tenure_storage::{Disk, OpenError, Storage};
 use tokio::net::TcpListener;
 use tokio::signal::unix::{Signal, SignalKind, signal};
 use tokio::sync::mpsc;
@@ -29,10 +29,9 @@ use tracing_subscriber::EnvFilter;
 
 use crate::admin_socket::AdminSocket;
 use crate::audit::AuditFile;
-use crate::cli::http;
-use crate::config::{Args, Config, Entrance, LogFormat};
+use crate::config::{Args, Config, LogFormat, Misconfigured};
+use crate::entrance::{entrance, member};
 use crate::identify;
-use crate::join;
 use crate::log::Log;
 use crate::notify::{READY, STOPPING, notify};
 use crate::process::ThisProcess;
@@ -93,11 +92,6 @@ pub(crate) fn run(args: Args) -> anyhow::Result<ExitCode> {
         Err(_) => ExitCode::FAILURE,
     })
 }
-
-/// The configuration does not fit what the node finds on its disk.
-#[derive(Debug, thiserror::Error)]
-#[error("{0}")]
-struct Misconfigured(String);
 
 fn run_node(config: Config, security: Security, process: &Arc<ThisProcess>) -> anyhow::Result<()> {
     warn_of_seeded_bug()?;
@@ -451,83 +445,6 @@ async fn open(
         tenure_storage::open_as(&disk, &dir, id, cluster_id.as_deref(), versions)
     });
     opened.await.context("the data directory could not be opened")
-}
-
-/// The id of the cluster, and how the node enters it. It has no log.
-pub(crate) async fn entrance(config: &Config) -> anyhow::Result<(Option<String>, Admission)> {
-    match &config.entrance {
-        Entrance::None => Ok((config.cluster_id.clone(), Admission::None)),
-        Entrance::Bootstrap(nodes) => {
-            check_listed(&config.node, nodes)?;
-            let cluster_id = config.cluster_id.clone().unwrap_or_else(|| name(nodes));
-            let first = nodes.iter().map(|node| (node.id, member(node))).collect();
-            Ok((Some(cluster_id), Admission::Bootstrap(first)))
-        }
-        Entrance::Members(members) => {
-            Ok((config.cluster_id.clone(), Admission::Join(members.clone())))
-        }
-        Entrance::Join(address) => {
-            if let Some(tls) = &config.tls {
-                let members = join::secured_members(address, &tls.ca).await?;
-                return Ok((config.cluster_id.clone(), Admission::Join(members)));
-            }
-            let status = join::status(&http::Client::default(), address).await?;
-            if let Some(wanted) = &config.cluster_id {
-                ensure!(
-                    *wanted == status.cluster_id,
-                    "{address} belongs to cluster {}, not {wanted}",
-                    status.cluster_id
-                );
-            }
-            let known = status.members.iter().find(|member| member.id == config.node.id);
-            let elsewhere = known
-                .filter(|member| member.http != config.node.http || member.rpc != config.node.rpc);
-            if let Some(member) = elsewhere {
-                bail!(
-                    "node {} is a member of that cluster already, at {} and {}: choose an id that \
-                     was never used",
-                    member.id,
-                    member.http,
-                    member.rpc
-                );
-            }
-            let members = status.members.into_iter().filter(|member| member.id != config.node.id);
-            let members = members.map(|member| member.rpc).collect();
-            Ok((Some(status.cluster_id), Admission::Join(members)))
-        }
-    }
-}
-
-/// The first nodes must include this one, with the same addresses.
-fn check_listed(this: &NodeAddress, nodes: &[NodeAddress]) -> Result<(), Misconfigured> {
-    let id = this.id;
-    match nodes.iter().find(|node| node.id == id) {
-        Some(listed) if listed == this => Ok(()),
-        Some(NodeAddress { http, rpc, .. }) => Err(Misconfigured(format!(
-            "--bootstrap has node {id} at {http},{rpc}, but --http and --rpc say {},{}: give the \
-             same addresses in both",
-            this.http, this.rpc
-        ))),
-        None if id == NEXT_ID => Err(Misconfigured(format!(
-            "--id auto: --bootstrap has no node at {},{}",
-            this.http, this.rpc
-        ))),
-        None => Err(Misconfigured(format!(
-            "--bootstrap does not have node {id} itself: it names the first nodes of a new cluster; \
-             to add a node to a running cluster, give --join URL instead"
-        ))),
-    }
-}
-
-pub(crate) fn member(node: &NodeAddress) -> Member {
-    Member { http: node.http.clone(), rpc: node.rpc.clone() }
-}
-
-/// The default cluster id: SHA-256 of the sorted list of first nodes.
-fn name(nodes: &[NodeAddress]) -> String {
-    let text = |node: &NodeAddress| format!("{}={},{}\n", node.id, node.http, node.rpc);
-    let list: String = nodes.iter().map(text).collect();
-    tenure_state_machine::snapshot::sha256_hex(list.as_bytes())
 }
 
 fn network(config: &Config, descriptors: usize) -> tenure_network::Config {
