@@ -1,5 +1,7 @@
 //! Puts the parts of a node together, and starts and stops them in the right order.
 
+mod admit;
+
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -7,14 +9,12 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use futures_util::FutureExt;
-use futures_util::future::{BoxFuture, join_all};
+use futures_util::future::BoxFuture;
 use openraft::async_runtime::WatchReceiver;
-use openraft::errors::{InitializeError, RaftError};
-use tenure_api::NodeAddress;
 use tenure_storage::{Disk, FailStop, Member, Raft, StateStore, Storage};
 use tenure_transport::Dialler;
 use tokio::sync::watch;
-use tokio::time::{Instant, sleep, timeout};
+use tokio::time::{sleep, timeout};
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
@@ -36,7 +36,6 @@ use crate::local::bound::Bound;
 use crate::local::ticks::Ticks;
 use crate::membership::addresses::Addresses;
 use crate::membership::changes::Members;
-use crate::membership::enter;
 use crate::membership::identity::Identity;
 use crate::observe::history::Recorder;
 use crate::observe::metrics::{Metrics, Process};
@@ -58,15 +57,14 @@ use crate::request::usage::Usage;
 use crate::security::Security;
 use crate::upkeep::audit::{Audit, AuditLog};
 use crate::upkeep::backups::Backups;
-use crate::upkeep::{joint, leaderless, moved, silent, slow_disk, trim};
+use crate::upkeep::peers::{keep_spares, recheck_members};
+use crate::upkeep::{joint, leaderless, silent, slow_disk, trim};
 use tenure_transport::Listener;
 
 /// Timeout for a connection to a peer.
 const DIAL: Duration = Duration::from_secs(1);
 /// The same over long links. TCP, TLS, the greetings and a first question take a round trip each.
 const DIAL_FAR: Duration = Duration::from_secs(2);
-/// Time between two checks of the spare connections.
-const SPARES_CHECK: Duration = Duration::from_millis(500);
 /// A peer that has not answered an append for this many election timeouts is dialled again.
 const ELECTIONS_TO_ANSWER: u32 = 5;
 /// Time between two checks of the free disk space.
@@ -356,33 +354,6 @@ impl Node {
         }
     }
 
-    /// Lets the node take part in Raft after all checks that it can do no harm.
-    async fn enter(&self, dialler: &PeerDialler, admission: Admission) -> Result<(), StartError> {
-        let initialized = self.raft.is_initialized().await;
-        if initialized.map_err(|error| StartError::Raft(error.to_string()))? {
-            self.greet(dialler).await;
-            let app = Arc::clone(&self.shared);
-            self.spawn(async move { moved::announce(&app).await });
-        } else {
-            self.admit(dialler, &admission).await?;
-        }
-        dialler.identity.admit();
-        let App { recorder, reporter, members, config, .. } = &*self.shared;
-        if config.history {
-            self.spawn(Arc::clone(recorder).run(Arc::clone(reporter), members.clone()));
-        }
-        match admission {
-            Admission::Bootstrap(members) => self.initialize(members).await,
-            Admission::None | Admission::Join(_) => Ok(()),
-        }
-    }
-
-    /// D7. A member that is down now makes its check when it is back.
-    async fn greet(&self, dialler: &PeerDialler) {
-        let greeted = enter::greet(dialler, others(&self.raft, dialler));
-        drop(timeout(self.shared.config.election_max, greeted).await);
-    }
-
     fn spawn(&self, task: impl Future<Output = ()> + Send + 'static) {
         let cancel = self.cancel.clone();
         self.tasks.spawn(async move {
@@ -391,57 +362,6 @@ impl Node {
                 () = task => {}
             }
         });
-    }
-
-    /// D5 and D6.
-    async fn admit(&self, dialler: &PeerDialler, admission: &Admission) -> Result<(), StartError> {
-        let id = dialler.identity.node_id;
-        match admission {
-            Admission::None => Err(StartError::NoEntrance { id }),
-            Admission::Join(members) => {
-                let Member { http, rpc } = self.shared.config.address.clone();
-                enter::join(dialler, members, &NodeAddress { id, http, rpc }).await
-            }
-            Admission::Bootstrap(members) if members.keys().all(|first| *first == id) => {
-                let outgrown = dialler.identity.has_outgrown(members);
-                match timeout(self.shared.config.alone_after, outgrown).await {
-                    Ok(()) => Err(StartError::NotAlone { id }),
-                    Err(_) => Ok(()),
-                }
-            }
-            Admission::Bootstrap(members) => {
-                let others = members.iter().filter(|(other, _)| **other != id);
-                let others = others.map(|(other, member)| (*other, member.rpc.as_str()));
-                // Another empty node may have given up already, and never answers. The members
-                // still get the time to say that this node was one of them.
-                let successor = &dialler.identity.met_successor;
-                let is_late = successor.cancelled().then(|()| sleep(dialler.timeout * 2));
-                let was_here = tokio::select! {
-                    biased;
-                    is_seen = enter::is_seen(dialler, others, id) => is_seen,
-                    () = dialler.identity.has_outgrown(members) => true,
-                    () = is_late => false,
-                };
-                if was_here {
-                    return Err(StartError::LostItsData { id });
-                }
-                let began_again = successor.is_cancelled();
-                if began_again { Err(StartError::BeganAgain { id }) } else { Ok(()) }
-            }
-        }
-    }
-
-    async fn initialize(&self, members: BTreeMap<u64, Member>) -> Result<(), StartError> {
-        let is_initialized = self.raft.is_initialized().await;
-        if is_initialized.map_err(|error| StartError::Raft(error.to_string()))? {
-            return Ok(());
-        }
-        self.shared.time.bootstrap(self.shared.time.unix_ms());
-        match self.raft.initialize(members).await {
-            // Another of the first nodes was faster, and this node already has its log.
-            Ok(()) | Err(RaftError::APIError(InitializeError::NotAllowed(_))) => Ok(()),
-            Err(error) => Err(StartError::Raft(error.to_string())),
-        }
     }
 
     /// Makes admin credentials for users of this machine. Only for those who can read the node's
@@ -559,52 +479,6 @@ async fn start_raft(
     Raft::new(identity.node_id, Arc::new(raft), network, log.clone(), state.clone())
         .await
         .map_err(|error| failed(&error))
-}
-
-/// The ids and RPC addresses of all other members.
-fn others(raft: &Raft, dialler: &PeerDialler) -> Vec<(u64, String)> {
-    let members = raft.metrics().borrow_watched().membership_config.clone();
-    let others = members.nodes().filter(|(id, _)| **id != dialler.identity.node_id);
-    others.map(|(id, member)| (*id, member.rpc.clone())).collect()
-}
-
-/// D4 and D7: greets all members again each time that another node gives a reason to.
-async fn recheck_members(raft: Raft, dialler: PeerDialler) {
-    let greet_all = || async {
-        dialler.identity.clear_foreign();
-        join_all(others(&raft, &dialler).iter().map(|(id, rpc)| dialler.dial(*id, rpc))).await;
-    };
-    loop {
-        dialler.identity.recheck_requested().await;
-        greet_all().await;
-        // The answers of one round may be far apart. Two rounds have a moment in between.
-        if dialler.identity.foreign_majority().is_some() {
-            greet_all().await;
-            dialler.identity.stop_if_foreign();
-        }
-        // Any caller can give such a reason, as often as it likes.
-        sleep(RETRY).await;
-    }
-}
-
-/// Keeps a spare connection to each other voter. A node that is not admitted to Raft has none.
-async fn keep_spares(raft: Raft, dialler: PeerDialler) {
-    let dialler = &dialler;
-    loop {
-        if dialler.identity.is_admitted() {
-            let mut due = others(&raft, dialler);
-            due.retain(|(id, _)| {
-                raft.voter_ids().any(|voter| voter == *id) && dialler.spares.is_due(*id)
-            });
-            let dials = due.into_iter().map(|(id, rpc)| async move {
-                if let Ok(connection) = dialler.dial(id, &rpc).await {
-                    dialler.spares.put(id, connection, Instant::now());
-                }
-            });
-            join_all(dials).await;
-        }
-        sleep(SPARES_CHECK).await;
-    }
 }
 
 /// Marks the node as ready once it has applied everything that was committed before its start.

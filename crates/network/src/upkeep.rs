@@ -6,6 +6,7 @@ pub(crate) mod backups;
 pub(crate) mod joint;
 pub(crate) mod leaderless;
 pub(crate) mod moved;
+pub(crate) mod peers;
 pub(crate) mod silent;
 pub(crate) mod slow_disk;
 pub(crate) mod trim;

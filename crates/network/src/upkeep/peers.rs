@@ -1,0 +1,61 @@
+//! Dials the other members in the background: to greet them again, and for spare connections.
+
+use std::time::Duration;
+
+use futures_util::future::join_all;
+use openraft::async_runtime::WatchReceiver;
+use tenure_storage::Raft;
+use tokio::time::{Instant, sleep};
+
+use crate::raft::send::PeerDialler;
+
+/// Time between two checks of the spare connections.
+const SPARES_CHECK: Duration = Duration::from_millis(500);
+/// Pause before the members are greeted again.
+const RECHECK_PAUSE: Duration = Duration::from_millis(100);
+
+/// The ids and RPC addresses of all other members.
+pub(crate) fn others(raft: &Raft, dialler: &PeerDialler) -> Vec<(u64, String)> {
+    let members = raft.metrics().borrow_watched().membership_config.clone();
+    let others = members.nodes().filter(|(id, _)| **id != dialler.identity.node_id);
+    others.map(|(id, member)| (*id, member.rpc.clone())).collect()
+}
+
+/// D4 and D7: greets all members again each time that another node gives a reason to.
+pub(crate) async fn recheck_members(raft: Raft, dialler: PeerDialler) {
+    let greet_all = || async {
+        dialler.identity.clear_foreign();
+        join_all(others(&raft, &dialler).iter().map(|(id, rpc)| dialler.dial(*id, rpc))).await;
+    };
+    loop {
+        dialler.identity.recheck_requested().await;
+        greet_all().await;
+        // The answers of one round may be far apart. Two rounds have a moment in between.
+        if dialler.identity.foreign_majority().is_some() {
+            greet_all().await;
+            dialler.identity.stop_if_foreign();
+        }
+        // Any caller can give such a reason, as often as it likes.
+        sleep(RECHECK_PAUSE).await;
+    }
+}
+
+/// Keeps a spare connection to each other voter. A node that is not admitted to Raft has none.
+pub(crate) async fn keep_spares(raft: Raft, dialler: PeerDialler) {
+    let dialler = &dialler;
+    loop {
+        if dialler.identity.is_admitted() {
+            let mut due = others(&raft, dialler);
+            due.retain(|(id, _)| {
+                raft.voter_ids().any(|voter| voter == *id) && dialler.spares.is_due(*id)
+            });
+            let dials = due.into_iter().map(|(id, rpc)| async move {
+                if let Ok(connection) = dialler.dial(id, &rpc).await {
+                    dialler.spares.put(id, connection, Instant::now());
+                }
+            });
+            join_all(dials).await;
+        }
+        sleep(SPARES_CHECK).await;
+    }
+}
