@@ -8,7 +8,8 @@ use tenure_api::{NodeAddress, Refusal};
 use tenure_client::Client;
 use tenure_state_machine::At;
 
-use crate::control::{Control, Layout, LeaderFault, StartError};
+use crate::control::start::{Layout, StartError};
+use crate::control::{Control, LeaderFault};
 use crate::fault::Fault;
 
 /// A cluster in the process of a test. It ends when this is dropped.

@@ -81,7 +81,7 @@ mod ports;
 pub mod recipes;
 
 pub use cluster::{Builder, TestCluster};
-pub use control::StartError;
+pub use control::start::StartError;
 pub use fault::{Fault, Operation};
 pub use front::{Behind, Front};
 pub use ports::{Exchange, Heard};

@@ -1,4 +1,7 @@
-//! A cluster of nodes in this process, and the faults that a test can cause in it.
+//! A cluster of nodes in this process. It starts them, and finds their leader.
+
+mod callers;
+mod faults;
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -7,87 +10,21 @@ use std::time::Duration;
 
 use futures_util::future::join_all;
 use tenure_api::frame::Change;
-use tenure_api::greeting::Secret;
 use tenure_api::{NodeAddress, NodeRole};
-use tenure_client::Client;
-use tenure_network::{Admission, Config, Node, Setup, StartError, Tracing};
-use tenure_state_machine::placement::Region;
+use tenure_network::{Admission, Config, Node, Setup, StartError};
 use tenure_state_machine::{ClusterVersion, Versions};
 use tenure_storage::{Disk, Member, SimulatedDisk, Storage, open_as};
-use tenure_transport::{DialError, Tcp};
+use tenure_transport::Tcp;
 use tokio::net::TcpListener;
 
 use super::audit::Audit;
-use super::caller::Caller;
 use super::clocks::Clocks;
 use super::http::Http;
-use super::links::{End, Links, Proxy};
+use super::links::{Links, Proxy};
+use super::options::Options;
 use super::secured::{Access, Ca, FIRST_ADMIN};
 use super::threads::Thread;
 use super::until::eventually;
-
-/// Options of a new cluster.
-#[derive(Debug, Clone)]
-pub struct Options {
-    /// Voters at the start, with ids from 1.
-    pub nodes: u64,
-    /// Whether clocks follow real time. Otherwise they stand still until a test moves them.
-    pub follow_time: bool,
-    /// The configuration of every node, except its address and its region.
-    pub config: Config,
-    /// The region of each node that has one.
-    pub regions: BTreeMap<u64, Region>,
-    /// The newest cluster version that the nodes' build knows.
-    pub max_version: ClusterVersion,
-    /// Whether connections are encrypted and clients need credentials. The harness itself uses
-    /// [`FIRST_ADMIN`].
-    pub secured: bool,
-    /// The cluster id.
-    pub cluster_id: String,
-    /// Whether each node has a thread of its own. Such a node can be paused.
-    pub own_threads: bool,
-    /// How all nodes trace, if they do.
-    pub tracing: Option<Tracing>,
-}
-
-impl Default for Options {
-    fn default() -> Self {
-        let config = Config {
-            heartbeat: Duration::from_millis(50),
-            election_min: Duration::from_millis(250),
-            election_max: Duration::from_millis(500),
-            purge_interval: Duration::from_millis(50),
-            history: true,
-            ..Config::default()
-        };
-        Self {
-            nodes: 3,
-            follow_time: true,
-            regions: BTreeMap::new(),
-            config,
-            max_version: ClusterVersion::NEWEST,
-            cluster_id: "test".to_owned(),
-            own_threads: false,
-            tracing: None,
-            secured: false,
-        }
-    }
-}
-
-impl Options {
-    /// The same, with clocks that stand still until a test moves them.
-    #[must_use]
-    pub fn with_manual_clocks(self) -> Self {
-        Self { follow_time: false, ..self }
-    }
-
-    /// The same, with another configuration.
-    #[must_use]
-    pub fn with(mut self, set: impl FnOnce(&mut Config)) -> Self {
-        set(&mut self.config);
-        self
-    }
-}
 
 /// A cluster in this process.
 #[derive(Debug)]
@@ -446,173 +383,9 @@ impl Cluster {
         self.ids().into_iter().filter(|id| *id != leader).collect()
     }
 
-    /// A connection to a node that bypasses its proxy, so faults of links do not affect it.
-    ///
-    /// # Panics
-    /// When the node sends no greeting in time.
-    pub async fn caller(&self, id: u64) -> Caller {
-        let rpc = &self.running(id).rpc;
-        eventually(&format!("node {id} greets"), async || {
-            Caller::dial(rpc, None, self.access().as_ref()).await.ok()
-        })
-        .await
-    }
-
-    /// A connection to a node through its proxy.
-    ///
-    /// # Errors
-    /// When the connection is not established in time.
-    pub async fn caller_through(&self, id: u64) -> Result<Caller, DialError> {
-        let address = self.machines[&id].proxy.address.to_string();
-        Caller::dial(&address, None, self.access().as_ref()).await
-    }
-
-    /// A connection that demands this cluster id. It bypasses the proxy.
-    ///
-    /// # Errors
-    /// When the node refuses it.
-    pub async fn caller_of(&self, id: u64, cluster_id: &str) -> Result<Caller, DialError> {
-        Caller::dial(&self.running(id).rpc, Some(cluster_id), self.access().as_ref()).await
-    }
-
-    /// A connection in another way than the harness's own. It bypasses the proxy.
-    ///
-    /// # Errors
-    /// When it is not established.
-    pub async fn caller_with(&self, id: u64, access: Option<&Access>) -> Result<Caller, DialError> {
-        Caller::dial(&self.running(id).rpc, None, access).await
-    }
-
-    /// A connection to the leader that bypasses its proxy.
-    pub async fn leader_caller(&self) -> Caller {
-        let leader = self.leader().await;
-        self.caller(leader).await
-    }
-
-    /// A client of the client crate that knows all nodes, through their proxies.
-    #[must_use]
-    pub fn client(&self) -> Client {
-        let endpoints =
-            self.machines.values().map(|machine| machine.proxy.address.to_string()).collect();
-        let mut config = tenure_client::Config::new(endpoints);
-        config.timeout = super::LIMIT;
-        if let Some(Access { tls, credential }) = self.access() {
-            config.tls = Some(tls);
-            config.credential = credential.map(Secret);
-        }
-        Client::new(config).unwrap()
-    }
-
-    /// Stops everything that a node does for this long, as when its process is stopped. Only for
-    /// nodes with threads of their own.
-    ///
-    /// # Panics
-    /// When it does not run, or has no such thread.
-    pub fn pause(&self, id: u64, time: Duration) {
-        self.running(id).thread.as_ref().expect("the node has its own thread").block(time);
-    }
-
-    /// The address on which a node listens for frames. It bypasses the proxy.
-    pub(crate) fn rpc(&self, id: u64) -> String {
-        self.running(id).rpc.clone()
-    }
-
-    /// A node's HTTP API.
-    #[must_use]
-    pub fn http(&self, id: u64) -> Http {
-        self.running(id).http.clone()
-    }
-
-    /// The value of a node's metric, by its name without the prefix `tenure_`.
-    ///
-    /// # Panics
-    /// When there is no metric of that name.
-    pub async fn metric(&self, id: u64, name: &str) -> u64 {
-        let page = self.http(id).get("/metrics").await.unwrap().text;
-        let prefix = format!("tenure_{name} ");
-        let value = page.lines().find_map(|line| line.strip_prefix(&prefix));
-        value.unwrap_or_else(|| panic!("no {name} in:\n{page}")).parse().unwrap()
-    }
-
-    /// Waits until a node has exactly `count` waiters.
-    pub async fn waiters(&self, id: u64, count: u64) {
-        eventually(&format!("{count} waiters on node {id}"), async || {
-            (self.metric(id, "waiters").await == count).then_some(())
-        })
-        .await;
-    }
-
-    /// Makes a node's address lead to another node, as a stale DNS entry does.
-    pub fn misdirect(&self, id: u64, to: u64) {
-        let there = self.running(to).rpc.parse().unwrap();
-        self.machines[&id].proxy.target.send_replace(Some(there));
-    }
-
-    /// Moves a node that does not run to another machine. It has other addresses there, and its disk.
-    ///
-    /// # Panics
-    /// When it runs.
-    pub async fn relocate(&mut self, id: u64) {
-        let proxy = self.links.proxy(id).await;
-        let machine = self.machines.get_mut(&id).unwrap();
-        assert!(machine.running.is_none(), "node {id} runs");
-        machine.http = format!("127.0.0.1:{}", proxy.address.port());
-        machine.proxy = proxy;
-    }
-
     /// Changes the configuration of nodes, from their next start on.
     pub fn configure(&mut self, set: impl FnOnce(&mut Config)) {
         set(&mut self.options.config);
-    }
-
-    /// Cuts a node off from all others, in both directions. Clients still reach it.
-    pub fn isolate(&self, id: u64) {
-        for other in self.machines.keys().filter(|other| **other != id) {
-            self.links.cut(End::Node(id), End::Node(*other));
-        }
-    }
-
-    /// Kills a node's process. Everything that it has written stays, synced or not.
-    ///
-    /// # Panics
-    /// When it does not run.
-    pub async fn crash(&mut self, id: u64) {
-        let machine = self.machines.get_mut(&id).unwrap();
-        machine.proxy.target.send_replace(None);
-        let running = machine.running.take().unwrap_or_else(|| panic!("node {id} does not run"));
-        Box::pin(running.node.crash()).await;
-    }
-
-    /// Shuts a node down gracefully.
-    ///
-    /// # Panics
-    /// When it does not run.
-    pub async fn shutdown(&mut self, id: u64) {
-        let running = self.machines.get_mut(&id).unwrap().running.take().unwrap();
-        Box::pin(running.node.shutdown()).await;
-        self.machines[&id].proxy.target.send_replace(None);
-    }
-
-    /// Hands a node over to the test, which then stops it.
-    ///
-    /// # Panics
-    /// When it does not run.
-    pub fn take(&mut self, id: u64) -> Node {
-        self.machines.get_mut(&id).unwrap().running.take().unwrap().node
-    }
-
-    /// Cuts the power of all nodes at the same moment. All unsynced data is lost.
-    pub async fn power_cut_all(&mut self) {
-        self.power_cut_all_keeping(|_| 0).await;
-    }
-
-    /// As [`Cluster::power_cut_all`], but a part of the unsynced data survives: see
-    /// `SimulatedDisk::power_cut_keeping`.
-    pub async fn power_cut_all_keeping(&mut self, mut keep: impl FnMut(usize) -> usize) {
-        self.machines.values().for_each(|machine| machine.disk.power_cut_keeping(&mut keep));
-        for id in self.ids() {
-            self.crash(id).await;
-        }
     }
 
     /// Starts all first nodes again, at the same time.
@@ -624,23 +397,6 @@ impl Cluster {
         let started = self.start_nodes(&ids).await;
         started.into_iter().for_each(|started| started.unwrap());
         self.leader().await;
-    }
-
-    /// Replaces a node's disk by an empty one.
-    ///
-    /// # Panics
-    /// When the node runs.
-    pub fn wipe(&mut self, id: u64) {
-        self.put_back(id, &SimulatedDisk::default());
-    }
-
-    /// Replaces the contents of a node's disk by a copy.
-    ///
-    /// # Panics
-    /// When the node runs.
-    pub fn put_back(&self, id: u64, copy: &SimulatedDisk) {
-        assert!(self.machines[&id].running.is_none(), "node {id} runs");
-        self.disk(id).put_back(copy);
     }
 
     /// Waits until all running nodes have applied the same last index, and returns it.

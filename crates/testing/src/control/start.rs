@@ -1,0 +1,132 @@
+//! Starts a cluster for tests: its thread, its nodes and their ports.
+
+use std::collections::BTreeMap;
+use std::io;
+use std::net::{IpAddr, Ipv4Addr, SocketAddr};
+use std::sync::Arc;
+
+use futures_util::future::try_join_all;
+use tokio::net::TcpListener;
+use tokio::runtime::{Builder, Handle};
+use tokio::sync::{Mutex, mpsc, oneshot};
+
+use super::{Control, Job, up};
+use crate::harness::{Clocks, Cluster, Links, Options};
+use crate::ports::{Ports, http};
+
+/// Distance from a node's HTTP port to its RPC port, as in `tenure dev`.
+const RPC_ABOVE: u16 = 100;
+
+/// Where a cluster listens, and how many nodes it has.
+#[derive(Debug, Clone)]
+pub(crate) struct Layout {
+    pub(crate) nodes: u64,
+    pub(crate) is_manual: bool,
+    pub(crate) address: IpAddr,
+    /// HTTP ports are this port plus the id of a node. None means any free ports.
+    pub(crate) base_port: Option<u16>,
+}
+
+/// Why a cluster for tests did not start.
+#[derive(Debug, thiserror::Error)]
+pub enum StartError {
+    /// A port is taken, or the address is not one of this machine.
+    #[error("cannot listen on {address}")]
+    Listen {
+        /// The address.
+        address: SocketAddr,
+        /// Why.
+        #[source]
+        source: io::Error,
+    },
+    /// The threads of the cluster could not be started, or have ended.
+    #[error("the cluster has no thread: its output says why")]
+    Thread,
+}
+
+impl Control {
+    /// Starts a cluster on a thread of its own, and returns once a node leads.
+    pub(crate) async fn start(layout: Layout) -> Result<Arc<Self>, StartError> {
+        let (ready, started) = oneshot::channel();
+        let thread = std::thread::Builder::new().name("test-cluster".to_owned());
+        let spawned = thread.spawn(move || {
+            let runtime = Builder::new_current_thread().enable_all().build();
+            let Ok(runtime) = runtime else { return };
+            runtime.block_on(async {
+                let (control, mut cluster, mut jobs) = match Self::start_here(layout).await {
+                    Ok(started) => started,
+                    Err(error) => return drop(ready.send(Err(error))),
+                };
+                drop(ready.send(Ok(control)));
+                while let Some(job) = jobs.recv().await {
+                    job(&mut cluster).await;
+                }
+            });
+        });
+        spawned.map_err(|_| StartError::Thread)?;
+        started.await.map_err(|_| StartError::Thread)?
+    }
+
+    async fn start_here(
+        layout: Layout,
+    ) -> Result<(Arc<Self>, Cluster, mpsc::UnboundedReceiver<Job>), StartError> {
+        let opened = try_join_all((1..=layout.nodes).map(|id| open(&layout, id))).await?;
+        let clocks = Clocks::default();
+        clocks.follow_time(!layout.is_manual);
+        let ports = Arc::new(Ports::new(clocks.new_clock(0)));
+        let links = Links::with_faults(Arc::clone(&ports));
+        let (mut addresses, mut listeners) = (BTreeMap::new(), Vec::new());
+        for (id, Opened { http, rpc }) in (1..).zip(opened) {
+            let (http, told) = http;
+            addresses.insert(id, (told.to_string(), links.proxy_on(rpc, id)));
+            listeners.push((id, http));
+        }
+        let options = Options {
+            nodes: layout.nodes,
+            follow_time: !layout.is_manual,
+            cluster_id: format!("test-{:08x}", rand::random::<u32>()),
+            own_threads: true,
+            ..Options::default()
+        };
+        let cluster = Cluster::prepare_at(options, links, clocks.clone(), addresses);
+        let cluster = cluster.started().await;
+        for id in cluster.ids() {
+            ports.nodes.started(id, up(&cluster, id));
+        }
+        let addresses = cluster.ids().into_iter().map(|id| cluster.address(id)).collect();
+        let (jobs, received) = mpsc::unbounded_channel();
+        let (runtime, moves) = (Handle::current(), Mutex::default());
+        let control = Arc::new(Self { ports, runtime, clocks, addresses, jobs, moves });
+        for (id, listener) in listeners {
+            let (ports, control) = (Arc::clone(&control.ports), Some(Arc::downgrade(&control)));
+            let port = http::Port { id, ports, control, is_open: !layout.address.is_loopback() };
+            tokio::spawn(port.listen(listener));
+        }
+        Ok((control, cluster, received))
+    }
+}
+
+/// The open ports of one node. The HTTP address is the one that it tells others.
+struct Opened {
+    http: (TcpListener, SocketAddr),
+    rpc: TcpListener,
+}
+
+async fn open(layout: &Layout, id: u64) -> Result<Opened, StartError> {
+    let port = |above: u16| match (layout.base_port, u16::try_from(id)) {
+        (Some(base), Ok(id)) => base.saturating_add(id).saturating_add(above),
+        _ => 0,
+    };
+    let bind = async |port| {
+        let address = SocketAddr::new(layout.address, port);
+        let bound = TcpListener::bind(address).await;
+        let bound = bound.and_then(|listener| Ok((listener.local_addr()?, listener)));
+        bound.map_err(|source| StartError::Listen { address, source })
+    };
+    let (mut told, http) = bind(port(0)).await?;
+    if told.ip().is_unspecified() {
+        told.set_ip(Ipv4Addr::LOCALHOST.into());
+    }
+    let (_, rpc) = bind(port(RPC_ABOVE)).await?;
+    Ok(Opened { http: (http, told), rpc })
+}
