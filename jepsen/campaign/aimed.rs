@@ -6,8 +6,8 @@ use rand::rngs::StdRng;
 use rand::seq::IndexedRandom as _;
 
 use crate::fleet::Fleet;
-use crate::links::Direction;
-use crate::nemesis::{Heal, Installation};
+use crate::host::Direction;
+use crate::installed::{Heal, Installation};
 use crate::switch::Disturbance;
 
 /// The wall clock of possible next leaders: 30 s behind, at normal speed.

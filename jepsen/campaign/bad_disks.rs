@@ -18,8 +18,9 @@ use tenure_jepsen::http;
 
 use crate::disks;
 use crate::fleet::{Fleet, until};
+use crate::installed::{ActiveDiskFault, Heal, Installation};
 use crate::members;
-use crate::nemesis::{Heal, Installation, ids, no_node, still_members, victims};
+use crate::victims::{ids, no_node, still_members, victims};
 
 /// Time limit for a call to meet the fault. The node writes all the time, and takes a snapshot
 /// every few seconds.
@@ -31,22 +32,6 @@ const ENDS_WITHIN: Duration = Duration::from_secs(10);
 const SHOWS_WITHIN: Duration = Duration::from_secs(10);
 /// The size of a disk block, in bytes.
 const BLOCK: u64 = 4096;
-
-/// An active disk fault: the nodes that have met it, by the behaviour that is expected of them.
-/// Where a number follows the id, it is the length of the node's log file before the fault.
-#[derive(Debug)]
-pub(crate) enum ActiveDiskFault {
-    /// Their disks have reported an error. They must end by themselves.
-    Broken(Vec<(u64, usize)>),
-    /// They died in the middle of a write.
-    Torn(Vec<u64>),
-    /// They must continue.
-    Slow(Vec<u64>),
-    /// Their disks have lied. When the fault ends, they lose power.
-    Lying(Vec<u64>),
-    /// It was started with a damaged file.
-    Damaged(u64, usize),
-}
 
 /// A fault that the preloaded library injects.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

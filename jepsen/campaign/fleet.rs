@@ -17,8 +17,9 @@ use tenure_jepsen::workload::Endpoints;
 use tokio::time::Instant;
 
 use crate::disks::Disk;
+use crate::host;
 use crate::isolation::Rung;
-use crate::links::{self, Links};
+use crate::links::Links;
 
 /// Time limit for the cluster to be ready after all faults have healed.
 pub(crate) const READY_WITHIN: Duration = Duration::from_secs(60);
@@ -204,14 +205,14 @@ impl Fleet {
 
     pub(crate) fn http(&self, host: usize) -> String {
         match &self.ports {
-            None => format!("{}:7600", links::address(host)),
+            None => format!("{}:7600", host::address(host)),
             Some(ports) => ports.http(u16::try_from(host).unwrap()),
         }
     }
 
     fn rpc(&self, host: usize) -> String {
         match &self.ports {
-            None => format!("{}:7700", links::address(host)),
+            None => format!("{}:7700", host::address(host)),
             Some(ports) => ports.rpc(u16::try_from(host).unwrap()),
         }
     }

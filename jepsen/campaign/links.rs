@@ -7,11 +7,9 @@ use std::io;
 use rand::rngs::StdRng;
 use rand::seq::SliceRandom as _;
 
+use crate::host::{Direction, address};
 use crate::isolation::{tool, tool_with};
 use crate::switch::{Disturbance, Switch};
-
-/// One direction of a link: from one host to another.
-pub(crate) type Direction = (usize, usize);
 
 /// Packets that a lossy link loses, in percent.
 const LOSS: u32 = 20;
@@ -167,10 +165,6 @@ fn build_bridge(hosts: usize) -> io::Result<()> {
         }
     }
     Ok(())
-}
-
-pub(crate) fn address(host: usize) -> String {
-    format!("10.99.0.{host}")
 }
 
 /// The shape of a partition.

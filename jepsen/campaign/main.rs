@@ -17,6 +17,8 @@ mod bad_disks;
 mod disks;
 mod fleet;
 mod groups;
+mod host;
+mod installed;
 mod isolation;
 mod links;
 mod members;
@@ -26,6 +28,7 @@ mod schedule;
 mod soak;
 mod switch;
 mod verdict;
+mod victims;
 
 use std::fs::File;
 use std::io::{self, BufReader};

@@ -9,7 +9,8 @@ use serde_json::Value;
 use tenure_jepsen::http;
 
 use crate::fleet::{Fleet, until};
-use crate::nemesis::{Heal, Installation, ids, no_node};
+use crate::installed::{Heal, Installation};
+use crate::victims::{ids, no_node};
 
 /// Time limit for one step of a change. Other faults may be active meanwhile.
 const CHANGE_WITHIN: Duration = Duration::from_secs(10);

@@ -13,13 +13,16 @@ use rand::seq::{IndexedRandom as _, SliceRandom as _};
 use tenure_jepsen::http;
 
 use crate::aimed;
-use crate::bad_disks::{self, ActiveDiskFault, Fault};
+use crate::bad_disks::{self, Fault};
 use crate::disks;
 use crate::fleet::Fleet;
 use crate::groups::{Group, Limit};
-use crate::links::{Direction, Shape};
+use crate::host::Direction;
+use crate::installed::{Heal, Installation};
+use crate::links::Shape;
 use crate::members;
 use crate::switch::Disturbance;
+use crate::victims::{ids, no_node, still_members, victims};
 
 /// A kind of fault.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, ValueEnum)]
@@ -76,32 +79,6 @@ pub(crate) enum Nemesis {
     Mute,
     /// The leader is killed while the wall clocks of all others are behind.
     Skew,
-}
-
-/// How to end a fault.
-#[derive(Debug)]
-pub(crate) enum Heal {
-    Nothing,
-    Links(Disturbance, Vec<Direction>),
-    Launch(Vec<u64>),
-    Resume(Vec<u64>),
-    Limits(Vec<(u64, Group)>),
-    Clocks(Vec<u64>),
-    Power(Vec<u64>),
-    DiskSpace(u64),
-    Disks(ActiveDiskFault),
-    All(Vec<Heal>),
-}
-
-/// The result of installing a fault.
-#[derive(Debug)]
-pub(crate) enum Installation {
-    /// The fault is active. The text describes it.
-    Installed(String, Heal),
-    /// This machine does not support the fault, for this reason.
-    Skipped(String),
-    /// The cluster was not in a state for this fault, for this reason.
-    Incomplete(String),
 }
 
 /// Whether two faults may be active together.
@@ -274,10 +251,6 @@ impl Nemesis {
     }
 }
 
-pub(crate) fn no_node() -> io::Error {
-    io::Error::other("there is no node to do it to")
-}
-
 impl Heal {
     /// Ends the fault.
     ///
@@ -332,12 +305,6 @@ impl Heal {
     }
 }
 
-/// The nodes of `ids` that are still members.
-pub(crate) fn still_members(fleet: &Fleet, ids: &[u64]) -> Vec<u64> {
-    let is_there = |id: &u64| fleet.members.iter().any(|member| member.id == *id);
-    ids.iter().copied().filter(is_there).collect()
-}
-
 fn hosts(fleet: &Fleet) -> Vec<usize> {
     fleet.members.iter().map(|member| member.host).collect()
 }
@@ -347,34 +314,12 @@ fn all_directions(hosts: &[usize]) -> Vec<Direction> {
     hosts.iter().flat_map(|host| from(*host)).collect()
 }
 
-pub(crate) fn ids(fleet: &Fleet, up: bool) -> Vec<u64> {
-    let members = fleet.members.iter().filter(|member| !up || member.is_up());
-    members.map(|member| member.id).collect()
-}
-
 /// A random part of a list: at least one, but not all.
 fn some<T: Copy>(of: &[T], rng: &mut StdRng) -> Vec<T> {
     let mut some = of.to_vec();
     some.shuffle(rng);
     some.truncate(rng.random_range(1..of.len().max(2)));
     some
-}
-
-/// Chooses the nodes of a fault: the leader, one node, a majority, or all if `all` is set.
-pub(crate) fn victims(fleet: &Fleet, rng: &mut StdRng, all: bool) -> (&'static str, Vec<u64>) {
-    let mut up = ids(fleet, true);
-    up.shuffle(rng);
-    let majority = fleet.members.len() / 2 + 1;
-    match rng.random_range(0..10) {
-        0..4 => (
-            "the leader",
-            fleet.leader().map_or_else(|| up[..1.min(up.len())].to_vec(), |id| vec![id]),
-        ),
-        4..6 => ("one", up.into_iter().take(1).collect()),
-        6..8 => ("a majority", up.into_iter().take(majority).collect()),
-        _ if all => ("all", up),
-        _ => ("one", up.into_iter().take(1).collect()),
-    }
 }
 
 /// Disturbs all links, or only those to or from some hosts.

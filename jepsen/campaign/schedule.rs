@@ -11,7 +11,8 @@ use tenure_checkers::history::History;
 use tokio::time::Instant;
 
 use crate::fleet::Fleet;
-use crate::nemesis::{Heal, Installation, Nemesis, may_overlap};
+use crate::installed::{Heal, Installation};
+use crate::nemesis::{Nemesis, may_overlap};
 
 /// How long a fault lasts, in milliseconds. Some faults are shorter than an election, most are
 /// longer.

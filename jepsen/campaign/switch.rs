@@ -21,8 +21,8 @@ use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use rustix::thread::{LinkNameSpaceType, move_into_link_name_space};
 use tokio::time::Instant;
 
+use crate::host::{Direction, address};
 use crate::isolation::tool;
-use crate::links::{Direction, address};
 
 /// The host number of the run itself. It is the last byte of its addresses, too.
 const RUN: usize = 254;
