@@ -167,13 +167,11 @@ mod open;
 #[cfg(feature = "rocksdb")]
 mod rocks;
 mod simulated;
-mod snapshot;
 mod state;
 mod survivor;
 #[cfg(test)]
 #[cfg(feature = "rocksdb")]
 mod tests;
-mod txn;
 mod types;
 mod work;
 
@@ -183,8 +181,7 @@ pub use log::{EntryTimes, LogStore, LogTimes};
 pub use observe::{Changes, LogCounters, Observer, StateCounters};
 pub use open::{Disk, Identity, OpenError, SeenVoters, Storage, hand_over, open, open_as};
 pub use simulated::SimulatedDisk;
-pub use snapshot::{Chunk, Receiver, Snapshot};
-pub use state::{Page, Raft, StateStore};
+pub use state::{Chunk, Page, Raft, Receiver, Snapshot, StateStore};
 pub use survivor::{RecoverError, Survey, recover, survey};
 pub use types::{
     Applied, LogEntry, LogId, Member, SnapshotMeta, StoredMembership, TypeConfig, Vote,

@@ -35,7 +35,6 @@ use crate::disk::{Database, Disk, Family, Layout};
 use crate::fail::FailStop;
 use crate::log::LogStore;
 use crate::observe::{Observer, StateCounters};
-use crate::snapshot::{Receiver, Snapshot, Snapshots};
 use crate::types::{
     Applied, LogId, SnapshotMeta, StoredMembership, TypeConfig, command_bytes, founding,
 };
@@ -50,7 +49,9 @@ mod memtables;
 mod meta;
 mod read_cache;
 mod records;
+mod snapshots;
 mod stored;
+mod txn;
 
 #[cfg(test)]
 pub(crate) use apply::names;
@@ -65,8 +66,12 @@ pub(crate) use memtables::{Memtable, batch};
 pub(crate) use meta::Meta;
 pub use records::Page;
 pub(crate) use records::write_logical;
+pub(crate) use snapshots::Snapshots;
+pub use snapshots::{Chunk, Receiver, Snapshot};
 #[cfg(test)]
 pub(crate) use stored::unseal_record;
+#[cfg(test)]
+pub(crate) use txn::Txn;
 
 /// The handle of the Raft node that runs in this process.
 pub type Raft = openraft::Raft<TypeConfig, StateStore>;

@@ -18,8 +18,7 @@ use crate::disk::{Disk as Files, Layout};
 use crate::encoded::{LogId, Vote};
 use crate::log::{LogStore, Surveyed};
 use crate::open::{Disk, Identity, OpenError, Storage, open, read_identity, read_lost_id};
-use crate::snapshot::Snapshot;
-use crate::state::{Meta, StateStore, newest_generation};
+use crate::state::{Meta, Snapshot, StateStore, newest_generation};
 
 /// The directory beside a data directory in which a recovery works.
 const SCRATCH: &str = "recovering";

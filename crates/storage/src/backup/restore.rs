@@ -21,8 +21,7 @@ use super::{BackupError, Reader, Summary};
 use crate::data_dir::{LOCK, LOG, NEW_LOG, SNAPSHOTS, STATE};
 use crate::disk::Disk as Files;
 use crate::open::{Disk, create_log};
-use crate::snapshot::Snapshots;
-use crate::state::{Loader, Meta};
+use crate::state::{Loader, Meta, Snapshots};
 use crate::types::{LogId, Member, Membership, StoredMembership};
 
 /// How a new cluster begins.

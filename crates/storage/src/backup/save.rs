@@ -8,8 +8,7 @@ use tenure_state_machine::codec;
 use super::blocks::{Packer, Sink};
 use super::{Header, MemberSaved, VERSION};
 use crate::encoded::LogId;
-use crate::snapshot::Snapshot;
-use crate::state::{Meta, StateStore};
+use crate::state::{Meta, Snapshot, StateStore};
 use crate::types::StoredMembership;
 
 impl StateStore {

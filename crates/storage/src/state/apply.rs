@@ -10,9 +10,9 @@ use tenure_state_machine::{Answers, Command, Name, apply};
 
 use crate::disk::{Batch, Durability};
 use crate::observe::Changes;
-use crate::txn::Txn;
 use crate::types::{Applied, LogEntry, StoredMembership, TypeConfig, founding};
 
+use super::txn::Txn;
 use super::{Meta, Shared, memtables};
 
 /// Most entries of one step. The entries of a step are applied together.

@@ -7,10 +7,9 @@ use std::sync::Arc;
 use tenure_state_machine::seeded::{SeededBug, seeded};
 
 use crate::disk::{Disk, UNFINISHED};
-use crate::snapshot::Snapshot;
 use crate::types::SnapshotMeta;
 
-use super::{Generation, Live, Meta, Shared};
+use super::{Generation, Live, Meta, Shared, Snapshot};
 
 impl Live {
     pub(super) fn load(generation: Generation) -> io::Result<Self> {

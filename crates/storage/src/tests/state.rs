@@ -13,8 +13,8 @@ use super::generate::{Entries, Failing, Rng, blank, normal, rng};
 use super::node::{Node, dir};
 use super::reference::Reference;
 use crate::disk::{self, Durability, Layout};
+use crate::state::Txn;
 use crate::state::{Changed, Generation, Memtable, Meta, batch, names};
-use crate::txn::Txn;
 use crate::{Changes, Disk, LogEntry, Observer, Page, SimulatedDisk};
 
 /// Compares reads that must be right at any time.

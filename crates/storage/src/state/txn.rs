@@ -8,7 +8,7 @@ use std::sync::Arc;
 use tenure_state_machine::seeded::{SeededBug, seeded};
 use tenure_state_machine::{Name, Record, Store};
 
-use crate::state::{Changed, Generation};
+use super::{Changed, Generation};
 
 /// Reads see the changes made so far. The generation gets them later, from [`Txn::into_changes`].
 pub(crate) struct Txn<'a> {

@@ -21,8 +21,9 @@ use serde::{Deserialize, Serialize};
 use tenure_state_machine::ClusterVersion;
 
 use crate::disk::{Directory, Disk, Layout, UNFINISHED};
-use crate::state::Meta;
 use crate::types::SnapshotMeta;
+
+use super::Meta;
 
 /// Size of a chunk that is sent to another node, in bytes.
 const CHUNK_BYTES: usize = 1024 * 1024;
