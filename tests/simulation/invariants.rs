@@ -24,14 +24,13 @@ use std::time::Duration;
 use futures_util::FutureExt as _;
 use openraft::entry::RaftEntry as _;
 use openraft::{EntryPayload, RaftLogReader as _};
-use tenure_api::{ClusterStatus, MemberRole, NodeRole};
 use tenure_checkers::floors::Seen;
 use tenure_checkers::history::{Event, Op, Outcome};
 use tenure_state_machine::{Command, Counters, MemoryStore, Name, Record, Store as _, apply};
 use tenure_storage::{Applied, LogEntry, StateStore};
 
 use crate::clock::{BLACKOUT, LeaderTime, birth_ms};
-use crate::machine::{Bound, Machine, Running};
+use crate::machine::{Bound, Machine, Running, Status};
 
 /// Records of each node that are checked in one step.
 const LOOKED_AT: usize = 4;
@@ -126,7 +125,7 @@ impl Checker {
         let (mut leaders, mut bounds) = (Vec::new(), Vec::new());
         for (id, machine) in machines {
             let Some(running) = machine.running() else { continue };
-            let status = running.node.upgrade().map(|node| node.status());
+            let status = running.status();
             if let Some(status) = &status {
                 self.terms.insert(*id, status.term);
             }
@@ -155,7 +154,7 @@ impl Checker {
         &mut self,
         bound: Bound,
         applied: Applied,
-        leaders: &[(ClusterStatus, LeaderTime)],
+        leaders: &[(Status, LeaderTime)],
     ) -> Result<(), String> {
         let margin_ms = if bound.had_blackout { 0 } else { MARGIN_MS };
         let latest_ms = bound.latest_ms.saturating_sub(margin_ms);
@@ -178,13 +177,13 @@ impl Checker {
         &mut self,
         id: u64,
         running: &Running,
-        status: Option<&ClusterStatus>,
+        status: Option<&Status>,
         last: &mut LastSeen,
         elapsed: Duration,
     ) -> Result<(), String> {
         self.count_snapshots(&running.state, last);
         let applied = running.state.applied();
-        if let Some(ClusterStatus { role: NodeRole::Leader, term, .. }) = status {
+        if let Some(Status { leads: true, term, .. }) = status {
             let leader = *self.leaders.entry(*term).or_insert_with(|| {
                 self.new_leaders.push(format!("node {id} leads in term {term}"));
                 id
@@ -209,18 +208,18 @@ impl Checker {
 
     /// Whether an anchored node leads and can still commit. It cannot once half of the voters are in
     /// a later term.
-    fn may_commit(&self, status: &ClusterStatus, time: LeaderTime) -> bool {
-        let voters = status.members.iter().filter(|member| member.role != MemberRole::Learner);
-        let (later, others): (Vec<_>, Vec<_>) =
-            voters.partition(|voter| self.terms.get(&voter.id).is_some_and(|t| *t > time.term));
-        let leads = status.role == NodeRole::Leader && status.term == time.term;
-        leads && later.len() < others.len()
+    fn may_commit(&self, status: &Status, time: LeaderTime) -> bool {
+        let is_later = |id: &u64| self.terms.get(id).is_some_and(|term| *term > time.term);
+        let voters = || status.members.voter_ids();
+        status.leads
+            && status.term == time.term
+            && 2 * voters().filter(is_later).count() < voters().count()
     }
 
     /// Checks X5 for a leader's current time.
     fn check_present(
         &self,
-        status: &ClusterStatus,
+        status: &Status,
         time: LeaderTime,
         elapsed: Duration,
     ) -> Result<(), String> {
@@ -369,6 +368,9 @@ impl Checker {
         let counters = state.counters();
         let (built, installed) =
             (counters.snapshots_built.get(), counters.snapshots_installed.get());
+        if (built, installed) == (last.built, last.installed) {
+            return;
+        }
         self.seen.count("snapshots built", built - last.built);
         self.seen.count("snapshots installed", installed - last.installed);
         (last.built, last.installed) = (built, installed);

@@ -7,12 +7,15 @@ use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use futures_util::FutureExt as _;
+use openraft::async_runtime::WatchReceiver as _;
 use parking_lot::Mutex;
 use rand::rngs::StdRng;
 use rand::{RngExt as _, SeedableRng as _};
 use tenure_network::{Admission, Config, Node, Setup};
 use tenure_state_machine::{ClusterVersion, Incarnation, Versions};
-use tenure_storage::{Disk, LogStore, Member, SimulatedDisk, StateStore, open_as};
+use tenure_storage::{
+    Disk, LogStore, Member, SimulatedDisk, StateStore, StoredMembership, open_as,
+};
 use tokio::sync::Notify;
 use tokio::time::sleep;
 
@@ -68,6 +71,24 @@ pub(crate) struct Running {
     pub(crate) leader_time: Option<LeaderTime>,
     /// The node's bound of every leader's present.
     pub(crate) bound: Option<Bound>,
+}
+
+/// What Raft says of a node. The checks read it after each step, where [`Node::status`] is too slow.
+pub(crate) struct Status {
+    pub(crate) id: u64,
+    pub(crate) term: u64,
+    pub(crate) leads: bool,
+    pub(crate) members: Arc<StoredMembership>,
+}
+
+impl Running {
+    /// None until the node has started.
+    pub(crate) fn status(&self) -> Option<Status> {
+        let metrics = self.node.upgrade()?.raft().metrics();
+        let now = metrics.borrow_watched();
+        let members = Arc::clone(&now.membership_config);
+        Some(Status { id: now.id, term: now.current_term, leads: now.state.is_leader(), members })
+    }
 }
 
 /// A node's bound at one moment.
