@@ -341,3 +341,29 @@ async fn a_client_leaves_a_node_of_its_region_that_takes_all_the_time_of_a_call(
     })
     .await;
 }
+
+/// The leader loses its disk, and begins a cluster of its own at the same address.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_follower_takes_no_tick_and_no_answer_from_another_incarnation() {
+    let mut cluster = Cluster::start_with(options()).await;
+    let (leader, followers) = (cluster.leader().await, cluster.followers().await);
+    let (follower, by_leader) = (followers[0], cluster.caller(leader).await);
+    // The follower has applied more entries than the new cluster will have.
+    for key in 0..10 {
+        let key = key.to_string();
+        let token = token_of(&by_leader.acquire(acquire(&key), 0).await.unwrap());
+        by_leader.command(complete(&key, token)).await.unwrap();
+    }
+    cluster.settled().await;
+    cluster.crash(followers[1]).await;
+    cluster.isolate(follower);
+    cluster.crash(leader).await;
+    cluster.wipe(leader);
+    cluster.restart_with_bootstrap(leader, &[leader]).await.unwrap();
+    cluster.leader_among(&[leader]).await;
+    cluster.links.heal();
+
+    let again = cluster.caller(follower).await.acquire(acquire("0"), 0).await;
+    assert!(matches!(again, Err(NoAnswer::Refused(_))), "{again:?}");
+    assert_eq!(cluster.node(follower).latest_ms(), None);
+}

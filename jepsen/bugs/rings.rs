@@ -39,11 +39,16 @@ const TIME: Ring = Ring::Fixed(
     NETWORK_UNITS,
     "leader::cluster_time::walk::no_lease_ends_early_in_the_known_bad_histories",
 );
+const FOREIGN_LEADER: Ring = Ring::Fixed(
+    TESTS,
+    CLUSTERS,
+    "regions::a_follower_takes_no_tick_and_no_answer_from_another_incarnation",
+);
 /// The seeds are fixed, so each try is the same.
 const SIMULATION: Ring = Ring::Fixed("tenure-simulation", "simulation", "some_seeds_are_right");
 
 /// All seeded bugs.
-pub(crate) const BUGS: [Bug; 43] = [
+pub(crate) const BUGS: [Bug; 47] = [
     Bug {
         number: 1,
         name: "get-without-read-index",
@@ -375,6 +380,10 @@ pub(crate) const BUGS: [Bug; 43] = [
     Bug { number: 41, name: "clocks-trusted", rings: &[TIME, SIMULATION] },
     Bug { number: 42, name: "bound-without-margin", rings: &[TIME, SIMULATION] },
     Bug { number: 43, name: "other-terms-time", rings: &[TIME] },
+    Bug { number: 44, name: "snapshot-not-heard", rings: &[TIME] },
+    Bug { number: 45, name: "birth-time-kept", rings: &[TIME] },
+    Bug { number: 46, name: "foreign-tick-taken", rings: &[FOREIGN_LEADER] },
+    Bug { number: 47, name: "foreign-leader-asked", rings: &[FOREIGN_LEADER] },
 ];
 
 impl Ring {

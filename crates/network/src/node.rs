@@ -198,7 +198,7 @@ impl Node {
             }),
             bound: Arc::clone(&bound),
             members: members.clone(),
-            forwarder: Forwarder::new(identity.cluster_id.clone(), net, DIAL),
+            forwarder: Forwarder::new(Arc::clone(&own), net, DIAL),
             roles,
             monitor: Monitor {
                 metrics: Arc::clone(&metrics),
@@ -457,6 +457,12 @@ impl Node {
     #[must_use]
     pub fn latest_ms(&self) -> Option<u64> {
         self.shared.router.bound.latest_ms()
+    }
+
+    /// For tests: the node's Raft.
+    #[must_use]
+    pub fn raft(&self) -> &Raft {
+        &self.raft
     }
 
     /// For tests and tools: the node's state.

@@ -99,6 +99,14 @@ pub enum SeededBug {
     BoundWithoutMargin,
     /// 43: a leader sends the time of an earlier term in which it led.
     OtherTermsTime,
+    /// 44: a follower ignores the leader's time that comes with a snapshot.
+    SnapshotNotHeard,
+    /// 45: a new leader uses its wall clock from the bootstrap, although entries have stamps.
+    BirthTimeKept,
+    /// 46: a follower takes its bound from a tick of another incarnation.
+    ForeignTickTaken,
+    /// 47: a follower forwards requests to a leader of another incarnation.
+    ForeignLeaderAsked,
 }
 
 /// Whether this build can have seeded bugs.
@@ -142,7 +150,7 @@ mod planting {
     use super::{SeededBug, UnknownBug};
 
     /// All bugs in order, with their names in the environment.
-    const NAMES: [(SeededBug, &str); 43] = [
+    const NAMES: [(SeededBug, &str); 47] = [
         (SeededBug::GetWithoutReadIndex, "get-without-read-index"),
         (SeededBug::ReadOnClockLease, "read-on-clock-lease"),
         (SeededBug::ApplyReadsClock, "apply-reads-clock"),
@@ -186,6 +194,10 @@ mod planting {
         (SeededBug::ClocksTrusted, "clocks-trusted"),
         (SeededBug::BoundWithoutMargin, "bound-without-margin"),
         (SeededBug::OtherTermsTime, "other-terms-time"),
+        (SeededBug::SnapshotNotHeard, "snapshot-not-heard"),
+        (SeededBug::BirthTimeKept, "birth-time-kept"),
+        (SeededBug::ForeignTickTaken, "foreign-tick-taken"),
+        (SeededBug::ForeignLeaderAsked, "foreign-leader-asked"),
     ];
 
     type Planted = Result<Option<(SeededBug, &'static str)>, UnknownBug>;

@@ -74,9 +74,8 @@ impl Reading {
     /// T5: whether the reading may still be used on a node that has applied this much.
     fn is_valid_at(&self, applied: Applied) -> bool {
         match self.term {
-            _ if seeded(SeededBug::OldTimeKept) => true,
-            BOOTSTRAP => applied.clock_ms == 0,
-            term => term >= applied.earlier_term,
+            BOOTSTRAP => applied.clock_ms == 0 || seeded(SeededBug::BirthTimeKept),
+            term => term >= applied.earlier_term || seeded(SeededBug::OldTimeKept),
         }
     }
 }

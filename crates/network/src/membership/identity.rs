@@ -9,11 +9,11 @@
 //!   for example by an old DNS name or a wrong proxy rule. The votes and acknowledgements of that
 //!   node would then count twice. Both sides check this, because a greeting also contains facts
 //!   about the node that was called.
-//! - **D2** Nodes of different incarnations exchange no Raft messages. A node that has not applied
-//!   an incarnation yet accepts messages from any node whose log may be the same as its own. A node
-//!   that has applied one accepts messages only from nodes that have the same one in their logs. So
-//!   a disk of another cluster cannot win a vote. A new node, or one that is behind, can follow but
-//!   cannot lead the nodes that know more.
+//! - **D2** Nodes of different incarnations exchange no Raft messages, and forward no requests to
+//!   each other. A node that has not applied an incarnation yet accepts messages from any node
+//!   whose log may be the same as its own. A node that has applied one accepts messages only from
+//!   nodes that have the same one in their logs. So a disk of another cluster cannot win a vote. A
+//!   new node, or one that is behind, can follow but cannot lead the nodes that know more.
 //! - **D3** A leader answers no requests before the incarnation is committed. So everything that
 //!   was acknowledged is on a majority that knows the incarnation. A node refuses its leader only
 //!   because of a committed incarnation. One that is not committed may still be overwritten by the
@@ -258,6 +258,7 @@ impl Identity {
             } => {
                 check_called(called, node_id)?;
                 self.builds.lock().insert(node_id, build.clone());
+                let founding = founding.filter(|_| !seeded(SeededBug::ForeignTickTaken));
                 self.check_not_replaced(node_id, founding)?;
                 self.check_incarnation(node_id, founding).inspect_err(|_| {
                     let foreign = founding.map(|theirs| (called, theirs.incarnation));

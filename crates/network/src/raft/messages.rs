@@ -7,6 +7,7 @@
 //! decoders can be fuzzed.
 
 use serde::{Deserialize, Serialize};
+use tenure_state_machine::seeded::{SeededBug, seeded};
 use tenure_storage::Chunk;
 use tenure_storage::encoded::{self, Entry, LogId, SnapshotMeta};
 
@@ -214,7 +215,7 @@ impl PeerAnswer {
         match self {
             Self::Append(response) => !matches!(response, Appended::HigherVote(_)),
             Self::Streamed(result) => !matches!(result, Err(StreamRefusal::HigherVote(_))),
-            Self::Snapshot(vote) => vote.term == term,
+            Self::Snapshot(vote) => vote.term == term && !seeded(SeededBug::SnapshotNotHeard),
             Self::Vote(_)
             | Self::Transfer(_)
             | Self::SnapshotGoOn

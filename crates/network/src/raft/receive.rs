@@ -21,6 +21,7 @@ use futures_util::{FutureExt, StreamExt, stream};
 use openraft::alias::SnapshotOf;
 use parking_lot::Mutex;
 use tenure_state_machine::Reached;
+use tenure_state_machine::seeded::{SeededBug, seeded};
 use tenure_storage::{Raft, Receiver, SnapshotMeta, StateStore, TypeConfig, Vote};
 use tenure_transport::wire::{self, Frames};
 use tenure_transport::{ReadHalf, WriteHalf};
@@ -149,7 +150,9 @@ impl PeerService {
 
     /// V1 and D2: the error says why the message is not accepted.
     fn check_allowed(&self, message: &PeerMessage, allowed: &io::Result<()>) -> Result<(), String> {
-        if matches!(message, PeerMessage::HaveYouSeen { .. }) {
+        if matches!(message, PeerMessage::HaveYouSeen { .. })
+            || matches!(message, PeerMessage::Tick) && seeded(SeededBug::ForeignTickTaken)
+        {
             return Ok(());
         }
         if !self.identity.is_admitted() {

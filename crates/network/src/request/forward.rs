@@ -9,11 +9,12 @@ use parking_lot::Mutex;
 use tenure_api::NodeAddress;
 use tenure_api::frame::{Ask, Reply};
 use tenure_api::greeting::{Hello, Role};
+use tenure_state_machine::seeded::{SeededBug, seeded};
 use tenure_transport::{Connection, DialTimeouts, Dialler, Sender};
 use tokio::time::{Instant, timeout_at};
 
 use crate::leader::authorize::Authority;
-use crate::membership::identity;
+use crate::membership::identity::{self, Identity};
 use crate::request::origin::Origin;
 use crate::request::undecided::Undecided;
 
@@ -23,7 +24,7 @@ const CONNECTIONS: usize = 32;
 /// The connections to the leader. All forwarded requests share them.
 #[derive(Debug)]
 pub(crate) struct Forwarder {
-    cluster_id: String,
+    identity: Arc<Identity>,
     timeouts: DialTimeouts,
     net: Arc<dyn Dialler>,
     connections: Mutex<Vec<Arc<Connection>>>,
@@ -35,9 +36,9 @@ pub(crate) struct Forwarder {
 type Dial = tokio::sync::Mutex<Option<Instant>>;
 
 impl Forwarder {
-    pub(crate) fn new(cluster_id: String, net: Arc<dyn Dialler>, timeout: Duration) -> Self {
+    pub(crate) fn new(identity: Arc<Identity>, net: Arc<dyn Dialler>, timeout: Duration) -> Self {
         Self {
-            cluster_id,
+            identity,
             timeouts: DialTimeouts { connect: timeout, hello: timeout },
             net,
             connections: Mutex::default(),
@@ -79,6 +80,20 @@ impl Forwarder {
         roomy.or(last).cloned()
     }
 
+    /// D1 and D2. A cluster that was begun anew at the leader's address has none of the records, and
+    /// would grant them again.
+    fn check(&self, leader: &NodeAddress, connection: &Connection) -> io::Result<()> {
+        identity::check_called(leader.id, connection.node_id())?;
+        let mine = self.identity.state.founding().map(|founding| founding.incarnation);
+        if mine.is_none()
+            || mine == connection.incarnation()
+            || seeded(SeededBug::ForeignLeaderAsked)
+        {
+            return Ok(());
+        }
+        Err(io::Error::other(format!("node {} is not of this node's incarnation", leader.id)))
+    }
+
     async fn connection(&self, leader: &NodeAddress) -> Option<Arc<Connection>> {
         if let Some(open) = self.current(leader) {
             return Some(open);
@@ -95,11 +110,11 @@ impl Forwarder {
         if failed.is_some_and(|failed| failed >= asked) {
             return None;
         }
-        let hello = Hello::new(Some(self.cluster_id.clone()), Role::Client);
+        let hello = Hello::new(Some(self.identity.cluster_id.clone()), Role::Client);
         let dialled = Connection::dial(&*self.net, &leader.rpc, hello, self.timeouts).await;
-        let dialled = dialled.map_err(io::Error::other).and_then(|connection| {
-            identity::check_called(leader.id, connection.node_id()).map(|()| connection)
-        });
+        let dialled = dialled
+            .map_err(io::Error::other)
+            .and_then(|connection| self.check(leader, &connection).map(|()| connection));
         match dialled {
             Ok(connection) => {
                 let connection = Arc::new(connection);

@@ -10,11 +10,12 @@ use std::time::Duration;
 
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
-use tenure_storage::Applied;
+use tenure_storage::{Applied, Vote};
 
 use super::LeaderTime;
 use crate::clock::ManualClock;
 use crate::local::bound::{Bound, MARGIN_MS};
+use crate::raft::messages::PeerAnswer;
 
 const NODES: usize = 3;
 const HOUR: u64 = 3_600_000;
@@ -142,6 +143,7 @@ struct Append {
     entries: Vec<Entry>,
     committed: usize,
     reading: Option<u64>,
+    is_snapshot: bool,
 }
 
 struct Node {
@@ -251,7 +253,10 @@ impl Node {
         }
         let known = append.before + append.entries.len();
         self.committed = self.committed.max(append.committed.min(known));
-        self.time.observe(append.term, append.reading, self.time.monotonic());
+        let installed = PeerAnswer::Snapshot(Vote::new_committed(append.term, 0).into());
+        if !append.is_snapshot || installed.accepts(append.term) {
+            self.time.observe(append.term, append.reading, self.time.monotonic());
+        }
         self.apply();
         true
     }
@@ -364,6 +369,7 @@ impl World {
             entries: node.log[before..].to_vec(),
             committed: node.committed,
             reading: node.time.reading(node.term),
+            is_snapshot: false,
         })
     }
 
@@ -400,6 +406,7 @@ impl World {
         let entries = &self.nodes[from].log[..append.committed];
         if self.nodes[to].committed < entries.len() {
             (append.before, append.entries) = (0, entries.to_vec());
+            append.is_snapshot = true;
             self.arrive(&append);
         }
     }
