@@ -669,6 +669,29 @@ async fn a_promotion_whose_caller_hangs_up_is_whole() {
     .await;
 }
 
+#[tokio::test(flavor = "multi_thread")]
+async fn a_voter_that_is_half_removed_does_not_count_for_the_next_removal() {
+    let mut cluster = Cluster::start(4).await;
+    let leader = cluster.leader().await;
+    let [dead, first, second] = cluster.followers().await[..] else { panic!("four nodes") };
+    cluster.crash(dead).await;
+    holds_for(ms(1600), "three of four go on, and take the fourth for gone", async || {
+        cluster.node(leader).status().role == NodeRole::Leader
+    })
+    .await;
+    let node = cluster.node(leader);
+    let before = *node.state().membership().log_id();
+    // Only the first of the two entries is proposed, as when a caller hangs up.
+    let removal = openraft::ChangeMembers::RemoveVoters([first].into());
+    assert!(node.raft().change_membership(removal, false).now_or_never().is_none());
+    eventually("the first entry is applied", async || {
+        (*node.state().membership().log_id() != before).then_some(())
+    })
+    .await;
+    refused_for_now(&cluster, Change::Remove { id: second }, "only 1 of the 2 voters").await;
+    write(&cluster, leader, 10).await;
+}
+
 async fn refused_for_now(cluster: &Cluster, change: Change, why: &str) {
     let leader = cluster.leader().await;
     let refused = cluster.caller(leader).await.change(change.clone()).await;

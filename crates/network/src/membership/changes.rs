@@ -259,10 +259,14 @@ impl Members {
             return Ok(());
         }
         self.check_member(id)?;
-        let mut voters: BTreeSet<u64> = self.raft.voter_ids().collect();
-        if !voters.remove(&id) {
+        let members = self.raft.metrics().borrow_watched().membership_config.clone();
+        if !members.voter_ids().any(|voter| voter == id) {
             return self.apply(ChangeMembers::RemoveNodes(BTreeSet::from([id])), deadline).await;
         }
+        // An earlier change may be half done. This one begins with its new voters.
+        let mut voters =
+            members.membership().get_joint_config().last().cloned().unwrap_or_default();
+        voters.remove(&id);
         if voters.is_empty() {
             return Err(invalid("id", "is the last voter"));
         }
