@@ -11,7 +11,7 @@ use tenure_network::{Newcomer, Security, StartError};
 use tenure_state_machine::limits::TOKEN_MAX;
 use tenure_storage::Member;
 use tenure_tests::{
-    Cluster, NoAnswer, Options, acquire, eventually, holds_for, release, token_of, within,
+    Cluster, End, NoAnswer, Options, acquire, eventually, holds_for, release, token_of, within,
 };
 use tenure_transport::Tcp;
 
@@ -138,6 +138,38 @@ async fn a_member_is_not_said_to_be_where_it_does_not_answer() {
     }
     let known = cluster.node(followers[1]).status().members;
     assert!(known.iter().all(|member| member.rpc == cluster.address(member.id).rpc));
+}
+
+/// A change of the HTTP address only. The leader checks it at the same RPC address.
+fn other_http(cluster: &Cluster, id: u64) -> Change {
+    Change::Add(NodeAddress { http: "127.0.0.1:1".to_owned(), ..cluster.address(id) })
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_member_is_not_said_to_be_where_another_incarnation_answers() {
+    let mut cluster = Cluster::start(3).await;
+    let (caller, id) = (cluster.leader_caller().await, cluster.followers().await[0]);
+    cluster.crash(id).await;
+    cluster.wipe(id);
+    cluster.isolate(id);
+    cluster.restart_with_bootstrap(id, &[id]).await.unwrap();
+    eventually("it has an incarnation", async || cluster.node(id).state().founding()).await;
+    let refused = format!("{:?}", caller.change(other_http(&cluster, id)).await);
+    assert!(refused.contains("has no data of this cluster"), "{refused}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_member_that_is_removed_while_its_address_is_checked_stays_removed() {
+    let cluster = Cluster::start(3).await;
+    let (leader, id) = (cluster.leader().await, cluster.followers().await[0]);
+    let caller = cluster.caller(leader).await;
+    cluster.links.delay(End::Client, End::Node(id), Duration::from_millis(300));
+    let removed = async {
+        write(&cluster).await;
+        cluster.change(Change::Remove { id }).await;
+    };
+    drop(tokio::join!(caller.change(other_http(&cluster, id)), removed));
+    assert_eq!(cluster.node(leader).status().members.len(), 2);
 }
 
 /// A node with an empty disk that would be node `like` of the harness.

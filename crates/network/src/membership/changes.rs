@@ -147,6 +147,8 @@ impl Members {
         let is_own = node.id == self.node_id() && member(node) == self.dialler.identity.address;
         if !is_own {
             self.check_answers_at(node).await?;
+            // It may have been removed meanwhile, and Raft would add it again.
+            self.check_member(node.id)?;
         }
         let moved = ChangeMembers::SetNodes(BTreeMap::from([(node.id, member(node))]));
         outcome(timeout_at(deadline, self.raft.change_membership(moved, false)).await)
@@ -156,11 +158,12 @@ impl Members {
         let NodeAddress { id, rpc, .. } = node;
         let PeerDialler { identity, net, timeout, .. } = &self.dialler;
         let cluster_id = Some(identity.cluster_id.clone());
+        let mine = self.state.founding().map(|founding| founding.incarnation);
         let found = match enter::connect(&**net, rpc, cluster_id, *timeout).await {
             Ok(connection) if connection.node_id() != *id => {
                 format!("node {} answers at {rpc}", connection.node_id())
             }
-            Ok(connection) if connection.incarnation().is_some() => return Ok(()),
+            Ok(connection) if mine.is_some() && connection.incarnation() == mine => return Ok(()),
             Ok(_) => format!("the node at {rpc} has no data of this cluster"),
             Err(error) => format!("it does not answer at {rpc}: {error}"),
         };
