@@ -19,6 +19,9 @@
 //! # Caveats
 //!
 //! An open connection to the old address stays in use until it breaks or no answer arrives in time.
+//!
+//! A node compares its addresses with its own log, when it starts. If it moves back before its log has
+//! the first move, it does not tell the second one. Restart it, or use `tenure cluster address`.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -73,6 +76,11 @@ impl Addresses {
     /// Takes the RPC address that a node has told in its greeting. Only a member's counts.
     pub(crate) fn hear(&self, id: u64, rpc: Option<&str>) {
         let Some(rpc) = rpc.filter(|_| self.newest.read().contains_key(&id)) else { return };
+        // A follower may never dial its leader, but it forwards requests there.
+        let is_given = self.given.get(&id).is_some_and(|given| given.member.rpc == rpc);
+        if !is_given && self.rpc(id).is_some_and(|in_log| in_log == rpc) {
+            self.is_where_the_log_says(id);
+        }
         if self.heard.read().get(&id).is_none_or(|known| known != rpc) {
             self.heard.write().insert(id, rpc.to_owned());
         }
@@ -144,6 +152,16 @@ mod tests {
         assert_eq!(addresses.of(2, &member("old")).rpc, "given:2");
         addresses.is_where_the_log_says(2);
         assert_eq!(addresses.of(2, &member("old")).rpc, "old:2");
+    }
+
+    #[test]
+    fn a_given_address_does_not_count_once_the_member_greets_with_that_in_the_log() {
+        let addresses = Addresses::new(BTreeMap::from([(2, member("given"))]));
+        addresses.learn(&membership("old"));
+        for greeted in ["given:2", "old:2"] {
+            addresses.hear(2, Some(greeted));
+            assert_eq!(addresses.of(2, &member("old")).rpc, greeted);
+        }
     }
 
     #[test]
