@@ -45,8 +45,8 @@ pub async fn snapshots(nodes: &[HttpNode], taken: &AtomicU64) -> anyhow::Result<
 pub async fn purges(client: &Client) -> anyhow::Result<()> {
     loop {
         sleep(LOOK_EVERY).await;
-        let (purgation, _) = client.purge(Purge { limit: 1, not_after_ms: None }).await?;
-        if let PurgeOutcome::Purged { more: false, .. } = purgation {
+        let (outcome, _) = client.purge(Purge { limit: 1, not_after_ms: None }).await?;
+        if let PurgeOutcome::Purged { more: false, .. } = outcome {
             return Ok(());
         }
     }

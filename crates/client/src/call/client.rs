@@ -22,7 +22,7 @@ use crate::call::trace;
 use crate::events::Events;
 use crate::lease::boottime::{BootTime, RealBootTime};
 use crate::lease::heartbeat::Keeper;
-use crate::once::flight::Flights;
+use crate::once::flight::Queues;
 use tenure_transport::{Dialler, Tcp};
 
 /// Longest wait of one send, which is the limit of a node. A longer wait takes several sends.
@@ -51,7 +51,7 @@ pub(crate) struct Shared {
     pub(crate) clock: Arc<dyn BootTime>,
     pub(crate) time: Arc<ClusterTime>,
     pub(crate) keeper: Arc<Keeper>,
-    pub(crate) flights: Arc<Flights>,
+    pub(crate) queues: Arc<Queues>,
     pub(crate) events: Events,
 }
 
@@ -116,8 +116,8 @@ impl Client {
             send_timeout,
             retry,
         );
-        let flights = Arc::default();
-        let shared = Shared { send_timeout, retry, holder, clock, time, keeper, flights, events };
+        let queues = Arc::default();
+        let shared = Shared { send_timeout, retry, holder, clock, time, keeper, queues, events };
         let near = region.map(|region| Near::new(region, Arc::clone(&route)));
         Ok(Self { shared: Arc::new(shared), route, near, timeout, trace: None })
     }

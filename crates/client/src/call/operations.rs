@@ -317,7 +317,7 @@ impl Client {
     pub async fn purge(&self, purge: Purge) -> Result<(PurgeOutcome, At), CallError> {
         let command = Command::Purge(purge);
         let Decided { answer, at } = self.command(command, Duration::ZERO).await?;
-        let purgation = match answer {
+        let outcome = match answer {
             Answer::Purged { deleted, more } => PurgeOutcome::Purged { deleted, more },
             Answer::TooLate => PurgeOutcome::TooLate,
             Answer::Acquired { .. }
@@ -339,7 +339,7 @@ impl Client {
             | Answer::QuotaExceeded(_)
             | Answer::Quota(_) => return Err(CallError::foreign()),
         };
-        Ok((purgation, at))
+        Ok((outcome, at))
     }
 
     /// Deletes a record, so that its action may run again. After an unknown outcome it is not sent

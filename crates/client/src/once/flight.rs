@@ -17,38 +17,38 @@ struct Key {
 }
 
 /// A result that this client has recorded, or has got from the cluster.
-pub(crate) type Landed = Option<Arc<Payload>>;
+pub(crate) type SharedResult = Option<Arc<Payload>>;
 
 /// Locked by the call whose turn it is. Set by the first call that has a result.
-type Flight = Arc<TurnMutex<Option<Landed>>>;
+type Queue = Arc<TurnMutex<Option<SharedResult>>>;
 
-/// The flights of a client. A flight is a group of concurrent calls for one record.
+/// The queues of a client. A queue holds the concurrent calls for one record.
 #[derive(Debug, Default)]
-pub(crate) struct Flights(Mutex<HashMap<Key, Seated>>);
+pub(crate) struct Queues(Mutex<HashMap<Key, OpenQueue>>);
 
-/// A flight that calls may still join.
+/// A queue that calls may still join.
 #[derive(Debug, Default)]
-struct Seated {
-    flight: Flight,
-    /// How many calls are in this flight.
-    seats: usize,
+struct OpenQueue {
+    queue: Queue,
+    /// How many calls are in this queue.
+    calls: usize,
 }
 
-impl Flights {
-    fn lock(&self) -> MutexGuard<'_, HashMap<Key, Seated>> {
+impl Queues {
+    fn lock(&self) -> MutexGuard<'_, HashMap<Key, OpenQueue>> {
         self.0.lock()
     }
 
-    /// Adds a call to the flight for a record.
-    pub(crate) fn join(self: &Arc<Self>, name: &Name, fingerprint: Option<&Fingerprint>) -> Seat {
+    /// Adds a call to the queue for a record.
+    pub(crate) fn join(self: &Arc<Self>, name: &Name, fingerprint: Option<&Fingerprint>) -> Waiter {
         let fingerprint = fingerprint.map(|print| print.as_str().to_owned());
         let key = Key { name: name.clone(), fingerprint };
-        let mut flights = self.lock();
-        let seated = flights.entry(key.clone()).or_default();
-        seated.seats += 1;
-        let flight = Arc::clone(&seated.flight);
-        drop(flights);
-        Seat { flights: Arc::clone(self), key, flight }
+        let mut queues = self.lock();
+        let open = queues.entry(key.clone()).or_default();
+        open.calls += 1;
+        let queue = Arc::clone(&open.queue);
+        drop(queues);
+        Waiter { queues: Arc::clone(self), key, queue }
     }
 
     #[cfg(test)]
@@ -57,59 +57,59 @@ impl Flights {
     }
 }
 
-/// The place of a call in its flight. The call leaves the flight when this is dropped.
+/// The place of a call in its queue. The call leaves the queue when this is dropped.
 #[derive(Debug)]
-pub(crate) struct Seat {
-    flights: Arc<Flights>,
+pub(crate) struct Waiter {
+    queues: Arc<Queues>,
     key: Key,
-    flight: Flight,
+    queue: Queue,
 }
 
 /// The turn of one call, while the others wait. When this is dropped, the next call has its turn.
 #[derive(Debug)]
 pub(crate) struct Turn {
-    landed: OwnedMutexGuard<Option<Landed>>,
-    seat: Seat,
+    result: OwnedMutexGuard<Option<SharedResult>>,
+    waiter: Waiter,
 }
 
-impl Seat {
+impl Waiter {
     /// Waits for the turn of this call. Turns are in the order of arrival.
     pub(crate) async fn turn(self) -> Turn {
-        let landed = Arc::clone(&self.flight).lock_owned().await;
-        Turn { landed, seat: self }
+        let result = Arc::clone(&self.queue).lock_owned().await;
+        Turn { result, waiter: self }
     }
 
-    /// The entry of this flight. `None` if the flight has ended. A later flight may have the same
+    /// The entry of this queue. `None` if the queue has ended. A later queue may have the same
     /// key.
-    fn entry<'a>(&self, flights: &'a mut HashMap<Key, Seated>) -> Option<&'a mut Seated> {
-        flights.get_mut(&self.key).filter(|seated| Arc::ptr_eq(&seated.flight, &self.flight))
+    fn entry<'a>(&self, queues: &'a mut HashMap<Key, OpenQueue>) -> Option<&'a mut OpenQueue> {
+        queues.get_mut(&self.key).filter(|open| Arc::ptr_eq(&open.queue, &self.queue))
     }
 }
 
 impl Turn {
-    /// The result of an earlier call of this flight.
-    pub(crate) fn landed(&self) -> Option<Landed> {
-        self.landed.clone()
+    /// The result of an earlier call of this queue.
+    pub(crate) fn result(&self) -> Option<SharedResult> {
+        self.result.clone()
     }
 
     /// Gives a result to all waiting calls. Later calls ask the cluster, because the record may
     /// have expired by then.
-    pub(crate) fn land(mut self, result: Landed) {
-        *self.landed = Some(result);
-        let mut flights = self.seat.flights.lock();
-        if self.seat.entry(&mut flights).is_some() {
-            flights.remove(&self.seat.key);
+    pub(crate) fn share(mut self, result: SharedResult) {
+        *self.result = Some(result);
+        let mut queues = self.waiter.queues.lock();
+        if self.waiter.entry(&mut queues).is_some() {
+            queues.remove(&self.waiter.key);
         }
     }
 }
 
-impl Drop for Seat {
+impl Drop for Waiter {
     fn drop(&mut self) {
-        let mut flights = self.flights.lock();
-        let Some(seated) = self.entry(&mut flights) else { return };
-        seated.seats -= 1;
-        if seated.seats == 0 {
-            flights.remove(&self.key);
+        let mut queues = self.queues.lock();
+        let Some(open) = self.entry(&mut queues) else { return };
+        open.calls -= 1;
+        if open.calls == 0 {
+            queues.remove(&self.key);
         }
     }
 }
@@ -125,41 +125,41 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn those_who_wait_share_what_lands_and_those_who_come_later_do_not() {
-        let flights = Arc::new(Flights::default());
-        let first = flights.join(&name(), None).turn().await;
-        assert!(first.landed().is_none());
-        let second = flights.join(&name(), None);
-        first.land(None);
-        let late = flights.join(&name(), None);
-        assert_eq!(second.turn().await.landed(), Some(None));
-        assert_eq!(late.turn().await.landed(), None);
-        assert_eq!(flights.len(), 0, "nobody is under way");
+    async fn those_who_wait_share_a_result_and_those_who_come_later_do_not() {
+        let queues = Arc::new(Queues::default());
+        let first = queues.join(&name(), None).turn().await;
+        assert!(first.result().is_none());
+        let second = queues.join(&name(), None);
+        first.share(None);
+        let late = queues.join(&name(), None);
+        assert_eq!(second.turn().await.result(), Some(None));
+        assert_eq!(late.turn().await.result(), None);
+        assert_eq!(queues.len(), 0, "nobody is under way");
     }
 
     #[tokio::test]
     async fn a_turn_that_brings_nothing_is_passed_on() {
-        let flights = Arc::new(Flights::default());
-        let first = flights.join(&name(), None).turn().await;
-        let (given_up, second) = (flights.join(&name(), None), flights.join(&name(), None));
+        let queues = Arc::new(Queues::default());
+        let first = queues.join(&name(), None).turn().await;
+        let (given_up, second) = (queues.join(&name(), None), queues.join(&name(), None));
         drop(given_up);
         drop(first);
-        assert_eq!(flights.len(), 1);
-        assert!(second.turn().await.landed().is_none());
-        assert_eq!(flights.len(), 0);
+        assert_eq!(queues.len(), 1);
+        assert!(second.turn().await.result().is_none());
+        assert_eq!(queues.len(), 0);
     }
 
     #[test]
     fn calls_that_end_at_the_same_moment_leave_nothing_behind() {
-        let (flights, both) = (Arc::new(Flights::default()), Barrier::new(2));
+        let (queues, both) = (Arc::new(Queues::default()), Barrier::new(2));
         let calls = || {
             let mut left = 0;
             for _ in 0..20_000 {
-                let seat = flights.join(&name(), None);
+                let waiter = queues.join(&name(), None);
                 both.wait();
-                drop(seat);
+                drop(waiter);
                 both.wait();
-                left += flights.len();
+                left += queues.len();
                 both.wait();
             }
             left
@@ -172,11 +172,11 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn other_fingerprints_are_other_flights() {
-        let flights = Arc::new(Flights::default());
+    async fn other_fingerprints_are_other_queues() {
+        let queues = Arc::new(Queues::default());
         let print = Fingerprint::new("0123456789abcdef").unwrap();
-        let _first = flights.join(&name(), None).turn().await;
-        let _other = flights.join(&name(), Some(&print)).turn().await;
-        assert_eq!(flights.len(), 2);
+        let _first = queues.join(&name(), None).turn().await;
+        let _other = queues.join(&name(), Some(&print)).turn().await;
+        assert_eq!(queues.len(), 2);
     }
 }

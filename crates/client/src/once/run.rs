@@ -17,7 +17,7 @@ use crate::lease::guard::Lease;
 use crate::lease::handle::{Ended, LeaseHandle};
 use crate::once::codec::Codec;
 use crate::once::error::OnceError;
-use crate::once::flight::{Landed, Turn};
+use crate::once::flight::{SharedResult, Turn};
 use crate::once::form::{Bytes, Form, Unwritten, Whole, marked};
 use crate::once::policy::{ErrorPolicy, OnError};
 use crate::once::request::{LeaseError, LeaseRequest, Leased};
@@ -256,10 +256,10 @@ impl<P> Once<P> {
         P: ErrorPolicy<E>,
     {
         let turn = self.turn().await?;
-        if let Some(landed) = turn.as_ref().and_then(Turn::landed) {
+        if let Some(result) = turn.as_ref().and_then(Turn::result) {
             let name = self.request.name.clone()?;
             self.request.client.shared.events.tell(&name, Event::Replayed);
-            return Ok(Begun::Replayed(landed));
+            return Ok(Begun::Replayed(result));
         }
         let Self { request, record_within, policy, .. } = self;
         match request.acquire_unmeasured().await? {
@@ -271,7 +271,7 @@ impl<P> Once<P> {
             }
             Leased::Replay(replay) => {
                 if let Some(turn) = turn {
-                    turn.land(replay.payload.clone());
+                    turn.share(replay.payload.clone());
                 }
                 Ok(Begun::Replayed(replay.payload))
             }
@@ -283,10 +283,10 @@ impl<P> Once<P> {
     async fn turn(&mut self) -> Result<Option<Turn>, Invalid> {
         let name = self.request.name.clone()?;
         self.request.terms()?;
-        let flights = Arc::clone(&self.request.client.shared.flights);
-        let seat = flights.join(&name, self.request.fingerprint.as_ref());
+        let queues = Arc::clone(&self.request.client.shared.queues);
+        let waiter = queues.join(&name, self.request.fingerprint.as_ref());
         let began = Instant::now();
-        let turn = timeout(self.request.wait, seat.turn()).await.ok();
+        let turn = timeout(self.request.wait, waiter.turn()).await.ok();
         if turn.is_none() {
             // The earlier call may have the same attempt. Then the cluster would give its lease to
             // this call, too.
@@ -300,7 +300,7 @@ impl<P> Once<P> {
 /// A call that has acquired its record, or got the result.
 pub(crate) enum Begun<P> {
     Running(Running<P>),
-    Replayed(Landed),
+    Replayed(SharedResult),
 }
 
 /// A call that holds its record, while its action runs.
@@ -365,7 +365,7 @@ impl<P> Running<P> {
             return Err(OnceError::NotRecorded { value, lease, source });
         }
         if let Some(turn) = turn {
-            turn.land(payload);
+            turn.share(payload);
         }
         match unwritten {
             Some(source) => Err(OnceError::Unwritten { value, source }),
@@ -377,7 +377,7 @@ impl<P> Running<P> {
 /// The result of an earlier run.
 pub(crate) fn replayed<T, E>(
     form: &impl Form<T>,
-    payload: Landed,
+    payload: SharedResult,
 ) -> Result<Done<T>, OnceError<T, E>> {
     match form.read(payload.as_deref()) {
         Ok(value) => Ok(Done::Replayed(value)),
