@@ -161,7 +161,9 @@ pub enum PurgeOutcome {
 /// Makes an attempt: a random UUID. Use one for each logical call, with all its retries (C1).
 #[must_use]
 pub fn new_attempt() -> Attempt {
-    let uuid = uuid::Builder::from_random_bytes(rand::random()).into_uuid();
+    // This asks the kernel. A fork copies the generator of `rand`, and two processes with the same
+    // attempt would both hold the lease.
+    let uuid = uuid::Uuid::new_v4();
     let attempt = Attempt::new(uuid.hyphenated().to_string());
     let Ok(attempt) = attempt else { unreachable!("a UUID is shorter than an attempt may be") };
     attempt
