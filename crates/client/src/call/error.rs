@@ -8,6 +8,8 @@ use tenure_api::frame::Decided;
 use tenure_transport::{ConnectionError, DialError};
 
 /// Why a call has no answer. Refusals by a record's rules are answers, not errors.
+///
+/// This enum is closed: a command was refused, was never proposed, or may have committed.
 #[derive(Debug, Clone, thiserror::Error)]
 pub enum CallError {
     /// A node refused the request before the log, and a retry would not help. No record changed.

@@ -23,6 +23,8 @@ pub struct LeaseHandle {
 }
 
 /// How an action under a lease has ended.
+///
+/// This enum is closed: a caller must handle each way.
 #[derive(Debug)]
 pub enum Ended<T> {
     /// The action returned this value.

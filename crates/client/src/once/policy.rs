@@ -2,6 +2,7 @@
 
 /// What happens to the record after its action has failed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
+#[non_exhaustive]
 pub enum OnError {
     /// The record is released, and the next caller runs the action at once. This is right if the
     /// action had no effect.

@@ -37,6 +37,8 @@ pub struct LeaseRequest {
 }
 
 /// The outcome of a request for a lease.
+///
+/// This enum is closed: every other outcome is a [`LeaseError`].
 #[derive(Debug)]
 pub enum Leased<L = Lease> {
     /// The caller holds the record. It must run the action and complete the record.

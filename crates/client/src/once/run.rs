@@ -34,6 +34,8 @@ pub struct Once<P = OnError> {
 }
 
 /// The result of an action, and whether this call ran it.
+///
+/// This enum is closed: either this call ran the action or another one did.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Done<T> {
     /// This call ran it, and its result is recorded.
