@@ -9,6 +9,9 @@ use tenure_state_machine::codec;
 #[non_exhaustive]
 pub enum Codec {
     /// JSON, with type `application/json`. Every language can read it.
+    ///
+    /// A replayed `f64` may differ from the original in its last digits. For exact floats, turn on
+    /// the feature `float_roundtrip` of `serde_json` in your own `Cargo.toml`.
     #[default]
     Json,
     /// bincode with fixed-width integers, with type `application/octet-stream`. It is smaller, but
