@@ -99,15 +99,38 @@ impl Args {
     }
 }
 
-/// Opens a backup.
+/// Shows how much of a backup was read.
+struct Counted {
+    input: Box<dyn Read + Send>,
+    bytes: u64,
+    progress: Progress,
+}
+
+impl Read for Counted {
+    fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
+        let (before, read) = (self.bytes / SHOWN_BYTES, self.input.read(buffer)?);
+        self.bytes += u64::try_from(read).unwrap_or(u64::MAX);
+        if read == 0 {
+            // Ends the line before the result is printed.
+            self.progress = Progress::default();
+        } else if self.bytes / SHOWN_BYTES > before {
+            self.progress.show(&format!("{} MiB read", self.bytes >> 20));
+        }
+        Ok(read)
+    }
+}
+
+/// Opens a backup. Reading it shows progress.
 pub(super) fn open(file: &Path) -> anyhow::Result<Reader<Box<dyn Read + Send>>> {
-    let name = || file.display().to_string();
-    let input: Box<dyn Read + Send> = if file.as_os_str() == STREAM {
-        Box::new(io::stdin())
-    } else {
-        Box::new(BufReader::new(File::open(file).with_context(name)?))
-    };
-    Reader::new(input).with_context(name)
+    let counted = Counted { input: input(file)?, bytes: 0, progress: Progress::default() };
+    Reader::new(Box::new(counted) as _).with_context(|| file.display().to_string())
+}
+
+fn input(file: &Path) -> anyhow::Result<Box<dyn Read + Send>> {
+    if file.as_os_str() == STREAM {
+        return Ok(Box::new(io::stdin()));
+    }
+    Ok(Box::new(BufReader::new(File::open(file).with_context(|| file.display().to_string())?)))
 }
 
 type Checked = (Reader<Box<dyn Read + Send>>, Summary);
@@ -149,7 +172,7 @@ fn state_name(state: &State) -> &'static str {
 }
 
 fn inspect(file: &Path, scope: Option<&str>, format: Format) -> anyhow::Result<()> {
-    let mut reader = open(file)?;
+    let mut reader = Reader::new(input(file)?).with_context(|| file.display().to_string())?;
     let wanted = |name: &Name| scope.is_none_or(|scope| name.scope() == scope);
     let now_ms = reader.counters().clock_ms;
     let mut out = io::BufWriter::new(io::stdout().lock());
