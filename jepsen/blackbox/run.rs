@@ -87,7 +87,8 @@ fn text(bytes: &[u8]) -> &str {
 
 /// Whether a process exists and is not a zombie.
 fn lives(pid: u32) -> bool {
-    let stat = std::fs::read_to_string(format!("/proc/{pid}/stat")).unwrap_or_default();
+    let stat = std::fs::read(format!("/proc/{pid}/stat")).unwrap_or_default();
+    let stat = String::from_utf8_lossy(&stat);
     stat.rsplit_once(") ").is_some_and(|(_, state)| !state.starts_with(['Z', 'X']))
 }
 
@@ -722,4 +723,15 @@ fn a_success_is_recorded_although_its_output_ends_after_the_timeout() {
     let bench = Bench::start();
     let output = bench.output("k", &["--timeout", "3s"], "(sleep 4; echo late) &");
     assert_eq!((code(&output), &output.stdout[..]), (0, &b"late\n"[..]));
+}
+
+#[test]
+fn a_command_whose_name_is_not_utf_8_dies_with_its_wrapper() {
+    let bench = Bench::start();
+    let script =
+        "printf '\\320' > /proc/$$/comm; echo $$ > pid; while [ -e pid ]; do sleep 0.05; done";
+    let run = Process::start(&mut bench.run("k", &[], script));
+    let pid = bench.number("pid");
+    run.signal(Signal::KILL);
+    until_dead(pid);
 }

@@ -206,7 +206,9 @@ fn children() -> Vec<Pid> {
     let processes = std::fs::read_dir("/proc").into_iter().flatten().flatten();
     let child = |entry: std::fs::DirEntry| {
         let pid: i32 = entry.file_name().to_str()?.parse().ok()?;
-        let stat = std::fs::read_to_string(entry.path().join("stat")).ok()?;
+        let stat = std::fs::read(entry.path().join("stat")).ok()?;
+        // The kernel cuts a name after 15 bytes, even inside a character.
+        let stat = String::from_utf8_lossy(&stat);
         // The process name in front may contain any characters: proc_pid_stat(5).
         let parent = stat.rsplit_once(')')?.1.split_ascii_whitespace().nth(1)?;
         (parent == this).then(|| Pid::from_raw(pid)).flatten()
