@@ -735,3 +735,12 @@ fn a_command_whose_name_is_not_utf_8_dies_with_its_wrapper() {
     run.signal(Signal::KILL);
     until_dead(pid);
 }
+
+#[test]
+fn a_timeout_ends_a_command_whose_errors_nobody_reads() {
+    let bench = Bench::start();
+    let flags = ["--timeout", "2s", "--lease", "120s", "--grace", "100ms"];
+    let mut run = bench.run("k", &flags, "echo $$ > pid; exec yes >&2");
+    let _run = Process::start(run.stderr(Stdio::piped()));
+    until_dead(bench.number("pid"));
+}

@@ -165,14 +165,15 @@ impl Job {
             Ok(Err(lost)) => {
                 // A part of the command has run, so the next holder must wait until the lease ends.
                 lease.expire_on_drop();
-                self.say_stopped(&lost);
                 child.stop(self.grace).await;
+                self.say_stopped(&lost);
                 return Ok(STOPPED);
             }
             Err(_) => {
+                let recording = child.cut_off(self.grace).await;
                 self.say_stopped(&"--timeout has passed");
                 self.never_release();
-                (Some(TIMED_OUT), child.cut_off(self.grace).await)
+                (Some(TIMED_OUT), recording)
             }
         };
         self.conclude(lease, code, recording, signals).await
@@ -270,6 +271,7 @@ impl Job {
         }
     }
 
+    /// This blocks while nobody reads standard error, so the command must be stopped first.
     fn say_stopped(&self, why: &dyn std::fmt::Display) {
         say(format_args!("tenure: stopping {}: {why}", launch::name(&self.program.command)));
     }
