@@ -744,3 +744,21 @@ fn a_timeout_ends_a_command_whose_errors_nobody_reads() {
     let _run = Process::start(run.stderr(Stdio::piped()));
     until_dead(bench.number("pid"));
 }
+
+#[test]
+fn a_success_is_recorded_although_its_output_is_read_after_the_lease() {
+    let bench = Bench::start();
+    // This is more than one pipe holds, and less than two.
+    let script = "head -c 100000 /dev/zero; echo $PPID > watcher";
+    let mut run = bench.run("k", &["--lease", "4s"], script);
+    let mut run = Process::start(run.stdout(Stdio::piped()).stderr(Stdio::piped()));
+    let watcher = bench.number("watcher");
+    run.signal(Signal::STOP);
+    until_dead(watcher);
+    run.signal(Signal::CONT);
+    // Its first message shows that it has noticed the loss.
+    run.0.stderr.as_mut().unwrap().read_exact(&mut [0]).unwrap();
+    std::io::copy(run.0.stdout.as_mut().unwrap(), &mut std::io::sink()).unwrap();
+    assert_eq!(run.ends_within(SOON).code(), Some(0));
+    assert_eq!(bench.output("k", &[], "true").stdout.len(), 100_000);
+}

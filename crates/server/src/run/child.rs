@@ -1,12 +1,13 @@
 //! The running command. Its output is passed on as it comes, and recorded.
 
 use std::ffi::OsString;
-use std::io::{self, Read};
+use std::io::{self, PipeReader, Read};
 use std::process::Child as Process;
 use std::sync::Arc;
 use std::time::Duration;
 
 use parking_lot::Mutex;
+use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use rustix::process::{Pid, Signal, getpid, kill_process, kill_process_group};
 use tokio::sync::watch;
 use tokio::time::{sleep, timeout};
@@ -37,6 +38,7 @@ pub(crate) struct Child {
     group: Pid,
     /// Whether [`Child::suspend`] has stopped the command.
     is_suspended: bool,
+    outputs: [Arc<PipeReader>; 2],
     kept: Arc<Mutex<Kept>>,
     /// How many parts of the command have ended.
     ended: watch::Receiver<usize>,
@@ -64,6 +66,8 @@ impl Child {
         let (ends, ended) = watch::channel(0);
         let group = Pid::from_child(&process);
         let watcher = Arc::new(watcher);
+        let (stdout, stderr) = (Arc::new(stdout), Arc::new(stderr));
+        let outputs = [Arc::clone(&stdout), Arc::clone(&stderr)];
 
         let (keep, awaited) = (Arc::clone(&kept), Arc::clone(&watcher));
         part(&ends, move || {
@@ -80,7 +84,7 @@ impl Child {
                 keep.lock().recording.push(Stream::Out, chunk);
                 true
             };
-            pass_on(stdout, io::stdout(), keep);
+            pass_on(&*stdout, io::stdout(), keep);
         });
         let keep = Arc::clone(&kept);
         part(&ends, move || {
@@ -93,10 +97,10 @@ impl Child {
                 kept.recording.push(Stream::Err, chunk);
                 true
             };
-            pass_on(stderr, io::stderr(), keep);
+            pass_on(&*stderr, io::stderr(), keep);
         });
         let command = program.command.clone();
-        Ok(Self { command, watcher, process, group, is_suspended: false, kept, ended })
+        Ok(Self { command, watcher, process, group, is_suspended: false, outputs, kept, ended })
     }
 
     /// Waits until the command has ended. May be called again.
@@ -107,6 +111,13 @@ impl Child {
     /// Whether the first process of the command has exited with 0.
     pub(crate) fn has_succeeded(&self) -> bool {
         self.kept.lock().code == Some(0)
+    }
+
+    /// Whether no process holds the outputs open. Their last bytes may still wait for a reader.
+    pub(crate) fn has_closed_outputs(&self) -> bool {
+        let mut pipes = self.outputs.each_ref().map(|pipe| PollFd::new(pipe, PollFlags::empty()));
+        poll(&mut pipes, Some(&Timespec::default())).is_ok()
+            && pipes.iter().all(|pipe| pipe.revents().contains(PollFlags::HUP))
     }
 
     /// Sends a signal to the whole process group.

@@ -197,6 +197,12 @@ impl Job {
                 // hold the record.
                 lost = lease.lost() => {
                     let ended = timeout(CATCH_UP.min(self.grace / 4), child.ended()).await;
+                    if ended.is_err() && child.has_succeeded() && child.has_closed_outputs() {
+                        // Only the reader is slow. Without a record, the command would run again.
+                        say(format_args!("tenure: waiting for the reader of the output: {lost}"));
+                        child.ended().await;
+                        return Ok(());
+                    }
                     return ended.map_err(|_| lost);
                 }
                 signal = signals.next() => {
