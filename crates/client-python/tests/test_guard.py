@@ -364,3 +364,12 @@ def test_the_end_of_a_block_releases_nothing_once_the_lease_ran_out() -> None:
     with node.client().lease("s", "k", lease=0.1) as held:
         assert held.lost.wait(5)
     assert node.count("/v1/release") == 0
+
+
+def test_a_lost_lease_is_not_released_after_a_late_heartbeat() -> None:
+    node = Node()
+    with node.client().lease("s", "k") as held:
+        held._term.deadline = 0
+        assert held.lost.is_set()
+        held._term.renew(clock.now())
+    assert node.count("/v1/release") == 0

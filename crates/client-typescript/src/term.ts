@@ -49,7 +49,9 @@ export class Term {
    * nothing to release.
    */
   releaseWithinMs(): number {
-    return this.concluded || this.kept ? 0 : Math.max(0, this.leftMs());
+    // A late heartbeat may extend a lost lease. Its action may have stopped halfway, and a release
+    // would hide that from the next holder.
+    return this.concluded || this.kept || this.lost !== undefined ? 0 : Math.max(0, this.leftMs());
   }
 
   /** Why the lease counts as lost, if it does. Once lost, it stays lost. */

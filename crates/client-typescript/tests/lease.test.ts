@@ -64,6 +64,7 @@ test("a lease is counted from before the send and ends early", () => {
   assert.equal(expired?.reason, "expired");
   old.renew(now());
   assert.equal(old.look(), expired, "once lost it stays lost");
+  assert.equal(old.releaseWithinMs(), 0, "the next holder must learn of the loss");
 });
 
 test("heartbeats go on until the end of the block, which releases", async () => {

@@ -74,7 +74,11 @@ class Term:
     def release_within(self) -> float:
         """For how many seconds a release at the end of the block is useful. After that, the lease
         has run out. Zero if there is nothing to release."""
-        return 0.0 if self.concluded or self.kept else max(0.0, self.left())
+        # A late heartbeat may extend a lost lease. Its action may have stopped halfway, and a
+        # release would hide that from the next holder.
+        if self.concluded or self.kept or self.lost is not None:
+            return 0.0
+        return max(0.0, self.left())
 
     def look(self) -> LeaseLost | None:
         """Why the lease counts as lost, if it does. Once lost, it stays lost."""
