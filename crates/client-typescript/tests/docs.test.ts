@@ -31,6 +31,18 @@ console.log((await runs[run as keyof typeof runs](order)).value);
 `;
 writeFileSync(`${FOLDER}/recipes.ts`, [sinks, recipes, main].join("\n"));
 writeFileSync(`${FOLDER}/examples.ts`, [sinks, ...blocks].join("\n"));
+const unsure = `
+import { Client } from "tenure";
+const client = new Client("${cluster.endpoints.join()}");
+const fail = (why: string): Promise<string[]> => Promise.reject(new Error(why));
+const provider = {
+  charge: (_order: string, _options: object) => fail("Charged"),
+  charges: () => fail("Looked"),
+};
+${blocks.find((block) => block.includes("the provider may have charged")) ?? ""}
+await charge("unsure");
+`;
+writeFileSync(`${FOLDER}/unsure.ts`, unsure);
 const compilerOptions = { noEmit: false, noUnusedLocals: false };
 const config = { extends: "../../tsconfig.json", compilerOptions, include: ["*.ts"] };
 writeFileSync(`${FOLDER}/tsconfig.json`, JSON.stringify(config));
@@ -49,6 +61,13 @@ test("the README's examples run", () => {
   assert.equal(status, 0, stderr);
   assert.equal(stdout.match(/sending order-1/g)?.length, 1);
   assert.equal(stdout.match(/part \d/g)?.length, 3);
+});
+
+test("a look that fails after Unsure does not lead to a second charge", async () => {
+  for (const failure of [/Error: Charged/, /Error: Looked/, /Error: Looked/]) {
+    assert.match(node("unsure", [], {}).stderr, failure);
+    await cluster.advance(31_000);
+  }
 });
 
 for (const [run, effects, result] of [
