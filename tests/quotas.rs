@@ -6,8 +6,8 @@ use futures_util::future::join_all;
 use hyper::Method;
 use serde_json::{Value, json};
 use tenure_api::Refusal;
-use tenure_api::frame::{Ask, Reply};
-use tenure_state_machine::{Acquire, Command};
+use tenure_api::frame::{Ask, Change, Reply};
+use tenure_state_machine::{Acquire, ClusterVersion, Command};
 use tenure_tests::{
     Cluster, Http, NoAnswer, Options, acquire, complete, eventually, extend, release, token_of,
 };
@@ -97,6 +97,25 @@ async fn quotas_are_exact_after_a_power_cut_and_a_snapshot() {
     cluster.settled().await;
     let hashes = cluster.hashes().await;
     assert!(hashes.values().all(|hash| *hash == hashes[&leader]), "{hashes:?}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn quotas_are_exact_during_and_after_an_upgrade() {
+    let older = Options { max_version: ClusterVersion(3), ..Options::default() };
+    let mut cluster = Cluster::start_with(older).await;
+    set(&cluster.http(cluster.leader().await), json!({"scope": "test", "records": 3})).await;
+    for id in [1, 2, 3] {
+        cluster.shutdown(id).await;
+        cluster.install(id, ClusterVersion(4)).await;
+        cluster.restart(id).await;
+        cluster.settled().await;
+        cluster.transfer(id).await;
+        assert_eq!(acquire_over_http(&cluster.http(id), &id.to_string()).await.0, 200);
+        assert_eq!(used(&cluster.http(id)).await, id);
+    }
+    cluster.change(Change::Finalize).await;
+    let (status, problem) = acquire_over_http(&cluster.http(3), "fourth").await;
+    assert_eq!((status, &problem["used"]), (429, &json!(3)));
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -21,7 +21,7 @@ use std::sync::{Arc, RwLock};
 use std::time::Duration;
 
 use rand::rngs::StdRng;
-use rand::seq::{IndexedRandom as _, SliceRandom as _};
+use rand::seq::IndexedRandom as _;
 use rand::{RngExt as _, SeedableRng as _};
 use rustix::process::Signal;
 use serde_json::json;
@@ -360,9 +360,8 @@ fn a_rolling_upgrade_with_a_step_back_gives_no_wrong_answer() {
         cluster.restart(*id);
     }
     cluster.wait_ready();
-    let mut order = [1_u64, 2, 3];
-    order.shuffle(&mut StdRng::seed_from_u64(seed));
-    let [first, second, last] = order;
+    let orders = [[1, 2, 3], [1, 3, 2], [2, 1, 3], [2, 3, 1], [3, 1, 2], [3, 2, 1]];
+    let [first, second, last] = orders[usize::try_from(seed % 6).unwrap()];
     let node = cluster.node(first).http.clone();
     let version = || http::get(&node, "/v1/cluster").unwrap().body()["cluster_version"].clone();
     let mut run = Run::on(cluster, Workload::Dedup, seed);

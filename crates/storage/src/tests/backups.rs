@@ -10,7 +10,7 @@ use openraft::storage::RaftLogStorage as _;
 use tenure_state_machine::access::{AccessChange, CredentialId, Grants, Principal};
 use tenure_state_machine::restore::{Successor, tokens_from};
 use tenure_state_machine::{
-    Command, Entry, Founding, Incarnation, MemoryStore, Store as _, snapshot,
+    Command, Entry, Founding, Incarnation, MemoryStore, Name, State, Store as _, snapshot,
 };
 
 use super::generate::{Entries, log_id, normal};
@@ -262,4 +262,18 @@ async fn a_survivor_goes_on_with_its_whole_log() {
     assert_eq!(survey(&disk, &kept).unwrap(), seen, "the old directory is as it was");
     let left = fs::read_dir(temporary.path()).unwrap().count();
     assert_eq!(left, 2, "the new directory and the old one");
+}
+
+/// K4. `tenure backup save` wrote the file from a cluster of version 1. It must be read for ever.
+#[tokio::test]
+async fn a_node_starts_from_a_backup_of_the_first_version() {
+    let file = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/fixtures/v1.backup");
+    let disk = SimulatedDisk::default();
+    let begun = begun_from(&disk, &fs::read(file).unwrap()).unwrap();
+    assert_eq!((begun.backup.records, begun.held), (2, 1));
+    let node = Node { storage: opened(&disk) };
+    node.start().await.unwrap();
+    let (record, _) = node.storage.state.read(&Name::new("mail", "done").unwrap()).unwrap();
+    let State::Complete { payload, .. } = &record.unwrap().state else { panic!("not complete") };
+    assert_eq!(payload.as_ref().unwrap().body(), b"sent");
 }
