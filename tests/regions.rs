@@ -367,3 +367,28 @@ async fn a_follower_takes_no_tick_and_no_answer_from_another_incarnation() {
     assert!(matches!(again, Err(NoAnswer::Refused(_))), "{again:?}");
     assert_eq!(cluster.node(follower).latest_ms(), None);
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn five_voters_in_three_regions_survive_the_loss_of_each() {
+    let regions = (1..).zip(["eu", "eu", "us", "us", "ap"].map(|name| name.parse().unwrap()));
+    let options = Options { nodes: 5, regions: regions.collect(), ..options() };
+    let mut cluster = Cluster::start_with(options).await;
+    for lost in [&[1, 2][..], &[3, 4], &[5]] {
+        cluster.settled().await;
+        cluster.transfer(lost[0]).await;
+        let (key, caller) = (lost[0].to_string(), cluster.leader_caller().await);
+        let token = token_of(&caller.acquire(acquire(&key), 0).await.unwrap());
+        for id in lost {
+            cluster.crash(*id).await;
+        }
+        let done = eventually("the other regions go on", async || {
+            cluster.leader_caller().await.command(complete(&key, token)).await.ok()
+        })
+        .await;
+        assert!(
+            matches!(done.answer, Answer::Completed { .. } | Answer::AlreadyComplete { .. }),
+            "{done:?}"
+        );
+        cluster.start_nodes(lost).await.into_iter().for_each(|started| started.unwrap());
+    }
+}
