@@ -66,6 +66,10 @@ use clap::{Parser, ValueEnum};
 
 use crate::campaign::Extent;
 
+/// The C library's allocator took a seventh of each run.
+#[global_allocator]
+static ALLOCATOR: tikv_jemallocator::Jemalloc = tikv_jemallocator::Jemalloc;
+
 /// A run that takes longer than this in real time is stopped, because it hangs.
 const HANGS: Duration = Duration::from_secs(120);
 
