@@ -670,7 +670,7 @@ async fn a_promotion_whose_caller_hangs_up_is_whole() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_voter_that_is_half_removed_does_not_count_for_the_next_removal() {
+async fn a_voter_that_is_half_removed_does_not_count_for_a_removal_or_a_transfer() {
     let mut cluster = Cluster::start(4).await;
     let leader = cluster.leader().await;
     let [dead, first, second] = cluster.followers().await[..] else { panic!("four nodes") };
@@ -689,6 +689,8 @@ async fn a_voter_that_is_half_removed_does_not_count_for_the_next_removal() {
     })
     .await;
     refused_for_now(&cluster, Change::Remove { id: second }, "only 1 of the 2 voters").await;
+    let refused = cluster.caller(leader).await.change(Change::Transfer { to: first }).await;
+    assert!(format!("{refused:?}").contains("is no voter"), "{refused:?}");
     write(&cluster, leader, 10).await;
 }
 

@@ -184,6 +184,7 @@ impl Node {
             silent: config.silent(),
             election_timeout: config.election_max,
             joining: Arc::default(),
+            leaving: Arc::default(),
         };
         let router = Arc::new(Router {
             leader: Arc::new(LeaderService {

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures_util::future::join_all;
+use futures_util::future::{OptionFuture, join_all};
 use openraft::async_runtime::WatchReceiver;
 use openraft::errors::{ChangeMembershipError, ClientWriteError, RaftError};
 use openraft::{ChangeMembers, Instant as _, ServerState};
@@ -54,6 +54,9 @@ pub(crate) struct Members {
     /// Locked while a node is added, and while the cluster version is raised. So no node joins
     /// between a question to all members and the change that depends on their answers.
     pub(crate) joining: Arc<Mutex<()>>,
+    /// Locked during a removal and a transfer. A leader that hands over to a removed node waits for it
+    /// for ever, and refuses all writes.
+    pub(crate) leaving: Arc<Mutex<()>>,
 }
 
 impl Members {
@@ -63,15 +66,13 @@ impl Members {
         change: &Change,
         deadline: Instant,
     ) -> Result<Reply, Undecided> {
-        let joins = matches!(change, Change::Add(_) | Change::Join(_) | Change::Finalize);
-        let _joining = if joins {
-            let joining = timeout_at(deadline, self.joining.lock()).await;
-            Some(joining.map_err(|_| {
-                retry_later("another node joins, or the version is raised".to_owned())
-            })?)
-        } else {
-            None
+        let lock = match change {
+            Change::Add(_) | Change::Join(_) | Change::Finalize => Some(&self.joining),
+            Change::Remove { .. } | Change::Transfer { .. } => Some(&self.leaving),
+            Change::Promote { .. } | Change::Prefer(_) => None,
         };
+        let locked = timeout_at(deadline, OptionFuture::from(lock.map(|lock| lock.lock()))).await;
+        let _locked = locked.map_err(|_| retry_later("another change is on its way".to_owned()))?;
         match change {
             Change::Add(node) => self.add(node, deadline).await?,
             Change::Join(node) => self.join(node, deadline).await?,
@@ -262,19 +263,22 @@ impl Members {
             return Ok(());
         }
         self.check_member(id)?;
-        let members = self.raft.metrics().borrow_watched().membership_config.clone();
-        if !members.voter_ids().any(|voter| voter == id) {
+        if !self.raft.voter_ids().any(|voter| voter == id) {
             return self.apply(ChangeMembers::RemoveNodes(BTreeSet::from([id])), deadline).await;
         }
-        // An earlier change may be half done. This one begins with its new voters.
-        let mut voters =
-            members.membership().get_joint_config().last().cloned().unwrap_or_default();
+        let mut voters = self.next_voters();
         voters.remove(&id);
         if voters.is_empty() {
             return Err(invalid("id", "is the last voter"));
         }
         self.check_majority_answers(&voters)?;
         self.apply(ChangeMembers::RemoveVoters(BTreeSet::from([id])), deadline).await
+    }
+
+    /// The voters. If a change is half done, those that it will end with.
+    fn next_voters(&self) -> BTreeSet<u64> {
+        let members = self.raft.metrics().borrow_watched().membership_config.clone();
+        members.membership().get_joint_config().last().cloned().unwrap_or_default()
     }
 
     /// Refuses a change if no majority of the new voters answers. They could not commit their own
@@ -304,7 +308,7 @@ impl Members {
     }
 
     async fn transfer(&self, to: u64, deadline: Instant) -> Result<(), Undecided> {
-        if !self.raft.voter_ids().any(|id| id == to) {
+        if !self.next_voters().contains(&to) {
             return Err(invalid("to", "is no voter of this cluster"));
         }
         if to == self.node_id() {
