@@ -146,6 +146,18 @@ fn other_http(cluster: &Cluster, id: u64) -> Change {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_node_corrects_its_address_when_it_leads() {
+    let mut cluster = Cluster::start(3).await;
+    cluster.settled().await;
+    let id = cluster.followers().await[0];
+    cluster.crash(id).await;
+    cluster.restart(id).await;
+    cluster.change(other_http(&cluster, id)).await;
+    cluster.transfer(id).await;
+    known_everywhere(&cluster, id).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_member_is_not_said_to_be_where_another_incarnation_answers() {
     let mut cluster = Cluster::start(3).await;
     let (caller, id) = (cluster.leader_caller().await, cluster.followers().await[0]);

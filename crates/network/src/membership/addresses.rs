@@ -19,9 +19,6 @@
 //! # Caveats
 //!
 //! An open connection to the old address stays in use until it breaks or no answer arrives in time.
-//!
-//! A node compares its addresses with its own log, when it starts. If it moves back before its log has
-//! the first move, it does not tell the second one. Restart it, or use `tenure cluster address`.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicBool, Ordering};

@@ -28,7 +28,7 @@ impl Node {
         if initialized.map_err(|error| StartError::Raft(error.to_string()))? {
             self.greet(dialler).await;
             let app = Arc::clone(&self.shared);
-            self.spawn(async move { moved::announce(&app).await });
+            self.spawn(async move { moved::run(&app).await });
         } else {
             self.admit(dialler, &admission).await?;
         }

@@ -18,9 +18,21 @@ const AGAIN: Duration = Duration::from_millis(500);
 /// Time for the leader to check and commit new addresses.
 const LIMIT: Duration = Duration::from_secs(5);
 
+/// Checks the addresses now, and each time that this node begins to lead. At the start its log may lack
+/// an earlier move, and the others forward requests to the address in theirs.
+pub(crate) async fn run(app: &App) {
+    let mut roles = app.router.roles.clone();
+    announce(app).await;
+    while roles.changed().await.is_ok() {
+        if app.router.serves() {
+            announce(app).await;
+        }
+    }
+}
+
 /// M3: changes the addresses of this node in the log, if they are others than now. Ends when that is
 /// done, or when this node is no member any more.
-pub(crate) async fn announce(app: &App) {
+async fn announce(app: &App) {
     let Member { http, rpc } = app.config.address.clone();
     let this = NodeAddress { id: app.members.dialler.identity.node_id, http, rpc };
     let mut last_reason = String::new();
