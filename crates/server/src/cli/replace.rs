@@ -25,7 +25,7 @@ struct Steps<'a> {
     limit: Duration,
 }
 
-/// Replaces the member `old`. Waits for the new node as long as it takes.
+/// Replaces the member `old`. Waits for a new voter as long as it takes.
 pub(super) async fn replace(
     client: &http::Client,
     address: &str,
@@ -55,9 +55,11 @@ pub(super) async fn replace(
          directory and the settings that it had",
         lost.http
     ));
-    let promoted = steps.promote(new).await?;
-    if promoted.status != 200 {
-        return Ok(promoted);
+    if lost.role != MemberRole::Learner {
+        let promoted = steps.promote(new).await?;
+        if promoted.status != 200 {
+            return Ok(promoted);
+        }
     }
     steps.until_accepted(Method::DELETE, &format!("{MEMBERS}/{old}")).await
 }
