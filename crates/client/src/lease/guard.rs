@@ -214,12 +214,13 @@ impl Lease {
     }
 
     /// Releases the record after an action that had no effect. If this fails, the lease expires. A
-    /// lost lease in a manual scope is left to an operator: the action may have stopped halfway.
+    /// lost lease is not released: the action may have stopped halfway, and the next holder must
+    /// learn that.
     ///
     /// # Dropping
     /// The release goes on in the background.
     pub async fn give_up(self) {
-        if self.is_manual() && self.is_lost() {
+        if self.is_lost() {
             return;
         }
         let (name, token) = (self.name().clone(), self.token());
