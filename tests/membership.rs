@@ -457,6 +457,37 @@ async fn a_voter_whose_disk_was_put_back_to_an_earlier_copy_is_refused() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_leader_whose_disk_was_put_back_elects_no_log_without_its_entries() {
+    let mut cluster = Cluster::start(3).await;
+    let leader = cluster.leader().await;
+    let [behind, ahead] = cluster.followers().await[..] else { panic!("three nodes") };
+    write(&cluster, leader, 10).await;
+    cluster.settled().await;
+    let earlier = cluster.disk(leader).copy();
+    cluster.crash(behind).await;
+    let caller = cluster.caller(leader).await;
+    let token = token_of(&caller.acquire(acquire("paid"), 0).await.unwrap());
+    caller.command(complete("paid", token)).await.unwrap();
+    cluster.settled().await;
+    cluster.crash(leader).await;
+    cluster.put_back(leader, &earlier);
+    // The only node with the record answers the greeting, and is gone before it can lead.
+    cluster.node(ahead).raft().runtime_config().elect(false);
+    cluster.restart(leader).await;
+    cluster.crash(ahead).await;
+    cluster.restart(behind).await;
+    holds_for(ms(3000), "no node without the record leads", async || {
+        [leader, behind].iter().all(|id| cluster.node(*id).status().role != NodeRole::Leader)
+    })
+    .await;
+
+    cluster.restart(ahead).await;
+    let again = cluster.leader_caller().await.acquire(acquire("paid"), 0).await.unwrap();
+    assert!(matches!(again.answer, tenure_state_machine::Answer::Replay(_)), "{again:?}");
+    assert_equal_states(&cluster).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_node_that_two_addresses_lead_to_counts_once() {
     let options = Options { nodes: 5, ..Options::default() };
     let options = options.with(|config| config.request_timeout = ms(1500));

@@ -48,7 +48,7 @@ const FOREIGN_LEADER: Ring = Ring::Fixed(
 const SIMULATION: Ring = Ring::Fixed("tenure-simulation", "simulation", "some_seeds_are_right");
 
 /// All seeded bugs.
-pub(crate) const BUGS: [Bug; 47] = [
+pub(crate) const BUGS: [Bug; 48] = [
     Bug {
         number: 1,
         name: "get-without-read-index",
@@ -384,6 +384,15 @@ pub(crate) const BUGS: [Bug; 47] = [
     Bug { number: 45, name: "birth-time-kept", rings: &[TIME] },
     Bug { number: 46, name: "foreign-tick-taken", rings: &[FOREIGN_LEADER] },
     Bug { number: 47, name: "foreign-leader-asked", rings: &[FOREIGN_LEADER] },
+    Bug {
+        number: 48,
+        name: "old-leader-copy-votes",
+        rings: &[Ring::Fixed(
+            TESTS,
+            CLUSTERS,
+            "membership::a_leader_whose_disk_was_put_back_elects_no_log_without_its_entries",
+        )],
+    },
 ];
 
 impl Ring {

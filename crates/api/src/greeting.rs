@@ -136,6 +136,9 @@ pub enum Welcome {
         founding: Option<Founding>,
         /// The furthest log position that the node has seen of the dialler, if that is a node.
         seen: Option<Reached>,
+        /// For a peer: the last entry that the node knows to be committed. Earlier builds do not say it.
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        committed: Option<Reached>,
         /// The node's HTTP address, host:port, for clients that speak HTTP. None from a node that
         /// has none, and from earlier builds.
         http: Option<String>,

@@ -107,6 +107,8 @@ pub enum SeededBug {
     ForeignTickTaken,
     /// 47: a follower forwards requests to a leader of another incarnation.
     ForeignLeaderAsked,
+    /// 48: a leader whose disk was put back within its term helps to elect a log without its entries.
+    OldLeaderCopyVotes,
 }
 
 /// Whether this build can have seeded bugs.
@@ -150,7 +152,7 @@ mod planting {
     use super::{SeededBug, UnknownBug};
 
     /// All bugs in order, with their names in the environment.
-    const NAMES: [(SeededBug, &str); 47] = [
+    const NAMES: [(SeededBug, &str); 48] = [
         (SeededBug::GetWithoutReadIndex, "get-without-read-index"),
         (SeededBug::ReadOnClockLease, "read-on-clock-lease"),
         (SeededBug::ApplyReadsClock, "apply-reads-clock"),
@@ -198,6 +200,7 @@ mod planting {
         (SeededBug::BirthTimeKept, "birth-time-kept"),
         (SeededBug::ForeignTickTaken, "foreign-tick-taken"),
         (SeededBug::ForeignLeaderAsked, "foreign-leader-asked"),
+        (SeededBug::OldLeaderCopyVotes, "old-leader-copy-votes"),
     ];
 
     type Planted = Result<Option<(SeededBug, &'static str)>, UnknownBug>;

@@ -159,10 +159,16 @@ impl LogStore {
         self.shared.memory.read().weight.after(index)
     }
 
-    /// Index of the last entry that is known to be committed. No leader can overwrite it.
+    /// The last entry that is known to be committed. No leader can overwrite it.
+    #[must_use]
+    pub fn committed(&self) -> Option<LogId> {
+        self.shared.memory.read().committed
+    }
+
+    /// The index of [`LogStore::committed`].
     #[must_use]
     pub fn committed_index(&self) -> Option<u64> {
-        self.shared.memory.read().committed.map(|id| id.index)
+        self.committed().map(|id| id.index)
     }
 
     /// For how long the current write has kept a committed entry from being durable here. Zero,
@@ -215,7 +221,8 @@ impl LogStore {
     }
 
     /// The id of the last entry; if there is none, of the last purged one.
-    pub(crate) fn last(&self) -> Option<LogId> {
+    #[must_use]
+    pub fn last(&self) -> Option<LogId> {
         self.shared.memory.read().last
     }
 

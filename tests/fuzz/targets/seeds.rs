@@ -129,6 +129,7 @@ fn client_frames() {
         version: ClusterVersion::NEWEST,
         node_id: 1,
         founding: None,
+        committed: None,
         seen: None,
         http: None,
         region: None,

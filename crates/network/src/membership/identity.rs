@@ -50,6 +50,10 @@
 //!
 //! - **D10** Builds whose newest cluster versions are three or more apart exchange no Raft messages,
 //!   because no test runs them together. A node that meets such a member while it starts stops.
+//! - **D11** A node learns from greetings which entry is committed. While its log lacks that entry, it
+//!   supports no candidate that lacks it too, not even itself. With sound disks such a candidate
+//!   cannot win anyway. But D7 does not see an older copy of a leader's disk from the same term: a
+//!   leader acknowledges only to itself. Its vote is still right, so it can catch up as a follower.
 //!
 //! Data directories of earlier builds have no incarnation. The first leader with this build gives
 //! their cluster one. The other nodes get it from the log or from a snapshot.
@@ -69,8 +73,8 @@
 //! - Nodes keep what they have seen in memory, and write it to disk with each new term and each
 //!   thousand entries. So after an outage of all nodes, a loss of fewer than a thousand entries of
 //!   the last term is not noticed.
-//! - A leader acknowledges the entries of its own term only to itself. If its disk loses them, no
-//!   other node notices.
+//! - D11 covers only entries that a member knows to be committed, and only if that member answers
+//!   before an election. It does not help a cluster with a single voter.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -85,7 +89,7 @@ use tenure_state_machine::seeded::{SeededBug, seeded};
 use tenure_state_machine::{
     ClusterVersion, Command, Founding, Incarnation, NameKey, Reached, Versions,
 };
-use tenure_storage::{FailStop, LogStore, Member, SeenVoters, StateStore, Storage};
+use tenure_storage::{FailStop, LogId, LogStore, Member, SeenVoters, StateStore, Storage};
 use tokio::sync::{Notify, watch};
 use tokio::time::{Instant, sleep};
 use tokio_util::sync::CancellationToken;
@@ -139,6 +143,8 @@ pub(crate) struct Identity {
     pub(crate) build: Build,
     /// The builds of the other nodes, by their last greetings.
     builds: Mutex<BTreeMap<u64, Build>>,
+    /// The last entry that a greeting has called committed (D11).
+    committed: Mutex<Option<Reached>>,
 }
 
 impl Identity {
@@ -168,6 +174,7 @@ impl Identity {
             met_successor: CancellationToken::new(),
             build: Build::knowing(storage.versions),
             builds: Mutex::default(),
+            committed: Mutex::default(),
         }
     }
 
@@ -197,7 +204,7 @@ impl Identity {
         if hello.cluster_id.as_ref().is_some_and(|wanted| *wanted != self.cluster_id) {
             return refused(format!("this node belongs to cluster {}", self.cluster_id));
         }
-        let mut known = None;
+        let (mut known, mut committed) = (None, None);
         if let Role::Peer { node_id, called, founding, seen } = hello.role {
             if node_id == self.node_id {
                 return refused(format!("node {node_id} is this node itself"));
@@ -225,6 +232,7 @@ impl Identity {
                     return Welcome::LostItsData { reason: self.lost_its_data() };
                 }
                 known = self.seen.reached(node_id);
+                committed = self.log.committed().map(position);
             }
         }
         Welcome::Accepted {
@@ -235,6 +243,7 @@ impl Identity {
             node_id: self.node_id,
             founding: self.committed_founding(),
             seen: known,
+            committed,
             http: Some(self.address.http.clone()).filter(|http| !http.is_empty()),
             region: self.sites.own.region.clone(),
             profile: self.sites.own.profile.clone(),
@@ -252,6 +261,7 @@ impl Identity {
                 version,
                 founding,
                 seen,
+                committed,
                 region,
                 profile,
                 ..
@@ -267,6 +277,10 @@ impl Identity {
                 self.check_not_behind(seen).map_err(io::Error::other)?;
                 self.check_version(version)?;
                 self.check_called_build(node_id, &build)?;
+                if founding.is_some() && founding == self.state.founding() {
+                    let mut known = self.committed.lock();
+                    *known = committed.max(*known);
+                }
                 if let Some(warning) = self.sites.hear(node_id, Site { region, profile }) {
                     tracing::warn!("{warning}");
                 }
@@ -307,6 +321,15 @@ impl Identity {
             ));
         }
         Ok(())
+    }
+
+    /// D11: an error if this node must not support a candidate whose log ends with `last`.
+    pub(crate) fn check_candidate(&self, last: Option<LogId>) -> io::Result<()> {
+        let newest = last.map(position).max(self.log.last().map(position));
+        if newest >= *self.committed.lock() || seeded(SeededBug::OldLeaderCopyVotes) {
+            return Ok(());
+        }
+        Err(io::Error::other("the candidate lacks a committed entry"))
     }
 
     /// D7: stops this node if the node that it has called has seen it further ahead than its log is
@@ -483,6 +506,10 @@ impl Identity {
              and join with a new id and an empty one"
         ));
     }
+}
+
+fn position(id: LogId) -> Reached {
+    Reached { term: id.committed_leader_id().term, index: id.index }
 }
 
 /// The error when two nodes have no protocol in common.

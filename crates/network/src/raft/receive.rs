@@ -148,7 +148,7 @@ impl PeerService {
         Ok((frame.message, Reading { term, leader_now_ms, arrived, bytes }))
     }
 
-    /// V1 and D2: the error says why the message is not accepted.
+    /// V1, D2 and D11: the error says why the message is not accepted.
     fn check_allowed(&self, message: &PeerMessage, allowed: &io::Result<()>) -> Result<(), String> {
         if matches!(message, PeerMessage::HaveYouSeen { .. })
             || matches!(message, PeerMessage::Tick) && seeded(SeededBug::ForeignTickTaken)
@@ -157,6 +157,9 @@ impl PeerService {
         }
         if !self.identity.is_admitted() {
             return Err("the node is not admitted to Raft yet".to_owned());
+        }
+        if let PeerMessage::Vote(candidacy) | PeerMessage::PreVote(candidacy) = message {
+            self.identity.check_candidate(candidacy.last_log_id.map(Into::into)).map_err(text)?;
         }
         allowed.as_ref().copied().map_err(text)
     }

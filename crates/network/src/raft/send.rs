@@ -369,6 +369,7 @@ impl RaftNetworkV2<TypeConfig> for Peer {
         request: VoteRequest<TypeConfig>,
         option: RPCOption,
     ) -> Result<VoteResponse<TypeConfig>, Failed> {
+        self.dialler.identity.check_candidate(request.last_log_id).map_err(broken)?;
         let PeerAnswer::Vote(response) =
             self.call_at_once(option.hard_ttl(), || PeerMessage::Vote(request.into())).await?
         else {
@@ -384,6 +385,7 @@ impl RaftNetworkV2<TypeConfig> for Peer {
         request: VoteRequest<TypeConfig>,
         option: RPCOption,
     ) -> Result<VoteResponse<TypeConfig>, Failed> {
+        self.dialler.identity.check_candidate(request.last_log_id).map_err(broken)?;
         let PeerAnswer::Vote(response) =
             self.call_at_once(option.hard_ttl(), || PeerMessage::PreVote(request.into())).await?
         else {

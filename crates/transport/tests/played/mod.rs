@@ -64,6 +64,7 @@ pub(crate) fn welcome(cluster_id: &str, node_id: u64) -> Welcome {
         version: ClusterVersion::NEWEST,
         node_id,
         founding: None,
+        committed: None,
         seen: None,
         http: None,
         region: None,
