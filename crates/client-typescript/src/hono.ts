@@ -30,6 +30,15 @@ export interface HonoIdempotency<C> {
   nameOf(principal: string, key: string): Promise<{ scope: string; key: string }>;
 }
 
+/** What is recorded of a response, and what its client gets. */
+interface Answer {
+  readonly stored: Parameters<Running["record"]>[0];
+  readonly sent: Response;
+}
+
+/** The statuses that allow no body. */
+const BODILESS = [204, 205, 304];
+
 const leases = new WeakMap<object, Lease>();
 
 /** The lease of the request that a handler runs for: its token, and whether it may have run before. */
@@ -120,24 +129,34 @@ async function handle(
   gate: Gate,
   context: HonoContext,
   next: () => Promise<void>,
-): Promise<"released" | { stored: Parameters<Running["record"]>[0]; sent: Response }> {
+): Promise<"released" | Answer> {
   await next();
   const response = context.res;
-  if (!gate.stores(response.status)) {
+  const { status } = response;
+  if (!gate.stores(status)) {
     return "released";
   }
+  // The handler has had its effect. From here on, an error must not release the record.
+  return readResponse(response, gate.responseLimit).catch(() => broken(status));
+}
+
+function broken(status: number): Answer {
+  return {
+    stored: { status, fields: [], notKept: "body-broken" },
+    sent: toResponse(problem("response_broken")),
+  };
+}
+
+async function readResponse(response: Response, limit: number): Promise<Answer> {
   const { headers, status } = response;
   const head: Head = { status, fields: [...headers] };
-  if (response.body === null) {
+  if (BODILESS.includes(status) || response.body === null) {
     return { stored: { ...head, body: new Uint8Array() }, sent: new Response(null, response) };
   }
   const reader = response.body.getReader();
-  const read = await readStream(reader, gate.responseLimit);
+  const read = await readStream(reader, limit);
   if (read === "broken") {
-    return {
-      stored: { ...head, notKept: "body-broken" },
-      sent: toResponse(problem("response_broken")),
-    };
+    return broken(status);
   }
   const { bytes, isWhole } = read;
   return isWhole
@@ -230,6 +249,6 @@ function toResponse({ body, fields, status }: Reply): Response {
   fields.forEach(([name, value]) => {
     headers.append(name, value);
   });
-  const hasBody = ![204, 205, 304].includes(status);
+  const hasBody = !BODILESS.includes(status);
   return new Response(hasBody ? new Uint8Array(body) : null, { status, headers });
 }
