@@ -359,8 +359,10 @@ class AsyncClient(Settings):
         If ``fn`` raises, the record is released and the error is raised again. If it raises
         :class:`Unsure`, the record is not released, and the next holder sees ``took_over``. If the
         complete fails, the record is not released either, and :class:`NotRecorded` carries the
-        value. With asyncio, a cancellation stops ``fn``. Once ``fn`` has returned, the complete
-        goes on in the background.
+        value. With asyncio, a cancellation stops ``fn`` and releases the record. It does not stop
+        work in ``asyncio.to_thread``, so call ``current_lease().keep()`` before such work. The next
+        holder then waits until the lease has run out, and sees ``may_have_run``. Once ``fn`` has
+        returned, the complete goes on in the background.
         """
         options = self._options(lease, ttl, wait, timeout, codec, shrink)
         if fn is not None:
