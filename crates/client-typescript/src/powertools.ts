@@ -33,6 +33,12 @@ import { FingerprintMismatch, LeaseLost, TenureError } from "./errors.js";
 /** Longest key of a record. */
 const KEY_CHARACTERS = 255;
 
+/** A token, and the record as it began. A handler may change its event, and so the later hashes. */
+interface Begun {
+  readonly record: IdempotencyRecord;
+  readonly token: number;
+}
+
 export interface TenurePersistenceOptions {
   /** The scope of the records: "powertools". */
   readonly scope?: string;
@@ -57,9 +63,9 @@ export class TenurePersistenceLayer extends BasePersistenceLayer {
    * A key would not do: if an invocation has lost its lease, the next one has the same key. Undefined
    * if two at a time have the same data. Then neither can be completed.
    */
-  readonly #tokens = new ByData<number | undefined>();
+  readonly #tokens = new ByData<Begun | undefined>();
   /** The tokens of records that were found in progress. */
-  readonly #found = new ByData<number>();
+  readonly #found = new ByData<Begun>();
   /** The data of the call that is about to use one of the methods below. */
   #data: unknown;
 
@@ -104,7 +110,7 @@ export class TenurePersistenceLayer extends BasePersistenceLayer {
     });
     if (answer.outcome === "acquired") {
       const tokens = this.#tokens.of(data);
-      tokens.set(data, tokens.has(data) ? undefined : answer.token);
+      tokens.set(data, tokens.has(data) ? undefined : { record, token: answer.token });
       return;
     }
     let found: IdempotencyRecord;
@@ -114,7 +120,7 @@ export class TenurePersistenceLayer extends BasePersistenceLayer {
       }
       // A durable function's replay goes on in spite of this error. It then uses the token of the
       // holder that it found. If that holder is gone by then, the token is refused.
-      this.#found.of(data).set(data, answer.token);
+      this.#found.of(data).set(data, { record, token: answer.token });
       const { expiryTimestamp, idempotencyKey } = record;
       found = new IdempotencyRecord({
         idempotencyKey,
@@ -148,22 +154,25 @@ export class TenurePersistenceLayer extends BasePersistenceLayer {
   }
 
   protected override async _updateRecord(record: IdempotencyRecord): Promise<void> {
-    const token = this.#take(this.#data);
-    if (token === undefined) {
+    const begun = this.#take(this.#data);
+    if (begun === undefined) {
       throw new TenureError("this layer did not begin the invocation that it is to complete");
     }
+    const { idempotencyKey, payloadHash } = begun.record;
+    // The utility puts this record into its local cache.
+    Object.assign(record, { idempotencyKey, payloadHash });
     const payload = json.encode(record.responseData);
-    const key = await recordKey(record.idempotencyKey);
-    await this.#client.complete(this.#scope, key, token, payload, { ttlMs: this.#ttlMs() });
+    const key = await recordKey(idempotencyKey);
+    await this.#client.complete(this.#scope, key, begun.token, payload, { ttlMs: this.#ttlMs() });
   }
 
-  protected override async _deleteRecord(record: IdempotencyRecord): Promise<void> {
-    const token = this.#take(this.#data);
-    if (token === undefined) {
+  protected override async _deleteRecord(): Promise<void> {
+    const begun = this.#take(this.#data);
+    if (begun === undefined) {
       return;
     }
-    const key = await recordKey(record.idempotencyKey);
-    await this.#client.release(this.#scope, key, token).catch((error: unknown) => {
+    const key = await recordKey(begun.record.idempotencyKey);
+    await this.#client.release(this.#scope, key, begun.token).catch((error: unknown) => {
       // The invocation ran into its timeout, and the next one has taken over the record.
       if (!(error instanceof LeaseLost)) {
         throw error;
@@ -175,12 +184,12 @@ export class TenurePersistenceLayer extends BasePersistenceLayer {
     return Math.max(1, Math.round(this.expiresAfterSeconds * 1000));
   }
 
-  #take(data: unknown): number | undefined {
+  #take(data: unknown): Begun | undefined {
     const [own, found] = [this.#tokens.of(data), this.#found.of(data)];
-    const token = own.has(data) ? own.get(data) : found.get(data);
+    const begun = own.has(data) ? own.get(data) : found.get(data);
     own.delete(data);
     found.delete(data);
-    return token;
+    return begun;
   }
 }
 

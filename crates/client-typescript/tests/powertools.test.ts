@@ -171,3 +171,19 @@ test("the lease is the time that the invocation has left", async () => {
   });
   await assert.rejects(slow({ id }, context(5000)), IdempotencyPersistenceLayerError);
 });
+
+test("a handler that changes its event is released and recorded under the first key", async () => {
+  const [id, other] = [newAttempt(), newAttempt()];
+  let runs = 0;
+  const change = (order: Order) => {
+    Object.assign(order, { id: other, cents: 2 });
+    runs += 1;
+    assert.ok(runs > 1, "declined");
+    return runs;
+  };
+  const pay = handler(change, { useLocalCache: true, payloadValidationJmesPath: "cents" });
+  await assert.rejects(pay({ id, cents: 1 }, context()), /declined/);
+  assert.equal(await pay({ id, cents: 1 }, context()), 2);
+  assert.equal(await pay({ id, cents: 1 }, context()), 2);
+  assert.equal(await pay({ id: other, cents: 2 }, context()), 3);
+});
