@@ -3,7 +3,11 @@
 use std::process::{Command, Output};
 
 fn simulate(args: &[&str]) -> Output {
-    let output = Command::new(env!("CARGO_BIN_EXE_tenure-simulation")).args(args).output();
+    // `jepsen/matrix` names the build with seeded bugs.
+    let built = || env!("CARGO_BIN_EXE_tenure-simulation").into();
+    let output = Command::new(std::env::var_os("TENURE_SIMULATION").unwrap_or_else(built))
+        .args(args)
+        .output();
     output.expect("the simulator runs")
 }
 
