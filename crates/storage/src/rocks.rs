@@ -135,6 +135,7 @@ impl Disk for RocksDisk {
         let mut options = self.options(layout)?;
         options.set_use_direct_io_for_flush_and_compaction(has_direct_io(dir)?);
         if layout == Layout::Log {
+            wal::check_present(self, dir)?;
             wal::check_types(self, dir)?;
         }
         let open = || DB::open_cf_descriptors(&options, dir, self.families(layout)).map_err(error);

@@ -103,6 +103,17 @@ pub(super) fn check_types(disk: &RocksDisk, dir: &Path) -> io::Result<()> {
     Ok(())
 }
 
+/// Fails if a database has lost all its log files, for example to a job that removes `*.log`. RocksDB
+/// would open it without the last entries and votes. It writes its options after its first log file.
+pub(super) fn check_present(disk: &RocksDisk, dir: &Path) -> io::Result<()> {
+    let was_opened = disk.list(dir)?.iter().any(|name| name.starts_with("OPTIONS-"));
+    if was_opened && newest(disk, dir)?.is_none() {
+        let why = "the files log/*.log are gone, and with them the last entries and votes";
+        return Err(io::Error::new(io::ErrorKind::InvalidData, why));
+    }
+    Ok(())
+}
+
 fn newest(disk: &RocksDisk, dir: &Path) -> io::Result<Option<PathBuf>> {
     let names = disk.list(dir)?.into_iter();
     let numbered = names.filter_map(|name| {

@@ -257,6 +257,14 @@ fn a_damaged_log_is_refused_and_nothing_of_it_overwritten() {
 }
 
 #[test]
+fn a_log_whose_write_ahead_log_was_removed_is_refused() {
+    let path = a_directory(&tokio::runtime::Builder::new_current_thread().build().unwrap());
+    std::fs::remove_file(newest(&path.path().join("log"), "log")).unwrap();
+    let error = Node::open_at(&Disk::real(), path.path()).unwrap_err().to_string();
+    assert!(error.contains("*.log are gone"), "{error}");
+}
+
+#[test]
 fn a_torn_record_at_the_end_of_the_log_is_ignored() {
     let runtime = tokio::runtime::Builder::new_current_thread().build().unwrap();
     let path = a_directory(&runtime);
