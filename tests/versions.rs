@@ -156,3 +156,15 @@ async fn a_build_three_versions_ahead_neither_starts_nor_joins_and_can_go_back()
     cluster.settled().await;
     assert_eq!(cluster.node(3).status().members.len(), 3);
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_build_that_is_too_new_does_not_keep_the_others_from_starting() {
+    let mut cluster = Cluster::start_with(old()).await;
+    cluster.settled().await;
+    cluster.power_cut_all().await;
+    cluster.install(3, ClusterVersion(4)).await;
+    for id in [3, 1, 2] {
+        cluster.restart(id).await;
+    }
+    cluster.leader_among(&[1, 2]).await;
+}

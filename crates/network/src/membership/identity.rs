@@ -49,7 +49,8 @@
 //!   learns of it even if it never stands for election.
 //!
 //! - **D10** Builds whose newest cluster versions are three or more apart exchange no Raft messages,
-//!   because no test runs them together. A node that meets such a member while it starts stops.
+//!   because no test runs them together. A node that meets such a member while it starts stops, if it
+//!   is the newer one or has no log.
 //! - **D11** A node learns from greetings which entry is committed. While its log lacks that entry, it
 //!   supports no candidate that lacks it too, not even itself. With sound disks such a candidate
 //!   cannot win anyway. But D7 does not see an older copy of a leader's disk from the same term: a
@@ -446,10 +447,15 @@ impl Identity {
         self.log.must_know(version)
     }
 
-    /// D10 for a member that this node has called. Stops this node if it is still starting.
+    /// D10 for a member that this node has called. It may stop this node.
     pub(crate) fn check_called_build(&self, node_id: u64, build: &Build) -> io::Result<()> {
         self.check_build(node_id, build).inspect_err(|reason| {
-            if self.is_admitted() { tracing::error!("{reason}") } else { self.fail.raise(reason) }
+            let is_newcomer = self.build.max > build.max || self.log.last().is_none();
+            if self.is_admitted() || !is_newcomer {
+                tracing::error!("{reason}")
+            } else {
+                self.fail.raise(reason)
+            }
         })
     }
 
