@@ -488,6 +488,23 @@ async fn a_leader_whose_disk_was_put_back_elects_no_log_without_its_entries() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_copy_from_the_time_of_a_single_voter_is_refused_at_each_start() {
+    let mut cluster = Cluster::start(1).await;
+    cluster.join(2).await.unwrap();
+    write(&cluster, 1, 10).await;
+    let earlier = cluster.disk(1).copy();
+    cluster.change(Change::Promote { id: 2, now: false }).await;
+    cluster.settled().await;
+    cluster.crash(1).await;
+    cluster.put_back(1, &earlier);
+    // Time enough to elect itself before the answer to its greeting.
+    cluster.links.delay(End::Node(1), End::Node(2), ms(100));
+    for _ in 0..2 {
+        assert_lost_its_data(cluster.try_restart(1).await, 1);
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_node_that_two_addresses_lead_to_counts_once() {
     let options = Options { nodes: 5, ..Options::default() };
     let options = options.with(|config| config.request_timeout = ms(1500));

@@ -175,6 +175,8 @@ impl Config {
             replication_lag_threshold: self.snapshot_entries.saturating_mul(2),
             // openraft sends a whole snapshot in one call. The chunks have their own timeouts.
             install_snapshot_timeout: 10 * 60 * 1000,
+            // Until the node is admitted.
+            enable_elect: false,
             enable_pre_vote: Some(true),
             // Without it, a leader that can send but not receive blocks elections.
             quorum_loss_probe_interval: Some(2 * ms(self.election_max)),

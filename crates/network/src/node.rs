@@ -332,7 +332,7 @@ impl Node {
     }
 
     fn spawn_for_regions(&self, measured: Arc<Measured>) {
-        let App { router, members, metrics, state, raft, time, config, .. } = &*self.shared;
+        let App { router, members, metrics, state, raft, config, .. } = &*self.shared;
         let (bound, dialler) = (Arc::clone(&router.bound), members.dialler.clone());
         let ticks = Ticks {
             state: state.clone(),
@@ -347,7 +347,7 @@ impl Node {
             self.spawn(keep_spares(raft.clone(), dialler.clone()));
         }
         if config.profile == Profile::Auto {
-            self.spawn(timing::run(raft.clone(), Arc::clone(time), Arc::clone(&measured)));
+            self.spawn(timing::run(raft.clone(), dialler.clone(), Arc::clone(&measured)));
         }
         if config.profile == Profile::Auto || config.region.is_some() {
             let (metrics, heartbeat) = (Arc::clone(metrics), config.heartbeat);

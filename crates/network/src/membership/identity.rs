@@ -55,6 +55,7 @@
 //!   supports no candidate that lacks it too, not even itself. With sound disks such a candidate
 //!   cannot win anyway. But D7 does not see an older copy of a leader's disk from the same term: a
 //!   leader acknowledges only to itself. Its vote is still right, so it can catch up as a follower.
+//!   If the copy says that it is the only voter, the node stops.
 //!
 //! Data directories of earlier builds have no incarnation. The first leader with this build gives
 //! their cluster one. The other nodes get it from the log or from a snapshot.
@@ -75,7 +76,8 @@
 //!   thousand entries. So after an outage of all nodes, a loss of fewer than a thousand entries of
 //!   the last term is not noticed.
 //! - D11 covers only entries that a member knows to be committed, and only if that member answers
-//!   before an election. It does not help a cluster with a single voter.
+//!   before an election. A restart forgets what the member has said. A copy from before any other node
+//!   had joined knows no member to ask.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -324,10 +326,16 @@ impl Identity {
         Ok(())
     }
 
+    /// D11: a committed entry that this node knows of and does not have.
+    pub(crate) fn lacking(&self) -> Option<Reached> {
+        let committed = *self.committed.lock();
+        let is_lacking = committed > self.log.last().map(position);
+        committed.filter(|_| is_lacking && !seeded(SeededBug::OldLeaderCopyVotes))
+    }
+
     /// D11: an error if this node must not support a candidate whose log ends with `last`.
     pub(crate) fn check_candidate(&self, last: Option<LogId>) -> io::Result<()> {
-        let newest = last.map(position).max(self.log.last().map(position));
-        if newest >= *self.committed.lock() || seeded(SeededBug::OldLeaderCopyVotes) {
+        if last.map(position) >= self.lacking() {
             return Ok(());
         }
         Err(io::Error::other("the candidate lacks a committed entry"))

@@ -27,12 +27,18 @@ impl Node {
         let initialized = self.raft.is_initialized().await;
         if initialized.map_err(|error| StartError::Raft(error.to_string()))? {
             self.greet(dialler).await;
+            // D11. Nothing is committed without the only voter, so this disk is an older copy.
+            let id = dialler.identity.node_id;
+            if self.raft.voter_ids().eq([id]) && dialler.identity.lacking().is_some() {
+                return Err(StartError::LostItsData { id });
+            }
             let app = Arc::clone(&self.shared);
             self.spawn(async move { moved::run(&app).await });
         } else {
             self.admit(dialler, &admission).await?;
         }
         dialler.identity.admit();
+        self.raft.runtime_config().elect(true);
         let App { recorder, reporter, members, config, .. } = &*self.shared;
         if config.history {
             self.spawn(Arc::clone(recorder).run(Arc::clone(reporter), members.clone()));

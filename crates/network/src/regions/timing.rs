@@ -9,7 +9,7 @@ use std::time::Duration;
 use tenure_storage::Raft;
 use tokio::time::sleep;
 
-use crate::leader::cluster_time::LeaderTime;
+use crate::raft::send::PeerDialler;
 use crate::regions::probes::Measured;
 
 /// The election timeout is this many round trips to a quorum.
@@ -21,7 +21,8 @@ const SHORTEST: Duration = Duration::from_millis(500);
 /// The longest one.
 const LONGEST: Duration = Duration::from_secs(3);
 
-pub(crate) async fn run(raft: Raft, time: Arc<LeaderTime>, measured: Arc<Measured>) {
+pub(crate) async fn run(raft: Raft, dialler: PeerDialler, measured: Arc<Measured>) {
+    let PeerDialler { time, identity, .. } = dialler;
     loop {
         let timeout = election_timeout(measured.to_quorum(raft.voter_ids()));
         if time.present().is_some() && raft.trigger().heartbeat().await.is_err() {
@@ -29,7 +30,8 @@ pub(crate) async fn run(raft: Raft, time: Arc<LeaderTime>, measured: Arc<Measure
         }
         // Random, so that two followers rarely stand at the same time.
         let drawn = timeout.mul_f64(rand::random_range(1.0..2.0));
-        raft.runtime_config().elect(time.silence().is_none_or(|silence| silence >= drawn));
+        let is_silent = time.silence().is_none_or(|silence| silence >= drawn);
+        raft.runtime_config().elect(is_silent && identity.is_admitted());
         sleep(timeout / HEARTBEATS).await;
     }
 }

@@ -32,6 +32,13 @@ pub(crate) async fn run(app: Arc<App>) {
             None if is_leaderless => {
                 leaderless_since = Some(heard);
                 tracing::warn!("no leader: requests wait until a majority of the voters answers");
+                if let Some(entry) = identity.lacking() {
+                    tracing::warn!(
+                        entry.index,
+                        "this node lacks a committed entry: start a member that has it, and do not \
+                         restart this one before"
+                    );
+                }
             }
             Some(since) if !is_leaderless => {
                 leaderless_since = None;
