@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use serde_json::{Value, json};
 
 use crate::history::{Event, HUNG_UP, Op, Outcome};
-use crate::local::is_local;
+use crate::local_replay::is_local;
 use crate::log::answered;
 
 /// How often each kind of event happened, by its name.

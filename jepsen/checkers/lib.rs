@@ -15,7 +15,7 @@
 //!   its own model of a record (`model`). From `at` it uses only the cluster time, because that
 //!   decides what has expired.
 //!
-//! A third one, [`local`], judges the results that other nodes hand out by themselves.
+//! A third one, [`local_replay`], judges the results that other nodes hand out by themselves.
 //!
 //! # Rules
 //!
@@ -53,7 +53,7 @@ pub mod hang_ups;
 pub mod history;
 mod kind;
 pub mod load;
-pub mod local;
+pub mod local_replay;
 pub mod log;
 mod model;
 mod padding;
@@ -105,21 +105,21 @@ impl Judgement {
 /// Runs all checks on a history.
 #[must_use]
 pub fn judge(events: &[Event]) -> Judgement {
-    let of_leaders = events.iter().filter(|event| !local::is_local(event));
+    let of_leaders = events.iter().filter(|event| !local_replay::is_local(event));
     let of_leaders: Vec<Event> = of_leaders.cloned().collect();
     let mut judgement = check_log(&of_leaders);
     let mut of_keys = check_keys(&of_leaders);
     // Each unknown request multiplies the orders to try. So these are added only where they may be
     // needed.
     let unexplained = of_keys.violations.iter().filter_map(|found| found.key.as_deref());
-    let forwarded = local::forwarded(events, &unexplained.collect());
+    let forwarded = local_replay::forwarded(events, &unexplained.collect());
     if !forwarded.is_empty() {
         let mut all = [of_leaders, forwarded].concat();
         all.sort_by_key(|event| event.started);
         of_keys = check_keys(&all);
     }
     judgement.and(of_keys);
-    judgement.and(local::check(events));
+    judgement.and(local_replay::check(events));
     judgement
 }
 

@@ -5,7 +5,7 @@ use tenure_state_machine::Answer;
 use crate::frame::{Decided, Reply, Waited};
 use crate::problem::Code;
 use crate::refusal::Refusal;
-use crate::shape::said;
+use crate::shape::outcome_of;
 
 /// Success.
 const OK: u8 = 0;
@@ -56,7 +56,7 @@ fn decided_code(decided: &Decided) -> u8 {
     if let Answer::Erased { deleted, kept } = decided.answer {
         return erased_code(deleted.into(), kept.into());
     }
-    said(decided).map_or_else(|problem| problem.code.row().exit, |_| OK)
+    outcome_of(decided).map_or_else(|problem| problem.code.row().exit, |_| OK)
 }
 
 fn erased_code(deleted: u64, kept: u64) -> u8 {

@@ -16,7 +16,7 @@ use crate::problem::{Code, Problem};
 use crate::query::{page_token, page_token_of};
 use crate::refusal::Refusal;
 use crate::shape::{
-    Credentials, Got, Issued, Line, Outcome, Page, QuotaList, ReplayBody, Shown, said,
+    Credentials, Got, Issued, Line, Outcome, Page, QuotaList, ReplayBody, Shown, outcome_of,
 };
 use crate::view::{Listed, View, ViewState};
 
@@ -61,7 +61,7 @@ impl Response {
     /// The response to a command.
     #[must_use]
     pub fn decided(decided: &Decided) -> Self {
-        match said(decided) {
+        match outcome_of(decided) {
             Ok(outcome) => Self::ok(&outcome),
             Err(problem) => Self::problem(&problem),
         }
@@ -71,7 +71,7 @@ impl Response {
     /// shows the text with the new secret. Do not log it.
     #[must_use]
     pub fn issued(id: CredentialId, text: &CredentialText, decided: &Decided) -> Self {
-        match said(decided) {
+        match outcome_of(decided) {
             Ok(outcome) => {
                 Self::ok(&Issued { id: id.as_str(), credential: text.as_str(), outcome })
             }

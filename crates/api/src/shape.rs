@@ -20,7 +20,7 @@ use crate::view::{View, ViewState};
 
 /// The JSON form of an answer to a command. Refusals become problems.
 #[expect(clippy::result_large_err, reason = "a problem is written at once, and never passed on")]
-pub(crate) fn said(decided: &Decided) -> Result<Outcome<'_>, Problem<'_>> {
+pub(crate) fn outcome_of(decided: &Decided) -> Result<Outcome<'_>, Problem<'_>> {
     let at = decided.at;
     Ok(match &decided.answer {
         Answer::Acquired { token, lease_until_ms, ttl_until_ms, resumed, took_over } => {

@@ -4,9 +4,9 @@
 //! one place, [`Faults::meet`], before the request reaches a node. A request that a node forwards
 //! for its client is not asked about again.
 
+mod injected;
 pub(crate) mod json;
 mod requests;
-mod told;
 
 use std::time::Duration;
 
@@ -15,9 +15,9 @@ use tenure_api::Code;
 use tenure_api::frame::Ask;
 use tenure_state_machine::{Holder, Name};
 
+pub(crate) use injected::injected_reply;
 pub use requests::Operation;
 pub(crate) use requests::{Seen, change_refused, seen_in};
-pub(crate) use told::told;
 
 /// A fault, and the requests that meet it. Without a limit it is the next request that matches.
 ///
@@ -72,7 +72,7 @@ impl Fault {
     /// What is wrong with the answer.
     pub(crate) fn check(&self) -> Result<(), String> {
         match self.effect {
-            Effect::Answer { code, .. } => told::check(code, self.on.operation),
+            Effect::Answer { code, .. } => injected::check(code, self.on.operation),
             Effect::LoseRequest
             | Effect::LoseAnswer
             | Effect::Delay(_)

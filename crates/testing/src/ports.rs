@@ -17,7 +17,7 @@ use tenure_client::{new_acquire, new_attempt};
 use tenure_network::clock::Clock;
 use tenure_state_machine::{Acquire, Command, Holder, Name, Release};
 
-use crate::fault::{Effect, Faults, Met, told};
+use crate::fault::{Effect, Faults, Met, injected_reply};
 use crate::harness::SteeredClock;
 use crate::nodes::Nodes;
 use crate::pending::{Awaited, Pending, Waiting, awaited_by};
@@ -40,7 +40,7 @@ pub(crate) struct Ports {
 }
 
 /// The answer of a fault instead of the node's.
-type Told = Result<Reply, Refusal>;
+type Injected = Result<Reply, Refusal>;
 
 impl Ports {
     pub(crate) fn new(clock: SteeredClock) -> Self {
@@ -68,14 +68,14 @@ impl Ports {
     }
 
     /// Takes a request that meets a fault to its node. `carry` does that and returns the node's
-    /// answer, or none if the connection to the node broke. `tell` makes an answer of the fault's.
+    /// answer, or none if the connection to the node broke. `encode` encodes an injected reply.
     /// Returns none if the connection of the caller must break.
     async fn pass<A>(
         self: Arc<Self>,
         ask: Ask,
         met: Met,
         carry: impl Future<Output = Option<A>>,
-        tell: impl FnOnce(Told) -> A,
+        encode: impl FnOnce(Injected) -> A,
     ) -> Option<A> {
         let carry = async {
             let _waiting = self.pending.request(&ask);
@@ -91,7 +91,7 @@ impl Ports {
                 if commits {
                     carry.await;
                 }
-                Some(tell(told(code, &ask, self.nodes.at())?))
+                Some(encode(injected_reply(code, &ask, self.nodes.at())?))
             }
             Effect::Delay(by) => {
                 let _late = self.later(by).arrive(&ask).await;

@@ -16,7 +16,7 @@ use tokio::sync::{mpsc, oneshot};
 use tokio::task::JoinSet;
 
 use super::record::Talk;
-use super::{Ports, Told};
+use super::{Injected, Ports};
 use crate::fault::change_refused;
 use crate::pending::Waiting;
 
@@ -116,7 +116,8 @@ impl Connection {
         };
         let Request { id, ask, .. } = request;
         if let Some(refusal) = change_refused(&ask) {
-            return write(&mut self.client, &tell(id, self.protocol, Err(refusal))).await;
+            return write(&mut self.client, &encode_injected(id, self.protocol, Err(refusal)))
+                .await;
         }
         let met = self.ports.meet(&ask);
         if let Some(talk) = self.ports.talk(&ask, met.as_ref()) {
@@ -135,7 +136,7 @@ impl Connection {
             answered.await.ok()
         };
         let (ports, protocol) = (Arc::clone(&self.ports), self.protocol);
-        let pass = ports.pass(ask, met, carry, move |told| tell(id, protocol, told));
+        let pass = ports.pass(ask, met, carry, move |reply| encode_injected(id, protocol, reply));
         self.met.spawn(async move { (id, pass.await) });
         Ok(())
     }
@@ -166,7 +167,7 @@ impl Connection {
 }
 
 /// The frame of an answer that no node has given.
-fn tell(id: u64, protocol: u16, reply: Told) -> Bytes {
+fn encode_injected(id: u64, protocol: u16, reply: Injected) -> Bytes {
     let reply = reply.map_err(|refusal| refusal.in_protocol(protocol));
     // Such an answer is always small enough for a frame.
     let frame = codec::encode(&ServerFrame { id, leader: None, reply });

@@ -113,11 +113,11 @@ impl Port {
         let met = self.ports.meet(&ask);
         let talk = self.ports.talk(&ask, met.as_ref());
         let answer = if let Some(met) = met {
-            let tell = |told| match told {
+            let encode = |injected| match injected {
                 Ok(reply) => said(Said::reply(&reply, "")),
                 Err(refusal) => said(Said::refused(&refusal)),
             };
-            Arc::clone(&self.ports).pass(ask, met, carry, tell).await?
+            Arc::clone(&self.ports).pass(ask, met, carry, encode).await?
         } else {
             let _waiting = self.ports.pending.request(&ask);
             carry.await?

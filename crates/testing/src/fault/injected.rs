@@ -23,7 +23,7 @@ const RETRY_AFTER_MS: u64 = 1000;
 
 /// The answer with this code to a request, as if it had been decided at `at`. None if no such
 /// request is ever refused so.
-pub(crate) fn told(code: Code, ask: &Ask, at: At) -> Option<Result<Reply, Refusal>> {
+pub(crate) fn injected_reply(code: Code, ask: &Ask, at: At) -> Option<Result<Reply, Refusal>> {
     if let Some(refusal) = refusal(code) {
         return Some(Err(refusal));
     }
