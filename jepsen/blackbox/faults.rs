@@ -98,7 +98,7 @@ fn a_run_with_lying_disks_is_invalid() {
 #[test]
 fn a_run_whose_fault_is_not_supported_is_not_tested() {
     let store = TempDir::new().unwrap();
-    let arguments = ["--rung", "loopback", "--seconds", "4", "--nemesis", "power-cut"];
+    let arguments = ["--isolation", "loopback", "--seconds", "4", "--nemesis", "power-cut"];
     let output = campaign(store.path(), &arguments);
     assert_eq!(output.status.code(), Some(NOT_TESTED), "{output:?}");
     let verdict = verdict(store.path());

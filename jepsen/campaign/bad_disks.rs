@@ -173,8 +173,8 @@ fn check_exit(fleet: &mut Fleet, id: u64, log_length: usize, status: std::proces
     }
 }
 
-/// Restarts nodes without a disk fault. If the rung has disks, they lose the data that was not
-/// synced.
+/// Restarts nodes without a disk fault. If the isolation level has disks, they lose the data that
+/// was not synced.
 fn restart(fleet: &mut Fleet, ids: &[u64]) -> io::Result<()> {
     let ids = still_members(fleet, ids);
     let disks: Vec<&disks::Disk> = ids.iter().filter_map(|id| fleet.disk(*id)).collect();

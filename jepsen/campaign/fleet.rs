@@ -18,7 +18,7 @@ use tokio::time::Instant;
 
 use crate::disks::Disk;
 use crate::host;
-use crate::isolation::Rung;
+use crate::isolation::Isolation;
 use crate::links::Links;
 
 /// Time limit for the cluster to be ready after all faults have healed.
@@ -70,7 +70,7 @@ impl Member {
 /// All nodes.
 #[derive(Debug)]
 pub(crate) struct Fleet {
-    pub(crate) rung: Rung,
+    pub(crate) isolation: Isolation,
     store: PathBuf,
     ports: Option<Ports>,
     hosts: usize,
@@ -113,14 +113,19 @@ pub(crate) struct Needs {
 
 impl Fleet {
     /// Builds the hosts and starts a node on each of the first ones.
-    pub(crate) fn start(rung: Rung, store: &Path, nodes: usize, needs: Needs) -> io::Result<Self> {
+    pub(crate) fn start(
+        isolation: Isolation,
+        store: &Path,
+        nodes: usize,
+        needs: Needs,
+    ) -> io::Result<Self> {
         let hosts = nodes + needs.spare;
         let mut disks = BTreeMap::new();
-        let links = match rung.has_links() {
+        let links = match isolation.has_links() {
             true => Links::build(hosts, needs.switch, needs.seed)?,
             false => Links::None,
         };
-        if needs.disks && rung.has_disks() {
+        if needs.disks && isolation.has_disks() {
             for host in 1..=hosts {
                 disks.insert(host, Disk::make(&store.join("disks"), host)?);
             }
@@ -133,9 +138,9 @@ impl Fleet {
             settings.push(("TENURE_SNAPSHOT_ENTRIES", "400".to_owned()));
         }
         let mut fleet = Self {
-            rung,
+            isolation,
             store: store.to_owned(),
-            ports: (!rung.has_links()).then(Ports::draw),
+            ports: (!isolation.has_links()).then(Ports::draw),
             hosts,
             has_regions: needs.regions,
             disks,
@@ -306,7 +311,7 @@ impl Fleet {
                 }
             }
         }
-        let mut command = if self.rung.has_links() {
+        let mut command = if self.isolation.has_links() {
             let mut inside = Command::new("nsenter");
             inside.arg(format!("--net=/run/netns/n{host}")).arg("--");
             inside.arg(server.get_program()).args(server.get_args());

@@ -1,6 +1,6 @@
-//! How far a run is isolated from the machine. The levels are called rungs.
+//! The isolation level: how far a run is isolated from the machine.
 //!
-//! On the two upper rungs the program starts itself again by `unshare`. The new process has its own
+//! On the two upper levels the program starts itself again by `unshare`. The new process has its own
 //! namespaces for network, mounts and process ids. All that it creates there disappears when it
 //! ends. It is process 1 of its namespace, so all nodes end with it, even if it is killed.
 
@@ -11,7 +11,7 @@ use clap::ValueEnum;
 
 /// A level of isolation, the best first.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
-pub(crate) enum Rung {
+pub(crate) enum Isolation {
     /// Namespaces and loop devices: all faults.
     Root,
     /// User namespaces: faults of links, but not of whole disks.
@@ -20,7 +20,7 @@ pub(crate) enum Rung {
     Loopback,
 }
 
-impl Rung {
+impl Isolation {
     pub(crate) fn name(self) -> &'static str {
         match self {
             Self::Root => "root: namespaces, a bridge, nftables, loop-mounted disks",
@@ -60,13 +60,13 @@ impl Rung {
             && command.status().is_ok_and(|status| status.success())
     }
 
-    /// The best rung that this machine supports.
+    /// The best level that this machine supports.
     pub(crate) fn best() -> Self {
-        let works = |rung: &Self| rung.works();
+        let works = |level: &Self| level.works();
         [Self::Root, Self::User].into_iter().find(works).unwrap_or(Self::Loopback)
     }
 
-    /// Runs this program again on the rung. `None` on loopback, which needs no new process.
+    /// Runs this program again at this level. `None` on loopback, which needs no new process.
     pub(crate) fn enter(self) -> io::Result<Option<ExitStatus>> {
         let Some(flags) = self.flags() else { return Ok(None) };
         let mut command = Command::new("unshare");

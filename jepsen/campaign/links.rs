@@ -42,7 +42,7 @@ pub(crate) enum Links {
 }
 
 impl Links {
-    /// Creates the hosts, numbered from 1. The rung must have links.
+    /// Creates the hosts, numbered from 1. The isolation level must have links.
     pub(crate) fn build(hosts: usize, by_switch: bool, seed: u64) -> io::Result<Self> {
         tool("mount -t tmpfs tmpfs /run")?;
         tool("ip link set lo up")?;
@@ -63,7 +63,7 @@ impl Links {
     /// Why a disturbance is not available, or `None` if it is.
     pub(crate) fn why_unavailable(&self, what: Disturbance) -> Option<String> {
         match (self, what) {
-            (Self::None, _) => Some("there are no links on this rung".to_owned()),
+            (Self::None, _) => Some("there are no links at this isolation level".to_owned()),
             (Self::Switch(_), _) | (Self::Bridge { .. }, Disturbance::Narrow) => None,
             (Self::Bridge { no_rules, .. }, Disturbance::Cut | Disturbance::Lossy) => {
                 no_rules.clone()

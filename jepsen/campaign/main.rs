@@ -43,7 +43,7 @@ use tenure_checkers::hang_ups;
 use tenure_checkers::history::{self, History};
 
 use fleet::{Fleet, Needs, READY_WITHIN, until};
-use isolation::Rung;
+use isolation::Isolation;
 use nemesis::Nemesis;
 use tenure_jepsen::workload::{Load, Workload};
 use verdict::{Report, Verdict};
@@ -90,10 +90,10 @@ struct Arguments {
     ci: bool,
     /// Level of isolation; by default the best one that this machine supports
     #[arg(long, value_enum)]
-    rung: Option<Rung>,
+    isolation: Option<Isolation>,
     /// The level that this process already runs on
     #[arg(long, value_enum, hide = true)]
-    on: Option<Rung>,
+    on: Option<Isolation>,
 }
 
 fn main() -> ExitCode {
@@ -104,7 +104,7 @@ fn main() -> ExitCode {
         _ if let Some(minutes) = arguments.soak => {
             soak::soak(&arguments, minutes, seed(&arguments))
         }
-        (None, Some(rung)) => run(&arguments, rung),
+        (None, Some(isolation)) => run(&arguments, isolation),
         (None, None) => enter(&arguments),
     };
     match done {
@@ -120,11 +120,11 @@ fn seed(arguments: &Arguments) -> u64 {
     arguments.seed.unwrap_or_else(|| u64::from(rand::random::<u32>()))
 }
 
-/// Enters a rung, and runs there.
+/// Enters an isolation level, and runs there.
 fn enter(arguments: &Arguments) -> io::Result<ExitCode> {
-    let rung = arguments.rung.unwrap_or_else(Rung::best);
-    eprintln!("isolation: {}", rung.name());
-    let Some(status) = rung.enter()? else { return run(arguments, rung) };
+    let isolation = arguments.isolation.unwrap_or_else(Isolation::best);
+    eprintln!("isolation: {}", isolation.name());
+    let Some(status) = isolation.enter()? else { return run(arguments, isolation) };
     let code = status.code().and_then(|code| u8::try_from(code).ok());
     Ok(ExitCode::from(code.unwrap_or(Verdict::Unknown.exit_code())))
 }
@@ -140,7 +140,7 @@ fn check(file: &PathBuf) -> io::Result<ExitCode> {
     Ok(ExitCode::from(report.verdict().exit_code()))
 }
 
-fn run(arguments: &Arguments, rung: Rung) -> io::Result<ExitCode> {
+fn run(arguments: &Arguments, isolation: Isolation) -> io::Result<ExitCode> {
     let seed = seed(arguments);
     let has = |nemesis| arguments.nemesis.contains(&nemesis);
     let churns = has(Nemesis::Membership) || arguments.workload == Workload::Membership;
@@ -166,7 +166,7 @@ fn run(arguments: &Arguments, rung: Rung) -> io::Result<ExitCode> {
         arguments.nodes,
         arguments.seconds
     );
-    let mut fleet = Fleet::start(rung, &store, usize::from(arguments.nodes), needs)?;
+    let mut fleet = Fleet::start(isolation, &store, usize::from(arguments.nodes), needs)?;
     if !fleet.becomes_ready() {
         return Err(io::Error::other(format!("no cluster in time, see {}", store.display())));
     }
@@ -181,7 +181,7 @@ fn run(arguments: &Arguments, rung: Rung) -> io::Result<ExitCode> {
     // The load continues after the last fault.
     let mut report = Report::new(serde_json::json!({
         "workload": workload.name(), "nemesis": names, "seed": seed, "seconds": arguments.seconds,
-        "nodes": arguments.nodes, "workers": arguments.workers, "rung": rung.name(),
+        "nodes": arguments.nodes, "workers": arguments.workers, "isolation": isolation.name(),
         "secure": arguments.secure,
     }));
     let from = load.acknowledged();

@@ -185,7 +185,7 @@ impl Nemesis {
         let skipped = |why: &str| Ok(Installation::Skipped(why.to_owned()));
         match self {
             Self::PowerCut | Self::DiskFull | Self::LyingDisk if !fleet.has_disks() => {
-                skipped("there are no disks to hurt on this rung")
+                skipped("there are no disks to hurt at this isolation level")
             }
             Self::Partition => partition(fleet, rng),
             Self::Lossy => disturb(fleet, rng, Disturbance::Lossy, 0.2),

@@ -11,7 +11,7 @@ use tokio::time::Instant;
 
 use crate::nemesis::Nemesis;
 use crate::verdict::Verdict;
-use crate::{Arguments, isolation::Rung};
+use crate::{Arguments, isolation::Isolation};
 use tenure_jepsen::workload::Workload;
 
 /// The faults of each run of a soak test. Their number and the number of workloads have no common
@@ -105,8 +105,8 @@ fn one(
     if arguments.secure {
         run.arg("--secure");
     }
-    if let Some(rung) = arguments.rung.map(Rung::word) {
-        run.args(["--rung", rung]);
+    if let Some(isolation) = arguments.isolation.map(Isolation::word) {
+        run.args(["--isolation", isolation]);
     }
     run.arg("--store").arg(&store).stdout(log.try_clone()?).stderr(log);
     let status = run.status()?;
