@@ -110,7 +110,7 @@ def test_a_call_that_waits_for_another_one_of_its_process_reports_it_too() -> No
 
     def act() -> int:
         second.start()
-        while not client._flights._condition._waiters:
+        while not client._queues._condition._waiters:
             pass
         return 1
 

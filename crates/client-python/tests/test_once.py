@@ -142,7 +142,7 @@ def test_concurrent_duplicates_of_a_process_make_one_acquire(
 ) -> None:
     sink = Sink("ok")
     hold = proxies[0].fault("hold", "/v1/acquire")
-    waiting: Any = proxied._flights._condition
+    waiting: Any = proxied._queues._condition
     with concurrent.futures.ThreadPoolExecutor(16) as threads:
         calls = [
             threads.submit(lambda: proxied.once("once", key, sink, wait=20)) for _ in range(16)
@@ -167,7 +167,7 @@ def test_whoever_waits_in_the_process_gets_what_any_duplicate_gets(
         try:
             wait_for(hold.met.is_set, "the first completes")
             second = threads.submit(lambda: proxied.once("once", key, Sink(), wait=20))
-            waiting: Any = proxied._flights._condition
+            waiting: Any = proxied._queues._condition
             wait_for(lambda: len(waiting._waiters) == 1, "the second waits")
         finally:
             hold.go.set()

@@ -178,6 +178,8 @@ export type Waited =
   | { readonly outcome: "absent" | "lease_expired"; readonly at: At }
   | { readonly outcome: "timeout"; readonly retryAfterMs: number; readonly at: At };
 
-export type Acquisition = Acquired | Replay | InProgress;
+export type AcquireOutcome = Acquired | Replay | InProgress;
+/** An older name of {@link AcquireOutcome}. */
+export type Acquisition = AcquireOutcome;
 export type StoredRecord = RecordInProgress | RecordComplete | RecordAbsent;
 export type Answer = Acquired | Replay | InProgress | Completed | Released | Extended;

@@ -1,7 +1,7 @@
 /** The client. */
 
 import type {
-  Acquisition,
+  AcquireOutcome,
   Answer,
   Completed,
   Extended,
@@ -24,9 +24,9 @@ import {
   ResultTooLarge,
   type TenureError,
 } from "./errors.js";
-import { Flight, type Patience, waitLeftMs } from "./flight.js";
 import { Lease } from "./lease.js";
 import * as operations from "./operations.js";
+import { type Patience, Queue, waitLeftMs } from "./queue.js";
 import { type ClientOptions, openCluster } from "./settings.js";
 
 /** The options of a call that may acquire a record. */
@@ -80,7 +80,7 @@ interface Run extends Patience {
 export class Client {
   readonly #cluster: Cluster;
   readonly #codec: Codec;
-  readonly #flights = new Map<string, Flight>();
+  readonly #queues = new Map<string, Queue>();
 
   constructor(endpoints?: string | readonly string[], options: ClientOptions = {}) {
     this.#cluster = openCluster(endpoints, options);
@@ -109,30 +109,30 @@ export class Client {
   ): Promise<Outcome<T>> {
     let run = this.#run(scope, key, options);
     const name = JSON.stringify([scope, key, run.fingerprint]);
-    let flight = this.#flights.get(name);
-    while (flight !== undefined) {
-      if (!(await flight.follow(run))) {
+    let queue = this.#queues.get(name);
+    while (queue !== undefined) {
+      if (!(await queue.follow(run))) {
         // The other call's action may hang, and may have run elsewhere since. So ask the cluster.
         // With the same attempt, it would give this call the other one's lease.
-        run = run.attempt === flight.attempt ? { ...run, attempt: newAttempt() } : run;
-        return this.#fly(new Flight(run.attempt), run, fn);
+        run = run.attempt === queue.attempt ? { ...run, attempt: newAttempt() } : run;
+        return this.#lead(new Queue(run.attempt), run, fn);
       }
-      const shared = flight.result(run);
+      const shared = queue.result(run);
       if (shared !== undefined) {
         this.#waited(run);
         return this.#replayed(run, shared);
       }
-      flight = this.#flights.get(name);
+      queue = this.#queues.get(name);
     }
-    const led = new Flight(run.attempt);
-    this.#flights.set(name, led);
+    const led = new Queue(run.attempt);
+    this.#queues.set(name, led);
     try {
-      return await this.#fly(led, run, fn);
+      return await this.#lead(led, run, fn);
     } catch (error) {
-      led.crash(error);
+      led.fail(error);
       throw error;
     } finally {
-      this.#flights.delete(name);
+      this.#queues.delete(name);
       led.end();
     }
   }
@@ -159,7 +159,7 @@ export class Client {
    * All sends of the call carry the same attempt. It is a new one unless `attempt` is given: the
    * attempt of an {@link OutcomeUnknown}, or one that was stored before.
    */
-  async acquire(scope: string, key: string, options: AcquireOptions = {}): Promise<Acquisition> {
+  async acquire(scope: string, key: string, options: AcquireOptions = {}): Promise<AcquireOutcome> {
     const { attempt = newAttempt(), fingerprint, leaseMs, ttlMs, waitMs = WAIT_MS } = options;
     const command = { do: "acquire", scope, key, leaseMs, ttlMs, fingerprint, attempt } as const;
     const limits = this.#cluster.limits(options, waitMs);
@@ -259,17 +259,17 @@ export class Client {
     };
   }
 
-  async #fly<T>(
-    flight: Flight,
+  async #lead<T>(
+    queue: Queue,
     run: Run,
     fn: (lease: Lease) => T | Promise<T>,
   ): Promise<Outcome<T>> {
     const held = await this.#hold(run);
     if (!(held instanceof Lease)) {
-      flight.land(held.payload);
+      queue.share(held.payload);
       return this.#replayed(run, held.payload);
     }
-    flight.acquired();
+    queue.acquired();
     let value: T;
     try {
       value = refuseGenerator(await fn(held));
@@ -278,9 +278,9 @@ export class Client {
       throw error;
     }
     held.keep();
-    flight.ran = true;
+    queue.ran = true;
     try {
-      flight.land(await record(held, value, run));
+      queue.share(await record(held, value, run));
     } finally {
       await held.end();
     }

@@ -48,6 +48,7 @@
 
 export type {
   Acquired,
+  AcquireOutcome,
   Acquisition,
   Answer,
   At,

@@ -10,7 +10,7 @@
 
 import type {
   Acquired,
-  Acquisition,
+  AcquireOutcome,
   Answer,
   Completed,
   Extended,
@@ -68,7 +68,7 @@ export async function acquire(
   cluster: Cluster,
   command: Attempt,
   limits: Limits,
-): Promise<Timed<Acquisition>> {
+): Promise<Timed<AcquireOutcome>> {
   const { holder = cluster.holder, notAfterMs } = command;
   let diesMs = cluster.clock.after(limits.waitMs + limits.timeoutMs + SLACK_MS);
   const body = (waitMs: number) => ({
@@ -93,7 +93,7 @@ export async function acquire(
   };
   try {
     const reply = await deliver(call, cluster, limits);
-    return { answer: settle(cluster, command, reply) as Acquisition, sentAt: reply.sentAt };
+    return { answer: settle(cluster, command, reply) as AcquireOutcome, sentAt: reply.sentAt };
   } catch (error) {
     throw error instanceof OutcomeUnknown ? error.of(command.attempt) : error;
   }

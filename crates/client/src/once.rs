@@ -2,8 +2,8 @@
 
 pub(crate) mod codec;
 pub(crate) mod error;
-pub(crate) mod flight;
 pub(crate) mod form;
 pub(crate) mod policy;
+pub(crate) mod queue;
 pub(crate) mod request;
 pub(crate) mod run;

@@ -70,6 +70,7 @@ from __future__ import annotations
 from tenure.answers import (
     Absent,
     Acquired,
+    AcquireOutcome,
     Acquisition,
     Answer,
     At,
@@ -127,6 +128,7 @@ from tenure.threads.lease import Lease
 __all__ = [
     "Absent",
     "Acquire",
+    "AcquireOutcome",
     "Acquired",
     "Acquisition",
     "AlreadyComplete",

@@ -236,7 +236,9 @@ class ClusterStatus:
     clock_ms: int
 
 
-Acquisition = Union[Acquired, Replay, InProgress]
+AcquireOutcome = Union[Acquired, Replay, InProgress]
+Acquisition = AcquireOutcome
+"""An older name of ``AcquireOutcome``."""
 Record = Union[RecordInProgress, RecordComplete, Absent]
 Waited = Union[Replay, Absent, LeaseExpired, TimedOut]
 Answer = Union[Acquired, Replay, InProgress, Completed, Released, Extended]

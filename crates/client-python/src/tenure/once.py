@@ -62,9 +62,9 @@ class Options:
         """For how many more seconds the call waits for another holder."""
         return max(0.0, self.began + self.limits.wait - time.monotonic())
 
-    def apart_from(self, flight: Flight) -> Options:
-        """These options, with another attempt if ``flight`` uses the same one."""
-        return replace(self, attempt=new_attempt()) if self.attempt == flight.attempt else self
+    def apart_from(self, queue: Queue) -> Options:
+        """These options, with another attempt if the first call of ``queue`` uses the same one."""
+        return replace(self, attempt=new_attempt()) if self.attempt == queue.attempt else self
 
     def acquire(self, scope: str, key: str) -> Acquire:
         """The acquire that starts the run."""
@@ -105,9 +105,9 @@ def not_recorded(value: object, token: int, error: Exception) -> NotRecorded:
 
 
 @dataclass(eq=False)
-class Flight:
-    """One call of this process runs an action, or learns that it ran. Other calls for the same name
-    wait for its result."""
+class Queue:
+    """The concurrent calls of this process for one name. The first call runs the action, or learns
+    that it ran. The other calls wait for its result."""
 
     attempt: str
     """The attempt of the call that leads."""
@@ -115,7 +115,7 @@ class Flight:
     """The token, once the record is acquired."""
     ran: bool = False
     """Whether the action has returned."""
-    landed: bool = False
+    ended: bool = False
     payload: Payload | None = None
     """The stored payload, after a success. Waiting calls decode it, like every other duplicate."""
     error: TenureError | None = None
@@ -123,15 +123,15 @@ class Flight:
     that, each of them tries for itself."""
     has_result: bool = False
 
-    def land(self, payload: Payload | None) -> None:
-        """Ends the flight with a result."""
-        self.payload, self.has_result, self.landed = payload, True, True
+    def share(self, payload: Payload | None) -> None:
+        """Ends the queue with a result."""
+        self.payload, self.has_result, self.ended = payload, True, True
 
-    def crash(self, error: BaseException) -> None:
-        """Ends the flight with an error."""
+    def fail(self, error: BaseException) -> None:
+        """Ends the queue with an error."""
         if isinstance(error, TenureError) and (self.token is None or self.ran):
             self.error = error
-        self.landed = True
+        self.ended = True
 
     def outcome(self, options: Options) -> Replayed[Any] | None:
         """The result for a waiting call. None if it must try for itself."""
@@ -143,7 +143,7 @@ class Flight:
         raise self.error
 
     def patience(self, options: Options) -> float:
-        """For how many more seconds a call may wait for this flight."""
+        """For how many more seconds a call may wait for this queue."""
         extra = options.limits.timeout * SHARE if self.token is None else 0.0
         return options.began + options.limits.wait + extra - time.monotonic()
 
@@ -151,7 +151,7 @@ class Flight:
 Name = tuple[int, str, str, Optional[str]]
 
 
-def flight_name(scope: str, key: str, fingerprint: str | None) -> Name:
-    """The name of a flight. Calls with the same name share it. A call with another fingerprint must
+def queue_name(scope: str, key: str, fingerprint: str | None) -> Name:
+    """The name of a queue. Calls with the same name share it. A call with another fingerprint must
     ask the cluster. A forked child must not wait for the threads of its parent."""
     return (os.getpid(), scope, key, fingerprint)

@@ -20,7 +20,7 @@ from tenure import clock
 from tenure.answers import (
     Absent,
     Acquired,
-    Acquisition,
+    AcquireOutcome,
     Answer,
     At,
     ClusterStatus,
@@ -75,7 +75,7 @@ SLACK = 1.0
 """How many seconds the ``not_after_ms`` of an acquire is after the deadline of its call."""
 
 
-def acquire(cluster: Cluster, command: Acquire, limits: Limits) -> Call[Acquisition]:
+def acquire(cluster: Cluster, command: Acquire, limits: Limits) -> Call[AcquireOutcome]:
     """Acquires a record. Each send has a deadline in cluster time, so that a delayed one does not
     take the record after the call has ended."""
     if command.holder is None:

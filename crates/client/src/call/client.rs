@@ -22,7 +22,7 @@ use crate::call::trace;
 use crate::events::Events;
 use crate::lease::boottime::{BootTime, RealBootTime};
 use crate::lease::heartbeat::Keeper;
-use crate::once::flight::Queues;
+use crate::once::queue::Queues;
 use tenure_transport::{Dialler, Tcp};
 
 /// Longest wait of one send, which is the limit of a node. A longer wait takes several sends.

@@ -225,8 +225,8 @@ impl LeaseRequest {
             let ahead = wait.saturating_add(client.timeout());
             let latest = client.shared.time.at_most_in(sent_at, ahead);
             acquire.not_after_ms = latest.filter(|_| knows_time);
-            let acquisition = match client.acquire(acquire.clone(), wait).await {
-                Ok((acquisition, _)) => acquisition,
+            let acquire_outcome = match client.acquire(acquire.clone(), wait).await {
+                Ok((acquire_outcome, _)) => acquire_outcome,
                 // An earlier send may still take the record for one lease, but no action runs then.
                 // The last answer says why this call has no lease.
                 Err(CallError::Unknown { seen: Some(seen), .. }) => {
@@ -234,7 +234,7 @@ impl LeaseRequest {
                 }
                 Err(error) => return Err(error.into()),
             };
-            return match acquisition {
+            return match acquire_outcome {
                 AcquireOutcome::Acquired {
                     token,
                     lease_until_ms,

@@ -17,9 +17,9 @@ use crate::lease::guard::Lease;
 use crate::lease::handle::{Ended, LeaseHandle};
 use crate::once::codec::Codec;
 use crate::once::error::OnceError;
-use crate::once::flight::{SharedResult, Turn};
 use crate::once::form::{Bytes, Form, Unwritten, Whole, marked};
 use crate::once::policy::{ErrorPolicy, OnError};
+use crate::once::queue::{SharedResult, Turn};
 use crate::once::request::{LeaseError, LeaseRequest, Leased};
 
 /// An action that must run only once. [`Client::once`] makes one. `P` decides what happens to the

@@ -37,15 +37,18 @@ pub(crate) fn in_progress() -> Answer {
     }
 }
 
-fn token_of(acquisition: &AcquireOutcome) -> u64 {
-    let AcquireOutcome::Acquired { token, .. } = acquisition else {
-        panic!("not acquired: {acquisition:?}")
+fn token_of(acquire_outcome: &AcquireOutcome) -> u64 {
+    let AcquireOutcome::Acquired { token, .. } = acquire_outcome else {
+        panic!("not acquired: {acquire_outcome:?}")
     };
     token.get()
 }
 
 async fn acquire(client: &Client) -> Result<AcquireOutcome, CallError> {
-    client.acquire(new_acquire(name()), Duration::ZERO).await.map(|(acquisition, _)| acquisition)
+    client
+        .acquire(new_acquire(name()), Duration::ZERO)
+        .await
+        .map(|(acquire_outcome, _)| acquire_outcome)
 }
 
 #[test]

@@ -15,7 +15,7 @@ from typing import TYPE_CHECKING, Any, Callable, Literal, TypeVar, overload
 from tenure import operations
 from tenure.answers import (
     Acquired,
-    Acquisition,
+    AcquireOutcome,
     Answer,
     ClusterStatus,
     Completed,
@@ -49,20 +49,20 @@ from tenure.errors import (
 )
 from tenure.held import current
 from tenure.once import (
-    Flight,
     Options,
     Outcome,
+    Queue,
     Ran,
     Replayed,
     encode,
-    flight_name,
     not_recorded,
+    queue_name,
     shrink,
 )
 from tenure.settings import Settings, Text, fixed, of_call
 from tenure.tasks.connections import Connections
-from tenure.tasks.flights import Flights, act
 from tenure.tasks.lease import AsyncLease, Entering
+from tenure.tasks.queues import Queues, act
 
 if TYPE_CHECKING:
     from typing_extensions import ParamSpec
@@ -98,7 +98,7 @@ class AsyncClient(Settings):
 
     def _open(self) -> None:
         self._connections = Connections(self._cluster)
-        self._flights = Flights()
+        self._queues = Queues()
 
     async def aclose(self) -> None:
         """Closes idle connections. With asyncio, it first waits for completes and releases that go
@@ -122,7 +122,7 @@ class AsyncClient(Settings):
         fingerprint: str | None = None,
         attempt: str | None = None,
         timeout: Duration | None = None,
-    ) -> Acquisition:
+    ) -> AcquireOutcome:
         """Acquires a record. Waits up to ``wait`` seconds, at most 24 hours, if another attempt
         holds it.
 
@@ -384,39 +384,39 @@ class AsyncClient(Settings):
     async def _once(
         self, scope: str, key: str, fn: Callable[[], Any], options: Options
     ) -> Outcome[Any]:
-        name = flight_name(scope, key, options.fingerprint)
+        name = queue_name(scope, key, options.fingerprint)
         while True:
-            flight, leads = self._flights.board(name, options.attempt)
+            queue, leads = self._queues.join(name, options.attempt)
             if leads:
                 break
-            if not await self._flights.follow(flight, options):
+            if not await self._queues.follow(queue, options):
                 # The other call's action may hang, and may have run elsewhere since. So ask the
                 # cluster. With the same attempt, it would give this call the other one's lease.
-                options = options.apart_from(flight)
-                flight = Flight(options.attempt)
+                options = options.apart_from(queue)
+                queue = Queue(options.attempt)
                 break
-            shared = flight.outcome(options)
+            shared = queue.outcome(options)
             if shared is not None:
                 self._waited(scope, options)
                 self._cluster.happened("replayed", scope)
                 return shared
         try:
-            return await self._fly(flight, options.acquire(scope, key), fn, options)
+            return await self._lead(queue, options.acquire(scope, key), fn, options)
         except BaseException as error:
-            flight.crash(error)
+            queue.fail(error)
             raise
         finally:
-            self._flights.end(name, flight)
+            self._queues.end(name, queue)
 
-    async def _fly(
-        self, flight: Flight, command: Acquire, fn: Callable[[], Any], options: Options
+    async def _lead(
+        self, queue: Queue, command: Acquire, fn: Callable[[], Any], options: Options
     ) -> Outcome[Any]:
         acquired = await self._acquired(command, options)
         if isinstance(acquired, Replay):
             outcome = Replayed(decode(options.codec, acquired.payload))
-            flight.land(acquired.payload)
+            queue.share(acquired.payload)
             return outcome
-        self._flights.acquired(flight, acquired.token)
+        self._queues.acquired(queue, acquired.token)
         held = AsyncLease(self._cluster, self._connections, command, acquired, options.lease)
         async with held:
             outer = current.set(held)
@@ -428,8 +428,8 @@ class AsyncClient(Settings):
                     raise not_recorded(value, held.token, forked)
             finally:
                 current.reset(outer)
-            flight.ran = True
-            flight.land(await self._record(held, value, options))
+            queue.ran = True
+            queue.share(await self._record(held, value, options))
         return Ran(value)
 
     async def _record(self, held: AsyncLease, value: object, options: Options) -> Payload | None:

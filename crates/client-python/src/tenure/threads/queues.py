@@ -6,7 +6,7 @@ import inspect
 import threading
 from typing import Any, Callable
 
-from tenure.once import Flight, Name, Options, refuse_generator
+from tenure.once import Name, Options, Queue, refuse_generator
 
 
 def act(fn: Callable[[], Any]) -> Any:
@@ -20,40 +20,40 @@ def act(fn: Callable[[], Any]) -> Any:
     return value
 
 
-class Flights:
-    """The flights of a client."""
+class Queues:
+    """The queues of a client."""
 
     def __init__(self) -> None:
         self._condition = threading.Condition()
-        self._flights: dict[Name, Flight] = {}
+        self._queues: dict[Name, Queue] = {}
 
-    def board(self, name: Name, attempt: str) -> tuple[Flight, bool]:
-        """Returns the flight of this name, and whether the caller leads it with its attempt."""
+    def join(self, name: Name, attempt: str) -> tuple[Queue, bool]:
+        """Returns the queue of this name, and whether the caller leads it with its attempt."""
         with self._condition:
-            flight = self._flights.get(name)
-            if flight is not None:
-                return flight, False
-            flight = self._flights[name] = Flight(attempt)
-            return flight, True
+            queue = self._queues.get(name)
+            if queue is not None:
+                return queue, False
+            queue = self._queues[name] = Queue(attempt)
+            return queue, True
 
-    def end(self, name: Name, flight: Flight) -> None:
-        """Ends a flight and wakes the waiting calls."""
+    def end(self, name: Name, queue: Queue) -> None:
+        """Ends a queue and wakes the waiting calls."""
         with self._condition:
-            if self._flights.get(name) is flight:
-                del self._flights[name]
+            if self._queues.get(name) is queue:
+                del self._queues[name]
             self._condition.notify_all()
 
-    def acquired(self, flight: Flight, token: int) -> None:
+    def acquired(self, queue: Queue, token: int) -> None:
         """Stores the token, and wakes the calls that only wait for the acquire."""
         with self._condition:
-            flight.token = token
+            queue.token = token
             self._condition.notify_all()
 
-    def follow(self, flight: Flight, options: Options) -> bool:
-        """Waits for a flight. Returns whether it has ended before the wait was over."""
+    def follow(self, queue: Queue, options: Options) -> bool:
+        """Waits for a queue. Returns whether it has ended before the wait was over."""
         with self._condition:
-            while not flight.landed:
-                patience = flight.patience(options)
+            while not queue.ended:
+                patience = queue.patience(options)
                 if patience <= 0:
                     return False
                 self._condition.wait(patience)

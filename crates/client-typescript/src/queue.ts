@@ -11,7 +11,7 @@ import { later } from "./platform.js";
  */
 const SHARE_PART = 10;
 
-/** How long a call may wait, as {@link Flight} needs it. */
+/** How long a call may wait, as {@link Queue} needs it. */
 export interface Patience {
   readonly began: number;
   readonly waitMs: number;
@@ -25,16 +25,16 @@ export function waitLeftMs({ began, waitMs }: Patience): number {
 }
 
 /**
- * One call of this process runs an action, or learns that it ran. Other calls for the same name wait
- * for its result.
+ * The concurrent calls of this process for one name. The first call runs the action, or learns that
+ * it ran. The other calls wait for its result.
  */
-export class Flight {
+export class Queue {
   /** The attempt of the call that leads. */
   readonly attempt: string;
   /** Whether the action has returned. */
   ran = false;
   #isAcquired = false;
-  #hasLanded = false;
+  #hasEnded = false;
   /** The stored payload, after a success. Waiting calls decode it, like every other duplicate. */
   #payload: Payload | null | undefined;
   /**
@@ -55,26 +55,26 @@ export class Flight {
   }
 
   /** The result is recorded. */
-  land(payload: Payload | null): void {
+  share(payload: Payload | null): void {
     this.#payload = payload;
   }
 
-  /** The flight ends with an error. */
-  crash(error: unknown): void {
+  /** The queue ends with an error. */
+  fail(error: unknown): void {
     if (error instanceof TenureError && (!this.#isAcquired || this.ran)) {
       this.#error = error;
     }
   }
 
-  /** The flight is over. */
+  /** The queue is over. */
   end(): void {
-    this.#hasLanded = true;
+    this.#hasEnded = true;
     this.#wake();
   }
 
-  /** Waits for the flight. Returns whether it has ended before the wait was over. */
+  /** Waits for the queue. Returns whether it has ended before the wait was over. */
   async follow(patience: Patience): Promise<boolean> {
-    while (!this.#hasLanded) {
+    while (!this.#hasEnded) {
       const extra = this.#isAcquired ? 0 : patience.timeoutMs / SHARE_PART;
       const left = patience.began + patience.waitMs + extra - performance.now();
       if (left <= 0) {

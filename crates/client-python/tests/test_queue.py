@@ -86,4 +86,4 @@ def test_a_loop_that_was_closed_in_the_middle_of_it_holds_up_no_later_one() -> N
         del loop
     node.answers.clear()
     # Another thread may be collecting, and then this one does not.
-    wait_for(lambda: [gc.collect()] and not client._flights._loops, "no closed loop is kept")
+    wait_for(lambda: [gc.collect()] and not client._queues._loops, "no closed loop is kept")
