@@ -641,14 +641,14 @@ async fn a_learner_votes_once_it_answers_and_is_close_behind() {
         config.request_timeout = ms(1000);
     });
     let mut cluster = Cluster::start_with(options).await;
-    let (leader, learner, nobody) = (cluster.leader().await, 4, 5);
+    let (leader, learner, unreachable) = (cluster.leader().await, 4, 5);
     let closed = "127.0.0.1:1".to_owned();
     cluster
-        .change(Change::Add(NodeAddress { id: nobody, http: closed.clone(), rpc: closed }))
+        .change(Change::Add(NodeAddress { id: unreachable, http: closed.clone(), rpc: closed }))
         .await;
     for now in [false, true] {
         let refused =
-            cluster.leader_caller().await.change(Change::Promote { id: nobody, now }).await;
+            cluster.leader_caller().await.change(Change::Promote { id: unreachable, now }).await;
         let invalid = matches!(refused, Err(NoAnswer::Refused(Refusal::InvalidArgument { .. })));
         assert!(invalid, "{refused:?}");
     }

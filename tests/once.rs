@@ -134,7 +134,7 @@ async fn an_action_goes_on_over_the_crash_of_its_leader() {
     let ran = run.await.unwrap().unwrap();
     assert_eq!(ran, Done::Ran(token.get()));
     let (view, _) = cluster.leader_caller().await.get(&name("k")).await.unwrap();
-    assert_eq!(view.unwrap().token, token, "nobody had it in between");
+    assert_eq!(view.unwrap().token, token, "no other caller had it in between");
 }
 
 /// An isolated leader closes no connection. After a heartbeat without an answer, the next one must

@@ -178,9 +178,9 @@ async fn a_follower_of_a_secured_cluster_answers_only_those_who_may_read() {
     let access = |credential| cluster.ca.as_ref().map(|ca| ca.access(credential));
     let credential = created["credential"].as_str().unwrap();
     let worker = cluster.http(follower).with(access(Some(credential)));
-    let nobody = cluster.http(follower).with(access(None));
+    let no_credential = cluster.http(follower).with(access(None));
     assert_eq!(local_status(&worker).await, 200);
-    assert_eq!(nobody.get("/v1/scopes/test/keys/k").await.unwrap().status, 401);
+    assert_eq!(no_credential.get("/v1/scopes/test/keys/k").await.unwrap().status, 401);
 
     let revoke = format!("/v1/credentials/{}", created["id"].as_str().unwrap());
     let revoked = cluster.http(leader).ask(Method::DELETE, &revoke, &[], String::new()).await;

@@ -166,7 +166,7 @@ async fn a_waiter_whose_connection_is_closed_is_dropped_before_it_is_proposed() 
     cluster.waiters(leader, 1).await;
     caller.command(release("k", token)).await.unwrap();
     let granted = soon("the living waiter is next", alive).await.unwrap();
-    assert_eq!(token_of(&granted).get(), token.get() + 1, "nobody else was granted");
+    assert_eq!(token_of(&granted).get(), token.get() + 1, "no other caller was granted");
 }
 
 /// Only the first waiter in the queue watches the lease. When it leaves, the next one must do so.
@@ -225,7 +225,7 @@ async fn an_http_client_that_disconnects_is_noticed_behind_unread_data() {
     cluster.waiters(leader, 1).await;
     caller.command(release("k", token)).await.unwrap();
     let granted = soon("the living waiter is next", alive).await.unwrap();
-    assert_eq!(token_of(&granted).get(), token.get() + 1, "nobody else was granted");
+    assert_eq!(token_of(&granted).get(), token.get() + 1, "no other caller was granted");
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -531,7 +531,7 @@ async fn waiters_of_a_deposed_leader_are_handed_back_and_never_see_its_old_state
         Ok(decided) => assert!(is_replay(&decided), "{decided:?}"),
         Err(error) => assert_eq!(error, NoAnswer::Refused(Refusal::NoLeader)),
     }
-    holds_for(ms(800), "nobody is answered by old state", async || {
+    holds_for(ms(800), "no call is answered by old state", async || {
         !long.is_finished() && !observed.is_finished()
     })
     .await;

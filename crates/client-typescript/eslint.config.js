@@ -25,7 +25,7 @@ export default defineConfig(
     files: ["tests/**"],
     rules: {
       "no-console": "off",
-      // node:test gives a promise that nobody has to wait for.
+      // node:test gives a promise that a test need not await.
       "@typescript-eslint/no-floating-promises": [
         "error",
         {

@@ -24,7 +24,7 @@ use tenure_state_machine::{Name, Versions};
 use tenure_transport::wire;
 use tokio::time::Instant;
 
-/// The memory of a node may grow by so many bytes during a test.
+/// The limit for the growth of a node's memory during a test, in bytes.
 const GROWTH: u64 = 192 * 1024 * 1024;
 /// Longer than the 30 seconds that a node waits for an HTTP head, a body or a frame.
 const SLOW: Duration = Duration::from_secs(40);

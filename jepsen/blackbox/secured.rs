@@ -410,7 +410,7 @@ fn certificates_and_the_ca_are_replaced_without_a_failed_request() {
         drop(done);
         assert!(load.join().unwrap() > 10);
     });
-    // Nobody accepts the old CA's certificates any more, and the nodes have none.
+    // No node or client accepts the old CA's certificates any more, and the nodes have none.
     fs::write(machines.path("own/cluster/ca.crt"), old).unwrap();
     assert_eq!(machines.curl(1, "/livez", ""), None);
 }

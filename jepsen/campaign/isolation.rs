@@ -1,6 +1,6 @@
 //! The isolation level: how far a run is isolated from the machine.
 //!
-//! On the two upper levels the program starts itself again by `unshare`. The new process has its own
+//! At the two upper levels the program runs itself again by `unshare`. The new process has its own
 //! namespaces for network, mounts and process ids. All that it creates there disappears when it
 //! ends. It is process 1 of its namespace, so all nodes end with it, even if it is killed.
 

@@ -48,7 +48,7 @@ use nemesis::Nemesis;
 use tenure_jepsen::workload::{Load, Workload};
 use verdict::{Report, Verdict};
 
-/// The cluster must answer so many requests after all faults have healed.
+/// The number of requests that the cluster must answer after all faults have healed.
 const ANSWERS_AFTER_FAULTS: u64 = 50;
 
 /// Runs a cluster of real processes with load and faults, and prints a verdict.
@@ -82,7 +82,7 @@ struct Arguments {
     /// Check a stored history again, without a run
     #[arg(long, value_name = "HISTORY")]
     check: Option<PathBuf>,
-    /// One run after the other for so many minutes: workloads and faults in turn, `--seconds` each
+    /// One run after the other for MINUTES minutes: workloads and faults in turn, `--seconds` each
     #[arg(long, value_name = "MINUTES", conflicts_with_all = ["workload", "nemesis", "check"])]
     soak: Option<u64>,
     /// The four runs that every change must pass

@@ -39,7 +39,7 @@ fn roles(http: &str) -> Option<Vec<(u64, String)>> {
 }
 
 fn leader_http(fleet: &mut Fleet) -> Result<String, ChangeError> {
-    let leader = fleet.leader().ok_or(ChangeError::Incomplete("nobody leads"))?;
+    let leader = fleet.leader().ok_or(ChangeError::Incomplete("no node leads"))?;
     let host = fleet.member(leader)?.host;
     Ok(fleet.http(host))
 }
@@ -122,7 +122,7 @@ pub(crate) fn churn(fleet: &mut Fleet, rng: &mut StdRng) -> io::Result<Installat
 pub(crate) fn replace(fleet: &mut Fleet, victim: u64) -> io::Result<u64> {
     let replaced = remove_member(fleet, victim).and_then(|()| {
         let leader = until(CHANGE_WITHIN, || leader_http(fleet).ok());
-        let http = leader.ok_or(ChangeError::Incomplete("nobody leads"))?;
+        let http = leader.ok_or(ChangeError::Incomplete("no node leads"))?;
         add_voter(fleet, &http, None)
     });
     replaced.map_err(|error| match error {

@@ -19,11 +19,11 @@ use crate::padding::{padded, without_padding};
 pub const SCOPE: &str = "run";
 /// Keys in use at a time.
 const KEYS: usize = 4;
-/// One draw in so many is a batch.
+/// One draw in this number is a batch.
 const BATCH_EVERY: u32 = 15;
 /// Most commands in a batch.
 const BATCH: usize = 5;
-/// One payload in so many is large.
+/// One payload in this number is large.
 const LARGE_EVERY: u32 = 12;
 
 /// How often each request is drawn, in relative weights, and with which times in milliseconds.

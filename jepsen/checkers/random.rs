@@ -24,8 +24,8 @@ const KEYS: [&str; 2] = ["k", "l"];
 /// A store whose commands are applied one after the other, and processes that send to it.
 struct Run {
     rng: StdRng,
-    /// Of so many requests, on average one is refused, and two end with an unknown outcome. One of
-    /// these two took effect.
+    /// In this number of requests, on average one is refused, and two end with an unknown outcome.
+    /// One of these two took effect.
     one_in: u64,
     counters: Counters,
     store: MemoryStore,

@@ -20,7 +20,7 @@ use crate::log::{Answered, answered};
 
 /// Its name in verdicts.
 const CHECKER: &str = "search";
-/// The search for a key gives up after so many configurations.
+/// The search for a key gives up after this number of configurations.
 const MAX_CONFIGURATIONS: usize = 200_000;
 /// The search for a key gives up if one configuration has more possible states.
 const MAX_STATES: usize = 5_000;

@@ -25,11 +25,11 @@ pub type Endpoints = Arc<RwLock<Vec<String>>>;
 
 /// Limits for each key of a random load.
 const LIMITS: KeyLimits = KeyLimits { requests: 100, long_requests: 1500, unknown: UNKNOWN };
-/// A scripted worker leaves a key after so many writes with an unknown outcome.
+/// A scripted worker leaves a key after this number of writes with an unknown outcome.
 const UNKNOWN: u64 = 5;
 /// Longest pause of a worker between two requests, in milliseconds.
 const PAUSE_MS: u64 = 20;
-/// A worker gives a command up after so many retries.
+/// A worker gives a command up after this number of retries.
 const TRIES: usize = 40;
 /// A lease that is longer than every fault, in milliseconds.
 const LONG_MS: u64 = 120_000;

@@ -11,7 +11,7 @@ x-node: &node
   image: tenure
   build: .
   command: ["server", "--config", "/node/tenure.toml"]
-  # The owner of the folders. Nobody else may read the keys.
+  # The owner of the folders. No other user may read the keys.
   user: "${TENURE_USER:-1000:1000}"
   read_only: true
   cap_drop: [ALL]

@@ -264,7 +264,7 @@ impl Machine {
             let leader_time =
                 node.present().map(|(term, ms)| LeaderTime { term, ms, at, speed: self.speed });
             let had_blackout = self.stops.had_blackout();
-            // A machine that stands still answers nobody.
+            // A machine that stands still sends no answers.
             let latest_ms = node.latest_ms().filter(|_| !self.stops.is_blackout());
             if let Some(running) = &mut *self.running.lock() {
                 running.leader_time = leader_time;

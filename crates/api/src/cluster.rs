@@ -8,7 +8,7 @@ use tenure_state_machine::placement::{Placement, Preference, Region};
 use crate::greeting::Build;
 use crate::refusal::NodeAddress;
 
-/// A member that has been silent for so many milliseconds is reported: some election timeouts.
+/// A member is reported after this silence, in milliseconds. It is a few election timeouts.
 pub const SILENT_MS: u64 = 3000;
 
 /// The body of `GET /v1/cluster`. It has more than the status, whose fields are fixed because it also

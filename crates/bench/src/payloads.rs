@@ -12,7 +12,7 @@ use tenure_state_machine::{Payload, limits};
 const MOST: usize = 1024;
 const MOST_BYTES: usize = 1024 * 1024;
 
-/// Payloads of one size with random bytes. There are so many that a block on disk hardly contains
+/// Payloads of one size with random bytes. The set is large, and a block on disk rarely contains
 /// one twice. So no store gains anything by compression.
 #[derive(Debug, Clone)]
 pub struct Payloads {

@@ -213,4 +213,4 @@ def test_a_cancelled_waiter_gives_up_its_place(cluster: Cluster, client: Client,
     asyncio.run(give_up())
     wait_for(lambda: cluster.waiters() == 0, "its node let it go")
     client.release("mail", key, held.token)
-    assert isinstance(client.get("mail", key), Absent), "it was handed to nobody"
+    assert isinstance(client.get("mail", key), Absent), "no caller got it"

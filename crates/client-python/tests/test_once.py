@@ -158,7 +158,7 @@ def test_concurrent_duplicates_of_a_process_make_one_acquire(
     assert sum(len(proxy.bodies("/v1/acquire")) for proxy in proxies) == 1
 
 
-def test_whoever_waits_in_the_process_gets_what_any_duplicate_gets(
+def test_a_waiting_call_in_the_process_gets_what_any_duplicate_gets(
     proxied: Client, proxies: list[Proxy], key: str
 ) -> None:
     hold = proxies[0].fault("hold", "/v1/complete")
@@ -300,7 +300,7 @@ def test_a_lost_answer_to_a_complete_is_sent_again(
     assert len([body for proxy in proxies for body in proxy.bodies("/v1/complete")]) == 4
 
 
-def test_whoever_was_stolen_from_does_not_record(client: Client, key: str) -> None:
+def test_a_holder_of_a_stolen_lease_does_not_record(client: Client, key: str) -> None:
     def lose() -> str:
         held = current_lease()
         assert held is not None

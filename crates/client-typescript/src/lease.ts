@@ -86,8 +86,8 @@ export class Lease implements AsyncDisposable {
    * A signal that is aborted, with a {@link LeaseLost}, when the lease counts as lost: before
    * another caller can hold the record. Give it to `fetch` and whatever else takes one.
    *
-   * Nothing can abort a signal while the event loop is blocked or the machine sleeps. But whoever
-   * reads `lease.lost` after that gets an aborted one. If a complete was refused and the lease is
+   * Nothing can abort a signal while the event loop is blocked or the machine sleeps. But a later
+   * read of `lease.lost` returns an aborted one. If a complete was refused and the lease is
    * still held, it is a new signal.
    */
   get lost(): AbortSignal {
@@ -175,7 +175,7 @@ export class Lease implements AsyncDisposable {
         `${this.scope} was not released, its lease runs out: ${String(failure)}`,
       );
     } finally {
-      // A complete that nobody waits for still needs its heartbeats.
+      // A complete that no caller awaits still needs its heartbeats.
       void Promise.resolve(this.#completing).then(() => {
         this.close();
       });

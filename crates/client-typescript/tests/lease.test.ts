@@ -124,7 +124,7 @@ test("a lease whose heartbeats are not answered is lost before another can steal
   const taken = now() - began;
   assert.ok(taken >= 1795 && taken < 2000, String(taken));
   const beats = node.bodies("/v1/extend").length;
-  assert.ok(beats >= 2 && beats < 200, "heartbeats that fail flood nobody");
+  assert.ok(beats >= 2 && beats < 200, "heartbeats that fail do not flood the node");
   await lease.end();
   assert.equal(node.bodies("/v1/release").length, 0, "nothing is left to release");
 });

@@ -53,7 +53,7 @@ async function waiters(): Promise<number> {
 
 /** Each test has a principal of its own, and so its own records. */
 let principals = 0;
-const nobody = () => `nobody-${String((principals += 1))}`;
+const newUser = () => `nobody-${String((principals += 1))}`;
 
 function check(answered: Answered, expected: Expected): void {
   const { problem } = expected;
@@ -84,7 +84,7 @@ for (const [framework, start] of Object.entries(FRAMEWORKS)) {
     for (const { name, settings = {}, steps } of cases) {
       test(name, async () => {
         let [handled, runs] = [undefined as Handled | undefined, 0];
-        const me = nobody();
+        const me = newUser();
         const service = await start(
           client,
           ({ body, path }) => {
@@ -131,7 +131,7 @@ for (const [framework, start] of Object.entries(FRAMEWORKS)) {
     };
 
     test("concurrent duplicates on two instances run the handler once", async () => {
-      const account = nobody();
+      const account = newUser();
       const { handler, open, runs } = gated();
       const options = { waitMs: 20_000, log };
       const services = [
@@ -152,7 +152,7 @@ for (const [framework, start] of Object.entries(FRAMEWORKS)) {
     });
 
     test("a duplicate of a running request gets 409, another request 422", async () => {
-      const account = nobody();
+      const account = newUser();
       const { handler, open, runs } = gated();
       const service = await start(client, handler, { log });
       const first = ask(service, { account });
@@ -169,7 +169,7 @@ for (const [framework, start] of Object.entries(FRAMEWORKS)) {
     });
 
     test("a handler goes on when its client disconnects, and the retry gets its response", async () => {
-      const account = nobody();
+      const account = newUser();
       const { handler, open, runs } = gated();
       const service = await start(client, handler, { log });
       const leave = new AbortController();
@@ -189,7 +189,7 @@ for (const [framework, start] of Object.entries(FRAMEWORKS)) {
     });
 
     test("a duplicate that hangs up while it waits never runs", async () => {
-      const account = nobody();
+      const account = newUser();
       const { handler, open, runs } = gated();
       const service = await start(client, handler, { log, waitMs: 20_000, stores: () => false });
       const first = ask(service, { account });
@@ -208,7 +208,7 @@ for (const [framework, start] of Object.entries(FRAMEWORKS)) {
     });
 
     test("a client that hangs up before its handler starts leaves nothing behind", async () => {
-      const account = nobody();
+      const account = newUser();
       const runs: number[] = [];
       const handler = () => ({ status: 200, body: `run ${String(runs.push(1))}` });
       const service = await start(client, handler, { log });
@@ -227,7 +227,7 @@ for (const [framework, start] of Object.entries(FRAMEWORKS)) {
     });
 
     test("a client that hangs up in the middle of its response does not hold up the next", async () => {
-      const account = nobody();
+      const account = newUser();
       const leave = new AbortController();
       let runs = 0;
       const parts = async function* () {
@@ -252,7 +252,7 @@ for (const [framework, start] of Object.entries(FRAMEWORKS)) {
     });
 
     test("a large body reaches the handler as a whole", async () => {
-      const account = nobody();
+      const account = newUser();
       const handler: Handler = ({ body }) => ({ status: 200, body: String(body.length) });
       const service = await start(client, handler, { log });
       const body = "x".repeat(1_000_000);
@@ -266,7 +266,7 @@ for (const [framework, start] of Object.entries(FRAMEWORKS)) {
     });
 
     test("a request whose response breaks off never runs again", async () => {
-      const account = nobody();
+      const account = newUser();
       let runs = 0;
       const handler = () => {
         runs += 1;
@@ -282,7 +282,7 @@ for (const [framework, start] of Object.entries(FRAMEWORKS)) {
     });
 
     test("a streamed response is replayed as a whole, and a large one passes through", async () => {
-      const [small, large] = [nobody(), nobody()];
+      const [small, large] = [newUser(), newUser()];
       const handler: Handler = ({ body }) => ({
         status: 200,
         body: Array.from({ length: Number(body) }, () => "x".repeat(1000)),
@@ -300,7 +300,7 @@ for (const [framework, start] of Object.entries(FRAMEWORKS)) {
     });
 
     test("an error of the handler is released", async () => {
-      const account = nobody();
+      const account = newUser();
       let runs = 0;
       const handler = () => {
         runs += 1;
@@ -316,7 +316,7 @@ for (const [framework, start] of Object.entries(FRAMEWORKS)) {
     });
 
     test("a handler whose lease is lost is answered for, and may run again", async () => {
-      const account = nobody();
+      const account = newUser();
       const { handler, open, runs } = gated();
       const service = await start(client, handler, { log, leaseMs: 3000 });
       const { key, scope } = await service.nameOf(account, "k");
@@ -332,7 +332,7 @@ for (const [framework, start] of Object.entries(FRAMEWORKS)) {
     });
 
     test("without the store nothing runs", async () => {
-      const account = nobody();
+      const account = newUser();
       const { handler, runs } = gated();
       const hasty = cluster.client({ ...quiet, timeoutMs: 100 });
       const service = await start(hasty, handler, { log });
@@ -349,7 +349,7 @@ for (const [framework, start] of Object.entries(FRAMEWORKS)) {
     });
 
     test("a response that cannot be recorded in time is sent with a mark, and recorded later", async () => {
-      const account = nobody();
+      const account = newUser();
       const handler = () => ({ status: 201, body: "paid" });
       const hasty = cluster.client({ ...quiet, timeoutMs: 100 });
       const service = await start(hasty, handler, { log });
@@ -369,7 +369,7 @@ for (const [framework, start] of Object.entries(FRAMEWORKS)) {
     });
 
     test("handlers are bounded and drained", async () => {
-      const account = nobody();
+      const account = newUser();
       const { handler, open, runs } = gated();
       const service = await start(client, handler, { log, runningLimit: 1 });
       const first = ask(service, { account });
@@ -385,7 +385,7 @@ for (const [framework, start] of Object.entries(FRAMEWORKS)) {
     });
 
     test("a record that is no response is not run again", async () => {
-      const account = nobody();
+      const account = newUser();
       const service = await start(client, () => assert.fail("it ran"), { log });
       const { key, scope } = await service.nameOf(account, "k");
       await client.once(scope, key, () => "foreign");

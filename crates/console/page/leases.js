@@ -10,7 +10,7 @@ const AGES = [
   ["under 1 h", 3600e3],
   ["older", Infinity],
 ];
-/** The page counts again after so many times as long as a count takes. That bounds its cost. */
+/** The pause between two counts, as a multiple of the time of one count. It bounds the cost. */
 const REST = 2000;
 
 export function countLeases(signal) {

@@ -4,7 +4,7 @@ import { fitsPath, get, keysPath } from "./api.js";
 import { bad, byId, html, row } from "./dom.js";
 import { duration, words } from "./format.js";
 
-/** A page may be empty if few records match. So many are read for one click. */
+/** The most pages that one click reads. A page may be empty if few records match. */
 const PAGES = 20;
 
 const [form, found, note, more] = ["search", "found", "found-note", "more-records"].map(byId);

@@ -63,8 +63,8 @@ impl std::str::FromStr for Profile {
 pub struct Config {
     /// The HTTP and RPC addresses at which other nodes reach this one.
     pub address: Member,
-    /// Where the operator says that other members are, by id. Needed only if so many have moved at
-    /// once that the log cannot say it.
+    /// The addresses of other members by id, from the operator. They are needed only if too many
+    /// members have moved at once to commit their new addresses.
     pub peers: BTreeMap<u64, Member>,
     /// The region of this node.
     pub region: Option<Region>,

@@ -138,7 +138,7 @@ pub(crate) struct Config {
     pub(crate) slow: Duration,
     /// Where traces go, if there are any.
     pub(crate) collector: Option<Collector>,
-    /// One in so many requests without a trace begins one.
+    /// The sampling interval N: one in N requests without a trace begins one.
     pub(crate) trace_one_in: Option<NonZeroU32>,
     /// A filter of tracing-subscriber.
     pub(crate) log_level: String,

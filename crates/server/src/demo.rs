@@ -367,7 +367,7 @@ async fn disturb(
     while job.done.load(Ordering::Relaxed) < middle {
         sleep(Duration::from_millis(1)).await;
     }
-    let leader = leader(cluster).await.context("nobody leads in the middle of the job")?;
+    let leader = leader(cluster).await.context("no node leads in the middle of the job")?;
     cluster.kill(leader)?;
     let killed = Instant::now();
     bar.suspend(|| {

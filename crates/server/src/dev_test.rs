@@ -24,7 +24,7 @@ pub(crate) struct Flags {
     /// With --test: listen on this address [default: 127.0.0.1]
     #[arg(long, value_name = "IP")]
     bind: Option<IpAddr>,
-    /// With --test: allow an address beyond loopback; whoever reaches it can do everything
+    /// With --test: allow an address beyond loopback; any client there can do everything
     #[arg(long)]
     insecure: bool,
     /// With --test: stop when standard input is closed

@@ -126,12 +126,12 @@ pub(crate) fn descriptors(limit: Option<u64>) -> usize {
     limit.and_then(|most| usize::try_from(most).ok()).unwrap_or(DESCRIPTORS_MAX)
 }
 
-/// How many connections each port takes with so many file descriptors, if `wanted` is the most.
+/// The connection limit of each port with `descriptors` file descriptors. It is at most `wanted`.
 pub(crate) fn connections(wanted: usize, descriptors: usize) -> usize {
     wanted.min(descriptors / EIGHTHS * 3)
 }
 
-/// The least file descriptors for so many connections on each port.
+/// The number of file descriptors that `connections` connections on each port need.
 pub(crate) fn descriptors_for(connections: usize) -> usize {
     connections.div_ceil(3) * EIGHTHS
 }
@@ -410,7 +410,7 @@ async fn enter(
     Ok((storage, admission))
 }
 
-/// Fails if the data belong to a secured cluster, and the node would ask nobody for a credential.
+/// Fails if the data belong to a secured cluster, and the node would not ask for credentials.
 fn check_secured(config: &Config, storage: &Storage) -> anyhow::Result<()> {
     // The credentials may still be in the log alone, so the directory is marked, too.
     let mark = config.data_dir.join(SECURED);

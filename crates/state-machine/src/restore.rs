@@ -27,7 +27,7 @@ use crate::time;
 pub use crate::token::TOKEN_FLOOR_MAX;
 
 /// The last token of a new cluster is at least this much above the last one in the backup. The old
-/// cluster cannot have given so many after it.
+/// cluster cannot have issued that number of tokens since the backup.
 const TOKENS_SKIPPED: u64 = 1 << 32;
 /// For each millisecond since 1970, a new cluster skips this many tokens: more than any cluster
 /// gives in a millisecond. So its tokens are larger even if the backup is old, or not the latest.

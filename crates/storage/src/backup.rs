@@ -9,7 +9,7 @@
 //! ```text
 //! magic      8 bytes, "tenurebk"
 //! format     1 byte, 1
-//! blocks     each: length (u32), CRC-32C (u32), and so many bytes, compressed by zstd
+//! blocks     each: length (u32), CRC-32C (u32), and `length` bytes, compressed by zstd
 //! end        a block of length 0
 //! digest     32 bytes: SHA-256 of everything before it
 //! ```

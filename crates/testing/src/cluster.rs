@@ -163,8 +163,8 @@ impl Builder {
         self
     }
 
-    /// The address on which the nodes listen. It is loopback by default. Whoever reaches it can
-    /// read and change everything.
+    /// The address on which the nodes listen. It is loopback by default. Any client that reaches
+    /// it can read and change everything.
     pub fn listen_on(mut self, address: IpAddr) -> Self {
         self.0.address = address;
         self

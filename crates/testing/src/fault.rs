@@ -152,7 +152,7 @@ impl Fault {
         self
     }
 
-    /// After that, so many requests meet the fault. It is 1 by default.
+    /// The number of requests that meet the fault after that. It is 1 by default.
     pub fn times(mut self, requests: u64) -> Self {
         self.times = requests;
         self

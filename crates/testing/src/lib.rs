@@ -60,7 +60,7 @@
 //!   Other records are not affected.
 //! - After a fault that breaks a connection, the other requests on it have no answer either, as
 //!   after any broken connection.
-//! - Whoever reaches the ports of such a cluster can do everything.
+//! - Any client that reaches the ports of such a cluster can do everything.
 
 mod cluster;
 mod control;

@@ -126,7 +126,8 @@ impl Nodes {
         }
     }
 
-    /// Sends a request once: to the node that answered last, or after so many tries to a later one.
+    /// Sends a request once. The first try goes to the node that answered last. A retry goes to a
+    /// later node.
     ///
     /// # Errors
     /// [`NoAnswer`].
@@ -143,7 +144,7 @@ impl Nodes {
         answer
     }
 
-    /// Connects to the first node, or after so many tries to a later one.
+    /// Connects to the first node, or to a later one after `tried` tries.
     async fn dial(&self, tried: usize) -> Result<(u64, Arc<Caller>), NoAnswer> {
         let node = {
             let up = self.up.lock();

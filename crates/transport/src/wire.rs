@@ -126,8 +126,8 @@ impl<R: AsyncRead + Unpin> Frames<R> {
         }
     }
 
-    /// Reads only so many bytes at once, because the other side is not known yet. None for as many
-    /// as usual.
+    /// Limits the bytes of one read while the other side is not known yet. None means the usual
+    /// limit.
     pub fn read_at_once(&mut self, bytes: Option<usize>) {
         self.at_once = bytes.unwrap_or(READ_BYTES);
     }

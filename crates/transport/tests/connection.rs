@@ -81,7 +81,7 @@ async fn a_dial_is_refused_by_reason_protocol_or_cluster() {
 }
 
 #[tokio::test]
-async fn nobody_there_is_an_error_of_its_own() {
+async fn a_closed_port_is_an_error_of_its_own() {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let address = listener.local_addr().unwrap().to_string();
     drop(listener);
@@ -363,7 +363,7 @@ async fn dropping_a_call_cancels_it() {
     let mut node = PlayedNode::start().await;
     let connection = dial(&node.address).await.unwrap();
     let request = tokio::select! {
-        _ = connection.call(get("a"), LONG, false) => panic!("nobody answered"),
+        _ = connection.call(get("a"), LONG, false) => panic!("the server did not answer"),
         (request, _) = node.request() => request,
     };
     assert_eq!(node.cancel().await, request.id);

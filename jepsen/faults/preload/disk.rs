@@ -146,7 +146,7 @@ fn report(fault: Fault, path: &[u8]) {
         *end = b'\n';
     }
     let flags = libc::O_WRONLY | libc::O_APPEND | libc::O_CREAT | libc::O_CLOEXEC;
-    // SAFETY: the path ends in a zero, the line has so many bytes, and the file is closed once. The
+    // SAFETY: the path ends in a zero, the length fits the line, and the file is closed once. The
     // direct system call avoids the `write` of this library.
     unsafe {
         let file = libc::open(seen.as_ptr(), flags, 0o644);

@@ -100,7 +100,7 @@ fn frames(source: impl tokio::io::AsyncRead + Unpin) -> (Vec<Vec<u8>>, End) {
     let mut frames = Frames::new(source);
     let mut all = Vec::new();
     loop {
-        match frames.next().now_or_never().expect("bytes in memory keep nobody waiting") {
+        match frames.next().now_or_never().expect("bytes in memory are always ready") {
             Ok(frame) => all.push(frame.to_vec()),
             Err(Broken::Closed) => return (all, End::Closed),
             Err(Broken::Oversized(size)) => return (all, End::Oversized(size)),

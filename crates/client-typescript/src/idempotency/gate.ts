@@ -294,7 +294,7 @@ export class Running {
     });
   }
 
-  /** The answer after the lease was lost. The handler goes on, and nobody gets its response. */
+  /** The answer after the lease was lost. The handler goes on, and its response is dropped. */
   lost(): Reply {
     const { leave, log, retryAfterS } = this.#admission;
     log.warn(

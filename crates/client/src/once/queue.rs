@@ -125,7 +125,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn those_who_wait_share_a_result_and_those_who_come_later_do_not() {
+    async fn waiting_calls_share_a_result_and_later_calls_do_not() {
         let queues = Arc::new(Queues::default());
         let first = queues.join(&name(), None).turn().await;
         assert!(first.result().is_none());
@@ -134,7 +134,7 @@ mod tests {
         let late = queues.join(&name(), None);
         assert_eq!(second.turn().await.result(), Some(None));
         assert_eq!(late.turn().await.result(), None);
-        assert_eq!(queues.len(), 0, "nobody is under way");
+        assert_eq!(queues.len(), 0, "no queue is left");
     }
 
     #[tokio::test]

@@ -366,7 +366,7 @@ async fn a_silent_node_is_left_for_another_and_one_deadline_covers_all_sends() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn nobody_listening_is_unavailable_at_the_deadline() {
+async fn a_closed_port_is_unavailable_at_the_deadline() {
     let mut node = PlayedNode::start().await;
     node.stop_listening().await;
     let client = client(&[&node]).with_timeout(Duration::from_secs(2));

@@ -355,7 +355,7 @@ async fn a_complete_that_nobody_waits_for_goes_on_under_heartbeats() {
         let completing = lease.complete(None);
         if is_begun {
             tokio::select! {
-                ended = completing => panic!("nobody has answered: {ended:?}"),
+                ended = completing => panic!("no node has answered: {ended:?}"),
                 _ = soon(node.request()) => {}
             }
         } else {

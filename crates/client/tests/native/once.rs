@@ -155,7 +155,7 @@ async fn an_error_that_means_perhaps_leaves_the_lease_to_run_out() {
     let (refused, ()) = tokio::join!(charge().run(async |_| Err::<(), _>("refused")), play);
     assert!(matches!(refused, Err(OnceError::Action("refused"))));
 
-    // The error says nothing of an earlier run. After a release, nobody would look for its effect.
+    // The error says nothing of an earlier run. After a release, no call would check its effect.
     let play = async {
         let (request, line) = soon(node.request()).await;
         let answer = Answer::Acquired {

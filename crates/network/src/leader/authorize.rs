@@ -8,8 +8,8 @@
 //!   whether a record exists.
 //! - **K5** The status and the metrics of a node work without a leader. Any node decides those by
 //!   what it has applied itself.
-//! - **K10** An open cluster has no credentials. It asks nobody for one, so anybody could leave one
-//!   behind that would count once the cluster is secured. So clients of an open node cannot change
+//! - **K10** An open cluster has no credentials. It asks no client for one, so any client could add
+//!   one that would count once the cluster is secured. So clients of an open node cannot change
 //!   credentials.
 
 use tenure_api::Refusal;

@@ -21,7 +21,7 @@ pub trait Exporter: Debug + Send + Sync {
 pub struct Tracing {
     /// Where the spans go.
     pub exporter: Arc<dyn Exporter>,
-    /// One in so many requests without a parent begins a trace.
+    /// The sampling interval N: one in N requests without a parent begins a trace.
     pub one_in: Option<NonZeroU32>,
 }
 

@@ -37,7 +37,7 @@ pub(crate) async fn run(app: Arc<App>) {
 
 #[derive(Debug, PartialEq, Eq)]
 enum Change {
-    /// This node has been silent for so many milliseconds.
+    /// This node has been silent for this number of milliseconds.
     Silent(u64, u64),
     /// This node was silent for so long.
     Back(u64, u64),

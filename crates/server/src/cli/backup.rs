@@ -26,7 +26,7 @@ const SILENCE: Duration = Duration::from_secs(120);
 const STATUS: Duration = Duration::from_secs(5);
 /// The file name that means standard input or output.
 const STREAM: &str = "-";
-/// Progress is shown after so many bytes.
+/// The number of bytes between two progress reports.
 const SHOWN_BYTES: u64 = 1 << 24;
 
 #[derive(Debug, clap::Args)]

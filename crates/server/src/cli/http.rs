@@ -395,7 +395,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn nobody_there_is_not_sent() {
+    async fn a_request_to_a_closed_port_is_not_sent() {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let address = listener.local_addr().unwrap().to_string();
         drop(listener);

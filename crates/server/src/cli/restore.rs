@@ -139,7 +139,7 @@ pub(super) fn report(
     output::object(format, &summary.to_string())?;
     let (id, Member { http, rpc }) = (begin.node_id, &begin.member);
     if !begun.access.is_empty() {
-        // Without a certificate, the node would ask nobody for a credential.
+        // Without a certificate, the node would ask no client for a credential.
         say(format_args!(
             "The cluster is secured. Start the node with its certificate, and let the others join with \
              empty data directories:\n  \

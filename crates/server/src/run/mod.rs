@@ -277,7 +277,7 @@ impl Job {
         }
     }
 
-    /// This blocks while nobody reads standard error, so the command must be stopped first.
+    /// This blocks while standard error is not read, so the command must be stopped first.
     fn say_stopped(&self, why: &dyn std::fmt::Display) {
         say(format_args!("tenure: stopping {}: {why}", launch::name(&self.program.command)));
     }

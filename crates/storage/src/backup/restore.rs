@@ -39,7 +39,7 @@ pub struct Begin {
     pub hold_ms: u64,
     /// Random bits for the new incarnation.
     pub random: u32,
-    /// Random bits that nobody can guess, for attempts that no caller has.
+    /// Unpredictable random bits, for attempts that no caller has.
     pub secret: u128,
     /// Changes of the credentials, in this order.
     pub access: Vec<AccessChange>,
