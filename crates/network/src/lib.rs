@@ -23,7 +23,7 @@
 //!    `raft::send` on the leader to `raft::receive` on the followers.
 //! 5. **Answer.** Once the entry is committed and applied, the caller gets its answer. An HTTP
 //!    request waits in a future. A command from a frame waits in a table (`listeners::pending`) and
-//!    needs no task.
+//!    needs no task, if the router says that this node decides it at once.
 //!
 //! An acquire that is refused as `in_progress` and has a wait joins the queue of its record
 //! (`leader::queue`). It is decided again when the record is free, when the holder's lease has run
@@ -43,7 +43,7 @@
 //! - **E1..E3** (`leader::erase`): what an erase deletes, and how it goes on after an error.
 //! - **U1..U3** (`leader::quotas`): rates of new records, and the counting of existing ones.
 //! - **M1..M4** (`membership::addresses`): where members are reached when machines move.
-//! - **D1..D9** (`membership::identity`): which nodes may exchange Raft messages, and with which
+//! - **D1..D11** (`membership::identity`): which nodes may exchange Raft messages, and with which
 //!   disks.
 //! - **N1, N2** (`raft::send`): which votes and acknowledgements count.
 //! - **B1..B6** (`request::budget`): memory of requests and answers, and which are refused first.

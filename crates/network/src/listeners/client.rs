@@ -35,7 +35,6 @@ use crate::request::router::{Answered, Router, with_seeded_error};
 use crate::request::undecided::Undecided;
 use crate::request::weight;
 use crate::security::Connected;
-use crate::upkeep::audit::is_operators;
 
 /// Time for a client to close its side after its last answer was written.
 const LINGER: Duration = Duration::from_secs(1);
@@ -360,12 +359,9 @@ impl Client {
                 return None;
             }
         };
-        // L8.
-        let may_replay = self.router.bound.quorum_is_far()
-            && matches!(admitted.ask, Ask::Command { command: Command::Acquire(_), .. });
-        let decides = admitted.is_authorized && self.router.serves() && !may_replay;
+        let needs_no_task = self.router.decides_at_once(&admitted);
         let command = match admitted.ask {
-            Ask::Command { command, wait_ms: 0 } if decides && !is_operators(&command) => command,
+            Ask::Command { command, .. } if needs_no_task => command,
             ask @ (Ask::Command { .. }
             | Ask::Batch(_)
             | Ask::Get { .. }

@@ -33,7 +33,7 @@ use crate::request::origin::{Origin, Reach};
 use crate::request::undecided::{PAUSE, Undecided};
 use crate::request::usage::Usage;
 use crate::request::{stale, weight};
-use crate::upkeep::audit::Audit;
+use crate::upkeep::audit::{Audit, is_operators};
 
 /// Time for a replaced leader to return forwarded requests. After that it is assumed to hang.
 const HAND_BACK: Duration = Duration::from_secs(1);
@@ -136,6 +136,17 @@ impl Router {
         origin: Origin,
     ) -> Result<Answered, Refusal> {
         self.run(self.admit(ask, budget, origin)?).await
+    }
+
+    /// Whether all that [`Router::run`] would do with this request is to call
+    /// [`LeaderService::decide`]. A listener may then call that itself, and needs no task.
+    ///
+    /// That is so for a single command without a wait, on the leader. The exceptions are commands for
+    /// the audit, and acquires that the leader may answer by its bound (L8).
+    pub(crate) fn decides_at_once(&self, admitted: &Admitted) -> bool {
+        let Ask::Command { command, wait_ms: 0 } = &admitted.ask else { return false };
+        let may_replay = matches!(command, Command::Acquire(_)) && self.bound.quorum_is_far();
+        admitted.is_authorized && self.serves() && !may_replay && !is_operators(command)
     }
 
     /// Answers an admitted request, with memory for its answer (B3 of the budget).
