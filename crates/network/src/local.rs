@@ -26,8 +26,9 @@
 //!   A read index would cost it a round trip there. The bound does not rest on its leadership.
 //!
 //! So an erase, or a credential that was revoked, can go on at other nodes for
-//! [`Config::local_replay`](crate::Config::local_replay) at most. All other answers are linearizable:
-//! nothing that this node has missed can change the record before `expires`.
+//! [`Config::local_replay`](crate::Config::local_replay), measured by their clocks. A slow clock makes
+//! that up to a fifth longer. All other answers are linearizable: nothing that this node has missed
+//! can change the record before `expires`.
 //!
 //! An acquire that waits is forwarded too. If the leader grants it and this answer is lost, the lease
 //! runs out unused. The caller may then get the result of the next holder from this node. Other callers

@@ -37,17 +37,17 @@
 //!   first contact with a node that knows more. A node that starts greets all other members before
 //!   it takes part in Raft. It goes on when all have answered, or after the longest election
 //!   timeout: a member that is down must not keep the others from starting.
-//!
+//!   A machine that is put back together with its memory does not start. But its connections break,
+//!   because their sequence numbers are old. So the leader greets it before the next append, and never
+//!   meets a log conflict below what it has acknowledged.
 //! - **D8** A node stops if a member that it has called is of a later generation: the cluster was
 //!   restored from a backup, or recovered from one disk, and this node was left behind. Otherwise
 //!   the remaining nodes of the old cluster could be a majority, and go on beside the new one. For
 //!   the same reason, empty nodes do not begin a cluster if one of the first nodes is of a later
 //!   generation than the first.
-//!
 //! - **D9** A node that was removed stops. It finds this in its own log, or another member says so in
 //!   its greeting. A node that hears no leader greets all members now and then, so a removed one
 //!   learns of it even if it never stands for election.
-//!
 //! - **D10** Builds whose newest cluster versions are three or more apart exchange no Raft messages,
 //!   because no test runs them together. A node that meets such a member while it starts stops, if it
 //!   is the newer one or has no log.
