@@ -177,8 +177,11 @@
 //! - An error of an action, a panic or a drop releases its record by default. If the action may
 //!   have had its effect, that is wrong: see [`Once::on_error`].
 //! - An acquire that is dropped, or whose answer is lost, may still take the record for one lease.
-//! - The client is made for Linux. For macOS, it is only checked that it compiles. Other systems
-//!   were not checked. A lease needs a clock that goes on while the machine is suspended.
+//! - The client is made for Linux. It has code for macOS, but no test builds or runs it. A lease
+//!   needs a clock that goes on while the machine is suspended.
+//! - The types of the protocol ([`Command`], [`Answer`], [`Refusal`] and their parts) are exhaustive,
+//!   because a node must handle each variant. A new protocol version can add variants, and is a
+//!   breaking release of this crate. The outcome types of the calls do not change with it.
 //! - Frames are encrypted only if the client is given [`ClientBuilder::tls`]. A secured cluster
 //!   also wants [`ClientBuilder::credential`].
 
@@ -209,9 +212,12 @@ pub use once::policy::{ErrorPolicy, OnError};
 pub use once::request::{LeaseError, LeaseRequest, Leased};
 pub use once::run::{Done, Once};
 pub use tenure_api::defaults;
+pub use tenure_api::erase::{EraseFrom, EraseRequest, EraseWhat, Erased};
 pub use tenure_api::frame::{Consistency, Decided, List, Records, Waited};
+pub use tenure_api::greeting::Secret;
 pub use tenure_api::{Listed, NodeAddress, Refusal, TraceParent, View, ViewState};
 pub use tenure_state_machine::placement::Region;
+pub use tenure_state_machine::quota::QuotaExceeded;
 pub use tenure_state_machine::{
     Acquire, All, Answer, At, Attempt, Blocker, Command, Complete, Completion, Erase, Extend,
     Fingerprint, Holder, Invalid, LeaseLost, Name, Payload, Purge, Release, Replay, Token,
@@ -219,4 +225,6 @@ pub use tenure_state_machine::{
 };
 pub use tenure_transport::tls::ClientTls;
 pub use tenure_transport::wire::Broken;
-pub use tenure_transport::{ConnectionError, DialError, DialTimeouts, Dialler, NotSent};
+pub use tenure_transport::{
+    ConnectionError, DialError, DialTimeouts, Dialler, Dialling, NotSent, Socket,
+};
