@@ -587,5 +587,10 @@ fn frames_keep_the_bytes_of_their_protocol_version() {
     let mut greeting = Vec::new();
     greeting::push(&mut greeting, &hello);
     add("Hello", &greeting);
+    let request = Request { id: 3, budget_ms: 1000, forwarded: true, ask: Ask::Grants };
+    let forwarded = ClientFrame::Forwarded { request, client: Some(principal().0) };
+    add("Forwarded", &codec::encode(&forwarded).unwrap());
+    let reply = Ok(Reply::Grants(Some(Grants::of_role("worker:mail").unwrap())));
+    add("Grants", &codec::encode(&ServerFrame { id: 3, leader: None, reply }).unwrap());
     compare("tests/golden/frames.txt", &text);
 }

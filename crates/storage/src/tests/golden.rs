@@ -12,17 +12,20 @@ use openraft::{EntryPayload, Membership};
 use tenure_state_machine::access::{
     AccessChange, ClusterVerb, CredentialId, Grants, Principal, ScopeGrant, ScopePattern, Verb,
 };
+use tenure_state_machine::placement::{PlacementChange, Preference};
+use tenure_state_machine::quota::{CountRecords, Counting, QuotaChange, QuotaLimits};
 use tenure_state_machine::{
-    Acquire, Attempt, ClusterVersion, Command, Complete, Entry, Extend, Fingerprint, Holder,
-    Incarnation, Name, Payload, Purge, Reached, Release, Token,
+    Acquire, Attempt, ClusterVersion, Command, Complete, Entry, Erase, EraseMany, Extend,
+    Fingerprint, Holder, Incarnation, Name, NameKey, Payload, Purge, Reached, Release, Token,
 };
 
 use super::generate::{blank, log_id, normal};
 use super::node::{Node, dir};
-use crate::disk::{Disk as _, Layout};
-use crate::{LogEntry, Member, SimulatedDisk, Vote};
+use crate::disk::{Batch, Disk as _, Durability, Layout};
+use crate::state::Meta;
+use crate::{Disk, LogEntry, Member, SimulatedDisk, Vote, hand_over, open};
 
-/// Every kind of entry and of command. After them the state has every kind of record.
+/// Every kind of entry, and the commands of callers. After them the state has every kind of record.
 fn entries() -> Vec<LogEntry> {
     let name = |key: &str| Name::new("scope", key).unwrap();
     let acquire = |key: &str| Acquire {
@@ -118,6 +121,51 @@ async fn the_format_of_steal_policies_has_not_changed() {
     let disk = disk_after(vec![Command::SetVersion(ClusterVersion(4)), policy]).await;
     write_golden(&disk, "policies.txt", |key| key == b"manual" || key == 1_u64.to_be_bytes());
     assert!(Node::open(&disk).unwrap().storage.state.manual_scopes().contains("scope"));
+}
+
+#[tokio::test]
+async fn the_format_of_what_operators_and_leaders_write_has_not_changed() {
+    let name = || Name::new("scope", "key").unwrap();
+    let scope = || ScopePattern::Exact("scope".to_owned());
+    let limits = QuotaLimits { records: Some(2), per_second: Some(3) };
+    let counting = Counting { since: 100, after: None };
+    let (names, to) = (vec![name()], Some(name()));
+    let region = || "eu".parse().unwrap();
+    let commands = vec![
+        Command::SetVersion(ClusterVersion(3)),
+        Command::SkipTokens(100),
+        Command::NameKey(NameKey::new([5; 32])),
+        Command::Quota(QuotaChange::Set { scope: scope(), limits }),
+        Command::CountRecords(CountRecords { scope: scope(), counting, names: names.clone(), to }),
+        Command::Erase(Erase { name: name(), in_progress: true, not_after_ms: Some(9) }),
+        Command::EraseMany(EraseMany { names, through: 8, in_progress: true, not_after_ms: None }),
+        Command::Place(PlacementChange::Member { id: 1, region: Some(region()) }),
+        Command::Place(PlacementChange::Prefer(Preference::Regions(vec![region()]))),
+        Command::Place(PlacementChange::Moving),
+    ];
+    write_golden(&disk_after(commands).await, "operators.txt", |_| true);
+}
+
+#[tokio::test]
+async fn the_format_of_what_a_node_remembers_has_not_changed() {
+    let disk = SimulatedDisk::default();
+    drop(Node::open(&disk).unwrap());
+    hand_over(&Disk::simulated(&disk), &dir(), 4).unwrap();
+    let storage = open(&Disk::simulated(&disk), &dir(), 4, None).unwrap();
+    for term in [1, 2] {
+        storage.seen.insert(2, Reached { term, index: 3 }).unwrap();
+    }
+    storage.log.set_backed_up_ms(7).unwrap();
+    storage.log.sync().await.unwrap();
+    drop(storage);
+    let mut batch = Batch::default();
+    let mut restored = Meta::default();
+    restored.held_until_ms = Some(9000);
+    restored.write(&mut batch).unwrap();
+    let state = disk.open(&dir().join("state/1"), Layout::State).unwrap();
+    state.write(batch, Durability::Buffered).unwrap();
+    drop(state);
+    write_golden(&disk, "node.txt", |_| true);
 }
 
 async fn disk_after(commands: Vec<Command>) -> SimulatedDisk {
