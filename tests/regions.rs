@@ -8,7 +8,7 @@ use serde_json::json;
 use tenure_api::frame::{Ask, Consistency, Reply, Waited};
 use tenure_client::Client;
 use tenure_network::{Config, Profile};
-use tenure_state_machine::{Acquire, Answer, At, Command, Fingerprint, Via};
+use tenure_state_machine::{Acquire, Answer, At, Command, Erase, Fingerprint, Via};
 use tenure_tests::{
     Cluster, End, Http, NoAnswer, Options, acquire, complete, eventually, name, token_of,
 };
@@ -97,6 +97,29 @@ async fn a_follower_does_not_answer_for_a_record_that_may_have_expired() {
     .await;
     cut_off(&cluster, follower).await;
     let got = by_follower.get(&name("short")).await;
+    assert!(matches!(got, Err(NoAnswer::Refused(_))), "{got:?}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_follower_that_has_missed_an_erase_stops_replaying_when_its_tick_is_too_old() {
+    let cluster = Cluster::start_with(options().with_manual_clocks()).await;
+    let (by_leader, follower) = (cluster.leader_caller().await, cluster.followers().await[0]);
+    let by_follower = cluster.caller(follower).await;
+    let first = Acquire { ttl_ms: 86_400_000, ..acquire("k") };
+    let token = token_of(&by_leader.acquire(first, 0).await.unwrap());
+    by_leader.command(complete("k", token)).await.unwrap();
+    eventually("the follower knows the leader's time", async || {
+        is_local(by_follower.get(&name("k")).await.ok()?.1).then_some(())
+    })
+    .await;
+    cluster.isolate(follower);
+    let erase = Erase { name: name("k"), in_progress: false, not_after_ms: None };
+    by_leader.command(Command::Erase(erase)).await.unwrap();
+    cut_off(&cluster, follower).await;
+
+    assert!(by_follower.get(&name("k")).await.unwrap().0.is_some(), "its tick still counts");
+    cluster.clocks.advance(LOCAL_REPLAY);
+    let got = by_follower.get(&name("k")).await;
     assert!(matches!(got, Err(NoAnswer::Refused(_))), "{got:?}");
 }
 

@@ -99,6 +99,29 @@ async fn a_follower_that_is_behind_catches_up_before_it_writes_a_backup() {
     assert!(saved >= acquired.at.index, "{saved} {}", acquired.at.index);
 }
 
+async fn backup_age_seconds(cluster: &Cluster) -> f64 {
+    let metrics = cluster.http(1).get("/metrics").await.unwrap().text;
+    let age = metrics.lines().find_map(|line| line.strip_prefix("tenure_backup_age_seconds "));
+    age.unwrap().parse().unwrap()
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_age_of_the_last_backup_grows_and_outlives_a_restart() {
+    let options = Options { nodes: 1, ..Options::default() }.with_manual_clocks();
+    let mut cluster = Cluster::start_with(options).await;
+    cluster.leader().await;
+    assert!(backup_age_seconds(&cluster).await.is_infinite());
+    assert_eq!(cluster.http(1).get("/v1/backup").await.unwrap().status, 200);
+    assert!(backup_age_seconds(&cluster).await < 1.0);
+    cluster.clocks.advance(Duration::from_secs(100));
+    cluster.leader_caller().await.acquire(acquire("k"), 0).await.unwrap();
+    cluster.crash(1).await;
+    cluster.restart(1).await;
+    cluster.leader().await;
+    let age = backup_age_seconds(&cluster).await;
+    assert!((100.0..101.0).contains(&age), "{age}");
+}
+
 #[tokio::test(flavor = "multi_thread")]
 async fn a_node_of_the_old_cluster_stops_when_it_meets_the_new_one() {
     let mut cluster = Cluster::start(3).await;

@@ -123,6 +123,14 @@ async fn an_older_first_member_keeps_a_new_cluster_at_its_version() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_new_cluster_gives_only_tokens_above_its_floor() {
+    let options = Options::default().with(|config| config.token_floor = 1 << 40);
+    let cluster = Cluster::start_with(options).await;
+    let first = cluster.leader_caller().await.acquire(acquire("k"), 0).await.unwrap();
+    assert_eq!(token_of(&first).get(), (1 << 40) + 1);
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_node_that_is_too_old_for_a_token_floor_stops() {
     let options = Options { nodes: 1, ..old() }.with(|config| config.token_floor = 1 << 40);
     let mut cluster = Cluster::prepare(options).await;

@@ -366,6 +366,7 @@ fn a_rolling_upgrade_with_a_step_back_gives_no_wrong_answer() {
     let version = || http::get(&node, "/v1/cluster").unwrap().body()["cluster_version"].clone();
     let mut run = Run::on(cluster, Workload::Dedup, seed);
     run.wait_for_answers(BETWEEN);
+    assert_restorable(&node);
     let before = version();
     // A real older build may have the same version.
     let is_raised = before != ClusterVersion::NEWEST.0;

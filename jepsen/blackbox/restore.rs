@@ -231,6 +231,35 @@ fn a_survivor_goes_on_after_the_majority_is_lost() {
 }
 
 #[test]
+fn a_survivor_that_has_lagged_is_recovered_only_with_the_flag() {
+    let mut cluster = Cluster::start();
+    let (ahead, behind) = (cluster.leader(), cluster.follower());
+    let lost = (6 - ahead - behind).to_string();
+    drop(cluster.differing_states());
+    cluster.kill(behind);
+    let first = token(&acquire(&cluster.node(ahead).http, "missed"));
+    for id in (1..=3).filter(|id| *id != behind) {
+        cluster.kill(id);
+    }
+    let (_, seen, _) =
+        run(&["recover", "inspect", "--data-dir", text(&cluster.node(ahead).data_dir)]);
+    let inspected = format!("{ahead}={}", seen["last_log_id"].as_str().unwrap());
+    let node = cluster.node(behind);
+    let mut recover = vec!["recover", "--data-dir", text(&node.data_dir), "--lost", &lost];
+    recover.extend(["--inspected", &inspected, "--old-cluster-stopped", "--hold=0s", "--yes"]);
+    let (code, _, err) = run(&recover);
+    assert!(code == 2 && err.contains(&format!("Node {ahead} has more")), "{code} {err}");
+
+    // This floor is above the one that the wall clock gives.
+    let floor = format!("--token-floor={}", 6_u64 << 50);
+    let (code, _, err) = run(&[&recover[..], &["--accept-data-loss", &floor]].concat());
+    assert_eq!(code, 0, "{err}");
+    let _survivor = serve(node, &node.data_dir, &[]);
+    let again = token(&acquire(&node.http, "missed"));
+    assert!(again > first.max(6 << 50), "{again}");
+}
+
+#[test]
 fn files_that_are_no_whole_backup_are_refused_with_their_offset() {
     let directory = tempfile::tempdir().unwrap();
     let file = directory.path().join("x");

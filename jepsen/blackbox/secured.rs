@@ -380,6 +380,35 @@ fn a_credential_is_replaced_while_the_old_one_still_counts() {
 }
 
 #[test]
+fn a_restore_revokes_a_credential_and_prints_a_new_admin() {
+    let machines = Machines::new();
+    machines.start();
+    let save = "
+        tenure -o json credential create --role reader --out reader.credential > created
+        tenure backup save backup
+        for n in 1 2 3; do ssh 10.0.0.$n systemctl stop tenure; done
+        ssh 10.0.0.1 rm -r node-1/data";
+    machines.run(&format!("{}{save}", access()));
+    let json = |file: &str| -> Value {
+        serde_json::from_slice(&fs::read(machines.path("own").join(file)).unwrap()).unwrap()
+    };
+    machines.run(&format!(
+        "tenure -o json restore backup --data-dir ../10.0.0.1/node-1/data --id 1 \
+         --http 10.0.0.1:7601 --rpc 10.0.0.1:7701 --old-cluster-stopped --revoke {} > restored
+         ssh 10.0.0.1 systemctl start tenure",
+        json("created")["id"]
+    ));
+    let status = |credential: &str| {
+        let login = format!(r#"-H "Authorization: Bearer {credential}""#);
+        machines.curl(1, "/v1/credentials", &login).map(|(status, _)| status)
+    };
+    let admin = json("restored")["admin_credential"].as_str().unwrap().to_owned();
+    eventually("the new admin counts", SOON, || (status(&admin)? == 200).then_some(()));
+    assert_eq!(status("$(cat reader.credential)"), Some(401));
+    assert_eq!(status("$(cat cluster/admin.credential)"), Some(200));
+}
+
+#[test]
 fn certificates_and_the_ca_are_replaced_without_a_failed_request() {
     let machines = Machines::new();
     machines.start();
