@@ -33,6 +33,8 @@ pub enum Via {
     /// HTTP with one command in a request, and one connection for each client. Requests go to the
     /// leader, whose address comes from one of these nodes.
     Http(Vec<HttpNode>),
+    /// The same, but the clients are spread over all these nodes. Followers answer duplicates.
+    Spread(Vec<HttpNode>),
     /// The same, with `POST /v1/batch` of 64 commands.
     Batch(Vec<HttpNode>),
 }
@@ -120,6 +122,12 @@ impl Bench {
                 let leader = http::leader(&nodes).await?;
                 let connect = |_| Arc::new(Http::new(leader.clone(), payloads.any().body()));
                 Running::start(each.map(connect).collect(), load).await?
+            }
+            Via::Spread(nodes) => {
+                let connect = |(_, node): (_, &HttpNode)| {
+                    Arc::new(Http::new(node.clone(), payloads.any().body()))
+                };
+                Running::start(each.zip(nodes.iter().cycle()).map(connect).collect(), load).await?
             }
             Via::Batch(nodes) => {
                 let leader = http::leader(&nodes).await?;

@@ -6,11 +6,12 @@ use std::time::Duration;
 use anyhow::{Context as _, bail, ensure};
 use bytes::Bytes;
 use hyper::Method;
-use tenure_client::{Client, PurgeOutcome};
+use tenure_client::{Client, EraseRequest, EraseWhat, PurgeOutcome};
 use tenure_state_machine::Purge;
 use tokio::time::sleep;
 
-use crate::http::{Connection, HttpNode};
+use crate::http::{self, Connection, HttpNode};
+use crate::system::SCOPE;
 
 /// Timeout of a snapshot.
 const SNAPSHOT_WITHIN: Duration = Duration::from_secs(120);
@@ -50,4 +51,32 @@ pub async fn purges(client: &Client) -> anyhow::Result<()> {
             return Ok(());
         }
     }
+}
+
+/// Gets one backup from a follower, if there is one, and drops it.
+///
+/// # Errors
+/// When the node does not write all of it.
+pub async fn backup(nodes: &[HttpNode]) -> anyhow::Result<()> {
+    let leader = http::leader(nodes).await?;
+    let node = nodes.iter().find(|node| **node != leader).unwrap_or(&leader);
+    let connection = Connection::new(node.clone()).with_limit(SNAPSHOT_WITHIN);
+    connection.download("/v1/backup").await.context("no backup")
+}
+
+/// Erases all records that the benchmark has completed so far. Adds their number to `erased`.
+///
+/// # Errors
+/// When the cluster does not answer.
+pub async fn erase(client: &Client, erased: &AtomicU64) -> anyhow::Result<()> {
+    let what = EraseWhat::Keys { scope: SCOPE.to_owned(), prefix: String::new() };
+    let mut request = EraseRequest { what, in_progress: false, from: None, not_after_ms: None };
+    while let Some(part) = client.erase_records(request.clone()).await? {
+        erased.fetch_add(part.deleted, Ordering::Relaxed);
+        request.from = part.next;
+        if request.from.is_none() {
+            break;
+        }
+    }
+    Ok(())
 }

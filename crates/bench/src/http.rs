@@ -8,9 +8,10 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
 use http_body_util::{BodyExt as _, Full, Limited};
+use hyper::body::Incoming;
 use hyper::client::conn::http1::{SendRequest, handshake};
 use hyper::header::{AUTHORIZATION, CONTENT_TYPE, HOST};
-use hyper::{Method, Request};
+use hyper::{Method, Request, Response};
 use hyper_util::rt::TokioIo;
 use serde::Deserialize;
 use serde_json::{Value, json};
@@ -80,6 +81,19 @@ impl Connection {
         answer.with_context(|| format!("{} was asked for {path}", self.node.address))
     }
 
+    /// Gets a body of any size, and drops it as it arrives.
+    pub(crate) async fn download(&self, path: &str) -> anyhow::Result<()> {
+        let mut sender = None;
+        let response = self.send(&mut sender, Method::GET, path, Bytes::new());
+        let response = timeout(self.limit, response).await??;
+        ensure!(response.status() == 200, "{path} was answered {}", response.status());
+        let mut body = response.into_body();
+        while let Some(frame) = timeout(self.limit, body.frame()).await? {
+            frame.context("the body broke off")?;
+        }
+        Ok(())
+    }
+
     async fn exchange(
         &self,
         sender: &mut Option<SendRequest<Full<Bytes>>>,
@@ -87,6 +101,20 @@ impl Connection {
         path: &str,
         body: Bytes,
     ) -> anyhow::Result<(u16, Bytes)> {
+        let response = self.send(sender, method, path, body).await?;
+        let status = response.status().as_u16();
+        let body = Limited::new(response.into_body(), BODY_BYTES).collect().await;
+        let body = body.map_err(|error| anyhow::anyhow!(error)).context("the body broke off")?;
+        Ok((status, body.to_bytes()))
+    }
+
+    async fn send(
+        &self,
+        sender: &mut Option<SendRequest<Full<Bytes>>>,
+        method: Method,
+        path: &str,
+        body: Bytes,
+    ) -> anyhow::Result<Response<Incoming>> {
         let sender = match sender {
             Some(sender) if !sender.is_closed() => sender,
             _ => sender.insert(self.dial().await?),
@@ -99,11 +127,7 @@ impl Connection {
         if let Some(credential) = &self.node.credential {
             request = request.header(AUTHORIZATION, format!("Bearer {}", credential.0));
         }
-        let response = sender.send_request(request.body(Full::new(body))?).await?;
-        let status = response.status().as_u16();
-        let body = Limited::new(response.into_body(), BODY_BYTES).collect().await;
-        let body = body.map_err(|error| anyhow::anyhow!(error)).context("the body broke off")?;
-        Ok((status, body.to_bytes()))
+        Ok(sender.send_request(request.body(Full::new(body))?).await?)
     }
 
     async fn dial(&self) -> anyhow::Result<SendRequest<Full<Bytes>>> {

@@ -60,7 +60,7 @@ impl Filled {
 #[derive(Debug, Clone, PartialEq, Serialize)]
 pub struct Disturbed {
     during: &'static str,
-    /// Number of snapshots, restarts or joined nodes, or of records in the backlog.
+    /// Number of snapshots, backups, restarts or joined nodes, or of purged or erased records.
     disturbances: u64,
     quiet_ops_per_s: f64,
     quiet_p50_ms: f64,

@@ -14,6 +14,7 @@ from links import Links
 from stores import REGIONS, Etcd, Tenure, until
 
 SAMPLES = 31
+DUPLICATES = 10_000
 
 
 def row(name, cells):
@@ -64,6 +65,17 @@ def woken(tenure, region):
         if waiter.result()["outcome"] != "replay":
             sys.exit(f"a waiter in {region} got no result")
         return time.monotonic() - committed
+
+
+def traffic(tenure):
+    """The bytes that a far region sends during many duplicates, and in the same time without any."""
+    until("ap answers by itself", lambda: tenure.duplicate("ap", "done"))
+    began, before = time.monotonic(), tenure.links.sent["ap"]
+    if not all(tenure.duplicate("ap", "done") for _ in range(DUPLICATES)):
+        sys.exit("a duplicate in ap was forwarded")
+    busy = tenure.links.sent["ap"] - before
+    time.sleep(time.monotonic() - began)
+    return busy, tenure.links.sent["ap"] - before - busy
 
 
 def cut_off(tenure):
@@ -118,13 +130,15 @@ def main():
         latencies("Tenure", tenure)
         waits = [statistics.median(woken(tenure, at) for _ in range(9)) for at in REGIONS[1:]]
         row("Tenure: waiter, after the commit", ["", *map(ms, waits)])
+        busy, idle = traffic(tenure)
         alone = cut_off(tenure)
     if shutil.which("etcd"):
         with Etcd("etcd", Links(round_trips)) as etcd:
             latencies("etcd", etcd)
     else:
         print("etcd is not installed: skipped", file=sys.stderr)
-    print(f"\nA region that was cut off answered duplicates for {alone:.1f} s.")
+    print(f"\nDuring {DUPLICATES} duplicates, ap sent {busy} bytes; in the same time idle, {idle}.")
+    print(f"A region that was cut off answered duplicates for {alone:.1f} s.")
 
     header("profile", ["seconds without service after the loss of eu"])
     for profile in ("lan", "wan", "auto"):

@@ -5,6 +5,7 @@ connection. That works for every store, and needs no root.
 """
 
 import asyncio
+import collections
 import contextlib
 import os
 import random
@@ -23,6 +24,8 @@ class Links:
         """The process of each region."""
         self.cut = set()
         """Regions whose links pass nothing."""
+        self.sent = collections.Counter()
+        """The bytes that each region has sent to the others."""
         self._loop = asyncio.new_event_loop()
         self._tasks = set()
         threading.Thread(target=self._loop.run_forever, daemon=True).start()
@@ -61,10 +64,12 @@ class Links:
             await asyncio.sleep(began + self.round_trip(*ends) - self._loop.time())
             from_node, to_node = await asyncio.open_connection("127.0.0.1", port)
             await asyncio.gather(
-                self._carry(ends, from_caller, to_node), self._carry(ends, from_node, to_caller)
+                self._carry(ends[::-1], from_caller, to_node), self._carry(ends, from_node, to_caller)
             )
 
     async def _carry(self, ends, reader, writer):
+        """`ends` has the sender first."""
+
         def arrive(data):
             if not writer.is_closing():
                 writer.write(data)
@@ -72,6 +77,7 @@ class Links:
         due = 0.0
         with contextlib.suppress(OSError):
             while data := await reader.read(1 << 16):
+                self.sent[ends[0]] += len(data)
                 while self.cut.intersection(ends):
                     await asyncio.sleep(0.05)
                 delay = self.round_trip(*ends) / 2 * random.uniform(1 - JITTER, 1 + JITTER)

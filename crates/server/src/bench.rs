@@ -28,8 +28,8 @@ const WAITERS_MAX: u32 = 100_000;
 const PROBE: u64 = 4096;
 /// Safety factor for this estimate.
 const FILL_SLACK: u32 = 2;
-/// Time limit for the purge of a backlog under load.
-const PURGE_WITHIN: Duration = Duration::from_secs(600);
+/// Time limit for a purge, a backup or an erase under load.
+const DONE_WITHIN: Duration = Duration::from_secs(600);
 
 #[derive(Debug, Clone, Copy, clap::ValueEnum)]
 enum Workload {
@@ -57,6 +57,8 @@ enum Protocol {
     Native,
     /// HTTP with one JSON command in a request, and one connection for each client
     Http,
+    /// The same to all nodes, not only to the leader; followers answer duplicates by themselves
+    Spread,
     /// HTTP with JSON batches of 64 commands, and one connection for each client
     Batch,
 }
@@ -79,6 +81,10 @@ enum During {
     Restart,
     /// Empty nodes join, one after the other; each gets all data, and is then removed
     Join,
+    /// A follower writes one backup
+    Backup,
+    /// The records of `--fill` and of the quiet measurement are erased
+    Erase,
 }
 
 impl During {
@@ -88,7 +94,14 @@ impl During {
             Self::Purge => "purge",
             Self::Restart => "restart",
             Self::Join => "join",
+            Self::Backup => "backup",
+            Self::Erase => "erase",
         }
+    }
+
+    /// Whether it is measured until it is done.
+    fn has_end(self) -> bool {
+        matches!(self, Self::Purge | Self::Backup | Self::Erase)
     }
 }
 
@@ -107,13 +120,14 @@ pub(crate) struct Args {
     /// Number of clients
     #[arg(long, default_value_t = 256, value_parser = clap::value_parser!(u32).range(1..=i64::from(CLIENTS_MAX)))]
     concurrency: u32,
-    /// Length of the measurement in seconds; 0 only fills; a purge is measured until it is done
+    /// Length of the measurement in seconds; 0 only fills; a purge, a backup or an erase is
+    /// measured until it is done
     #[arg(long, default_value_t = 10)]
     seconds: u64,
     /// Size of each result in bytes
     #[arg(long, default_value_t = 256)]
     payload: usize,
-    /// Protocol of the clients; http and batch need --http or --dev
+    /// Protocol of the clients; all but native need --http or --dev
     #[arg(long, value_enum, default_value = "native")]
     via: Protocol,
     /// Which calls of the client library are used
@@ -125,7 +139,7 @@ pub(crate) struct Args {
     /// Add this many acquires that wait for one other record
     #[arg(long, value_name = "N", default_value_t = 0, value_parser = clap::value_parser!(u32).range(0..=i64::from(WAITERS_MAX)))]
     waiters: u32,
-    /// Measure a second time with this disturbance, and compare; snapshot needs --http or --dev,
+    /// Measure a second time with this disturbance, and compare; snapshot and backup need --http or --dev,
     /// purge needs --fill, restart and join need --dev
     #[arg(long, value_enum)]
     during: Option<During>,
@@ -197,7 +211,7 @@ async fn measured(args: &Args) -> anyhow::Result<Results> {
                 ensure!(Instant::now() < due, "the backlog came due too early: fill with less");
                 sleep_until(due).await;
             }
-            let length = if during == During::Purge { PURGE_WITHIN } else { length };
+            let length = if during.has_end() { DONE_WITHIN } else { length };
             let meanwhile = disturbance(during, &mut target, &done);
             bench.window(&format!("{}: ", during.name()), length, meanwhile).await?;
         }
@@ -228,12 +242,20 @@ async fn measured(args: &Args) -> anyhow::Result<Results> {
 fn check(args: &Args) -> anyhow::Result<()> {
     ensure!(args.seconds > 0 || args.fill > 0, "0 seconds without --fill is nothing to do");
     let http = args.dev || !args.http.is_empty();
-    ensure!(http || args.via == Protocol::Native, "--via http and batch need --http or --dev");
+    ensure!(http || args.via == Protocol::Native, "this --via needs --http or --dev");
     ensure!(args.client == Caller::Raw || args.via == Protocol::Native, "--client once is native");
     let Some(during) = args.during else { return Ok(()) };
     ensure!(args.seconds > 0, "--during needs --seconds");
     match during {
-        During::Snapshot => ensure!(http, "--during snapshot needs --http or --dev"),
+        During::Snapshot | During::Backup => {
+            ensure!(http, "--during {} needs --http or --dev", during.name());
+        }
+        During::Erase => {
+            ensure!(
+                matches!(args.workload, Workload::Cycle),
+                "--during erase needs --workload cycle"
+            );
+        }
         During::Purge => ensure!(args.fill > 0, "--during purge needs --fill"),
         During::Restart | During::Join => {
             ensure!(args.dev, "--during {} needs --dev", during.name());
@@ -283,6 +305,7 @@ fn via(args: &Args, target: &Target) -> Via {
         Protocol::Native if args.client == Caller::Once => Via::Once,
         Protocol::Native => Via::Native,
         Protocol::Http => Via::Http(target.nodes.clone()),
+        Protocol::Spread => Via::Spread(target.nodes.clone()),
         Protocol::Batch => Via::Batch(target.nodes.clone()),
     }
 }
@@ -322,6 +345,12 @@ async fn disturbance(during: During, target: &mut Target, done: &AtomicU64) -> a
     match during {
         During::Snapshot => disturb::snapshots(&target.nodes, done).await,
         During::Purge => disturb::purges(&Client::new(target.config.clone())?).await,
+        During::Backup => {
+            disturb::backup(&target.nodes).await?;
+            done.fetch_add(1, Ordering::Relaxed);
+            Ok(())
+        }
+        During::Erase => disturb::erase(&Client::new(target.config.clone())?, done).await,
         During::Restart => {
             let (cluster, leader) = target.own.as_mut().context("the cluster is not our own")?;
             restarts(cluster, *leader, done).await
