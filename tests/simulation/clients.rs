@@ -3,7 +3,8 @@
 //! - *Workers* send requests and batches over frames to any node. Some give up in the middle of a wait.
 //!   Some send old tokens, as a client does that was paused.
 //! - The *operator* changes the membership of the cluster.
-//! - The *crowd* opens as many connections as the nodes accept, and hardly uses them.
+//! - The *crowd* opens as many connections as the nodes accept, and hardly uses them. Only
+//!   some runs have one.
 //!
 //! `tenure_checkers::load` draws the workers' requests. After an unknown outcome a worker goes on as
 //! a new process, as the checkers demand.
@@ -44,6 +45,9 @@ const ERASED: &str = "erased";
 const HOLDERS: u64 = 2;
 /// Idle connections for each node: more than it accepts from clients.
 const CROWD: usize = 20;
+/// One run in this many has a crowd. The nodes close its connections all the time, and that takes a
+/// large part of the run. In the other runs, connections of clients stay open.
+const CROWD_EVERY: u32 = 5;
 /// Limits for each key. The checkers run once for each seed, so there are fewer requests than in a
 /// run of real processes.
 const LIMITS: KeyLimits = KeyLimits { requests: 60, long_requests: 300, unknown: 4 };
@@ -176,7 +180,8 @@ impl Clients {
     /// Runs all clients: first the load, then the final reads.
     pub(crate) async fn main(self, seed: u64) -> turmoil::Result {
         let operator = tokio::spawn(operate(Arc::clone(&self.0)));
-        let size = CROWD * self.0.nodes.lock().len();
+        let has_crowd = StdRng::seed_from_u64(seed).random_ratio(1, CROWD_EVERY);
+        let size = if has_crowd { CROWD * self.0.nodes.lock().len() } else { 0 };
         let mut crowd = JoinSet::new();
         (0..size).for_each(|_| drop(crowd.spawn(idle(Arc::clone(&self.0)))));
         let workers = (0..WORKERS).map(|number| {
