@@ -44,6 +44,7 @@ mod apply;
 mod flusher;
 mod generation;
 mod install;
+mod key;
 mod load;
 mod memtables;
 mod meta;

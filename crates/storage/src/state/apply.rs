@@ -53,7 +53,7 @@ impl Shared {
             (meta, txn.into_changes())
         };
         let applied = meta.applied();
-        let names: Vec<Name> = changes.iter().map(|(name, _)| name.clone()).collect();
+        let names: Vec<Name> = changes.iter().map(|(key, _)| Name::clone(key)).collect();
         let active_bytes = {
             let mut live = self.live.write();
             live.meta = meta;

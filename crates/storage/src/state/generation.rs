@@ -19,6 +19,7 @@ use tenure_state_machine::{Name, Record};
 
 use crate::disk::{Database, Directory, Disk, Family, Layout};
 
+use super::key::Key;
 use super::memtables::{Changed, Changes, Memtable, Memtables};
 use super::stored::{name_in_key, unseal_record};
 
@@ -68,22 +69,23 @@ impl Generation {
     }
 
     /// The record, if it is in memory. `Some(None)` means that there is no such record.
-    pub(crate) fn get_in_memory(&self, name: &Name) -> Option<Option<Arc<Record>>> {
+    pub(crate) fn get_in_memory(&self, name: &Key) -> Option<Option<Arc<Record>>> {
         self.memtables.get(name)
     }
 
     /// The record from memory or else from the database (G1).
     pub(crate) fn get(&self, name: &Name) -> io::Result<Option<Arc<Record>>> {
-        self.get_in_memory(name).map_or_else(|| self.get_in_database(name), Ok)
+        self.get_in_memory(&name.into()).map_or_else(|| self.get_in_database(name), Ok)
     }
 
     /// Like [`Generation::get`], but caches a record that it reads from the database.
     pub(crate) fn get_and_cache(&self, name: &Name) -> io::Result<Option<Arc<Record>>> {
-        if let Some(record) = self.get_in_memory(name) {
+        let key = Key::from(name);
+        if let Some(record) = self.get_in_memory(&key) {
             return Ok(record);
         }
         let stored = self.get_in_database(name)?;
-        self.memtables.cache_read(name, &stored);
+        self.memtables.cache_read(&key, &stored);
         Ok(stored)
     }
 
@@ -94,7 +96,7 @@ impl Generation {
     /// Reads many records from the database, which costs less than one read for each.
     pub(crate) fn get_all_in_database(
         &self,
-        names: &[&Name],
+        names: &[Key],
     ) -> io::Result<Vec<Option<Arc<Record>>>> {
         let keys: Vec<&[u8]> = names.iter().map(|name| name.as_stored()).collect();
         self.files.db.get_all(Family::Records, &keys)?.into_iter().map(unseal).collect()
@@ -110,7 +112,7 @@ impl Generation {
     ) -> io::Result<Vec<(u64, Name)>> {
         let mut due = self.due_in_database(clock_ms, limit, has_changed)?;
         let unflushed = self.memtables.due(clock_ms).filter(|(_, name)| !has_changed(name));
-        due.extend(unflushed.map(|(deadline_ms, name)| (deadline_ms, name.clone())));
+        due.extend(unflushed.map(|(deadline_ms, name)| (deadline_ms, Name::clone(name))));
         due.sort_unstable();
         due.truncate(limit);
         Ok(due)
@@ -148,14 +150,17 @@ impl Generation {
 
     /// Whether the record has an unflushed change, so that its key in the index may be stale.
     fn has_unflushed_change(&self, name: &Name) -> bool {
-        let unflushed = self.memtables.unflushed(name);
+        let unflushed = self.memtables.unflushed(&name.into());
         unflushed.is_some_and(|unflushed| {
             unflushed.now.is_none() || !seeded(SeededBug::PurgeByStaleIndex)
         })
     }
 
     /// Adds the changes of a step. Returns the size of the active memtable in bytes.
-    pub(crate) fn merge(&mut self, changes: impl IntoIterator<Item = (Name, Changed)>) -> usize {
+    pub(crate) fn merge(
+        &mut self,
+        changes: impl IntoIterator<Item = (impl Into<Key>, Changed)>,
+    ) -> usize {
         self.memtables.merge(changes);
         self.memtables.active_bytes()
     }

@@ -7,7 +7,6 @@
 //! because the records that changed last are read most. A crash loses the memtables but no data:
 //! the state has no write-ahead log, and the node applies the lost entries again from the Raft log.
 
-use std::collections::HashMap;
 use std::collections::hash_map::Entry;
 use std::io;
 use std::sync::Arc;
@@ -17,6 +16,7 @@ use tenure_state_machine::{Name, Record, codec};
 use crate::disk::{Batch, Family};
 
 use super::Meta;
+use super::key::{Key, NameMap};
 use super::read_cache::{ENTRY_BYTES, ReadCache};
 use super::stored::{VERSION, deadline_key};
 
@@ -36,7 +36,7 @@ pub(crate) struct Changed {
     pub(crate) now: Option<Arc<Record>>,
 }
 
-pub(crate) type Changes = HashMap<Name, Changed>;
+pub(crate) type Changes = NameMap<Changed>;
 
 /// The changes of one or more steps that are not in the database yet.
 #[derive(Debug, Clone)]
@@ -50,12 +50,12 @@ pub(crate) struct Memtable {
 
 impl Default for Memtable {
     fn default() -> Self {
-        Self { changes: Changes::new(), bytes: 0, first_ms: u64::MAX }
+        Self { changes: Changes::default(), bytes: 0, first_ms: u64::MAX }
     }
 }
 
 impl Memtable {
-    fn merge(&mut self, name: Name, change: Changed) {
+    fn merge(&mut self, name: Key, change: Changed) {
         let (now_bytes, now_ms) = match &change.now {
             Some(record) => (record.size(), record.deadline_ms()),
             None => (0, u64::MAX),
@@ -70,7 +70,7 @@ impl Memtable {
 
     /// Records whose deadline has passed at `clock_ms`, with their deadlines. Scans all changes,
     /// unless `first_ms` shows that none is due.
-    fn due(&self, clock_ms: u64) -> impl Iterator<Item = (u64, &Name)> {
+    fn due(&self, clock_ms: u64) -> impl Iterator<Item = (u64, &Key)> {
         let changes = (self.first_ms <= clock_ms).then_some(&self.changes);
         let deadlines = changes.into_iter().flatten().filter_map(|(name, changed)| {
             changed.now.as_ref().map(|record| (record.deadline_ms(), name))
@@ -94,7 +94,7 @@ pub(crate) struct Memtables {
 
 impl Memtables {
     /// The record, if it is in memory. `Some(None)` means that there is no such record.
-    pub(crate) fn get(&self, name: &Name) -> Option<Option<Arc<Record>>> {
+    pub(crate) fn get(&self, name: &Key) -> Option<Option<Arc<Record>>> {
         let flushed = || self.newer.get(name).or_else(|| self.older.get(name));
         match self.unflushed(name).or_else(flushed) {
             Some(changed) => Some(changed.now.clone()),
@@ -103,7 +103,7 @@ impl Memtables {
     }
 
     /// The newest change of the record that may not be in the database yet.
-    pub(crate) fn unflushed(&self, name: &Name) -> Option<&Changed> {
+    pub(crate) fn unflushed(&self, name: &Key) -> Option<&Changed> {
         let immutable =
             || self.immutable.as_ref().and_then(|immutable| immutable.changes.get(name));
         self.active.changes.get(name).or_else(immutable)
@@ -111,21 +111,21 @@ impl Memtables {
 
     /// Records with an unflushed change whose deadline has passed at `clock_ms`, with their
     /// deadlines.
-    pub(crate) fn due(&self, clock_ms: u64) -> impl Iterator<Item = (u64, &Name)> {
+    pub(crate) fn due(&self, clock_ms: u64) -> impl Iterator<Item = (u64, &Key)> {
         let immutable = self.immutable.iter().flat_map(move |immutable| immutable.due(clock_ms));
         let immutable = immutable.filter(|(_, name)| !self.active.changes.contains_key(*name));
         self.active.due(clock_ms).chain(immutable)
     }
 
     /// Caches a record that was read from the database. There must be no change of it in memory.
-    pub(crate) fn cache_read(&self, name: &Name, stored: &Option<Arc<Record>>) {
+    pub(crate) fn cache_read(&self, name: &Key, stored: &Option<Arc<Record>>) {
         self.read_cache.insert(name, stored);
     }
 
     /// Adds the changes of a step.
-    pub(crate) fn merge(&mut self, changes: impl IntoIterator<Item = (Name, Changed)>) {
+    pub(crate) fn merge(&mut self, changes: impl IntoIterator<Item = (impl Into<Key>, Changed)>) {
         for (name, change) in changes {
-            self.active.merge(name, change);
+            self.active.merge(name.into(), change);
         }
     }
 
@@ -138,9 +138,7 @@ impl Memtables {
     /// flush of the one before it must be finished.
     pub(crate) fn freeze(&mut self) -> Arc<Memtable> {
         debug_assert!(self.immutable.is_none(), "one memtable is written at a time");
-        // The next one will have about the same size.
-        let changes = Changes::with_capacity(self.active.changes.len());
-        let next = Memtable { changes, ..Memtable::default() };
+        let next = Memtable { changes: sized_like(&self.active.changes), ..Memtable::default() };
         let immutable = Arc::new(std::mem::replace(&mut self.active, next));
         self.immutable = Some(Arc::clone(&immutable));
         immutable
@@ -154,11 +152,12 @@ impl Memtables {
         self.newer_bytes += immutable.bytes;
         self.newer.extend(immutable.changes);
         if self.newer_bytes <= HALF_BYTES {
-            return (immutable.first_ms, Changes::new());
+            return (immutable.first_ms, Changes::default());
         }
         self.newer_bytes = 0;
         self.read_cache.age();
-        let newer = std::mem::take(&mut self.newer);
+        let next = sized_like(&self.newer);
+        let newer = std::mem::replace(&mut self.newer, next);
         (immutable.first_ms, std::mem::replace(&mut self.older, newer))
     }
 
@@ -169,9 +168,15 @@ impl Memtables {
     }
 }
 
+/// An empty map to follow `full`. It will get about as many changes.
+fn sized_like(full: &Changes) -> Changes {
+    Changes::with_capacity_and_hasher(full.len(), Default::default())
+}
+
 /// The batch that writes an immutable memtable to the database, in the order of keys.
 pub(crate) fn batch(immutable: &Memtable, meta: &Meta) -> io::Result<Batch> {
-    let mut sorted: Vec<(&Name, &Changed)> = immutable.changes.iter().collect();
+    let mut sorted: Vec<(&Name, &Changed)> =
+        immutable.changes.iter().map(|(key, changed)| (&**key, changed)).collect();
     sorted.sort_unstable_by_key(|(name, _)| *name);
     let mut batch = Batch::default();
     // Keys of the deadline index, and whether each is added or deleted.
@@ -212,8 +217,8 @@ mod tests {
     use super::*;
     use crate::disk::Change;
 
-    fn name(i: usize) -> Name {
-        Name::new("s", &format!("k{i}")).unwrap()
+    fn name(i: usize) -> Key {
+        Name::new("s", &format!("k{i}")).unwrap().into()
     }
 
     fn record(token: u64, expires_ms: u64) -> Option<Arc<Record>> {
@@ -229,7 +234,7 @@ mod tests {
         previous_ms: Option<u64>,
         now: Option<Arc<Record>>,
     ) {
-        memtables.merge(HashMap::from([(name(i), Changed { previous_ms, now })]));
+        memtables.merge([(name(i), Changed { previous_ms, now })]);
     }
 
     /// Puts (true) and deletes (false) in each family, in the order of the batch.

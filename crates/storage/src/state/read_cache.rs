@@ -10,11 +10,12 @@
 //!   and the newer half becomes the older one. A read moves a cached record back to the newer half,
 //!   but only when no change of it is in memory.
 
-use std::collections::HashMap;
 use std::sync::Arc;
 
 use parking_lot::Mutex;
-use tenure_state_machine::{Name, Record};
+use tenure_state_machine::Record;
+
+use super::key::{Key, NameMap};
 
 /// Approximate memory of an entry of a map, in bytes, without its name and its record.
 pub(super) const ENTRY_BYTES: usize = 160;
@@ -30,14 +31,14 @@ pub(super) struct ReadCache(Mutex<Halves>);
 
 #[derive(Debug, Default)]
 struct Halves {
-    newer: HashMap<Name, Stored>,
+    newer: NameMap<Stored>,
     newer_bytes: usize,
-    older: HashMap<Name, Stored>,
+    older: NameMap<Stored>,
 }
 
 impl ReadCache {
     /// What the database holds, if it is cached. Only for names without a change in memory (H1).
-    pub(super) fn get(&self, name: &Name) -> Option<Stored> {
+    pub(super) fn get(&self, name: &Key) -> Option<Stored> {
         let mut halves = self.0.lock();
         if let Some(stored) = halves.newer.get(name) {
             return Some(stored.clone());
@@ -49,7 +50,7 @@ impl ReadCache {
 
     /// Caches a record. Read the record and call this under the same lock on the state: no change
     /// may leave memory in between (H1).
-    pub(super) fn insert(&self, name: &Name, stored: &Stored) {
+    pub(super) fn insert(&self, name: &Key, stored: &Stored) {
         let mut halves = self.0.lock();
         halves.insert(name.clone(), stored.clone());
     }
@@ -61,7 +62,7 @@ impl ReadCache {
 }
 
 impl Halves {
-    fn insert(&mut self, name: Name, stored: Stored) {
+    fn insert(&mut self, name: Key, stored: Stored) {
         let record_bytes = stored.as_ref().map_or(0, |record| record.size());
         self.newer_bytes += record_bytes + name.as_stored().len() + ENTRY_BYTES;
         self.newer.insert(name, stored);
@@ -72,6 +73,8 @@ impl Halves {
 
     fn age(&mut self) {
         self.newer_bytes = 0;
-        self.older = std::mem::take(&mut self.newer);
+        // The next half will have about the same size, so it keeps the table of the oldest one.
+        self.older.clear();
+        std::mem::swap(&mut self.older, &mut self.newer);
     }
 }

@@ -1,20 +1,21 @@
 //! A transaction: the changes of one step of apply, above the state before that step.
 
 use std::cell::OnceCell;
-use std::collections::{BTreeSet, HashMap};
+use std::collections::BTreeSet;
 use std::io;
 use std::sync::Arc;
 
 use tenure_state_machine::seeded::{SeededBug, seeded};
 use tenure_state_machine::{Name, Record, Store};
 
+use super::key::{Key, NameMap};
 use super::{Changed, Generation};
 
 /// Reads see the changes made so far. The generation gets them later, from [`Txn::into_changes`].
 pub(crate) struct Txn<'a> {
     generation: &'a Generation,
     /// All records that were read or changed.
-    touched: HashMap<Name, Touched>,
+    touched: NameMap<Touched>,
     /// Deadlines of the changed records. Filled when due records are first asked for.
     deadlines: OnceCell<BTreeSet<(u64, Name)>>,
 }
@@ -35,11 +36,11 @@ const PREFETCH_BYTES: usize = 16 * 1024 * 1024;
 
 impl<'a> Txn<'a> {
     pub(crate) fn new(generation: &'a Generation) -> Self {
-        Self { generation, touched: HashMap::new(), deadlines: OnceCell::new() }
+        Self { generation, touched: NameMap::default(), deadlines: OnceCell::new() }
     }
 
     /// The changed records.
-    pub(crate) fn into_changes(self) -> Vec<(Name, Changed)> {
+    pub(crate) fn into_changes(self) -> Vec<(Key, Changed)> {
         let changed = self.touched.into_iter().filter(|(_, touched)| touched.changed);
         changed
             .map(|(name, Touched { previous_ms, now, .. })| (name, Changed { previous_ms, now }))
@@ -50,18 +51,18 @@ impl<'a> Txn<'a> {
     pub(crate) fn prefetch(&mut self, names: &[&Name]) -> io::Result<()> {
         self.touched.reserve(names.len());
         let mut unknown = Vec::new();
-        for name in names {
-            match self.generation.get_in_memory(name) {
-                _ if self.touched.contains_key(*name) => {}
-                Some(record) => self.touch(name, record),
-                None => unknown.push(*name),
+        for key in names.iter().copied().map(Key::from) {
+            match self.generation.get_in_memory(&key) {
+                _ if self.touched.contains_key(&key) => {}
+                Some(record) => self.touch(key, record),
+                None => unknown.push(key),
             }
         }
         let mut bytes = 0;
         for chunk in unknown.chunks(PREFETCH_RECORDS) {
-            for (name, record) in chunk.iter().zip(self.generation.get_all_in_database(chunk)?) {
+            for (key, record) in chunk.iter().zip(self.generation.get_all_in_database(chunk)?) {
                 bytes += record.as_ref().map_or(0, |record| record.size());
-                self.touch(name, record);
+                self.touch(key.clone(), record);
             }
             if bytes > PREFETCH_BYTES {
                 break;
@@ -79,27 +80,20 @@ impl<'a> Txn<'a> {
             deadlines.extend(new.as_ref().map(|new| (new.deadline_ms(), name.clone())));
         }
         let now = new.map(Arc::new);
-        match self.touched.get_mut(name) {
-            Some(touched) => {
-                touched.now = now;
-                touched.changed = true;
-            }
-            None => {
-                let touched = Touched { previous_ms: old_ms, now, changed: true };
-                self.touched.insert(name.clone(), touched);
-            }
-        }
+        let untouched = Touched { previous_ms: old_ms, now: None, changed: false };
+        let touched = self.touched.entry(name.into()).or_insert(untouched);
+        (touched.now, touched.changed) = (now, true);
     }
 
     /// Whether this step changed the record.
     fn is_changed(&self, name: &Name) -> bool {
-        self.touched.get(name).is_some_and(|touched| touched.changed)
+        self.touched.get(&name.into()).is_some_and(|touched| touched.changed)
     }
 
-    fn touch(&mut self, name: &Name, record: Option<Arc<Record>>) {
+    fn touch(&mut self, key: Key, record: Option<Arc<Record>>) {
         let previous_ms = record.as_ref().map(|record| record.deadline_ms());
         let touched = Touched { previous_ms, now: record, changed: false };
-        self.touched.insert(name.clone(), touched);
+        self.touched.insert(key, touched);
     }
 }
 
@@ -107,7 +101,7 @@ impl Store for Txn<'_> {
     type Error = io::Error;
 
     fn get(&self, name: &Name) -> io::Result<Option<Arc<Record>>> {
-        match self.touched.get(name) {
+        match self.touched.get(&name.into()) {
             Some(touched) => Ok(touched.now.clone()),
             None => self.generation.get(name),
         }
@@ -126,8 +120,8 @@ impl Store for Txn<'_> {
     fn first_due(&self, clock_ms: u64, limit: usize) -> io::Result<Vec<(u64, Name)>> {
         let deadlines = self.deadlines.get_or_init(|| {
             let changed = self.touched.iter().filter(|(_, touched)| touched.changed);
-            let now = |(name, touched): (&Name, &Touched)| {
-                touched.now.as_ref().map(|record| (record.deadline_ms(), name.clone()))
+            let now = |(name, touched): (&Key, &Touched)| {
+                touched.now.as_ref().map(|record| (record.deadline_ms(), Name::clone(name)))
             };
             changed.filter_map(now).collect()
         });
@@ -141,9 +135,10 @@ impl Store for Txn<'_> {
 
     fn purge(&mut self, name: &Name, deadline_ms: u64) -> io::Result<()> {
         // I10 is checked only if the record is in memory: a purge reads no records.
-        let known = match self.touched.get(name) {
+        let key = Key::from(name);
+        let known = match self.touched.get(&key) {
             Some(touched) => Some(touched.now.clone()),
-            None => self.generation.get_in_memory(name),
+            None => self.generation.get_in_memory(&key),
         };
         let agrees =
             known.is_none_or(|now| now.is_some_and(|now| now.deadline_ms() == deadline_ms));
