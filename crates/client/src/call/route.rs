@@ -106,7 +106,9 @@ impl Route {
         if let Some(connection) = self.current() {
             return Ok(connection);
         }
-        timeout_at(deadline, self.dial_any()).await.unwrap_or(Err(Obstacle::NoConnection))
+        // Boxed because it is rare and large. Otherwise every call's future would be as large.
+        let dialled = Box::pin(timeout_at(deadline, self.dial_any())).await;
+        dialled.unwrap_or(Err(Obstacle::NoConnection))
     }
 
     async fn dial_any(&self) -> Result<Arc<Connection>, Obstacle> {

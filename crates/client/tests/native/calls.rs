@@ -587,3 +587,11 @@ fn the_parts_can_be_shared_between_threads() {
     shared::<Client>();
     shared::<Connection>();
 }
+
+/// Each `async` layer of a caller copies the future once.
+#[test]
+fn the_future_of_a_call_is_small() {
+    let client = Client::new(Config::new(vec!["127.0.0.1:1".to_owned()])).unwrap();
+    let bytes = size_of_val(&client.acquire(new_acquire(name()), Duration::ZERO));
+    assert!(bytes < 3000, "{bytes}");
+}
