@@ -91,6 +91,10 @@ pub fn check_scope(scope: &str) -> Result<(), Invalid> {
 }
 
 fn check(field: &'static str, text: &str, max: usize) -> Result<(), Invalid> {
+    // Every node checks every name that it decodes. Most are plain ASCII, which needs one pass.
+    if (1..=max).contains(&text.len()) && text.bytes().all(|byte| byte.is_ascii_graphic()) {
+        return Ok(());
+    }
     in_length(field, text, 1, max)?;
     if text.chars().all(char::is_whitespace) {
         return Err(Invalid::argument(field, "must not be blank"));
