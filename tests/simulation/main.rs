@@ -28,7 +28,7 @@
 //! and every key must be readable. Then both checkers of `tenure-checkers` judge the clients'
 //! history.
 //!
-//! One run in eight has a minute without load after the faults. In this minute no connection
+//! One run in 32 has a minute without load after the faults. In this minute no connection
 //! between nodes may end. The first write after it must be answered at once, and must not end one
 //! either.
 //!

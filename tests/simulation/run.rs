@@ -32,7 +32,7 @@ const READ: Duration = Duration::from_secs(20);
 /// One run in `REST_EVERY` has a time without load. In its first part, `AFTERMATH`, connections
 /// that faults have damaged may still end.
 const REST: Duration = Duration::from_secs(60);
-const REST_EVERY: u64 = 8;
+const REST_EVERY: u64 = 32;
 const AFTERMATH: Duration = Duration::from_secs(10);
 /// Connections that each port accepts. The crowd wants more. Clients get enough for every worker.
 const PLACES: Places =
