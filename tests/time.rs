@@ -7,7 +7,9 @@ use rand::{RngExt, SeedableRng};
 use tenure_api::frame::Change;
 use tenure_api::{View, ViewState};
 use tenure_state_machine::{Acquire, Answer};
-use tenure_tests::{Caller, Cluster, Options, acquire, eventually, name, release, seeds, token_of};
+use tenure_tests::{
+    Caller, Cluster, End, Options, acquire, eventually, name, release, seeds, token_of,
+};
 use tokio::time::Instant;
 
 const HOUR: Duration = Duration::from_secs(3600);
@@ -89,6 +91,35 @@ async fn an_outage_of_the_whole_cluster_counts_as_no_time() {
     cluster.clocks.advance(ms(1));
     let stolen = caller.acquire(acquire("k"), 0).await.unwrap();
     assert!(matches!(stolen.answer, Answer::Acquired { took_over: Some(_), .. }), "{stolen:?}");
+}
+
+/// The hour stands for what a fast clock gains while its node gets no reading.
+#[tokio::test(flavor = "multi_thread")]
+async fn entries_that_were_never_acknowledged_bring_the_leaders_time_too() {
+    let mut cluster = Cluster::start_with(Options::default().with_manual_clocks()).await;
+    let (leader, followers) = (cluster.leader().await, cluster.followers().await);
+    let (fast, other) = (followers[0], followers[1]);
+    let held = Acquire { lease_ms: 1000, ..acquire("k") };
+    token_of(&cluster.leader_caller().await.acquire(held, 0).await.unwrap());
+    let_followers_learn_the_time(&cluster).await;
+
+    cluster.disk(fast).stall_log(true);
+    for key in ["first", "second"] {
+        if key == "second" {
+            cluster.clocks.of(fast).advance(HOUR);
+            // Only `fast` gets this entry, so only it can lead next.
+            cluster.links.cut(End::Node(leader), End::Node(other));
+        }
+        let last_index = || cluster.node(fast).status().last_index;
+        let (before, caller) = (last_index(), cluster.caller(leader).await);
+        tokio::spawn(async move { caller.acquire(acquire(key), 0).await });
+        eventually("the entry has arrived", async || (last_index() > before).then_some(())).await;
+    }
+    cluster.crash(leader).await;
+    cluster.links.sever(End::Node(leader), End::Node(fast));
+    cluster.disk(fast).stall_log(false);
+    assert_eq!(cluster.leader().await, fast);
+    assert_eq!(left_ms(&cluster.leader_caller().await).await, 1000);
 }
 
 /// Until the first stamp is committed, only the nodes that founded the cluster know its time.

@@ -48,7 +48,7 @@ const FOREIGN_LEADER: Ring = Ring::Fixed(
 const SIMULATION: Ring = Ring::Fixed("tenure-simulation", "simulation", "some_seeds_are_right");
 
 /// All seeded bugs.
-pub(crate) const BUGS: [Bug; 48] = [
+pub(crate) const BUGS: [Bug; 49] = [
     Bug {
         number: 1,
         name: "get-without-read-index",
@@ -391,6 +391,15 @@ pub(crate) const BUGS: [Bug; 48] = [
             TESTS,
             CLUSTERS,
             "membership::a_leader_whose_disk_was_put_back_elects_no_log_without_its_entries",
+        )],
+    },
+    Bug {
+        number: 49,
+        name: "reading-taken-late",
+        rings: &[Ring::Fixed(
+            TESTS,
+            CLUSTERS,
+            "time::entries_that_were_never_acknowledged_bring_the_leaders_time_too",
         )],
     },
 ];

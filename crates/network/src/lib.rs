@@ -38,7 +38,7 @@
 //! - **P1..P4** (`leader::propose`): stamps, batches, and the difference between *refused* and
 //!   *unknown*.
 //! - **Q1..Q3** (`leader`): the time at which answers are judged, and linearizable reads.
-//! - **T1..T5** (`leader::cluster_time`): what a leader and a follower know of the cluster's time.
+//! - **T1..T6** (`leader::cluster_time`): what a leader and a follower know of the cluster's time.
 //! - **W1..W5** (`leader::queue`): no missed wake-up, order of arrival, no waiter left behind.
 //! - **E1..E3** (`leader::erase`): what an erase deletes, and how it goes on after an error.
 //! - **U1..U3** (`leader::quotas`): rates of new records, and the counting of existing ones.

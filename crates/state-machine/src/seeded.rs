@@ -109,6 +109,8 @@ pub enum SeededBug {
     ForeignLeaderAsked,
     /// 48: a leader whose disk was put back within its term helps to elect a log without its entries.
     OldLeaderCopyVotes,
+    /// 49: a follower takes the leader's time from a message only after its entries are synced.
+    ReadingTakenLate,
 }
 
 /// Whether this build can have seeded bugs.
@@ -152,7 +154,7 @@ mod planting {
     use super::{SeededBug, UnknownBug};
 
     /// All bugs in order, with their names in the environment.
-    const NAMES: [(SeededBug, &str); 48] = [
+    const NAMES: [(SeededBug, &str); 49] = [
         (SeededBug::GetWithoutReadIndex, "get-without-read-index"),
         (SeededBug::ReadOnClockLease, "read-on-clock-lease"),
         (SeededBug::ApplyReadsClock, "apply-reads-clock"),
@@ -201,6 +203,7 @@ mod planting {
         (SeededBug::ForeignTickTaken, "foreign-tick-taken"),
         (SeededBug::ForeignLeaderAsked, "foreign-leader-asked"),
         (SeededBug::OldLeaderCopyVotes, "old-leader-copy-votes"),
+        (SeededBug::ReadingTakenLate, "reading-taken-late"),
     ];
 
     type Planted = Result<Option<(SeededBug, &'static str)>, UnknownBug>;

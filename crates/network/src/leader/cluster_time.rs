@@ -19,6 +19,9 @@
 //!   carries a reading of the term in which it was sent, or none. At the anchor, an estimate counts
 //!   only if its term is not older than the last entry from an earlier term. The estimate from the
 //!   bootstrap of the cluster counts only while no stamp has been applied.
+//! - **T6** No estimate is older than an entry in the log. A node takes the reading of a message before
+//!   Raft gets its entries, and entries without a reading clear the estimate. Otherwise a fast clock
+//!   could carry an old reading past the stamps of later entries.
 //!
 //! So a leader change can make leases longer by the time without a leader, but never shorter. An
 //! outage of the whole cluster counts as no time at all.
@@ -55,6 +58,8 @@ struct State {
     anchor: Option<Reading>,
     /// The term and the arrival time of the last accepted message from a leader.
     last_message: Option<(u64, Duration)>,
+    /// The same for the last message whose reading was taken.
+    last_reading: Option<(u64, Duration)>,
 }
 
 /// The cluster time `ms` at the moment `at` of the monotonic clock, by the leader of `term`.
@@ -122,15 +127,15 @@ impl LeaderTime {
         }
     }
 
-    /// T3, T4: takes the reading from an accepted message of the leader of `term`. `at` is when the
-    /// message arrived. `ms` is none if the leader is not anchored.
+    /// T3, T4, T6: takes the reading from a message of the leader of `term`. `at` is when the message
+    /// arrived. `ms` is none if the leader is not anchored.
     pub(crate) fn observe(&self, term: u64, ms: Option<u64>, at: Duration) {
         let mut state = self.state.lock();
-        // A snapshot is accepted long after it arrived. Messages that arrived later are newer.
-        if state.last_message > Some((term, at)) {
+        // Each connection has its own task, so calls may be out of order.
+        if state.last_reading > Some((term, at)) {
             return;
         }
-        state.last_message = Some((term, at));
+        state.last_reading = Some((term, at));
         match ms {
             Some(ms) => state.learn(Reading { term, ms, at }),
             // The bootstrap estimate belongs to no term, so a leader without a time does not clear
@@ -139,6 +144,17 @@ impl LeaderTime {
                 state.estimate.take_if(|old| old.term != BOOTSTRAP && old.term < term);
             }
         }
+    }
+
+    /// T6: entries of the leader of `term` have arrived without a reading.
+    pub(crate) fn forget(&self, term: u64) {
+        self.state.lock().estimate.take_if(|old| old.term != BOOTSTRAP && old.term <= term);
+    }
+
+    /// Raft has accepted a message of the leader of `term`, which arrived at `at`.
+    pub(crate) fn accepted(&self, term: u64, at: Duration) {
+        let last_message = &mut self.state.lock().last_message;
+        *last_message = Some((term, at)).max(*last_message);
     }
 
     /// The time since the last accepted message from a leader. None if there was none.
@@ -245,6 +261,16 @@ mod tests {
 
     fn present_ms(time: &LeaderTime) -> Option<u64> {
         time.present().map(|present| present.ms)
+    }
+
+    #[test]
+    fn entries_of_a_leader_that_has_stepped_down_clear_its_earlier_reading() {
+        let (clock, time) = manual();
+        time.observe(1, Some(500), time.monotonic());
+        advance(&clock, 1000);
+        time.forget(1);
+        time.anchor(led(1, 2, 1400));
+        assert_eq!(present_ms(&time), Some(1400));
     }
 
     #[test]

@@ -190,6 +190,11 @@ impl Identity {
         self.is_admitted.load(Ordering::Acquire)
     }
 
+    /// The term of this node's vote.
+    pub(crate) fn term(&self) -> u64 {
+        self.log.reached().map_or(0, |reached| reached.term)
+    }
+
     /// The greeting of this node when it opens a connection.
     pub(crate) fn hello(&self, called: u64) -> Hello {
         let (node_id, founding) = (self.node_id, self.founding());

@@ -194,6 +194,7 @@ impl PeerMessage {
     pub(crate) fn leads_in(&self) -> Option<u64> {
         match self {
             Self::Append(request) | Self::Stream(request) => Some(request.vote.term),
+            Self::SnapshotEnd { .. } if seeded(SeededBug::SnapshotNotHeard) => None,
             Self::SnapshotEnd { vote, .. } => Some(vote.term),
             Self::Vote(_)
             | Self::PreVote(_)
@@ -206,6 +207,12 @@ impl PeerMessage {
             | Self::Report => None,
         }
     }
+
+    /// Whether it can add entries to the log or the state.
+    pub(crate) fn has_entries(&self) -> bool {
+        matches!(self, Self::SnapshotEnd { .. })
+            || matches!(self, Self::Append(append) | Self::Stream(append) if !append.entries.is_empty())
+    }
 }
 
 impl PeerAnswer {
@@ -215,7 +222,7 @@ impl PeerAnswer {
         match self {
             Self::Append(response) => !matches!(response, Appended::HigherVote(_)),
             Self::Streamed(result) => !matches!(result, Err(StreamRefusal::HigherVote(_))),
-            Self::Snapshot(vote) => vote.term == term && !seeded(SeededBug::SnapshotNotHeard),
+            Self::Snapshot(vote) => vote.term == term,
             Self::Vote(_)
             | Self::Transfer(_)
             | Self::SnapshotGoOn

@@ -5,8 +5,9 @@
 //! - **V2** A candidate and a leader have both voted for themselves. So this node records that it
 //!   has seen the sender of their messages, before it answers them. Nodes whose answers it counts
 //!   are recorded too (N1).
-//! - **V3** A message of a leader carries a reading of its time, or none. It counts only if the
-//!   message is accepted, and from the moment when its frame was read from the socket.
+//! - **V3** A message of a leader carries a reading of its time, or none. It counts from the
+//!   moment when its frame was read from the socket, unless this node is in a later term. It does not
+//!   wait for Raft's answer: the entries stay in the log even if the connection ends before that (T6).
 //! - **V4** When a peer closes the connection or stops waiting, its messages are dropped.
 //!   Otherwise, while this node's disk hangs, it would keep every append that the leader sends
 //!   again. Only a snapshot that has fully arrived is installed to the end.
@@ -68,6 +69,7 @@ struct Reading {
     /// The term in which the sender leads. None if it is not a message of a leader.
     term: Option<u64>,
     leader_now_ms: Option<u64>,
+    has_entries: bool,
     arrived: Duration,
     /// The size of the frame.
     bytes: usize,
@@ -105,7 +107,7 @@ pub(crate) async fn serve(
                 }
             };
             let answer = answer.unwrap_or_else(PeerAnswer::Failed);
-            service.observe(reading, &answer);
+            service.answered(reading, &answer);
             push(&mut bytes, &answer)?;
         }
         write.write_all(&bytes).await?;
@@ -145,7 +147,8 @@ impl PeerService {
         let (frame, bytes) = socket::next::<PeerFrame>(frames).await?;
         let arrived = self.time.monotonic();
         let (term, leader_now_ms) = (frame.message.leads_in(), frame.leader_now_ms);
-        Ok((frame.message, Reading { term, leader_now_ms, arrived, bytes }))
+        let has_entries = frame.message.has_entries();
+        Ok((frame.message, Reading { term, leader_now_ms, has_entries, arrived, bytes }))
     }
 
     /// V1, D2 and D11: the error says why the message is not accepted.
@@ -164,9 +167,15 @@ impl PeerService {
         allowed.as_ref().copied().map_err(text)
     }
 
-    /// Notes a leader by its message.
+    /// Notes a leader and its time (V3), before Raft gets the message.
     fn hear(&self, from: u64, reading: Reading) {
         let Some(term) = reading.term else { return };
+        if term >= self.identity.term() && !seeded(SeededBug::ReadingTakenLate) {
+            self.time.observe(term, reading.leader_now_ms, reading.arrived);
+            if reading.has_entries && reading.leader_now_ms.is_none() {
+                self.time.forget(term);
+            }
+        }
         self.heard.send_if_modified(|heard| {
             let is_later = heard.term < term;
             if is_later {
@@ -176,9 +185,11 @@ impl PeerService {
         });
     }
 
-    /// V3.
-    fn observe(&self, reading: Reading, answer: &PeerAnswer) {
-        if let Some(term) = reading.term.filter(|term| answer.accepts(*term)) {
+    /// Only an accepted message ends the leader's silence. So a node whose disk hangs is not ready.
+    fn answered(&self, reading: Reading, answer: &PeerAnswer) {
+        let Some(term) = reading.term.filter(|term| answer.accepts(*term)) else { return };
+        self.time.accepted(term, reading.arrived);
+        if seeded(SeededBug::ReadingTakenLate) {
             self.time.observe(term, reading.leader_now_ms, reading.arrived);
         }
     }
@@ -327,7 +338,7 @@ async fn serve_stream(
                 PeerAnswer::Streamed(messages::streamed(result.map_err(io::Error::other)?));
             let answered = unanswered.lock().pop_front();
             if let Some((reading, _permit)) = answered {
-                service.observe(reading, &answer);
+                service.answered(reading, &answer);
             }
             push(&mut bytes, &answer)?;
         }

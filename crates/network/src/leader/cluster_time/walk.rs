@@ -10,12 +10,12 @@ use std::time::Duration;
 
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
-use tenure_storage::{Applied, Vote};
+use tenure_storage::{Applied, SnapshotMeta, Vote};
 
 use super::LeaderTime;
 use crate::clock::ManualClock;
 use crate::local::bound::{Bound, MARGIN_MS};
-use crate::raft::messages::PeerAnswer;
+use crate::raft::messages::PeerMessage;
 
 const NODES: usize = 3;
 const HOUR: u64 = 3_600_000;
@@ -253,8 +253,9 @@ impl Node {
         }
         let known = append.before + append.entries.len();
         self.committed = self.committed.max(append.committed.min(known));
-        let installed = PeerAnswer::Snapshot(Vote::new_committed(append.term, 0).into());
-        if !append.is_snapshot || installed.accepts(append.term) {
+        let vote = Vote::new_committed(append.term, 0).into();
+        let meta = Box::new((&SnapshotMeta::default()).into());
+        if !append.is_snapshot || (PeerMessage::SnapshotEnd { vote, meta }).leads_in().is_some() {
             self.time.observe(append.term, append.reading, self.time.monotonic());
         }
         self.apply();
