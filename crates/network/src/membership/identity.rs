@@ -77,7 +77,7 @@
 //!   the last term is not noticed.
 //! - D11 covers only entries that a member knows to be committed, and only if that member answers
 //!   before an election. A restart forgets what the member has said. A copy from before any other node
-//!   had joined knows no member to ask.
+//!   had joined knows no member to ask, and waits for no call.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -130,6 +130,8 @@ pub(crate) struct Identity {
     fail: FailStop,
     /// Whether this node takes part in Raft. Before that it sends and accepts no Raft message.
     is_admitted: AtomicBool,
+    /// Whether a caller has seen this node further ahead than its log is (D7).
+    is_called_behind: AtomicBool,
     /// Notified when another node says that this one is behind what it has seen, or has another
     /// incarnation.
     recheck: Notify,
@@ -170,6 +172,7 @@ impl Identity {
             seen: Arc::clone(&storage.seen),
             fail: storage.fail.clone(),
             is_admitted: AtomicBool::new(false),
+            is_called_behind: AtomicBool::new(false),
             recheck: Notify::new(),
             last_call: watch::Sender::new(None),
             removed: CancellationToken::new(),
@@ -237,6 +240,7 @@ impl Identity {
                 if self.is_behind(seen) {
                     // Any caller can claim this. So this node dials the members itself to check it.
                     self.recheck.notify_one();
+                    self.is_called_behind.store(true, Ordering::Release);
                     return Welcome::LostItsData { reason: self.lost_its_data() };
                 }
                 known = self.seen.reached(node_id);
@@ -336,6 +340,12 @@ impl Identity {
         let committed = *self.committed.lock();
         let is_lacking = committed > self.log.last().map(position);
         committed.filter(|_| is_lacking && !seeded(SeededBug::OldLeaderCopyVotes))
+    }
+
+    /// D7, D11: whether another node knows of more than this node's log has. A caller's word counts
+    /// here, because an older copy may not know the members that could confirm it.
+    pub(crate) fn is_known_behind(&self) -> bool {
+        self.lacking().is_some() || self.is_called_behind.load(Ordering::Acquire)
     }
 
     /// D11: an error if this node must not support a candidate whose log ends with `last`.

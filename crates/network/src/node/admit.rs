@@ -29,7 +29,7 @@ impl Node {
             self.greet(dialler).await;
             // D11. Nothing is committed without the only voter, so this disk is an older copy.
             let id = dialler.identity.node_id;
-            if self.raft.voter_ids().eq([id]) && dialler.identity.lacking().is_some() {
+            if self.raft.voter_ids().eq([id]) && dialler.identity.is_known_behind() {
                 return Err(StartError::LostItsData { id });
             }
             let app = Arc::clone(&self.shared);
