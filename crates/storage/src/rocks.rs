@@ -154,6 +154,9 @@ impl Disk for RocksDisk {
     fn open_checkpoint(&self, dir: &Path, layout: Layout) -> io::Result<Arc<dyn Database>> {
         let mut options = self.options(layout)?;
         options.create_if_missing(false);
+        if layout == Layout::Log {
+            wal::check_present(self, dir)?;
+        }
         // A checkpoint is read from its first record to its last, so let the kernel read ahead.
         options.set_advise_random_on_open(false);
         let open = |options: &Options| {

@@ -262,6 +262,8 @@ fn a_log_whose_write_ahead_log_was_removed_is_refused() {
     std::fs::remove_file(newest(&path.path().join("log"), "log")).unwrap();
     let error = Node::open_at(&Disk::real(), path.path()).unwrap_err().to_string();
     assert!(error.contains("*.log are gone"), "{error}");
+    let error = crate::survey(&Disk::real(), path.path()).unwrap_err();
+    assert!(format!("{error:?}").contains("*.log are gone"), "{error:?}");
 }
 
 #[test]
