@@ -350,15 +350,24 @@ impl Worker {
 
     /// The first write after a rest. It must succeed within [`FIRST_WRITE`].
     async fn write_at_once(&mut self) {
-        let key = self.shared.generator.lock().new_key();
-        let acquire = self.process.acquire(&key, 10..100, 100..200, &mut self.rng);
-        let started = elapsed();
-        let outcome = self.send(&key, acquire).await;
-        let took = elapsed() - started;
+        let (mut outcome, mut took) = self.write().await;
+        // The crowd may take the place of a new connection before its first request arrives. The
+        // connections between nodes are counted separately.
+        if self.connections.is_empty() && took <= FIRST_WRITE {
+            (outcome, took) = self.write().await;
+        }
         if !matches!(outcome, Outcome::Answered(_)) || took > FIRST_WRITE {
             let wrong = format!("the first write after a rest took {took:?}: {outcome:?}");
             self.shared.wrong.lock().push(wrong);
         }
+    }
+
+    /// Acquires a new key. Returns how long that took, too.
+    async fn write(&mut self) -> (Outcome, Duration) {
+        let key = self.shared.generator.lock().new_key();
+        let acquire = self.process.acquire(&key, 10..100, 100..200, &mut self.rng);
+        let started = elapsed();
+        (self.send(&key, acquire).await, elapsed() - started)
     }
 
     /// Reads every key once more: with a get, and with an acquire.
