@@ -506,22 +506,28 @@ async fn a_copy_from_the_time_of_a_single_voter_is_refused_at_each_start() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_copy_from_the_time_of_a_single_voter_is_refused_by_members_that_it_does_not_know() {
-    // The copy waits this long for its learner. The leader calls it meanwhile.
-    let options = Options { nodes: 1, ..Options::default() };
-    let mut cluster =
-        Cluster::start_with(options.with(|config| config.election_max = ms(3000))).await;
-    cluster.join(2).await.unwrap();
-    let earlier = cluster.disk(1).copy();
-    for id in [3, 4] {
-        cluster.join(id).await.unwrap();
-        cluster.change(Change::Promote { id, now: false }).await;
+    for hands_over in [true, false] {
+        // The copy waits this long for its learner. The leader calls it meanwhile.
+        let options = Options { nodes: 1, ..Options::default() };
+        let mut cluster =
+            Cluster::start_with(options.with(|config| config.election_max = ms(3000))).await;
+        cluster.join(2).await.unwrap();
+        let earlier = cluster.disk(1).copy();
+        for id in [3, 4] {
+            cluster.join(id).await.unwrap();
+            cluster.change(Change::Promote { id, now: false }).await;
+        }
+        // Without this, no member has seen node 1 in a later term than the copy has.
+        if hands_over {
+            cluster.transfer(3).await;
+        }
+        cluster.settled().await;
+        cluster.crash(1).await;
+        cluster.crash(2).await;
+        cluster.leader().await;
+        cluster.put_back(1, &earlier);
+        assert_lost_its_data(cluster.try_restart(1).await, 1);
     }
-    cluster.transfer(3).await;
-    cluster.settled().await;
-    cluster.crash(1).await;
-    cluster.crash(2).await;
-    cluster.put_back(1, &earlier);
-    assert_lost_its_data(cluster.try_restart(1).await, 1);
 }
 
 #[tokio::test(flavor = "multi_thread")]

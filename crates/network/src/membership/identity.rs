@@ -55,7 +55,8 @@
 //!   supports no candidate that lacks it too, not even itself. With sound disks such a candidate
 //!   cannot win anyway. But D7 does not see an older copy of a leader's disk from the same term: a
 //!   leader acknowledges only to itself. Its vote is still right, so it can catch up as a follower.
-//!   If the copy says that it is the only voter, the node stops.
+//!   If the copy says that it is the only voter, the node stops. It also does if a leader of a later
+//!   term calls while it starts.
 //!
 //! Data directories of earlier builds have no incarnation. The first leader with this build gives
 //! their cluster one. The other nodes get it from the log or from a snapshot.
@@ -130,7 +131,7 @@ pub(crate) struct Identity {
     fail: FailStop,
     /// Whether this node takes part in Raft. Before that it sends and accepts no Raft message.
     is_admitted: AtomicBool,
-    /// Whether a caller has seen this node further ahead than its log is (D7).
+    /// Whether a caller has seen this node further ahead than its log is (D7), or leads in a later term.
     is_called_behind: AtomicBool,
     /// Notified when another node says that this one is behind what it has seen, or has another
     /// incarnation.
@@ -340,6 +341,13 @@ impl Identity {
         let committed = *self.committed.lock();
         let is_lacking = committed > self.log.last().map(position);
         committed.filter(|_| is_lacking && !seeded(SeededBug::OldLeaderCopyVotes))
+    }
+
+    /// D11: another node leads in this term. A node that is the only voter would have voted in it.
+    pub(crate) fn note_leader(&self, term: u64) {
+        if !self.is_admitted() && term > self.term() {
+            self.is_called_behind.store(true, Ordering::Release);
+        }
     }
 
     /// D7, D11: whether another node knows of more than this node's log has. A caller's word counts

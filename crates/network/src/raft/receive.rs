@@ -91,6 +91,9 @@ pub(crate) async fn serve(
         if let Some(term) = voted_in(&message).filter(|_| allowed.is_ok()) {
             service.identity.seen.insert(from, Reached { term, index: 0 })?;
         }
+        if let Some(term) = reading.term.filter(|_| allowed.is_ok()) {
+            service.identity.note_leader(term);
+        }
         if let Err(reason) = service.check_allowed(&message, &allowed) {
             push(&mut bytes, &PeerAnswer::Failed(reason))?;
         } else if let PeerMessage::Stream(first) = message {
