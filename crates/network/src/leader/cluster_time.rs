@@ -24,7 +24,9 @@
 //!   could carry an old reading past the stamps of later entries.
 //!
 //! So a leader change can make leases longer by the time without a leader, but never shorter. An
-//! outage of the whole cluster counts as no time at all.
+//! outage of the whole cluster counts as no time at all. A new leader may also fail before its followers
+//! have a reading of it (T4, T6). Then the time since the last stamp is lost, which is long in an idle
+//! cluster.
 //!
 //! The tests in `walk` check this at every step: take any committed stamp, and any anchored leader
 //! that can still commit. The leader's present is ahead of the stamp by at most the time since the
