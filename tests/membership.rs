@@ -410,6 +410,8 @@ async fn a_voter_that_lost_its_disk_is_refused_after_its_leader_was_removed() {
 async fn a_voter_that_lost_its_disk_does_not_come_back_through_a_member_that_is_behind() {
     let mut cluster = Cluster::start(5).await;
     let (behind, wiped) = (cluster.followers().await[0], 6);
+    // It must know the leader, or it cannot forward anything.
+    cluster.settled().await;
     cluster.isolate(behind);
     cluster.join(wiped).await.unwrap();
     cluster.change(Change::Promote { id: wiped, now: false }).await;
