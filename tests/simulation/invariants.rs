@@ -207,12 +207,13 @@ impl Checker {
     }
 
     /// Whether an anchored node leads and can still commit. It cannot once half of the voters are in
-    /// a later term.
+    /// a later term. A later leader shows that too: a node that shuts down is hidden, but still votes.
     fn may_commit(&self, status: &Status, time: LeaderTime) -> bool {
         let is_later = |id: &u64| self.terms.get(id).is_some_and(|term| *term > time.term);
         let voters = || status.members.voter_ids();
         status.leads
             && status.term == time.term
+            && self.leaders.range(time.term + 1..).next().is_none()
             && 2 * voters().filter(is_later).count() < voters().count()
     }
 
