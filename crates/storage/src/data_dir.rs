@@ -7,7 +7,7 @@ pub(crate) const LOG: &str = "log";
 pub(crate) const NEW_LOG: &str = "log.tmp";
 /// The file that is locked while a process uses the directory.
 pub(crate) const LOCK: &str = "LOCK";
-/// The directory of the state's generations.
+/// The directory of the state's LSM trees. Each has a number as its name.
 pub(crate) const STATE: &str = "state";
 pub(crate) const SNAPSHOTS: &str = "snapshots";
 

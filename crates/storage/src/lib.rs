@@ -74,7 +74,7 @@
 //! - **A4** The observer is notified of a step after the step can be read, and before its answers
 //!   are sent.
 //! - **A5** An installed snapshot replaces records, log id and clock together.
-//! - **A6** The directory of a replaced generation is removed when its last reader is dropped.
+//! - **A6** The directory of a replaced tree is removed when its last reader is dropped.
 //!
 //! Snapshots ([`Snapshot`], [`Receiver`]):
 //!
@@ -120,13 +120,13 @@
 //! | *snapshot named*, before the older one is removed | uses the newer one, and removes the older one without reading it |
 //! | *chunk received*, *received snapshot synced* | removes it: openraft may not have truncated the log for it |
 //! | *received snapshot named*, *copy made* | finds a snapshot that is newer than the state, and installs it again |
-//! | *generation renamed*, before the older one is removed | uses the new state, and removes the older one; openraft purges the log up to it |
+//! | *tree renamed*, before the older one is removed | uses the new state, and removes the older one; openraft purges the log up to it |
 //! | *purge written*, before its sync | finds the log purged or not; the snapshot covers the purged entries |
 //! | *leftovers removed*, at a start | removes the rest |
 //!
 //! # Formats
 //!
-//! A data directory holds `log/`, `state/<generation>/` and `snapshots/<index>-<term>-<number>/`.
+//! A data directory holds `log/`, `state/<number>/` and `snapshots/<index>-<term>-<number>/`.
 //! Every value is sealed with a version and a checksum. The directory has a format number, and an
 //! older build refuses a newer one ([`OpenError::NewerFormat`]). `tests/fixtures/v1` must open for
 //! ever.

@@ -9,7 +9,7 @@
 //! - **A4** The observer is notified of a step after the step can be read, and before its answers
 //!   are sent.
 //! - **A5** An installed snapshot replaces records, log id and clock together.
-//! - **A6** The directory of a replaced generation is removed when its last reader is dropped.
+//! - **A6** The directory of a replaced tree is removed when its last reader is dropped.
 
 use std::collections::BTreeSet;
 use std::io;
@@ -42,7 +42,6 @@ use crate::work::Workers;
 
 mod apply;
 mod flusher;
-mod generation;
 mod install;
 mod key;
 mod load;
@@ -52,14 +51,13 @@ mod read_cache;
 mod records;
 mod snapshots;
 mod stored;
+mod tree;
 mod txn;
 
 #[cfg(test)]
 pub(crate) use apply::names;
 use flusher::Flusher;
-pub(crate) use generation::Generation;
-use generation::Reader;
-pub(crate) use install::newest_generation;
+pub(crate) use install::newest_tree;
 pub(crate) use load::Loader;
 pub(crate) use memtables::Changed;
 #[cfg(test)]
@@ -71,6 +69,8 @@ pub(crate) use snapshots::Snapshots;
 pub use snapshots::{Chunk, Receiver, Snapshot};
 #[cfg(test)]
 pub(crate) use stored::unseal_record;
+use tree::Reader;
+pub(crate) use tree::Tree;
 #[cfg(test)]
 pub(crate) use txn::Txn;
 
@@ -90,7 +90,7 @@ pub struct StateStore {
 #[derive(Debug)]
 struct Shared {
     disk: Arc<dyn Disk>,
-    /// The directory of the generations. Their names are numbers, and the highest one is current.
+    /// The directory of the trees. Their names are numbers, and the highest one is current.
     dir: PathBuf,
     live: RwLock<Live>,
     /// The meta that the database has. Locked during each flush, and always before `live`.
@@ -110,7 +110,7 @@ struct Shared {
 #[derive(Debug)]
 struct Live {
     meta: Meta,
-    generation: Generation,
+    tree: Tree,
 }
 
 impl StateStore {
@@ -124,9 +124,9 @@ impl StateStore {
     ) -> io::Result<Self> {
         let (snapshots, current) = Snapshots::open(Arc::clone(&disk), data_dir.join(SNAPSHOTS))?;
         let dir = data_dir.join(STATE);
-        let generation = newest_generation(&*disk, &dir)?;
-        install::remove_others(&*disk, &dir, generation)?;
-        let live = Live::load(Generation::open(&disk, &dir, generation)?)?;
+        let tree = newest_tree(&*disk, &dir)?;
+        install::remove_others(&*disk, &dir, tree)?;
+        let live = Live::load(Tree::open(&disk, &dir, tree)?)?;
         check_not_ahead(&live.meta, &log, current.as_deref())?;
         log.set_state_version(live.meta.counters.version);
         // If the snapshot is newer than the state, openraft installs it when it starts.
@@ -276,7 +276,7 @@ impl StateStore {
     /// If the record cannot be read; then the node stops.
     pub fn read(&self, name: &Name) -> io::Result<(Option<Arc<Record>>, Applied)> {
         let live = self.shared.live.read();
-        let record = live.generation.get_and_cache(name);
+        let record = live.tree.get_and_cache(name);
         Ok((self.shared.check_read(record)?, live.meta.applied()))
     }
 
@@ -326,7 +326,7 @@ impl StateStore {
     ) -> io::Result<(Vec<(Name, Record)>, Option<Name>, Applied)> {
         // A3: nothing is written to the database while this lock is held.
         let flushed = self.shared.flush()?;
-        let reader = self.shared.live.read().generation.reader();
+        let reader = self.shared.live.read().tree.reader();
         let applied = flushed.applied();
         let mut flushed = Some(flushed);
         let found =
@@ -460,7 +460,7 @@ impl Shared {
     /// A reader of the database, after a flush of everything that is applied now.
     fn reader(&self) -> io::Result<Reader> {
         drop(self.flush()?);
-        Ok(self.live.read().generation.reader())
+        Ok(self.live.read().tree.reader())
     }
 
     /// Stops the node if the state could not be read.

@@ -18,7 +18,7 @@ use crate::disk::{Disk as Files, Layout};
 use crate::encoded::{LogId, Vote};
 use crate::log::{LogStore, Surveyed};
 use crate::open::{Disk, Identity, OpenError, Storage, open, read_identity, read_lost_id};
-use crate::state::{Meta, Snapshot, StateStore, newest_generation};
+use crate::state::{Meta, Snapshot, StateStore, newest_tree};
 
 /// The directory beside a data directory in which a recovery works.
 const SCRATCH: &str = "recovering";
@@ -71,7 +71,7 @@ pub enum RecoverError {
 pub fn survey(disk: &Disk, dir: &Path) -> Result<Survey, OpenError> {
     let files = disk.files();
     let unusable = |source| OpenError::Unusable { dir: dir.to_owned(), source };
-    let state = newest_generation(&*files, &dir.join(STATE)).map_err(unusable)?;
+    let state = newest_tree(&*files, &dir.join(STATE)).map_err(unusable)?;
     if files.list(&dir.join(LOG)).map_err(unusable)?.is_empty() {
         let source = io::Error::new(io::ErrorKind::NotFound, "there is no log in it");
         return Err(unusable(source));

@@ -44,7 +44,7 @@ impl Shared {
         let (meta, changes) = {
             let live = self.live.read();
             let mut meta = live.meta.clone();
-            let mut txn = Txn::new(&live.generation);
+            let mut txn = Txn::new(&live.tree);
             txn.prefetch(&names(step.iter().map(|(entry, _)| entry)))?;
             for (entry, responder) in step {
                 let answers = self.apply_entry(&mut meta, &mut txn, &entry)?;
@@ -57,7 +57,7 @@ impl Shared {
         let active_bytes = {
             let mut live = self.live.write();
             live.meta = meta;
-            live.generation.merge(changes)
+            live.tree.merge(changes)
         };
         self.notify(applied, Some(&names));
         Ok((answered, active_bytes))
@@ -108,7 +108,7 @@ impl Shared {
             if live.meta == *flushed {
                 return Ok(());
             }
-            (live.generation.reader(), live.generation.freeze(), live.meta.clone())
+            (live.tree.reader(), live.tree.freeze(), live.meta.clone())
         };
         let mut batch = memtables::batch(&immutable, &meta)?;
         meta.write_tables(flushed, &mut batch)?;
@@ -120,7 +120,7 @@ impl Shared {
         }
         reader.db().write(batch, Durability::Buffered)?;
         *flushed = meta;
-        let old = self.live.write().generation.finish_flush();
+        let old = self.live.write().tree.finish_flush();
         drop(old);
         Ok(())
     }
@@ -131,7 +131,7 @@ impl Shared {
         let live = self.live.read();
         let mut batch = Batch::default();
         live.meta.write(&mut batch)?;
-        live.generation.reader().db().write(batch, Durability::Buffered)
+        live.tree.reader().db().write(batch, Durability::Buffered)
     }
 
     /// Publishes the applied position and notifies the observer, if one is set (A4).

@@ -1,4 +1,4 @@
-//! Building a snapshot from the current generation of the state, and replacing it by a snapshot.
+//! Building a snapshot from the tree of the state, and replacing the tree by a snapshot.
 
 use std::io;
 use std::path::Path;
@@ -9,12 +9,12 @@ use tenure_state_machine::seeded::{SeededBug, seeded};
 use crate::disk::{Disk, UNFINISHED};
 use crate::types::SnapshotMeta;
 
-use super::{Generation, Live, Meta, Shared, Snapshot};
+use super::{Live, Meta, Shared, Snapshot, Tree};
 
 impl Live {
-    pub(super) fn load(generation: Generation) -> io::Result<Self> {
-        let meta = Meta::read(generation.reader().db())?;
-        Ok(Self { meta, generation })
+    pub(super) fn load(tree: Tree) -> io::Result<Self> {
+        let meta = Meta::read(tree.reader().db())?;
+        Ok(Self { meta, tree })
     }
 }
 
@@ -28,7 +28,7 @@ impl Shared {
         } else {
             drop(self.flush()?);
         }
-        let reader = self.live.read().generation.reader();
+        let reader = self.live.read().tree.reader();
         reader.db().checkpoint(&scratch)?;
         let snapshot = self.snapshots.finish(scratch)?;
         self.set_current(&snapshot);
@@ -58,7 +58,7 @@ impl Shared {
     }
 
     /// Replaces the state by a snapshot (A5). One rename makes a copy of the snapshot the newest
-    /// generation: after a crash the node has either the old state or the new one.
+    /// tree: after a crash the node has either the old state or the new one.
     ///
     /// The snapshot is published before that rename. If the node restarts between the two, it finds
     /// a snapshot that is newer than the state, and installs it again. In the other order it could
@@ -77,12 +77,12 @@ impl Shared {
             ));
         }
         let snapshot = self.snapshots.publish(snapshot)?;
-        let number = self.live.read().generation.number + 1;
+        let number = self.live.read().tree.number + 1;
         let scratch = self.dir.join(format!("{number}{UNFINISHED}"));
         self.disk.remove(&scratch)?;
         self.disk.copy_checkpoint(snapshot.dir(), &scratch)?;
         self.disk.rename(&scratch, &self.dir.join(number.to_string()))?;
-        let mut live = Live::load(Generation::open(&self.disk, &self.dir, number)?)?;
+        let mut live = Live::load(Tree::open(&self.disk, &self.dir, number)?)?;
         self.seed_installed(&mut live.meta);
         let applied = live.meta.applied();
         let old = {
@@ -93,27 +93,27 @@ impl Shared {
         self.set_current(&snapshot);
         self.counters.snapshots_installed.inc();
         self.notify(applied, None);
-        old.generation.retire();
+        old.tree.retire();
         Ok(())
     }
 }
 
-/// The newest generation, which is 1 on a new node.
-pub(crate) fn newest_generation(disk: &dyn Disk, dir: &Path) -> io::Result<u64> {
-    Ok(generations(&disk.list(dir)?).max().unwrap_or(1))
+/// The newest tree, which is 1 on a new node.
+pub(crate) fn newest_tree(disk: &dyn Disk, dir: &Path) -> io::Result<u64> {
+    Ok(trees(&disk.list(dir)?).max().unwrap_or(1))
 }
 
-/// Removes unfinished and older generations.
+/// Removes unfinished and older trees.
 pub(super) fn remove_others(disk: &dyn Disk, dir: &Path, newest: u64) -> io::Result<()> {
     let names = disk.list(dir)?;
     let unfinished = names.iter().filter(|name| name.ends_with(UNFINISHED)).cloned();
-    let older = generations(&names).filter(|generation| *generation < newest);
-    for name in unfinished.chain(older.map(|generation| generation.to_string())) {
+    let older = trees(&names).filter(|tree| *tree < newest);
+    for name in unfinished.chain(older.map(|tree| tree.to_string())) {
         disk.remove(&dir.join(name))?;
     }
     Ok(())
 }
 
-fn generations(names: &[String]) -> impl Iterator<Item = u64> {
+fn trees(names: &[String]) -> impl Iterator<Item = u64> {
     names.iter().filter_map(|name| name.parse().ok())
 }

@@ -14,7 +14,7 @@ use super::stored::{VERSION, deadline_key};
 /// Records are written in batches of this size, in bytes.
 const BATCH_BYTES: usize = 4 * 1024 * 1024;
 
-/// Writes records to the first generation of a new state.
+/// Writes records to the first tree of a new state.
 #[derive(Debug)]
 pub(crate) struct Loader {
     db: Arc<dyn Database>,
@@ -22,7 +22,7 @@ pub(crate) struct Loader {
 }
 
 impl Loader {
-    /// Creates the state in `dir`, the directory of its generations.
+    /// Creates the state in `dir`, the directory of its trees.
     pub(crate) fn new(disk: &Arc<dyn Disk>, dir: &Path) -> io::Result<Self> {
         Ok(Self { db: disk.open(&dir.join("1"), Layout::State)?, batch: Batch::default() })
     }

@@ -79,7 +79,7 @@ impl Memtable {
     }
 }
 
-/// All memtables of a generation, and its read cache. The newest change of a record wins.
+/// All memtables of a tree, and its read cache. The newest change of a record wins.
 #[derive(Debug, Default)]
 pub(crate) struct Memtables {
     active: Memtable,

@@ -9,11 +9,11 @@ use tenure_state_machine::seeded::{SeededBug, seeded};
 use tenure_state_machine::{Name, Record, Store};
 
 use super::key::{Key, NameMap};
-use super::{Changed, Generation};
+use super::{Changed, Tree};
 
-/// Reads see the changes made so far. The generation gets them later, from [`Txn::into_changes`].
+/// Reads see the changes made so far. The tree gets them later, from [`Txn::into_changes`].
 pub(crate) struct Txn<'a> {
-    generation: &'a Generation,
+    tree: &'a Tree,
     /// All records that were read or changed.
     touched: NameMap<Touched>,
     /// Deadlines of the changed records. Filled when due records are first asked for.
@@ -35,8 +35,8 @@ const PREFETCH_RECORDS: usize = 32;
 const PREFETCH_BYTES: usize = 16 * 1024 * 1024;
 
 impl<'a> Txn<'a> {
-    pub(crate) fn new(generation: &'a Generation) -> Self {
-        Self { generation, touched: NameMap::default(), deadlines: OnceCell::new() }
+    pub(crate) fn new(tree: &'a Tree) -> Self {
+        Self { tree, touched: NameMap::default(), deadlines: OnceCell::new() }
     }
 
     /// The changed records.
@@ -52,7 +52,7 @@ impl<'a> Txn<'a> {
         self.touched.reserve(names.len());
         let mut unknown = Vec::new();
         for key in names.iter().copied().map(Key::from) {
-            match self.generation.get_in_memory(&key) {
+            match self.tree.get_in_memory(&key) {
                 _ if self.touched.contains_key(&key) => {}
                 Some(record) => self.touch(key, record),
                 None => unknown.push(key),
@@ -60,7 +60,7 @@ impl<'a> Txn<'a> {
         }
         let mut bytes = 0;
         for chunk in unknown.chunks(PREFETCH_RECORDS) {
-            for (key, record) in chunk.iter().zip(self.generation.get_all_in_database(chunk)?) {
+            for (key, record) in chunk.iter().zip(self.tree.get_all_in_database(chunk)?) {
                 bytes += record.as_ref().map_or(0, |record| record.size());
                 self.touch(key.clone(), record);
             }
@@ -103,7 +103,7 @@ impl Store for Txn<'_> {
     fn get(&self, name: &Name) -> io::Result<Option<Arc<Record>>> {
         match self.touched.get(&name.into()) {
             Some(touched) => Ok(touched.now.clone()),
-            None => self.generation.get(name),
+            None => self.tree.get(name),
         }
     }
 
@@ -126,7 +126,7 @@ impl Store for Txn<'_> {
             changed.filter_map(now).collect()
         });
         let changed = deadlines.iter().take_while(|(deadline_ms, _)| *deadline_ms <= clock_ms);
-        let mut due = self.generation.due(clock_ms, limit, &|name| self.is_changed(name))?;
+        let mut due = self.tree.due(clock_ms, limit, &|name| self.is_changed(name))?;
         due.extend(changed.take(limit).cloned());
         due.sort_unstable();
         due.truncate(limit);
@@ -138,7 +138,7 @@ impl Store for Txn<'_> {
         let key = Key::from(name);
         let known = match self.touched.get(&key) {
             Some(touched) => Some(touched.now.clone()),
-            None => self.generation.get_in_memory(&key),
+            None => self.tree.get_in_memory(&key),
         };
         let agrees =
             known.is_none_or(|now| now.is_some_and(|now| now.deadline_ms() == deadline_ms));

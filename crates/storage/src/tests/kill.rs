@@ -140,12 +140,12 @@ async fn check(disk: &SimulatedDisk, cluster: &Cluster, acknowledged: &Acknowled
         }
     }
 
-    // The state is that of an exact prefix, in one generation, with at most one snapshot.
+    // The state is that of an exact prefix, in one tree, with at most one snapshot.
     let count = applied.map_or(0, |applied| usize::try_from(applied.index).unwrap() + 1);
     let mut reference = Reference::of(&cluster.entries[..count]);
-    let generations = disk.list(&dir().join("state")).unwrap();
-    assert_eq!(generations.len(), 1, "{at}: {generations:?}");
-    let state = dir().join("state").join(&generations[0]);
+    let trees = disk.list(&dir().join("state")).unwrap();
+    assert_eq!(trees.len(), 1, "{at}: {trees:?}");
+    let state = dir().join("state").join(&trees[0]);
     // This flushes the memtables.
     node.storage.state.first_deadline_ms().unwrap();
     reference.assert_is(&*disk.open(&state, crate::disk::Layout::State).unwrap());

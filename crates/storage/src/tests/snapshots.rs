@@ -328,7 +328,7 @@ async fn a_received_snapshot_that_was_not_installed_is_removed() {
 }
 
 #[tokio::test]
-async fn a_start_removes_what_a_crash_left_of_snapshots_and_generations() {
+async fn a_start_removes_what_a_crash_left_of_snapshots_and_trees() {
     let path = tempfile::tempdir().unwrap();
     let real = Disk::real();
     let node = Node::open_at(&real, path.path()).unwrap();

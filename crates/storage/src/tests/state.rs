@@ -14,7 +14,7 @@ use super::node::{Node, dir};
 use super::reference::Reference;
 use crate::disk::{self, Durability, Layout};
 use crate::state::Txn;
-use crate::state::{Changed, Generation, Memtable, Meta, batch, names};
+use crate::state::{Changed, Memtable, Meta, Tree, batch, names};
 use crate::{Changes, Disk, LogEntry, Observer, Page, SimulatedDisk};
 
 /// Compares reads that must be right at any time.
@@ -119,20 +119,20 @@ async fn the_state_in_rocksdb_equals_the_state_in_memory() {
     }
 }
 
-fn generation() -> Generation {
+fn tree() -> Tree {
     let disk: Arc<dyn disk::Disk> = Arc::new(SimulatedDisk::default());
-    Generation::open(&disk, Path::new("state"), 1).unwrap()
+    Tree::open(&disk, Path::new("state"), 1).unwrap()
 }
 
 /// Writes an immutable memtable, as the flusher does.
-fn write(generation: &Generation, immutable: &Memtable) {
+fn write(tree: &Tree, immutable: &Memtable) {
     let batch = batch(immutable, &Meta::default()).unwrap();
-    generation.reader().db().write(batch, Durability::Buffered).unwrap();
+    tree.reader().db().write(batch, Durability::Buffered).unwrap();
 }
 
-fn write_all(generation: &mut Generation) {
-    let immutable = generation.freeze();
-    write(generation, &immutable);
+fn write_all(tree: &mut Tree) {
+    let immutable = tree.freeze();
+    write(tree, &immutable);
 }
 
 /// Compares the answers and the due records of transactions with several entries.
@@ -141,7 +141,7 @@ fn a_transaction_gives_the_same_answers_as_the_store_in_memory() {
     for seed in 0..60 {
         let _seed = Failing(format!("seed {seed}"));
         let (mut rng, mut draw) = (rng(seed), Entries::new(seed));
-        let mut generation = generation();
+        let mut tree = tree();
         let (mut reference, mut counters) = (Reference::default(), Default::default());
         let (mut immutable, mut written) = (None, false);
         let mut index = 0;
@@ -149,7 +149,7 @@ fn a_transaction_gives_the_same_answers_as_the_store_in_memory() {
             let next = index + rng.random_range(1..6);
             let entries: Vec<LogEntry> = (index..next).map(|index| draw.next(1, index)).collect();
             index = next;
-            let mut txn = Txn::new(&generation);
+            let mut txn = Txn::new(&tree);
             // With and without a prefetch.
             if seed % 3 != 0 {
                 txn.prefetch(&names(&entries)).unwrap();
@@ -164,24 +164,24 @@ fn a_transaction_gives_the_same_answers_as_the_store_in_memory() {
             let changes = txn.into_changes();
             // The flush is at a random stage: a memtable is immutable, then written, then dropped.
             match (rng.random_range(0..3), immutable.take()) {
-                (0, None) => immutable = Some(generation.freeze()),
+                (0, None) => immutable = Some(tree.freeze()),
                 (1, Some(full)) => {
                     // The memtable is written, but still immutable.
-                    write(&generation, &full);
+                    write(&tree, &full);
                     written = true;
                     immutable = Some(full);
                 }
                 (2, Some(full)) if written => {
                     drop(full);
-                    generation.finish_flush();
+                    tree.finish_flush();
                     written = false;
                 }
                 (_, then) => immutable = then,
             }
-            generation.merge(changes);
+            tree.merge(changes);
             // In every second run, all reads of flushed records go to the database.
             if seed % 2 == 0 {
-                generation.drop_flushed();
+                tree.drop_flushed();
             }
         }
     }
@@ -190,23 +190,23 @@ fn a_transaction_gives_the_same_answers_as_the_store_in_memory() {
 /// The search may have a small limit, and must see records that are being flushed.
 #[test]
 fn records_flushed_after_a_search_for_due_records_are_found_by_the_next_search() {
-    let mut generation = generation();
+    let mut tree = tree();
     let [first, second, last] = ["1", "2", "3"].map(|key| Name::new("s", key).unwrap());
     let none = Arc::new(Payload::new(None, vec![], BTreeMap::new()).unwrap());
     let due_at = |deadline_ms| {
         let now = Some(Arc::new(complete(deadline_ms, &none)));
         Changed { previous_ms: None, now }
     };
-    generation.merge([(last, due_at(100))]);
-    write_all(&mut generation);
-    generation.finish_flush();
-    generation.merge([(second.clone(), due_at(5))]);
-    write_all(&mut generation);
-    generation.merge([(first.clone(), due_at(3))]);
-    let due = |generation: &Generation, limit| generation.due(50, limit, &|_| false).unwrap();
-    assert_eq!(due(&generation, 1), [(3, first.clone())]);
-    generation.finish_flush();
-    assert_eq!(due(&generation, 9), [(3, first), (5, second)]);
+    tree.merge([(last, due_at(100))]);
+    write_all(&mut tree);
+    tree.finish_flush();
+    tree.merge([(second.clone(), due_at(5))]);
+    write_all(&mut tree);
+    tree.merge([(first.clone(), due_at(3))]);
+    let due = |tree: &Tree, limit| tree.due(50, limit, &|_| false).unwrap();
+    assert_eq!(due(&tree, 1), [(3, first.clone())]);
+    tree.finish_flush();
+    assert_eq!(due(&tree, 9), [(3, first), (5, second)]);
 }
 
 fn complete(token: u64, payload: &Arc<Payload>) -> Record {
@@ -223,21 +223,21 @@ fn a_read_returns_the_last_change_of_a_record() {
     for seed in 0..8 {
         let _seed = Failing(format!("seed {seed}"));
         let mut rng = rng(seed);
-        let (mut generation, mut immutable) = (generation(), None);
+        let (mut tree, mut immutable) = (tree(), None);
         let mut truth = BTreeMap::new();
         for step in 1..800 {
             let name = Name::new("s", &rng.random_range(0..30).to_string()).unwrap();
             let now: Option<Arc<Record>> = truth.get(&name).cloned();
             match (rng.random_range(0..20), immutable.take()) {
                 (0..10, then) => {
-                    assert_eq!(generation.get_and_cache(&name).unwrap(), now, "step {step}");
+                    assert_eq!(tree.get_and_cache(&name).unwrap(), now, "step {step}");
                     immutable = then;
                 }
-                (10..15, None) => immutable = Some(generation.freeze()),
+                (10..15, None) => immutable = Some(tree.freeze()),
                 (10..15, Some(changes)) => {
-                    write(&generation, &changes);
+                    write(&tree, &changes);
                     drop(changes);
-                    generation.finish_flush();
+                    tree.finish_flush();
                 }
                 (chance, then) => {
                     immutable = then;
@@ -247,7 +247,7 @@ fn a_read_returns_the_last_change_of_a_record() {
                         Some(now) => drop(truth.insert(name.clone(), Arc::clone(now))),
                         None => drop(truth.remove(&name)),
                     }
-                    generation.merge([(name, Changed { previous_ms, now })]);
+                    tree.merge([(name, Changed { previous_ms, now })]);
                 }
             }
         }

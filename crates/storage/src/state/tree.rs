@@ -1,12 +1,12 @@
-//! A generation of the state: one database, and the memtables above it. An installed snapshot
-//! starts the next generation.
+//! The LSM tree of the state: one database, and the memtables above it. An installed snapshot
+//! replaces it by a new tree, which has the next number.
 //!
 //! - **G1** A change in memory overrides the database. It leaves memory only after it was flushed.
 //! - **G2** Searches for due records start at `lower_bound` in the database's deadline index. Each
 //!   index key before it belongs to a record with an unflushed change. A search moves the bound
 //!   forward, and no change leaves memory during the search. A flush moves the bound back if it
 //!   writes an earlier deadline.
-//! - **A6** The directory of a replaced generation is removed when its last reader is dropped.
+//! - **A6** The directory of a replaced tree is removed when its last reader is dropped.
 
 use std::io;
 use std::ops::ControlFlow;
@@ -24,8 +24,8 @@ use super::memtables::{Changed, Changes, Memtable, Memtables};
 use super::stored::{name_in_key, unseal_record};
 
 #[derive(Debug)]
-pub(crate) struct Generation {
-    /// Generations are numbered in their order.
+pub(crate) struct Tree {
+    /// The name of its directory. A newer tree has a larger number.
     pub(super) number: u64,
     files: Arc<Files>,
     memtables: Memtables,
@@ -41,7 +41,7 @@ struct Files {
     dir: Directory,
 }
 
-/// A generation's database, for reads that continue while the generation changes or is replaced
+/// A tree's database, for reads that continue while the tree changes or is replaced
 /// (A6).
 #[derive(Debug)]
 pub(crate) struct Reader {
@@ -49,8 +49,8 @@ pub(crate) struct Reader {
     lower_bound: Vec<u8>,
 }
 
-impl Generation {
-    /// Opens the generation `number` in `dir`, and creates it if it does not exist.
+impl Tree {
+    /// Opens the tree `number` in `dir`, and creates it if it does not exist.
     pub(crate) fn open(disk: &Arc<dyn Disk>, dir: &Path, number: u64) -> io::Result<Self> {
         let dir = dir.join(number.to_string());
         let db = disk.open(&dir, Layout::State)?;
@@ -78,7 +78,7 @@ impl Generation {
         self.get_in_memory(&name.into()).map_or_else(|| self.get_in_database(name), Ok)
     }
 
-    /// Like [`Generation::get`], but caches a record that it reads from the database.
+    /// Like [`Tree::get`], but caches a record that it reads from the database.
     pub(crate) fn get_and_cache(&self, name: &Name) -> io::Result<Option<Arc<Record>>> {
         let key = Key::from(name);
         if let Some(record) = self.get_in_memory(&key) {
@@ -182,7 +182,7 @@ impl Generation {
         old
     }
 
-    /// Call this when the next generation has replaced this one (A6).
+    /// Call this when the next tree has replaced this one (A6).
     pub(super) fn retire(&self) {
         if seeded(SeededBug::FilesGoUnderReader) {
             drop(self.files.dir.remove());
