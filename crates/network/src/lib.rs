@@ -53,7 +53,7 @@
 //! - **K1..K10** (`security`, `leader::authorize`, `leader::first_admin`, `request::logins`,
 //!   `listeners::intake`, `request::lost_admin`): which connections are encrypted, and what their
 //!   callers may do.
-//! - **L1..L8** (`local`): how late the present of any leader can be, as a follower knows it.
+//! - **L1..L8** (`local_replay`): how late the present of any leader can be, as a follower knows it.
 //! - **G1..G5** (`regions`): where the leader is, and timing from measured round trips.
 //! - **A1..A3** (`upkeep::audit`): which requests the audit has, and what it never has.
 //! - **S1..S4** (`observe`): what metrics, traces and the history count, and what they never have.
@@ -87,7 +87,7 @@ mod config;
 mod error;
 mod leader;
 mod listeners;
-mod local;
+mod local_replay;
 mod membership;
 mod node;
 mod observe;

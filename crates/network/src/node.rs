@@ -32,8 +32,8 @@ use crate::leader::read_index::ReadIndex;
 use crate::listeners::app::App;
 use crate::listeners::http;
 use crate::listeners::rpc;
-use crate::local::bound::Bound;
-use crate::local::ticks::Ticks;
+use crate::local_replay::bound::Bound;
+use crate::local_replay::ticks::Ticks;
 use crate::membership::addresses::Addresses;
 use crate::membership::changes::Members;
 use crate::membership::identity::Identity;
@@ -58,7 +58,7 @@ use crate::security::Security;
 use crate::upkeep::audit::{Audit, AuditLog};
 use crate::upkeep::backups::Backups;
 use crate::upkeep::peers::{keep_spares, recheck_members};
-use crate::upkeep::{joint, leaderless, silent, slow_disk, trim};
+use crate::upkeep::{joint, leaderless, log_size, silent, slow_disk};
 use tenure_transport::Listener;
 
 /// Timeout for a connection to a peer.
@@ -321,7 +321,7 @@ impl Node {
         self.spawn(first_admin::run(Arc::clone(leader)));
         self.spawn(quotas::count(Arc::clone(leader)));
         self.spawn(purge::run(state.clone(), Arc::clone(time), proposer, config.purge_interval));
-        self.spawn(trim::run(raft.clone(), log.clone(), Arc::clone(&leader.disk_full)));
+        self.spawn(log_size::run(raft.clone(), log.clone(), Arc::clone(&leader.disk_full)));
         self.spawn(watch_disk(disk, config.min_free_disk, Arc::clone(&leader.disk_full)));
         self.spawn(slow_disk::run(log.clone(), members.clone(), config.clone()));
         self.spawn(joint::run(members.clone()));

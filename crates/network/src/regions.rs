@@ -14,7 +14,7 @@
 //! - **G5** Measurements only delay an election, and by a bounded, random time ([`timing`]). They
 //!   never hold back a vote. So the node with the shortest timeout can win, whatever the others have.
 //!
-//! How a follower answers duplicates is in [`crate::local`].
+//! How a follower answers duplicates is in [`crate::local_replay`].
 
 pub(crate) mod greeted;
 pub(crate) mod prefer;

@@ -131,8 +131,9 @@ pub(crate) struct Identity {
     fail: FailStop,
     /// Whether this node takes part in Raft. Before that it sends and accepts no Raft message.
     is_admitted: AtomicBool,
-    /// Whether a caller has seen this node further ahead than its log is (D7), or leads in a later term.
-    is_called_behind: AtomicBool,
+    /// Whether a caller has shown that this node's log is old: it has seen this node further ahead
+    /// (D7), or it leads in a later term (D11).
+    is_reported_behind: AtomicBool,
     /// Notified when another node says that this one is behind what it has seen, or has another
     /// incarnation.
     recheck: Notify,
@@ -173,7 +174,7 @@ impl Identity {
             seen: Arc::clone(&storage.seen),
             fail: storage.fail.clone(),
             is_admitted: AtomicBool::new(false),
-            is_called_behind: AtomicBool::new(false),
+            is_reported_behind: AtomicBool::new(false),
             recheck: Notify::new(),
             last_call: watch::Sender::new(None),
             removed: CancellationToken::new(),
@@ -241,7 +242,7 @@ impl Identity {
                 if self.is_behind(seen) {
                     // Any caller can claim this. So this node dials the members itself to check it.
                     self.recheck.notify_one();
-                    self.is_called_behind.store(true, Ordering::Release);
+                    self.is_reported_behind.store(true, Ordering::Release);
                     return Welcome::LostItsData { reason: self.lost_its_data() };
                 }
                 known = self.seen.reached(node_id);
@@ -346,14 +347,14 @@ impl Identity {
     /// D11: another node leads in this term. A node that is the only voter would have voted in it.
     pub(crate) fn note_leader(&self, term: u64) {
         if !self.is_admitted() && term > self.term() {
-            self.is_called_behind.store(true, Ordering::Release);
+            self.is_reported_behind.store(true, Ordering::Release);
         }
     }
 
     /// D7, D11: whether another node knows of more than this node's log has. A caller's word counts
     /// here, because an older copy may not know the members that could confirm it.
     pub(crate) fn is_known_behind(&self) -> bool {
-        self.lacking().is_some() || self.is_called_behind.load(Ordering::Acquire)
+        self.lacking().is_some() || self.is_reported_behind.load(Ordering::Acquire)
     }
 
     /// D11: an error if this node must not support a candidate whose log ends with `last`.

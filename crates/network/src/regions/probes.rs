@@ -8,7 +8,7 @@ use futures_util::future::join_all;
 use parking_lot::Mutex;
 use tokio::time::{Instant, sleep, timeout};
 
-use crate::local::bound::Bound;
+use crate::local_replay::bound::Bound;
 use crate::observe::metrics::Metrics;
 use crate::raft::messages::{PeerAnswer, PeerMessage};
 use crate::raft::send::{PeerConnection, PeerDialler};

@@ -19,8 +19,8 @@ use tokio_util::sync::CancellationToken;
 
 use crate::leader::authorize::{self, Authority};
 use crate::leader::{Deadlines, LeaderService, erase};
-use crate::local;
-use crate::local::bound::Bound;
+use crate::local_replay;
+use crate::local_replay::bound::Bound;
 use crate::membership::changes::Members;
 use crate::observe::monitor::Monitor;
 use crate::observe::stages::Stopwatch;
@@ -240,7 +240,7 @@ impl Router {
             return Ok((stale::get(&self.leader.state, name)?, self.via(Via::Local)));
         }
         if self.may_replay(&admitted.origin) {
-            if let Some(reply) = local::answer(&self.leader, &self.bound, admitted) {
+            if let Some(reply) = local_replay::answer(&self.leader, &self.bound, admitted) {
                 return Ok((reply, Via::Local));
             }
             if admitted.deadlines.wait.is_some() && !self.serves() {
@@ -260,7 +260,7 @@ impl Router {
                 biased;
                 // The request waits here now. With its watcher it would count as two waiters.
                 () = leads => None,
-                reply = local::wait(&self.leader, &self.bound, admitted) => Some(reply),
+                reply = local_replay::wait(&self.leader, &self.bound, admitted) => Some(reply),
             }
         };
         tokio::select! {

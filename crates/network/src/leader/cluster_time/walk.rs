@@ -14,7 +14,7 @@ use tenure_storage::{Applied, SnapshotMeta, Vote};
 
 use super::LeaderTime;
 use crate::clock::ManualClock;
-use crate::local::bound::{Bound, MARGIN_MS};
+use crate::local_replay::bound::{Bound, MARGIN_MS};
 use crate::raft::messages::PeerMessage;
 
 const NODES: usize = 3;

@@ -32,10 +32,10 @@ pub(crate) async fn run(raft: Raft, log: LogStore, disk_full: Arc<AtomicBool>) {
         let behind = log.bytes_after(covered);
         let kept = log.bytes_after(first.saturating_sub(1)).saturating_sub(behind);
         let done = if behind > snapshot_bytes {
-            tracing::info!(behind, "the log is heavy: taking a snapshot");
+            tracing::info!(behind, "the log is large: taking a snapshot");
             raft.trigger().snapshot().await
         } else if kept > kept_bytes && covered > first {
-            tracing::info!(kept, covered, "the log is heavy: purging what a snapshot covers");
+            tracing::info!(kept, covered, "the log is large: purging what a snapshot covers");
             raft.trigger().purge_log(covered).await
         } else {
             Ok(())

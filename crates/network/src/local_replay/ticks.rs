@@ -10,7 +10,7 @@ use tokio::sync::watch;
 use tokio::time::{Instant, sleep, timeout};
 
 use crate::leader::propose::Proposer;
-use crate::local::bound::Bound;
+use crate::local_replay::bound::Bound;
 use crate::raft::messages::{PeerAnswer, PeerMessage};
 use crate::raft::roles::Roles;
 use crate::raft::send::PeerDialler;

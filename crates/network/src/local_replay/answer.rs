@@ -10,8 +10,8 @@ use tokio::time::sleep;
 
 use crate::leader::authorize::{self, Authority};
 use crate::leader::{LeaderService, read_at};
-use crate::local::bound::Bound;
-use crate::local::ticks::INTERVAL;
+use crate::local_replay::bound::Bound;
+use crate::local_replay::ticks::INTERVAL;
 use crate::request::admitted::Admitted;
 
 /// The answer to a duplicate, if this node knows it. Each request that it could answer with a newer
