@@ -69,6 +69,14 @@ pub struct SnapshotMeta {
     last_membership: StoredMembership,
 }
 
+impl Entry {
+    /// Whether it has the leader's time. Blank entries and memberships have none.
+    #[must_use]
+    pub fn has_stamp(&self) -> bool {
+        matches!(self.payload, Payload::Normal(_))
+    }
+}
+
 impl From<types::LogId> for LogId {
     fn from(id: types::LogId) -> Self {
         Self { term: id.committed_leader_id().term, index: id.index }

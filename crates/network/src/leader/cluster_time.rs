@@ -19,9 +19,9 @@
 //!   carries a reading of the term in which it was sent, or none. At the anchor, an estimate counts
 //!   only if its term is not older than the last entry from an earlier term. The estimate from the
 //!   bootstrap of the cluster counts only while no stamp has been applied.
-//! - **T6** No estimate is older than an entry in the log. A node takes the reading of a message before
-//!   Raft gets its entries, and entries without a reading clear the estimate. Otherwise a fast clock
-//!   could carry an old reading past the stamps of later entries.
+//! - **T6** No estimate is older than a stamp in the log. A node takes the reading of a message before
+//!   Raft gets its entries, and stamps that come without a reading clear the estimate. Otherwise a fast
+//!   clock could carry an old reading past the stamps of later entries.
 //!
 //! So a leader change can make leases longer by the time without a leader, but never shorter. An
 //! outage of the whole cluster counts as no time at all. A new leader may also fail before its followers
@@ -60,8 +60,8 @@ struct State {
     anchor: Option<Reading>,
     /// The term and the arrival time of the last accepted message from a leader.
     last_message: Option<(u64, Duration)>,
-    /// The same for the last message whose reading was taken.
-    last_reading: Option<(u64, Duration)>,
+    /// The same for the last message that has arrived.
+    last_observed: Option<(u64, Duration)>,
 }
 
 /// The cluster time `ms` at the moment `at` of the monotonic clock, by the leader of `term`.
@@ -93,6 +93,23 @@ impl State {
         if self.estimate.is_none_or(|estimate| estimate.term <= reading.term) {
             self.estimate = Some(reading);
         }
+    }
+}
+
+/// What a message of a leader shows of the leader's time.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Heard {
+    /// A reading, in milliseconds of cluster time.
+    Reading(u64),
+    /// Stamped entries or a snapshot, without a reading. The leader may have stepped down.
+    OnlyStamps,
+    /// Neither a reading nor a stamp.
+    Nothing,
+}
+
+impl Heard {
+    pub(crate) fn of(reading_ms: Option<u64>, has_stamps: bool) -> Self {
+        reading_ms.map_or(if has_stamps { Self::OnlyStamps } else { Self::Nothing }, Self::Reading)
     }
 }
 
@@ -129,28 +146,19 @@ impl LeaderTime {
         }
     }
 
-    /// T3, T4, T6: takes the reading from a message of the leader of `term`. `at` is when the message
-    /// arrived. `ms` is none if the leader is not anchored.
-    pub(crate) fn observe(&self, term: u64, ms: Option<u64>, at: Duration) {
+    /// T3, T4, T6: takes a message of the leader of `term`, which arrived at `at`.
+    pub(crate) fn observe(&self, term: u64, heard: Heard, at: Duration) {
         let mut state = self.state.lock();
-        // Each connection has its own task, so calls may be out of order.
-        if state.last_reading > Some((term, at)) {
-            return;
-        }
-        state.last_reading = Some((term, at));
-        match ms {
-            Some(ms) => state.learn(Reading { term, ms, at }),
-            // The bootstrap estimate belongs to no term, so a leader without a time does not clear
-            // it.
-            None => {
-                state.estimate.take_if(|old| old.term != BOOTSTRAP && old.term < term);
-            }
-        }
-    }
-
-    /// T6: entries of the leader of `term` have arrived without a reading.
-    pub(crate) fn forget(&self, term: u64) {
-        self.state.lock().estimate.take_if(|old| old.term != BOOTSTRAP && old.term <= term);
+        state.last_observed = state.last_observed.max(Some((term, at)));
+        let oldest_kept = match heard {
+            // Each connection has its own task, so calls may be out of order.
+            Heard::Reading(_) if state.last_observed > Some((term, at)) => return,
+            Heard::Reading(ms) => return state.learn(Reading { term, ms, at }),
+            Heard::OnlyStamps => term.saturating_add(1),
+            Heard::Nothing => term,
+        };
+        // The bootstrap estimate belongs to no term, so a leader without a time does not clear it.
+        state.estimate.take_if(|old| old.term != BOOTSTRAP && old.term < oldest_kept);
     }
 
     /// Raft has accepted a message of the leader of `term`, which arrived at `at`.
@@ -268,11 +276,25 @@ mod tests {
     #[test]
     fn entries_of_a_leader_that_has_stepped_down_clear_its_earlier_reading() {
         let (clock, time) = manual();
-        time.observe(1, Some(500), time.monotonic());
+        time.observe(1, Heard::Reading(500), time.monotonic());
         advance(&clock, 1000);
-        time.forget(1);
+        let arrived = clock.now();
+        advance(&clock, 1);
+        // The task of another connection is faster.
+        time.observe(1, Heard::Nothing, clock.now());
+        time.observe(1, Heard::OnlyStamps, arrived);
         time.anchor(led(1, 2, 1400));
         assert_eq!(present_ms(&time), Some(1400));
+    }
+
+    #[test]
+    fn a_late_message_from_before_the_anchor_does_not_clear_a_reading_of_its_term() {
+        let (clock, time) = manual();
+        time.observe(1, Heard::Reading(500), clock.now());
+        advance(&clock, 1000);
+        time.observe(1, Heard::Nothing, clock.now());
+        time.anchor(led(1, 2, 100));
+        assert_eq!(present_ms(&time), Some(1500));
     }
 
     #[test]
@@ -288,9 +310,9 @@ mod tests {
     #[test]
     fn a_later_reading_replaces_the_estimate_even_if_it_is_smaller() {
         let (clock, time) = manual();
-        time.observe(1, Some(10_000), clock.now());
+        time.observe(1, Heard::Reading(10_000), clock.now());
         advance(&clock, 70);
-        time.observe(1, Some(9_000), clock.now());
+        time.observe(1, Heard::Reading(9_000), clock.now());
         advance(&clock, 30);
         time.anchor(led(1, 2, 100));
         assert_eq!(present_ms(&time), Some(9_030));
@@ -299,7 +321,7 @@ mod tests {
     #[test]
     fn an_applied_stamp_raises_an_estimate_but_never_lowers_it() {
         let (clock, time) = manual();
-        time.observe(1, Some(1_000), clock.now());
+        time.observe(1, Heard::Reading(1_000), clock.now());
         time.applied(900);
         time.applied(2_000);
         time.anchor(led(1, 2, 2_000));
@@ -335,7 +357,7 @@ mod tests {
     fn a_deposed_leader_prefers_the_time_of_its_successor() {
         let (clock, time) = manual();
         time.anchor(led(2, 3, 1_000));
-        time.observe(4, Some(400), clock.now());
+        time.observe(4, Heard::Reading(400), clock.now());
         time.step_down();
         time.anchor(led(4, 5, 0));
         assert_eq!(present_ms(&time), Some(400));
@@ -345,9 +367,9 @@ mod tests {
     fn a_leader_without_an_anchor_clears_estimates_of_older_terms() {
         // This node was partitioned for an hour. The others restarted and lost that hour.
         let (clock, time) = manual();
-        time.observe(3, Some(1_000), clock.now());
+        time.observe(3, Heard::Reading(1_000), clock.now());
         advance(&clock, 3_600_000);
-        time.observe(5, None, clock.now());
+        time.observe(5, Heard::Nothing, clock.now());
         time.anchor(led(5, 6, 1_200));
         assert_eq!(present_ms(&time), Some(1_200));
     }
@@ -356,14 +378,14 @@ mod tests {
     fn any_reading_of_a_leader_replaces_the_bootstrap_estimate() {
         let (clock, time) = manual();
         time.bootstrap(50_000);
-        time.observe(1, None, clock.now());
+        time.observe(1, Heard::Nothing, clock.now());
         time.bootstrap(99_000);
         advance(&clock, 5);
         time.anchor(led(1, 2, 0));
         assert_eq!(present_ms(&time), Some(50_005));
 
         let (clock, time) = manual();
-        time.observe(1, Some(70), clock.now());
+        time.observe(1, Heard::Reading(70), clock.now());
         time.bootstrap(50_000);
         time.anchor(led(1, 2, 0));
         assert_eq!(present_ms(&time), Some(70));
@@ -375,7 +397,7 @@ mod tests {
         let (clock, time) = manual();
         time.anchor(led(0, 1, 1_000));
         advance(&clock, 3_600_000);
-        time.observe(3, None, clock.now());
+        time.observe(3, Heard::Nothing, clock.now());
         time.step_down();
         time.anchor(led(3, 4, 1_200));
         assert_eq!(present_ms(&time), Some(1_200));
@@ -401,8 +423,8 @@ mod tests {
         let (clock, time) = manual();
         let arrived = clock.now();
         advance(&clock, 600_000);
-        time.observe(2, Some(900_000), clock.now());
-        time.observe(2, Some(1_000), arrived);
+        time.observe(2, Heard::Reading(900_000), clock.now());
+        time.observe(2, Heard::Reading(1_000), arrived);
         time.anchor(led(2, 3, 0));
         assert_eq!(present_ms(&time), Some(900_000));
     }

@@ -208,10 +208,12 @@ impl PeerMessage {
         }
     }
 
-    /// Whether it can add entries to the log or the state.
-    pub(crate) fn has_entries(&self) -> bool {
+    /// Whether it can add a stamp to the log or the state.
+    pub(crate) fn has_stamps(&self) -> bool {
+        if let Self::Append(append) | Self::Stream(append) = self {
+            return append.entries.iter().any(Entry::has_stamp);
+        }
         matches!(self, Self::SnapshotEnd { .. })
-            || matches!(self, Self::Append(append) | Self::Stream(append) if !append.entries.is_empty())
     }
 }
 
@@ -349,6 +351,26 @@ mod tests {
             PeerAnswer::Ticked { index: 9 },
             PeerAnswer::Probed { first_attempts: 7, is_full: true },
         ]
+    }
+
+    /// T6.
+    #[test]
+    fn only_commands_and_snapshots_bring_stamps() {
+        let blank = messages().into_iter().filter(PeerMessage::has_stamps).collect::<Vec<_>>();
+        assert!(matches!(blank[..], [PeerMessage::SnapshotEnd { .. }]), "{blank:?}");
+        let stamped = tenure_state_machine::Entry { stamp_ms: 5, commands: Vec::new() };
+        let entry = tenure_storage::LogEntry {
+            log_id: LogId { term: 3, index: 9 }.into(),
+            payload: openraft::EntryPayload::Normal(stamped.into()),
+        };
+        let append = || Append {
+            vote: Vote::new_committed(3, 1).into(),
+            prev_log_id: None,
+            entries: vec![(&entry).into()],
+            leader_commit: None,
+        };
+        assert!(PeerMessage::Append(append()).has_stamps());
+        assert!(PeerMessage::Stream(append()).has_stamps());
     }
 
     /// T5: the end of a snapshot brings a reading of the leader's time, as an append does.

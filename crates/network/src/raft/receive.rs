@@ -30,7 +30,7 @@ use tokio::io::AsyncWriteExt;
 use tokio::sync::{Semaphore, mpsc, watch};
 use tokio::time::{Instant, timeout};
 
-use crate::leader::cluster_time::LeaderTime;
+use crate::leader::cluster_time::{Heard, LeaderTime};
 use crate::leader::propose::Proposer;
 use crate::listeners::socket;
 use crate::membership::identity::Identity;
@@ -68,8 +68,7 @@ pub(crate) struct PeerService {
 struct Reading {
     /// The term in which the sender leads. None if it is not a message of a leader.
     term: Option<u64>,
-    leader_now_ms: Option<u64>,
-    has_entries: bool,
+    heard: Heard,
     arrived: Duration,
     /// The size of the frame.
     bytes: usize,
@@ -149,9 +148,9 @@ impl PeerService {
     async fn next(&self, frames: &mut Frames<ReadHalf>) -> io::Result<(PeerMessage, Reading)> {
         let (frame, bytes) = socket::next::<PeerFrame>(frames).await?;
         let arrived = self.time.monotonic();
-        let (term, leader_now_ms) = (frame.message.leads_in(), frame.leader_now_ms);
-        let has_entries = frame.message.has_entries();
-        Ok((frame.message, Reading { term, leader_now_ms, has_entries, arrived, bytes }))
+        let term = frame.message.leads_in();
+        let heard = Heard::of(frame.leader_now_ms, frame.message.has_stamps());
+        Ok((frame.message, Reading { term, heard, arrived, bytes }))
     }
 
     /// V1, D2 and D11: the error says why the message is not accepted.
@@ -174,10 +173,7 @@ impl PeerService {
     fn hear(&self, from: u64, reading: Reading) {
         let Some(term) = reading.term else { return };
         if term >= self.identity.term() && !seeded(SeededBug::ReadingTakenLate) {
-            self.time.observe(term, reading.leader_now_ms, reading.arrived);
-            if reading.has_entries && reading.leader_now_ms.is_none() {
-                self.time.forget(term);
-            }
+            self.time.observe(term, reading.heard, reading.arrived);
         }
         self.heard.send_if_modified(|heard| {
             let is_later = heard.term < term;
@@ -193,7 +189,7 @@ impl PeerService {
         let Some(term) = reading.term.filter(|term| answer.accepts(*term)) else { return };
         self.time.accepted(term, reading.arrived);
         if seeded(SeededBug::ReadingTakenLate) {
-            self.time.observe(term, reading.leader_now_ms, reading.arrived);
+            self.time.observe(term, reading.heard, reading.arrived);
         }
     }
 

@@ -12,7 +12,7 @@ use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
 use tenure_storage::{Applied, SnapshotMeta, Vote};
 
-use super::LeaderTime;
+use super::{Heard, LeaderTime};
 use crate::clock::ManualClock;
 use crate::local_replay::bound::{Bound, MARGIN_MS};
 use crate::raft::messages::PeerMessage;
@@ -256,7 +256,10 @@ impl Node {
         let vote = Vote::new_committed(append.term, 0).into();
         let meta = Box::new((&SnapshotMeta::default()).into());
         if !append.is_snapshot || (PeerMessage::SnapshotEnd { vote, meta }).leads_in().is_some() {
-            self.time.observe(append.term, append.reading, self.time.monotonic());
+            let has_stamps =
+                append.is_snapshot || append.entries.iter().any(|entry| entry.stamp.is_some());
+            let heard = Heard::of(append.reading, has_stamps);
+            self.time.observe(append.term, heard, self.time.monotonic());
         }
         self.apply();
         true
