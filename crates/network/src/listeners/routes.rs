@@ -7,7 +7,6 @@ mod history;
 mod leases;
 mod quotas;
 
-use std::borrow::Cow;
 use std::convert::Infallible;
 use std::ops::Deref;
 use std::sync::Arc;
@@ -353,20 +352,9 @@ fn batched(parsed: Vec<Result<Command, Refusal>>, reply: Reply) -> Response {
     Response::batch(&results)
 }
 
-/// The pairs of a query string, percent-decoded. A plus is a space, as in HTML forms.
-fn pairs(query: Option<&str>) -> Result<Vec<(String, String)>, Refusal> {
-    let decode = |text: &str| {
-        let spaced = text.replace('+', " ");
-        let decoded = percent_decode_str(&spaced).decode_utf8().map(Cow::into_owned);
-        decoded.map_err(|_| invalid(None, "the query is not UTF-8"))
-    };
-    let parts = query.unwrap_or_default().split('&').filter(|part| !part.is_empty());
-    parts
-        .map(|part| {
-            let (name, value) = part.split_once('=').unwrap_or((part, ""));
-            Ok((decode(name)?, decode(value)?))
-        })
-        .collect()
+/// The pairs of a query string, percent-decoded. [`check_encoding`] has shown that they are UTF-8.
+fn pairs(query: Option<&str>) -> Vec<(String, String)> {
+    form_urlencoded::parse(query.unwrap_or_default().as_bytes()).into_owned().collect()
 }
 
 fn borrowed(pairs: &[(String, String)]) -> impl Iterator<Item = (&str, &str)> {
@@ -387,7 +375,7 @@ async fn read_record(
     query: Option<String>,
 ) -> Result<Answered, Refusal> {
     let name = name(path)?;
-    let pairs = pairs(query.as_deref())?;
+    let pairs = pairs(query.as_deref());
     let consistency = query::consistency(borrowed(&pairs))?;
     app.router.ask(Ask::Get { name, consistency }, NO_BUDGET, origin).await
 }
@@ -430,7 +418,7 @@ async fn list(
 ) -> AxumResponse {
     let answered = async {
         let Path(scope) = path.map_err(|_| invalid(None, "the path is not UTF-8"))?;
-        let pairs = pairs(query.as_deref())?;
+        let pairs = pairs(query.as_deref());
         let list = query::list(&scope, borrowed(&pairs))?;
         let origin = Origin { reach: Reach::ThisNode, ..origin };
         let listed = app.router.ask(Ask::List(list), NO_BUDGET, origin).await?;
@@ -441,7 +429,7 @@ async fn list(
 
 async fn records(State(app): Shared, RawQuery(query): RawQuery, origin: Origin) -> AxumResponse {
     let answered = async {
-        let records = query::records(borrowed(&pairs(query.as_deref())?))?;
+        let records = query::records(borrowed(&pairs(query.as_deref())))?;
         ask(&app, origin, Ask::Records(records)).await
     };
     answer(answered.await)

@@ -82,7 +82,7 @@ pub(super) async fn promote(
 ) -> AxumResponse {
     let answered = async {
         let id = body::node_id(&id)?;
-        let now = query::now(borrowed(&pairs(query.as_deref())?))?;
+        let now = query::now(borrowed(&pairs(query.as_deref())))?;
         ask(&app, origin, Ask::Change(Change::Promote { id, now })).await
     };
     answer(answered.await)

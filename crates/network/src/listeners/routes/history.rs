@@ -25,7 +25,7 @@ pub(super) async fn of_cluster(
 ) -> AxumResponse {
     let answered = async {
         observe(&app, origin)?;
-        let after_ms = query::only_number("after_ms", borrowed(&pairs(query.as_deref())?))?;
+        let after_ms = query::only_number("after_ms", borrowed(&pairs(query.as_deref())))?;
         let history = app.recorder.after(after_ms.unwrap_or(0));
         let weight = history.samples.len() * SAMPLE_BYTES;
         let reservations = reserve(&app, weight)?;
@@ -44,7 +44,7 @@ pub(super) async fn of_record(
 ) -> AxumResponse {
     let answered = async {
         let name = name(path)?;
-        let before = query::only_number("before", borrowed(&pairs(query.as_deref())?))?;
+        let before = query::only_number("before", borrowed(&pairs(query.as_deref())))?;
         allow(&app, origin, "history", Need::Scope(name.scope(), Verb::List)).await?;
         let turn =
             timeout(app.config.request_timeout, Arc::clone(&app.searching).lock_owned()).await;

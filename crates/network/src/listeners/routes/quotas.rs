@@ -46,7 +46,7 @@ pub(super) async fn remove(
     origin: Origin,
 ) -> AxumResponse {
     let answered = async {
-        let change = quotas::remove(borrowed(&pairs(query.as_deref())?))?;
+        let change = quotas::remove(borrowed(&pairs(query.as_deref())))?;
         command(&app, origin, Command::Quota(change)).await
     };
     answer(answered.await)
