@@ -343,7 +343,7 @@ async fn calls_of_one_client_share_one_acquire_in_the_log() {
     let cluster = Cluster::start(3).await;
     let client = Client::builder()
         .endpoints(cluster.ids().into_iter().map(|id| cluster.address(id).rpc))
-        .retry(Retry { pause_min: ms(5), pause_max: ms(50) })
+        .retry(Retry::new(ms(5), ms(50)))
         .build()
         .unwrap();
     let before = cluster.settled().await;

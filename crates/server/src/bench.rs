@@ -278,8 +278,8 @@ async fn target(args: &Args) -> anyhow::Result<Target> {
     let mut cluster = LocalCluster::start(&options)?;
     let leader = cluster.ready(|node, _| say(format_args!("node {} ended", node.id))).await?;
     let list = |of: fn(&LocalNode) -> String| cluster.nodes().iter().map(of).collect::<Vec<_>>();
-    let (endpoints, timeout) = (list(|node| node.rpc.clone()), args.connect.timeout());
-    let config = Config { timeout, ..Config::new(endpoints) };
+    let mut config = Config::new(list(|node| node.rpc.clone()));
+    config.timeout = args.connect.timeout();
     let nodes = http_nodes(&list(|node| node.http.clone()), &config);
     let mut meters = Meters { device: Device::of(cluster.directory()), ..Meters::default() };
     // Nodes that restart or join have no CPU time or counters for the whole window.

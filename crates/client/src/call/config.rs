@@ -10,8 +10,9 @@ use tenure_state_machine::placement::Region;
 use tenure_transport::DialTimeouts;
 use tenure_transport::tls::ClientTls;
 
-/// How to reach a cluster, and how long to try.
+/// How to reach a cluster, and how long to try. Begin with [`Config::new`], and then set fields.
 #[derive(Debug, Clone, PartialEq, Eq)]
+#[non_exhaustive]
 pub struct Config {
     /// Addresses (host:port) of some nodes, tried in this order: RPC ports, or HTTP ports, behind
     /// which the client finds the RPC ports. The client learns the leader's address from them.
@@ -42,6 +43,7 @@ pub struct Config {
 /// jitter. If a node asks for a longer pause (`Retry-After`), the client makes it. The number of
 /// retries is limited only by the call's deadline.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[non_exhaustive]
 pub struct Retry {
     /// The first pause, at least a millisecond.
     pub pause_min: Duration,
@@ -51,14 +53,17 @@ pub struct Retry {
 
 impl Default for Retry {
     fn default() -> Self {
-        Self {
-            pause_min: Duration::from_millis(PAUSE_MIN_MS),
-            pause_max: Duration::from_millis(PAUSE_MAX_MS),
-        }
+        Self::new(Duration::from_millis(PAUSE_MIN_MS), Duration::from_millis(PAUSE_MAX_MS))
     }
 }
 
 impl Retry {
+    /// Pauses from `pause_min` up to `pause_max`.
+    #[must_use]
+    pub fn new(pause_min: Duration, pause_max: Duration) -> Self {
+        Self { pause_min, pause_max }
+    }
+
     /// The pauses of one call.
     pub(crate) fn pauses(self) -> ExponentialBackoff {
         ExponentialBuilder::new()

@@ -167,8 +167,9 @@ async fn an_endpoint_may_be_the_http_port_of_a_node() {
 
 #[tokio::test]
 async fn a_web_server_that_is_no_node_is_told_apart() {
-    let config = Config::new(vec![http_port("<html>".to_owned()).await]);
-    let client = Client::new(Config { timeout: Duration::from_secs(2), ..config }).unwrap();
+    let mut config = Config::new(vec![http_port("<html>".to_owned()).await]);
+    config.timeout = Duration::from_secs(2);
+    let client = Client::new(config).unwrap();
     let error = acquire(&client).await.unwrap_err();
     let CallError::Unavailable { last: Obstacle::Dial(dial) } = error else { panic!("{error:?}") };
     assert!(matches!(&*dial, DialError::Hello { source: Broken::Http, .. }), "{dial:?}");

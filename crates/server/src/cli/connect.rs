@@ -45,11 +45,13 @@ impl Connect {
     /// The settings of a client. `others` are further addresses of the cluster: they may ask for TLS,
     /// too.
     pub(crate) fn config(&self, others: &[String]) -> Result<Config, Invalid> {
-        let timeout = self.timeout();
-        let keys = self.access.keys(&[&*self.endpoints, others].concat())?;
+        let Keys { tls, credential } = self.access.keys(&[&*self.endpoints, others].concat())?;
         let endpoints = self.endpoints.iter().map(|endpoint| http::host_port(endpoint).to_owned());
-        let Keys { tls, credential } = keys;
-        let region = self.region.clone();
-        Ok(Config { timeout, region, tls, credential, ..Config::new(endpoints.collect()) })
+        let mut config = Config::new(endpoints.collect());
+        config.timeout = self.timeout();
+        config.region.clone_from(&self.region);
+        config.tls = tls;
+        config.credential = credential;
+        Ok(config)
     }
 }
