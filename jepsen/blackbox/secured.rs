@@ -497,8 +497,8 @@ fn ten_thousand_stalled_handshakes_keep_no_client_out() {
 /// Each heading of the runbook, and the commands that bring its symptom about.
 const SYMPTOMS: [(&str, &str); 10] = [
     ("There is no leader", "stop 2; stop 3"),
-    ("A disk is almost full", ""),
-    ("A certificate has expired", "stop 1; ssh 10.0.0.1 rm node-1/node.crt"),
+    ("A disk is almost full", "fill 1"),
+    ("A certificate has expired", "expire"),
     ("A clock is wrong", ""),
     ("A new build is out", ""),
     ("Somebody asks to be erased", "tenure run --scope mail --key alice/1 -- true"),
@@ -508,11 +508,23 @@ const SYMPTOMS: [(&str, &str); 10] = [
     ("All disks are lost", "lose 1"),
 ];
 
-/// The functions that [`SYMPTOMS`] call.
+/// The functions that [`SYMPTOMS`] call. `fill` and `expire` return when a client sees the symptom.
 const MISHAPS: &str = r#"
 stop() { ssh 10.0.0.$1 systemctl stop tenure; }
 lose() { stop $1; ssh 10.0.0.$1 rm -r node-$1/data; }
-missed() { timeout 60 sh -c "until tenure cluster status | grep 'node $1 has been'; do sleep 0.2; done"; }
+soon() { timeout 60 sh -c "until $1; do sleep 0.2; done"; }
+missed() { soon "tenure cluster status | grep 'node $1 has been'"; }
+fill() {
+  stop $1; TENURE_MIN_FREE_DISK_MB=1000000000 ssh 10.0.0.$1 systemctl start tenure
+  soon "tenure cluster transfer $1 && tenure acquire full \$(date +%s%N) -o json | grep storage_full"
+}
+expire() {
+  openssl x509 -x509toreq -copy_extensions copy -in cluster/node-1/node.crt -key cluster/node-1/node.key |
+    openssl x509 -req -copy_extensions copy -CA cluster/ca.crt -CAkey cluster/ca.key -days 0 -out expired
+  cp expired cluster/node-1/node.crt; scp expired 10.0.0.1:node-1/node.crt
+  ssh 10.0.0.1 systemctl restart tenure
+  soon "curl -sS --cacert cluster/ca.crt https://10.0.0.1:7601/livez 2>&1 | grep 'has expired'"
+}
 "#;
 
 #[test]
@@ -534,5 +546,9 @@ fn a_result_outlives_every_page_of_the_runbook() {
         }
         let printed = machines.run(&format!("{send} twice"));
         assert_eq!(printed.lines().next(), Some("sent"), "{heading}: {printed}");
+        // After the loss of a majority, nothing is granted for a minute.
+        if last == 3 {
+            machines.run(&format!("{access}tenure run --scope new --key '{heading}' -- true"));
+        }
     }
 }
