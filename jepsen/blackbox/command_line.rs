@@ -581,11 +581,15 @@ fn nodes_can_join_be_promoted_lead_and_be_removed_for_good() {
     let (http, rpc) = (cluster.ports.http(5), cluster.ports.rpc(5));
     assert_eq!(admin(&["add", "5", &http, &rpc]).0, 0);
     becomes(5, Some("learner"));
+    let (code, problem) = admin(&["promote", "5", "--now"]);
+    assert_eq!((code, &problem["field"]), (2, &json!("id")), "it does not answer: {problem}");
     let _fifth = start("5", &http, &rpc, ["--join", &sponsor]);
     eventually("the added node has the record", STARTS, || {
         let read = http::get(&http, "/v1/scopes/members/keys/k?consistency=stale").ok()?;
         (read.status == 200).then_some(())
     });
+    eventually("it is promoted", STARTS, || (admin(&["promote", "5", "--now"]).0 == 0).then_some(()));
+    becomes(5, Some("voter"));
     assert_eq!(admin(&["remove", "5"]).0, 0);
     becomes(5, None);
     cluster.assert_sound();
@@ -689,6 +693,41 @@ fn a_node_may_leave_its_id_to_the_cluster_and_move() {
         let (code, problem) = json_of(&refused);
         assert_eq!((code, &problem["field"]), (2, &json!(field)), "{problem}");
     }
+}
+
+#[test]
+fn the_leader_goes_to_the_preferred_region_and_another_region_answers_its_duplicates() {
+    let mut cluster = Cluster::start();
+    for id in 1..=3 {
+        cluster.kill(id);
+        let command = [cluster.node(id).command.clone(), vec![format!("--region=r{id}")]];
+        cluster.set_command(id, command.concat());
+    }
+    (1..=3).for_each(|id| cluster.restart(id));
+    cluster.wait_ready();
+    let prefer = |wish: &str| {
+        eventually("the wish is taken", STARTS, || {
+            let (code, status) = run(&cluster, &["cluster", "prefer", wish]);
+            (code == 0).then(|| status["prefer"].clone())
+        })
+    };
+    let wanted = cluster.follower();
+    assert_eq!(prefer(&format!("nowhere,r{wanted}")), json!({ "regions": ["nowhere", format!("r{wanted}")] }));
+    eventually("the leader moves", 2 * STARTS, || (cluster.leader() == wanted).then_some(()));
+    assert_eq!(prefer("auto"), json!({ "auto": true }));
+    assert_eq!(prefer("none"), Value::Null);
+
+    // The first duplicates go to the leader: the follower asks for a tick only when it gets one.
+    let near = cluster.node(cluster.follower());
+    eventually("the node of the region answers by itself", STARTS, || {
+        let mut command = tenure(&["run", "--scope=s", "--key=k", "--region", &format!("r{}", near.id)]);
+        let ran = command.args(["--endpoints", &endpoints(&cluster), "--", "echo", "once"]).output().unwrap();
+        assert_eq!((ran.status.code(), &ran.stdout[..]), (Some(0), &b"once\n"[..]), "{ran:?}");
+        let metrics = String::from_utf8(http::get(&near.http, "/metrics").unwrap().body).unwrap();
+        let local = metrics.lines().find_map(|line| line.strip_prefix(r#"tenure_answers_total{via="local"} "#));
+        (local.unwrap() != "0").then_some(())
+    });
+    cluster.assert_sound();
 }
 
 #[test]
