@@ -41,8 +41,8 @@ async fn work(client: Client, worker: u64, stop: Arc<AtomicBool>, history: Histo
         let AcquireOutcome::Acquired { token, resumed, .. } = acquired else {
             panic!("{key}: {acquired:?}");
         };
-        let told = Acknowledged { key: key.clone(), token, granted, resumed, completed: false };
-        history.lock().unwrap().insert(key.clone(), told);
+        let ack = Acknowledged { key: key.clone(), token, granted, resumed, completed: false };
+        history.lock().unwrap().insert(key.clone(), ack);
         if round % 4 == 3 {
             continue;
         }
@@ -94,25 +94,25 @@ impl Load {
 async fn violations(cluster: &Cluster, history: &[Acknowledged]) -> Vec<String> {
     let caller = cluster.leader_caller().await;
     let mut violations = Vec::new();
-    for told in history {
-        let (view, at) = caller.get(&name(&told.key)).await.unwrap();
+    for ack in history {
+        let (view, at) = caller.get(&name(&ack.key)).await.unwrap();
         let kept = match view {
             None => false,
-            Some(View { token, .. }) if token != told.token => false,
-            Some(View { state: ViewState::InProgress { .. }, .. }) => !told.completed,
+            Some(View { token, .. }) if token != ack.token => false,
+            Some(View { state: ViewState::InProgress { .. }, .. }) => !ack.completed,
             Some(View { state: ViewState::Complete { payload: found, .. }, .. }) => {
-                found == Some(payload(&told.key))
+                found == Some(payload(&ack.key))
             }
         };
         if !kept {
-            violations.push(format!("lost: {told:?}"));
+            violations.push(format!("lost: {ack:?}"));
         }
-        if at.index < told.granted.index || at.now_ms < told.granted.now_ms {
-            violations.push(format!("back to {at:?}: {told:?}"));
+        if at.index < ack.granted.index || at.now_ms < ack.granted.now_ms {
+            violations.push(format!("back to {at:?}: {ack:?}"));
         }
     }
-    let mut grants: Vec<&Acknowledged> = history.iter().filter(|told| !told.resumed).collect();
-    grants.sort_by_key(|told| (told.granted.index, told.granted.slot));
+    let mut grants: Vec<&Acknowledged> = history.iter().filter(|ack| !ack.resumed).collect();
+    grants.sort_by_key(|ack| (ack.granted.index, ack.granted.slot));
     for pair in grants.windows(2) {
         let grow =
             pair[0].token < pair[1].token && pair[0].granted.now_ms <= pair[1].granted.now_ms;
@@ -121,8 +121,8 @@ async fn violations(cluster: &Cluster, history: &[Acknowledged]) -> Vec<String> 
         }
     }
     let next = token_of(&caller.acquire(acquire("next"), 0).await.unwrap());
-    if let Some(told) = history.iter().find(|told| told.token >= next) {
-        violations.push(format!("the next token is {next}: {told:?}"));
+    if let Some(ack) = history.iter().find(|ack| ack.token >= next) {
+        violations.push(format!("the next token is {next}: {ack:?}"));
     }
     violations
 }

@@ -47,13 +47,13 @@ impl Way {
             other => panic!("{other}"),
         };
         let caller = Caller::dial(&cluster.endpoints()[0], None, None).await.unwrap();
-        let said = match caller.ask(ask).await {
+        let response = match caller.ask(ask).await {
             Ok(reply) => Response::reply(&reply, ""),
             Err(NoAnswer::Refused(refusal)) => Response::refused(&refusal),
             Err(NoAnswer::Silence) => return None,
             Err(NoAnswer::NotSent) => panic!("not sent"),
         };
-        Some(serde_json::from_slice(&said.body).unwrap())
+        Some(serde_json::from_slice(&response.body).unwrap())
     }
 
     /// Acquires a record that is free, and returns the token.
@@ -304,8 +304,8 @@ async fn calls_with_mistakes_are_refused_and_say_what_is_wrong() {
     ] {
         let refused = http.post(&format!("/v1/test/{call}"), body.clone()).await.unwrap();
         let problem = refused.json();
-        let told = (refused.status, &problem["code"], &problem["field"]);
-        assert_eq!(told, (400, &json!("invalid_argument"), &field), "{call} {body}");
+        let actual = (refused.status, &problem["code"], &problem["field"]);
+        assert_eq!(actual, (400, &json!("invalid_argument"), &field), "{call} {body}");
     }
     let wrong = http.get("/v1/test/clock").await.unwrap();
     assert_eq!((wrong.status, &wrong.headers["allow"].to_str().unwrap()), (405, &"POST"));

@@ -259,8 +259,8 @@ async fn an_old_leader_that_caught_up_by_snapshot_can_lead_again() {
 
 #[track_caller]
 fn assert_lost_its_data(started: Result<(), StartError>, id: u64) {
-    let said = started.unwrap_err().to_string();
-    assert!(said.contains(&format!("node {id} was here before and lost its data")), "{said}");
+    let message = started.unwrap_err().to_string();
+    assert!(message.contains(&format!("node {id} was here before and lost its data")), "{message}");
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -448,8 +448,8 @@ async fn a_voter_whose_disk_was_put_back_to_an_earlier_copy_is_refused() {
     cluster.restart(back).await;
     cluster.links.heal();
     let limit = Duration::from_secs(20);
-    let said = within(limit, "the leader tells it", cluster.node(back).failed()).await;
-    assert!(said.contains("lost its data"), "{said}");
+    let message = within(limit, "the leader tells it", cluster.node(back).failed()).await;
+    assert!(message.contains("lost its data"), "{message}");
     cluster.crash(back).await;
 
     cluster.put_back(back, &good);
@@ -575,8 +575,8 @@ async fn a_disk_of_an_earlier_cluster_does_not_come_into_a_new_one() {
         cluster.put_back(id, &old);
         let started = cluster.try_restart(id).await;
         if id == 2 {
-            let said = started.unwrap_err().to_string();
-            assert!(said.contains(&earlier) && said.contains(&new), "{said}");
+            let message = started.unwrap_err().to_string();
+            assert!(message.contains(&earlier) && message.contains(&new), "{message}");
         } else {
             // Node 3 has met one node of the new cluster. Node 1 has met two foreign
             // disks, but not at the same time. Neither is a majority.

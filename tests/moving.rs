@@ -48,8 +48,8 @@ async fn a_node_that_starts_elsewhere_tells_the_cluster() {
         known_everywhere(&cluster, moved).await;
     }
     let leader = cluster.leader().await;
-    let told = cluster.followers().await.into_iter().map(|id| cluster.node(id).status().leader);
-    assert!(told.flatten().all(|known| known == cluster.address(leader)));
+    let leaders = cluster.followers().await.into_iter().map(|id| cluster.node(id).status().leader);
+    assert!(leaders.flatten().all(|known| known == cluster.address(leader)));
 }
 
 /// Only the node that has moved can make the connection. The other one has the longer log, so only it
@@ -236,14 +236,15 @@ async fn a_removed_node_is_told() {
         if removed == away {
             cluster.restart(away).await;
         }
-        let told = cluster.node(removed).removed();
-        within(SOON, &format!("node {removed} is told"), told).await;
+        let notified = cluster.node(removed).removed();
+        within(SOON, &format!("node {removed} is notified"), notified).await;
         cluster.crash(removed).await;
     }
     write(&cluster).await;
     for id in cluster.ids() {
-        let is_told = futures_util::FutureExt::now_or_never(cluster.node(id).removed()).is_some();
-        assert!(!is_told, "node {id} is a member");
+        let is_notified =
+            futures_util::FutureExt::now_or_never(cluster.node(id).removed()).is_some();
+        assert!(!is_notified, "node {id} is a member");
     }
 }
 

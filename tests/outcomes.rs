@@ -253,19 +253,19 @@ async fn a_request_that_forbids_forwarding_gets_the_leaders_address() {
     let new = cluster.followers().await[0];
     cluster.transfer(new).await;
     let body = json!({"scope": "test", "key": "k"}).to_string();
-    let told = eventually("the old leader knows the new one", async || {
+    let response = eventually("the old leader knows the new one", async || {
         let headers = [("X-No-Forward", "1")];
         let http = cluster.http(old);
-        let told = http.ask(hyper::Method::POST, "/v1/acquire", &headers, body.clone()).await;
-        told.filter(|told| told.status == 421)
+        let response = http.ask(hyper::Method::POST, "/v1/acquire", &headers, body.clone()).await;
+        response.filter(|response| response.status == 421)
     })
     .await;
-    let problem = told.json();
+    let problem = response.json();
     let address = cluster.address(new);
     let leader = json!({"id": new, "http": problem["leader"]["http"], "rpc": address.rpc});
     assert_eq!(problem["leader"], leader);
     assert_eq!((&problem["code"], &problem["outcome"]), (&json!("not_leader"), &json!("refused")));
-    assert_eq!(told.headers["x-tenure-leader"], problem["leader"]["http"].as_str().unwrap());
+    assert_eq!(response.headers["x-tenure-leader"], problem["leader"]["http"].as_str().unwrap());
 
     let command = Command::Acquire(acquire("k"));
     let ask = Ask::Command { command, wait_ms: 0 };
@@ -566,9 +566,9 @@ async fn run(
     }
     let history = std::mem::take(&mut *history.lock().unwrap());
     check(&mut cluster, &history, seed).await;
-    let ends = history.iter().filter_map(|tried| tried.ended.as_ref().map(|(_, told)| told));
+    let ends = history.iter().filter_map(|tried| tried.ended.as_ref().map(|(_, outcome)| outcome));
     let all = history.iter().map(|tried| &tried.acquired).chain(ends);
-    all.fold((0, 0, 0), |(done, refused, unknown), told| match told {
+    all.fold((0, 0, 0), |(done, refused, unknown), outcome| match outcome {
         Outcome::Done(_) => (done + 1, refused, unknown),
         Outcome::Refused => (done, refused + 1, unknown),
         Outcome::Unknown => (done, refused, unknown + 1),
@@ -659,8 +659,8 @@ async fn a_leader_whose_disk_hangs_hands_leadership_over() {
     let replay = within(ms(10_000), "the waiter is answered", waiting).await.unwrap().unwrap();
     assert!(matches!(replay.answer, Answer::Replay(_)), "{replay:?}");
     cluster.disk(slow).stall_log(false);
-    let told = within(ms(5000), "the first caller is told", asked).await.unwrap();
+    let answer = within(ms(5000), "the first caller is told", asked).await.unwrap();
     let unknown = Err(NoAnswer::Refused(Refusal::OutcomeUnknown));
-    assert!(told.is_ok() || told == unknown, "{told:?}");
+    assert!(answer.is_ok() || answer == unknown, "{answer:?}");
     cluster.settled().await;
 }

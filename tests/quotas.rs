@@ -36,10 +36,13 @@ async fn a_full_scope_gets_no_new_record_and_whatever_runs_goes_on() {
     set(&http, json!({"scope": "test", "records": 2})).await;
     assert_eq!(acquire_over_http(&http, "second").await.0, 200);
     let (status, problem) = acquire_over_http(&http, "third").await;
-    let said = |field: &str| problem[field].clone();
-    assert_eq!((status, said("code")), (429, json!("quota_exceeded")));
-    assert_eq!((said("scope"), said("limit"), said("used")), (json!("test"), json!(2), json!(2)));
-    assert_eq!((said("outcome"), said("at")["slot"].is_u64()), (json!("refused"), true));
+    let member = |field: &str| problem[field].clone();
+    assert_eq!((status, member("code")), (429, json!("quota_exceeded")));
+    assert_eq!(
+        (member("scope"), member("limit"), member("used")),
+        (json!("test"), json!(2), json!(2))
+    );
+    assert_eq!((member("outcome"), member("at")["slot"].is_u64()), (json!("refused"), true));
 
     let commands = vec![Command::Acquire(acquire("fourth")), extend("runs", running, 60_000)];
     let Reply::Batch(results) = caller.ask(Ask::Batch(commands)).await.unwrap() else {

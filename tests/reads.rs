@@ -320,8 +320,8 @@ async fn the_rest_of_a_lease_never_exceeds_the_lease_while_a_leader_is_paused() 
             let stale = "/v1/scopes/test/keys/k?consistency=stale";
             (get, cluster.http(id).get(stale).await.unwrap())
         });
-        let told = join_all(asked).await;
-        for answer in told.iter().flat_map(|(get, stale)| [get, stale]) {
+        let results = join_all(asked).await;
+        for answer in results.iter().flat_map(|(get, stale)| [get, stale]) {
             let body = answer.json();
             match answer.status {
                 200 => {

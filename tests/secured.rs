@@ -131,7 +131,7 @@ async fn each_request_needs_a_credential_that_counts_and_allows_it() {
     for node in cluster.ids() {
         for (method, path, body, role) in REQUESTS {
             let (_, right) = create(&cluster, json!({"role": role})).await;
-            for (who, credential, expected) in [
+            for (case, credential, expected) in [
                 ("no credential", None, 401),
                 ("no credential at all", Some("hello"), 401),
                 ("an unknown one", Some(unknown.as_str()), 401),
@@ -153,7 +153,7 @@ async fn each_request_needs_a_credential_that_counts_and_allows_it() {
                 };
                 if !is_right {
                     let status = answer.status;
-                    wrong.push(format!("node {node}: {path} with {who}: {status}"));
+                    wrong.push(format!("node {node}: {path} with {case}: {status}"));
                 }
             }
         }
@@ -189,13 +189,13 @@ async fn the_audit_has_refused_callers_and_changes_by_operators_but_no_key() {
     let node = cluster.followers().await[0];
     cluster.audit.events();
     let as_worker = cluster.http(node).with(access(&cluster, Some(&worker)));
-    let as_nobody = cluster.http(node).with(access(&cluster, None));
+    let anonymous = cluster.http(node).with(access(&cluster, None));
     let secret_key = json!({"scope": "test", "key": "alice@example.org"});
     let other_scope = json!({"scope": "other", "key": "alice@example.org"});
     assert_eq!(as_worker.post("/v1/acquire", secret_key.clone()).await.unwrap().status, 200);
     assert_eq!(as_worker.post("/v1/acquire", other_scope).await.unwrap().status, 403);
     assert_eq!(as_worker.get("/v1/backup").await.unwrap().status, 403);
-    assert_eq!(as_nobody.get("/metrics").await.unwrap().status, 401);
+    assert_eq!(anonymous.get("/metrics").await.unwrap().status, 401);
     let http = cluster.http(node);
     let erase = json!({"scope": "test", "key": "alice@example.org", "in_progress": "delete"});
     assert_eq!(http.post("/v1/erase", erase).await.unwrap().status, 200);

@@ -247,8 +247,8 @@ async fn the_clock_never_goes_back_over_twenty_changes_of_leader() {
             assert!(token > last_token, "seed {seed}: {last_token:?}, then {token:?}");
             (first, last, last_token) = (first.or(Some(now_ms)), now_ms, token);
         }
-        let told = ms(last - first.unwrap());
+        let reported = ms(last - first.unwrap());
         let real = start.elapsed();
-        assert!(told <= real * 2 + ms(100), "seed {seed}: {told:?} told in {real:?}");
+        assert!(reported <= real * 2 + ms(100), "seed {seed}: {reported:?} reported in {real:?}");
     }
 }

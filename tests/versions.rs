@@ -106,8 +106,8 @@ async fn an_older_build_neither_starts_on_newer_data_nor_joins_a_newer_cluster()
     cluster.restart(1).await;
 
     cluster.install(4, OLD).await;
-    let said = cluster.join(4).await.unwrap_err().to_string();
-    assert!(said.contains(&format!("version {NEW}, this build knows 1")), "{said}");
+    let message = cluster.join(4).await.unwrap_err().to_string();
+    assert!(message.contains(&format!("version {NEW}, this build knows 1")), "{message}");
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -156,8 +156,8 @@ async fn a_build_three_versions_ahead_neither_starts_nor_joins_and_can_go_back()
         cluster.install(id, ClusterVersion(4)).await;
     }
     for started in [cluster.try_restart(3).await, cluster.join(4).await] {
-        let said = started.unwrap_err().to_string();
-        assert!(said.contains("cluster version 1") && said.contains("with 4"), "{said}");
+        let message = started.unwrap_err().to_string();
+        assert!(message.contains("cluster version 1") && message.contains("with 4"), "{message}");
     }
     cluster.install(3, OLD).await;
     cluster.restart(3).await;

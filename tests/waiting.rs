@@ -458,8 +458,8 @@ async fn ten_thousand_waiters_on_one_key_leave_other_keys_fast() {
     let idle = others_p99(&caller).await.max(others_p99(&by_follower).await);
     // Half of them wait through a follower. It forwards more requests than fit into one connection.
     let mut waiting = Vec::new();
-    for door in [leader, leader, follower, follower] {
-        let caller = Arc::new(cluster.caller(door).await);
+    for via in [leader, leader, follower, follower] {
+        let caller = Arc::new(cluster.caller(via).await);
         waiting.extend((0..2500).map(|_| wait_for(&caller, acquire("k"), 60_000)));
     }
     cluster.waiters(leader, 10_000).await;
@@ -595,8 +595,8 @@ async fn waits_that_were_forwarded_to_a_leader_that_hangs_end_when_another_leads
     cluster.links.cut(End::Client, End::Node(hung));
     let new = cluster.leader_among(&rest).await;
     // The outcome is unknown: the leader may have granted the record before it hung.
-    let told = within(SOON * 2, "the waiter is told", waiting).await.unwrap();
-    assert_eq!(told, Err(NoAnswer::Refused(Refusal::OutcomeUnknown)));
+    let answer = within(SOON * 2, "the waiter is told", waiting).await.unwrap();
+    assert_eq!(answer, Err(NoAnswer::Refused(Refusal::OutcomeUnknown)));
     cluster.waiters(new, 1).await;
     cluster.caller(new).await.command(complete("k", token)).await.unwrap();
     let (waited, _) = within(SOON, "the observer goes on", observed).await.unwrap().unwrap();

@@ -53,10 +53,10 @@ impl Asker<'_> {
         let answer = self.post(command, body);
         assert_eq!(answer.status, 200, "{command} {body}: {}", answer.body());
         assert_eq!(answer.header("content-type"), Some("application/json"));
-        let said = answer.body();
-        assert_members(&said, &[&["outcome", "at"], more].concat());
-        assert_eq!(said["outcome"], outcome, "{said}");
-        said
+        let response = answer.body();
+        assert_members(&response, &[&["outcome", "at"], more].concat());
+        assert_eq!(response["outcome"], outcome, "{response}");
+        response
     }
 }
 

@@ -503,9 +503,9 @@ fn invalid_http_ends_the_connection_and_pipelined_requests_are_answered_in_order
         let _ = connection.send(garbage);
         // The node may have closed the connection already.
         let _ = connection.stream().shutdown(Shutdown::Write);
-        let said = connection.read_to_end().unwrap();
-        let said = String::from_utf8_lossy(&said);
-        assert!(said.is_empty() || said.starts_with("HTTP/1.1 4"), "{said}");
+        let response = connection.read_to_end().unwrap();
+        let response = String::from_utf8_lossy(&response);
+        assert!(response.is_empty() || response.starts_with("HTTP/1.1 4"), "{response}");
     }
 
     let mut connection = Connection::open(&node.http).unwrap();

@@ -157,8 +157,8 @@ fn a_service_whose_sink_compares_tokens_is_valid() {
     for seed in seeds() {
         let (output, verdict) = chaos_until("valid", "yes", seed);
         eprintln!("seed {seed}: {}", verdict["verdict"]);
-        let said = String::from_utf8_lossy(&output.stderr);
-        assert_eq!(verdict["verdict"], "valid", "seed {seed}: {verdict:#}\n{said}");
+        let stderr = String::from_utf8_lossy(&output.stderr);
+        assert_eq!(verdict["verdict"], "valid", "seed {seed}: {verdict:#}\n{stderr}");
         assert_eq!(output.status.code(), Some(0));
     }
 }
@@ -193,10 +193,10 @@ fn what_cannot_be_run_or_read_is_one_line_and_not_tested() {
         let output =
             tenure(&["chaos", "--seconds", "1", "--faults", "repeat"]).args(arguments).output();
         let output = output.unwrap();
-        let said = String::from_utf8_lossy(&output.stderr).into_owned();
-        let lines = said.lines().filter(|line| line.starts_with("tenure: ")).count();
-        assert_eq!((output.status.code(), lines), (Some(2), 1), "{said}");
-        said
+        let stderr = String::from_utf8_lossy(&output.stderr).into_owned();
+        let lines = stderr.lines().filter(|line| line.starts_with("tenure: ")).count();
+        assert_eq!((output.status.code(), lines), (Some(2), 1), "{stderr}");
+        stderr
     };
     assert!(chaos(&["--", "/no/such/command"]).contains("command not found"));
     assert!(chaos(&["--effects", used.to_str().unwrap(), "--", "true"]).contains("another run"));

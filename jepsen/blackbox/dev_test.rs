@@ -78,8 +78,8 @@ fn the_command_line_moves_the_time_and_makes_faults() {
     let alone = cluster.run(&["test", "leader", "crash"]);
     assert_eq!(alone.status.code(), Some(2), "{alone:?}");
     let unknown = output(&["test", "fault", "answer", "tired", "--endpoints", &cluster.rpc]);
-    let said = String::from_utf8_lossy(&unknown.stderr);
-    assert_eq!((unknown.status.code(), said.lines().count()), (Some(2), 1), "{unknown:?}");
+    let stderr = String::from_utf8_lossy(&unknown.stderr);
+    assert_eq!((unknown.status.code(), stderr.lines().count()), (Some(2), 1), "{unknown:?}");
     cluster.dev.signal(Signal::TERM);
     assert_eq!(cluster.dev.ends_within(END).code(), Some(0));
 }
@@ -98,8 +98,8 @@ fn a_leader_can_be_crashed_from_the_command_line() {
 fn a_cluster_for_tests_is_refused_data_and_other_machines() {
     for wrong in [&["--data-dir", "/tmp/kept"][..], &["--bind", "0.0.0.0"], &["--nodes", "0"]] {
         let refused = output(&[&["dev", "--test"][..], wrong].concat());
-        let said = String::from_utf8_lossy(&refused.stderr);
-        assert_eq!((refused.status.code(), said.lines().count()), (Some(2), 1), "{said}");
+        let stderr = String::from_utf8_lossy(&refused.stderr);
+        assert_eq!((refused.status.code(), stderr.lines().count()), (Some(2), 1), "{stderr}");
     }
 }
 
@@ -108,7 +108,7 @@ fn another_cluster_is_told_apart_by_one_line() {
     let product = tenure_jepsen::cluster::Cluster::of(1);
     let http = product.nodes()[0].http.clone();
     let refused = output(&["test", "clock", "advance", "30s", "--http", &http]);
-    let said = String::from_utf8_lossy(&refused.stderr);
-    assert_eq!((refused.status.code(), said.lines().count()), (Some(1), 1), "{said}");
-    assert!(said.contains("tenure dev --test"), "{said}");
+    let stderr = String::from_utf8_lossy(&refused.stderr);
+    assert_eq!((refused.status.code(), stderr.lines().count()), (Some(1), 1), "{stderr}");
+    assert!(stderr.contains("tenure dev --test"), "{stderr}");
 }

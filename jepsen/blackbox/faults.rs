@@ -39,14 +39,14 @@ fn one_fault(nemesis: &str) {
     let seed = seed(nemesis).to_string();
     let arguments = ["--seconds", "8", "--nemesis", nemesis, "--seed", &seed];
     let output = campaign(store.path(), &arguments);
-    let said = format!(
+    let printed = format!(
         "{}{}",
         String::from_utf8_lossy(&output.stderr),
         String::from_utf8_lossy(&output.stdout)
     );
-    eprintln!("{said}");
+    eprintln!("{printed}");
     let code = output.status.code();
-    assert!(code == Some(VALID) || code == Some(NOT_TESTED), "{said}");
+    assert!(code == Some(VALID) || code == Some(NOT_TESTED), "{printed}");
     let verdict = verdict(store.path());
     let installed = verdict["faults"][nemesis]["installed"].as_u64().unwrap_or(0);
     let is_named = verdict["not_tested"].to_string().contains("was not installed");
@@ -88,11 +88,11 @@ fn a_run_with_lying_disks_is_invalid() {
     let seed = seed("lying-disk").to_string();
     let arguments = ["--seconds", "8", "--nemesis", "lying-disk", "--seed", &seed];
     let output = campaign(store.path(), &arguments);
-    let said = String::from_utf8_lossy(&output.stdout).into_owned();
+    let stdout = String::from_utf8_lossy(&output.stdout).into_owned();
     let verdict = verdict(store.path());
     let skipped = verdict["faults"]["lying-disk"]["skipped"].as_u64() > Some(0);
     let expected = if skipped { NOT_TESTED } else { INVALID };
-    assert_eq!(output.status.code(), Some(expected), "{said}");
+    assert_eq!(output.status.code(), Some(expected), "{stdout}");
 }
 
 #[test]

@@ -115,8 +115,8 @@ fn a_node_with_a_full_log_pipe_drops_lines_and_reports_their_number() {
         (dropped(&node) > 0).then_some(())
     });
     let mut lines = BufReader::new(reader).lines().map_while(Result::ok);
-    let told = lines.find(|line| line.contains("lines of this log were dropped"));
-    assert!(told.is_some_and(|line| line.contains("lines=")));
+    let notice = lines.find(|line| line.contains("lines of this log were dropped"));
+    assert!(notice.is_some_and(|line| line.contains("lines=")));
     let reads = std::thread::spawn(move || lines.count());
     node.ends_well();
     reads.join().unwrap();

@@ -52,11 +52,15 @@ impl Description {
     }
 
     /// Checks a node's answer to an operation, and returns it.
-    fn check(&self, operation: (&str, &str), status: u16, said: Value) -> Value {
+    fn check(&self, operation: (&str, &str), status: u16, response: Value) -> Value {
         let (method, path) = operation;
         let schema = self.answer(path, &method.to_lowercase(), status);
-        assert_eq!(self.faults(schema, &said), Vec::<String>::new(), "{method} {path}: {said}");
-        said
+        assert_eq!(
+            self.faults(schema, &response),
+            Vec::<String>::new(),
+            "{method} {path}: {response}"
+        );
+        response
     }
 
     /// Validates a value against a schema, and returns all errors. It knows only the parts of JSON
@@ -324,9 +328,9 @@ fn the_answers_about_credentials_match_the_description() {
     let description = Description(curl("GET", "/openapi.json", "Accept: */*", &Value::Null).1);
     let admin = format!("Authorization: Bearer {}", credential.trim());
     let check = |method: &str, path: &str, template: &str, body: &Value, expected: u16| {
-        let (status, said) = curl(method, path, &admin, body);
-        assert_eq!(status, expected, "{method} {path}: {said}");
-        description.check((method, template), status, said)
+        let (status, response) = curl(method, path, &admin, body);
+        assert_eq!(status, expected, "{method} {path}: {response}");
+        description.check((method, template), status, response)
     };
     let credentials = "/v1/credentials";
     let made = check("POST", credentials, credentials, &json!({ "role": "reader" }), 200);
@@ -339,7 +343,7 @@ fn the_answers_about_credentials_match_the_description() {
     check("DELETE", &one, revoke, &Value::Null, 200);
     check("DELETE", &one, revoke, &Value::Null, 404);
     check("DELETE", &format!("{credentials}/admin"), revoke, &Value::Null, 409);
-    let (status, said) = curl("GET", credentials, "Accept: */*", &Value::Null);
+    let (status, response) = curl("GET", credentials, "Accept: */*", &Value::Null);
     assert_eq!(status, 401);
-    description.check(("GET", credentials), status, said);
+    description.check(("GET", credentials), status, response);
 }

@@ -104,8 +104,8 @@ fn a_duplicate_is_handed_output_and_exit_code_byte_for_byte() {
     let flags = ["--on-failure", "record"];
     let first = bench.output("k", &flags, script);
     assert_eq!(code(&first), 3, "{}", String::from_utf8_lossy(&first.stderr));
-    let said = text(first.stdout.strip_prefix(b"a\0\xff").unwrap()).trim_end().to_owned();
-    let (token, names) = said.split_once('/').unwrap();
+    let printed = text(first.stdout.strip_prefix(b"a\0\xff").unwrap()).trim_end().to_owned();
+    let (token, names) = printed.split_once('/').unwrap();
     assert!(token.parse::<u64>().unwrap() > 0);
     assert_eq!((names, &first.stderr[..]), ("test/k", &b"b"[..]));
     let second = bench.output("k", &flags, script);
@@ -121,7 +121,7 @@ fn a_duplicate_is_handed_output_and_exit_code_byte_for_byte() {
     let mut merged = Vec::new();
     read.read_to_end(&mut merged).unwrap();
     assert_eq!(status.code(), Some(3));
-    assert_eq!(merged, [&b"a\0\xffb"[..], said.as_bytes(), b"\n"].concat());
+    assert_eq!(merged, [&b"a\0\xffb"[..], printed.as_bytes(), b"\n"].concat());
 
     // Arguments may be any bytes.
     let mut bytes = bench.run("bytes", &[], "printf %s \"$1\"");
@@ -156,8 +156,8 @@ fn a_failure_is_released_unless_it_is_to_be_recorded() {
         let flags = ["--on-failure", "record"];
         let output = bench.run_command("start", &flags, &[command, "x"]).output().unwrap();
         assert_eq!(code(&output), expected, "{command}");
-        let said = text(&output.stderr);
-        assert!(said.starts_with(&format!("tenure: {command}: ")) && said.lines().count() == 1);
+        let stderr = text(&output.stderr);
+        assert!(stderr.starts_with(&format!("tenure: {command}: ")) && stderr.lines().count() == 1);
         assert!(output.stdout.is_empty());
     }
     assert_eq!(code(&bench.output("start", &[], "exit 0")), 0, "it was released");
@@ -185,11 +185,11 @@ fn the_next_caller_is_told_of_a_failure_that_was_kept() {
     let token = text(&first.stdout).trim_end().strip_suffix('/').unwrap();
     let second = bench.output("k", &["--wait", "30s"], "echo \"$TENURE_TOOK_OVER\"");
     assert_eq!(code(&second), 0, "{}", text(&second.stderr));
-    let told: serde_json::Value = serde_json::from_slice(&second.stdout).unwrap();
-    assert_eq!(told["token"].to_string(), token);
-    let (who, pid) = told["holder"].as_str().unwrap().rsplit_once(':').unwrap();
-    assert!(who.contains('@') && pid.parse::<u32>().is_ok(), "{told}");
-    assert!(told["acquired_ms"].is_u64(), "{told}");
+    let took_over: serde_json::Value = serde_json::from_slice(&second.stdout).unwrap();
+    assert_eq!(took_over["token"].to_string(), token);
+    let (user, pid) = took_over["holder"].as_str().unwrap().rsplit_once(':').unwrap();
+    assert!(user.contains('@') && pid.parse::<u32>().is_ok(), "{took_over}");
+    assert!(took_over["acquired_ms"].is_u64(), "{took_over}");
 }
 
 #[test]
@@ -265,9 +265,9 @@ fn the_crontab_line_of_the_readme_works() {
         cron.output().unwrap()
     };
     let first = cron();
-    let said = text(&first.stdout);
+    let stdout = text(&first.stdout);
     assert_eq!(code(&first), 0, "{command}: {}", text(&first.stderr));
-    assert!(said.starts_with("report-20") && said.ends_with(" --mail\n"), "{said}");
+    assert!(stdout.starts_with("report-20") && stdout.ends_with(" --mail\n"), "{stdout}");
     assert_eq!(cron(), first);
     assert_eq!(bench.runs(), 1);
 }
@@ -439,9 +439,12 @@ fn a_wrapper_that_is_stopped_for_longer_than_its_lease_has_lost_its_command() {
         assert_eq!((code(&next), text(&next.stdout)), (0, "alone\n"), "{key}");
         run.signal(Signal::CONT);
         assert_eq!(run.ends_within(SOON).code(), Some(11), "{key}");
-        let mut said = String::new();
-        run.0.stderr.take().unwrap().read_to_string(&mut said).unwrap();
-        assert!(said.starts_with("tenure: stopping sh: ") && said.lines().count() == 1, "{said}");
+        let mut stderr = String::new();
+        run.0.stderr.take().unwrap().read_to_string(&mut stderr).unwrap();
+        assert!(
+            stderr.starts_with("tenure: stopping sh: ") && stderr.lines().count() == 1,
+            "{stderr}"
+        );
     }
 }
 
@@ -520,9 +523,9 @@ fn a_command_whose_cluster_is_silent_is_stopped_before_its_lease_ends() {
     let stopped = paused.elapsed();
     assert!(stopped < lease, "only after {stopped:?}");
     assert_eq!(run.ends_within(SOON).code(), Some(11));
-    let mut said = String::new();
-    run.0.stderr.take().unwrap().read_to_string(&mut said).unwrap();
-    assert!(said.contains("tenure: stopping sh: "), "{said}");
+    let mut stderr = String::new();
+    run.0.stderr.take().unwrap().read_to_string(&mut stderr).unwrap();
+    assert!(stderr.contains("tenure: stopping sh: "), "{stderr}");
     for id in 1..=3 {
         bench.cluster.resume(id);
     }
@@ -539,17 +542,17 @@ fn ends_without_cluster(bench: &mut Bench, key: &str) -> Process {
         "echo ran >> runs; echo $$ > {key}; until [ -e go-{key} ] || [ ! -e {key} ]; do sleep 0.05; done; \
          echo done"
     );
-    let said = File::create(bench.path("said")).unwrap();
+    let stderr = File::create(bench.path("stderr")).unwrap();
     let mut run = bench.run(key, &["--lease", "60s", "--deadline", "1s"], &script);
-    let run = Process::start(run.stdout(Stdio::piped()).stderr(said));
+    let run = Process::start(run.stdout(Stdio::piped()).stderr(stderr));
     bench.number(key);
     for id in 1..=3 {
         bench.cluster.pause(id);
     }
     File::create(bench.path(&format!("go-{key}"))).unwrap();
     eventually("it says that it tries again", SOON, || {
-        let said = std::fs::read_to_string(bench.path("said")).ok()?;
-        said.contains("exited with 0, but recording that fails; trying again").then_some(())
+        let stderr = std::fs::read_to_string(bench.path("stderr")).ok()?;
+        stderr.contains("exited with 0, but recording that fails; trying again").then_some(())
     });
     run
 }
@@ -576,12 +579,12 @@ fn a_result_is_recorded_once_the_cluster_is_back_or_the_exit_code_says_that_it_i
         let mut out = String::new();
         run.0.stdout.take().unwrap().read_to_string(&mut out).unwrap();
         assert_eq!(out, "done\n");
-        let said = std::fs::read_to_string(bench.path("said")).unwrap();
-        let says_so = said.contains("exited with 0, but that is not recorded");
+        let stderr = std::fs::read_to_string(bench.path("stderr")).unwrap();
+        let says_so = stderr.contains("exited with 0, but that is not recorded");
         assert_eq!(
-            (says_so, said.lines().count()),
+            (says_so, stderr.lines().count()),
             (is_ended, 1 + usize::from(is_ended)),
-            "{said}"
+            "{stderr}"
         );
     }
     assert_eq!(bench.runs(), 2);
@@ -678,8 +681,11 @@ fn the_command_gets_its_period_its_input_and_its_variables() {
     std::fs::write(bench.path("in"), "input ").unwrap();
     let flags = ["--every", "24h", "--env-file", "env", "--stdin", "in"];
     let output = bench.output("k", &flags, "cat; echo $A $TENURE_KEY");
-    let said = text(&output.stdout);
-    assert!(said.starts_with("input b = c k@2") && said.ends_with("T00:00:00Z\n"), "{output:?}");
+    let stdout = text(&output.stdout);
+    assert!(
+        stdout.starts_with("input b = c k@2") && stdout.ends_with("T00:00:00Z\n"),
+        "{output:?}"
+    );
     assert_eq!(code(&bench.output("", &["--every=1h"], "true")), 2);
     for wrong in [&["--env-file", "in"][..], &["--stdin", "none"], &["--every=1h", "--ttl=1m"]] {
         assert_eq!(code(&bench.output("k", wrong, "true")), 2, "{wrong:?}");

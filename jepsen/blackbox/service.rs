@@ -38,7 +38,7 @@ fn a_node_is_ready_for_its_manager_before_there_is_a_leader() {
     let dir = tempfile::tempdir().unwrap();
     let manager = UnixDatagram::bind(dir.path().join("notify")).unwrap();
     manager.set_read_timeout(Some(STARTS)).unwrap();
-    let said = || {
+    let notification = || {
         let mut taken = [0; 64];
         let length = manager.recv(&mut taken).unwrap();
         String::from_utf8(taken[..length].to_vec()).unwrap()
@@ -48,11 +48,11 @@ fn a_node_is_ready_for_its_manager_before_there_is_a_leader() {
     let mut node = tenure(&["server"]);
     node.args(flags).env("NOTIFY_SOCKET", dir.path().join("notify"));
     let mut node = Process::start(&mut node);
-    assert_eq!(said(), "READY=1");
+    assert_eq!(notification(), "READY=1");
     assert_eq!(get(&ports.http(1), "/livez").unwrap().status, 200);
     assert_eq!(get(&ports.http(1), "/readyz").unwrap().status, 503);
     node.signal(Signal::TERM);
-    assert_eq!(said(), "STOPPING=1");
+    assert_eq!(notification(), "STOPPING=1");
     assert_eq!(node.ends_within(STARTS).code(), Some(0));
 }
 

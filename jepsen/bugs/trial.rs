@@ -91,28 +91,28 @@ impl Programs {
         let name = format!("{}-{seed}-{row}", bug.unwrap_or("clean"));
         let store = self.store.join(&name);
         std::fs::create_dir_all(&self.store)?;
-        let said = self.store.join(format!("{name}.txt"));
+        let output_path = self.store.join(format!("{name}.txt"));
         let mut command = self.command(ring, seed, &store)?;
         match bug {
             Some(bug) => command.env("TENURE_SEEDED_BUG", bug),
             None => command.env_remove("TENURE_SEEDED_BUG"),
         };
-        let out = File::create(&said)?;
+        let out = File::create(&output_path)?;
         command.stdin(Stdio::null()).stdout(out.try_clone()?).stderr(out);
         let started = Instant::now();
         let code = ended(Process(command.spawn()?))?;
         let took = started.elapsed();
-        let said_text = String::from_utf8_lossy(&std::fs::read(&said)?).into_owned();
+        let output = String::from_utf8_lossy(&std::fs::read(&output_path)?).into_owned();
         let end = match ring {
             Ring::Run(_) => end_of_run(code),
-            Ring::Drawn(..) | Ring::Fixed(..) => end_of_test(code, &said_text),
+            Ring::Drawn(..) | Ring::Fixed(..) => end_of_test(code, &output),
         };
         let wanted = if bug.is_some() { End::Caught } else { End::Passed };
         if end == wanted {
-            std::fs::remove_file(&said)?;
+            std::fs::remove_file(&output_path)?;
             drop(std::fs::remove_dir_all(&store));
         }
-        Ok(Trial { end, took, why: why(ring, &said_text) })
+        Ok(Trial { end, took, why: why(ring, &output) })
     }
 
     fn command(&self, ring: Ring, seed: u64, store: &Path) -> io::Result<Command> {
@@ -160,8 +160,8 @@ fn end_of_run(code: Option<i32>) -> End {
 }
 
 /// The result of a test. If no test has the name, the program exits with 0, but that is no pass.
-fn end_of_test(code: Option<i32>, said: &str) -> End {
-    if !said.contains("running 1 test") {
+fn end_of_test(code: Option<i32>, output: &str) -> End {
+    if !output.contains("running 1 test") {
         return End::Broken;
     }
     match code {
@@ -172,12 +172,12 @@ fn end_of_test(code: Option<i32>, said: &str) -> End {
 }
 
 /// The line that says what was found.
-fn why(ring: Ring, said: &str) -> String {
+fn why(ring: Ring, output: &str) -> String {
     let is_it = |line: &&str| match ring {
         Ring::Run(_) => line.contains("): ") || line.starts_with("wrong: "),
         Ring::Drawn(..) | Ring::Fixed(..) => line.contains("panicked at"),
     };
-    let mut lines = said.lines().skip_while(|line| !is_it(line));
+    let mut lines = output.lines().skip_while(|line| !is_it(line));
     let found = lines.next().unwrap_or_default();
     // The message of a panic is on the line after its place.
     let line = if found.contains("panicked at") { lines.next().unwrap_or(found) } else { found };
@@ -210,8 +210,8 @@ mod tests {
     #[test]
     fn the_finding_is_one_line_of_the_output() {
         let test = Ring::Fixed("p", "t", "n");
-        let said = "thread 'n' panicked at a.rs:1:2:\nI2: 3, then 2\nnote: run with";
-        assert_eq!(why(test, said), "I2: 3, then 2");
+        let output = "thread 'n' panicked at a.rs:1:2:\nI2: 3, then 2\nnote: run with";
+        assert_eq!(why(test, output), "I2: 3, then 2");
         let run = Ring::Run("");
         assert_eq!(
             why(run, "seen: {}\nstale read (replay): key-3\nverdict"),

@@ -62,7 +62,7 @@ impl Fault {
     /// Injects the fault into the disks of some nodes.
     pub(crate) fn install(self, fleet: &mut Fleet, rng: &mut StdRng) -> io::Result<Installation> {
         let goes_on = matches!(self, Self::SlowSync | Self::ShortWrite);
-        let (who, chosen) = if self == Self::Lie {
+        let (target, chosen) = if self == Self::Lie {
             ("all", ids(fleet, true))
         } else {
             victims(fleet, rng, goes_on)
@@ -72,7 +72,7 @@ impl Fault {
         if met.is_empty() {
             return Ok(Installation::Incomplete(format!("{line}: no call has met it")));
         }
-        let what = format!("{who}: {line}, met by {:?}", ids_of(&met));
+        let what = format!("{target}: {line}, met by {:?}", ids_of(&met));
         let fault = match self {
             Self::SyncError | Self::WriteError => ActiveDiskFault::Broken(met),
             Self::TornWrite => ActiveDiskFault::Torn(ids_of(&met)),
@@ -125,13 +125,13 @@ fn set_fault(
 impl ActiveDiskFault {
     pub(crate) fn heal(self, fleet: &mut Fleet) -> io::Result<()> {
         match self {
-            Self::Broken(told) => {
-                for (id, log_length) in &told {
+            Self::Broken(affected) => {
+                for (id, log_length) in &affected {
                     if !still_members(fleet, &[*id]).is_empty() {
                         check_ends(fleet, *id, *log_length)?;
                     }
                 }
-                restart(fleet, &ids_of(&told))
+                restart(fleet, &ids_of(&affected))
             }
             Self::Torn(ids) => {
                 for id in still_members(fleet, &ids) {

@@ -114,6 +114,6 @@ pub(crate) fn tool_with(line: &str, input: &str) -> io::Result<()> {
     if output.status.success() {
         return Ok(());
     }
-    let said = String::from_utf8_lossy(&output.stderr).trim().to_owned();
-    Err(io::Error::other(format!("{line}: {}: {said}", output.status)))
+    let stderr = String::from_utf8_lossy(&output.stderr).trim().to_owned();
+    Err(io::Error::other(format!("{line}: {}: {stderr}", output.status)))
 }

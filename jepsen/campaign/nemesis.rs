@@ -359,7 +359,7 @@ fn partition(fleet: &mut Fleet, rng: &mut StdRng) -> io::Result<Installation> {
     let leader = fleet.leader().filter(|_| rng.random_range(0..3) > 0);
     let leads = |member: &&crate::fleet::Member| Some(member.id) == leader;
     let first = fleet.members.iter().find(leads).map(|member| member.host);
-    let who = if first.is_some() { "the leader" } else { "anyone" };
+    let target = if first.is_some() { "the leader" } else { "anyone" };
     let first = first.or_else(|| hosts.choose(rng).copied()).ok_or_else(no_node)?;
     let mut directions = shape.directions(&hosts, first, rng);
     let deaf = shape == Shape::OneWay && rng.random();
@@ -368,13 +368,13 @@ fn partition(fleet: &mut Fleet, rng: &mut StdRng) -> io::Result<Installation> {
     }
     fleet.links.disturb(Disturbance::Cut, 1.0, &directions)?;
     let deaf = if deaf { ", who hears nothing" } else { "" };
-    let what = format!("{}, {who} first{deaf}: {directions:?}", shape.name());
+    let what = format!("{}, {target} first{deaf}: {directions:?}", shape.name());
     Ok(Installation::Installed(what, Heal::Links(Disturbance::Cut, directions)))
 }
 
 /// Limits a resource of some nodes. The kernel kills a node that exceeds its memory limit.
 fn limit(fleet: &mut Fleet, rng: &mut StdRng, limit: Limit) -> io::Result<Installation> {
-    let (who, victims) = victims(fleet, rng, false);
+    let (target, victims) = victims(fleet, rng, false);
     let mut groups = Vec::new();
     for id in &victims {
         let Some(process) = fleet.process_id(*id) else { continue };
@@ -386,7 +386,7 @@ fn limit(fleet: &mut Fleet, rng: &mut StdRng, limit: Limit) -> io::Result<Instal
         }
         fleet.member(*id)?.may_end |= matches!(limit, Limit::Memory(_));
     }
-    Ok(Installation::Installed(format!("{who}: {victims:?}, {limit:?}"), Heal::Limits(groups)))
+    Ok(Installation::Installed(format!("{target}: {victims:?}, {limit:?}"), Heal::Limits(groups)))
 }
 
 fn clock(fleet: &mut Fleet, rng: &mut StdRng) -> io::Result<Installation> {

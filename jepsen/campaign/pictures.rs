@@ -156,7 +156,7 @@ fn row(event: &Event, faults: &[Entry]) -> Row {
     let during: Vec<&str> =
         faults.iter().filter(is_active).map(|fault| fault.fault.as_str()).collect();
     Row {
-        who: event.process.to_string(),
+        actor: event.process.to_string(),
         from: event.started,
         until: event.ended,
         what: format!("{} {}", event.op.name(), event.op.request()),

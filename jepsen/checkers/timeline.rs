@@ -6,7 +6,7 @@ use std::fmt::Write as _;
 #[derive(Debug, Clone)]
 pub struct Row {
     /// The process or client.
-    pub who: String,
+    pub actor: String,
     /// Its start, in nanoseconds since the start of the run.
     pub from: u64,
     /// Its end, in nanoseconds since the start of the run.
@@ -44,7 +44,7 @@ pub fn page(title: &str, text: &str, rows: &[Row]) -> String {
             html,
             "<tr><td>{}<td>{:.3} s<td>{}<td class=l><div style=\"left:{start:.2}%;\
              width:{:.2}%;background:{}\"></div><td>{}<td>{}",
-            escape(&row.who),
+            escape(&row.actor),
             row.from as f64 / 1e9,
             escape(&row.what),
             end - start,

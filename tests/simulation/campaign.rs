@@ -116,8 +116,8 @@ fn run_seed(seed: u64, defect: Option<Defect>) -> Result<Value, String> {
     }
     let output = run.output().map_err(|error| format!("cannot run: {error}"))?;
     serde_json::from_slice(&output.stdout).map_err(|_| {
-        let said = String::from_utf8_lossy(&output.stderr);
-        format!("no report: {}: {}", output.status, said.trim())
+        let stderr = String::from_utf8_lossy(&output.stderr);
+        format!("no report: {}: {}", output.status, stderr.trim())
     })
 }
 
@@ -145,7 +145,7 @@ impl Sum {
             }
             eprintln!("  again: tests/simulate --seed {seed} --trace");
         }
-        if self.printed.is_none_or(|said| said.elapsed() >= PROGRESS) {
+        if self.printed.is_none_or(|printed| printed.elapsed() >= PROGRESS) {
             self.printed = Some(Instant::now());
             self.print_progress(started);
         }

@@ -417,8 +417,8 @@ impl Worker {
         let (times, next) = ((started, now_ns()), || self.shared.next_process());
         for event in load::events(&mut self.process, requests, &outcomes, times, next) {
             let Event { process, key, op, outcome, .. } = &event;
-            let told = format_args!("{process} {key} {} {outcome:?}", op.name());
-            self.shared.trace.note(elapsed().as_millis(), told);
+            let line = format_args!("{process} {key} {} {outcome:?}", op.name());
+            self.shared.trace.note(elapsed().as_millis(), line);
             self.shared.history.lock().push(event);
         }
         outcomes

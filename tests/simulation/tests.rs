@@ -32,18 +32,18 @@ fn the_same_seed_is_the_same_run_and_another_one_is_another() {
 #[test]
 fn some_seeds_are_right() {
     let output = simulate(&["--from", "100", "--seeds", "30"]);
-    let said = String::from_utf8_lossy(&output.stderr);
+    let stderr = String::from_utf8_lossy(&output.stderr);
     // 2 means tested too little: 30 seeds may miss some events.
-    assert!(matches!(output.status.code(), Some(0 | 2)), "{said}{}", stdout(&output));
+    assert!(matches!(output.status.code(), Some(0 | 2)), "{stderr}{}", stdout(&output));
 }
 
 /// Fails unless a few seeds find the defect and their messages contain `word`.
 #[track_caller]
 fn is_found(defect: &str, word: &str) {
     let output = simulate(&["--from", "200", "--seeds", "12", "--defect", defect]);
-    let said = String::from_utf8_lossy(&output.stderr);
-    assert_eq!(output.status.code(), Some(1), "{defect} was not found: {said}");
-    assert!(said.contains(word), "{defect} is not called {word}: {said}");
+    let stderr = String::from_utf8_lossy(&output.stderr);
+    assert_eq!(output.status.code(), Some(1), "{defect} was not found: {stderr}");
+    assert!(stderr.contains(word), "{defect} is not called {word}: {stderr}");
 }
 
 #[test]

@@ -61,10 +61,10 @@ def tenure_run(*arguments: str) -> subprocess.CompletedProcess[str]:
 def test_tenure_run_has_the_defaults_of_all_clients() -> None:
     table = json.loads(TABLE.read_text())
     units = {"s": 1000, "h": 60 * 60 * 1000}
-    told = tenure_run("--help").stdout
+    help_text = tenure_run("--help").stdout
     flags = {"lease": "lease_ms", "ttl": "ttl_ms", "wait": "wait_ms", "deadline": "timeout_ms"}
     for flag, name in flags.items():
-        help_of_flag = told.split(f" --{flag} <DURATION>")[1].split(" --")[0]
+        help_of_flag = help_text.split(f" --{flag} <DURATION>")[1].split(" --")[0]
         default = re.search(r"\[default:\s+(\d+)([sh])[],]", help_of_flag)
         assert default is not None, flag
         assert int(default[1]) * units[default[2]] == table[name], flag

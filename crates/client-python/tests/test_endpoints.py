@@ -69,7 +69,7 @@ SSH = Talker, b"SSH-2.0-OpenSSH_9.6\r\n"
 
 
 @pytest.mark.parametrize(
-    ("kind", "port", "said", "words"),
+    ("kind", "port", "response", "words"),
     [
         (Client, *SSH, "it is no node of Tenure: give the address"),
         (AsyncClient, *SSH, "it is no node of Tenure: give the address"),
@@ -84,9 +84,9 @@ SSH = Talker, b"SSH-2.0-OpenSSH_9.6\r\n"
     ],
 )
 def test_what_is_no_node_is_reported_in_one_line(
-    kind: type[Client | AsyncClient], port: type[Any], said: object, words: str
+    kind: type[Client | AsyncClient], port: type[Any], response: object, words: str
 ) -> None:
-    with served(port(said)) as address, pytest.raises(Unavailable) as unavailable:
+    with served(port(response)) as address, pytest.raises(Unavailable) as unavailable:
         acquire(kind, address, timeout=1)
     message = str(unavailable.value)
     assert words in message

@@ -173,13 +173,13 @@ def test_a_request_whose_response_breaks_off_never_runs_again(start: Start) -> N
 def test_an_error_is_released_unless_the_handler_keeps_its_lease(
     start: Start, store: Cluster
 ) -> None:
-    told: list[bool] = []
+    may_have_run: list[bool] = []
 
     def fail(_: bytes) -> Handled:
         lease = current_lease()
         assert lease is not None
-        told.append(lease.may_have_run)
-        if len(told) == 2:
+        may_have_run.append(lease.may_have_run)
+        if len(may_have_run) == 2:
             lease.keep()
         raise ValueError("on fire")
 
@@ -187,7 +187,7 @@ def test_an_error_is_released_unless_the_handler_keeps_its_lease(
     assert [service.ask().status for _ in range(3)] == [500, 500, 409]
     store.advance(31)
     service.ask()
-    assert told == [False, False, True]
+    assert may_have_run == [False, False, True]
 
 
 def test_without_the_store_nothing_runs(start: Start, store: Cluster) -> None:

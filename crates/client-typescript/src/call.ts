@@ -158,7 +158,7 @@ class Delivery {
     if (goesOn?.(body, wholeWait > wait) !== true) {
       return { status, body, unsettled: this.#unsettled, sentAt };
     }
-    this.#obstacle = told(address, event);
+    this.#obstacle = describeAnswer(address, event);
     this.#pauseMs = PAUSE_MIN_MS;
     return 0;
   }
@@ -168,7 +168,7 @@ class Delivery {
     const { body, retryAfterMs } = answered;
     const { code, outcome } = body;
     const { route } = this.#cluster;
-    this.#obstacle = told(address, answered);
+    this.#obstacle = describeAnswer(address, answered);
     if (UNPROPOSED.includes(code)) {
       route.leave(address, retryAfterMs);
       return 0;
@@ -220,7 +220,7 @@ class Delivery {
   }
 }
 
-function told(address: Address, { body, status }: Answered): string {
+function describeAnswer(address: Address, { body, status }: Answered): string {
   const { code } = body;
   const named = typeof code === "string" ? code : "without a code";
   return `${address} answered ${String(status)} ${named}`;

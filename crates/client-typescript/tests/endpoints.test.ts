@@ -158,8 +158,8 @@ test("without the modules of Node.js, fetch is enough", async () => {
     console.log((await new Client("${http}").acquire("s", "k")).outcome);
     try { new Client("a:1", { ca: "-----BEGIN CERTIFICATE-----" }) }
     catch (error) { console.log(error.message) }`;
-  const told = "acquired\nca: this runtime takes none: give a fetch that trusts it\n";
-  assert.equal(await run(program), told);
+  const expected = "acquired\nca: this runtime takes none: give a fetch that trusts it\n";
+  assert.equal(await run(program), expected);
 });
 
 test("an answer that is cut, or too long, never counts as one", async () => {

@@ -58,8 +58,8 @@ const newUser = () => `nobody-${String((principals += 1))}`;
 function check(answered: Answered, expected: Expected): void {
   const { problem } = expected;
   const { headers } = answered;
-  const told = `${String(answered.status)} ${answered.body}`;
-  assert.equal(answered.status, problem?.status ?? expected.status, told);
+  const message = `${String(answered.status)} ${answered.body}`;
+  assert.equal(answered.status, problem?.status ?? expected.status, message);
   if (problem !== undefined) {
     assert.equal(headers["content-type"], "application/problem+json");
     const document = JSON.parse(answered.body) as Record<string, unknown>;

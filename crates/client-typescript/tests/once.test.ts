@@ -351,6 +351,6 @@ test("a service can count what happens", async () => {
   await cluster.advance(10);
   await counted.once("once", key, () => 1, { waitMs: 1000 });
   await counted.once("once", key, fail);
-  const told = events.map(({ what }) => what);
-  assert.deepEqual(told, ["waited", "took_over", "ran", "replayed"]);
+  const reported = events.map(({ what }) => what);
+  assert.deepEqual(reported, ["waited", "took_over", "ran", "replayed"]);
 });

@@ -375,8 +375,8 @@ test("a batch has an outcome in each place", async () => {
         extend,
         extend,
       ]);
-    const told = answers.map((one) => (one instanceof TenureError ? one.name : one.outcome));
-    assert.equal(told.join(" "), `${expected}${" OutcomeUnknown".repeat(3)}`);
+    const outcomes = answers.map((one) => (one instanceof TenureError ? one.name : one.outcome));
+    assert.equal(outcomes.join(" "), `${expected}${" OutcomeUnknown".repeat(3)}`);
   }
 });
 

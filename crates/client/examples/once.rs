@@ -120,8 +120,8 @@ async fn guards(client: &Client, run: u64) -> Outcome<()> {
     println!("  the one with the least left has {least:.1?}");
     let began = Instant::now();
     let mut released = stream::iter(leases).map(Lease::release).buffer_unordered(256);
-    while let Some(withdrawal) = released.next().await {
-        withdrawal?;
+    while let Some(outcome) = released.next().await {
+        outcome?;
     }
     println!("  released in {:.1?}", began.elapsed());
     Ok(())

@@ -45,7 +45,7 @@ impl<F: Fn(&str, Event) + Send + Sync> Observer for F {
 pub(crate) struct Events(pub(crate) Option<Arc<dyn Observer>>);
 
 impl Events {
-    pub(crate) fn tell(&self, record: &Name, event: Event) {
+    pub(crate) fn emit(&self, record: &Name, event: Event) {
         let scope = record.scope();
         match event {
             Event::Ran => debug!(scope, %record, "an action has run, and its result is recorded"),

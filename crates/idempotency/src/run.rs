@@ -161,22 +161,22 @@ where
     handle.run(handled).await
 }
 
-/// Records a response. Calls `tell` when this is done, or takes longer than the client's timeout.
-async fn record(lease: &Lease, payload: Option<Arc<Payload>>, tell: impl FnOnce(bool)) {
-    let mut tell = Some(tell);
+/// Records a response. Calls `notify` when this is done, or takes longer than the client's timeout.
+async fn record(lease: &Lease, payload: Option<Arc<Payload>>, notify: impl FnOnce(bool)) {
+    let mut notify = Some(notify);
     let (name, token) = (lease.name(), lease.token());
     let delayed = |error: &CompleteError| {
         warn!(record = %name, %token, %error, "run, and not recorded so far");
-        if let Some(tell) = tell.take() {
-            tell(false);
+        if let Some(notify) = notify.take() {
+            notify(false);
         }
     };
     let recorded = lease.record(payload, RECORD_WITHIN, delayed).await;
     if let Err(error) = &recorded {
         warn!(record = %name, %token, %error, "run, and never recorded: it may run again");
     }
-    if let Some(tell) = tell {
-        tell(recorded.is_ok());
+    if let Some(notify) = notify {
+        notify(recorded.is_ok());
     }
 }
 

@@ -113,7 +113,7 @@ async fn play_and_tell(args: &Args, format: Format) -> anyhow::Result<ExitCode> 
         ended = play(args, &effects) => ended,
         () = stop.asked() => Err(Unusable("stopped: nothing is known".to_owned()).into()),
     };
-    verdict::tell(args, format, &ended?)
+    verdict::report(args, format, &ended?)
 }
 
 /// The command or the file with the effects cannot be used.

@@ -186,8 +186,8 @@ impl Settings {
         let rpc = address("--rpc", &self.rpc.context("--rpc is needed")?)?;
         let mut hosts = self.hosts;
         hosts.extend(http.rsplit_once(':').map(|(host, _)| host.to_owned()));
-        let bind = |flag, given: Option<String>, told: &String| {
-            given.map_or_else(|| Ok(told.clone()), |given| address(flag, &given))
+        let bind = |flag, given: Option<String>, advertised: &String| {
+            given.map_or_else(|| Ok(advertised.clone()), |given| address(flag, &given))
         };
         let bind_http = bind("--bind-http", self.bind_http, &http)?;
         let bind_rpc = bind("--bind-rpc", self.bind_rpc, &rpc)?;

@@ -141,8 +141,8 @@ impl LocalCluster {
         if options.bind_above > 0 {
             for node in &mut nodes {
                 let binds = [("--bind-http", &node.http), ("--bind-rpc", &node.rpc)];
-                for (flag, told) in binds.map(|(flag, told)| (flag, told.clone())) {
-                    node.command.extend([flag.to_owned(), above(&told, options.bind_above)?]);
+                for (flag, advertised) in binds.map(|(flag, address)| (flag, address.clone())) {
+                    node.command.extend([flag.to_owned(), above(&advertised, options.bind_above)?]);
                 }
             }
         }

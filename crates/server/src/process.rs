@@ -93,8 +93,8 @@ mod tests {
         }
         let mut again = std::process::Command::new(std::env::current_exe().unwrap());
         let ended = again.arg("a_panic_in_any_thread").env(PANICS, "1").output().unwrap();
-        let said = String::from_utf8(ended.stderr).unwrap();
-        assert_eq!((ended.status.code(), said.lines().count()), (Some(1), 1), "{said}");
-        assert!(said.contains("two lines"), "{said}");
+        let stderr = String::from_utf8(ended.stderr).unwrap();
+        assert_eq!((ended.status.code(), stderr.lines().count()), (Some(1), 1), "{stderr}");
+        assert!(stderr.contains("two lines"), "{stderr}");
     }
 }

@@ -72,9 +72,9 @@ fn a_bench_that_cannot_be_run_says_what_it_needs() {
         (&["bench", "--payload", "1048577"], "payload"),
     ] {
         let output = output(wrong);
-        let said = String::from_utf8_lossy(&output.stderr);
-        assert_eq!(output.status.code(), Some(1), "{wrong:?}: {said}");
-        assert!(output.stdout.is_empty() && said.contains(needs), "{wrong:?}: {said}");
+        let stderr = String::from_utf8_lossy(&output.stderr);
+        assert_eq!(output.status.code(), Some(1), "{wrong:?}: {stderr}");
+        assert!(output.stdout.is_empty() && stderr.contains(needs), "{wrong:?}: {stderr}");
     }
 }
 
@@ -183,7 +183,7 @@ fn a_node_that_is_told_too_little_does_not_start() {
 fn a_wrong_configuration_is_a_usage_error_with_its_key_and_line() {
     let dir = tempfile::tempdir().unwrap();
     let path = dir.path().join("node.toml");
-    for (wrong, said) in [
+    for (wrong, words) in [
         ("id = 1\nheartbeet_ms = 5\n", ["line 2", "heartbeet_ms"]),
         ("id = 1\nheartbeat_ms = 'soon'\n", ["line 2", "heartbeat_ms"]),
         (
@@ -199,7 +199,7 @@ fn a_wrong_configuration_is_a_usage_error_with_its_key_and_line() {
         let output = output(&["server", "--config", path.to_str().unwrap()]);
         let stderr = String::from_utf8(output.stderr).unwrap();
         assert_eq!(output.status.code(), Some(2), "{stderr}");
-        assert!(said.iter().all(|said| stderr.contains(said)), "{stderr}");
+        assert!(words.iter().all(|word| stderr.contains(word)), "{stderr}");
     }
 }
 
@@ -396,8 +396,8 @@ fn a_wrong_argument_is_told_in_one_line() {
     ] {
         let mut command = std::process::Command::new(env!("CARGO_BIN_EXE_tenure"));
         let ended = command.args(args.split(' ')).output().unwrap();
-        let said = String::from_utf8_lossy(&ended.stderr);
-        assert_eq!((ended.status.code(), said.lines().count()), (Some(2), 1), "{said}");
-        assert!(said.contains(word), "{said}");
+        let stderr = String::from_utf8_lossy(&ended.stderr);
+        assert_eq!((ended.status.code(), stderr.lines().count()), (Some(2), 1), "{stderr}");
+        assert!(stderr.contains(word), "{stderr}");
     }
 }

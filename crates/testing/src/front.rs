@@ -49,14 +49,14 @@ impl Front {
             let links = Links::with_faults(Arc::clone(&ports));
             let mut proxies = Vec::new();
             for node in nodes {
-                let ((http_told, http), (rpc_told, rpc)) = (node.http, node.rpc);
-                let proxy = links.proxy_on(TcpListener::bind(rpc_told).await?, node.id);
+                let ((http_advertised, http), (rpc_advertised, rpc)) = (node.http, node.rpc);
+                let proxy = links.proxy_on(TcpListener::bind(rpc_advertised).await?, node.id);
                 proxy.target.send_replace(Some(rpc));
                 proxies.push(proxy);
                 ports.nodes.started(node.id, Up { http, rpc: rpc.to_string(), state: None });
                 let (id, ports) = (node.id, Arc::clone(&ports));
                 let port = http::Port { id, ports, control: None, is_open: false };
-                tokio::spawn(port.listen(TcpListener::bind(http_told).await?));
+                tokio::spawn(port.listen(TcpListener::bind(http_advertised).await?));
             }
             Ok::<_, io::Error>((ports, links, proxies))
         };

@@ -164,8 +164,8 @@ impl Connection {
         let answered_by = deadline.min(Instant::now() + silence.min(BUDGET_MAX));
         let places = self.take_places(places, answered_by).await?;
         let left = answered_by.saturating_duration_since(Instant::now());
-        let told = left.saturating_sub(TRAVEL_MAX.min(left / 10));
-        let budget_ms = u64::try_from(told.as_millis()).unwrap_or(u64::MAX);
+        let node_budget = left.saturating_sub(TRAVEL_MAX.min(left / 10));
+        let budget_ms = u64::try_from(node_budget.as_millis()).unwrap_or(u64::MAX);
         let Some(ask) = make() else { return Ok(None) };
         let (spoken, needed) = (self.node.protocol, ask.protocol());
         if needed > spoken {

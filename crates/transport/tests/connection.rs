@@ -70,9 +70,9 @@ async fn a_dial_is_refused_by_reason_protocol_or_cluster() {
     let node = PlayedNode::greeting(other).await;
     let error = dial(&node.address).await.unwrap_err();
     assert!(matches!(&error, DialError::Protocol { found, .. } if *found == protocols));
-    let said = error.to_string();
+    let message = error.to_string();
     let both = [format!("protocol {protocols}"), format!("speaks {PROTOCOLS}")];
-    assert!(both.iter().all(|versions| said.contains(versions)), "{said}");
+    assert!(both.iter().all(|versions| message.contains(versions)), "{message}");
 
     let node = PlayedNode::start().await;
     let wanted = Hello { cluster_id: Some("c2".to_owned()), ..hello() };

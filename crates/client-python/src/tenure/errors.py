@@ -139,9 +139,9 @@ class AlreadyInProgress(TenureError):
         token: int | None,
         fingerprint_differs: bool = False,
     ) -> None:
-        who = holder or "another attempt"
+        holder_name = holder or "another attempt"
         until = f"its lease runs out in {retry_after_ms} ms unless it is extended"
-        super().__init__(f"held by {who}: {until}")
+        super().__init__(f"held by {holder_name}: {until}")
         self.retry_after_ms = retry_after_ms
         self.holder = holder
         self.token = token

@@ -282,14 +282,14 @@ export class Running {
   }
 
   /**
-   * Calls `tell` if the cluster says that the token holds nothing. A lease that has only expired is
+   * Calls `notify` if the cluster says that the token holds nothing. A lease that has only expired is
    * no reason to give up: nothing stops the handler, and its response may still be recorded.
    */
-  whenTaken(tell: () => void): void {
+  whenTaken(notify: () => void): void {
     const { lost } = this.lease;
     lost.addEventListener("abort", () => {
       if ((lost.reason as LeaseLost).reason !== "expired") {
-        tell();
+        notify();
       }
     });
   }

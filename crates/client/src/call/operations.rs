@@ -211,7 +211,7 @@ impl Client {
     pub async fn complete(&self, complete: Complete) -> Result<(CompleteOutcome, At), CallError> {
         let command = Command::Complete(complete);
         let Decided { answer, at } = self.command(command, Duration::ZERO).await?;
-        let conclusion = match answer {
+        let outcome = match answer {
             Answer::Completed(completion) => CompleteOutcome::Completed(completion),
             Answer::AlreadyComplete(completion) => CompleteOutcome::AlreadyComplete(completion),
             Answer::LeaseLost(lost) => CompleteOutcome::LeaseLost(lost),
@@ -233,7 +233,7 @@ impl Client {
             | Answer::QuotaExceeded(_)
             | Answer::Quota(_) => return Err(CallError::foreign()),
         };
-        Ok((conclusion, at))
+        Ok((outcome, at))
     }
 
     /// Releases a record without a result. The next caller can acquire it.
@@ -246,7 +246,7 @@ impl Client {
     pub async fn release(&self, release: Release) -> Result<(ReleaseOutcome, At), CallError> {
         let command = Command::Release(release);
         let Decided { answer, at } = self.command(command, Duration::ZERO).await?;
-        let withdrawal = match answer {
+        let outcome = match answer {
             Answer::Released => ReleaseOutcome::Released,
             Answer::LeaseLost(lost) => ReleaseOutcome::LeaseLost(lost),
             Answer::TooLate => ReleaseOutcome::TooLate,
@@ -268,7 +268,7 @@ impl Client {
             | Answer::QuotaExceeded(_)
             | Answer::Quota(_) => return Err(CallError::foreign()),
         };
-        Ok((withdrawal, at))
+        Ok((outcome, at))
     }
 
     /// Extends the lease of a record. This is the holder's heartbeat.

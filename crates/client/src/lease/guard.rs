@@ -345,8 +345,8 @@ impl Hold {
         let (name, token) = (name.clone(), *token);
         let complete = Complete { name, token, ttl_ms: None, payload, not_after_ms: None };
         let completed = client.with_timeout(timeout).complete(complete).await;
-        let (conclusion, _) = completed.map_err(|error| CompleteError::Call(error.into()))?;
-        match conclusion {
+        let (outcome, _) = completed.map_err(|error| CompleteError::Call(error.into()))?;
+        match outcome {
             CompleteOutcome::Completed(done) | CompleteOutcome::AlreadyComplete(done) => {
                 self.count(Event::Ran);
                 self.leave();
@@ -375,9 +375,8 @@ impl Hold {
         async move {
             held.until_idle().await;
             let (name, token) = (held.name.clone(), held.token);
-            let (withdrawal, _) =
-                client.release(Release { name, token, not_after_ms: None }).await?;
-            Ok(withdrawal)
+            let (outcome, _) = client.release(Release { name, token, not_after_ms: None }).await?;
+            Ok(outcome)
         }
     }
 
@@ -398,7 +397,7 @@ impl Hold {
     /// Reports how the lease has ended, once.
     fn count(&self, event: Event) {
         if !self.counted.swap(true, Ordering::Relaxed) {
-            self.client.shared.events.tell(&self.held.name, event);
+            self.client.shared.events.emit(&self.held.name, event);
         }
     }
 

@@ -36,16 +36,16 @@ fn runtime_in(process: u32) -> io::Result<Handle> {
 /// runtime to drop. A runtime must not be dropped inside another one, from which this may be
 /// called.
 fn start(thread: Builder) -> io::Result<Handle> {
-    let (tell, told) = channel();
+    let (sender, receiver) = channel();
     let work = move || match runtime::Builder::new_current_thread().enable_all().build() {
         Ok(runtime) => {
-            drop(tell.send(Ok(runtime.handle().clone())));
+            drop(sender.send(Ok(runtime.handle().clone())));
             runtime.block_on(std::future::pending::<()>());
         }
-        Err(error) => drop(tell.send(Err(error))),
+        Err(error) => drop(sender.send(Err(error))),
     };
     thread.name("tenure-heartbeats".to_owned()).spawn(work)?;
-    told.recv().map_err(io::Error::other)?
+    receiver.recv().map_err(io::Error::other)?
 }
 
 #[cfg(test)]

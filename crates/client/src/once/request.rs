@@ -245,7 +245,7 @@ impl LeaseRequest {
                     let is_manual = ttl_until_ms == NEVER_MS;
                     let (name, grant) = (acquire.name, Grant { took_over, resumed, is_manual });
                     if grant.took_over.is_some() {
-                        client.shared.events.tell(&name, Event::TookOver);
+                        client.shared.events.emit(&name, Event::TookOver);
                     }
                     if client.shared.clock.now().saturating_sub(sent_at) > terms.lease / FRESH_PART
                     {
@@ -255,7 +255,7 @@ impl LeaseRequest {
                     Ok(Leased::Held(Lease::new(self.client, held)))
                 }
                 AcquireOutcome::Replay(replay) => {
-                    client.shared.events.tell(&acquire.name, Event::Replayed);
+                    client.shared.events.emit(&acquire.name, Event::Replayed);
                     Ok(Leased::Replay(replay))
                 }
                 AcquireOutcome::InProgress {
@@ -297,7 +297,7 @@ impl Waiting {
     /// Reports the time since the start.
     pub(crate) fn end(self) {
         if let Some(name) = &self.name {
-            self.events.tell(name, Event::Waited(self.began.elapsed()));
+            self.events.emit(name, Event::Waited(self.began.elapsed()));
         }
     }
 }

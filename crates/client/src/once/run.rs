@@ -260,7 +260,7 @@ impl<P> Once<P> {
         let turn = self.turn().await?;
         if let Some(result) = turn.as_ref().and_then(Turn::result) {
             let name = self.request.name.clone()?;
-            self.request.client.shared.events.tell(&name, Event::Replayed);
+            self.request.client.shared.events.emit(&name, Event::Replayed);
             return Ok(Begun::Replayed(result));
         }
         let Self { request, record_within, policy, .. } = self;

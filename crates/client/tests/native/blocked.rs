@@ -31,7 +31,7 @@ struct Node {
 impl Node {
     fn start() -> Self {
         let mut node = NODES.block_on(PlayedNode::start());
-        let (address, (tell, seen)) = (node.address.clone(), channel());
+        let (address, (sender, seen)) = (node.address.clone(), channel());
         NODES.spawn(async move {
             let mut completes = 0;
             loop {
@@ -70,7 +70,7 @@ impl Node {
                         line.answer(&request, answer);
                     }
                 }
-                let _ = tell.send(request);
+                let _ = sender.send(request);
             }
         });
         Self { address, seen }
@@ -149,8 +149,8 @@ fn a_loss_is_told_when_heartbeats_are_stuck() {
     // With a test's clock, heartbeats run in this runtime. Nothing drives it from now on.
     let lease = stuck.block_on(held(&mut node, &client, "1", 1));
     let handle = lease.handle();
-    let told = actions.spawn(async move { soon(handle.lost()).await });
+    let loss = actions.spawn(async move { soon(handle.lost()).await });
     clock.advance(27 * SECOND);
-    assert_eq!(actions.block_on(told).unwrap(), Lost::Expired);
+    assert_eq!(actions.block_on(loss).unwrap(), Lost::Expired);
     assert_eq!(actions.block_on(soon(lease.lost())), Lost::Expired);
 }

@@ -189,8 +189,8 @@ async fn a_client_follows_a_restored_cluster_and_never_goes_back() {
             index: 1,
         });
         let mut greeting = welcome(CLUSTER, 1);
-        if let Welcome::Accepted { founding: told, .. } = &mut greeting {
-            *told = founding;
+        if let Welcome::Accepted { founding: advertised, .. } = &mut greeting {
+            *advertised = founding;
         }
         PlayedNode::greeting(greeting).await
     };

@@ -311,9 +311,9 @@ async fn a_panic_goes_on_after_the_release() {
         assert!(!run.is_finished(), "it waits for the release");
         line.answer(&request, Answer::Released);
         let panic = run.await.unwrap_err().into_panic();
-        let said = panic.downcast_ref::<&str>().map(|said| (*said).to_owned());
-        let said = said.or_else(|| panic.downcast_ref::<String>().cloned()).unwrap();
-        assert!(said.contains(if early { "at once" } else { "later" }), "{said}");
+        let message = panic.downcast_ref::<&str>().map(|message| (*message).to_owned());
+        let message = message.or_else(|| panic.downcast_ref::<String>().cloned()).unwrap();
+        assert!(message.contains(if early { "at once" } else { "later" }), "{message}");
     }
 }
 

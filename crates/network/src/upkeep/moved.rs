@@ -40,7 +40,7 @@ async fn announce(app: &App) {
         let members = app.raft.metrics().borrow_watched().membership_config.clone();
         let known = members.nodes().find(|(id, _)| **id == this.id).map(|(_, member)| member);
         let Some(known) = known.filter(|known| **known != app.config.address) else { return };
-        match tell(app, &this, &members).await {
+        match advertise(app, &this, &members).await {
             Ok(()) => {
                 let (http, rpc) = (&this.http, &this.rpc);
                 tracing::info!(http, rpc, "this node has moved, and the cluster knows it");
@@ -63,7 +63,11 @@ async fn announce(app: &App) {
 
 /// Asks the leader to change the addresses of this node. The leader cannot reach it, so it may not
 /// know the leader: then it asks the other members.
-async fn tell(app: &App, this: &NodeAddress, members: &StoredMembership) -> Result<(), String> {
+async fn advertise(
+    app: &App,
+    this: &NodeAddress,
+    members: &StoredMembership,
+) -> Result<(), String> {
     let change = Change::Add(this.clone());
     if app.router.serves() {
         let origin =

@@ -43,7 +43,7 @@ impl Verdict {
 }
 
 /// Prints the verdict and writes the pages. Returns the exit code.
-pub(super) fn tell(args: &Args, format: Format, ended: &Ended) -> anyhow::Result<ExitCode> {
+pub(super) fn report(args: &Args, format: Format, ended: &Ended) -> anyhow::Result<ExitCode> {
     let effects: Vec<_> = ended.effects.iter().map(|written| written.effect.clone()).collect();
     let found = judge(&effects, &ended.left, &held(ended));
     let (wrong, repeated): (BTreeMap<_, _>, BTreeMap<_, _>) =
@@ -65,21 +65,21 @@ pub(super) fn tell(args: &Args, format: Format, ended: &Ended) -> anyhow::Result
         (false, true) => Verdict::Valid,
         (false, false) => Verdict::NotTested,
     };
-    let mut told = Vec::new();
+    let mut findings = Vec::new();
     for (name, finding) in wrong.iter().chain(&repeated) {
         let story = Story::of(ended, name, finding);
-        if told.len() < STORIES {
+        if findings.len() < STORIES {
             say(format_args!("{}\n{}", story.title, story.text()));
         }
         std::fs::create_dir_all(&args.report)
             .with_context(|| format!("cannot make {}", args.report.display()))?;
-        let page = args.report.join(format!("{}-{}.html", ended.seed, told.len() + 1));
+        let page = args.report.join(format!("{}-{}.html", ended.seed, findings.len() + 1));
         std::fs::write(&page, timeline::page(&story.title, "", &story.rows))
             .with_context(|| format!("cannot write {}", page.display()))?;
-        told.push(json!({"scope": name.0, "key": name.1, "what": story.title,
+        findings.push(json!({"scope": name.0, "key": name.1, "what": story.title,
             "is_wrong": finding.is_wrong(), "story": story.lines(), "page": page}));
     }
-    if !told.is_empty() {
+    if !findings.is_empty() {
         say(format_args!("each finding has a page with its timeline in {}", args.report.display()));
     }
     for why in &missing {
@@ -92,7 +92,7 @@ pub(super) fn tell(args: &Args, format: Format, ended: &Ended) -> anyhow::Result
         "fail_overs": counts.fail_overs, "faults": ended.faults.len(),
     });
     if let (Format::Json, Value::Object(members)) = (format, &mut summary) {
-        members.insert("findings".to_owned(), Value::Array(told));
+        members.insert("findings".to_owned(), Value::Array(findings));
         members.insert("not_tested".to_owned(), json!(missing));
     }
     output::object(format, &summary.to_string())?;
@@ -180,7 +180,7 @@ impl Story {
             );
             let sent = one.token.map(|token| format!(" with token {token}")).unwrap_or_default();
             rows.push(Row {
-                who: one.holder.clone().unwrap_or_default(),
+                actor: one.holder.clone().unwrap_or_default(),
                 from: ns(one.from),
                 until: ns(one.until),
                 what: format!("{}{sent}", one.operation.name()),
@@ -193,7 +193,7 @@ impl Story {
             let effect = &written.effect;
             if effect.scope == *scope && effect.key == *key && tokens.contains(&effect.token) {
                 rows.push(Row {
-                    who: "sink".to_owned(),
+                    actor: "sink".to_owned(),
                     from: ns(written.at),
                     until: ns(written.at),
                     what: format!("effect with token {}", effect.token),
@@ -208,7 +208,7 @@ impl Story {
         let active =
             ended.faults.iter().filter(|fault| ns(fault.from) < until && ns(fault.until) > from);
         rows.extend(active.map(|fault| Row {
-            who: "fault".to_owned(),
+            actor: "fault".to_owned(),
             from: ns(fault.from),
             until: ns(fault.until),
             what: fault.fault.to_string(),
@@ -222,9 +222,9 @@ impl Story {
 
     fn lines(&self) -> Vec<String> {
         let line = |row: &Row| {
-            let Row { who, from, until, what, came, .. } = row;
+            let Row { actor, from, until, what, came, .. } = row;
             let (from, until) = (*from as f64 / 1e9, *until as f64 / 1e9);
-            format!("{from:9.3} to {until:7.3} s  {who:12} {what}: {came}")
+            format!("{from:9.3} to {until:7.3} s  {actor:12} {what}: {came}")
         };
         self.rows.iter().map(line).collect()
     }

@@ -17,7 +17,7 @@ use super::access::Keys;
 /// the next node.
 const CONNECT: Duration = Duration::from_secs(3);
 /// Longest part of a foreign error that is shown.
-const SAID_CHARS: usize = 200;
+const MESSAGE_CHARS: usize = 200;
 /// Longest body that is read, in bytes.
 const BODY_BYTES: usize = 16 * 1024 * 1024;
 
@@ -57,8 +57,8 @@ pub(crate) enum HttpError {
     },
     /// The answer is an error, but none of the API. It comes from another server, or from a port that
     /// wants TLS.
-    #[error("{address} answers {status}: {said}")]
-    Foreign { address: String, status: u16, said: String },
+    #[error("{address} answers {status}: {message}")]
+    Foreign { address: String, status: u16, message: String },
     /// The request or the answer is not valid in HTTP.
     #[error("{address}: the request or the answer is not valid")]
     Body {
@@ -253,9 +253,9 @@ fn check(address: &str, answer: Answer) -> Result<Answer, HttpError> {
         return Ok(answer);
     }
     let text = String::from_utf8_lossy(body);
-    let said = text.lines().next().unwrap_or_default().chars().filter(|c| !c.is_control());
-    let said = said.take(SAID_CHARS).collect();
-    Err(HttpError::Foreign { address: address.to_owned(), status: *status, said })
+    let message = text.lines().next().unwrap_or_default().chars().filter(|c| !c.is_control());
+    let message = message.take(MESSAGE_CHARS).collect();
+    Err(HttpError::Foreign { address: address.to_owned(), status: *status, message })
 }
 
 async fn send(

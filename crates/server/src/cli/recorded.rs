@@ -8,7 +8,7 @@ use tenure_state_machine::Payload;
 
 use super::connect::Connect;
 use super::output::{self, exit, say};
-use super::reply::{Named, said_refusal};
+use super::reply::{Named, report_refusal};
 use crate::run::{ReadError, Run};
 
 #[derive(Debug, clap::Args)]
@@ -34,7 +34,7 @@ impl Args {
         };
         let view = match client.get(&name, Consistency::Linearizable).await {
             Ok((view, _)) => view,
-            Err(error) => return Ok(exit(exit_code(&Err(said_refusal(&error))))),
+            Err(error) => return Ok(exit(exit_code(&Err(report_refusal(&error))))),
         };
         match view.map(|view| (view.state, view.holder)) {
             None => {

@@ -94,7 +94,7 @@ fn refusal_of(error: &CallError) -> Refusal {
 }
 
 /// As [`refusal_of`], for commands that print no response: says a refusal, too.
-pub(crate) fn said_refusal(error: &CallError) -> Refusal {
+pub(crate) fn report_refusal(error: &CallError) -> Refusal {
     if let CallError::Refused(refusal) = error {
         say(format_args!("tenure: {refusal}"));
     }

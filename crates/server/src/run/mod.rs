@@ -19,7 +19,7 @@ use tenure_client::{
 use tokio::time::{Instant, interval, sleep, timeout};
 
 use crate::cli::output::{exit, say};
-use crate::cli::reply::{Story, said_refusal};
+use crate::cli::reply::{Story, report_refusal};
 use crate::cli::url::Url;
 
 pub(crate) mod child;
@@ -380,7 +380,7 @@ fn not_recorded(code: u8, error: &NotRecorded) -> u8 {
 fn refused(error: &LeaseError) -> u8 {
     let code = match error {
         LeaseError::Call(error) => {
-            let refusal = said_refusal(error);
+            let refusal = report_refusal(error);
             // `OutcomeUnknown` would mean that the command ran but is not recorded.
             let is_unknown = refusal == Refusal::OutcomeUnknown;
             return exit_code(&Err(if is_unknown { Refusal::NoLeader } else { refusal }));

@@ -126,7 +126,7 @@ pub(crate) async fn watch(job: Watch) -> anyhow::Result<ExitCode> {
                     let _ = line.write_u8(code).await;
                 }
             }
-            told = line.read_u8() => match told {
+            received = line.read_u8() => match received {
                 Ok(_) => return Ok(ExitCode::SUCCESS),
                 Err(_) => break,
             },

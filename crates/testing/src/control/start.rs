@@ -77,8 +77,8 @@ impl Control {
         let links = Links::with_faults(Arc::clone(&ports));
         let (mut addresses, mut listeners) = (BTreeMap::new(), Vec::new());
         for (id, Opened { http, rpc }) in (1..).zip(opened) {
-            let (http, told) = http;
-            addresses.insert(id, (told.to_string(), links.proxy_on(rpc, id)));
+            let (http, advertised) = http;
+            addresses.insert(id, (advertised.to_string(), links.proxy_on(rpc, id)));
             listeners.push((id, http));
         }
         let options = Options {
@@ -123,10 +123,10 @@ async fn open(layout: &Layout, id: u64) -> Result<Opened, StartError> {
         let bound = bound.and_then(|listener| Ok((listener.local_addr()?, listener)));
         bound.map_err(|source| StartError::Listen { address, source })
     };
-    let (mut told, http) = bind(port(0)).await?;
-    if told.ip().is_unspecified() {
-        told.set_ip(Ipv4Addr::LOCALHOST.into());
+    let (mut advertised, http) = bind(port(0)).await?;
+    if advertised.ip().is_unspecified() {
+        advertised.set_ip(Ipv4Addr::LOCALHOST.into());
     }
     let (_, rpc) = bind(port(RPC_ABOVE)).await?;
-    Ok(Opened { http: (http, told), rpc })
+    Ok(Opened { http: (http, advertised), rpc })
 }

@@ -158,8 +158,8 @@ impl Cluster {
         let (rpc_at, rpc) = listen().await.map_err(StartError::Listen)?;
         let (http_at, http) = listen().await.map_err(StartError::Listen)?;
         machine.proxy.target.send_replace(Some(rpc_at));
-        let told = self.address(id);
-        let address = Member { http: told.http, rpc: told.rpc };
+        let advertised = self.address(id);
+        let address = Member { http: advertised.http, rpc: advertised.rpc };
         let region = self.options.regions.get(&id).cloned();
         let setup = Setup {
             storage,
@@ -210,8 +210,8 @@ impl Cluster {
         id: u64,
         first: &[u64],
     ) -> Result<(), StartError> {
-        let told = self.bootstrap.iter().filter(|(id, _)| first.contains(id));
-        let bootstrap = told.map(|(id, member)| (*id, member.clone())).collect();
+        let listed = self.bootstrap.iter().filter(|(id, _)| first.contains(id));
+        let bootstrap = listed.map(|(id, member)| (*id, member.clone())).collect();
         let admission = Admission::Bootstrap(bootstrap);
         let running = self.start_node(id, admission).await?;
         self.set_running(id, running);

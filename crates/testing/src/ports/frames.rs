@@ -5,7 +5,7 @@ use std::io;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use tenure_api::Response as Said;
+use tenure_api::Response;
 use tenure_api::frame::{ClientFrame, Request, ServerFrame};
 use tenure_api::greeting::{self, PROTOCOLS, Welcome};
 use tenure_state_machine::codec;
@@ -145,9 +145,11 @@ impl Connection {
     fn heard(&mut self, id: u64, frame: &[u8]) {
         let Some(talk) = self.talks.remove(&id) else { return };
         if let Ok(ServerFrame { reply, .. }) = wire::decode(frame) {
-            let said = reply
-                .map_or_else(|refusal| Said::refused(&refusal), |reply| Said::reply(&reply, ""));
-            talk.heard(&said.body);
+            let response = reply.map_or_else(
+                |refusal| Response::refused(&refusal),
+                |reply| Response::reply(&reply, ""),
+            );
+            talk.heard(&response.body);
         }
     }
 

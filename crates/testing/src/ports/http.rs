@@ -19,7 +19,7 @@ use percent_encoding::percent_decode_str;
 use tenure_api::body::{self, HTTP_BODY_BYTES};
 use tenure_api::erase::EraseRequest;
 use tenure_api::frame::{Ask, Change, Consistency};
-use tenure_api::{Refusal, Response as Said, query};
+use tenure_api::{Refusal, Response as ApiResponse, query};
 use tenure_client::new_attempt;
 use tenure_state_machine::{Command, Name};
 use tokio::net::{TcpListener, TcpStream};
@@ -90,13 +90,16 @@ impl Port {
         let (mut head, body) = request.into_parts();
         let Ok(body) = Limited::new(body, HTTP_BODY_BYTES).collect().await else {
             let limit = u64::try_from(HTTP_BODY_BYTES).unwrap_or(u64::MAX);
-            return Some(said(Said::refused(&Refusal::PayloadTooLarge { limit, size: limit + 1 })));
+            let refusal = Refusal::PayloadTooLarge { limit, size: limit + 1 };
+            return Some(to_http(ApiResponse::refused(&refusal)));
         };
         let body = body.to_bytes();
         if let (Some(control), Some(call)) = (&self.control, head.uri.path().strip_prefix(CALLS)) {
             // A web page that a browser shows must not drive the cluster.
             if head.headers.contains_key(ORIGIN) {
-                return Some(said(Said::forbidden("a web page may not call a cluster for tests")));
+                return Some(to_http(ApiResponse::forbidden(
+                    "a web page may not call a cluster for tests",
+                )));
             }
             let control = control.upgrade()?;
             return Some(answer_call(&control, &head.method, call, &body).await);
@@ -108,14 +111,14 @@ impl Port {
         let carry = self.carry(head, body);
         let Some(ask) = ask else { return carry.await };
         if let Some(refusal) = change_refused(&ask) {
-            return Some(said(Said::refused(&refusal)));
+            return Some(to_http(ApiResponse::refused(&refusal)));
         }
         let met = self.ports.meet(&ask);
         let talk = self.ports.talk(&ask, met.as_ref());
         let answer = if let Some(met) = met {
             let encode = |injected| match injected {
-                Ok(reply) => said(Said::reply(&reply, "")),
-                Err(refusal) => said(Said::refused(&refusal)),
+                Ok(reply) => to_http(ApiResponse::reply(&reply, "")),
+                Err(refusal) => to_http(ApiResponse::refused(&refusal)),
             };
             Arc::clone(&self.ports).pass(ask, met, carry, encode).await?
         } else {
@@ -152,13 +155,13 @@ impl Port {
 
 /// Answers a call to the test cluster itself.
 async fn answer_call(control: &Arc<Control>, method: &Method, call: &str, body: &[u8]) -> Whole {
-    let Some(methods) = methods(call) else { return said(Said::not_found()) };
+    let Some(methods) = methods(call) else { return to_http(ApiResponse::not_found()) };
     if methods.split(", ").all(|allowed| allowed != method.as_str()) {
-        let mut refused = said(Said::method_not_allowed(new_attempt().as_str()));
+        let mut refused = to_http(ApiResponse::method_not_allowed(new_attempt().as_str()));
         refused.headers_mut().insert(ALLOW, HeaderValue::from_static(methods));
         return refused;
     }
-    said(control.call(method, call, body).await)
+    to_http(control.call(method, call, body).await)
 }
 
 /// Removes what concerns one connection only. Bodies are whole here, so they have a length.
@@ -231,8 +234,8 @@ fn read_get(path: &str) -> Option<Ask> {
     Some(Ask::Get { name, consistency: Consistency::Linearizable })
 }
 
-fn said(said: Said) -> Whole {
-    let Said { status, content, body, retry_after_s } = said;
+fn to_http(answer: ApiResponse) -> Whole {
+    let ApiResponse { status, content, body, retry_after_s } = answer;
     let mut response = Response::builder().status(status);
     if let Some(content) = content {
         response = response.header(CONTENT_TYPE, content.as_str());

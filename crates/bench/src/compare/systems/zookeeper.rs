@@ -146,9 +146,9 @@ async fn leader() -> anyhow::Result<String> {
         let address = format!("127.0.0.1:{client}");
         let mut socket = TcpStream::connect(&address).await?;
         socket.write_all(b"srvr").await?;
-        let mut said = String::new();
-        timeout(CALL_WITHIN, socket.read_to_string(&mut said)).await.context("no status")??;
-        if said.contains("Mode: leader") {
+        let mut status = String::new();
+        timeout(CALL_WITHIN, socket.read_to_string(&mut status)).await.context("no status")??;
+        if status.contains("Mode: leader") {
             return Ok(address);
         }
     }
