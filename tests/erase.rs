@@ -1,4 +1,4 @@
-//! Tests of the erase: what goes, what stays, and who has applied it.
+//! Tests of the erase: what goes, what stays, and which nodes have applied it.
 
 use std::collections::BTreeSet;
 use std::time::Duration;

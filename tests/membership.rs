@@ -280,7 +280,7 @@ async fn a_voter_that_lost_its_disk_is_refused_and_comes_back_only_under_a_new_i
     cluster.crash(away).await;
     let limit = Duration::from_secs(20);
     let refused =
-        within(limit, "it does not wait for who is away", cluster.try_restart(wiped)).await;
+        within(limit, "it does not wait for a node that is down", cluster.try_restart(wiped)).await;
     assert_lost_its_data(refused, wiped);
     cluster.restart(away).await;
 

@@ -220,7 +220,7 @@ async fn a_holder_that_is_cut_off_knows_before_its_record_can_be_stolen() {
     cluster.waiters(leader_id, 1).await;
     let mut marks = 0;
     let lost_ms = loop {
-        assert_eq!(granted_ms.load(Ordering::SeqCst), u64::MAX, "stolen from one who acts");
+        assert_eq!(granted_ms.load(Ordering::SeqCst), u64::MAX, "stolen from a holder that acts");
         if lease.is_lost() {
             // The answer to any command carries the cluster time.
             let mark = leader.acquire(acquire(&format!("mark-{marks}")), 0).await.unwrap();

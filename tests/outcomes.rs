@@ -150,7 +150,7 @@ async fn a_command_that_a_new_leader_discards_is_unknown_at_once() {
     }
     assert!(!asked.is_finished());
     cluster.links.heal();
-    let discarded = within(ms(5000), "it is told", asked).await.unwrap();
+    let discarded = within(ms(5000), "it is answered", asked).await.unwrap();
     assert_eq!(discarded, Err(NoAnswer::Refused(Refusal::OutcomeUnknown)));
 }
 
@@ -659,7 +659,7 @@ async fn a_leader_whose_disk_hangs_hands_leadership_over() {
     let replay = within(ms(10_000), "the waiter is answered", waiting).await.unwrap().unwrap();
     assert!(matches!(replay.answer, Answer::Replay(_)), "{replay:?}");
     cluster.disk(slow).stall_log(false);
-    let answer = within(ms(5000), "the first caller is told", asked).await.unwrap();
+    let answer = within(ms(5000), "the first caller is answered", asked).await.unwrap();
     let unknown = Err(NoAnswer::Refused(Refusal::OutcomeUnknown));
     assert!(answer.is_ok() || answer == unknown, "{answer:?}");
     cluster.settled().await;

@@ -173,7 +173,7 @@ async fn a_proposed_command_is_answered_before_its_connection_closes() {
     })
     .await;
     within(ms(12_000), "it stops", cluster.shutdown(leader)).await;
-    let answer = within(ms(1000), "the caller is told", asked).await.unwrap();
+    let answer = within(ms(1000), "the caller is answered", asked).await.unwrap();
     assert_eq!(answer, Err(NoAnswer::Refused(Refusal::OutcomeUnknown)));
 }
 
@@ -191,7 +191,7 @@ async fn waiters_of_a_leader_that_stops_are_refused_and_can_wait_elsewhere() {
     let waiting = tokio::spawn(async move { client.acquire(acquire("k"), ms(30_000)).await });
     cluster.waiters(old, 2).await;
     within(ms(5000), "it stops", cluster.shutdown(old)).await;
-    let answer = within(ms(1000), "the waiter is told", direct).await.unwrap();
+    let answer = within(ms(1000), "the waiter is answered", direct).await.unwrap();
     assert_eq!(answer, Err(NoAnswer::Refused(Refusal::ShuttingDown)));
     let new = cluster.leader().await;
     cluster.waiters(new, 1).await;
@@ -211,7 +211,7 @@ async fn waiters_through_a_follower_that_stops_are_answered_and_leave_the_queue(
     let waiting = tokio::spawn(async move { caller.acquire(acquire("k"), 60_000).await });
     cluster.waiters(leader, 1).await;
     within(ms(5000), "it stops", cluster.shutdown(follower)).await;
-    let answer = within(ms(1000), "the waiter is told", waiting).await.unwrap();
+    let answer = within(ms(1000), "the waiter is answered", waiting).await.unwrap();
     assert_eq!(answer, Err(NoAnswer::Refused(Refusal::OutcomeUnknown)));
     cluster.waiters(leader, 0).await;
 }

@@ -595,7 +595,7 @@ async fn waits_that_were_forwarded_to_a_leader_that_hangs_end_when_another_leads
     cluster.links.cut(End::Client, End::Node(hung));
     let new = cluster.leader_among(&rest).await;
     // The outcome is unknown: the leader may have granted the record before it hung.
-    let answer = within(SOON * 2, "the waiter is told", waiting).await.unwrap();
+    let answer = within(SOON * 2, "the waiter is answered", waiting).await.unwrap();
     assert_eq!(answer, Err(NoAnswer::Refused(Refusal::OutcomeUnknown)));
     cluster.waiters(new, 1).await;
     cluster.caller(new).await.command(complete("k", token)).await.unwrap();

@@ -20,7 +20,7 @@ pub(crate) fn deaf(fleet: &mut Fleet) -> io::Result<Installation> {
     let deaf = fleet.member(leader)?.host;
     let others = fleet.members.iter().map(|member| member.host).filter(|host| *host != deaf);
     let directions = others.map(|host| (host, deaf)).collect();
-    cut(fleet, format!("node {leader}, who leads"), directions)
+    cut(fleet, format!("node {leader}, which leads"), directions)
 }
 
 /// One follower receives nothing from the leader, but the leader receives everything from it. The
@@ -31,7 +31,7 @@ pub(crate) fn mute(fleet: &mut Fleet, rng: &mut StdRng) -> io::Result<Installati
     let others: Vec<usize> =
         fleet.members.iter().map(|member| member.host).filter(|host| *host != mute).collect();
     let Some(to) = others.choose(rng) else { return no_leader() };
-    cut(fleet, format!("node {leader}, who leads, to host {to}"), vec![(mute, *to)])
+    cut(fleet, format!("node {leader}, which leads, to host {to}"), vec![(mute, *to)])
 }
 
 fn cut(fleet: &Fleet, what: String, directions: Vec<Direction>) -> io::Result<Installation> {
@@ -49,7 +49,7 @@ pub(crate) fn skew(fleet: &mut Fleet) -> io::Result<Installation> {
         fleet.members.iter().map(|member| member.id).filter(|id| *id != leader).collect();
     others.iter().try_for_each(|id| fleet.set_clock(*id, BEHIND))?;
     fleet.kill(leader)?;
-    let what = format!("node {leader}, who led, is killed; {others:?} are 30 s behind");
+    let what = format!("node {leader}, which led, is killed; {others:?} are 30 s behind");
     Ok(Installation::Installed(
         what,
         Heal::All(vec![Heal::Clocks(others), Heal::Launch(vec![leader])]),

@@ -367,7 +367,7 @@ fn partition(fleet: &mut Fleet, rng: &mut StdRng) -> io::Result<Installation> {
         directions = directions.into_iter().map(|(from, to)| (to, from)).collect();
     }
     fleet.links.disturb(Disturbance::Cut, 1.0, &directions)?;
-    let deaf = if deaf { ", who hears nothing" } else { "" };
+    let deaf = if deaf { ", which hears nothing" } else { "" };
     let what = format!("{}, {target} first{deaf}: {directions:?}", shape.name());
     Ok(Installation::Installed(what, Heal::Links(Disturbance::Cut, directions)))
 }

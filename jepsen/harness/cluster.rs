@@ -326,7 +326,7 @@ impl Cluster {
         self.nodes.iter_mut().find(|node| node.id == id).unwrap().command = command;
     }
 
-    /// Gives the process of a restarted node to the caller, who wants to see how it ends. The node
+    /// Gives the process of a restarted node to the caller, which checks how it ends. The node
     /// counts as down from now on.
     ///
     /// # Panics

@@ -93,7 +93,7 @@ pub(crate) struct DriftingClock {
     speed: f64,
     birth_ms: u64,
     stops: Stops,
-    /// What `stops` said at the start.
+    /// What `stops` returned at the start.
     before: (Duration, Duration),
 }
 

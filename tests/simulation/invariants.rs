@@ -275,7 +275,7 @@ impl Checker {
                     self.extend(entry);
                     self.seen_at.push(elapsed);
                 }
-                None => return Err(format!("X2: {index} is committed, nobody saw what is before")),
+                None => return Err(format!("X2: {index} is committed after an unseen entry")),
             }
         }
         last.compared = applied.index + 1;
@@ -324,7 +324,7 @@ impl Checker {
         }
         let at = usize::try_from(applied.index).unwrap_or(usize::MAX);
         let Some((entry, clock_ms)) = self.log.get(at).zip(self.clocks.get(at)) else {
-            return Err(format!("X3: {applied:?}, and nobody saw that entry"));
+            return Err(format!("X3: {applied:?}, and that entry was not seen"));
         };
         let term = entry.log_id().committed_leader_id().term;
         holds((applied.term, applied.clock_ms) == (term, *clock_ms), || {

@@ -18,7 +18,7 @@ pub struct ClusterReport {
     /// The status, with the region of each member.
     #[serde(flatten)]
     pub status: ClusterStatus<PlacedMember>,
-    /// Where the leader should be, if an operator has said so.
+    /// Where the leader should be, if an operator has set that.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub prefer: Option<Preference>,
     /// Whether the node is open to every caller that reaches it.

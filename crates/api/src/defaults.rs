@@ -25,7 +25,7 @@ pub const TTL_MIN_MS: u64 = limits::TTL_MIN_MS;
 pub const TTL_MAX_MS: u64 = limits::TTL_MAX_MS;
 
 /// How long a caller waits while another one holds the record. An acquire, an action that runs
-/// once, and `tenure run` do not wait unless they are told to.
+/// once, and `tenure run` do not wait by default.
 pub const WAIT_MS: u64 = 0;
 /// The longest wait of a caller. A longer one is refused.
 pub const WAIT_MAX_MS: u64 = 24 * 60 * 60 * 1000;

@@ -86,7 +86,7 @@ class _Greeting(socketserver.StreamRequestHandler):
 
 
 class Talker(socketserver.ThreadingTCPServer):
-    """Another program, which says ``banner`` to everybody and leaves."""
+    """Another program, which sends ``banner`` on each connection and closes it."""
 
     daemon_threads = True
 

@@ -1,4 +1,4 @@
-"""Tests of what an action is told, and can tell, about earlier and later runs of it."""
+"""Tests of what an action learns, and can report, about earlier and later runs of it."""
 
 from __future__ import annotations
 
@@ -72,7 +72,7 @@ def test_an_action_that_is_unsure_leaves_its_lease_to_run_out() -> None:
 def test_an_action_knows_whether_it_may_have_run_before(
     answer: dict[str, Any], may_have_run: bool
 ) -> None:
-    """A lost answer may have told of the previous holder. So a resumed lease may have run, too."""
+    """A lost answer may have reported the previous holder. So a resumed lease may have run, too."""
     node = Node()
     node.answers["/v1/acquire"] = lambda: respond(200, answer)
 

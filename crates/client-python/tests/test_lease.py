@@ -88,7 +88,7 @@ def test_a_definite_loss_is_known_at_once(client: Client, key: str) -> None:
     with client.lease("lease", key, lease=3) as held:
         client.release("lease", key, held.token)
         assert held.lost.wait(2)
-        assert held.deadline > clock.now(), "the next heartbeat told, not the deadline"
+        assert held.deadline > clock.now(), "the next heartbeat reported it, not the deadline"
         with pytest.raises(LeaseLost) as lost:
             held.check()
         assert lost.value.reason == "absent"

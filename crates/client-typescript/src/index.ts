@@ -41,7 +41,7 @@
  * - If a call is aborted while it acquires, the record may stay held for one lease.
  *
  * How it is built: `call.ts` sends until an answer settles a call, and `operations.ts` says which do.
- * `http.ts` is the only door to `fetch`, `platform.ts` the only one to the modules of Node.js.
+ * `http.ts` alone calls `fetch`, and `platform.ts` alone uses the modules of Node.js.
  *
  * @module
  */

@@ -76,7 +76,7 @@ export class Lease implements AsyncDisposable {
    *
    * This is so after the record was taken over from another holder. It is also so if this attempt
    * held the record already: either the caller has come back after a crash, or an answer was lost.
-   * That answer may have told of another holder.
+   * That answer may have reported another holder.
    */
   get mayHaveRun(): boolean {
     return this.tookOver !== null || this.acquired.resumed;

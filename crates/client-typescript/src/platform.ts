@@ -24,7 +24,7 @@ export function variable(name: string): string | undefined {
   return host?.env?.[name] || undefined;
 }
 
-/** Who this process is, for people: its host and process id. */
+/** The name of this process, for people: its host and process id. */
 export function processName(): string {
   const host = builtin("node:os")?.hostname() ?? "javascript";
   const id = (globalThis as { process?: Partial<NodeJS.Process> }).process?.pid;

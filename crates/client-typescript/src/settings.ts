@@ -1,4 +1,4 @@
-/** The options of a client: where its cluster is, who asks, and how long. */
+/** The options of a client: its cluster's addresses, its identity, and its timeouts. */
 
 import { Cluster, type Event, type Log, duration } from "./cluster.js";
 import type { Codec } from "./codec.js";

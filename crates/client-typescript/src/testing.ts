@@ -71,7 +71,7 @@ export async function startTestCluster(options: TestClusterOptions = {}): Promis
     });
   });
   if (line === undefined) {
-    throw new Error(`${binary} did not start a cluster: it has said why`);
+    throw new Error(`${binary} did not start a cluster: it has printed the reason`);
   }
   const ready = JSON.parse(String(line[0])) as { nodes: { http: string; rpc: string }[] };
   const cluster = new TestCluster(child, ready.nodes);

@@ -265,7 +265,7 @@ test("a CA and a credential are all that a secured cluster needs", async () => {
     [...sent, ...sent, "Bearer tnr_w2_x", "Bearer tnr_w2_x"],
   );
 
-  // Without `ca`, Node's own fetch trusts what it was told when the process began.
+  // Without `ca`, Node's own fetch trusts what it was given when the process began.
   const program = `import { Client } from ${JSON.stringify(new URL("../src/index.js", import.meta.url))};
     console.log((await new Client("https://${endpoint}").acquire("s", "k")).outcome)`;
   assert.equal(await run(program, { NODE_EXTRA_CA_CERTS: ca }), "acquired\n");
@@ -283,7 +283,7 @@ test("a refused credential ends a call at once", async () => {
     const error = await failure(await secured(listener, ca), { ca, credential: CREDENTIAL });
     assert.ok(error instanceof kind && !error.canCommit, String(error));
   }
-  // Who may not see the cluster's status may still acquire.
+  // A caller that may not see the cluster's status may still acquire.
   const { listener } = granting({ "/v1/cluster": [403, problem("permission_denied")] });
   const outcome = await acquire(await secured(listener, ca), { ca, credential: CREDENTIAL });
   assert.equal(outcome, "acquired");

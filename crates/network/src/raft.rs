@@ -1,4 +1,4 @@
-//! Raft between nodes: its messages, how they are sent and received, and who leads.
+//! Raft between nodes: its messages, how they are sent and received, and which node leads.
 
 pub mod messages;
 pub(crate) mod receive;

@@ -41,7 +41,7 @@ Exit codes: 0 valid, 1 invalid, 2 not tested, or CMD or FILE cannot be used
 
 Example:
   tenure chaos --seconds 30 --effects effects.jsonl -- ./worker --lease 2s";
-/// Exit code if nothing can be said.
+/// Exit code if there is no verdict.
 const NOT_TESTED: u8 = 2;
 /// Base ports to try.
 const BASE_PORTS: std::ops::Range<u16> = 20_000..32_000;

@@ -20,7 +20,7 @@ pub(crate) const STOPPING: &str = "STOPPING=1";
 pub(crate) fn notify(state: &str) {
     let Some(socket) = std::env::var_os(SOCKET).filter(|socket| !socket.is_empty()) else { return };
     if let Err(error) = send(&socket, state) {
-        tracing::warn!(%error, ?socket, state, "the service manager cannot be told");
+        tracing::warn!(%error, ?socket, state, "the service manager cannot be notified");
     }
 }
 

@@ -39,7 +39,7 @@ pub struct Entry {
 /// A change of one record, a purge of many, a change of a credential, or a command of the leader.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Command {
-    /// Acquires a record, or finds out who holds it or what its result is.
+    /// Acquires a record, or returns its holder or its result.
     Acquire(Acquire),
     /// Completes a record with the result of the action.
     Complete(Complete),
@@ -81,7 +81,7 @@ pub enum Command {
     Policy(SetPolicy),
 }
 
-/// Acquires a record, or finds out who holds it or what its result is.
+/// Acquires a record, or returns its holder or its result.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Acquire {
     /// The name of the record.

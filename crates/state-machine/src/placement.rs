@@ -106,7 +106,7 @@ impl fmt::Display for Preference {
 /// A change of the [`Placement`].
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum PlacementChange {
-    /// A member has told the leader another region than the log has.
+    /// A member has advertised a region to the leader that differs from the one in the log.
     Member {
         /// Its id.
         id: u64,

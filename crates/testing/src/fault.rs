@@ -213,7 +213,7 @@ impl Faults {
     }
 
     /// The fault that this request meets. A request meets one at most: the first that matches and
-    /// is not used up. It counts for every fault that it matches. `holder_of` tells who holds a
+    /// is not used up. It counts for every fault that it matches. `holder_of` gives the holder of a
     /// record.
     pub(crate) fn meet(
         &self,

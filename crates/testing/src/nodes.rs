@@ -72,7 +72,7 @@ impl Nodes {
         Some((visible(record, applied.clock_ms), applied.clock_ms))
     }
 
-    /// Who holds a record, or has completed it.
+    /// The holder that has a record, or has completed it.
     pub(crate) fn holder(&self, name: &Name) -> Option<Holder> {
         self.read(name)?.0.map(|record| record.holder.clone())
     }

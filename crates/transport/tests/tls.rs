@@ -1,4 +1,4 @@
-//! Encrypted connections: which node, peer and client reach each other, and what the others are told.
+//! Encrypted connections: which node, peer and client reach each other, and how the others fail.
 
 #![allow(clippy::unwrap_used, clippy::panic, reason = "a test says by a panic that it failed")]
 

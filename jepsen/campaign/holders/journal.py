@@ -31,7 +31,7 @@ class Event:
 
     - ``began``: a holder asked for a record, and began its action.
     - ``step``: a part of an action found itself allowed to go on, and wrote to the sink.
-    - ``read``: the cluster said which token holds a record; 0 if none does.
+    - ``read``: the cluster reported which token holds a record; 0 if none does.
     - ``fault``: a holder had a fault, aimed at this token.
     - ``wrong``: a violation that needs no judge.
     """

@@ -78,7 +78,7 @@ def start(target: Callable[..., None], *args: object) -> threading.Thread:
 
 
 def read(client: tenure.Client, key: str) -> None:
-    """Writes down again and again who holds a record."""
+    """Writes down the holder of a record again and again."""
     while True:
         since = now()
         with contextlib.suppress(tenure.TenureError):

@@ -49,7 +49,7 @@ struct Args {
     /// How long each measurement takes, in seconds [default: 3]
     #[arg(long, value_parser = clap::value_parser!(u64).range(1..=600))]
     seconds: Option<u64>,
-    /// One round of 2 s each, unless said otherwise
+    /// One round of 2 s each, unless other flags are given
     #[arg(long)]
     quick: bool,
     /// Bytes of each result

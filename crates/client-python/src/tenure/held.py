@@ -51,7 +51,7 @@ class Held:
 
         This is so after the record was taken over from another holder. It is also so if this
         attempt held the record already: either the caller has come back after a crash, or an answer
-        was lost. That answer may have told of another holder.
+        was lost. That answer may have reported another holder.
         """
         return self.took_over is not None or self.acquired.resumed
 

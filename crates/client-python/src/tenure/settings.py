@@ -1,4 +1,4 @@
-"""The arguments of a client: where its cluster is, who asks, and how long."""
+"""The arguments of a client: its cluster's addresses, its identity, and its timeouts."""
 
 from __future__ import annotations
 

@@ -68,7 +68,9 @@ class Cluster:
         line = self.process.stdout.readline()
         if not line:
             self.__exit__()
-            raise RuntimeError(f"{self.command[0]} did not start a cluster: it has said why")
+            raise RuntimeError(
+                f"{self.command[0]} did not start a cluster: it has printed the reason"
+            )
         nodes = json.loads(line)["nodes"]
         self.endpoints = [node["http"] for node in nodes]
         self.rpc_endpoints = [node["rpc"] for node in nodes]

@@ -91,7 +91,7 @@ export interface Incoming {
   readonly gone: AbortSignal;
 }
 
-/** Who sent a request. */
+/** The sender of a request. */
 export type MaybePrincipal = string | null | undefined;
 
 /** What all requests of a middleware share. */
@@ -282,7 +282,7 @@ export class Running {
   }
 
   /**
-   * Calls `notify` if the cluster says that the token holds nothing. A lease that has only expired is
+   * Calls `notify` if the cluster says the token holds nothing. A lease that has only expired is
    * no reason to give up: nothing stops the handler, and its response may still be recorded.
    */
   whenTaken(notify: () => void): void {

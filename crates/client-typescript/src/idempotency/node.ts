@@ -85,7 +85,7 @@ async function readBody(
       if (size > limit) {
         end("too large");
       } else if (request.complete || (encoding === undefined && size === Number(length))) {
-        // The stream has not told its end yet, and so takes its bytes back.
+        // The stream has not emitted its end yet, and so takes its bytes back.
         const whole = Buffer.concat(chunks);
         if (size > 0) {
           request.unshift(whole);

@@ -281,7 +281,7 @@ impl<P> Once<P> {
     }
 
     /// Waits for earlier calls of this client, at most as long as the request may wait. `None` if
-    /// they take longer. Then the cluster tells who holds the record.
+    /// they take longer. Then the cluster reports the holder of the record.
     async fn turn(&mut self) -> Result<Option<Turn>, Invalid> {
         let name = self.request.name.clone()?;
         self.request.terms()?;

@@ -42,7 +42,7 @@ const LINGER: Duration = Duration::from_secs(1);
 /// The oldest protocol version with [`Reply::Local`].
 const LOCAL: u16 = 4;
 
-/// What the greeting has said of a connection.
+/// What the greeting has declared about a connection.
 #[derive(Debug)]
 pub(crate) struct Session {
     /// The protocol version for all further frames.

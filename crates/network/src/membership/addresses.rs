@@ -70,7 +70,7 @@ impl Addresses {
         *newest = members;
     }
 
-    /// Takes the RPC address that a node has told in its greeting. Only a member's counts.
+    /// Takes the RPC address that a node has advertised in its greeting. Only a member's counts.
     pub(crate) fn hear(&self, id: u64, rpc: Option<&str>) {
         let Some(rpc) = rpc.filter(|_| self.newest.read().contains_key(&id)) else { return };
         // A follower may never dial its leader, but it forwards requests there.

@@ -209,7 +209,7 @@ impl Members {
                 Err(_) => {
                     let id = node.id;
                     return Err(retry_later(format!(
-                        "not all members have said whether they know node {id}"
+                        "not all members have answered whether they know node {id}"
                     )));
                 }
             };

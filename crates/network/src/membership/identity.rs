@@ -77,7 +77,7 @@
 //!   thousand entries. So after an outage of all nodes, a loss of fewer than a thousand entries of
 //!   the last term is not noticed.
 //! - D11 covers only entries that a member knows to be committed, and only if that member answers
-//!   before an election. A restart forgets what the member has said. A copy from before any other node
+//!   before an election. A restart forgets the member's answer. A copy from before any other node
 //!   had joined knows no member to ask, and waits for no call.
 
 use std::collections::BTreeMap;
@@ -229,8 +229,8 @@ impl Identity {
                 return refused(error.to_string());
             }
             self.builds.lock().insert(node_id, hello.build.clone());
-            // A node of another incarnation learns who this is, but what it says about this node is
-            // ignored.
+            // A node of another incarnation learns this node's identity. Its claims about this
+            // node are ignored.
             if self.check_incarnation(node_id, founding).is_ok() {
                 // An empty node is told what to do when it wants to join (D5, D6).
                 let may_know = founding.is_some() && protocol >= REMOVED_SINCE;

@@ -1,4 +1,4 @@
-//! Follows who leads, and acts when that changes.
+//! Follows which node leads, and acts when that changes.
 
 use std::sync::Arc;
 
@@ -14,7 +14,7 @@ use crate::leader::queue::Waiters;
 use crate::membership::identity::{self, Identity};
 use crate::observe::metrics::Metrics;
 
-/// Who leads, as far as this node knows.
+/// The leader, as far as this node knows.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(crate) struct Roles {
     /// The leader, if it is known and is another node.
@@ -26,7 +26,7 @@ pub(crate) struct Roles {
 
 /// The latest leader that has sent this node a message, and its term.
 ///
-/// Raft itself says who leads only when it has saved its vote. While the disk hangs, it does not: a
+/// Raft names the leader only after it has saved its vote. While the disk hangs, it cannot: a
 /// leader would go on serving, and hold its waiters, though another node has long taken over.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub(crate) struct HeardLeader {
@@ -34,7 +34,7 @@ pub(crate) struct HeardLeader {
     pub(crate) id: u64,
 }
 
-/// What it takes to follow who leads.
+/// What it takes to follow which node leads.
 pub(crate) struct Follow {
     pub(crate) raft: Raft,
     pub(crate) time: Arc<LeaderTime>,

@@ -1,4 +1,4 @@
-//! The regions and the profiles that nodes have said in their greetings.
+//! The regions and the profiles that nodes have advertised in their greetings.
 
 use std::collections::BTreeMap;
 

@@ -53,7 +53,7 @@ impl Measured {
         self.0.lock().get(&id).map_or(0, |measured| measured.first_attempts)
     }
 
-    /// Whether a member has said that its disk is full.
+    /// Whether a member has reported that its disk is full.
     pub(crate) fn is_full(&self, id: u64) -> bool {
         self.0.lock().get(&id).is_some_and(|measured| measured.is_full)
     }

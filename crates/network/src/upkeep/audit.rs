@@ -5,7 +5,7 @@
 //!   are none: the metrics count them.
 //! - **A2** No event has a key, a payload or a secret. Records are named as
 //!   [`NameKey`](tenure_state_machine::NameKey) names them.
-//! - **A3** Anybody can cause refusals, and the audit has a bounded size. So refusals get [`BURST`]
+//! - **A3** Any caller can cause refusals, and the audit is bounded. So refusals get [`BURST`]
 //!   events at once, and then one a second; the rest is counted. Otherwise they would push out the
 //!   changes. What was granted is never left out, nor is any request of an operator.
 

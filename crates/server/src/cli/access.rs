@@ -1,4 +1,4 @@
-//! The flags by which a client trusts the nodes of a secured cluster, and proves who it is.
+//! The flags by which a client trusts the nodes of a secured cluster, and proves its identity.
 
 use std::path::{Path, PathBuf};
 

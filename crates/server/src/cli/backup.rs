@@ -22,7 +22,7 @@ use super::output::{self, Format, Progress, say};
 
 /// A node is left if it is silent for so long. It may first have to write a snapshot.
 const SILENCE: Duration = Duration::from_secs(120);
-/// Time for a node to say who is in the cluster.
+/// Time for a node to list the members of the cluster.
 const STATUS: Duration = Duration::from_secs(5);
 /// The file name that means standard input or output.
 const STREAM: &str = "-";

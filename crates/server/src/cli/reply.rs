@@ -1,4 +1,4 @@
-//! What the commands for records share: the name of a record, and how a reply or a failure is told.
+//! What the commands for records share: the name of a record, and how to print a reply or failure.
 
 use std::process::ExitCode;
 
@@ -93,7 +93,7 @@ fn refusal_of(error: &CallError) -> Refusal {
     }
 }
 
-/// As [`refusal_of`], for commands that print no response: says a refusal, too.
+/// As [`refusal_of`], for commands that print no response: prints a refusal, too.
 pub(crate) fn report_refusal(error: &CallError) -> Refusal {
     if let CallError::Refused(refusal) = error {
         say(format_args!("tenure: {refusal}"));

@@ -55,7 +55,7 @@ pub(super) struct Beginning {
     /// would give the same action to two callers.
     #[arg(long, required = true)]
     old_cluster_stopped: bool,
-    /// For so long the new cluster grants nothing, so that callers who still run an action for the
+    /// For so long the new cluster grants nothing, so that callers that still run an action for the
     /// old one notice it and stop: at least your usual lease
     #[arg(long, value_name = "DURATION", default_value = "60s", value_parser = hold)]
     hold: Millis,

@@ -61,7 +61,7 @@ async fn own_port(flag: &str, address: &str, runs: bool) -> Finding {
     }
     let advice = if is_taken {
         let port = address.rsplit_once(':').map_or(address, |(_, port)| port);
-        format!("`ss -ltnp sport = :{port}` shows who does: stop that, or give {flag}")
+        format!("`ss -ltnp sport = :{port}` shows which process does: stop that, or give {flag}")
     } else if error.kind() == ErrorKind::AddrNotAvailable {
         format!("no network interface of this machine has it: give {flag} one that has")
     } else {

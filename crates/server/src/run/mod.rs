@@ -62,7 +62,7 @@ pub(crate) struct Job {
     pub(crate) timeout: Option<Duration>,
     /// Whether the record is released after a success, too.
     pub(crate) is_lock: bool,
-    /// Is told how the command has ended, if it was this process that ran it.
+    /// The URL to notify of how the command has ended, if this process ran it.
     pub(crate) notify: Option<Url>,
     /// The length of the lease.
     pub(crate) lease: Duration,
@@ -314,7 +314,7 @@ async fn give_up(lease: Lease) {
 enum NotRecorded {
     #[error(transparent)]
     Failed(#[from] CompleteError),
-    #[error("it was told to end before the cluster had answered")]
+    #[error("it was asked to end before the cluster had answered")]
     Interrupted,
 }
 

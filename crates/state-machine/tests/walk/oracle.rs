@@ -25,7 +25,7 @@ pub(crate) struct Oracle {
     pub(crate) quotas: Vec<Limit>,
     /// Whether there ever was a quota.
     pub(crate) had_quotas: bool,
-    /// Whether a quota was told to pass over a record. No leader does that, but a shortened walk can.
+    /// Whether a quota was asked to pass over a record. No leader does that; a shortened walk can.
     pub(crate) is_unsound: bool,
 }
 
