@@ -588,7 +588,9 @@ fn nodes_can_join_be_promoted_lead_and_be_removed_for_good() {
         let read = http::get(&http, "/v1/scopes/members/keys/k?consistency=stale").ok()?;
         (read.status == 200).then_some(())
     });
-    eventually("it is promoted", STARTS, || (admin(&["promote", "5", "--now"]).0 == 0).then_some(()));
+    eventually("it is promoted", STARTS, || {
+        (admin(&["promote", "5", "--now"]).0 == 0).then_some(())
+    });
     becomes(5, Some("voter"));
     assert_eq!(admin(&["remove", "5"]).0, 0);
     becomes(5, None);
@@ -712,7 +714,10 @@ fn the_leader_goes_to_the_preferred_region_and_another_region_answers_its_duplic
         })
     };
     let wanted = cluster.follower();
-    assert_eq!(prefer(&format!("nowhere,r{wanted}")), json!({ "regions": ["nowhere", format!("r{wanted}")] }));
+    assert_eq!(
+        prefer(&format!("nowhere,r{wanted}")),
+        json!({ "regions": ["nowhere", format!("r{wanted}")] })
+    );
     eventually("the leader moves", 2 * STARTS, || (cluster.leader() == wanted).then_some(()));
     assert_eq!(prefer("auto"), json!({ "auto": true }));
     assert_eq!(prefer("none"), Value::Null);
@@ -720,11 +725,17 @@ fn the_leader_goes_to_the_preferred_region_and_another_region_answers_its_duplic
     // The first duplicates go to the leader: the follower asks for a tick only when it gets one.
     let near = cluster.node(cluster.follower());
     eventually("the node of the region answers by itself", STARTS, || {
-        let mut command = tenure(&["run", "--scope=s", "--key=k", "--region", &format!("r{}", near.id)]);
-        let ran = command.args(["--endpoints", &endpoints(&cluster), "--", "echo", "once"]).output().unwrap();
+        let mut command =
+            tenure(&["run", "--scope=s", "--key=k", "--region", &format!("r{}", near.id)]);
+        let ran = command
+            .args(["--endpoints", &endpoints(&cluster), "--", "echo", "once"])
+            .output()
+            .unwrap();
         assert_eq!((ran.status.code(), &ran.stdout[..]), (Some(0), &b"once\n"[..]), "{ran:?}");
         let metrics = String::from_utf8(http::get(&near.http, "/metrics").unwrap().body).unwrap();
-        let local = metrics.lines().find_map(|line| line.strip_prefix(r#"tenure_answers_total{via="local"} "#));
+        let local = metrics
+            .lines()
+            .find_map(|line| line.strip_prefix(r#"tenure_answers_total{via="local"} "#));
         (local.unwrap() != "0").then_some(())
     });
     cluster.assert_sound();

@@ -179,7 +179,5 @@ export type Waited =
   | { readonly outcome: "timeout"; readonly retryAfterMs: number; readonly at: At };
 
 export type AcquireOutcome = Acquired | Replay | InProgress;
-/** An older name of {@link AcquireOutcome}. */
-export type Acquisition = AcquireOutcome;
 export type StoredRecord = RecordInProgress | RecordComplete | RecordAbsent;
 export type Answer = Acquired | Replay | InProgress | Completed | Released | Extended;

@@ -49,7 +49,6 @@
 export type {
   Acquired,
   AcquireOutcome,
-  Acquisition,
   Answer,
   At,
   Completed,

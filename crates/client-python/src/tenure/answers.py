@@ -237,8 +237,6 @@ class ClusterStatus:
 
 
 AcquireOutcome = Union[Acquired, Replay, InProgress]
-Acquisition = AcquireOutcome
-"""An older name of ``AcquireOutcome``."""
 Record = Union[RecordInProgress, RecordComplete, Absent]
 Waited = Union[Replay, Absent, LeaseExpired, TimedOut]
 Answer = Union[Acquired, Replay, InProgress, Completed, Released, Extended]
