@@ -56,6 +56,18 @@ impl Build {
     pub fn versions(&self) -> Versions {
         Versions { min: self.min, max: self.max }
     }
+
+    /// The protocols of this build. If it pretends to know only older cluster versions, these are the
+    /// protocols of that time. Another node's protocols stand in its greeting.
+    #[must_use]
+    pub fn own_protocols(&self) -> Versions {
+        let max = match self.max {
+            ..=2 => 3,
+            3 => 4,
+            _ => PROTOCOLS.max,
+        };
+        Versions { max, ..PROTOCOLS }
+    }
 }
 
 /// The first frame of a connection, from the dialler.

@@ -88,7 +88,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use parking_lot::Mutex;
-use tenure_api::greeting::{Build, Hello, PROTOCOLS, Role, Welcome};
+use tenure_api::greeting::{Build, Hello, Role, Welcome};
 use tenure_state_machine::seeded::{SeededBug, seeded};
 use tenure_state_machine::{
     ClusterVersion, Command, Founding, Incarnation, NameKey, Reached, Versions,
@@ -205,14 +205,16 @@ impl Identity {
         let (node_id, founding) = (self.node_id, self.founding());
         let role = Role::Peer { node_id, called, founding, seen: self.seen.reached(called) };
         let rpc = Some(self.address.rpc.clone()).filter(|rpc| !rpc.is_empty());
-        Hello { build: self.build.clone(), rpc, ..Hello::new(Some(self.cluster_id.clone()), role) }
+        let (build, protocols) = (self.build.clone(), self.build.own_protocols());
+        Hello { protocols, build, rpc, ..Hello::new(Some(self.cluster_id.clone()), role) }
     }
 
     /// The answer of this node to a greeting.
     pub(crate) fn welcome(&self, hello: &Hello) -> Welcome {
         let refused = |reason: String| Welcome::Refused { reason };
-        let Some(protocol) = PROTOCOLS.newest_common(hello.protocols) else {
-            return Welcome::OtherProtocols { protocols: PROTOCOLS, build: self.build.clone() };
+        let protocols = self.build.own_protocols();
+        let Some(protocol) = protocols.newest_common(hello.protocols) else {
+            return Welcome::OtherProtocols { protocols, build: self.build.clone() };
         };
         if hello.cluster_id.as_ref().is_some_and(|wanted| *wanted != self.cluster_id) {
             return refused(format!("this node belongs to cluster {}", self.cluster_id));
@@ -301,7 +303,7 @@ impl Identity {
                 Ok(protocol)
             }
             Welcome::OtherProtocols { protocols, build } => {
-                let reason = other_protocols(called, protocols, &build);
+                let reason = other_protocols(called, protocols, &build, self.build.own_protocols());
                 tracing::error!("{reason}");
                 Err(io::Error::other(reason))
             }
@@ -551,11 +553,11 @@ fn position(id: LogId) -> Reached {
 }
 
 /// The error when two nodes have no protocol in common.
-fn other_protocols(called: u64, protocols: Versions, build: &Build) -> String {
+fn other_protocols(called: u64, protocols: Versions, build: &Build, own: Versions) -> String {
     let build = &build.build;
     format!(
         "node {called} runs build {build} and speaks protocol {protocols}, this one speaks \
-         {PROTOCOLS}: update the older one"
+         {own}: update the older one"
     )
 }
 
