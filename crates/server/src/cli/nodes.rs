@@ -7,7 +7,7 @@ use anyhow::Context as _;
 use hyper::Method;
 use tenure_api::greeting::{Hello, Role};
 use tenure_api::{Code, Content, Response};
-use tenure_transport::{Connection, DialTimeouts, Dialler, Tcp};
+use tenure_transport::{Connection, DialError, DialTimeouts, Dialler, Tcp};
 
 use super::access::{Access, Keys};
 use super::durations::Millis;
@@ -82,6 +82,12 @@ impl Nodes {
                 // It may be an RPC port. Then the request had no effect there.
                 Err(error @ HttpError::Http { .. }) => match http_address(&keys, address).await {
                     Ok(http) => ask(&client, &http, limit).await,
+                    Err(dial)
+                        if matches!(dial.downcast_ref(), Some(DialError::Protocol { .. })) =>
+                    {
+                        say(format_args!("tenure: {dial}"));
+                        return Err(ExitCode::FAILURE);
+                    }
                     Err(_) => Err(error),
                 },
                 answer => answer,

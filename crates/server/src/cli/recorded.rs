@@ -2,13 +2,13 @@
 
 use std::process::ExitCode;
 
-use tenure_api::{Code, ViewState, exit_code};
+use tenure_api::{Code, ViewState};
 use tenure_client::Consistency;
 use tenure_state_machine::Payload;
 
 use super::connect::Connect;
 use super::output::{self, exit, say};
-use super::reply::{Named, report_refusal};
+use super::reply::{Named, report};
 use crate::run::{ReadError, Run};
 
 #[derive(Debug, clap::Args)]
@@ -34,7 +34,7 @@ impl Args {
         };
         let view = match client.get(&name, Consistency::Linearizable).await {
             Ok((view, _)) => view,
-            Err(error) => return Ok(exit(exit_code(&Err(report_refusal(&error))))),
+            Err(error) => return Ok(exit(report(&error))),
         };
         match view.map(|view| (view.state, view.holder)) {
             None => {

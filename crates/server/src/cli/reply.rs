@@ -4,7 +4,7 @@ use std::process::ExitCode;
 
 use tenure_api::frame::Reply;
 use tenure_api::{Refusal, Response, exit_code};
-use tenure_client::{CallError, Obstacle};
+use tenure_client::{CallError, DialError, Obstacle};
 use tenure_state_machine::{Invalid, Name};
 
 use super::output::{self, Format, say};
@@ -62,6 +62,7 @@ pub(super) fn print(
     let reply = match reply {
         Ok(reply) => Ok(reply),
         Err(Failure::Invalid(refusal)) => Err(refusal),
+        Err(Failure::Call(error)) if has_no_protocol(&error) => return Err(error.into()),
         Err(Failure::Call(error)) => Err(refusal_of(&error)),
         Err(Failure::Local(error)) => return Err(error),
     };
@@ -93,12 +94,20 @@ fn refusal_of(error: &CallError) -> Refusal {
     }
 }
 
-/// As [`refusal_of`], for commands that print no response: prints a refusal, too.
-pub(crate) fn report_refusal(error: &CallError) -> Refusal {
+/// Whether the node and this build have no protocol in common. No refusal stands for that: the
+/// cluster is not unavailable, and a script must not retry.
+fn has_no_protocol(error: &CallError) -> bool {
+    matches!(error, CallError::Unavailable { last: Obstacle::Dial(dial) }
+        if matches!(**dial, DialError::Protocol { .. }))
+}
+
+/// For commands that print no response: prints the error, and returns its exit code.
+pub(crate) fn report(error: &CallError) -> u8 {
     if let CallError::Refused(refusal) = error {
         say(format_args!("tenure: {refusal}"));
     }
-    refusal_of(error)
+    let refusal = refusal_of(error);
+    if has_no_protocol(error) { 1 } else { exit_code(&Err(refusal)) }
 }
 
 /// An error and its sources, on one line.

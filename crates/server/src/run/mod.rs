@@ -12,14 +12,14 @@ use std::time::Duration;
 
 use rustix::process::Signal;
 use serde_json::json;
-use tenure_api::{Code, Refusal, exit_code};
+use tenure_api::Code;
 use tenure_client::{
     CompleteError, Lease, LeaseError, LeaseRequest, Leased, Lost, Payload, TookOver,
 };
 use tokio::time::{Instant, interval, sleep, timeout};
 
 use crate::cli::output::{exit, say};
-use crate::cli::reply::{Story, report_refusal};
+use crate::cli::reply::{Story, report};
 use crate::cli::url::Url;
 
 pub(crate) mod child;
@@ -380,10 +380,10 @@ fn not_recorded(code: u8, error: &NotRecorded) -> u8 {
 fn refused(error: &LeaseError) -> u8 {
     let code = match error {
         LeaseError::Call(error) => {
-            let refusal = report_refusal(error);
+            let exit = report(error);
             // `OutcomeUnknown` would mean that the command ran but is not recorded.
-            let is_unknown = refusal == Refusal::OutcomeUnknown;
-            return exit_code(&Err(if is_unknown { Refusal::NoLeader } else { refusal }));
+            let is_unknown = exit == Code::OutcomeUnknown.row().exit;
+            return if is_unknown { Code::NoLeader.row().exit } else { exit };
         }
         LeaseError::InProgress { retry_after_ms: 0, token, .. } => {
             say(format_args!(
