@@ -129,7 +129,10 @@ fn a_restored_cluster_is_safe_from_the_holders_of_the_lost_one() {
     assert!(sink.accepts("done", done));
     assert_eq!(complete(&first.http, "done", done).status, 200);
     let running = token(&acquire(&first.http, "running"));
+    let quota = json!({"scope": "mail", "records": 1_000_000});
+    assert_eq!(post(&first.http, "/v1/quotas", &quota).status, 200);
     let saved = save_under_load(&cluster, &file);
+    assert_eq!(saved["quotas"], 1);
     let (code, verified, err) = run(&["backup", "verify", text(&file)]);
     assert_eq!((code, &verified), (0, &saved), "{err}");
     let (code, listed, _) = run(&["backup", "inspect", text(&file), "--scope", "mail"]);
@@ -157,6 +160,8 @@ fn a_restored_cluster_is_safe_from_the_holders_of_the_lost_one() {
     assert_eq!(run(&restore).0, 1, "the directory is not empty any more");
     let _first = serve(&first, &new, &[]);
 
+    let quota = &http::get(&first.http, "/v1/quotas").unwrap().body()["quotas"][0];
+    assert_eq!((&quota["records"], &quota["used"]), (&json!(1_000_000), &saved["records"]));
     let refused = acquire(&first.http, "later");
     assert_eq!((refused.status, &refused.body()["code"]), (503, &json!("restoring")));
     assert!(refused.header("retry-after").is_some());
@@ -197,6 +202,8 @@ fn a_survivor_goes_on_after_the_majority_is_lost() {
         let token = token(&acquire(&first.http, &key));
         assert_eq!(complete(&first.http, &key, token).status, 200);
     }
+    let quota = json!({"scope": "mail", "records": 51});
+    assert_eq!(post(&first.http, "/v1/quotas", &quota).status, 200);
     drop(cluster.differing_states());
     for id in 1..=3 {
         cluster.kill(id);
@@ -228,6 +235,7 @@ fn a_survivor_goes_on_after_the_majority_is_lost() {
         assert_eq!(replay["outcome"], "replay", "{replay}");
     }
     assert!(token(&acquire(&first.http, "new")) > 1 << 32);
+    assert_eq!(acquire(&first.http, "one more").body()["used"], 51, "the quota is full");
 }
 
 #[test]
@@ -241,8 +249,9 @@ fn a_survivor_that_has_lagged_is_recovered_only_with_the_flag() {
     for id in (1..=3).filter(|id| *id != behind) {
         cluster.kill(id);
     }
-    let (_, seen, _) =
+    let (_, seen, note) =
         run(&["recover", "inspect", "--data-dir", text(&cluster.node(ahead).data_dir)]);
+    assert_eq!(seen["applied"] != seen["last_log_id"], note.contains("as of `applied`"), "{note}");
     let inspected = format!("{ahead}={}", seen["last_log_id"].as_str().unwrap());
     let node = cluster.node(behind);
     let mut recover = vec!["recover", "--data-dir", text(&node.data_dir), "--lost", &lost];

@@ -386,12 +386,14 @@ fn a_restore_revokes_a_credential_and_prints_a_new_admin() {
     let save = "
         tenure -o json credential create --role reader --out reader.credential > created
         tenure backup save backup
+        tenure -o json backup verify backup > verified
         for n in 1 2 3; do ssh 10.0.0.$n systemctl stop tenure; done
         ssh 10.0.0.1 rm -r node-1/data";
     machines.run(&format!("{}{save}", access()));
     let json = |file: &str| -> Value {
         serde_json::from_slice(&fs::read(machines.path("own").join(file)).unwrap()).unwrap()
     };
+    assert!(json("verified")["credentials"].as_array().unwrap().contains(&json("created")["id"]));
     machines.run(&format!(
         "tenure -o json restore backup --data-dir ../10.0.0.1/node-1/data --id 1 \
          --http 10.0.0.1:7601 --rpc 10.0.0.1:7701 --old-cluster-stopped --revoke {} > restored

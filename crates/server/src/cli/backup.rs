@@ -147,6 +147,7 @@ fn check(file: &Path) -> anyhow::Result<Checked> {
 /// What is in a backup, as JSON.
 fn describe<R: Read>(reader: &Reader<R>, summary: &Summary) -> String {
     let (header, counters) = (reader.header(), reader.counters());
+    let credentials = counters.access.credentials(counters.clock_ms);
     let described = json!({
         "cluster_id": header.cluster_id,
         "incarnation": header.incarnation.map(|incarnation| incarnation.to_string()),
@@ -157,6 +158,8 @@ fn describe<R: Read>(reader: &Reader<R>, summary: &Summary) -> String {
         "clock_ms": counters.clock_ms,
         "last_token": counters.last_token,
         "members": header.members,
+        "credentials": credentials.map(|one| one.id.to_string()).collect::<Vec<_>>(),
+        "quotas": counters.quotas.iter().count(),
         "records": summary.records,
         "bytes": summary.bytes,
         "hash": summary.hash,

@@ -92,6 +92,12 @@ impl Args {
             (Some(Action::Inspect { data_dir }), _) => {
                 let survey = survey(&Disk::real(), &data_dir)?;
                 output::object(format, &describe(&survey))?;
+                if survey.applied != survey.last {
+                    say(format_args!(
+                        "The clock, the last token and the cluster version are as of `applied`. The log \
+                         has later entries: `tenure recover` applies them first."
+                    ));
+                }
                 Ok(ExitCode::SUCCESS)
             }
             (None, Some((recovery, beginning))) => recovery.run(&beginning, format).await,
