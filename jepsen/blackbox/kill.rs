@@ -17,6 +17,7 @@
 )]
 
 use std::collections::BTreeMap;
+use std::process::Stdio;
 use std::sync::{Arc, RwLock};
 use std::time::Duration;
 
@@ -27,10 +28,10 @@ use rustix::process::Signal;
 use serde_json::json;
 use tenure_checkers::floors;
 use tenure_checkers::history::{History, keep};
-use tenure_jepsen::cluster::{Cluster, READY_WITHIN};
+use tenure_jepsen::cluster::{Cluster, Ports, READY_WITHIN};
 use tenure_jepsen::http::{self, Connection};
 use tenure_jepsen::problem::assert_problem;
-use tenure_jepsen::process::output;
+use tenure_jepsen::process::{Process, output, tenure};
 use tenure_jepsen::workload::{Load, Workload};
 use tenure_jepsen::{eventually, seed};
 use tenure_state_machine::ClusterVersion;
@@ -330,17 +331,35 @@ fn older(command: &[String]) -> Vec<String> {
     command
 }
 
-/// Saves a backup through a node, and restores it.
+/// Saves a backup through a node. A node that this build restores from it must have its results.
 fn assert_restorable(node: &str) {
     let directory = tempfile::tempdir().unwrap();
     let (file, data) = (directory.path().join("backup"), directory.path().join("data"));
     let (file, data) = (file.to_str().unwrap(), data.to_str().unwrap());
-    let saved = output(&["backup", "save", file, "--endpoints", node]);
-    assert!(saved.status.success(), "{saved:?}");
-    let mut restore = vec!["restore", file, "--data-dir", data, "--old-cluster-stopped"];
-    restore.extend(["--id=1", "--http=127.0.0.1:1", "--rpc=127.0.0.1:2"]);
-    let restored = output(&restore);
-    assert!(restored.status.success(), "{restored:?}");
+    let ports = Ports::draw();
+    let (http, rpc) = (ports.http(1), ports.rpc(1));
+    let new = ["--data-dir", data, "--id=1", "--http", &http, "--rpc", &rpc];
+    printed(&["backup", "save", file, "--endpoints", node]);
+    printed(&[&["restore", file, "--old-cluster-stopped"][..], &new].concat());
+    let _restored = Process::start(tenure(&["server"]).args(new).stderr(Stdio::null()));
+    let listed: serde_json::Value =
+        serde_json::from_str(&printed(&["backup", "inspect", file, "-o", "json"])).unwrap();
+    // Short ttls may pass before the restored node answers.
+    let records = listed["records"].as_array().unwrap().iter();
+    let result = records.max_by_key(|record| record["expires_ms"].as_u64()).unwrap();
+    let text = |field: &str| result[field].as_str().unwrap();
+    let path = format!("/v1/scopes/{}/keys/{}", text("scope"), text("key"));
+    let read = eventually("the restored node answers", READY_WITHIN, || {
+        http::get(&http, &path).ok().filter(|read| read.status != 503)
+    });
+    assert_eq!(read.body()["token"], result["token"], "{result}: {}", read.body());
+}
+
+/// What a command prints. It must succeed.
+fn printed(arguments: &[&str]) -> String {
+    let ended = output(arguments);
+    assert!(ended.status.success(), "{ended:?}");
+    String::from_utf8(ended.stdout).unwrap()
 }
 
 #[test]
@@ -377,7 +396,15 @@ fn a_rolling_upgrade_with_a_step_back_gives_no_wrong_answer() {
         let early = http::post(&node, "/v1/cluster/finalize", &json!({}));
         assert!(early.status != 200 || !is_raised, "an older build is still a member");
     }
+    let shows = |text: &str| {
+        eventually(text, READY_WITHIN, || {
+            let status = printed(&["cluster", "status", "--endpoints", &node]);
+            (status.contains(text) || !is_raised).then_some(())
+        });
+    };
+    shows("once all members know");
     run.install(second, new[&second].clone());
+    shows("`tenure cluster finalize` raises it to");
     assert_eq!(version(), before);
     // A request of version 4. It changes no record, so the history stays complete.
     let policy = json!({ "scope": "unused", "steal": "manual" });
@@ -387,7 +414,9 @@ fn a_rolling_upgrade_with_a_step_back_gives_no_wrong_answer() {
             (answer.body()["code"] == "version_not_finalized").then_some(())
         });
     }
-    run.operate(first, "/v1/cluster/finalize", &json!({}));
+    eventually("the version is raised", READY_WITHIN, || {
+        output(&["cluster", "finalize", "--endpoints", &node]).status.success().then_some(())
+    });
     run.operate(first, "/v1/policies", &policy);
     run.wait_for_answers(BETWEEN);
     assert_restorable(&node);
