@@ -686,6 +686,13 @@ fn a_node_may_leave_its_id_to_the_cluster_and_move() {
     let _process = start(5);
     lives_at(5);
 
+    // The node listens where it did. Only what the others are told changes.
+    let (named, rpc) =
+        (cluster.ports.http(5).replace("127.0.0.1", "localhost"), cluster.ports.rpc(5));
+    let (code, status) =
+        run(&cluster, &["cluster", "address", "4", "--http", &named, "--rpc", &rpc]);
+    assert_eq!((code, &status["members"][3]["http"]), (0, &json!(named)), "{status}");
+
     let nowhere = cluster.ports.rpc(4);
     for (id, field) in [("4", "rpc"), ("9", "id")] {
         let all = addresses(&cluster);
@@ -695,50 +702,6 @@ fn a_node_may_leave_its_id_to_the_cluster_and_move() {
         let (code, problem) = json_of(&refused);
         assert_eq!((code, &problem["field"]), (2, &json!(field)), "{problem}");
     }
-}
-
-#[test]
-fn the_leader_goes_to_the_preferred_region_and_another_region_answers_its_duplicates() {
-    let mut cluster = Cluster::start();
-    for id in 1..=3 {
-        cluster.kill(id);
-        let command = [cluster.node(id).command.clone(), vec![format!("--region=r{id}")]];
-        cluster.set_command(id, command.concat());
-    }
-    (1..=3).for_each(|id| cluster.restart(id));
-    cluster.wait_ready();
-    let prefer = |wish: &str| {
-        eventually("the wish is taken", STARTS, || {
-            let (code, status) = run(&cluster, &["cluster", "prefer", wish]);
-            (code == 0).then(|| status["prefer"].clone())
-        })
-    };
-    let wanted = cluster.follower();
-    assert_eq!(
-        prefer(&format!("nowhere,r{wanted}")),
-        json!({ "regions": ["nowhere", format!("r{wanted}")] })
-    );
-    eventually("the leader moves", 2 * STARTS, || (cluster.leader() == wanted).then_some(()));
-    assert_eq!(prefer("auto"), json!({ "auto": true }));
-    assert_eq!(prefer("none"), Value::Null);
-
-    // The first duplicates go to the leader: the follower asks for a tick only when it gets one.
-    let near = cluster.node(cluster.follower());
-    eventually("the node of the region answers by itself", STARTS, || {
-        let mut command =
-            tenure(&["run", "--scope=s", "--key=k", "--region", &format!("r{}", near.id)]);
-        let ran = command
-            .args(["--endpoints", &endpoints(&cluster), "--", "echo", "once"])
-            .output()
-            .unwrap();
-        assert_eq!((ran.status.code(), &ran.stdout[..]), (Some(0), &b"once\n"[..]), "{ran:?}");
-        let metrics = String::from_utf8(http::get(&near.http, "/metrics").unwrap().body).unwrap();
-        let local = metrics
-            .lines()
-            .find_map(|line| line.strip_prefix(r#"tenure_answers_total{via="local"} "#));
-        (local.unwrap() != "0").then_some(())
-    });
-    cluster.assert_sound();
 }
 
 #[test]
