@@ -25,7 +25,7 @@ use crate::raft::send::PeerDialler;
 const SECOND: Duration = Duration::from_secs(1);
 /// Time for the reports of a second to arrive. Later ones count in the next sample.
 const ARRIVE: Duration = Duration::from_millis(400);
-/// Pause between two readings of the disk, and before a member of an older build is called again.
+/// Pause between two readings of the disk, and before a member that has never reported is called again.
 const RARELY: Duration = Duration::from_secs(5);
 /// The oldest protocol version that has reports.
 const PROTOCOL: u16 = 5;
@@ -157,7 +157,7 @@ impl Recorder {
     ) -> io::Result<()> {
         let mut connection = dialler.dial(id, address).await?;
         if connection.protocol < PROTOCOL {
-            sleep(RARELY).await;
+            connection.ended().await;
             return Ok(());
         }
         // Counts are compared only within a connection, because a restart sets them to zero.

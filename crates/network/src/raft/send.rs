@@ -138,6 +138,11 @@ impl PeerConnection {
         self.flush().await?;
         read_answer(&mut self.frames).await
     }
+
+    /// Returns when a connection without calls ends. Only then can its peer have another build.
+    pub(crate) async fn ended(&mut self) {
+        drop(self.frames.next().await);
+    }
 }
 
 async fn read_answer(frames: &mut Frames<ReadHalf>) -> io::Result<PeerAnswer> {

@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures_util::FutureExt as _;
 use futures_util::future::join_all;
 use parking_lot::Mutex;
 use tokio::time::{Instant, sleep, timeout};
@@ -117,7 +118,9 @@ impl Probes {
                 }
             }
             links = join_all(probes).await.into_iter().flatten().collect();
-            self.measured.0.lock().retain(|id, _| *id == this || links.contains_key(id));
+            let answers =
+                |id: &u64| links.get(id).is_some_and(|link| link.connection.protocol >= PROTOCOL);
+            self.measured.0.lock().retain(|id, _| *id == this || answers(id));
             if let Some(round_trip) = self.measured.to_quorum(members.voter_ids()) {
                 self.bound.set_quorum_is_far(round_trip >= FAR);
             }
@@ -134,7 +137,8 @@ impl Probes {
             }
         };
         if link.connection.protocol < PROTOCOL {
-            return None;
+            let is_open = link.connection.ended().now_or_never().is_none();
+            return is_open.then_some((id, link));
         }
         let (frame, sent) = (self.dialler.frame(PeerMessage::Probe), Instant::now());
         let answer = timeout(self.dialler.timeout, link.connection.call(&frame)).await;
