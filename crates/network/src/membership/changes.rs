@@ -371,13 +371,18 @@ impl Members {
         let region = |id| placement.regions.get(&id).cloned().or_else(|| greeted(id));
         let known: BTreeSet<Region> = self.raft.voter_ids().filter_map(region).collect();
         if known.is_empty() && *prefer != Preference::None {
-            return Err(invalid("regions", "no voter has a region: start the nodes with --region"));
+            return Err(invalid(
+                "regions",
+                "cannot be preferred while no voter has one: start the nodes with --region",
+            ));
         }
         if let Preference::Regions(wanted) = prefer
             && let Some(unknown) = wanted.iter().find(|region| !known.contains(region))
         {
-            let reason =
-                format!("{unknown} has no voter: the voters are in {}", Region::list(&known));
+            let reason = format!(
+                "must each have a voter, and {unknown} has no voter: the voters are in {}",
+                Region::list(&known)
+            );
             return Err(invalid("regions", &reason));
         }
         self.place(PlacementChange::Prefer(prefer.clone()), deadline).await
