@@ -4,10 +4,13 @@
 //! when it is applied. So an entry should carry many commands, but no command should wait long for
 //! others.
 //!
+//! An entry is *in flight* from its proposal until it is applied. The *weight* of a command is its size
+//! in bytes, but at least [`COMMAND_WEIGHT`].
+//!
 //! - While other entries are in flight, the next one collects commands. It is sent when it is full,
-//!   when no entry is in flight any more, or after [`BATCH_DELAY`]. Without that delay's limit, a
-//!   command would wait for two round trips when followers are far away. With [`IN_FLIGHT`] entries
-//!   in flight, nothing is sent.
+//!   when no entry is in flight any more, or after [`BATCH_DELAY`]. So with far followers a command
+//!   does not wait for the round trip of the entry before its own. With [`IN_FLIGHT`] entries in
+//!   flight, nothing is sent.
 //! - When the last entry in flight is finished, its callers usually send their next requests at
 //!   once. An entry that is sent immediately would miss them. The callers would then split into two
 //!   groups that wait for each other's entries. So the next entry *lingers* for up to [`LINGER`]

@@ -2,7 +2,8 @@
 //! they need no task each.
 //!
 //! - **X1** Whichever part removes a request from the table answers it. So each request is answered
-//!   once: with its decision, or at its deadline with *refused* or *unknown* (P2 of the proposer).
+//!   once: with its decision, or at its deadline. Then it is *unknown* if it is in a log entry, and
+//!   *refused* if not (P2 in `leader::propose`).
 //! - **X2** A request goes into a log entry only while it is in the table. After it was removed, it
 //!   is never proposed.
 
@@ -47,9 +48,9 @@ pub(crate) struct Resources {
 enum Handler {
     /// The proposer or the read index of this node.
     Leader(ProposalState),
-    /// A task of its own, which also keeps the deadline. It is used if this node could not decide
-    /// the request, or if the answer needs more memory than is free. None until the task is
-    /// started.
+    /// A task of its own, which also enforces the deadline. It is used if this node did not
+    /// propose the request, as after a change of leaders, or if the answer needs more memory than is free. None
+    /// until the task is started.
     Task(Option<AbortHandle>),
 }
 

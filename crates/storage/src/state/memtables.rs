@@ -1,6 +1,6 @@
 //! The memtables: recent changes of records, in memory above the state's database.
 //!
-//! Most records are acquired, completed and replayed within a short time. So apply collects changes
+//! Most records are acquired, completed and read again within a short time. So apply collects changes
 //! in the *active* memtable, where a record that changed ten times counts once. A full memtable
 //! becomes *immutable*. The flusher writes it to the database as one sorted batch, together with
 //! the log id of the last entry in it. After the flush its changes stay in memory for a while,
@@ -23,7 +23,7 @@ use super::stored::{VERSION, deadline_key};
 /// The active memtable is full at this size, in bytes. It then holds some thousand records: enough
 /// that most are completed before the flush, and few enough that the flush hardly slows others.
 pub(super) const MEMTABLE_BYTES: usize = 2 * 1024 * 1024;
-/// Size in bytes of the newer half of the flushed changes. The older half has the same size.
+/// Flushed changes stay in two maps. When the newer one has this many bytes, the older one is dropped.
 const HALF_BYTES: usize = 8 * 1024 * 1024;
 
 /// A changed record: its new value, and its deadline before the change.
@@ -38,7 +38,7 @@ pub(crate) struct Changed {
 
 pub(crate) type Changes = NameMap<Changed>;
 
-/// The changes of one or more steps that are not in the database yet.
+/// Changes that are not in the database yet. Apply adds them in *steps*: batches of log entries.
 #[derive(Debug, Clone)]
 pub(crate) struct Memtable {
     pub(crate) changes: Changes,
@@ -79,7 +79,7 @@ impl Memtable {
     }
 }
 
-/// All memtables of a tree, and its read cache. The newest change of a record wins.
+/// All memtables above one database, and its read cache. The newest change of a record wins.
 #[derive(Debug, Default)]
 pub(crate) struct Memtables {
     active: Memtable,
