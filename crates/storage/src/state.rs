@@ -413,6 +413,12 @@ impl StateStore {
             // incarnation at once.
             self.log.sync().await?;
         }
+        // Apply runs on a thread of the runtime. An erase reads hundreds of old records, each from the
+        // disk, and the leader would wait that long for this node's acknowledgements.
+        let unread = apply::unread_names(&step);
+        if !unread.is_empty() {
+            self.blocking(move |state| state.shared.warm(&unread)).await?;
+        }
         let started = Instant::now();
         let entries = u64::try_from(step.len()).unwrap_or(u64::MAX);
         let (answered, active_bytes) = self.shared.apply(step)?;

@@ -8,11 +8,11 @@ use parking_lot::MutexGuard;
 use tenure_state_machine::seeded::{SeededBug, seeded};
 use tenure_state_machine::{Answers, Command, Name, apply};
 
-use crate::disk::{Batch, Durability};
+use crate::disk::{Batch, Durability, Family};
 use crate::observe::Changes;
 use crate::types::{Applied, LogEntry, StoredMembership, TypeConfig, founding};
 
-use super::txn::Txn;
+use super::txn::{PREFETCH_RECORDS, Txn};
 use super::{Meta, Shared, memtables};
 
 /// Most entries of one step. The entries of a step are applied together.
@@ -22,17 +22,39 @@ pub(super) const STEP_BYTES: usize = 4 * 1024 * 1024;
 
 /// Names of the records that the entries address. A purge names no records.
 pub(crate) fn names<'a>(entries: impl IntoIterator<Item = &'a LogEntry>) -> Vec<&'a Name> {
-    let commands = entries.into_iter().flat_map(|entry| match &entry.payload {
-        EntryPayload::Normal(entry) => entry.commands.as_slice(),
+    entries.into_iter().flat_map(commands).flat_map(Command::names).collect()
+}
+
+/// Names of the records that a step erases in bulk, on a node that has not proposed it. The leader has
+/// just read them.
+pub(super) fn unread_names(step: &[EntryResponder<TypeConfig>]) -> Vec<Name> {
+    let followed = step.iter().filter(|(_, responder)| responder.is_none());
+    let commands = followed.flat_map(|(entry, _)| commands(entry));
+    let erases = commands.filter(|command| matches!(command, Command::EraseMany(_)));
+    erases.flat_map(Command::names).cloned().collect()
+}
+
+fn commands(entry: &LogEntry) -> &[Command] {
+    match &entry.payload {
+        EntryPayload::Normal(entry) => &entry.commands,
         EntryPayload::Blank | EntryPayload::Membership(_) => &[],
-    });
-    commands.flat_map(Command::names).collect()
+    }
 }
 
 /// The responder of an entry, and the answers to send through it.
 type Answered = (ApplyResponder<TypeConfig>, Answers);
 
 impl Shared {
+    /// Reads records and drops them, so that apply finds them in the page cache. Blocks, without a lock.
+    pub(super) fn warm(&self, names: &[Name]) -> io::Result<()> {
+        let reader = self.live.read().tree.reader();
+        for chunk in names.chunks(PREFETCH_RECORDS) {
+            let keys: Vec<&[u8]> = chunk.iter().map(Name::as_stored).collect();
+            self.check_read(reader.db().get_all(Family::Records, &keys))?;
+        }
+        Ok(())
+    }
+
     /// Applies the entries of one step. Returns the answers to send, and the size of the active
     /// memtable in bytes.
     pub(super) fn apply(

@@ -30,7 +30,7 @@ struct Touched {
 }
 
 /// Most records of one prefetch read: RocksDB reads this many at once.
-const PREFETCH_RECORDS: usize = 32;
+pub(super) const PREFETCH_RECORDS: usize = 32;
 /// A prefetch stops when it has read this many bytes of records.
 const PREFETCH_BYTES: usize = 16 * 1024 * 1024;
 
