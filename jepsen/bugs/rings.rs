@@ -44,6 +44,11 @@ const FOREIGN_LEADER: Ring = Ring::Fixed(
     CLUSTERS,
     "regions::a_follower_takes_no_tick_and_no_answer_from_another_incarnation",
 );
+const VERSIONS: Ring = Ring::Fixed(
+    TESTS,
+    CLUSTERS,
+    "versions::new_commands_are_refused_until_all_members_are_new_and_the_version_is_finalized",
+);
 /// The seeds are fixed, so each try is the same.
 const SIMULATION: Ring = Ring::Fixed("tenure-simulation", "simulation", "some_seeds_are_right");
 
@@ -356,24 +361,8 @@ pub(crate) const BUGS: [Bug; 49] = [
             "places::idle_clients_block_no_election_and_no_other_client",
         )],
     },
-    Bug {
-        number: 36,
-        name: "version-not-asked",
-        rings: &[Ring::Fixed(
-            TESTS,
-            CLUSTERS,
-            "versions::new_commands_are_refused_until_all_members_are_new_and_the_version_is_finalized",
-        )],
-    },
-    Bug {
-        number: 37,
-        name: "version-raised-early",
-        rings: &[Ring::Fixed(
-            TESTS,
-            CLUSTERS,
-            "versions::new_commands_are_refused_until_all_members_are_new_and_the_version_is_finalized",
-        )],
-    },
+    Bug { number: 36, name: "version-not-asked", rings: &[VERSIONS, SIMULATION] },
+    Bug { number: 37, name: "version-raised-early", rings: &[VERSIONS, SIMULATION] },
     Bug { number: 38, name: "bound-stops-in-suspend", rings: &[TIME, SIMULATION] },
     Bug { number: 39, name: "tick-noted-late", rings: &[TIME, SIMULATION] },
     Bug { number: 40, name: "tick-not-applied", rings: &[SIMULATION] },
