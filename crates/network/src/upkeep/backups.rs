@@ -2,6 +2,7 @@
 
 use std::io;
 use std::sync::Arc;
+use std::thread;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -24,6 +25,8 @@ const PARTS: usize = 2;
 /// A backup ends if its reader takes no part for this long. Until then it keeps its snapshot on
 /// disk.
 const STALLED: Duration = Duration::from_secs(60);
+/// Added to the nice value of a backup's thread. On a busy core it then gets about a tenth of the time.
+const NICE: i32 = 10;
 
 /// Writes backups of this node's state, one at a time.
 #[derive(Debug)]
@@ -64,10 +67,12 @@ impl Backups {
                 let _writing = writing;
                 let runtime = Handle::current();
                 let cluster = (identity.cluster_id.as_str(), identity.node_id);
-                let clock_ms = state.save_backup(&snapshot, cluster, &mut |part| {
+                let mut send = |part: Vec<u8>| {
                     let sent = to.send_timeout(Ok(part.into()), STALLED);
                     runtime.block_on(sent).map_err(|_| io::ErrorKind::BrokenPipe.into())
-                })?;
+                };
+                let clock_ms =
+                    at_low_priority(|| state.save_backup(&snapshot, cluster, &mut send))?;
                 log.set_backed_up_ms(clock_ms)
             });
             if let Err(error) = written.await {
@@ -86,5 +91,34 @@ impl Backups {
         let Ok(Some(backed_up_ms)) = self.log.backed_up_ms() else { return f64::INFINITY };
         let now_ms = self.router.leader.time.estimate_ms().unwrap_or_default().max(clock_ms);
         Duration::from_millis(now_ms.saturating_sub(backed_up_ms)).as_secs_f64()
+    }
+}
+
+/// Runs `work` on a thread that gives way to requests, and waits for it. The thread is a new one,
+/// because only root could raise the priority again.
+fn at_low_priority<T: Send>(work: impl FnOnce() -> io::Result<T> + Send) -> io::Result<T> {
+    thread::scope(|scope| {
+        let running =
+            thread::Builder::new().name("backup".to_owned()).spawn_scoped(scope, || {
+                // On Linux, each thread has its own value.
+                if let Err(error) = rustix::process::nice(NICE) {
+                    tracing::debug!(%error, "the backup keeps the priority of the node");
+                }
+                work()
+            })?;
+        running.join().map_err(|_| io::Error::other("the thread of the backup panicked"))?
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_the_thread_of_the_backup_gets_a_lower_priority() {
+        let nice = || Ok(rustix::process::getpriority_process(None)?);
+        let before = nice().unwrap();
+        assert_eq!(at_low_priority(nice).unwrap(), (before + NICE).min(19));
+        assert_eq!(nice().unwrap(), before);
     }
 }
