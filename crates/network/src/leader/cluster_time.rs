@@ -60,7 +60,7 @@ struct State {
     anchor: Option<Reading>,
     /// The term and the arrival time of the last accepted message from a leader.
     last_message: Option<(u64, Duration)>,
-    /// The same for the last message that has arrived.
+    /// The same for the last message that has set or cleared the estimate.
     last_observed: Option<(u64, Duration)>,
 }
 
@@ -149,7 +149,9 @@ impl LeaderTime {
     /// T3, T4, T6: takes a message of the leader of `term`, which arrived at `at`.
     pub(crate) fn observe(&self, term: u64, heard: Heard, at: Duration) {
         let mut state = self.state.lock();
-        state.last_observed = state.last_observed.max(Some((term, at)));
+        // A message without a time leaves an estimate of its term, so it must not displace a reading.
+        let place = (term, if heard == Heard::Nothing { Duration::ZERO } else { at });
+        state.last_observed = state.last_observed.max(Some(place));
         let oldest_kept = match heard {
             // Each connection has its own task, so calls may be out of order.
             Heard::Reading(_) if state.last_observed > Some((term, at)) => return,
@@ -295,6 +297,18 @@ mod tests {
         time.observe(1, Heard::Nothing, clock.now());
         time.anchor(led(1, 2, 100));
         assert_eq!(present_ms(&time), Some(1500));
+    }
+
+    #[test]
+    fn a_reading_counts_even_if_a_later_message_without_one_is_taken_first() {
+        let (clock, time) = manual();
+        time.observe(1, Heard::Reading(500), clock.now());
+        advance(&clock, 1000);
+        let arrived = clock.now();
+        advance(&clock, 1);
+        time.observe(1, Heard::Nothing, clock.now());
+        time.observe(1, Heard::Reading(1400), arrived);
+        assert_eq!(time.estimate_ms(), Some(1401));
     }
 
     #[test]
