@@ -177,7 +177,7 @@
 //! - An error of an action, a panic or a drop releases its record by default. If the action may
 //!   have had its effect, that is wrong: see [`Once::on_error`].
 //! - An acquire that is dropped, or whose answer is lost, may still take the record for one lease.
-//! - The client is made for Linux. It has code for macOS, but no test builds or runs it. A lease
+//! - The client is made for Linux. It compiles for macOS, too, but no test runs it there. A lease
 //!   needs a clock that goes on while the machine is suspended.
 //! - The types of the protocol ([`Command`], [`Answer`], [`Refusal`] and their parts) are exhaustive,
 //!   because a node must handle each variant. A new protocol version can add variants, and is a
