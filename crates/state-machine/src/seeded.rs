@@ -2,7 +2,8 @@
 //!
 //! They exist only in builds with the feature `seeded-bugs`. There, the environment of a process
 //! selects one: `TENURE_SEEDED_BUG=stamp-not-clamped`. Each is a typical mistake for such a store.
-//! [`seeded`] is called where the mistake would be.
+//! [`seeded`] is called where the mistake would be. In every other build it is the constant `false`.
+//! Patch files would keep the bugs out of the source, but each would need a build of its own.
 
 /// A bug. The numbers are those of the matrix in `jepsen/README.md`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -1,4 +1,7 @@
 //! An HTTP client for a node. Each request has its own connection.
+//!
+//! There is no pool. A command sends few requests, and a pooled connection may have been closed. The
+//! outcome of a request on it would be unknown, where a failed dial shows that nothing was sent.
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -1,5 +1,8 @@
 //! The settings as flags, variables or a file give them. They are read and merged here, and not
 //! checked yet.
+//!
+//! clap puts flags over variables, and [`Settings::over`] puts both over the file. A library for layers
+//! would lose the line of a wrong key. It would also mix `join` of one source with `bootstrap` of another.
 
 use std::path::{Path, PathBuf};
 
