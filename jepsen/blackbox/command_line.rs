@@ -28,11 +28,6 @@ use tokio::time::Instant;
 /// Time limit for a process to start, or to end.
 const STARTS: Duration = Duration::from_secs(30);
 
-fn endpoints(cluster: &Cluster) -> String {
-    let all: Vec<&str> = cluster.nodes().iter().map(|node| node.rpc.as_str()).collect();
-    all.join(",")
-}
-
 fn addresses(cluster: &Cluster) -> String {
     let all: Vec<&str> = cluster.nodes().iter().map(|node| node.http.as_str()).collect();
     all.join(",")
@@ -48,7 +43,7 @@ fn json_of(output: &Output) -> (i32, Value) {
 
 fn run(cluster: &Cluster, arguments: &[&str]) -> (i32, Value) {
     let mut command = tenure(arguments);
-    command.args(["-o", "json"]).env("TENURE_ENDPOINTS", endpoints(cluster));
+    command.args(["-o", "json"]).env("TENURE_ENDPOINTS", cluster.endpoints());
     json_of(&command.output().unwrap())
 }
 
@@ -157,7 +152,7 @@ fn record_commands_print_the_body_and_exit_by_the_outcome() {
     assert_eq!((code, &page["records"]), (0, &json!([])));
 
     // The table format has a line with the token. Problems are not on standard output.
-    let endpoints = endpoints(&cluster);
+    let endpoints = cluster.endpoints();
     let table = tenure(&["acquire", "mail", "table", "--endpoints", &endpoints]).output().unwrap();
     assert_eq!(table.status.code(), Some(0));
     assert!(String::from_utf8(table.stdout).unwrap().lines().any(|line| line.contains("token")));

@@ -109,8 +109,7 @@ fn save_under_load(cluster: &Cluster, file: &Path) -> Value {
                 }
             });
         }
-        let all: Vec<&str> = cluster.nodes().iter().map(|node| node.rpc.as_str()).collect();
-        let saved = run(&["backup", "save", text(file), "--endpoints", &all.join(",")]);
+        let saved = run(&["backup", "save", text(file), "--endpoints", &cluster.endpoints()]);
         stop.store(true, Ordering::Relaxed);
         assert_eq!(saved.0, 0, "{}", saved.2);
         saved.1

@@ -22,16 +22,14 @@ use tenure_jepsen::process::{output, tenure};
 use tenure_jepsen::{eventually, http};
 use tenure_state_machine::{ClusterVersion, Versions};
 
-fn endpoints(cluster: &Cluster) -> String {
-    let all: Vec<&str> = cluster.nodes().iter().map(|node| node.rpc.as_str()).collect();
-    all.join(",")
-}
-
 /// The exit code of a command, and the JSON that it prints.
 fn run(cluster: &Cluster, line: &str) -> (i32, Value) {
     let mut command = tenure(&["-o", "json"]);
-    let ended =
-        command.args(line.split(' ')).env("TENURE_ENDPOINTS", endpoints(cluster)).output().unwrap();
+    let ended = command
+        .args(line.split(' '))
+        .env("TENURE_ENDPOINTS", cluster.endpoints())
+        .output()
+        .unwrap();
     (ended.status.code().unwrap(), serde_json::from_slice(&ended.stdout).unwrap_or_default())
 }
 
@@ -72,7 +70,7 @@ fn a_drain_of_each_leader_under_load_fails_no_call_and_loses_no_lease() {
     (1..=3).for_each(|id| cluster.restart(id));
     cluster.wait_ready();
     let workers = [1, 2, 3, 4].map(|worker| {
-        let client = Client::builder().endpoints(endpoints(&cluster).split(',')).build().unwrap();
+        let client = Client::builder().endpoints(cluster.endpoints().split(',')).build().unwrap();
         let client = blocking::Client::new(client).unwrap();
         thread::spawn(move || work(&client, worker, &DONE, &STOP))
     });
@@ -178,7 +176,7 @@ fn the_leader_goes_to_the_preferred_region_and_another_region_answers_its_duplic
         let mut command =
             tenure(&["run", "--scope=s", "--key=k", "--region", &format!("r{}", near.id)]);
         let ran = command
-            .args(["--endpoints", &endpoints(&cluster), "--", "echo", "once"])
+            .args(["--endpoints", &cluster.endpoints(), "--", "echo", "once"])
             .output()
             .unwrap();
         assert_eq!((ran.status.code(), &ran.stdout[..]), (Some(0), &b"once\n"[..]), "{ran:?}");

@@ -220,6 +220,13 @@ impl Cluster {
         !self.down.contains(&id) && !self.paused.contains(&id)
     }
 
+    /// The RPC addresses of all nodes, as `--endpoints` takes them.
+    #[must_use]
+    pub fn endpoints(&self) -> String {
+        let all: Vec<&str> = self.nodes.iter().map(|node| node.rpc.as_str()).collect();
+        all.join(",")
+    }
+
     /// The leader of the highest term that any node knows. Waits until there is one.
     ///
     /// # Panics
