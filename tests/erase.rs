@@ -139,3 +139,15 @@ async fn a_member_that_is_away_is_named_until_it_has_applied_the_erase() {
     cluster.settled().await;
     assert_eq!(hashes().await.len(), 1);
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_erase_with_an_unknown_outcome_does_not_advise_to_repeat_it() {
+    let cluster = Cluster::start(3).await;
+    let leader = cluster.leader().await;
+    cluster.settled().await;
+    cluster.isolate(leader);
+    let one = json!({"scope": "test", "key": "a"});
+    let answer = cluster.http(leader).post("/v1/erase", one).await.unwrap();
+    assert_eq!(answer.status, 504, "{}", answer.text);
+    assert!(answer.text.contains("look at the records"), "{}", answer.text);
+}

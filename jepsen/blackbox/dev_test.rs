@@ -85,6 +85,17 @@ fn the_command_line_moves_the_time_and_makes_faults() {
 }
 
 #[test]
+fn an_erase_with_an_unknown_outcome_is_not_repeated_and_warns() {
+    let cluster = Cluster::start(&[]);
+    cluster.json(&["acquire", "mail", "order-1"]);
+    cluster.json(&["test", "fault", "lose-answer", "--op", "erase"]);
+    let problem = cluster.json(&["forget", "mail", "order-1", "--in-progress"]);
+    assert_eq!(problem["code"], "outcome_unknown");
+    assert!(problem["detail"].as_str().unwrap().contains("look at the records"), "{problem}");
+    assert_eq!(cluster.json(&["get", "mail", "order-1"])["code"], "absent");
+}
+
+#[test]
 fn a_leader_can_be_crashed_from_the_command_line() {
     let cluster = Cluster::start(&["--nodes", "3"]);
     let held = cluster.json(&["acquire", "mail", "order-1"]);

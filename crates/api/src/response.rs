@@ -92,6 +92,18 @@ impl Response {
         Self::problem(&Problem::refused(refusal))
     }
 
+    /// The response to an erase that the node refused. An erase has neither attempt nor token, so
+    /// the usual advice after an unknown outcome would be wrong.
+    #[must_use]
+    pub fn refused_erase(refusal: &Refusal) -> Self {
+        const UNKNOWN: &str = "the outcome is unknown: look at the records before you repeat the \
+            erase. If an action has run again since, a second erase deletes its new result, too";
+        if *refusal == Refusal::OutcomeUnknown {
+            return Self::problem(&Problem::plain(refusal.code(), UNKNOWN));
+        }
+        Self::refused(refusal)
+    }
+
     /// The response to a read of a record.
     #[must_use]
     pub fn record(view: Option<&View>, at: At) -> Self {

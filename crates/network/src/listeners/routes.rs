@@ -296,7 +296,7 @@ async fn erase(State(app): Shared, origin: Origin, body: Body) -> AxumResponse {
         let request = EraseRequest::read(&read(&app, body, Priority::Other).await?)?;
         ask(&app, origin, Ask::Erase(request)).await
     };
-    answer(answered.await)
+    answer(answered.await.or_else(|refusal| Ok(Response::refused_erase(&refusal).into())))
 }
 
 async fn wait(State(app): Shared, origin: Origin, body: Body) -> AxumResponse {

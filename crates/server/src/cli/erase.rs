@@ -8,7 +8,7 @@ use serde_json::json;
 use tenure_api::erase::{EraseRequest, EraseWhat, Erased};
 use tenure_api::frame::{List, PAGE_MAX, Records, Reply};
 use tenure_api::{Listed, Refusal, Response, ViewState};
-use tenure_client::{CallError, Client};
+use tenure_client::Client;
 use tenure_state_machine::{Invalid, Name};
 use tokio::time::sleep;
 
@@ -141,17 +141,11 @@ async fn erase(
     let (mut deleted, mut kept) = (0, 0);
     let mut progress = Progress::default();
     loop {
-        let erased = client.erase_records(request.clone()).await.inspect_err(|error| {
-            // The usual advice does not hold: an erase has neither an attempt nor a token.
-            if matches!(error, CallError::Unknown { .. }) {
-                say("tenure: look at the records before you repeat this. If the action has run again \
-                     since, a second erase deletes its new result, too");
-            }
+        let erased = client.erase_records(request.clone()).await.map_err(|error| {
             if deleted > 0 {
-                say(format_args!(
-                    "tenure: {deleted} records are deleted; run it again for the rest"
-                ));
+                say(format_args!("tenure: {deleted} records are deleted, and more may be left"));
             }
+            Failure::Erase(error)
         })?;
         // Only a request with `not_after_ms` can come too late.
         let erased = erased.ok_or(Refusal::OutcomeUnknown)?;

@@ -31,6 +31,8 @@ pub(super) enum Failure {
     Invalid(Refusal),
     /// The call failed. The command may have been sent.
     Call(CallError),
+    /// The call of an erase failed. It is not safe to repeat.
+    Erase(CallError),
     /// The arguments could not be read.
     Local(anyhow::Error),
 }
@@ -59,15 +61,21 @@ pub(super) fn print(
     reply: Result<Reply, Failure>,
     scope: &str,
 ) -> anyhow::Result<ExitCode> {
+    let is_erase = matches!(reply, Err(Failure::Erase(_)));
     let reply = match reply {
         Ok(reply) => Ok(reply),
         Err(Failure::Invalid(refusal)) => Err(refusal),
-        Err(Failure::Call(error)) if has_no_protocol(&error) => return Err(error.into()),
-        Err(Failure::Call(error)) => Err(refusal_of(&error)),
+        Err(Failure::Call(error) | Failure::Erase(error)) => {
+            if has_no_protocol(&error) {
+                return Err(error.into());
+            }
+            Err(refusal_of(&error))
+        }
         Err(Failure::Local(error)) => return Err(error),
     };
     let response = match &reply {
         Ok(reply) => Response::reply(reply, scope),
+        Err(refusal) if is_erase => Response::refused_erase(refusal),
         Err(refusal) => Response::refused(refusal),
     };
     output::response(format, &response)?;

@@ -116,8 +116,10 @@ impl Port {
         let met = self.ports.meet(&ask);
         let talk = self.ports.talk(&ask, met.as_ref());
         let answer = if let Some(met) = met {
-            let encode = |injected| match injected {
+            let is_erase = matches!(ask, Ask::Erase(_));
+            let encode = move |injected| match injected {
                 Ok(reply) => to_http(ApiResponse::reply(&reply, "")),
+                Err(refusal) if is_erase => to_http(ApiResponse::refused_erase(&refusal)),
                 Err(refusal) => to_http(ApiResponse::refused(&refusal)),
             };
             Arc::clone(&self.ports).pass(ask, met, carry, encode).await?
