@@ -375,13 +375,14 @@ fn dev_prints_its_nodes_reports_a_dead_one_and_restarts_with_the_same_data() {
     let next = http::post(&nodes[0].http, "/v1/acquire", &other).body()["token"].clone();
     assert!(next.as_u64() > token.as_u64());
 
-    let refused = process::output(&["dev", "--nodes", "5", "--data-dir", data]);
-    assert_eq!(refused.status.code(), Some(1));
+    refuses(&mut dev(&["--data-dir", data]), "already runs");
     second.signal(Signal::TERM);
     assert_eq!(second.ends_within(STARTS).code(), Some(0));
     for node in &as_it_was {
         assert_eq!(process::parent(node.pid), None, "node {} outlives dev", node.id);
     }
+    let refused = process::output(&["dev", "--nodes", "5", "--data-dir", data]);
+    assert_eq!(refused.status.code(), Some(1));
 }
 
 /// Asserts that a node does not start: it exits with 1 and writes the reason to standard error.

@@ -5,7 +5,7 @@
 //! only this process, which then shuts the nodes down gracefully.
 
 use std::collections::BTreeMap;
-use std::fs::{self, OpenOptions};
+use std::fs::{self, File, OpenOptions, TryLockError};
 use std::io;
 use std::net::SocketAddr;
 use std::os::unix::process::{CommandExt as _, ExitStatusExt as _};
@@ -93,6 +93,8 @@ pub(crate) struct LocalCluster {
     nodes: Vec<LocalNode>,
     children: BTreeMap<u64, Child>,
     client: http::Client,
+    /// The lock on the directory.
+    _lock: File,
     /// Deleted when this is dropped, after all children have ended.
     _temporary: Option<TempDir>,
 }
@@ -131,6 +133,7 @@ impl LocalCluster {
             .with_context(|| format!("cannot make {}", directory.display()))?;
         let directory = fs::canonicalize(&directory)
             .with_context(|| format!("cannot find {}", directory.display()))?;
+        let lock = lock(&directory)?;
         let description = describe(options, &directory)?;
         let mut nodes = plan(&description, &directory)?;
         let folder = description.secure.then(|| secure_folder(&directory));
@@ -147,8 +150,15 @@ impl LocalCluster {
             }
         }
         let children = BTreeMap::new();
-        let mut cluster =
-            Self { directory, description, nodes, children, client, _temporary: temporary };
+        let mut cluster = Self {
+            directory,
+            description,
+            nodes,
+            children,
+            client,
+            _lock: lock,
+            _temporary: temporary,
+        };
         for id in cluster.ids() {
             cluster.spawn(id)?;
         }
@@ -366,6 +376,20 @@ pub(crate) fn above(address: &str, ports: u16) -> anyhow::Result<String> {
     let port = address.port().checked_add(ports).context("the base port is too high")?;
     address.set_port(port);
     Ok(address.to_string())
+}
+
+/// Locks the directory for this process. A second process would take the nodes of the first one for
+/// its own, and report them as ready.
+fn lock(directory: &Path) -> anyhow::Result<File> {
+    let name = || format!("cannot lock {}", directory.display());
+    let file = File::open(directory).with_context(name)?;
+    match file.try_lock() {
+        Ok(()) => Ok(file),
+        Err(TryLockError::WouldBlock) => {
+            bail!("a cluster already runs in {}: stop it first", directory.display())
+        }
+        Err(TryLockError::Error(error)) => Err(error).with_context(name),
+    }
 }
 
 /// Reads the description of a directory, or creates it before the first node starts.
