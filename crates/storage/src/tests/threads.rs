@@ -7,11 +7,13 @@ use std::io;
 use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::thread::{self, ThreadId};
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use rand::RngExt;
 use rand::seq::IteratorRandom;
-use tenure_state_machine::{Command, Entry, Name, Purge, Record};
+use tenure_state_machine::{Command, Entry, EraseMany, Name, Purge, Record};
 
 use super::generate::{Entries, Failing, Rng, normal, rng};
 use super::node::Node;
@@ -21,18 +23,21 @@ use crate::{Disk, LogEntry, Page, Snapshot};
 
 const ENTRIES: u64 = 600;
 
+/// The thread of each read of many keys, in the order of the reads.
+type Readers = Arc<Mutex<Vec<ThreadId>>>;
+
 /// A disk with random pauses.
 #[derive(Debug)]
-struct Slow(Arc<dyn disk::Disk>);
+struct Slow(Arc<dyn disk::Disk>, Readers);
 
 #[derive(Debug)]
-struct SlowDatabase(Arc<dyn Database>);
+struct SlowDatabase(Arc<dyn Database>, Readers);
 
 /// Runs `call` between two random pauses.
 fn slowly<T>(call: impl FnOnce() -> T) -> T {
     let pause = || match rand::random_range(0..4) {
-        0 => std::thread::sleep(Duration::from_micros(rand::random_range(0..500))),
-        1 => std::thread::yield_now(),
+        0 => thread::sleep(Duration::from_micros(rand::random_range(0..500))),
+        1 => thread::yield_now(),
         _ => {}
     };
     pause();
@@ -46,7 +51,7 @@ impl disk::Disk for Slow {
         self.0.lock(dir)
     }
     fn open(&self, dir: &Path, layout: Layout) -> io::Result<Arc<dyn Database>> {
-        slowly(|| Ok(Arc::new(SlowDatabase(self.0.open(dir, layout)?)) as _))
+        slowly(|| Ok(Arc::new(SlowDatabase(self.0.open(dir, layout)?, Arc::clone(&self.1))) as _))
     }
     fn open_checkpoint(&self, dir: &Path, layout: Layout) -> io::Result<Arc<dyn Database>> {
         self.0.open_checkpoint(dir, layout)
@@ -85,6 +90,7 @@ impl Database for SlowDatabase {
         slowly(|| self.0.get(family, key))
     }
     fn get_all(&self, family: Family, keys: &[&[u8]]) -> io::Result<Vec<Option<Vec<u8>>>> {
+        self.1.lock().push(thread::current().id());
         slowly(|| self.0.get_all(family, keys))
     }
     fn scan_as_of(
@@ -179,7 +185,7 @@ async fn run_seed(seed: u64) {
     let _seed = Failing(format!("seed {seed}"));
     let path = tempfile::tempdir().unwrap();
     let cluster = Arc::new(Cluster::new(seed, &path.path().join("1")).await);
-    let slow = Disk::of(Arc::new(Slow(Disk::real().files())));
+    let slow = Disk::of(Arc::new(Slow(Disk::real().files(), Readers::default())));
     let node = Arc::new(Node::open_at(&slow, &path.path().join("2")).unwrap());
     node.apply(cluster.entries[..1].to_vec()).await.unwrap();
     let done = Arc::new(AtomicBool::new(false));
@@ -222,4 +228,16 @@ async fn the_state_stays_correct_under_concurrent_use() {
     for seed in 0..5 {
         run_seed(seed).await;
     }
+}
+
+#[tokio::test]
+async fn a_follower_first_reads_the_records_of_an_erase_outside_the_runtime() {
+    let (path, readers) = (tempfile::tempdir().unwrap(), Readers::default());
+    let slow = Disk::of(Arc::new(Slow(Disk::real().files(), Arc::clone(&readers))));
+    let node = Node::open_at(&slow, path.path()).unwrap();
+    let names = vec![Name::new("scope", "old").unwrap()];
+    let erase = EraseMany { names, through: 1, in_progress: false, not_after_ms: None };
+    let entry = Entry { stamp_ms: 1, commands: vec![Command::EraseMany(erase)] };
+    node.apply(vec![normal(1, 0, entry)]).await.unwrap();
+    assert_ne!(*readers.lock().first().unwrap(), thread::current().id());
 }
