@@ -8,6 +8,7 @@
 
 use std::io::{Read as _, Write as _};
 use std::net::TcpListener;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::thread;
 use std::time::Duration;
@@ -60,6 +61,25 @@ fn work(client: &blocking::Client, worker: u64, done: &AtomicU64, stop: &AtomicB
     held.complete(None).unwrap();
 }
 
+/// Runs `during` while plain HTTP callers acquire through `node`. They never retry, so a leader that
+/// only died would fail some of their requests.
+fn without_a_failed_request(node: &str, round: u32, during: impl FnOnce() + Send) {
+    thread::scope(|scope| {
+        let during = Arc::new(scope.spawn(during));
+        for caller in 0..8 {
+            let during = Arc::clone(&during);
+            scope.spawn(move || {
+                for request in (0..).take_while(|_| !during.is_finished()) {
+                    let name =
+                        json!({ "scope": "plain", "key": format!("{round}-{caller}-{request}") });
+                    let answer = http::post(node, "/v1/acquire", &name);
+                    assert_eq!(answer.status, 200, "{}", answer.body());
+                }
+            });
+        }
+    });
+}
+
 #[test]
 fn a_drain_of_each_leader_under_load_fails_no_call_and_loses_no_lease() {
     static DONE: AtomicU64 = AtomicU64::new(0);
@@ -80,13 +100,15 @@ fn a_drain_of_each_leader_under_load_fails_no_call_and_loses_no_lease() {
             (DONE.load(Ordering::Relaxed) >= wanted).then_some(())
         });
     };
-    for _ in 0..4 {
-        goes_on();
+    for round in 0..4 {
         let leader = cluster.leader();
         let mut process = cluster.take(leader);
-        process.signal(Signal::TERM);
-        assert_eq!(process.ends_within(READY_WITHIN).code(), Some(0));
-        goes_on();
+        without_a_failed_request(&cluster.node(leader % 3 + 1).http, round, || {
+            goes_on();
+            process.signal(Signal::TERM);
+            assert_eq!(process.ends_within(READY_WITHIN).code(), Some(0));
+            goes_on();
+        });
         cluster.restart(leader);
         cluster.wait_ready();
     }
