@@ -15,6 +15,8 @@ use crate::system::SCOPE;
 
 /// Timeout of a snapshot.
 const SNAPSHOT_WITHIN: Duration = Duration::from_secs(120);
+/// Timeout of a backup. Under load it takes about a minute for each million records.
+const BACKUP_WITHIN: Duration = Duration::from_secs(900);
 /// How often the backlog is checked. Each check is a purge, and so an entry of the log.
 const LOOK_EVERY: Duration = Duration::from_millis(100);
 
@@ -60,7 +62,7 @@ pub async fn purges(client: &Client) -> anyhow::Result<()> {
 pub async fn backup(nodes: &[HttpNode]) -> anyhow::Result<()> {
     let leader = http::leader(nodes).await?;
     let node = nodes.iter().find(|node| **node != leader).unwrap_or(&leader);
-    let connection = Connection::new(node.clone()).with_limit(SNAPSHOT_WITHIN);
+    let connection = Connection::new(node.clone()).with_limit(BACKUP_WITHIN);
     connection.download("/v1/backup").await.context("no backup")
 }
 

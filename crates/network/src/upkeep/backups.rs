@@ -13,6 +13,7 @@ use tenure_api::Refusal;
 use tenure_storage::{LogStore, StateStore};
 use tokio::runtime::Handle;
 use tokio::sync::mpsc;
+use tokio::time::Instant;
 
 use crate::membership::identity::Identity;
 use crate::request::budget::overloaded;
@@ -27,6 +28,9 @@ const PARTS: usize = 2;
 const STALLED: Duration = Duration::from_secs(60);
 /// Added to the nice value of a backup's thread. On a busy core it then gets about a tenth of the time.
 const NICE: i32 = 10;
+/// The pause after a part on a busy node, as a multiple of the time that the part took.
+const PAUSE_FACTOR: u32 = 2;
+const PAUSE_MAX: Duration = Duration::from_millis(200);
 
 /// Writes backups of this node's state, one at a time.
 #[derive(Debug)]
@@ -67,10 +71,7 @@ impl Backups {
                 let _writing = writing;
                 let runtime = Handle::current();
                 let cluster = (identity.cluster_id.as_str(), identity.node_id);
-                let mut send = |part: Vec<u8>| {
-                    let sent = to.send_timeout(Ok(part.into()), STALLED);
-                    runtime.block_on(sent).map_err(|_| io::ErrorKind::BrokenPipe.into())
-                };
+                let mut send = paced_sink(state, &to, &runtime);
                 let clock_ms =
                     at_low_priority(|| state.save_backup(&snapshot, cluster, &mut send))?;
                 log.set_backed_up_ms(clock_ms)
@@ -94,6 +95,29 @@ impl Backups {
     }
 }
 
+/// Sends each part to the reader, after a [`pause`]. Blocks.
+fn paced_sink(
+    state: &StateStore,
+    to: &mpsc::Sender<io::Result<Bytes>>,
+    runtime: &Handle,
+) -> impl FnMut(Vec<u8>) -> io::Result<()> {
+    let (mut since, mut index) = (Instant::now(), state.applied().index);
+    move |part| {
+        let entries = state.applied().index.saturating_sub(index);
+        thread::sleep(pause(since.elapsed(), entries));
+        let sent = runtime.block_on(to.send_timeout(Ok(part.into()), STALLED));
+        (since, index) = (Instant::now(), state.applied().index);
+        sent.map_err(|_| io::ErrorKind::BrokenPipe.into())
+    }
+}
+
+/// The pause after a part that `took` this long, while the node applied so many `entries`. A low
+/// priority alone does not protect requests: the backup also competes for the disk, and for the CPU
+/// quota of a virtual machine or a container. An idle node does not pause.
+fn pause(took: Duration, entries: u64) -> Duration {
+    if entries == 0 { Duration::ZERO } else { (took * PAUSE_FACTOR).min(PAUSE_MAX) }
+}
+
 /// Runs `work` on a thread that gives way to requests, and waits for it. The thread is a new one,
 /// because only root could raise the priority again.
 fn at_low_priority<T: Send>(work: impl FnOnce() -> io::Result<T> + Send) -> io::Result<T> {
@@ -113,6 +137,14 @@ fn at_low_priority<T: Send>(work: impl FnOnce() -> io::Result<T> + Send) -> io::
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn only_a_busy_node_pauses_and_not_for_long() {
+        let ms = Duration::from_millis;
+        assert_eq!(pause(ms(20), 0), ms(0));
+        assert_eq!(pause(ms(20), 1), ms(40));
+        assert_eq!(pause(STALLED, 1), PAUSE_MAX);
+    }
 
     #[test]
     fn only_the_thread_of_the_backup_gets_a_lower_priority() {
