@@ -5,8 +5,8 @@
 //!
 //! - **E1** When an erase is complete, every record is gone that was COMPLETE when it began. No
 //!   record is deleted that was acquired later.
-//! - **E2** One entry is on its way at a time, with a pause before the next. So other commands hardly
-//!   wait.
+//! - **E2** One entry is on its way at a time, with a pause before the next. The pause grows with the
+//!   time that the entry took, so the erase gives way when the cluster is busy.
 //! - **E3** A request that has come some way never ends with an error. It says how far it has come,
 //!   and the next one goes on from there, under any leader. If the outcome of an entry is unknown, its
 //!   records may be missing in the counts.
@@ -28,12 +28,17 @@ use crate::leader::{LeaderService, Outcome, read_at};
 use crate::membership::changes::Members;
 use crate::request::undecided::Undecided;
 
+/// Records of one entry. Other commands wait while it is applied.
+const PART: usize = ENTRY_NAMES / 2;
 /// Records that one look at the state returns, and reads. Each look flushes the state, so they are
 /// for several entries.
-const FOUND: usize = 8 * ENTRY_NAMES;
+const FOUND: usize = 8 * PART;
 const LOOKED_AT: usize = 10_000;
-/// Pause between two entries, so that other commands come in between.
-const PAUSE: Duration = Duration::from_millis(5);
+/// The pause after an entry, as a multiple of the time that the entry took.
+const PAUSE_FACTOR: u32 = 4;
+const PAUSE_MIN: Duration = Duration::from_millis(5);
+/// An entry that takes longer than a quarter of this waits mostly for the network or the disk.
+const PAUSE_MAX: Duration = Duration::from_millis(25);
 /// Longest wait for the members to apply the last entry. Those that run need a heartbeat.
 const APPLIED: Duration = Duration::from_secs(1);
 /// Pause before a member is asked again.
@@ -139,7 +144,7 @@ impl LeaderService {
     ) -> Result<bool, End> {
         loop {
             let (found, next) = self.find_to_erase(keys, progress).await?;
-            for part in found.chunks(ENTRY_NAMES) {
+            for part in found.chunks(PART) {
                 if Instant::now() >= until {
                     return Ok(false);
                 }
@@ -198,6 +203,7 @@ impl LeaderService {
             let not_after_ms = request.not_after_ms;
             let command =
                 Command::EraseMany(EraseMany { names, through, in_progress, not_after_ms });
+            let proposed = Instant::now();
             let decided = self.proposer.propose(vec![command], deadline).await?;
             let decided = decided.into_iter().next().ok_or(Undecided::Unknown)?;
             let Answer::Erased { deleted, kept } = decided.answer else {
@@ -206,7 +212,7 @@ impl LeaderService {
             erased.deleted += u64::from(deleted);
             erased.kept += u64::from(kept);
             erased.at = decided.at;
-            sleep(PAUSE).await;
+            sleep((proposed.elapsed() * PAUSE_FACTOR).clamp(PAUSE_MIN, PAUSE_MAX)).await;
         }
         erased.kept += u64::try_from(left).unwrap_or(u64::MAX);
         progress.after = part.last().map(|(name, _)| name.key().to_owned());
