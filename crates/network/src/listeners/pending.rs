@@ -49,8 +49,8 @@ enum Handler {
     /// The proposer or the read index of this node.
     Leader(ProposalState),
     /// A task of its own, which also enforces the deadline. It is used if this node did not
-    /// propose the request, as after a change of leaders, or if the answer needs more memory than is free. None
-    /// until the task is started.
+    /// propose the request, as after a change of leaders, or if the answer needs more memory than
+    /// is free. None until the task is started.
     Task(Option<AbortHandle>),
 }
 
