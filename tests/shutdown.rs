@@ -9,8 +9,8 @@ use tenure_api::{NodeRole, Refusal};
 use tenure_client::{AcquireOutcome, Leased};
 use tenure_state_machine::{Acquire, Answer};
 use tenure_tests::{
-    Cluster, NoAnswer, Options, acquire, complete, eventually, holds_for, name, release, token_of,
-    within,
+    Cluster, End, NoAnswer, Options, acquire, complete, eventually, holds_for, name, release,
+    token_of, within,
 };
 use tokio::time::Instant;
 
@@ -116,6 +116,38 @@ async fn requests_in_flight_are_answered_when_a_node_stops() {
                 assert_eq!(left.get(&name(&key)).await.unwrap().0, None, "{key} was run");
             }
         }
+    }
+}
+
+/// One follower learns late of the new leader, and still forwards to the old one. If that node had
+/// closed the connection, the follower could not tell whether these requests were carried out.
+#[tokio::test(flavor = "multi_thread")]
+async fn requests_through_followers_do_not_fail_when_the_leader_stops() {
+    let mut cluster = Cluster::start_with(slow_elections()).await;
+    let (leader, followers) = (cluster.leader().await, cluster.followers().await);
+    let mut callers = Vec::new();
+    for (follower, other) in [(followers[0], followers[1]), (followers[1], followers[0])] {
+        cluster.links.delay(End::Node(follower), End::Node(other), ms(400));
+        cluster.links.delay(End::Node(follower), End::Node(leader), ms(100));
+        callers.push(Arc::new(cluster.caller(follower).await));
+    }
+    let stop = Arc::new(AtomicBool::new(false));
+    let workers = (0..16).zip(callers.iter().cycle()).map(|(worker, caller)| {
+        let (caller, stop) = (Arc::clone(caller), Arc::clone(&stop));
+        tokio::spawn(async move {
+            for round in (0..).take_while(|_| !stop.load(Ordering::Relaxed)) {
+                token_of(&caller.acquire(long(&format!("{worker}-{round}")), 0).await.unwrap());
+            }
+        })
+    });
+    let workers: Vec<_> = workers.collect();
+    for (round, caller) in callers.iter().enumerate() {
+        token_of(&caller.acquire(long(&format!("before-{round}")), 0).await.unwrap());
+    }
+    cluster.shutdown(leader).await;
+    stop.store(true, Ordering::Relaxed);
+    for worker in workers {
+        worker.await.unwrap();
     }
 }
 

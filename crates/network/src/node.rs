@@ -61,6 +61,9 @@ use crate::upkeep::peers::{keep_spares, recheck_members};
 use crate::upkeep::{joint, leaderless, log_size, silent, slow_disk};
 use tenure_transport::Listener;
 
+/// Longest time for which a leader that stops still refuses requests after its transfer.
+const AFTER_TRANSFER: Duration = Duration::from_secs(1);
+
 /// Timeout for a connection to a peer.
 const DIAL: Duration = Duration::from_secs(1);
 /// The same over long links. TCP, TLS, the greetings and a first question take a round trip each.
@@ -407,7 +410,12 @@ impl Node {
         async move {
             // Before the waiters are handed back, so that this node does not forward them again.
             self.shared.router.stopping.cancel();
-            self.shared.members.transfer_to_any(self.shared.config.election_min).await;
+            let election = self.shared.config.election_min;
+            if self.shared.members.transfer_to_any(election).await {
+                // Followers forward to this node until they know the new leader. They send a refused
+                // request again. But if the connection closes, its outcome is unknown to them.
+                sleep(election.min(AFTER_TRANSFER)).await;
+            }
             self.stop().await;
         }
         .boxed()

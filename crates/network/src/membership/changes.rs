@@ -413,8 +413,9 @@ impl Members {
     }
 
     /// Transfers leadership to another voter. Tries the voters that have caught up, starting with
-    /// the one that answered last, and waits up to `limit` for each.
-    pub(crate) async fn transfer_to_any(&self, limit: Duration) {
+    /// the one that answered last, and waits up to `limit` for each. Returns whether this node has
+    /// given up leadership.
+    pub(crate) async fn transfer_to_any(&self, limit: Duration) -> bool {
         let mut voters: Vec<(Duration, u64)> = self
             .raft
             .voter_ids()
@@ -431,10 +432,11 @@ impl Members {
                 self.leader_is(|leader| leader != Some(self.node_id())).await;
             };
             if timeout(limit, moved).await.is_ok() {
-                return;
+                return true;
             }
             tracing::warn!(to, "leadership was not taken over in time");
         }
+        false
     }
 
     /// Returns when the leader is as wanted, or when Raft has stopped.
