@@ -32,17 +32,26 @@ const TOKENS_SKIPPED: u64 = 1 << 32;
 /// For each millisecond since 1970, a new cluster skips this many tokens: more than any cluster
 /// gives in a millisecond. So its tokens are larger even if the backup is old, or not the latest.
 const TOKENS_PER_MS: u64 = 1 << 11;
+/// A state counts as at most this old, in milliseconds: a year. A cluster clock that is far behind the
+/// wall clock would otherwise use up the tokens.
+const AGE_MAX_MS: u64 = 365 * 24 * 60 * 60 * 1000;
 
-/// All tokens of a new cluster are larger than this one. It begins from a state with `last_token`
-/// at `unix_ms` (milliseconds since 1970). `floor` is the largest token that anything outside of
-/// the cluster remembers, or 0.
+/// All tokens of a new cluster are larger than this one. It begins from the state `old` at `unix_ms`
+/// (milliseconds since 1970). `floor` is the largest token that anything outside of the cluster
+/// remembers, or 0.
+///
+/// The old tokens can be ahead of the time: after a restore, or with a floor. So tokens are also
+/// skipped for the age of the state. Otherwise two restores of one backup would give the same tokens.
 ///
 /// # Errors
 /// [`Invalid::Argument`] on `token_floor` if it is too large, or on `last_token` if the old cluster
 /// has used up its tokens.
-pub fn tokens_from(last_token: u64, unix_ms: u64, floor: u64) -> Result<u64, Invalid> {
+pub fn tokens_from(old: &Counters, unix_ms: u64, floor: u64) -> Result<u64, Invalid> {
+    let last_token = old.last_token;
+    let age_ms = unix_ms.saturating_sub(old.clock_ms).min(AGE_MAX_MS);
+    let by_state = last_token.saturating_add(TOKENS_SKIPPED + age_ms * TOKENS_PER_MS);
     let by_time = unix_ms.saturating_mul(TOKENS_PER_MS);
-    let last = last_token.saturating_add(TOKENS_SKIPPED).max(by_time).max(check_floor(floor)?);
+    let last = by_state.max(by_time).max(check_floor(floor)?);
     // The floor has a lower limit. So a cluster that began at it can itself be restored.
     if last <= TOKEN_MAX - TOKENS_SKIPPED {
         return Ok(last);
@@ -172,7 +181,7 @@ mod tests {
     }
 
     fn succeeded((counters, store): &(Counters, MemoryStore)) -> (Counters, MemoryStore) {
-        let last = tokens_from(counters.last_token, 0, 0).unwrap();
+        let last = tokens_from(counters, 0, 0).unwrap();
         let mut successor = Successor::new(counters.clone(), last, HOLD_MS, 7);
         let mut new = MemoryStore::default();
         for (name, record) in store.records() {
@@ -245,7 +254,19 @@ mod tests {
     }
 
     #[test]
+    fn a_later_restore_of_the_same_state_gives_larger_tokens() {
+        let now_ms = 1_797_000_000_000;
+        let ahead = Counters { last_token: 5 << 50, clock_ms: now_ms, ..Counters::default() };
+        let at = |unix_ms| tokens_from(&ahead, unix_ms, 0).unwrap();
+        assert_eq!(at(now_ms + 1000) - at(now_ms), 1000 << 11);
+        assert_eq!(at(now_ms + AGE_MAX_MS + 1000), at(now_ms + AGE_MAX_MS));
+    }
+
+    #[test]
     fn the_first_token_is_above_the_backup_the_time_and_the_floor() {
+        let tokens_from = |last_token, unix_ms, floor| {
+            tokens_from(&Counters { last_token, ..Counters::default() }, unix_ms, floor)
+        };
         assert_eq!(tokens_from(7, 0, 0), Ok(7 + (1 << 32)));
         assert_eq!(tokens_from(7, 1_797_000_000_000, 0), Ok(1_797_000_000_000 << 11));
         assert_eq!(tokens_from(7, 0, 1 << 50), Ok(1 << 50));

@@ -133,7 +133,7 @@ fn fill<R: Read>(
     failed: &dyn Fn(io::Error) -> BeginError,
 ) -> Result<Begun, BeginError> {
     let (header, old) = (backup.header().clone(), backup.counters().clone());
-    let last_token = tokens_from(old.last_token, begin.unix_ms, begin.token_floor);
+    let last_token = tokens_from(&old, begin.unix_ms, begin.token_floor);
     let last_token = last_token.map_err(BeginError::Tokens)?;
     let mut successor = Successor::new(old, last_token, begin.hold_ms, begin.secret);
 

@@ -137,7 +137,7 @@ async fn a_backup_has_the_hash_of_the_state_and_its_place_in_the_log() {
 /// The state after a restore, and its counters.
 fn expected(entries: &[LogEntry]) -> (MemoryStore, Successor) {
     let old = Reference::of(entries);
-    let last = tokens_from(old.counters.last_token, begin().unix_ms, 0).unwrap();
+    let last = tokens_from(&old.counters, begin().unix_ms, 0).unwrap();
     let mut successor = Successor::new(old.counters, last, begin().hold_ms, begin().secret);
     let mut store = MemoryStore::default();
     for (name, record) in old.store.records() {
