@@ -24,7 +24,7 @@ use crate::request::undecided::internal;
 /// Parts of about 1 MiB that wait for a slow reader.
 const PARTS: usize = 2;
 /// A backup ends if its reader takes no part for this long. Until then it keeps its snapshot on
-/// disk.
+/// disk. On Linux, TCP gives up sooner: after 10 s in which the reader takes no byte.
 const STALLED: Duration = Duration::from_secs(60);
 /// Added to the nice value of a backup's thread. On a busy core it then gets about a tenth of the time.
 const NICE: i32 = 10;
@@ -54,7 +54,7 @@ impl Backups {
     }
 
     /// Starts a backup with everything that was acknowledged before the call. Apply goes on
-    /// meanwhile. It ends when the stream is dropped, or not read for a minute.
+    /// meanwhile. It ends when the stream is dropped, or not read for [`STALLED`].
     pub(crate) async fn write(&self) -> Result<BoxStream<'static, io::Result<Bytes>>, Refusal> {
         let Ok(writing) = Arc::clone(&self.writing).try_lock_owned() else {
             return Err(overloaded("this node writes another backup"));

@@ -49,7 +49,7 @@ pub(crate) struct Args {
 enum Action {
     /// Save the state of a running cluster, as of one moment; writes go on meanwhile
     Save {
-        /// The new file; `-` is standard output
+        /// The new file; `-` is standard output, whose reader must not pause for 10 s or more
         file: PathBuf,
         /// Addresses of some nodes, HTTP or RPC. A follower writes the backup if there is one
         #[arg(
