@@ -125,10 +125,11 @@ async fn requests_in_flight_are_answered_when_a_node_stops() {
 async fn requests_through_followers_do_not_fail_when_the_leader_stops() {
     let mut cluster = Cluster::start_with(slow_elections()).await;
     let (leader, followers) = (cluster.leader().await, cluster.followers().await);
+    // So forwarded requests are on their way at almost any moment.
+    cluster.links.delay(End::Client, End::Node(leader), ms(50));
     let mut callers = Vec::new();
     for (follower, other) in [(followers[0], followers[1]), (followers[1], followers[0])] {
-        cluster.links.delay(End::Node(follower), End::Node(other), ms(400));
-        cluster.links.delay(End::Node(follower), End::Node(leader), ms(100));
+        cluster.links.delay(End::Node(follower), End::Node(other), ms(200));
         callers.push(Arc::new(cluster.caller(follower).await));
     }
     let stop = Arc::new(AtomicBool::new(false));
@@ -145,6 +146,8 @@ async fn requests_through_followers_do_not_fail_when_the_leader_stops() {
         token_of(&caller.acquire(long(&format!("before-{round}")), 0).await.unwrap());
     }
     cluster.shutdown(leader).await;
+    // The two that are left need each other for a majority.
+    cluster.links.heal();
     stop.store(true, Ordering::Relaxed);
     for worker in workers {
         worker.await.unwrap();
