@@ -19,6 +19,7 @@ use crate::log::{self, LogStore, Surveyed};
 use crate::rocks::RocksDisk;
 use crate::simulated::SimulatedDisk;
 use crate::state::StateStore;
+use crate::survivor::check_not_half_recovered;
 use crate::types::LogId;
 use crate::work::Workers;
 
@@ -176,6 +177,17 @@ pub enum OpenError {
         /// The directory.
         dir: PathBuf,
     },
+    /// A recovery was interrupted, and the directory has no log.
+    #[error(
+        "{dir} has no data, and a recovery of it was interrupted: rename the newest {dir}.before-* \
+         to {dir}, and run `tenure recover` again. If the data was deleted on purpose, remove {scratch}"
+    )]
+    HalfRecovered {
+        /// The directory.
+        dir: PathBuf,
+        /// The directory in which the recovery worked.
+        scratch: PathBuf,
+    },
     /// The directory cannot be read, or its content is damaged.
     #[error("{dir} cannot be opened: {source}")]
     Unusable {
@@ -306,6 +318,7 @@ pub fn open_as(
     let unusable = |source| OpenError::Unusable { dir: dir.to_owned(), source };
     let no_cluster = || OpenError::NoCluster { dir: dir.to_owned() };
     let missing = |name: &str| Ok(disk.files.list(&dir.join(name)).map_err(unusable)?.is_empty());
+    check_not_half_recovered(&*disk.files, dir)?;
     let (no_log, no_state) = (missing(LOG)?, missing(STATE)?);
     if no_log && !no_state {
         // The node's votes were in the log. With a new log it could vote twice.

@@ -71,6 +71,7 @@ pub enum RecoverError {
 pub fn survey(disk: &Disk, dir: &Path) -> Result<Survey, OpenError> {
     let files = disk.files();
     let unusable = |source| OpenError::Unusable { dir: dir.to_owned(), source };
+    check_not_half_recovered(&*files, dir)?;
     let state = newest_tree(&*files, &dir.join(STATE)).map_err(unusable)?;
     if files.list(&dir.join(LOG)).map_err(unusable)?.is_empty() {
         let source = io::Error::new(io::ErrorKind::NotFound, "there is no log in it");
@@ -126,6 +127,17 @@ pub async fn recover(
     }
     files.remove(&scratch).map_err(failed)?;
     Ok((begun, kept))
+}
+
+/// An error if a recovery may have ended between its two renames. Then `dir` is missing, and a node
+/// would take it for a new one, and could begin an empty cluster.
+pub(crate) fn check_not_half_recovered(files: &dyn Files, dir: &Path) -> Result<(), OpenError> {
+    let scratch = beside(dir, SCRATCH);
+    let has_files = |dir: &Path| files.list(dir).is_ok_and(|names| !names.is_empty());
+    if has_files(&scratch) && !has_files(&dir.join(LOG)) {
+        return Err(OpenError::HalfRecovered { dir: dir.to_owned(), scratch });
+    }
+    Ok(())
 }
 
 /// Makes the new directory from a backup of the old state, which is read while it is written.

@@ -128,9 +128,9 @@ fn describe(survey: &Survey) -> String {
 
 impl Recovery {
     async fn run(self, beginning: &Beginning, format: Format) -> anyhow::Result<ExitCode> {
+        let survey = survey(&Disk::real(), &self.data_dir)?;
         let dir = self.data_dir.canonicalize();
         let dir = dir.with_context(|| self.data_dir.display().to_string())?;
-        let survey = survey(&Disk::real(), &dir)?;
         let id = survey.identity.node_id;
         let this = survey.members.iter().find(|member| member.id == id);
         let this = this.with_context(|| format!("node {id} is no member of its cluster"))?;

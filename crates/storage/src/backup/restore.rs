@@ -4,7 +4,8 @@
 //! log that is empty after the last entry of the state. So nodes that join get the snapshot, and
 //! know the new incarnation and the hold from it.
 //!
-//! The log is written last. A crash before that leaves a directory that no node accepts.
+//! The log is written last. A crash before that leaves a directory that no node accepts, or one without
+//! any data, which a node takes for an empty one.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::{self, Read};

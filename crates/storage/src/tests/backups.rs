@@ -264,6 +264,24 @@ async fn a_survivor_goes_on_with_its_whole_log() {
     assert_eq!(left, 2, "the new directory and the old one");
 }
 
+#[tokio::test]
+async fn a_recovery_that_ended_between_its_renames_leaves_no_empty_node() {
+    let (temporary, disk) = (tempfile::tempdir().unwrap(), Disk::real());
+    let (dir, scratch) = (temporary.path().join("1"), temporary.path().join("1.recovering"));
+    Node::open_at(&disk, &dir).unwrap().append(entries(3)).await.unwrap();
+    let begin = Begin { node_id: 1, ..begin() };
+    let (_, kept) = recover(&disk, &dir, &begin).await.unwrap();
+    fs::create_dir(&scratch).unwrap();
+    fs::rename(&dir, scratch.join("new")).unwrap();
+    assert!(matches!(open(&disk, &dir, 1, Some("test")), Err(OpenError::HalfRecovered { .. })));
+    assert!(matches!(survey(&disk, &dir), Err(OpenError::HalfRecovered { .. })));
+
+    // What the error advises.
+    fs::rename(kept, &dir).unwrap();
+    recover(&disk, &dir, &begin).await.unwrap();
+    open(&disk, &dir, 1, None).unwrap();
+}
+
 /// K4. `tenure backup save` wrote the file from a cluster of version 1. It must be read for ever.
 #[tokio::test]
 async fn a_node_starts_from_a_backup_of_the_first_version() {
