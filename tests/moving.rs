@@ -184,6 +184,79 @@ async fn a_member_that_is_removed_while_its_address_is_checked_stays_removed() {
     assert_eq!(cluster.node(leader).status().members.len(), 2);
 }
 
+/// Whether these nodes have this RPC address for the member.
+fn is_known_at(cluster: &Cluster, member: &NodeAddress, among: &[u64]) -> bool {
+    let members = among.iter().flat_map(|at| cluster.node(*at).status().members);
+    members.filter(|known| known.id == member.id).all(|known| known.rpc == member.rpc)
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_copy_of_a_running_node_does_not_start() {
+    for is_leader in [false, true] {
+        let mut cluster = Cluster::start(3).await;
+        write(&cluster).await;
+        cluster.settled().await;
+        let id = if is_leader { cluster.leader().await } else { cluster.followers().await[0] };
+        let first = cluster.address(id);
+        let _runs = cluster.duplicate(id).await;
+        let refused = cluster.try_restart(id).await;
+        let Err(StartError::RunsTwice { rpc, .. }) = refused else { panic!("{refused:?}") };
+        assert_eq!(rpc, first.rpc);
+        assert!(is_known_at(&cluster, &first, &cluster.ids()));
+    }
+}
+
+/// The copy does not know where the other process is. Only the members can find it.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_copy_from_before_a_move_is_stopped_by_the_members() {
+    let mut cluster = Cluster::start(3).await;
+    cluster.settled().await;
+    let id = cluster.followers().await[0];
+    cluster.crash(id).await;
+    let old = cluster.disk(id).copy();
+    cluster.relocate(id).await;
+    cluster.restart(id).await;
+    known_everywhere(&cluster, id).await;
+    let moved = cluster.address(id);
+    let _runs = cluster.duplicate(id).await;
+    cluster.put_back(id, &old);
+    let refused = cluster.try_restart(id).await.unwrap_err().to_string();
+    assert!(refused.contains(&format!("already runs at {}", moved.rpc)), "{refused}");
+}
+
+/// The copy asks for its addresses again and again. The test asks once more, to see the refusal.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_copy_that_started_in_a_partition_gets_no_address_and_stops() {
+    let mut cluster = Cluster::start(3).await;
+    cluster.settled().await;
+    let (leader, id) = (cluster.leader().await, cluster.followers().await[0]);
+    let (first, caller) = (cluster.address(id), cluster.caller(leader).await);
+    let _runs = cluster.duplicate(id).await;
+    cluster.links.cut(End::Client, End::Node(id));
+    cluster.restart(id).await;
+    cluster.links.heal();
+    let refused = format!("{:?}", caller.change(Change::Add(cluster.address(id))).await);
+    assert!(refused.contains("already runs at"), "{refused}");
+    let reason = within(SOON, "the copy stops", cluster.node(id).failed()).await;
+    assert!(reason.contains(&format!("already runs at {}", first.rpc)), "{reason}");
+    assert!(is_known_at(&cluster, &first, &[leader]));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_node_moves_while_its_old_address_still_leads_to_it() {
+    let mut cluster = Cluster::start(3).await;
+    cluster.settled().await;
+    let id = cluster.followers().await[0];
+    cluster.crash(id).await;
+    cluster.restart(id).await;
+    let other = cluster.direct_address(id);
+    cluster.change(Change::Add(other.clone())).await;
+    cluster.settled().await;
+    assert!(is_known_at(&cluster, &other, &cluster.ids()));
+    cluster.transfer(id).await;
+    known_everywhere(&cluster, id).await;
+}
+
 /// A node with an empty disk that would be node `like` of the harness.
 fn newcomer(cluster: &Cluster, address: &NodeAddress) -> Newcomer {
     let members = cluster.ids().into_iter().map(|id| cluster.address(id).rpc).collect();

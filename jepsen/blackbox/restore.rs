@@ -8,14 +8,14 @@
 )]
 
 use std::collections::BTreeMap;
-use std::fs;
 use std::path::Path;
-use std::process::Stdio;
+use std::process::{Command, Stdio};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;
+use std::{fs, io};
 
 use serde_json::{Value, json};
-use tenure_jepsen::cluster::{Cluster, Node, READY_WITHIN};
+use tenure_jepsen::cluster::{Cluster, Node, Ports, READY_WITHIN};
 use tenure_jepsen::http::{self, Answer};
 use tenure_jepsen::process::{Process, output, tenure};
 use tenure_jepsen::{eventually, problem};
@@ -265,6 +265,31 @@ fn a_survivor_that_has_lagged_is_recovered_only_with_the_flag() {
     let _survivor = serve(node, &node.data_dir, &[]);
     let again = token(&acquire(&node.http, "missed"));
     assert!(again > first.max(6 << 50), "{again}");
+}
+
+/// A copied machine has the configuration of the first one, or new addresses.
+#[test]
+fn a_copy_of_the_data_of_a_running_node_exits_and_says_why() {
+    let mut cluster = Cluster::start();
+    let (id, free) = (cluster.follower(), Ports::draw());
+    let (node, copy) = (cluster.node(id).clone(), tempfile::tempdir().unwrap());
+    drop(cluster.differing_states());
+    cluster.kill(id);
+    let copied = Command::new("cp").arg("-aT").args([&node.data_dir, copy.path()]).status();
+    assert!(copied.unwrap().success());
+    cluster.restart(id);
+    cluster.wait_ready();
+    let (http, rpc) = (free.http(1), free.rpc(1));
+    for (told_http, told_rpc) in [(&node.http, &node.rpc), (&http, &rpc)] {
+        let mut command = tenure(&["server", "--id", &id.to_string()]);
+        command.args(["--data-dir", text(copy.path()), "--http", told_http, "--rpc", told_rpc]);
+        command.args(["--bind-http", &http, "--bind-rpc", &rpc]).stderr(Stdio::piped());
+        let mut process = Process::start(&mut command);
+        assert_eq!(process.ends_within(READY_WITHIN).code(), Some(1));
+        let said = io::read_to_string(process.0.stderr.take().unwrap()).unwrap();
+        assert!(said.contains(&format!("node {id} already runs at {}", node.rpc)), "{said}");
+    }
+    cluster.assert_sound();
 }
 
 #[test]

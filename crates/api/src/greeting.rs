@@ -87,14 +87,25 @@ pub struct Hello {
     /// The RPC address at which others reach the dialler, if it is a node. It may have moved.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub rpc: Option<String>,
+    /// Random text that the dialler has drawn at its start, if it is a node. None from earlier builds.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub process: Option<String>,
 }
 
 impl Hello {
     /// A greeting of this build.
     #[must_use]
     pub fn new(cluster_id: Option<String>, role: Role) -> Self {
-        let (credential, rpc) = (None, None);
-        Self { protocols: PROTOCOLS, build: Build::this(), cluster_id, role, credential, rpc }
+        let (credential, rpc, process) = (None, None, None);
+        Self {
+            protocols: PROTOCOLS,
+            build: Build::this(),
+            cluster_id,
+            role,
+            credential,
+            rpc,
+            process,
+        }
     }
 }
 
@@ -160,6 +171,10 @@ pub enum Welcome {
         /// The name of the node's timing profile. None from earlier builds.
         #[serde(default, skip_serializing_if = "Option::is_none")]
         profile: Option<String>,
+        /// Random text that the node draws at each start. It tells apart two processes with the same
+        /// node id. None from earlier builds.
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        process: Option<String>,
     },
     /// The two builds have no protocol version in common.
     OtherProtocols {
@@ -176,6 +191,12 @@ pub enum Welcome {
     /// The dialler was removed from the cluster. Only a node that speaks protocol 4 gets this.
     Removed {
         /// What happened, for people.
+        reason: String,
+    },
+    /// Another process runs as the dialler, which must stop. Only a dialler that has said its
+    /// [`Hello::process`] gets this.
+    RunsTwice {
+        /// What to do, for people.
         reason: String,
     },
     /// The node refuses this dialler.

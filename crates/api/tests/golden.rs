@@ -583,6 +583,7 @@ fn frames_keep_the_bytes_of_their_protocol_version() {
         role: Role::Peer { node_id: 1, called: 2, founding: None, seen: None },
         credential: None,
         rpc: None,
+        process: None,
     };
     let mut greeting = Vec::new();
     greeting::push(&mut greeting, &hello);

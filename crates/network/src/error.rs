@@ -33,6 +33,18 @@ pub enum StartError {
         /// The id of the node.
         id: u64,
     },
+    /// Another process runs with the same id and a copy of the same data.
+    #[error(
+        "node {id} already runs at {rpc}, and one of the two data directories is a copy: both would \
+         vote as node {id}. To move a node, stop it before you copy its data. To add a node, start it \
+         with --join, a new id and an empty data directory"
+    )]
+    RunsTwice {
+        /// The id of both.
+        id: u64,
+        /// The RPC address of the other process.
+        rpc: String,
+    },
     /// The disk cannot be trusted: it failed, belongs to another cluster, or is an older copy.
     #[error("{0}")]
     Disk(String),

@@ -43,7 +43,7 @@
 //! - **E1..E3** (`leader::erase`): what an erase deletes, and how it goes on after an error.
 //! - **U1..U3** (`leader::quotas`): rates of new records, and the counting of existing ones.
 //! - **M1..M4** (`membership::addresses`): where members are reached when machines move.
-//! - **D1..D11** (`membership::identity`): which nodes may exchange Raft messages, and with which
+//! - **D1..D12** (`membership::identity`): which nodes may exchange Raft messages, and with which
 //!   disks.
 //! - **N1, N2** (`raft::send`): which votes and acknowledgements count.
 //! - **B1..B6** (`request::budget`): memory of requests and answers, and which are refused first.

@@ -2,6 +2,7 @@
 
 pub(crate) mod addresses;
 pub(crate) mod changes;
+pub(crate) mod copies;
 pub(crate) mod enter;
 pub(crate) mod identity;
 pub(crate) mod newcomer;

@@ -249,6 +249,12 @@ impl Connection {
         self.node.incarnation
     }
 
+    /// Random text that the node has drawn at its start. Earlier builds do not say it.
+    #[must_use]
+    pub fn process(&self) -> Option<&str> {
+        self.node.process.as_deref()
+    }
+
     /// The cluster's version at the time of the greeting.
     #[must_use]
     pub fn version(&self) -> ClusterVersion {

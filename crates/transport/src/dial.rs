@@ -138,6 +138,7 @@ pub(crate) struct Node {
     /// Its HTTP address. Earlier builds do not say it.
     pub(crate) http: Option<String>,
     pub(crate) region: Option<Region>,
+    pub(crate) process: Option<String>,
 }
 
 pub(crate) fn welcomed(
@@ -150,6 +151,7 @@ pub(crate) fn welcomed(
         Welcome::Refused { reason } if reason == SPEAKS_TLS => Err(DialError::OnlyTls { address }),
         Welcome::Refused { reason }
         | Welcome::LostItsData { reason }
+        | Welcome::RunsTwice { reason }
         | Welcome::Removed { reason } => Err(DialError::Refused { address, reason }),
         Welcome::OtherProtocols { protocols: found, build } => {
             Err(DialError::Protocol { address, build: build.build, found })
@@ -167,6 +169,7 @@ pub(crate) fn welcomed(
             founding,
             http,
             region,
+            process,
             ..
         } => match wanted {
             Some(wanted) if wanted != cluster_id => {
@@ -183,6 +186,7 @@ pub(crate) fn welcomed(
                     incarnation,
                     http,
                     region,
+                    process,
                 })
             }
         },

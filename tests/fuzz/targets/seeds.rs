@@ -134,6 +134,7 @@ fn client_frames() {
         http: None,
         region: None,
         profile: None,
+        process: None,
     };
     greeting(1, &|bytes| greeting::push(bytes, &welcome));
     let (principal, _) = Principal::draw(CredentialId::draw(7), &[7; 32]);

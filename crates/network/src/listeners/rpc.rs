@@ -19,6 +19,7 @@ use crate::leader::authorize::Authority;
 use crate::listeners::client::{self, Session};
 use crate::listeners::places::{self, Place, Places, Port};
 use crate::listeners::socket;
+use crate::membership::copies;
 use crate::membership::identity::Identity;
 use crate::raft::receive::{self, PeerService};
 use crate::request::logins::{Login, Logins};
@@ -97,7 +98,7 @@ async fn serve(
     let greeted = greeted.map_err(|_| io::Error::from(io::ErrorKind::TimedOut))??;
     let Greeted { frames, mut write, hello, is_peer } = greeted;
     let role = hello.role;
-    let welcome = service.welcome(&hello, &is_peer);
+    let welcome = service.welcome(&hello, &is_peer).await;
     if let (Role::Peer { .. }, Err(_)) = (role, &is_peer) {
         let authority = Authority::Client(None);
         let origin = Origin { reach: Reach::Cluster, authority, from: Some(from), span: None };
@@ -110,6 +111,7 @@ async fn serve(
         (
             Welcome::Refused { reason }
             | Welcome::LostItsData { reason }
+            | Welcome::RunsTwice { reason }
             | Welcome::Removed { reason },
             _,
         ) => Err(io::Error::other(reason)),
@@ -133,7 +135,7 @@ async fn serve(
 }
 
 impl Service {
-    fn welcome(&self, hello: &Hello, is_peer: &IsPeer) -> Welcome {
+    async fn welcome(&self, hello: &Hello, is_peer: &IsPeer) -> Welcome {
         if hello.role == Role::Client && self.drain.is_cancelled() {
             return Welcome::Refused { reason: "this node is shutting down".to_owned() };
         }
@@ -141,6 +143,10 @@ impl Service {
             // K1.
             let reason = format!("only nodes of this cluster may send Raft messages: {why}");
             return Welcome::Refused { reason };
+        }
+        if let Err(twice) = copies::check_caller(&self.router.members.dialler, hello).await {
+            tracing::warn!("a copy of a member has called: {twice}");
+            return Welcome::RunsTwice { reason: twice.to_string() };
         }
         self.identity.welcome(hello)
     }

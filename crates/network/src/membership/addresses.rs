@@ -10,7 +10,8 @@
 //!   (D1). So a wrong address costs contact, and nothing else.
 //! - **M3** A node that starts at other addresses than the log has for it changes them there
 //!   (`upkeep::moved`). It asks the members that it knows, and they forward this to the leader. The
-//!   leader first checks that the node answers there, with the data of this cluster.
+//!   leader first checks that the node answers there, with the data of this cluster, and that no other
+//!   process answers for it at the old address (D12).
 //! - **M4** While the log cannot say where a member is, other sources can: the member itself, each
 //!   time that it greets this node, and the operator (`--peer`). The member is dialled at all these
 //!   addresses at the same time, and the first right answer counts. So one that is out of date does no

@@ -18,14 +18,15 @@ use tenure_state_machine::placement::{PlacementChange, Preference, Region};
 use tenure_state_machine::seeded::{SeededBug, seeded};
 use tenure_state_machine::{ClusterVersion, Command};
 use tenure_storage::{LogId, Member, Raft, StateStore, TypeConfig};
+use tenure_transport::Connection;
 use tokio::sync::Mutex;
 use tokio::time::{Instant, timeout, timeout_at};
 
 use crate::error::StartError;
 use crate::leader::propose::Proposer;
 use crate::leader::read_index::ReadIndex;
-use crate::membership::enter;
 use crate::membership::identity::raise_version;
+use crate::membership::{copies, enter};
 use crate::raft::send::PeerDialler;
 use crate::request::undecided::{Undecided, check_version};
 
@@ -92,7 +93,7 @@ impl Members {
         }
         match status.members.iter().find(|member| member.id == node.id) {
             Some(known) if is_at(known, node) => Ok(()),
-            Some(_) => self.relocate(node, deadline).await,
+            Some(known) => self.relocate(node, &known.rpc, deadline).await,
             None => self.add_learner(node, deadline).await,
         }
     }
@@ -142,12 +143,24 @@ impl Members {
         Some(newest.id).filter(|id| is_new && !self.dialler.identity.has_seen(*id))
     }
 
-    /// M3: changes the addresses of a member, after a check that it answers there.
-    async fn relocate(&self, node: &NodeAddress, deadline: Instant) -> Result<(), Undecided> {
+    /// M3: changes the addresses of a member, after a check that it answers there. D12: no other
+    /// process may answer as that member at `old_rpc`.
+    async fn relocate(
+        &self,
+        node: &NodeAddress,
+        old_rpc: &str,
+        deadline: Instant,
+    ) -> Result<(), Undecided> {
         // A node may not reach itself at the address that others use.
         let is_own = node.id == self.node_id() && member(node) == self.dialler.identity.address;
         if !is_own {
-            self.check_answers_at(node).await?;
+            let at_old = copies::reach(&self.dialler, node.id, old_rpc, self.dialler.timeout);
+            let (at_new, at_old) = tokio::join!(self.check_answers_at(node), at_old);
+            let at_new = at_new?;
+            if at_old.is_some_and(|at_old| at_old.process() != at_new.process()) {
+                let twice = StartError::RunsTwice { id: node.id, rpc: old_rpc.to_owned() };
+                return Err(invalid("rpc", &twice.to_string()));
+            }
             // It may have been removed meanwhile, and Raft would add it again.
             self.check_member(node.id)?;
         }
@@ -155,7 +168,7 @@ impl Members {
         outcome(timeout_at(deadline, self.raft.change_membership(moved, false)).await)
     }
 
-    async fn check_answers_at(&self, node: &NodeAddress) -> Result<(), Undecided> {
+    async fn check_answers_at(&self, node: &NodeAddress) -> Result<Connection, Undecided> {
         let NodeAddress { id, rpc, .. } = node;
         let PeerDialler { identity, net, timeout, .. } = &self.dialler;
         let cluster_id = Some(identity.cluster_id.clone());
@@ -164,7 +177,9 @@ impl Members {
             Ok(connection) if connection.node_id() != *id => {
                 format!("node {} answers at {rpc}", connection.node_id())
             }
-            Ok(connection) if mine.is_some() && connection.incarnation() == mine => return Ok(()),
+            Ok(connection) if mine.is_some() && connection.incarnation() == mine => {
+                return Ok(connection);
+            }
             Ok(_) => format!("the node at {rpc} has no data of this cluster"),
             Err(error) => format!("it does not answer at {rpc}: {error}"),
         };

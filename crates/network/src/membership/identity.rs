@@ -57,6 +57,13 @@
 //!   leader acknowledges only to itself. Its vote is still right, so it can catch up as a follower.
 //!   If the copy says that it is the only voter, the node stops. It also does if a leader of a later
 //!   term calls while it starts.
+//! - **D12** A node stops if another process runs with its id and its incarnation: one of the two has
+//!   a copy of the other's disk. Both would vote, so two majorities could exist. Each process draws a
+//!   random text and says it in its greeting. A node that starts with a log dials its own addresses
+//!   before it takes part in Raft, and so does a node before it changes its address in the log. The
+//!   leader refuses that change while another process answers at the old address. A name can lead a copy
+//!   to itself. So a member that is greeted by a new process also dials that node's address in the log,
+//!   and tells the caller to stop if another process answers there.
 //!
 //! Data directories of earlier builds have no incarnation. The first leader with this build gives
 //! their cluster one. The other nodes get it from the log or from a snapshot.
@@ -79,6 +86,10 @@
 //! - D11 covers only entries that a member knows to be committed, and only if that member answers
 //!   before an election. A restart forgets the member's answer. A copy from before any other node
 //!   had joined knows no member to ask, and waits for no call.
+//! - D12 needs an answer of the first process. While that is paused, cut off or shutting down, a copy
+//!   looks like a node that has moved, and takes part in Raft. A member checks each process only once.
+//!   The old directory of a cluster's only node knows no member and no new address. A machine that is
+//!   copied together with its memory has the same random text.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -117,6 +128,10 @@ const PAUSE: Duration = Duration::from_millis(25);
 pub(crate) struct Identity {
     pub(crate) node_id: u64,
     pub(crate) cluster_id: String,
+    /// Tells this process from another one with the same id (D12).
+    pub(crate) process: String,
+    /// The process of each other node that was last accepted (D12).
+    pub(crate) processes: Mutex<BTreeMap<u64, String>>,
     /// The addresses at which others reach this node. One that it does not have is empty.
     pub(crate) address: Member,
     /// Where this node reaches the others.
@@ -128,7 +143,7 @@ pub(crate) struct Identity {
     pub(crate) state: StateStore,
     log: LogStore,
     pub(crate) seen: Arc<SeenVoters>,
-    fail: FailStop,
+    pub(crate) fail: FailStop,
     /// Whether this node takes part in Raft. Before that it sends and accepts no Raft message.
     is_admitted: AtomicBool,
     /// Whether a caller has shown that this node's log is old: it has seen this node further ahead
@@ -165,6 +180,8 @@ impl Identity {
         Self {
             node_id: storage.identity.node_id,
             cluster_id: storage.identity.cluster_id.clone(),
+            process: format!("{:016x}", rand::random::<u64>()),
+            processes: Mutex::default(),
             address,
             addresses,
             sites: Sites::new(storage.identity.node_id, site),
@@ -206,7 +223,8 @@ impl Identity {
         let role = Role::Peer { node_id, called, founding, seen: self.seen.reached(called) };
         let rpc = Some(self.address.rpc.clone()).filter(|rpc| !rpc.is_empty());
         let (build, protocols) = (self.build.clone(), self.build.own_protocols());
-        Hello { protocols, build, rpc, ..Hello::new(Some(self.cluster_id.clone()), role) }
+        let process = Some(self.process.clone());
+        Hello { protocols, build, rpc, process, ..Hello::new(Some(self.cluster_id.clone()), role) }
     }
 
     /// The answer of this node to a greeting.
@@ -263,6 +281,7 @@ impl Identity {
             http: Some(self.address.http.clone()).filter(|http| !http.is_empty()),
             region: self.sites.own.region.clone(),
             profile: self.sites.own.profile.clone(),
+            process: Some(self.process.clone()),
         }
     }
 
@@ -280,6 +299,7 @@ impl Identity {
                 committed,
                 region,
                 profile,
+                process,
                 ..
             } => {
                 check_called(called, node_id)?;
@@ -297,6 +317,7 @@ impl Identity {
                     let mut known = self.committed.lock();
                     *known = committed.max(*known);
                 }
+                self.processes.lock().extend(process.map(|process| (node_id, process)));
                 if let Some(warning) = self.sites.hear(node_id, Site { region, profile }) {
                     tracing::warn!("{warning}");
                 }
@@ -313,6 +334,10 @@ impl Identity {
             }
             Welcome::Removed { reason } => {
                 self.removed.cancel();
+                Err(io::Error::other(reason))
+            }
+            Welcome::RunsTwice { reason } => {
+                self.fail.raise(&reason);
                 Err(io::Error::other(reason))
             }
             Welcome::Refused { reason } => Err(io::Error::other(reason)),
@@ -430,7 +455,7 @@ impl Identity {
     }
 
     /// The incarnation of this node's log, committed or not.
-    fn founding(&self) -> Option<Founding> {
+    pub(crate) fn founding(&self) -> Option<Founding> {
         // A read error stops the node by itself.
         self.state.founding().or_else(|| self.state.proposed_founding().ok().flatten())
     }

@@ -12,7 +12,7 @@ use tokio::time::{sleep, timeout};
 use super::{Admission, Node};
 use crate::error::StartError;
 use crate::listeners::app::App;
-use crate::membership::enter;
+use crate::membership::{copies, enter};
 use crate::raft::send::PeerDialler;
 use crate::upkeep::moved;
 use crate::upkeep::peers::others;
@@ -26,6 +26,8 @@ impl Node {
     ) -> Result<(), StartError> {
         let initialized = self.raft.is_initialized().await;
         if initialized.map_err(|error| StartError::Raft(error.to_string()))? {
+            // D12 comes first. D7 would call a copy out of date, and advise to remove the member.
+            copies::check_runs_once(&self.raft, dialler).await?;
             self.greet(dialler).await;
             // D11. Nothing is committed without the only voter, so this disk is an older copy.
             let id = dialler.identity.node_id;

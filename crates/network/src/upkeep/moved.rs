@@ -10,7 +10,7 @@ use tokio::time::sleep;
 
 use crate::leader::authorize::Authority;
 use crate::listeners::app::App;
-use crate::membership::enter;
+use crate::membership::{copies, enter};
 use crate::request::origin::{Origin, Reach};
 
 /// Pause between two tries to tell the cluster the addresses of this node.
@@ -31,7 +31,7 @@ pub(crate) async fn run(app: &App) {
 }
 
 /// M3: changes the addresses of this node in the log, if they are others than now. Ends when that is
-/// done, or when this node is no member any more.
+/// done, when this node is no member any more, or when another process runs as this node (D12).
 async fn announce(app: &App) {
     let Member { http, rpc } = app.config.address.clone();
     let this = NodeAddress { id: app.members.dialler.identity.node_id, http, rpc };
@@ -40,6 +40,9 @@ async fn announce(app: &App) {
         let members = app.raft.metrics().borrow_watched().membership_config.clone();
         let known = members.nodes().find(|(id, _)| **id == this.id).map(|(_, member)| member);
         let Some(known) = known.filter(|known| **known != app.config.address) else { return };
+        if let Err(error) = copies::check_runs_once(&app.raft, &app.members.dialler).await {
+            return app.members.dialler.identity.fail.raise(error);
+        }
         match advertise(app, &this, &members).await {
             Ok(()) => {
                 let (http, rpc) = (&this.http, &this.rpc);

@@ -268,6 +268,12 @@ impl Cluster {
         NodeAddress { id, http: machine.http.clone(), rpc: machine.proxy.address.to_string() }
     }
 
+    /// Another address of a running node: its own RPC port, without the proxy.
+    #[must_use]
+    pub fn direct_address(&self, id: u64) -> NodeAddress {
+        NodeAddress { rpc: self.running(id).rpc.clone(), ..self.address(id) }
+    }
+
     /// Changes the cluster through its leader. Retries until the leader accepts it.
     ///
     /// # Panics

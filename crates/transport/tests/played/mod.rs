@@ -69,6 +69,7 @@ pub(crate) fn welcome(cluster_id: &str, node_id: u64) -> Welcome {
         http: None,
         region: None,
         profile: None,
+        process: None,
     }
 }
 

@@ -5,7 +5,7 @@ use std::time::Duration;
 use tenure_network::Node;
 use tenure_storage::SimulatedDisk;
 
-use super::Cluster;
+use super::{Cluster, Machine};
 use crate::harness::links::End;
 
 impl Cluster {
@@ -34,6 +34,20 @@ impl Cluster {
         assert!(machine.running.is_none(), "node {id} runs");
         machine.http = format!("127.0.0.1:{}", proxy.address.port());
         machine.proxy = proxy;
+    }
+
+    /// Copies the disk of a running node to a machine with other addresses. From now on `id` means that
+    /// machine, and its node does not run yet. The first node runs until the result is dropped.
+    ///
+    /// # Panics
+    /// When there is no such node.
+    pub async fn duplicate(&mut self, id: u64) -> impl Sized + use<> {
+        let first = self.machines.remove(&id).unwrap();
+        let (disk, proxy) = (first.disk.copy(), self.links.proxy(id).await);
+        let (http, max_version) =
+            (format!("127.0.0.1:{}", proxy.address.port()), first.max_version);
+        self.machines.insert(id, Machine { disk, proxy, http, running: None, max_version });
+        first
     }
 
     /// Cuts a node off from all others, in both directions. Clients still reach it.
