@@ -1,5 +1,6 @@
 //! The names in a data directory, and its lock.
 
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 pub(crate) const LOG: &str = "log";
@@ -10,6 +11,15 @@ pub(crate) const LOCK: &str = "LOCK";
 /// The directory of the state's LSM trees. Each has a number as its name.
 pub(crate) const STATE: &str = "state";
 pub(crate) const SNAPSHOTS: &str = "snapshots";
+/// The suffix of the directory [`beside`] a data directory in which a recovery works.
+pub(crate) const SCRATCH: &str = "recovering";
+
+/// `dir` with a suffix: `data/1` becomes `data/1.suffix`.
+pub(crate) fn beside(dir: &Path, suffix: &str) -> PathBuf {
+    let mut name = dir.file_name().unwrap_or_default().to_owned();
+    name.push(format!(".{suffix}"));
+    dir.with_file_name(name)
+}
 
 /// Locks the data directory for this process until the last clone is dropped.
 #[derive(Clone)]

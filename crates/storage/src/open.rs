@@ -11,7 +11,7 @@ use serde::{Deserialize, Serialize};
 use tenure_state_machine::codec::{self, DecodeError, EncodeError};
 use tenure_state_machine::{ClusterVersion, Reached, Versions};
 
-use crate::data_dir::{DirLock, LOG, NEW_LOG, STATE};
+use crate::data_dir::{DirLock, LOG, NEW_LOG, SCRATCH, STATE, beside};
 use crate::disk::{self, Batch, Database, Durability, Family, Layout};
 use crate::fail::FailStop;
 use crate::log::{self, LogStore, Surveyed};
@@ -19,7 +19,6 @@ use crate::log::{self, LogStore, Surveyed};
 use crate::rocks::RocksDisk;
 use crate::simulated::SimulatedDisk;
 use crate::state::StateStore;
-use crate::survivor::check_not_half_recovered;
 use crate::types::LogId;
 use crate::work::Workers;
 
@@ -361,6 +360,20 @@ pub fn open_as(
     );
     let state = state.map_err(unusable)?;
     Ok(Storage { identity, log, state, seen: Arc::new(seen), fail, lock, versions })
+}
+
+/// An error if a recovery may have ended between its two renames. Then `dir` is missing, and a node
+/// would take it for a new one, and could begin an empty cluster.
+pub(crate) fn check_not_half_recovered(
+    files: &dyn disk::Disk,
+    dir: &Path,
+) -> Result<(), OpenError> {
+    let scratch = beside(dir, SCRATCH);
+    let has_files = |dir: &Path| files.list(dir).is_ok_and(|names| !names.is_empty());
+    if has_files(&scratch) && !has_files(&dir.join(LOG)) {
+        return Err(OpenError::HalfRecovered { dir: dir.to_owned(), scratch });
+    }
+    Ok(())
 }
 
 /// Gives a data directory without a log another id, because its node has lost the disk that it had

@@ -13,15 +13,14 @@ use openraft::{RaftLogReader as _, RaftSnapshotBuilder as _};
 use tenure_state_machine::{Counters, Incarnation};
 
 use crate::backup::{self, Begin, BeginError, Begun, MemberSaved, Reader};
-use crate::data_dir::{LOG, SNAPSHOTS, STATE};
+use crate::data_dir::{LOG, SCRATCH, SNAPSHOTS, STATE, beside};
 use crate::disk::{Disk as Files, Layout};
 use crate::encoded::{LogId, Vote};
 use crate::log::{LogStore, Surveyed};
-use crate::open::{Disk, Identity, OpenError, Storage, open, read_identity, read_lost_id};
+use crate::open::{
+    Disk, Identity, OpenError, Storage, check_not_half_recovered, open, read_identity, read_lost_id,
+};
 use crate::state::{Meta, Snapshot, StateStore, newest_tree};
-
-/// The directory beside a data directory in which a recovery works.
-const SCRATCH: &str = "recovering";
 
 /// What a data directory holds.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -129,17 +128,6 @@ pub async fn recover(
     Ok((begun, kept))
 }
 
-/// An error if a recovery may have ended between its two renames. Then `dir` is missing, and a node
-/// would take it for a new one, and could begin an empty cluster.
-pub(crate) fn check_not_half_recovered(files: &dyn Files, dir: &Path) -> Result<(), OpenError> {
-    let scratch = beside(dir, SCRATCH);
-    let has_files = |dir: &Path| files.list(dir).is_ok_and(|names| !names.is_empty());
-    if has_files(&scratch) && !has_files(&dir.join(LOG)) {
-        return Err(OpenError::HalfRecovered { dir: dir.to_owned(), scratch });
-    }
-    Ok(())
-}
-
 /// Makes the new directory from a backup of the old state, which is read while it is written.
 fn succeed(
     disk: &Disk,
@@ -164,13 +152,6 @@ fn succeed(
             _ => Ok(begun?),
         }
     })
-}
-
-/// `dir` with a suffix: `data/1` becomes `data/1.suffix`.
-fn beside(dir: &Path, suffix: &str) -> PathBuf {
-    let mut name = dir.file_name().unwrap_or_default().to_owned();
-    name.push(format!(".{suffix}"));
-    dir.with_file_name(name)
 }
 
 /// Copies the databases and snapshots of a data directory. Their tables are not copied but linked,
