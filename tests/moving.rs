@@ -23,15 +23,20 @@ async fn write(cluster: &Cluster) {
     caller.command(release("k", token)).await.unwrap();
 }
 
+/// Whether each of these nodes has the member, with these addresses.
+fn is_known_at(cluster: &Cluster, member: &NodeAddress, among: &[u64]) -> bool {
+    let NodeAddress { id, http, rpc } = member;
+    among.iter().all(|at| {
+        let members = cluster.node(*at).status().members;
+        members.iter().any(|known| (&known.id, &known.http, &known.rpc) == (id, http, rpc))
+    })
+}
+
 /// Waits until all running nodes know the present address of this one, and have the same log.
 async fn known_everywhere(cluster: &Cluster, id: u64) {
-    let NodeAddress { http, rpc, .. } = cluster.address(id);
+    let member = cluster.address(id);
     eventually(&format!("all know where node {id} is"), async || {
-        let knows = |at: u64| {
-            let members = cluster.node(at).status().members;
-            members.iter().any(|known| (known.id, &known.http, &known.rpc) == (id, &http, &rpc))
-        };
-        cluster.ids().into_iter().all(knows).then_some(())
+        is_known_at(cluster, &member, &cluster.ids()).then_some(())
     })
     .await;
     write(cluster).await;
@@ -182,12 +187,6 @@ async fn a_member_that_is_removed_while_its_address_is_checked_stays_removed() {
     };
     drop(tokio::join!(caller.change(other_http(&cluster, id)), removed));
     assert_eq!(cluster.node(leader).status().members.len(), 2);
-}
-
-/// Whether these nodes have this RPC address for the member.
-fn is_known_at(cluster: &Cluster, member: &NodeAddress, among: &[u64]) -> bool {
-    let members = among.iter().flat_map(|at| cluster.node(*at).status().members);
-    members.filter(|known| known.id == member.id).all(|known| known.rpc == member.rpc)
 }
 
 #[tokio::test(flavor = "multi_thread")]
