@@ -87,7 +87,9 @@
 //!   before an election. A restart forgets the member's answer. A copy from before any other node
 //!   had joined knows no member to ask, and waits for no call.
 //! - D12 needs an answer of the first process. While that is paused, cut off or shutting down, a copy
-//!   looks like a node that has moved, and takes part in Raft. A member checks each process only once.
+//!   looks like a node that has moved, and takes part in Raft. A member checks each process only once,
+//!   and accepts it if the other one does not answer in time. If the member's name leads to the copy,
+//!   the copy counts as the member, and the first process is the one that may be stopped.
 //!   The old directory of a cluster's only node knows no member and no new address. A machine that is
 //!   copied together with its memory has the same random text.
 
