@@ -15,11 +15,12 @@ use std::process::Command;
 use serde_json::Value;
 
 /// The crates of this workspace, each with those that it may depend on.
-const INNER: [(&str, &[&str]); 18] = [
+const INNER: [(&str, &[&str]); 19] = [
     ("tenure-state-machine", &[]),
     ("tenure-console", &[]),
+    ("tenure-rocksdb", &[]),
     ("tenure-api", &["tenure-state-machine"]),
-    ("tenure-storage", &["tenure-state-machine"]),
+    ("tenure-storage", &["tenure-rocksdb", "tenure-state-machine"]),
     ("tenure-transport", &["tenure-api", "tenure-state-machine"]),
     ("tenure-client", &["tenure-api", "tenure-state-machine", "tenure-transport"]),
     ("tenure-bench", &["tenure-api", "tenure-client", "tenure-state-machine", "tenure-transport"]),
@@ -124,7 +125,7 @@ const ONLY: [(&str, &[&str]); 10] = [
         ],
     ),
     ("axum", &["tenure-network", "tenure-tests"]),
-    ("anyhow", &["tenure", "tenure-bench"]),
+    ("anyhow", &["tenure", "tenure-bench", "tenure-rocksdb"]),
     ("clap", &["tenure", "tenure-bench", "tenure-jepsen", "tenure-simulation"]),
     (
         "serde_json",

@@ -12,6 +12,7 @@ use rocksdb::{
     DBRawIterator, DBRecoveryMode, Options, ReadOptions, WriteBatch, WriteOptions,
 };
 use rustix::fs::OFlags;
+use tenure_rocksdb as _;
 
 use tenure_state_machine::seeded::{SeededBug, seeded};
 

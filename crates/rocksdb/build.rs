@@ -1,0 +1,129 @@
+//! Compiles the RocksDB sources of `librocksdb-sys` as a unity build, and caches the library.
+//!
+//! That crate compiles 343 files one by one, and spends most of the time on the same headers.
+//! `.cargo/config.toml` tells it that a library exists already. Where cargo does not read that file
+//! (`cargo install --git`), or `ROCKSDB_LIB_DIR` names a real directory, this script does nothing.
+
+use std::fs::{self, File};
+use std::hash::{DefaultHasher, Hash, Hasher};
+use std::path::{Path, PathBuf};
+
+use anyhow::{Context, Result, bail};
+
+/// The value of `ROCKSDB_LIB_DIR` in `.cargo/config.toml`.
+const DELEGATED: &str = "built-by-tenure-rocksdb";
+/// Larger units repeat fewer headers, but use fewer cores and more memory.
+const UNITS: usize = 8;
+const LIBRARY: &str = "librocksdb.a";
+
+fn main() -> Result<()> {
+    println!("cargo::rerun-if-env-changed=ROCKSDB_LIB_DIR");
+    if !variable("ROCKSDB_LIB_DIR").is_ok_and(|directory| directory == DELEGATED) {
+        return Ok(());
+    }
+    let sources = PathBuf::from(variable("DEP_ROCKSDB_CARGO_MANIFEST_DIR")?);
+    let out = PathBuf::from(variable("OUT_DIR")?);
+    let mut build = configure(&sources)?;
+    let cache = cache_directory(&build, &sources).unwrap_or_else(|| out.join("cache"));
+    fs::create_dir_all(&cache)?;
+
+    // A build in another clone waits here, and then finds the library.
+    let lock = File::create(cache.join("lock"))?;
+    lock.lock()?;
+    if !cache.join(LIBRARY).exists() {
+        let work = out.join("units");
+        build.include(variable("DEP_LZ4_INCLUDE")?).files(write_units(&sources, &work)?);
+        build.out_dir(&work).try_compile("rocksdb")?;
+        // An interrupted copy must not look like a library.
+        fs::copy(work.join(LIBRARY), cache.join("partial"))?;
+        fs::rename(cache.join("partial"), cache.join(LIBRARY))?;
+        fs::remove_dir_all(work)?;
+    }
+    // A copy, so that the cache can be deleted at any time.
+    fs::copy(cache.join(LIBRARY), out.join(LIBRARY))?;
+    println!("cargo::rustc-link-search=native={}", out.display());
+    println!("cargo::rustc-link-lib=static:-bundle=rocksdb");
+    Ok(())
+}
+
+fn variable(name: &str) -> Result<String> {
+    std::env::var(name).with_context(|| format!("cannot read {name}"))
+}
+
+/// The definitions and flags that `librocksdb-sys` uses with the feature `lz4`.
+fn configure(sources: &Path) -> Result<cc::Build> {
+    let mut build = cc::Build::new();
+    build.cpp(true).std("c++20").warnings(false).cargo_metadata(false).cargo_warnings(true);
+    build.flag("-w").flag("-include").flag("cstdint");
+    build.includes(["rocksdb/include", "rocksdb", "."].map(|folder| sources.join(folder)));
+    build.include(sources.join("rocksdb/third-party/gtest-1.8.1/fused-src"));
+
+    let everywhere = [
+        "HAVE_ALIGNED_NEW",
+        "HAVE_UINT128_EXTENSION",
+        "LZ4",
+        "NDEBUG",
+        "ROCKSDB_LIB_IO_POSIX",
+        "ROCKSDB_PLATFORM_POSIX",
+    ];
+    let platform: &[&str] = match variable("CARGO_CFG_TARGET_OS")?.as_str() {
+        "linux" => &[
+            "OS_LINUX",
+            "ROCKSDB_AUXV_GETAUXVAL_PRESENT",
+            "ROCKSDB_FALLOCATE_PRESENT",
+            "ROCKSDB_RANGESYNC_PRESENT",
+            "ROCKSDB_SCHED_GETCPU_PRESENT",
+        ],
+        "macos" => &["OS_MACOSX"],
+        other => bail!("a node does not run on {other}"),
+    };
+    for name in everywhere.iter().chain(platform) {
+        build.define(name, None);
+    }
+
+    // Checksums use the processor's instructions only if the compiler may.
+    let features = variable("CARGO_CFG_TARGET_FEATURE").unwrap_or_default();
+    for feature in features.split(',') {
+        match feature {
+            "sse4.2" => build.flag("-msse4.2"),
+            "pclmulqdq" => build.flag("-mpclmul"),
+            "avx2" => build.flag("-mavx2"),
+            "crc" => build.flag("-march=armv8-a+crc+crypto"),
+            _ => continue,
+        };
+    }
+    Ok(build)
+}
+
+/// A directory named after all that shapes the library, or `None` if the user has no cache.
+fn cache_directory(build: &cc::Build, sources: &Path) -> Option<PathBuf> {
+    let compiler = build.try_get_compiler().ok()?;
+    let mut version = std::process::Command::new(compiler.path());
+    let version = version.arg("--version").output().ok()?.stdout;
+    let mut hasher = DefaultHasher::new();
+    (version, compiler.args(), variable("TARGET").ok()?).hash(&mut hasher);
+
+    let root = variable("XDG_CACHE_HOME").ok().filter(|root| !root.is_empty());
+    let root = root.or_else(|| Some(variable("HOME").ok()? + "/.cache"))?;
+    let name = format!("{}-{:016x}", sources.file_name()?.display(), hasher.finish());
+    let directory = Path::new(&root).join("tenure").join(name);
+    fs::create_dir_all(&directory).ok()?;
+    Some(directory)
+}
+
+/// Writes files that each include a run of neighbouring sources, which share the most headers.
+fn write_units(sources: &Path, work: &Path) -> Result<Vec<PathBuf>> {
+    let list = fs::read_to_string(sources.join("rocksdb_lib_sources.txt"))?;
+    // The crate has a generated `build_version.cc` at its top.
+    let files =
+        list.split_whitespace().map(|file| file.replace("util/build_version", "build_version"));
+    let includes: Vec<String> = files.map(|file| format!("#include \"{file}\"\n")).collect();
+    fs::create_dir_all(work)?;
+    let mut units = Vec::new();
+    for (number, includes) in includes.chunks(includes.len().div_ceil(UNITS)).enumerate() {
+        let unit = work.join(format!("unit-{number}.cc"));
+        fs::write(&unit, includes.concat())?;
+        units.push(unit);
+    }
+    Ok(units)
+}
