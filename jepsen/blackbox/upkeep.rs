@@ -244,7 +244,7 @@ fn commands_show_both_ranges_and_exit_with_1_if_no_protocol_is_in_common() {
     }
 }
 
-/// `tests/membership.rs` shows when a leader gives the first answer.
+/// `tests/cluster/membership.rs` shows when a leader gives the first answer.
 #[test]
 fn a_promotion_shows_its_progress_and_asks_again_while_the_learner_is_behind() {
     let behind = Refusal::Overloaded {

@@ -64,7 +64,7 @@
 //! # An effect that must not come twice
 //!
 //! No lease store can close the gap between an effect and its record, but the action can. Each of
-//! these three ways has a test that kills the holder in the gap (`tests/recipes.rs`).
+//! these three ways has a test that kills the holder in the gap (`tests/cluster/recipes.rs`).
 //!
 //! - Give the record's name to the service that you call, as its idempotency key. Do not use the
 //!   token: it changes with the holder.

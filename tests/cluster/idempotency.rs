@@ -662,7 +662,7 @@ async fn a_handler_has_its_token_and_a_foreign_record_is_no_response() {
 /// The middleware of other languages is tested with the same table.
 #[tokio::test(flavor = "multi_thread")]
 async fn the_layer_answers_as_the_table_for_all_languages_says() {
-    let table = include_str!("../crates/idempotency/tests/cases.json");
+    let table = include_str!("../../crates/idempotency/tests/cases.json");
     let table: Value = serde_json::from_str(table).unwrap();
     let cluster = Cluster::start(3).await;
     for case in table["cases"].as_array().unwrap() {
