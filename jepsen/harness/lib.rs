@@ -1,7 +1,7 @@
 //! What all black-box tests use: clusters of real processes, an HTTP client, and the workloads.
 //!
-//! The tests in `blackbox` run clusters on loopback ([`cluster`]). `campaign` adds hosts, links and
-//! disks with faults. Both use the same [`workload`]s.
+//! The tests in `jepsen/tests` and `tests/cli` run clusters on loopback ([`cluster`]). `campaign`
+//! adds hosts, links and disks with faults. Both use the same [`workload`]s.
 //!
 //! # Outcomes of a request
 //!

@@ -1,13 +1,5 @@
 //! Sends invalid, too large, slow and endless input to a node. The node must answer or close the
 //! connection. It must not crash, block, or use much more memory.
-#![allow(
-    clippy::unwrap_used,
-    clippy::expect_used,
-    clippy::indexing_slicing,
-    clippy::panic,
-    clippy::print_stderr,
-    reason = "tests say by a panic that they failed, and by a line what they did"
-)]
 
 use std::io::{self, Read as _, Write as _};
 use std::net::{Shutdown, TcpStream};

@@ -1,11 +1,4 @@
 //! Tests the library in `faults/preload` with the tools `dd` and `date`.
-#![allow(
-    clippy::unwrap_used,
-    clippy::expect_used,
-    clippy::indexing_slicing,
-    clippy::panic,
-    reason = "tests say by a panic that they failed"
-)]
 
 use std::os::unix::process::ExitStatusExt as _;
 use std::path::PathBuf;

@@ -1,13 +1,5 @@
 //! Checks the OpenAPI description. Its paths and methods must be those of a node. Its examples and
 //! a node's real answers must match its schemas.
-#![allow(
-    clippy::unwrap_used,
-    clippy::expect_used,
-    clippy::indexing_slicing,
-    clippy::panic,
-    clippy::print_stderr,
-    reason = "tests say by a panic that they failed, and by a line what they did"
-)]
 
 use std::collections::BTreeSet;
 use std::process::Command;

@@ -1,13 +1,5 @@
 //! Tests of `jepsen/run` itself: short runs with one fault each, and the verdict on a wrong
 //! history.
-#![allow(
-    clippy::unwrap_used,
-    clippy::expect_used,
-    clippy::indexing_slicing,
-    clippy::panic,
-    clippy::print_stderr,
-    reason = "tests say by a panic that they failed, and by a line what they did"
-)]
 
 use std::path::Path;
 use std::process::{Command, Output};

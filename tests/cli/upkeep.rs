@@ -1,10 +1,4 @@
 //! What an operator does to a running cluster of real processes: drains, erases, quotas and regions.
-#![allow(
-    clippy::unwrap_used,
-    clippy::indexing_slicing,
-    clippy::panic,
-    reason = "tests say by a panic that they failed"
-)]
 
 use std::io::{Read as _, Write as _};
 use std::net::TcpListener;

@@ -1,11 +1,4 @@
 //! What the service of the packages relies on: the word to its manager, and `tenure doctor`.
-#![allow(
-    clippy::unwrap_used,
-    clippy::expect_used,
-    clippy::indexing_slicing,
-    clippy::panic,
-    reason = "tests say by a panic that they failed"
-)]
 
 use std::net::TcpListener;
 use std::os::unix::net::UnixDatagram;

@@ -1,12 +1,4 @@
 //! Compares the metrics of a node before and after a known sequence of requests.
-#![allow(
-    clippy::unwrap_used,
-    clippy::expect_used,
-    clippy::indexing_slicing,
-    clippy::panic,
-    clippy::print_stderr,
-    reason = "tests say by a panic that they failed, and by a line what they did"
-)]
 
 use std::collections::BTreeMap;
 use std::time::Duration;

@@ -1,11 +1,4 @@
 //! Backup and restore, and the loss of a majority: real processes, whose disks are gone for good.
-#![allow(
-    clippy::unwrap_used,
-    clippy::expect_used,
-    clippy::indexing_slicing,
-    clippy::panic,
-    reason = "a test says by a panic that it failed"
-)]
 
 use std::collections::BTreeMap;
 use std::path::Path;

@@ -1,13 +1,5 @@
 //! The command line of the binary: exit codes, output, signals, data directories and membership
 //! changes.
-#![allow(
-    clippy::unwrap_used,
-    clippy::expect_used,
-    clippy::indexing_slicing,
-    clippy::panic,
-    clippy::print_stderr,
-    reason = "tests say by a panic that they failed, and by a line what they did"
-)]
 
 use std::io::{BufRead as _, BufReader, Write as _};
 use std::os::unix::fs::PermissionsExt as _;

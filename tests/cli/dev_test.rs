@@ -1,12 +1,4 @@
 //! Tests of `tenure dev --test` and `tenure test`, as other languages use them.
-#![allow(
-    clippy::unwrap_used,
-    clippy::expect_used,
-    clippy::indexing_slicing,
-    clippy::panic,
-    clippy::print_stderr,
-    reason = "a test says by a panic that it failed"
-)]
 
 use std::process::Output;
 use std::time::Duration;

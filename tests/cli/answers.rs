@@ -1,12 +1,4 @@
 //! Checks all members of all HTTP answers, on every node of a cluster.
-#![allow(
-    clippy::unwrap_used,
-    clippy::expect_used,
-    clippy::indexing_slicing,
-    clippy::panic,
-    clippy::print_stderr,
-    reason = "tests say by a panic that they failed, and by a line what they did"
-)]
 
 use std::cell::Cell;
 use std::collections::BTreeSet;

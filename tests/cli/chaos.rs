@@ -1,13 +1,5 @@
 //! Tests of `tenure chaos` with two services: one whose sink compares fencing tokens, and one whose
 //! sink does not. This program is both: it starts itself as the service.
-#![allow(
-    clippy::unwrap_used,
-    clippy::expect_used,
-    clippy::indexing_slicing,
-    clippy::panic,
-    clippy::print_stderr,
-    reason = "a test says by a panic that it failed"
-)]
 
 use std::collections::BTreeMap;
 use std::fs::{File, OpenOptions};
@@ -115,7 +107,7 @@ fn chaos(compares: &str, seed: u64) -> (Output, Value) {
         .args(["--faults", FAULTS])
         .args(["--report", directory.path().to_str().unwrap(), "--"])
         .arg(this)
-        .args(["--exact", "service", "--quiet"])
+        .args(["--exact", "chaos::service", "--quiet"])
         .env(SERVICE, compares)
         .stdout(Stdio::piped())
         .output()

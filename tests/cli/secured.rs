@@ -4,13 +4,6 @@
 //! The commands run as they are written. Each machine that they name is a directory: `ssh` runs a
 //! command there, and `scp` copies to it. Only the addresses differ, because all nodes are on
 //! loopback.
-#![allow(
-    clippy::unwrap_used,
-    clippy::expect_used,
-    clippy::indexing_slicing,
-    clippy::panic,
-    reason = "tests say by a panic that they failed"
-)]
 
 use std::fs::{self, File, OpenOptions};
 use std::os::unix::fs::{PermissionsExt as _, symlink};

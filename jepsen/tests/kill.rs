@@ -7,14 +7,6 @@
 //!
 //! A rolling upgrade has the same load and checks. `TENURE_OLD_BIN` is the older build: see
 //! `scripts/upgrade-test`. Without it, this build pretends to know one version less.
-#![allow(
-    clippy::unwrap_used,
-    clippy::expect_used,
-    clippy::indexing_slicing,
-    clippy::panic,
-    clippy::print_stderr,
-    reason = "tests say by a panic that they failed, and by a line what they did"
-)]
 
 use std::collections::BTreeMap;
 use std::process::Stdio;

@@ -1,11 +1,4 @@
 //! Nodes with few file descriptors, and nodes whose log output is not read.
-#![allow(
-    clippy::unwrap_used,
-    clippy::expect_used,
-    clippy::indexing_slicing,
-    clippy::panic,
-    reason = "tests say by a panic that they failed"
-)]
 
 use std::io::{BufRead as _, BufReader, PipeReader, PipeWriter, Write as _, pipe};
 use std::net::TcpStream;

@@ -1,12 +1,5 @@
 //! Tests of `tenure run`: a command runs once, no matter how often it is started and which process
 //! ends.
-#![allow(
-    clippy::unwrap_used,
-    clippy::expect_used,
-    clippy::indexing_slicing,
-    clippy::panic,
-    reason = "tests say by a panic that they failed"
-)]
 
 use std::ffi::OsStr;
 use std::fs::File;

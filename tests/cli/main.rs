@@ -1,0 +1,24 @@
+//! Tests of the binary as users run it: real processes, reached through the command line and HTTP.
+
+#![allow(
+    clippy::unwrap_used,
+    clippy::expect_used,
+    clippy::indexing_slicing,
+    clippy::panic,
+    clippy::print_stderr,
+    reason = "tests say by a panic that they failed, and by a line what they did"
+)]
+
+mod answers;
+mod bad_input;
+mod chaos;
+mod command_line;
+mod dev_test;
+mod limits;
+mod metrics;
+mod openapi;
+mod restore;
+mod run;
+mod secured;
+mod service;
+mod upkeep;
