@@ -471,7 +471,7 @@ client.once('test', 'python', lambda: os.system(os.environ['JUMPS']), lease=4)";
 #[test]
 fn a_wall_clock_that_jumps_costs_no_holder_its_lease() {
     let bench = Bench::start();
-    let client = Path::new(env!("CARGO_MANIFEST_DIR")).join("../crates/client-python/src");
+    let client = Path::new(env!("CARGO_MANIFEST_DIR")).join("../clients/python/src");
     let mut python = Command::new("python3");
     python.args(["-c", JUMPS_IN_PYTHON]).env("PYTHONPATH", client).env("JUMPS", JUMPS);
     python.current_dir(bench.directory.path()).env("TENURE_ENDPOINTS", bench.endpoints());

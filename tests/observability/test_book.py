@@ -12,7 +12,7 @@ PAGES = [page for page in sorted((ROOT / "crates/book").glob("*.md")) if "```" i
 
 @pytest.mark.parametrize("page", PAGES, ids=lambda page: page.name)
 def test_the_snippets_run(dev, page):
-    cluster = dev("--nodes=1", PYTHONPATH=str(ROOT / "crates/client-python/src"))
+    cluster = dev("--nodes=1", PYTHONPATH=str(ROOT / "clients/python/src"))
     text = page.read_text().replace("localhost:7601", cluster.nodes[1]["http"])
     scripts = {}
     for language, code in re.findall(r"(?ms)^```(\w*)\n(.*?)^```", text):
