@@ -1,5 +1,5 @@
 # Alerts for Prometheus. Scrape each cluster as one job with "tenure" in its name.
-# crates/RUNBOOK.md has the commands for each symptom.
+# docs/operate/runbook.md has the commands for each symptom.
 groups:
   - name: tenure
     rules:

@@ -1,4 +1,4 @@
-//! A secured cluster, made by the commands of README.md, crates/SECURITY.md and crates/RUNBOOK.md.
+//! A secured cluster, made by the commands of README.md, docs/operate/security.md and docs/operate/runbook.md.
 //! `curl` and `openssl` are the outside witnesses.
 //!
 //! The commands run as they are written. Each machine that they name is a directory: `ssh` runs a
@@ -301,7 +301,7 @@ fn dev_starts_a_secured_cluster_and_says_what_clients_need() {
 fn a_node_joins_a_secured_cluster_with_its_certificate() {
     let machines = Machines::new();
     machines.start();
-    machines.run(&blocks(&document("crates/SECURITY.md"), "## Add a node")[0]);
+    machines.run(&blocks(&document("docs/operate/security.md"), "## Add a node")[0]);
     eventually("the node is a learner", SOON, || {
         let (_, status) = machines.curl(1, "/v1/cluster", ADMIN)?;
         let mut members = status["members"].as_array()?.iter();
@@ -320,7 +320,7 @@ fn an_open_cluster_is_secured_with_its_records() {
     }
     let endpoints = "export TENURE_ENDPOINTS=10.0.0.1:7701,10.0.0.2:7701\n";
     machines.run(&format!("{endpoints}tenure run --scope mail --key order-1 -- echo sent"));
-    let document = document("crates/SECURITY.md");
+    let document = document("docs/operate/security.md");
     let steps = blocks(&document, "## Secure an open cluster");
     machines.run(&format!("{endpoints}{}", steps[0]));
     for n in 1..=3 {
@@ -364,7 +364,7 @@ fn a_credential_is_replaced_while_the_old_one_still_counts() {
     });
     machines.run("cp cluster/admin.credential old");
     let access = access();
-    let replace = &blocks(&document("crates/SECURITY.md"), "## Replace a credential")[0];
+    let replace = &blocks(&document("docs/operate/security.md"), "## Replace a credential")[0];
     machines.run(&format!("{access}{replace}! cmp -s old cluster/admin.credential"));
     for credential in ["old", "cluster/admin.credential"] {
         let login = format!(r#"-H "Authorization: Bearer $(cat {credential})""#);
@@ -407,7 +407,7 @@ fn a_restore_revokes_a_credential_and_prints_a_new_admin() {
 fn certificates_and_the_ca_are_replaced_without_a_failed_request() {
     let machines = Machines::new();
     machines.start();
-    let document = document("crates/SECURITY.md");
+    let document = document("docs/operate/security.md");
     let old = fs::read(machines.path("own/cluster/ca.crt")).unwrap();
     let is_done = AtomicBool::new(false);
     std::thread::scope(|scope| {
@@ -526,7 +526,7 @@ expire() {
 fn a_result_outlives_every_page_of_the_runbook() {
     let machines = Machines::new();
     machines.start();
-    let (runbook, access) = (document("crates/RUNBOOK.md"), access());
+    let (runbook, access) = (document("docs/operate/runbook.md"), access());
     assert_eq!(runbook.matches("\n## ").count(), SYMPTOMS.len());
     let send = format!("{access}tenure run --scope mail --key order-1 -- echo sent");
     machines.run(&send);

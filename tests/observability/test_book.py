@@ -7,7 +7,7 @@ import pytest
 
 from conftest import ROOT
 
-PAGES = [page for page in sorted((ROOT / "crates/book").glob("*.md")) if "```" in page.read_text()]
+PAGES = [page for page in sorted((ROOT / "docs/use").glob("*.md")) if "```" in page.read_text()]
 
 
 @pytest.mark.parametrize("page", PAGES, ids=lambda page: page.name)

@@ -73,7 +73,7 @@
 //!
 //! # Results
 //!
-//! They are in `crates/bench/RESULTS.md`: Tenure beside other stores, and each optimization that
+//! They are in `docs/reference/performance.md`: Tenure beside other stores, and each optimization that
 //! was tried, kept or not.
 //!
 //! # Caveats

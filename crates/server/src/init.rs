@@ -22,7 +22,7 @@ use crate::config::{self, ADMIN_SOCKET, first_node};
 use crate::pki::{Authority, DAY};
 use crate::shell::quoted;
 
-/// Names of the files. SECURITY.md of the crates shows them in commands.
+/// Names of the files. docs/operate/security.md shows them in commands.
 pub(crate) const CA: &str = "ca.crt";
 pub(crate) const CA_KEY: &str = "ca.key";
 const CREDENTIAL: &str = "admin.credential";
@@ -43,7 +43,7 @@ pub(crate) const CA_DAYS: u32 = 3650;
   scp -r cluster/node-1 10.0.0.1:                  # each machine gets its own folder
   tenure server --config node-1/tenure.toml        # there
 
-crates/SECURITY.md has the commands that secure an open cluster, with its records.")]
+docs/operate/security.md has the commands that secure an open cluster, with its records.")]
 pub(crate) struct Args {
     /// One of the first nodes: its id, and the addresses at which it listens and others reach it;
     /// repeat it for each

@@ -1,4 +1,4 @@
-//! The metrics of a node, as OpenMetrics. A test writes `crates/METRICS.md` from them.
+//! The metrics of a node, as OpenMetrics. A test writes `docs/reference/metrics.md` from them.
 
 use std::fmt::Debug;
 use std::num::NonZeroU128;
@@ -389,8 +389,8 @@ mod tests {
         });
         let mut rows: Vec<String> = text.split("# HELP ").skip(1).map(row).collect();
         rows.sort();
-        let mut mint = goldenfile::Mint::new("..");
-        writeln!(mint.new_goldenfile("METRICS.md").unwrap(), "{HEAD}\n{}", rows.join("\n"))
+        let mut mint = goldenfile::Mint::new("../../docs/reference");
+        writeln!(mint.new_goldenfile("metrics.md").unwrap(), "{HEAD}\n{}", rows.join("\n"))
             .unwrap();
     }
 }

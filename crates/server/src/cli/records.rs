@@ -57,7 +57,7 @@ pub(crate) enum Command {
     ///
     /// Says how many there are, and deletes them only if this number is given with --expect. What is
     /// acquired meanwhile stays. Backups, and for a while the disks of the nodes, still have the bytes:
-    /// `crates/PRIVACY.md` says how long. After a restore from an older backup, erase again.
+    /// `docs/operate/privacy.md` says how long. After a restore from an older backup, erase again.
     #[command(after_help = "Examples:
   tenure erase mail --prefix alice/                     # says how many: 12
   tenure erase mail --prefix alice/ --expect 12

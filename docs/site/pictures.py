@@ -63,7 +63,7 @@ def draw(columns, messages):
 
 def files():
     for name, picture in PICTURES.items():
-        yield Path(__file__).with_name(f"{name}.svg"), "\n".join(draw(*picture))
+        yield Path(__file__).parents[1] / f"pictures/{name}.svg", "\n".join(draw(*picture))
 
 
 if __name__ == "__main__":

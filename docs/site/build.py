@@ -31,7 +31,7 @@ def gather(source):
         copy.parent.mkdir(parents=True, exist_ok=True)
         shutil.copy(file, copy)
     shutil.copy(HERE / "SUMMARY.md", source)
-    (source / "crates/book/http.md").write_text(reference.page(ROOT / "crates/api/openapi.json"))
+    (source / "docs/reference/http.md").write_text(reference.page(ROOT / "crates/api/openapi.json"))
 
 
 def broken_links(site):
