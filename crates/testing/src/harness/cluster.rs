@@ -80,7 +80,10 @@ impl Cluster {
     /// # Panics
     /// When a node does not start.
     pub async fn start_with(options: Options) -> Self {
-        Self::prepare(options).await.started().await
+        let cluster = Self::prepare(options).await.started().await;
+        // A leader needs only a majority, and a test may crash any follower at once.
+        cluster.settled().await;
+        cluster
     }
 
     /// Starts all nodes and waits until one of them leads.
