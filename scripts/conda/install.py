@@ -1,0 +1,15 @@
+"""Installs a package of conda-forge into a folder: install.py SPEC FOLDER."""
+
+import asyncio
+import sys
+
+import rattler
+
+
+async def install(spec: str, folder: str) -> None:
+    machine = rattler.VirtualPackage.detect()
+    packages = await rattler.solve(["conda-forge"], [spec], virtual_packages=machine)
+    await rattler.install(packages, folder, show_progress=False)
+
+
+asyncio.run(install(*sys.argv[1:]))
