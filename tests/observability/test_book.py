@@ -1,22 +1,44 @@
-"""Every snippet of the book's own pages runs. The other pages have tests beside them."""
+"""Runs the manual's fenced blocks of sh, python and console against a fresh cluster.
+
+Other blocks need several machines or a compiler. tests/cli and the clients' tests run those.
+"""
 
 import re
+import subprocess
 import sys
 
 import pytest
 
 from conftest import ROOT
 
-PAGES = [page for page in sorted((ROOT / "docs/use").glob("*.md")) if "```" in page.read_text()]
+RUNNERS = {"sh": ["bash", "-eo", "pipefail"], "python": [sys.executable]}
+BLOCK = re.compile(r"(?ms)^```(sh|python|console)\n(.*?)^```")
+ADDRESS = re.compile(r"(?:localhost|127\.0\.0\.1):7([67])0([123])")
+PAGES = [ROOT / "README.md", *sorted(ROOT.glob("docs/*/*.md"))]
 
 
-@pytest.mark.parametrize("page", PAGES, ids=lambda page: page.name)
+def check_transcript(cluster, transcript):
+    """Each line after `$ ` is a command. Its output follows, where `…` stands for any text."""
+    for step in re.split(r"(?m)^\$ ", transcript)[1:]:
+        command, _, shown = step.partition("\n")
+        process = cluster.start(*RUNNERS["sh"], "-c", command, stdout=subprocess.PIPE, text=True)
+        printed, _ = process.communicate(timeout=120)
+        pattern = ".*".join(map(re.escape, shown.strip().split("…")))
+        assert re.fullmatch(pattern, printed.strip(), re.DOTALL), command
+
+
+@pytest.mark.parametrize(
+    "page", [page for page in PAGES if BLOCK.search(page.read_text())], ids=lambda page: page.name
+)
 def test_the_snippets_run(dev, page):
-    cluster = dev("--nodes=1", PYTHONPATH=str(ROOT / "clients/python/src"))
-    text = page.read_text().replace("localhost:7601", cluster.nodes[1]["http"])
+    text = page.read_text()
+    nodes = 3 if any(node != "1" for _, node in ADDRESS.findall(text)) else 1
+    cluster = dev(f"--nodes={nodes}", PYTHONPATH=str(ROOT / "clients/python/src"))
+    ports = {"6": "http", "7": "rpc"}
+    text = ADDRESS.sub(lambda found: cluster.nodes[int(found[2])][ports[found[1]]], text)
     scripts = {}
-    for language, code in re.findall(r"(?ms)^```(\w*)\n(.*?)^```", text):
+    for language, code in BLOCK.findall(text):
         scripts[language] = scripts.get(language, "") + code
-    runners = {"sh": ["bash", "-eo", "pipefail"], "python": [sys.executable]}
+    check_transcript(cluster, scripts.pop("console", ""))
     for language, script in scripts.items():
-        assert cluster.start(*runners[language], "-c", script).wait(120) == 0
+        assert cluster.start(*RUNNERS[language], "-c", script).wait(120) == 0
