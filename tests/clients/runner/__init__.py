@@ -1,0 +1,1 @@
+"""Plays scenarios against the drivers of the clients, and judges what happens."""

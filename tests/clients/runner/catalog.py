@@ -1,0 +1,127 @@
+"""Reads subjects and scenarios, and says which scenario is played with which wrapper."""
+
+from __future__ import annotations
+
+import itertools
+from collections.abc import Iterator
+from dataclasses import dataclass
+from pathlib import Path
+from typing import Any
+
+import yaml
+
+from runner.judge import Fields
+
+ROOT = Path(__file__).parent.parent
+KINDS = ("once", "lease", "once_many", "powertools", "middleware", "run")
+VARIABLES = {"large": '"' + "x" * 2 * 1024 * 1024 + '"'}
+FIELDS = {"name", "wrappers", "needs", "lacks", "cases", "each", "steps"}
+FIELDS |= {"cluster", "client", "serve", "across"}
+
+
+@dataclass(frozen=True)
+class Wrapper:
+    """A wrapper of one subject. The name of a middleware is its framework."""
+
+    subject: str
+    name: str
+
+    @property
+    def kind(self) -> str:
+        return self.name if self.name in KINDS else "middleware"
+
+    def __str__(self) -> str:
+        return f"{self.subject}/{self.name}"
+
+
+@dataclass(frozen=True)
+class Trial:
+    """One case of a scenario, with one wrapper."""
+
+    name: str
+    scenario: Fields
+    wrapper: Wrapper
+    other: Wrapper
+    """Serves the steps that have ``by``."""
+    excuse: str | None
+    """Why the subject cannot play it."""
+
+
+def _load(path: Path) -> Any:
+    return yaml.load(path.read_text(), getattr(yaml, "CSafeLoader", yaml.SafeLoader))
+
+
+SUBJECTS: dict[str, Fields] = _load(ROOT / "subjects.yaml")
+
+
+def trials(subjects: list[str]) -> Iterator[Trial]:
+    wrappers = [wrapper for subject in subjects for wrapper in _wrappers(subject)]
+    cases = [
+        (f"{path.stem}: {name}", case)
+        for path in sorted((ROOT / "scenarios").glob("*.yaml"))
+        for scenario in _load(path)
+        for name, case in _cases(scenario)
+    ]
+    for wrapper, (name, case) in itertools.product(wrappers, cases):
+        if wrapper.kind not in (KINDS if case["wrappers"] == "all" else case["wrappers"]):
+            continue
+        if "lacks" in case and not _excuse(wrapper, [case["lacks"]]):
+            continue
+        for other in _others(wrapper, wrappers) if case.get("across") else [wrapper]:
+            needs = case.get("needs", [])
+            title = f"{wrapper}{'' if other == wrapper else f' and {other}'} {name}"
+            yield Trial(
+                title, case, wrapper, other, _excuse(wrapper, needs) or _excuse(other, needs)
+            )
+
+
+def _wrappers(subject: str) -> list[Wrapper]:
+    """A driver has every wrapper, unless its ``cannot`` says why not."""
+    if subject == "run":
+        return [Wrapper(subject, "run")]
+    names = [kind for kind in KINDS if kind not in ("middleware", "run")]
+    names += SUBJECTS[subject].get("frameworks") or ["middleware"]
+    return [Wrapper(subject, name) for name in names]
+
+
+def _others(wrapper: Wrapper, wrappers: list[Wrapper]) -> list[Wrapper]:
+    """The first wrapper of this kind in each other language."""
+    first: dict[str, Wrapper] = {}
+    for other in wrappers:
+        if other.kind == wrapper.kind and not _excuse(other, []):
+            first.setdefault(SUBJECTS[other.subject]["language"], other)
+    first.pop(SUBJECTS[wrapper.subject]["language"], None)
+    return list(first.values())
+
+
+def _excuse(wrapper: Wrapper, needs: list[str]) -> str | None:
+    cannot = SUBJECTS[wrapper.subject].get("cannot", {})
+    places = ("", f"{wrapper.kind}/", f"{wrapper.name}/")
+    for what in [wrapper.kind, *(place + need for need in needs for place in places)]:
+        if what in cannot:
+            return f"{wrapper.subject} cannot {what}: {cannot[what]}"
+    return None
+
+
+def _cases(scenario: Fields) -> Iterator[tuple[str, Fields]]:
+    """The scenario for each of its ``cases``, and each combination of the values in ``each``."""
+    assert scenario.keys() <= FIELDS, f"{scenario['name']}: {scenario.keys() - FIELDS}"
+    each = scenario.get("each", {})
+    for label, case in scenario.get("cases", {"": {}}).items():
+        for values in itertools.product(*each.values()):
+            variables = VARIABLES | case | dict(zip(each, values))
+            filled = _fill({**scenario, "cases": None}, variables)
+            filled["needs"] = filled.get("needs", []) + case.get("needs", [])
+            filled |= {name: case[name] for name in ("wrappers", "lacks") if name in case}
+            parts = (scenario["name"], label, *values)
+            yield ", ".join(str(part) for part in parts if part != ""), filled
+
+
+def _fill(value: Any, variables: Fields) -> Any:
+    if isinstance(value, dict):
+        return {name: _fill(member, variables) for name, member in value.items()}
+    if isinstance(value, list):
+        return [_fill(member, variables) for member in value]
+    if isinstance(value, str) and value.startswith("$"):
+        return _fill(variables[value[1:]], variables)
+    return value

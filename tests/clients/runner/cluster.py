@@ -1,0 +1,78 @@
+"""A cluster for tests, reached through its HTTP API and through no client."""
+
+from __future__ import annotations
+
+import http.client
+import json
+import subprocess
+from typing import Any
+from urllib.parse import quote
+
+from runner import judge
+from runner.judge import Fields
+
+
+class Cluster:
+    def __init__(self, binary: str, nodes: int = 1) -> None:
+        self.process = subprocess.Popen(
+            [
+                *(binary, "dev", "--test", "--exit-with-parent", "--output", "json"),
+                *("--base-port", "0", "--nodes", str(nodes)),
+            ],
+            stdin=subprocess.PIPE,
+            stdout=subprocess.PIPE,
+        )
+        assert self.process.stdout is not None
+        ready = json.loads(self.process.stdout.readline())["nodes"]
+        self.http: list[str] = [node["http"] for node in ready]
+        self.rpc: list[str] = [node["rpc"] for node in ready]
+        if nodes == 1:
+            # While time stands still, only an abandon can leave a lease with no time left.
+            self.post("test/clock", {"mode": "manual"})
+
+    def stop(self) -> None:
+        self.process.kill()
+        self.process.communicate()
+
+    def ask(self, method: str, path: str, body: Any = None) -> tuple[int, Fields]:
+        connection = http.client.HTTPConnection(self.http[0], timeout=judge.PATIENCE)
+        try:
+            text = None if body is None else json.dumps(body)
+            connection.request(method, f"/v1/{path}", text, {"Content-Type": "application/json"})
+            answer = connection.getresponse()
+            return answer.status, json.loads(answer.read() or "{}")
+        finally:
+            connection.close()
+
+    def must(self, method: str, path: str, body: Any = None) -> Fields:
+        status, answer = self.ask(method, path, body)
+        assert status < 300, f"{method} /v1/{path}: {answer}"
+        return answer
+
+    def post(self, path: str, body: Fields) -> Fields:
+        return self.must("POST", path, body)
+
+    def get(self, scope: str, key: str) -> Fields | None:
+        status, record = self.ask("GET", f"scopes/{quote(scope, '')}/keys/{quote(key, '')}")
+        assert status in (200, 404), record
+        return record if status == 200 else None
+
+    def records(self, scope: str) -> list[Fields]:
+        found: list[Fields] = []
+        token = ""
+        while True:
+            page = self.must("GET", f"scopes/{quote(scope, '')}/keys?page_size=1000{token}")
+            found += page["records"]
+            if not page.get("next_page_token"):
+                return found
+            token = f"&page_token={quote(page['next_page_token'], '')}"
+
+    def advance(self, ms: int) -> None:
+        self.post("test/clock", {"advance_ms": ms})
+
+    def fired(self, fault: int) -> int:
+        armed = self.must("GET", "test/faults")["faults"]
+        return sum(one["fired"] for one in armed if one["id"] == fault)
+
+    def heal(self) -> None:
+        self.must("DELETE", "test/faults")

@@ -1,0 +1,107 @@
+"""Many calls at once, from two clients. Every action returns at once."""
+
+from __future__ import annotations
+
+import json
+from collections import Counter
+
+from runner.cluster import Cluster
+from runner.inbox import Inbox, Report
+from runner.judge import Fields, brief, expect, polls
+from runner.wrappers import Caller, Client, OnceMany
+
+SPREAD = (0, 2, 5, 11, 23)
+"""After how many requests of its kind a fault fires."""
+
+
+class Load:
+    """Both clients call for each of ``keys`` keys, and wait for each other. ``faults`` come again
+    and again. ``leader`` is done to the leader when a third of the actions have begun. ``seen`` is
+    what the figures must be."""
+
+    def __init__(
+        self, cluster: Cluster, inbox: Inbox, one: Caller, other: Caller, fields: Fields
+    ) -> None:
+        assert isinstance(one, Client)
+        assert isinstance(other, Client)
+        self.cluster, self.inbox, self.fields = cluster, inbox, fields
+        self.clients = [one, other]
+        self.keys = [f"k{number}" for number in range(fields["keys"])]
+        self.calls: dict[str, list[str]] = {}
+        self.effects: Counter[str] = Counter()
+        self.outcomes: Counter[str] = Counter()
+        self.sockets = 0
+
+    def run(self) -> None:
+        faults = [
+            self.arm(fault["op"], {"do": fault["do"], "skip": skip})
+            for fault in self.fields.get("faults", [])
+            for skip in SPREAD
+        ]
+        counter = self.arm(None, {"do": {"delay_ms": 0}, "times": 10**9})
+        before = self.clients[0].driver.sockets()
+        self.start()
+        while self.calls:
+            report = self.inbox.take()
+            if report.open:
+                self.act(report)
+            else:
+                self.judge(report)
+        wrong = {key: self.effects[key] for key in self.keys if self.effects[key] != 1}
+        expect(
+            {"keys without exactly one effect": "{}"},
+            {"keys without exactly one effect": brief(wrong)},
+        )
+        figures = {
+            "requests": self.cluster.fired(counter),
+            "faults": sum(map(self.cluster.fired, faults)),
+            "sockets": self.sockets - before,
+        }
+        expect(self.fields.get("seen", {}), figures | self.outcomes)
+        self.cluster.heal()
+        self.all_are_recorded()
+
+    def arm(self, op: str | None, fault: Fields) -> int:
+        on = {"op": op, "scope": self.clients[0].scope}
+        return int(self.cluster.post("test/faults", {"on": on, **fault})["id"])
+
+    def start(self) -> None:
+        if isinstance(self.clients[0], OnceMany):
+            for number, client in enumerate(self.clients):
+                self.calls[str(number)] = self.keys
+                client.start(str(number), {"keys": self.keys})
+            return
+        for key in self.keys:
+            for number, client in enumerate(self.clients):
+                self.calls[f"{number} {key}"] = [key]
+                client.start(f"{number} {key}", {"key": key, "wait_ms": 60_000})
+
+    def act(self, gate: Report) -> None:
+        [key] = gate.fields["keys"]
+        self.effects[key] += 1
+        if len(self.effects) % 20 == 1:
+            self.sockets = max(self.sockets, self.clients[0].driver.sockets())
+        if "leader" in self.fields and len(self.effects) == len(self.keys) // 3:
+            self.cluster.post("test/leader", {"do": self.fields["leader"], "for_ms": 1000})
+        self.clients[0].open(gate, {"value": json.dumps(key)})
+
+    def judge(self, report: Report) -> None:
+        keys = self.calls.pop(str(report.call))
+        items = report.fields.get("items", [report.fields])
+        expect({"items": len(keys)}, {"items": len(items), "of": report.fields})
+        for key, item in zip(keys, items):
+            self.outcomes[item["outcome"]] += 1
+            if not (item["outcome"] == "in_progress" and "items" in report.fields):
+                done = {"outcome": {"any": ["ran", "replayed"]}, "value": json.dumps(key)}
+                expect(done, item)
+
+    def all_are_recorded(self) -> None:
+        for _ in polls():
+            # A node that has crashed may not be back yet.
+            try:
+                records = self.cluster.records(self.clients[0].scope)
+            except (OSError, AssertionError):
+                continue
+            states = Counter(record["state"] for record in records)
+            return expect({"complete": len(self.keys)}, dict(states))
+        raise AssertionError("the cluster has not come back")

@@ -1,0 +1,70 @@
+"""The processes that all scenarios share."""
+
+from __future__ import annotations
+
+import os
+import shlex
+import sys
+from pathlib import Path
+
+from runner.catalog import ROOT, SUBJECTS, Wrapper
+from runner.cluster import Cluster
+from runner.command import Command
+from runner.driver import Driver
+from runner.inbox import Inbox
+from runner.judge import Fields
+from runner.middleware import Middleware
+from runner.wrappers import Caller, Client, OnceMany, Powertools
+
+CLIENTS = {"once_many": OnceMany, "powertools": Powertools}
+
+
+class Stage:
+    def __init__(self, binary: str, commands: dict[str, str]) -> None:
+        self.binary, self.commands = binary, commands
+        self._clusters: dict[str, Cluster] = {}
+        self._drivers: dict[str, Driver] = {}
+
+    def stop(self) -> None:
+        for driver in self._drivers.values():
+            driver.stop()
+        for cluster in self._clusters.values():
+            cluster.stop()
+
+    def cluster(self, kind: str) -> Cluster:
+        if kind not in self._clusters:
+            binary = os.environ["TENURE_RELEASED_BIN"] if kind == "released" else self.binary
+            self._clusters[kind] = Cluster(binary, 3 if kind == "three nodes" else 1)
+        return self._clusters[kind]
+
+    def command(self, subject: str) -> list[str]:
+        beside = str(Path(self.binary).with_name("tenure-driver"))
+        places = {
+            "root": ROOT,
+            "python": sys.executable,
+            "tenure": self.binary,
+            "rust_driver": os.environ.get("TENURE_RUST_DRIVER", beside),
+        }
+        command = self.commands.get(subject, SUBJECTS[subject]["command"])
+        return [word.format(**places) for word in shlex.split(command)]
+
+    def driver(self, subject: str) -> Driver:
+        if subject not in self._drivers or self._drivers[subject].process.poll() is not None:
+            # A credential or a region in the environment is for another cluster.
+            environment = {n: v for n, v in os.environ.items() if not n.startswith("TENURE_")}
+            environment["PYTHONPATH"] = str(ROOT / "../../clients/python/src")
+            self._drivers[subject] = Driver(self.command(subject), environment)
+        return self._drivers[subject]
+
+    def caller(
+        self, wrapper: Wrapper, cluster: Cluster, inbox: Inbox, scope: str, scenario: Fields
+    ) -> Caller:
+        settings = scenario.get("client", {})
+        if wrapper.kind == "run":
+            return Command(cluster, inbox, scope, self.command(wrapper.subject), settings)
+        driver = self.driver(wrapper.subject)
+        make = CLIENTS.get(wrapper.kind, Client)
+        client = make(cluster, inbox, scope, driver, wrapper.name, settings)
+        if wrapper.kind == "middleware":
+            return Middleware(client, wrapper.name, scenario.get("serve", {}))
+        return client

@@ -1,0 +1,148 @@
+# once_many, and many calls at once.
+
+- name: each item has its outcome, in order
+  wrappers: [once_many]
+  steps:
+    - stored: {key: done, payload: {type: application/json, text: '"done"'}}
+    - hold: {key: busy}
+    - start: {keys: [done, new, busy, last]}
+    - actions: {new: return, last: return}
+    - ended:
+        commit: 2
+        items:
+          - {outcome: replayed, value: '"done"'}
+          - {outcome: ran, value: '"new"'}
+          - {outcome: in_progress}
+          - {outcome: ran, value: '"last"'}
+    - record: {key: last, is: complete}
+    - record: {key: busy, is: held, holder: another}
+
+- name: no offset is committed past an item that has failed
+  wrappers: [once_many]
+  steps:
+    - start: {keys: [a, b, c]}
+    - actions: {a: return, b: throw, c: return}
+    - ended: {commit: 1, items: [{outcome: ran}, {outcome: failed}, {outcome: ran}]}
+    - record: {key: b, is: absent}
+
+- name: no items are no error
+  wrappers: [once_many]
+  each: {together: [false, true]}
+  steps:
+    - call: {keys: [], together: $together, ended: {commit: 0, items: []}}
+
+- name: two items with one key run once
+  wrappers: [once_many]
+  each: {together: [false, true]}
+  steps:
+    - call:
+        keys: [k, k]
+        together: $together
+        began: {keys: [k]}
+        action: {}
+        ended: {commit: 2, items: [{outcome: ran}, {outcome: replayed, value: '"k"'}]}
+
+- name: the twin of an item that has failed is not done
+  wrappers: [once_many]
+  steps:
+    - call:
+        keys: [k, k]
+        action: {then: throw}
+        ended: {commit: 0, items: [{outcome: failed}, {outcome: {any: [failed, in_progress]}}]}
+
+- name: an item whose result was not kept is done
+  wrappers: [once_many]
+  steps:
+    - stored: {payload: {type: application/vnd.tenure.no-result, attributes: {error: too_large}}}
+    - call: {ended: {commit: 1}}
+
+- name: one action serves all new items
+  wrappers: [once_many]
+  steps:
+    - stored: {key: b, payload: {type: application/json, text: '"b"'}}
+    - call:
+        keys: [a, b, c]
+        together: true
+        began: {keys: [a, c]}
+        action: {}
+        ended: {commit: 3, items: [{value: '"a"'}, {outcome: replayed}, {value: '"c"'}]}
+    - record: {key: c, payload: {text: '"c"'}}
+
+- name: if one action for several items fails, all are abandoned
+  wrappers: [once_many]
+  steps:
+    - call:
+        keys: [a, b]
+        together: true
+        action: {then: throw}
+        ended: {commit: 0, items: [{outcome: failed}, {outcome: failed}]}
+    - record: {key: a, is: trace}
+    - record: {key: b, is: trace}
+
+- name: items that wait for their turn have heartbeats
+  wrappers: [once_many]
+  steps:
+    - start: {keys: [first, k], lease_ms: 2400}
+    - began: {keys: [first]}
+    - heartbeats: 1
+    - open: {value: '"first"'}
+    - actions: {k: return}
+    - ended: {commit: 2}
+
+- name: an item whose lease is lost never starts
+  wrappers: [once_many]
+  steps:
+    - start: {keys: [first, k], lease_ms: 1500}
+    - began: {keys: [first]}
+    - fault: {op: extend, key: k, do: steal}
+    - fired: 1
+    - record: {holder: test-thief}
+    - stays: {is: held, ms: 1500}
+    - open: {value: '"first"'}
+    - ended: {commit: 1, items: [{outcome: ran}, {outcome: {any: [lost, in_progress]}}]}
+
+- name: a consumer that is cut off releases the items that have not begun
+  wrappers: [once_many]
+  needs: [cancel]
+  steps:
+    - start: {keys: [k, later]}
+    - began: {keys: [k]}
+    - cancel
+    - ended: {outcome: cancelled}
+    - lease: abandon
+    - record: {key: later, is: absent}
+
+- name: any number of items is acquired in batches
+  wrappers: [once_many]
+  steps:
+    - load: {keys: 1100, seen: {ran: 1100}}
+
+- name: calls at once share requests and connections
+  wrappers: [once]
+  needs: [tasks]
+  steps:
+    - load: {keys: 400, seen: {ran: 400, replayed: 400, sockets: {at_most: 160}}}
+
+- name: each of many calls keeps its own outcome
+  wrappers: [once, once_many]
+  cases:
+    lost answers:
+      faults: [{op: acquire, do: lose_answer}, {op: complete, do: lose_answer}]
+    lost requests:
+      faults: [{op: acquire, do: lose_request}, {op: complete, do: lose_request}]
+    unknown outcomes:
+      faults:
+        - {op: acquire, do: {answer: outcome_unknown}}
+        - {op: complete, do: {answer: outcome_unknown, commit: false}}
+    refusals:
+      faults: [{op: acquire, do: {answer: no_leader}}, {op: complete, do: {answer: shutting_down}}]
+  client: {timeout_ms: 30000}
+  steps:
+    - load: {keys: 120, faults: $faults, seen: {ran: 120, faults: {at_least: 2}}}
+
+- name: many calls outlive their leader
+  wrappers: [once, once_many]
+  cluster: three nodes
+  client: {timeout_ms: 30000}
+  steps:
+    - load: {keys: 120, leader: crash, seen: {ran: 120}}

@@ -1,0 +1,279 @@
+# The Idempotency-Key middleware. A request is POST /orders of ada, with the key k and the body 500.
+
+- name: a status that asks for the request again ends the lease as if nothing had begun
+  wrappers: [middleware]
+  each: {status: [307, 308, 401, 407, 421, 425]}
+  cases:
+    manual: {grant: manual, ending: release}
+    took over: {grant: took over, ending: abandon}
+  steps: &status
+    - given: $grant
+    - call: {action: {status: $status}, ended: {status: $status, value: '"k"'}}
+    - lease: $ending
+
+- name: a status of failure ends the lease as an error does
+  wrappers: [middleware]
+  each: {status: [408, 429, 500, 503]}
+  cases:
+    fresh: {grant: fresh, ending: release}
+    manual: {grant: manual, ending: abandon}
+  steps: *status
+
+- name: any other status is stored
+  wrappers: [middleware]
+  each: {status: [200, 303, 400, 403, 404, 409]}
+  steps:
+    - call: {action: {status: $status}}
+    - call: {ended: {outcome: replayed, status: $status, value: '"k"'}}
+
+- name: keep overrides a status that asks for the request again
+  wrappers: [middleware]
+  steps:
+    - call: {action: {keep: true, status: 401}}
+    - lease: keep
+
+- name: a redirect is followed with the same key
+  wrappers: [middleware]
+  steps:
+    - call: {action: {status: 307, headers: {location: /orders/}}, ended: {status: 307}}
+    - call: {target: /orders/, action: {}, ended: {status: 201}}
+    - call: {target: /orders/, ended: {outcome: replayed}}
+
+- name: after a new login the request runs once
+  wrappers: [middleware]
+  steps:
+    - call: {action: {status: 401}, ended: {status: 401}}
+    - call: {action: {}, ended: {status: 201}}
+    - call: {ended: {outcome: replayed, status: 201}}
+
+- name: a replay has its own fields from outer middleware
+  wrappers: [middleware]
+  steps:
+    - call:
+        headers: {x-request-id: first, origin: "https://first.example"}
+        action: {headers: {location: /orders/1}}
+        ended: {headers: {x-request-id: first, access-control-allow-origin: "https://first.example"}}
+    - record: {payload: {attributes: {fields: {not: {contains: first}}}}}
+    - call:
+        headers: {x-request-id: second, origin: "https://second.example"}
+        ended:
+          outcome: replayed
+          headers: {x-request-id: second, access-control-allow-origin: "https://second.example", location: /orders/1}
+    - call: {ended: {outcome: replayed, headers: {x-request-id: null, access-control-allow-origin: null}}}
+
+- name: a replay has only a content coding that the retry accepts
+  wrappers: [middleware]
+  cases:
+    gzip: {accepts: "br, gzip", coding: gzip, body: &gzip H4sIAAAAAAACA1MqSMxMUQIA32oZEgYAAAA=}
+    anything: {accepts: "*", coding: gzip, body: *gzip}
+    nothing named: {accepts: null, coding: null, body: InBhaWQi}
+    identity: {accepts: identity, coding: null, body: InBhaWQi}
+    gzip refused: {accepts: "gzip;q=0, *", coding: null, body: InBhaWQi}
+  steps:
+    - call:
+        headers: {accept-encoding: gzip}
+        action: {headers: {content-encoding: gzip}, chunks: [{base64: *gzip}]}
+        ended: {headers: {content-encoding: gzip}, base64: *gzip}
+    - call:
+        headers: {accept-encoding: $accepts}
+        ended: {outcome: replayed, headers: {content-encoding: $coding}, base64: $body}
+
+- name: the boundary of a multipart body is no part of a request
+  wrappers: [middleware]
+  steps:
+    - call:
+        <<: &upload
+          headers: {content-type: multipart/form-data; boundary=AaB03x}
+          body: &form "--AaB03x\r\nContent-Disposition: form-data; name=\"amount\"\r\n\r\n500\r\n--AaB03x--\r\n"
+        began: {text: *form}
+        action: {}
+    - record: {fingerprint: 4684d5edc93324363b04211ef97d96de8399fd0e4e671833d56254056684ad82}
+    - call:
+        <<: &upload-again
+          headers: &other-boundary {content-type: 'multipart/form-data; boundary="zzTop9"'}
+          body: "--zzTop9\r\nContent-Disposition: form-data; name=\"amount\"\r\n\r\n500\r\n--zzTop9--\r\n"
+        ended: {outcome: replayed}
+    - call:
+        headers: *other-boundary
+        body: "--zzTop9\r\nContent-Disposition: form-data; name=\"amount\"\r\n\r\n501\r\n--zzTop9--\r\n"
+        ended: {outcome: mismatch}
+
+- name: an upload that the first release recorded still matches
+  wrappers: [middleware]
+  steps:
+    - stored:
+        fingerprint: &raw 3133d7182258c4ce9c4ba1ca125bb5f061b32b7a7c298d3433d7b2a1b5b5ee2c
+        payload: &response
+          type: text/plain
+          text: paid
+          attributes: {http-response: "1", status: "201", fields: "location: /p/1\n"}
+    - call: {<<: *upload, ended: {outcome: replayed, value: paid}}
+
+- name: an upload that the first release is running is in progress
+  wrappers: [middleware]
+  steps:
+    - hold: {fingerprint: *raw}
+    - call: {<<: *upload, ended: {outcome: in_progress, status: 409}}
+    - call: {<<: *upload-again, ended: {outcome: in_progress, status: 409}}
+
+- name: a response of the first release is replayed
+  wrappers: [middleware]
+  steps:
+    - stored: {fingerprint: &plain 57c7e648ecf95a6f4eff32ee9f1d33a0366c81bc189b07ac6441d348fa38f01a, payload: *response}
+    - call: {ended: {outcome: replayed, status: 201, value: paid, headers: {location: /p/1}}}
+
+- name: a response that the first release did not keep is not run again
+  wrappers: [middleware]
+  steps:
+    - stored:
+        fingerprint: *plain
+        payload: {attributes: {http-response: "1", status: "201", not-kept: body-too-large}}
+    - call: {ended: {outcome: not_kept, status: 409}}
+
+- name: a response is stored as the first release reads it
+  wrappers: [middleware]
+  steps:
+    - call: {action: {headers: {location: /p/1}}}
+    - record:
+        fingerprint: *plain
+        payload:
+          type: {contains: application/json}
+          text: '"k"'
+          attributes: {http-response: "1", status: "201", fields: {contains: "location: /p/1\n"}}
+
+- name: another request with the same key is refused
+  wrappers: [middleware]
+  steps:
+    - start
+    - began
+    - call: {body: "501", ended: {outcome: mismatch, status: 422}}
+    - open
+    - ended: {outcome: ran}
+    - call: {target: "/orders?a=1", ended: {outcome: mismatch}}
+    - call: {method: PATCH, ended: {outcome: mismatch}}
+
+- name: a first request is served as without the middleware
+  wrappers: [middleware]
+  cases:
+    an empty body: {request: {body: ""}}
+    no length: {request: {body: "", headers: {content-length: null, content-type: null}}}
+    an empty chunked body: {request: {chunks: []}}
+    a chunked body: {request: {chunks: [ab, c, def]}}
+    bytes: {request: {body: {base64: AP/+gA==}, headers: {content-type: application/octet-stream}}}
+    an expectation: {request: {headers: {expect: 100-continue}}}
+    an odd target: {request: {method: PATCH, target: "/a%2Fb/%C3%A9?q=a+b&q=%20"}}
+    a streamed response: {request: {action: {chunks: [a, "", bc]}}}
+    an empty response: {request: {action: {status: 204, chunks: [], headers: {content-type: null}}}}
+    a response of bytes: {request: {action: {chunks: [{base64: AP/+gA==}], headers: {content-type: image/png}}}}
+    a cookie: {request: {action: {headers: {set-cookie: a=1, x-note: "a, b"}}}}
+  steps:
+    - as_without: $request
+    - record: complete
+
+- name: a request without a principal is refused
+  wrappers: [middleware]
+  cases:
+    none: {principal: null}
+    empty: {principal: '""'}
+  steps:
+    - call: {headers: {x-principal: $principal}, ended: {status: 403, problem: {code: no_principal}}}
+
+- name: a principal that is a number counts as its text
+  wrappers: [middleware]
+  needs: [untyped-principal]
+  steps:
+    - call: {headers: {x-principal: "17"}, action: {}}
+    - record: {principal: "17", is: complete}
+    - call: {headers: {x-principal: "18"}, action: {}}
+
+- name: a principal of another type is refused, and nothing leaks
+  wrappers: [middleware]
+  serve: {running_limit: 1}
+  cases:
+    an object: {principal: '{"name":"secret"}', needs: [untyped-principal]}
+    a list: {principal: '["secret"]', needs: [untyped-principal]}
+    a truth value: {principal: "true", needs: [untyped-principal]}
+    an exception: {principal: "!"}
+  steps:
+    - call: {headers: {x-principal: $principal}, ended: {outcome: failed, value: {not: {contains: secret}}}}
+    - call: {action: {}}
+
+- name: a policy for the prefix covers every principal
+  wrappers: [middleware]
+  steps:
+    - given: manual
+    - start: {headers: {x-principal: '"bob"'}}
+    - began
+    - advance: 600001
+    - call: {by: other, headers: {x-principal: '"bob"'}, ended: {outcome: in_progress, expired: true}}
+
+- name: a user supplies the fingerprint
+  wrappers: [middleware]
+  serve: {hooks: {fingerprint: "on"}}
+  steps:
+    - call: {headers: {x-fingerprint: order-1}, action: {}}
+    - record: {fingerprint: 0bafe22156d2698c143b86040446d366ead863ba600d5c924f3d15c786ef4057}
+    - call: {headers: {x-fingerprint: order-1}, body: another, ended: {outcome: replayed}}
+    - call: {headers: {x-fingerprint: order-2}, ended: {outcome: mismatch}}
+
+- name: a record from before the user's fingerprint still matches
+  wrappers: [middleware]
+  serve: {hooks: {fingerprint: "on"}}
+  steps:
+    - stored: {fingerprint: *plain, payload: *response}
+    - call: {headers: {x-fingerprint: order-1}, ended: {outcome: replayed}}
+
+- name: a user decides on storing from status and body
+  wrappers: [middleware]
+  serve: {hooks: {store: "on"}}
+  steps:
+    - call: {action: {status: 200, value: '"again"'}, ended: {status: 200}}
+    - lease: release
+    - call: {action: {status: 503}, ended: {status: 503}}
+    - call: {ended: {outcome: replayed, status: 503}}
+
+- name: a user strips a response before it is stored
+  wrappers: [middleware]
+  serve: {hooks: {strip: "on"}}
+  steps:
+    - call:
+        action: {value: '"a secret"', headers: {x-secret: s}}
+        ended: {value: '"a secret"', headers: {x-secret: s}}
+    - record: {payload: {text: '"a ******"', attributes: {fields: {not: {contains: secret}}}}}
+    - call: {ended: {outcome: replayed, value: '"a ******"', headers: {x-secret: null}}}
+
+- name: a user shapes the bodies of refusals
+  wrappers: [middleware]
+  serve: {hooks: {refusal: "on"}}
+  steps:
+    - call: {key: null, ended: {status: 400, value: {json: '{"refused":"key_missing"}'}}}
+    - hold
+    - call: {ended: {status: 409, headers: {retry-after: "1"}, value: {json: '{"refused":"in_progress"}'}}}
+
+- name: a hook that throws after the handler stores nothing, and leaks nothing
+  wrappers: [middleware]
+  cases:
+    store: {hooks: {store: throw}}
+    strip: {hooks: {strip: throw}}
+  serve: {hooks: $hooks, running_limit: 1}
+  steps:
+    - call: {action: {value: '"a secret"'}, ended: {status: 201, value: '"a secret"'}}
+    - record: {payload: {text: "", attributes: {not-kept: hook-failed}}}
+    - call: {ended: {outcome: not_kept}}
+    - call: {key: b, action: {}}
+
+- name: a fingerprint that throws acquires nothing, and leaks nothing
+  wrappers: [middleware]
+  serve: {hooks: {fingerprint: throw}, running_limit: 1}
+  steps:
+    - call: {ended: {outcome: failed}}
+    - call: {ended: {outcome: failed}}
+    - record: absent
+
+- name: a refusal that throws gives the usual problem
+  wrappers: [middleware]
+  serve: {hooks: {refusal: throw}, running_limit: 1}
+  steps:
+    - hold
+    - call: {ended: {outcome: in_progress}}
+    - call: {key: b, action: {}}

@@ -1,0 +1,144 @@
+# An action that returned never runs again.
+
+- name: a result is recorded after
+  wrappers: all
+  each: {fault: [lose_request, lose_answer]}
+  steps:
+    - fault: {op: complete, do: $fault}
+    - call: {action: {}}
+    - fired: 1
+    - call: {by: other, ended: {outcome: replayed}}
+
+- name: heartbeats and retries outlast an outage that is longer than the call's timeout
+  wrappers: [once, lease, once_many, middleware, run]
+  client: {timeout_ms: 1500}
+  serve: {lease_ms: 2400}
+  steps:
+    - start: {lease_ms: 2400}
+    - began
+    - fault: {op: complete, do: {answer: no_leader}, lasts: true}
+    - open
+    - stays: {is: held, ms: 1600}
+    - heartbeats: 1
+    - heal
+    - record: complete
+    - ended: {outcome: {any: [ran, not_recorded]}, value: '"k"'}
+    - call: {ended: {outcome: replayed}}
+
+- name: closing waits for a result that is not recorded yet
+  wrappers: [once, lease, once_many, powertools, middleware]
+  client: {timeout_ms: 1000}
+  steps:
+    - start
+    - began
+    - fault: {op: complete, do: lose_request, lasts: true}
+    - open
+    - stays: {is: held, ms: 1200}
+    - closing
+    - stays: {is: held, ms: 300, running: close}
+    - heal
+    - close
+    - record: complete
+
+- name: the time for recording is a setting
+  wrappers: [once]
+  client: {timeout_ms: 1000, record_ms: 1200}
+  steps:
+    - fault: {op: complete, do: {answer: no_leader}, lasts: true}
+    - call: {action: {}, ended: {outcome: not_recorded, value: '"k"'}}
+    - lease: keep
+
+- name: a result is recorded although its caller is cut off meanwhile
+  wrappers: [once, lease, once_many, middleware]
+  needs: [cancel, cancel-early]
+  steps:
+    - start
+    - began
+    - fault: {op: complete, do: lose_request, lasts: true}
+    - open
+    - fired: 1
+    - cancel
+    - heal
+    - record: complete
+
+- name: a result that is too large leaves a mark
+  wrappers: [once]
+  steps:
+    - call: {lease_ms: 1500, action: {value: $large}, ended: {outcome: too_large, value: $large}}
+    - record: &too-large
+        is: complete
+        payload:
+          type: application/vnd.tenure.no-result
+          text: ""
+          attributes: {error: too_large, tenure-unwritten: {contains: ""}}
+    - advance: 600001
+    - call: {by: other, ended: {outcome: not_kept}}
+
+- name: closing writes the mark of a result that is too large
+  wrappers: [once]
+  steps:
+    - call: {lease_ms: 1500, action: {value: $large}, ended: {outcome: too_large}}
+    - close
+    - record: *too-large
+
+- name: the caller of a result that is too large completes with less
+  wrappers: [once]
+  steps:
+    - call: {lease_ms: 1500, less: '"less"', action: {value: $large}, ended: {outcome: too_large}}
+    - close
+    - call: {by: other, ended: {outcome: replayed, value: '"less"'}}
+
+- name: a response that is too large never runs again
+  wrappers: [powertools, middleware]
+  steps:
+    - call: {action: {value: $large}, ended: {}}
+    - record: complete
+    - advance: 600001
+    - call: {by: other, ended: {outcome: {any: [not_kept, error]}}}
+
+- name: a result that cannot be encoded leaves a mark
+  wrappers: [once]
+  cases:
+    opaque: {type: opaque}
+    nan: {type: nan}
+    stream: {type: stream, needs: [stream]}
+  steps:
+    - call: {type: $type, action: {}, ended: {outcome: unencodable}}
+    - record:
+        is: complete
+        payload:
+          type: application/vnd.tenure.no-result
+          text: ""
+          attributes: {error: {contains: ""}, tenure-unwritten: {contains: ""}}
+    - call: {by: other, ended: {outcome: not_kept}}
+
+- name: an action whose body has not begun is not done
+  wrappers: [once]
+  needs: [unstarted]
+  cases:
+    generator: {type: generator}
+    coroutine: {type: coroutine, needs: [coroutine]}
+  steps:
+    - call: {type: $type, action: {}, ended: {outcome: refused}}
+    - lease: release
+
+- name: heartbeats go on while the action blocks its thread
+  wrappers: [once, lease, run]
+  needs: [block]
+  steps:
+    - start: {lease_ms: 1800}
+    - began
+    - open: {block_ms: 2600}
+    - heartbeats: 2
+    - ended: {outcome: ran}
+
+- name: a client works after a fork, under the name of the child
+  wrappers: [once]
+  needs: [fork]
+  steps:
+    - start
+    - began
+    - fork: {key: child}
+    - open
+    - ended: {outcome: ran}
+    - call: {key: child, ended: {outcome: replayed}}

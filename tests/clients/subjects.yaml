@@ -1,0 +1,69 @@
+# Who is held to the scenarios, and what each cannot do. A name under `cannot` is a wrapper, or something
+# that a scenario `needs`: of every wrapper, or of one, as in lease/cancel.
+
+rust:
+  language: rust
+  command: "{rust_driver} async"
+  frameworks: [tower]
+  cannot:
+    <<: &rust
+      powertools: Powertools has no Rust edition
+      released-fingerprint: the client has only the portable one
+      fork: a process with a Tokio runtime cannot fork
+      lease/see-exit: a drop does not tell how its block was left
+      unstarted: an iterator or a future as a result does not compile
+      stream: a stream as a result does not compile
+      untyped-principal: a principal of another type does not compile
+      model: a struct is the model
+      surrogate: a string cannot hold a lone surrogate
+      middy: Middy is a library for Node.js
+    stubborn: a future that is dropped cannot go on
+
+rust-blocking:
+  language: rust
+  command: "{rust_driver} blocking"
+  cannot:
+    <<: *rust
+    middleware: tower is asynchronous
+    cancel: nothing cuts a thread off
+
+python-threads:
+  language: python
+  command: "{python} {root}/drivers/python/driver.py threads"
+  frameworks: [flask, django-wsgi]
+  cannot: &threads
+    <<: &python
+      on_error: an action raises Unsure or calls keep() instead
+      middy: Middy is a library for Node.js
+    cancel-early: an interrupt reaches only the main thread, so a driver can raise it only at a gate
+
+python-asyncio:
+  language: python
+  command: "{python} {root}/drivers/python/driver.py asyncio"
+  frameworks: [fastapi, django-asgi]
+  cannot:
+    <<: *python
+    powertools: its idempotency utility is synchronous
+
+python-gevent:
+  language: python
+  command: "{python} {root}/drivers/python/driver.py gevent"
+  frameworks: [flask]
+  cannot: *threads
+
+typescript:
+  language: typescript
+  command: node {root}/drivers/typescript/build/driver.js
+  frameworks: [express, fastify, hono]
+  cannot:
+    on_error: an action throws Unsure or calls keep() instead
+    fork: Node.js does not fork
+    block: heartbeats need the event loop
+    lease/see-exit: "`await using` does not tell how its block was left"
+    coroutine: a promise has begun when it is made
+    decimal: the language has no decimals
+    model: types do not exist at run time
+
+run:
+  language: shell
+  command: "{tenure} run"
