@@ -14,7 +14,7 @@ from runner.judge import Fields
 
 ROOT = Path(__file__).parent.parent
 KINDS = ("once", "lease", "once_many", "powertools", "middleware", "run")
-VARIABLES = {"large": '"' + "x" * 2 * 1024 * 1024 + '"'}
+VARIABLES = {"large": f'"{"x" * 900_000}"', "too_large": f'"{"x" * 2 * 1024 * 1024}"'}
 FIELDS = {"name", "wrappers", "needs", "lacks", "cases", "each", "steps"}
 FIELDS |= {"cluster", "client", "serve", "across"}
 

@@ -10,8 +10,8 @@ from runner.inbox import Inbox, Report
 from runner.judge import Fields, brief, expect, polls
 from runner.wrappers import Caller, Client, OnceMany
 
-SPREAD = (0, 2, 5, 11, 23)
-"""After how many requests of its kind a fault fires."""
+SPREAD = (0, 5, 20, 50, 90)
+"""After how many commands of its kind a fault fires."""
 
 
 class Load:
@@ -30,7 +30,6 @@ class Load:
         self.calls: dict[str, list[str]] = {}
         self.effects: Counter[str] = Counter()
         self.outcomes: Counter[str] = Counter()
-        self.sockets = 0
 
     def run(self) -> None:
         faults = [
@@ -38,8 +37,6 @@ class Load:
             for fault in self.fields.get("faults", [])
             for skip in SPREAD
         ]
-        counter = self.arm(None, {"do": {"delay_ms": 0}, "times": 10**9})
-        before = self.clients[0].driver.sockets()
         self.start()
         while self.calls:
             report = self.inbox.take()
@@ -52,16 +49,12 @@ class Load:
             {"keys without exactly one effect": "{}"},
             {"keys without exactly one effect": brief(wrong)},
         )
-        figures = {
-            "requests": self.cluster.fired(counter),
-            "faults": sum(map(self.cluster.fired, faults)),
-            "sockets": self.sockets - before,
-        }
+        figures = {"faults": sum(map(self.cluster.fired, faults))}
         expect(self.fields.get("seen", {}), figures | self.outcomes)
         self.cluster.heal()
         self.all_are_recorded()
 
-    def arm(self, op: str | None, fault: Fields) -> int:
+    def arm(self, op: str, fault: Fields) -> int:
         on = {"op": op, "scope": self.clients[0].scope}
         return int(self.cluster.post("test/faults", {"on": on, **fault})["id"])
 
@@ -79,8 +72,6 @@ class Load:
     def act(self, gate: Report) -> None:
         [key] = gate.fields["keys"]
         self.effects[key] += 1
-        if len(self.effects) % 20 == 1:
-            self.sockets = max(self.sockets, self.clients[0].driver.sockets())
         if "leader" in self.fields and len(self.effects) == len(self.keys) // 3:
             self.cluster.post("test/leader", {"do": self.fields["leader"], "for_ms": 1000})
         self.clients[0].open(gate, {"value": json.dumps(key)})

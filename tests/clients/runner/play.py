@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import itertools
+import json
 import re
 from base64 import b64decode
 from datetime import datetime
@@ -38,10 +39,7 @@ class Play:
 
     def run(self) -> None:
         try:
-            for step in self.trial.scenario["steps"]:
-                [(verb, argument)] = step.items() if isinstance(step, dict) else [(step, {})]
-                self.inbox.story.append((f"- {verb}", argument))
-                getattr(self, f"do_{verb}")(argument)
+            self.take(self.trial.scenario["steps"])
             self.no_other_action()
         except Failure as failure:
             story = [f"{who} {brief(what)}" for who, what in self.inbox.story[-40:]]
@@ -53,6 +51,18 @@ class Play:
                 dismiss(gate)
             for caller in set(self.callers.values()) - self.closed:
                 caller.close()
+
+    def take(self, steps: list[Any]) -> None:
+        for step in steps:
+            [(verb, argument)] = step.items() if isinstance(step, dict) else [(step, {})]
+            self.inbox.story.append((f"- {verb}", argument))
+            getattr(self, f"do_{verb}")(argument)
+
+    def do_repeat(self, fields: Fields) -> None:
+        """Takes ``steps`` so many ``times``, with the number of the round for ``<n>``."""
+        steps = json.dumps(fields["steps"])
+        for number in range(fields["times"]):
+            self.take(json.loads(steps.replace("<n>", str(number))))
 
     def no_other_action(self) -> None:
         for gate in self.inbox.gates():
@@ -185,6 +195,12 @@ class Play:
         """The client is closed. So it has sent all that it will ever send."""
         self.do_closing(fields)
         expect({"outcome": "ok"}, self.inbox.outcome("close"))
+
+    def do_sockets(self, expected: Fields) -> None:
+        """How many sockets the process of the client has."""
+        client = self.caller()
+        assert isinstance(client, Client)
+        expect(expected, client.driver.sockets())
 
     def do_load(self, fields: Fields) -> None:
         load.Load(self.cluster, self.inbox, self.caller(), self.caller("other"), fields).run()

@@ -117,11 +117,88 @@
   steps:
     - load: {keys: 1100, seen: {ran: 1100}}
 
-- name: calls at once share requests and connections
+- name: calls at once share a few connections
   wrappers: [once]
-  needs: [tasks]
+  client: {timeout_ms: 30000}
   steps:
-    - load: {keys: 400, seen: {ran: 400, replayed: 400, sockets: {at_most: 160}}}
+    - fault: {op: acquire, do: {delay_ms: 10}, lasts: true}
+    - repeat: {times: 200, steps: [start: {call: c<n>, key: k<n>}]}
+    - fired: 1
+    - stays: {is: absent, ms: 300}
+    - sockets: {at_most: 64}
+    - heal
+    - advance: 10
+    - repeat: &all-run
+        times: 200
+        steps: [began: {call: c<n>}, open: {call: c<n>}]
+    - repeat: &all-ran
+        times: 200
+        steps: [ended: {call: c<n>, outcome: ran}]
+
+- name: waits beyond their pool queue, and hold up no other call
+  wrappers: [once]
+  client: {timeout_ms: 30000}
+  steps:
+    - repeat: {times: 120, steps: [hold: {key: k<n>}]}
+    - fault: {op: acquire, do: {delay_ms: 0}, lasts: true}
+    - repeat: {times: 120, steps: [start: {call: c<n>, key: k<n>, wait_ms: 60000}]}
+    - fired: 120
+    - call: {action: {}}
+    - sockets: {at_most: 100}
+    - repeat: {times: 120, steps: [operator: {do: complete, key: k<n>}]}
+    - repeat: {times: 120, steps: [ended: {call: c<n>, outcome: replayed}]}
+
+- name: slow acquires hold up no command of a holder
+  wrappers: [once]
+  client: {timeout_ms: 30000}
+  steps:
+    - start: {lease_ms: 2400}
+    - began
+    - fault: {op: acquire, do: {delay_ms: 100}, lasts: true}
+    - repeat: {times: 40, steps: [start: {call: c<n>, key: k<n>}]}
+    - fired: 1
+    - heartbeats: 1
+    - open
+    - ended: {outcome: ran}
+    - heal
+    - advance: 100
+    - repeat: {<<: *all-run, times: 40}
+    - repeat: {<<: *all-ran, times: 40}
+
+- name: slow completes hold up no heartbeat
+  wrappers: [once]
+  client: {timeout_ms: 30000}
+  steps:
+    - repeat: {times: 40, steps: [start: {call: c<n>, key: k<n>}]}
+    - start: {lease_ms: 2400}
+    - began
+    - fault: {op: complete, do: {delay_ms: 100}, lasts: true}
+    - repeat: {<<: *all-run, times: 40}
+    - fired: 1
+    - heartbeats: 2
+    - heal
+    - advance: 100
+    - open
+    - ended: {outcome: ran}
+    - repeat: {<<: *all-ran, times: 40}
+
+- name: a command that is always refused fails alone
+  wrappers: [once]
+  client: {timeout_ms: 2500}
+  steps:
+    - fault: {op: acquire, key: k20, do: {answer: no_leader}, lasts: true}
+    - repeat: {times: 21, steps: [start: {call: c<n>, key: k<n>}]}
+    - repeat: {<<: *all-run, times: 20}
+    - repeat: {<<: *all-ran, times: 20}
+    - ended: {call: c20, outcome: unavailable}
+
+- name: replays that do not fit into one answer all arrive
+  wrappers: [once]
+  client: {timeout_ms: 30000}
+  steps:
+    - repeat: {times: 8, steps: [stored: {key: k<n>, payload: {text: $large}}]}
+    - repeat: {times: 8, steps: [start: {call: c<n>, key: k<n>}]}
+    - repeat: {times: 8, steps: [ended: {call: c<n>, outcome: replayed, value: $large}]}
 
 - name: each of many calls keeps its own outcome
   wrappers: [once, once_many]

@@ -64,7 +64,7 @@
 - name: a result that is too large leaves a mark
   wrappers: [once]
   steps:
-    - call: {lease_ms: 1500, action: {value: $large}, ended: {outcome: too_large, value: $large}}
+    - call: {lease_ms: 1500, action: {value: $too_large}, ended: {outcome: too_large, value: $too_large}}
     - record: &too-large
         is: complete
         payload:
@@ -77,21 +77,21 @@
 - name: closing writes the mark of a result that is too large
   wrappers: [once]
   steps:
-    - call: {lease_ms: 1500, action: {value: $large}, ended: {outcome: too_large}}
+    - call: {lease_ms: 1500, action: {value: $too_large}, ended: {outcome: too_large}}
     - close
     - record: *too-large
 
 - name: the caller of a result that is too large completes with less
   wrappers: [once]
   steps:
-    - call: {lease_ms: 1500, less: '"less"', action: {value: $large}, ended: {outcome: too_large}}
+    - call: {lease_ms: 1500, less: '"less"', action: {value: $too_large}, ended: {outcome: too_large}}
     - close
     - call: {by: other, ended: {outcome: replayed, value: '"less"'}}
 
 - name: a response that is too large never runs again
   wrappers: [powertools, middleware]
   steps:
-    - call: {action: {value: $large}, ended: {}}
+    - call: {action: {value: $too_large}, ended: {}}
     - record: complete
     - advance: 600001
     - call: {by: other, ended: {outcome: {any: [not_kept, error]}}}
