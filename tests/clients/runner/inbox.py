@@ -7,7 +7,7 @@ from dataclasses import dataclass
 from typing import Callable
 
 from runner import judge
-from runner.judge import Failure, Fields, brief
+from runner.judge import Failure, Fields, Silence, brief
 
 
 @dataclass(eq=False)
@@ -36,26 +36,26 @@ class Inbox:
                 return
         dismiss(report)
 
-    def take(self, call: str | None = None) -> Report:
+    def take(self, call: str | None = None, patience: float | None = None) -> Report:
         """The next report of this call, or of any."""
 
         def find() -> Report | None:
             return next((r for r in self._unread if call is None or r.call in (call, None)), None)
 
         with self._changed:
-            report = self._changed.wait_for(find, judge.PATIENCE)
+            report = self._changed.wait_for(find, patience or judge.PATIENCE)
             if report is None:
-                raise Failure(f"{call or 'the calls'} reported nothing")
+                raise Silence(f"{call or 'the calls'} reported nothing")
             self._unread.remove(report)
         if report.fields.get("outcome") == "unsupported":
             raise Failure(f"unsupported, and not in subjects.yaml: {brief(report.fields)}")
         return report
 
-    def outcome(self, call: str) -> Fields:
+    def outcome(self, call: str, patience: float | None = None) -> Fields:
         """The outcome of a step that has no action."""
         with self._changed:
-            if not self._changed.wait_for(lambda: self.has(call), judge.PATIENCE):
-                raise Failure(f"{call} did not end")
+            if not self._changed.wait_for(lambda: self.has(call), patience or judge.PATIENCE):
+                raise Silence(f"{call} did not end")
             report = next(r for r in self._unread if r.call == call)
             self._unread.remove(report)
             return report.fields

@@ -12,10 +12,16 @@ Fields = dict[str, Any]
 
 PATIENCE = 30.0
 """How many seconds anything may take. Only a failing scenario waits that long."""
+START_UP = 120.0
+"""The same for a step that may have to start a process or load a framework."""
 
 
 class Failure(AssertionError):
     """A subject has broken the contract."""
+
+
+class Silence(Failure):
+    """A report has not come. The driver may hang."""
 
 
 def matches(expected: Any, seen: Any) -> bool:

@@ -12,7 +12,7 @@ from typing import Any
 from runner import load
 from runner.catalog import Trial
 from runner.inbox import Inbox, Report, dismiss
-from runner.judge import Failure, Fields, brief, expect, matches, polls
+from runner.judge import Failure, Fields, Silence, brief, expect, matches, polls
 from runner.middleware import Middleware
 from runner.stage import Stage
 from runner.wrappers import KEY, LEASE_MS, Caller, Client
@@ -42,6 +42,8 @@ class Play:
             self.take(self.trial.scenario["steps"])
             self.no_other_action()
         except Failure as failure:
+            if isinstance(failure, Silence):
+                self.stage.stop_drivers()
             story = [f"{who} {brief(what)}" for who, what in self.inbox.story[-40:]]
             raise Failure("\n".join([str(failure), *story])) from None
         finally:
@@ -275,6 +277,7 @@ class Play:
         """For a caller that has left: its action runs to its end, or the lease ends so."""
         state = {"release": "absent", "abandon": "trace"}[ending]
         name = self.name({})
+        self.inbox.outcome("a")
         for _ in polls():
             if self.inbox.gates():
                 self.do_began({})

@@ -25,9 +25,13 @@ class Stage:
         self._clusters: dict[str, Cluster] = {}
         self._drivers: dict[str, Driver] = {}
 
-    def stop(self) -> None:
+    def stop_drivers(self) -> None:
+        """The next scenario starts new ones."""
         for driver in self._drivers.values():
             driver.stop()
+
+    def stop(self) -> None:
+        self.stop_drivers()
         for cluster in self._clusters.values():
             cluster.stop()
 

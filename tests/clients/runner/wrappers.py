@@ -10,7 +10,7 @@ from typing import ClassVar
 from runner.cluster import Cluster
 from runner.driver import Driver
 from runner.inbox import Inbox, Report
-from runner.judge import Fields, expect
+from runner.judge import START_UP, Failure, Fields, expect
 
 KEY = "k"
 VALUE = '"k"'
@@ -46,7 +46,8 @@ class Caller(ABC):
         return {"scope": self.scope}
 
     def open(self, gate: Report, how: Fields) -> None:
-        assert gate.open
+        if not gate.open:
+            raise Failure(f"the action did not run: {gate.fields}")
         gate.open({"then": "return", "value": VALUE, **how})
 
     def outcome(self, fields: Fields) -> Fields:
@@ -78,7 +79,7 @@ class Client(Caller):
 
     def perform(self, step: Fields) -> Fields:
         self.driver.send(self.inbox, self.prepare(step["do"], step))
-        done = self.inbox.outcome(step["do"])
+        done = self.inbox.outcome(step["do"], START_UP)
         expect({"outcome": "ok"}, done)
         return done
 
@@ -121,7 +122,7 @@ class Powertools(Client):
         if (self.driver, key) not in self._keys:
             scope = f"{self.scope}-probe-{key}"
             self.start("probe", {"scope": scope, "key": key})
-            self.open(self.inbox.take("probe"), {})
+            self.open(self.inbox.take("probe", START_UP), {})
             expect({"outcome": "ran"}, self.inbox.take("probe").fields)
             [record] = self.cluster.records(scope)
             self._keys[self.driver, key] = record["key"]

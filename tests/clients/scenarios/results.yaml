@@ -128,7 +128,7 @@
   steps:
     - start: {lease_ms: 1800}
     - began
-    - open: {block_ms: 2600}
+    - open: {block_ms: 3000}
     - heartbeats: 2
     - ended: {outcome: ran}
 
