@@ -263,10 +263,23 @@ fn the_answers_of_a_node_match_the_description() {
     post("acquire_all", json!({ "names": names }));
     post("acquire_all", json!({ "names": [name("none"), name("k")] }));
     post("extend_all", json!({ "names": names, "token": both, "lease_ms": 9 }));
+    post("abandon", json!({ "scope": "s", "key": "one", "token": both }));
+    post("abandon", held(&token));
+    post("abandon_all", json!({ "names": names, "token": both }));
+    post(
+        "batch",
+        json!({ "commands": [{ "abandon": { "scope": "s", "key": "one", "token": both } }] }),
+    );
     post("hand_over", json!({ "scope": "s", "key": "one", "token": both, "reason": "r" }));
     post("force_release", json!({ "scope": "s", "key": "two", "token": both, "reason": "r" }));
     post("complete_all", json!({ "names": names, "token": both }));
     post("policies", json!({ "scope": "m", "steal": "manual" }));
+    for (prefix, steal) in [("m", "manual"), ("ma", "auto")] {
+        post("policies", json!({ "scope_prefix": prefix, "steal": steal }));
+    }
+    post("policies", json!({ "scope": "me", "steal": "auto" }));
+    let manual = post("acquire_all", json!({ "names": [{ "scope": "mu", "key": "k" }] }));
+    assert_eq!(manual["manual"], true);
     check("GET", "/v1/policies", "/v1/policies", &Value::Null);
     check("GET", "/v1/cluster/history", "/v1/cluster/history", &Value::Null);
     check("GET", "/v1/scopes/s/keys/k/history", &format!("{record}/history"), &Value::Null);

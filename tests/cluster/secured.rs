@@ -22,10 +22,17 @@ use tenure_transport::{Dialler as _, Socket};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 
 /// Each kind of request, with a role that may send it. The scope is `test`.
-const REQUESTS: [(&str, &str, &str, &str); 42] = [
+const REQUESTS: [(&str, &str, &str, &str); 45] = [
     ("POST", "/v1/acquire", r#"{"scope":"test","key":"k"}"#, "worker:test"),
     ("POST", "/v1/complete", r#"{"scope":"test","key":"k","token":1}"#, "worker:test"),
     ("POST", "/v1/release", r#"{"scope":"test","key":"k","token":1}"#, "worker:test"),
+    ("POST", "/v1/abandon", r#"{"scope":"test","key":"k","token":1}"#, "worker:test"),
+    (
+        "POST",
+        "/v1/abandon_all",
+        r#"{"names":[{"scope":"test","key":"m"}],"token":1}"#,
+        "worker:test",
+    ),
     ("POST", "/v1/extend", r#"{"scope":"test","key":"k","token":1,"lease_ms":9}"#, "worker:test"),
     ("POST", "/v1/wait", r#"{"scope":"test","key":"none","timeout_ms":0}"#, "worker:test"),
     ("POST", "/v1/log-name", r#"{"scope":"test","key":"k"}"#, "reader"),
@@ -63,6 +70,7 @@ const REQUESTS: [(&str, &str, &str, &str); 42] = [
     ),
     ("POST", "/v1/hand_over", r#"{"scope":"other","key":"k","token":1,"reason":"r"}"#, "operator"),
     ("POST", "/v1/policies", r#"{"scope":"other","steal":"auto"}"#, "operator"),
+    ("POST", "/v1/policies", r#"{"scope_prefix":"other","steal":"auto"}"#, "operator"),
     ("GET", "/v1/policies", "", "operator"),
     ("GET", "/v1/scopes/test/keys/k/history", "", "reader"),
     ("GET", "/v1/cluster/history", "", "monitoring"),

@@ -10,15 +10,17 @@ use std::net::Ipv6Addr;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use serde_json::value::RawValue;
+use tenure_state_machine::access::ScopePattern;
 use tenure_state_machine::limits::{BATCH_BYTES, BATCH_COMMANDS, TOKEN_MAX, WAIT_MAX_MS};
 use tenure_state_machine::placement::{Preference, REGION_CHARS};
 use tenure_state_machine::policy::{SetPolicy, Steal};
 use tenure_state_machine::{
     Acquire, All, Attempt, Command, Complete, Extend, Fingerprint, Holder, Name, Payload, Purge,
-    Release, Token, Transition, check_scope, command,
+    Release, Token, Transition, command,
 };
 
 use crate::json::{Fields, refuse};
+use crate::quotas;
 use crate::refusal::{NEXT_ID, NodeAddress, Refusal};
 
 /// Largest HTTP body, in bytes. A batch with all its payloads in base64 fits.
@@ -53,7 +55,7 @@ pub fn complete(body: &[u8]) -> Result<Complete, Refusal> {
     read_complete(&mut Fields::read(body)?, None)
 }
 
-/// `{scope, key, token, not_after_ms?}`
+/// `{scope, key, token, not_after_ms?}`: a release, or an abandon.
 ///
 /// # Errors
 /// [`Refusal::InvalidArgument`].
@@ -85,8 +87,8 @@ pub fn extend(body: &[u8]) -> Result<Extend, Refusal> {
     read_extend(&mut Fields::read(body)?, None)
 }
 
-/// The body of `acquire_all`, `complete_all`, `release_all` or `extend_all`, by that name: as for one
-/// record, with `names: [{scope, key}, ...]` for its name, and without `wait_ms`.
+/// The body of `acquire_all`, `complete_all`, `release_all`, `abandon_all` or `extend_all`, by that
+/// name: as for one record, with `names: [{scope, key}, ...]` for its name, and without `wait_ms`.
 ///
 /// # Errors
 /// [`Refusal::InvalidArgument`], [`Refusal::PayloadTooLarge`].
@@ -104,6 +106,7 @@ pub fn all(
         "acquire_all" => Transition::Acquire(read_acquire(&mut fields, name, fresh_attempt)?),
         "complete_all" => Transition::Complete(read_complete(&mut fields, name)?),
         "release_all" => Transition::Release(read_release(&mut fields, name)?),
+        "abandon_all" => Transition::Abandon(read_release(&mut fields, name)?),
         "extend_all" => Transition::Extend(read_extend(&mut fields, name)?),
         _ => return Err(refuse(None, "there is no such command on several records")),
     };
@@ -112,21 +115,25 @@ pub fn all(
     Ok(command)
 }
 
-/// `{scope, steal: "auto" | "manual"}`
+/// `{scope | scope_prefix, steal: "auto" | "manual"}`
 ///
 /// # Errors
 /// [`Refusal::InvalidArgument`].
-pub fn policy(body: &[u8]) -> Result<SetPolicy, Refusal> {
+pub fn policy(body: &[u8]) -> Result<Command, Refusal> {
     let mut fields = Fields::read(body)?;
-    let scope = fields.need_text("scope")?.into_owned();
+    let scopes = quotas::read_pattern(&mut fields)?;
     let steal = match &*fields.need_text("steal")? {
         "auto" => Steal::Auto,
         "manual" => Steal::Manual,
         _ => return Err(fields.refuse("steal", "must be auto or manual")),
     };
     fields.finish()?;
-    check_scope(&scope)?;
-    Ok(SetPolicy { scope, steal })
+    let command = match scopes {
+        ScopePattern::Exact(scope) => Command::Policy(SetPolicy { scope, steal }),
+        ScopePattern::Prefix(scope) => Command::PrefixPolicy(SetPolicy { scope, steal }),
+    };
+    command.check()?;
+    Ok(command)
 }
 
 /// `{limit?, not_after_ms?}`
@@ -172,8 +179,8 @@ fn read_name(mut fields: Fields<'_>) -> Result<Name, Refusal> {
 
 /// `{commands: [{"acquire": {...}}, ...]}`
 ///
-/// The commands are acquire, complete, release and extend, with the bodies above, but without
-/// `wait_ms`. An invalid command gets a refusal in its place. It does not affect the others.
+/// The commands are acquire, complete, release, abandon and extend, with the bodies above, but
+/// without `wait_ms`. An invalid command gets a refusal in its place. It does not affect the others.
 ///
 /// # Errors
 /// [`Refusal`] of the whole batch: it is malformed, has no command, more than `BATCH_COMMANDS`
@@ -213,9 +220,11 @@ pub fn check_batch<'a>(
             Command::Complete(complete) => {
                 size = size.saturating_add(complete.payload.as_ref().map_or(0, |p| p.size()));
             }
-            Command::All(_) | Command::HandOver(_) | Command::Policy(_) => {
-                let reason =
-                    "must have only acquire, complete, release and extend, each of one record";
+            Command::All(_)
+            | Command::HandOver(_)
+            | Command::Policy(_)
+            | Command::PrefixPolicy(_) => {
+                let reason = "must have only acquire, complete, release, abandon and extend, each of one record";
                 return Err(refuse(Some("commands".to_owned()), reason));
             }
             Command::Purge(_) | Command::Erase(_) | Command::Access(_) | Command::Quota(_) => {
@@ -225,6 +234,7 @@ pub fn check_batch<'a>(
             }
             Command::Acquire(_)
             | Command::Release(_)
+            | Command::Abandon(_)
             | Command::Extend(_)
             | Command::Incarnation(_)
             | Command::SetVersion(_)
@@ -342,7 +352,7 @@ fn batched(
 ) -> Result<Command, Refusal> {
     let mut outer = Fields::at(path.clone(), item)?;
     let Some((kind, raw)) = outer.take_only() else {
-        let reason = "must have exactly one of acquire, complete, release and extend";
+        let reason = "must have exactly one of acquire, complete, release, abandon and extend";
         return Err(refuse(Some(path), reason));
     };
     let inner = || Fields::at(outer.path_of(&kind), raw);
@@ -356,6 +366,7 @@ fn batched(
         }
         "complete" => read_complete(&mut inner()?, None).map(Command::Complete),
         "release" => read_release(&mut inner()?, None).map(Command::Release),
+        "abandon" => read_release(&mut inner()?, None).map(Command::Abandon),
         "extend" => read_extend(&mut inner()?, None).map(Command::Extend),
         _ => Err(outer.refuse(&kind, "is no command of a batch")),
     }

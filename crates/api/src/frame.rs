@@ -7,7 +7,7 @@
 //! [`ServerFrame`]s. They can come in any order, and `id` connects an answer with its request.
 //!
 //! THE WIRE FORMAT: a new variant or field is a new version in
-//! [`PROTOCOLS`](crate::greeting::PROTOCOLS). A request that is newer than the protocol of a
+//! [`PROTOCOLS`]. A request that is newer than the protocol of a
 //! connection is not sent on it: [`Ask::protocol`].
 
 use serde::{Deserialize, Serialize};
@@ -20,6 +20,7 @@ use crate::body;
 use crate::cluster::ClusterStatus;
 use crate::credentials::ListedCredential;
 use crate::erase::{EraseRequest, Erased};
+use crate::greeting::{PROTOCOLS, protocol_of};
 use crate::quotas::ListedQuota;
 use crate::refusal::{NodeAddress, Refusal};
 use crate::trace::TraceParent;
@@ -211,19 +212,12 @@ impl Ask {
     /// The oldest protocol version that has this request.
     #[must_use]
     pub fn protocol(&self) -> u16 {
+        let of = |command: &Command| protocol_of(command.needs());
         match self {
-            Self::Command {
-                command: Command::All(_) | Command::HandOver(_) | Command::Policy(_),
-                ..
-            } => 5,
-            Self::Command { command: Command::Access(_) | Command::Quota(_), .. }
-            | Self::Change(Change::Prefer(_)) => 4,
-            Self::Command { .. }
-            | Self::Batch(_)
-            | Self::Get { .. }
-            | Self::Wait { .. }
-            | Self::List(_)
-            | Self::Change(_) => 3,
+            Self::Command { command, .. } => of(command),
+            Self::Batch(commands) => commands.iter().map(of).max().unwrap_or(PROTOCOLS.min),
+            Self::Change(Change::Prefer(_)) => 4,
+            Self::Get { .. } | Self::Wait { .. } | Self::List(_) | Self::Change(_) => 3,
             Self::Records(_) | Self::Credentials | Self::Grants | Self::Erase(_) | Self::Quotas => {
                 4
             }
@@ -450,6 +444,17 @@ impl From<Known> for Reply {
 }
 
 impl Reply {
+    /// The answer as a client of this protocol version knows it.
+    #[must_use]
+    pub fn in_protocol(self, protocol: u16) -> Self {
+        if protocol < 6
+            && let Self::Answer(Decided { answer, at }) = self
+        {
+            return Self::Answer(Decided { answer: answer.without_policy(), at });
+        }
+        self
+    }
+
     /// For a frame: marks an answer that this node knew by itself.
     #[must_use]
     pub fn known_locally(self) -> Self {

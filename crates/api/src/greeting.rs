@@ -20,12 +20,24 @@ pub const MAGIC: [u8; 8] = *b"tenure\r\n";
 /// Version 4 has credentials and listings over all scopes. What is new in it is sent only to nodes
 /// that speak it ([`Ask::protocol`](crate::frame::Ask::protocol)).
 /// Version 5 has traces, reports for the history, and the commands of cluster version 4.
-pub const PROTOCOLS: Versions = Versions { min: 3, max: 5 };
+/// Version 6 has the commands of cluster version 5, and tells that a grant of several records is manual.
+pub const PROTOCOLS: Versions = Versions { min: 3, max: 6 };
 /// Largest greeting, in bytes.
 pub const GREETING_BYTES: usize = 4096;
 /// The reason with which a secured node refuses a greeting in plain text. Clients compare it, because
 /// no retry can help them.
 pub const SPEAKS_TLS: &str = "this node speaks only TLS: give the CA of its cluster";
+
+/// The protocol version that came with a cluster version, and so has its commands.
+#[must_use]
+pub fn protocol_of(version: ClusterVersion) -> u16 {
+    match version.0 {
+        ..=2 => 3,
+        3 => 4,
+        4 => 5,
+        _ => PROTOCOLS.max,
+    }
+}
 
 /// A build of this software.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -61,12 +73,7 @@ impl Build {
     /// protocols of that time. Another node's protocols stand in its greeting.
     #[must_use]
     pub fn own_protocols(&self) -> Versions {
-        let max = match self.max {
-            ..=2 => 3,
-            3 => 4,
-            _ => PROTOCOLS.max,
-        };
-        Versions { max, ..PROTOCOLS }
+        Versions { max: protocol_of(ClusterVersion(self.max)), ..PROTOCOLS }
     }
 }
 

@@ -5,7 +5,7 @@ use std::borrow::Cow;
 
 use serde::{Serialize, Serializer};
 use tenure_state_machine::access::{AccessRefused, ScopePattern};
-use tenure_state_machine::limits::{MANUAL_SCOPES, QUOTAS};
+use tenure_state_machine::limits::{POLICIES, QUOTAS};
 use tenure_state_machine::quota::{QuotaDone, QuotaExceeded};
 use tenure_state_machine::{At, Blocker, Fingerprint, Holder, LeaseLost, Token};
 
@@ -383,7 +383,8 @@ impl<'a> Problem<'a> {
 
     /// The problem when no further scope can have a steal policy.
     pub(crate) fn policies_full(at: At) -> Self {
-        let detail = format!("{MANUAL_SCOPES} scopes are manual already: set one to auto");
+        let detail =
+            format!("there are {POLICIES} steal policies already: set a manual one to auto");
         let more = More::Argument { field: None };
         Self { more, at: Some(at), ..Self::plain(Code::InvalidArgument, detail) }
     }

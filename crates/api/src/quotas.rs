@@ -16,9 +16,7 @@ use crate::refusal::Refusal;
 /// [`Refusal::InvalidArgument`].
 pub fn set(body: &[u8]) -> Result<QuotaChange, Refusal> {
     let mut fields = Fields::read(body)?;
-    let (exact, prefix) = (fields.text("scope")?, fields.text("scope_prefix")?);
-    let scope = pattern(exact.as_deref(), prefix.as_deref());
-    let scope = scope.map_err(|(field, reason)| fields.refuse(field, reason))?;
+    let scope = read_pattern(&mut fields)?;
     let (records, per_second) = (fields.number("records")?, fields.number("per_second")?);
     fields.finish()?;
     // What is too large for the type is too large for the limit, too.
@@ -42,6 +40,13 @@ pub fn remove<'a>(
     let change = QuotaChange::Remove(change);
     change.check()?;
     Ok(change)
+}
+
+/// Takes `scope` or `scope_prefix`.
+pub(crate) fn read_pattern(fields: &mut Fields<'_>) -> Result<ScopePattern, Refusal> {
+    let (exact, prefix) = (fields.text("scope")?, fields.text("scope_prefix")?);
+    let scope = pattern(exact.as_deref(), prefix.as_deref());
+    scope.map_err(|(field, reason)| fields.refuse(field, reason))
 }
 
 fn pattern(

@@ -65,7 +65,7 @@ pub enum Refusal {
     /// commit.
     #[error("the outcome is unknown: send it again with the same attempt or token")]
     OutcomeUnknown,
-    /// The disk is almost full. Reads, release and purge still work. Nothing was proposed.
+    /// The disk is almost full. Reads, release, abandon and purge still work. Nothing was proposed.
     #[error("the node has less free disk space than it needs to stay safe")]
     StorageFull,
     /// The cluster's version is older than the command. Nothing was proposed.

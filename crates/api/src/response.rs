@@ -6,7 +6,7 @@
 use serde::Serialize;
 use tenure_state_machine::access::{CredentialId, CredentialText};
 use tenure_state_machine::placement::{Placement, Preference};
-use tenure_state_machine::policy::ManualScopes;
+use tenure_state_machine::policy::{Policies, Steal};
 use tenure_state_machine::{At, Name};
 
 use crate::cluster::{ClusterReport, ClusterStatus, SnapshotTaken};
@@ -234,8 +234,23 @@ impl Response {
 
     /// The response to `GET /v1/policies`.
     #[must_use]
-    pub fn policies(manual: &ManualScopes) -> Self {
-        Self::ok(&serde_json::json!({ "manual": manual }))
+    pub fn policies(policies: &Policies) -> Self {
+        #[derive(Serialize)]
+        struct Body<'a> {
+            manual: Vec<&'a str>,
+            #[serde(skip_serializing_if = "Vec::is_empty")]
+            manual_prefixes: Vec<&'a str>,
+            #[serde(skip_serializing_if = "Vec::is_empty")]
+            auto: Vec<&'a str>,
+            #[serde(skip_serializing_if = "Vec::is_empty")]
+            auto_prefixes: Vec<&'a str>,
+        }
+        Self::ok(&Body {
+            manual: policies.scopes(Steal::Manual),
+            manual_prefixes: policies.prefixes(Steal::Manual),
+            auto: policies.scopes(Steal::Auto),
+            auto_prefixes: policies.prefixes(Steal::Auto),
+        })
     }
 
     /// The response to `POST /v1/log-name`.

@@ -49,6 +49,7 @@ pub(crate) fn outcome_of(decided: &Decided) -> Result<Outcome<'_>, Problem<'_>> 
             }
         }
         Answer::Released => Outcome::Released { at },
+        Answer::Abandoned => Outcome::Abandoned { at },
         Answer::Extended { token, lease_until_ms } => {
             Outcome::Extended { token: token.get(), lease_until_ms: *lease_until_ms, at }
         }
@@ -70,13 +71,17 @@ pub(crate) fn outcome_of(decided: &Decided) -> Result<Outcome<'_>, Problem<'_>> 
             at,
         },
         Answer::TooLate => return Err(Problem::too_late(at)),
-        Answer::AcquiredAll { token, lease_until_ms, resumed, took_over } => Outcome::AcquiredAll {
-            token: token.get(),
-            lease_until_ms: *lease_until_ms,
-            resumed: *resumed,
-            took_over: took_over.iter().map(|one| one.as_ref().map(Into::into)).collect(),
-            at,
-        },
+        Answer::AcquiredAll { token, lease_until_ms, resumed, took_over }
+        | Answer::AcquiredAllManual { token, lease_until_ms, resumed, took_over } => {
+            Outcome::AcquiredAll {
+                token: token.get(),
+                lease_until_ms: *lease_until_ms,
+                resumed: *resumed,
+                took_over: took_over.iter().map(|one| one.as_ref().map(Into::into)).collect(),
+                manual: matches!(decided.answer, Answer::AcquiredAllManual { .. }),
+                at,
+            }
+        }
         Answer::Blocked { position, by } => return Err(Problem::blocked(*position, by, at)),
         Answer::HandedOver => Outcome::HandedOver { at },
         Answer::Policy { is_set: true } => Outcome::Set { at },
@@ -117,6 +122,8 @@ pub(crate) enum Outcome<'a> {
         lease_until_ms: u64,
         resumed: bool,
         took_over: Vec<Option<TookOverBody<'a>>>,
+        #[serde(skip_serializing_if = "std::ops::Not::not")]
+        manual: bool,
         at: At,
     },
     HandedOver {
@@ -136,6 +143,9 @@ pub(crate) enum Outcome<'a> {
         at: At,
     },
     Released {
+        at: At,
+    },
+    Abandoned {
         at: At,
     },
     Extended {

@@ -151,6 +151,13 @@ fn answers() -> Vec<Answer> {
         Answer::HandedOver,
         Answer::Policy { is_set: true },
         Answer::Policy { is_set: false },
+        Answer::Abandoned,
+        Answer::AcquiredAllManual {
+            token: token(7),
+            lease_until_ms: 9000,
+            resumed: false,
+            took_over: vec![None],
+        },
     ]
 }
 
@@ -526,9 +533,33 @@ fn requests_of_protocol_5() -> [Ask; 6] {
         all("release_all", r#""token":7"#),
         all("extend_all", r#""token":7,"lease_ms":8"#),
         Command::HandOver(body::release(br#"{"scope":"s","key":"k","token":7}"#).unwrap()),
-        Command::Policy(body::policy(br#"{"scope":"s","steal":"manual"}"#).unwrap()),
+        body::policy(br#"{"scope":"s","steal":"manual"}"#).unwrap(),
     ];
     commands.map(|command| Ask::Command { command, wait_ms: 0 })
+}
+
+fn requests_of_protocol_6() -> [Ask; 4] {
+    use tenure_api::body;
+    let abandon = Command::Abandon(body::release(br#"{"scope":"s","key":"k","token":7}"#).unwrap());
+    let all = br#"{"names":[{"scope":"s","key":"a"}],"token":7}"#;
+    let single = |command| Ask::Command { command, wait_ms: 0 };
+    [
+        single(abandon.clone()),
+        Ask::Batch(vec![abandon]),
+        single(body::all("abandon_all", all, || unreachable!()).unwrap()),
+        single(body::policy(br#"{"scope_prefix":"s","steal":"manual"}"#).unwrap()),
+    ]
+}
+
+#[test]
+fn nothing_is_sent_on_a_connection_whose_protocol_lacks_it() {
+    assert!(requests().iter().all(|ask| ask.protocol() <= 4));
+    assert_eq!(requests_of_protocol_5().map(|ask| ask.protocol()), [5; 6]);
+    assert_eq!(requests_of_protocol_6().map(|ask| ask.protocol()), [6; 4]);
+    let manual = Reply::Answer(Decided { answer: answers().pop().unwrap(), at: AT });
+    assert_eq!(manual.clone().in_protocol(6), manual);
+    let older = manual.in_protocol(5);
+    assert!(matches!(older, Reply::Answer(Decided { answer: Answer::AcquiredAll { .. }, .. })));
 }
 
 /// A changed or new line means a new protocol version. Raise `PROTOCOLS.max` in src/greeting.rs,
@@ -540,7 +571,9 @@ fn frames_keep_the_bytes_of_their_protocol_version() {
         let hex: String = bytes.iter().map(|byte| format!("{byte:02x}")).collect();
         writeln!(text, "{kind}\n    {hex}").unwrap();
     };
-    for ask in requests().into_iter().chain(requests_of_protocol_5()) {
+    for ask in
+        requests().into_iter().chain(requests_of_protocol_5()).chain(requests_of_protocol_6())
+    {
         let word = format!("{ask:?}");
         let request = Request { id: 3, budget_ms: 1000, forwarded: true, ask };
         add(&word, &codec::encode(&ClientFrame::Request(request)).unwrap());

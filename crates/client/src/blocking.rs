@@ -41,7 +41,9 @@ use tenure_state_machine::{Acquire, At, Complete, Completion, Extend, Name, Payl
 use tokio::runtime::Handle;
 
 use crate::call::error::CallError;
-use crate::call::operations::{AcquireOutcome, CompleteOutcome, ExtendOutcome, ReleaseOutcome};
+use crate::call::operations::{
+    AbandonOutcome, AcquireOutcome, CompleteOutcome, ExtendOutcome, ReleaseOutcome,
+};
 use crate::lease::guard::CompleteError;
 use crate::lease::handle::{Ended, LeaseHandle};
 use crate::lease::thread;
@@ -108,6 +110,14 @@ impl Client {
     /// [`CallError`].
     pub fn release(&self, release: Release) -> Result<(ReleaseOutcome, At), CallError> {
         self.runtime.block_on(Box::pin(self.client.release(release)))
+    }
+
+    /// See [`Client::abandon`](crate::Client::abandon).
+    ///
+    /// # Errors
+    /// [`CallError`].
+    pub fn abandon(&self, held: Release) -> Result<(AbandonOutcome, At), CallError> {
+        self.runtime.block_on(Box::pin(self.client.abandon(held)))
     }
 
     /// See [`Client::extend`](crate::Client::extend).

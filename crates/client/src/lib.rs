@@ -197,8 +197,8 @@ pub use call::client::Client;
 pub use call::config::{Config, Retry};
 pub use call::error::{CallError, Obstacle};
 pub use call::operations::{
-    AcquireOutcome, CompleteOutcome, EraseOutcome, ExtendOutcome, PurgeOutcome, ReleaseOutcome,
-    new_acquire, new_attempt,
+    AbandonOutcome, AcquireAllOutcome, AcquireOutcome, CompleteOutcome, EraseOutcome,
+    ExtendOutcome, PurgeOutcome, ReleaseOutcome, new_acquire, new_attempt,
 };
 pub use events::{Event, Observer};
 pub use lease::boottime::{BootTime, ManualBootTime, RealBootTime, Sleep};

@@ -348,6 +348,7 @@ impl LeaderService {
             Command::Acquire(acquire) => stored(&acquire.name),
             Command::Complete(_)
             | Command::Release(_)
+            | Command::Abandon(_)
             | Command::Extend(_)
             | Command::Purge(_)
             | Command::Erase(_)
@@ -362,6 +363,7 @@ impl LeaderService {
             | Command::All(_)
             | Command::HandOver(_)
             | Command::Policy(_)
+            | Command::PrefixPolicy(_)
             | Command::CountRecords(_) => Ok(0),
         };
         match ask {
@@ -401,6 +403,7 @@ impl LeaderService {
             | Command::Extend(_)
             | Command::Access(AccessChange::Create(_)) => true,
             Command::Release(_)
+            | Command::Abandon(_)
             | Command::Purge(_)
             | Command::Erase(_)
             | Command::Incarnation(_)
@@ -413,8 +416,11 @@ impl LeaderService {
             | Command::Quota(_)
             | Command::HandOver(_)
             | Command::Policy(_)
+            | Command::PrefixPolicy(_)
             | Command::CountRecords(_) => false,
-            Command::All(all) => !matches!(all.first, Transition::Release(_)),
+            Command::All(all) => {
+                !matches!(all.first, Transition::Release(_) | Transition::Abandon(_))
+            }
         };
         if self.disk_full.load(Ordering::Relaxed) && commands.iter().any(grows) {
             return Err(Undecided::Refused(Refusal::StorageFull));

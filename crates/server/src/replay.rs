@@ -19,14 +19,16 @@ use tenure_state_machine::{
 /// Longest line, in bytes: a body, and the JSON around it.
 const LINE_BYTES: usize = body::HTTP_BODY_BYTES + 1024;
 /// What a line with a stamp can ask for.
-const STEPS: [&str; 14] = [
+const STEPS: [&str; 16] = [
     "acquire",
     "complete",
     "release",
+    "abandon",
     "extend",
     "acquire_all",
     "complete_all",
     "release_all",
+    "abandon_all",
     "extend_all",
     "policy",
     "hand_over",
@@ -153,10 +155,11 @@ impl Replay {
         let command = match name {
             "acquire" => Command::Acquire(body::acquire(body, || attempt)?.0),
             name if name.ends_with("_all") => body::all(name, body, || attempt)?,
-            "policy" => Command::Policy(body::policy(body)?),
+            "policy" => body::policy(body)?,
             "hand_over" => Command::HandOver(body::with_reason(body)?.0),
             "complete" => Command::Complete(body::complete(body)?),
             "release" => Command::Release(body::release(body)?),
+            "abandon" => Command::Abandon(body::release(body)?),
             "extend" => Command::Extend(body::extend(body)?),
             "purge" => Command::Purge(body::purge(body)?),
             "erase" => self.erase(EraseRequest::read(body)?),

@@ -181,6 +181,31 @@ pub enum Answer {
         /// False if it was refused: too many scopes have a policy.
         is_set: bool,
     },
+    /// The lease has ended, now or before, and the record stays (rule R15).
+    Abandoned,
+    /// As [`Answer::AcquiredAll`], and some of the records are manual (H1). It is not a field of that
+    /// answer, which earlier builds could not read then.
+    AcquiredAllManual {
+        /// The fencing token.
+        token: Token,
+        /// The first deadline of their leases, in milliseconds of cluster time.
+        lease_until_ms: u64,
+        /// Whether this attempt already held them (rule R8).
+        resumed: bool,
+        /// For each name, the previous holder if its expired lease was stolen.
+        took_over: Vec<Option<TookOver>>,
+    },
+}
+
+impl Answer {
+    /// The answer for a caller that does not know [`Answer::AcquiredAllManual`].
+    #[must_use]
+    pub fn without_policy(self) -> Self {
+        let Self::AcquiredAllManual { token, lease_until_ms, resumed, took_over } = self else {
+            return self;
+        };
+        Self::AcquiredAll { token, lease_until_ms, resumed, took_over }
+    }
 }
 
 /// Why one record refuses a command on several. It does not contain an [`Answer`], because a decoder

@@ -16,7 +16,7 @@ use crate::command::{Acquire, Command, Complete, Entry, Erase, EraseMany, Extend
 use crate::limits::TTL_DEFAULT_MS;
 use crate::name::Name;
 use crate::name_key::NameKey;
-use crate::policy::{ManualScopes, NEVER_MS};
+use crate::policy::{NEVER_MS, Policies};
 use crate::quota::Quotas;
 use crate::record::{Record, State, visible};
 use crate::seeded::{self, SeededBug, seeded};
@@ -47,10 +47,9 @@ pub struct Counters {
     /// The quotas. Stored separately, because version 3 is the first that has any.
     #[serde(skip)]
     pub quotas: Quotas,
-    /// The scopes with a manual steal policy. Stored separately, because version 4 is the first that
-    /// has any.
+    /// The steal policies. Stored separately, because version 4 is the first that has any.
     #[serde(skip)]
-    pub manual: ManualScopes,
+    pub policies: Arc<Policies>,
 }
 
 impl Counters {
@@ -107,8 +106,12 @@ fn apply_command<S: Store>(
         Command::Extend(extend) => apply_extend(counters.clock_ms, store, extend),
         Command::All(all) => all::apply(counters, store, all),
         Command::HandOver(held) => apply_hand_over(counters, store, held),
+        Command::Abandon(held) => apply_abandon(counters.clock_ms, store, held),
         Command::Policy(policy) => {
-            Ok(Answer::Policy { is_set: policy.apply(&mut counters.manual) })
+            Ok(Answer::Policy { is_set: Arc::make_mut(&mut counters.policies).set_scope(policy) })
+        }
+        Command::PrefixPolicy(policy) => {
+            Ok(Answer::Policy { is_set: Arc::make_mut(&mut counters.policies).set_prefix(policy) })
         }
         Command::Purge(purge) => apply_purge(counters, store, purge),
         Command::Erase(erase) => apply_erase(counters, store, erase),
@@ -188,9 +191,7 @@ fn judge(
                 })
             }))
         }
-        State::InProgress { attempt, .. }
-            if Some(attempt) == caller && !record.is_handed_over() =>
-        {
+        State::InProgress { .. } if caller.is_some_and(|caller| record.is_held_by(caller)) => {
             match mismatch(stored, received) {
                 Some(refusal) => AcquireVerdict::Settled(refusal),
                 None => AcquireVerdict::Resume,
@@ -272,7 +273,7 @@ fn grant<S: Store>(
     let clock_ms = counters.clock_ms;
     assert!(old.is_none_or(|old| old.token < token), "I2: tokens strictly increase");
     let lease_until_ms = time::after(clock_ms, acquire.lease_ms);
-    let ttl_until_ms = match counters.manual.contains(name.scope()) {
+    let ttl_until_ms = match counters.policies.is_manual(name.scope()) {
         true => NEVER_MS,
         false => time::after(clock_ms, acquire.ttl_ms),
     };
@@ -343,10 +344,10 @@ fn held(record: Option<&Record>, clock_ms: u64, token: Token) -> Held<'_> {
     }
 }
 
-/// As [`held`], but no token extends a record that was handed over.
+/// As [`held`], but no token extends a lease that was abandoned or handed over.
 fn held_for_extend(record: Option<&Record>, clock_ms: u64, token: Token) -> Held<'_> {
     match held(record, clock_ms, token) {
-        Held::Mine { record, .. } if record.is_handed_over() => {
+        Held::Mine { record, .. } if record.is_lease_ended() => {
             Held::Lost(LeaseLost::Stolen { current_token: record.token })
         }
         other @ (Held::Mine { .. } | Held::Done { .. } | Held::Lost(_)) => other,
@@ -415,6 +416,37 @@ fn apply_extend<S: Store>(
     }
 }
 
+/// Rule R15.
+fn apply_abandon<S: Store>(
+    clock_ms: u64,
+    store: &mut S,
+    abandon: &Release,
+) -> Result<Answer, S::Error> {
+    let old = store.get(&abandon.name)?;
+    match held(old.as_deref(), clock_ms, abandon.token) {
+        Held::Lost(lost) => Ok(Answer::LeaseLost(lost)),
+        Held::Done { .. } => Ok(completed_before(abandon.token)),
+        Held::Mine { record, .. } if record.is_lease_ended() => Ok(Answer::Abandoned),
+        Held::Mine { record, ttl_ms } => {
+            let mut new = record.clone();
+            if let State::InProgress { lease_until_ms, ttl_until_ms, .. } = &mut new.state {
+                *lease_until_ms = record.acquired_ms;
+                if !record.is_manual() {
+                    *ttl_until_ms = (*ttl_until_ms).max(trace_until_ms(clock_ms, ttl_ms));
+                }
+            }
+            store.replace(&abandon.name, Some(record), Some(new))?;
+            Ok(Answer::Abandoned)
+        }
+    }
+}
+
+/// Until when a record is kept whose lease is ended now. The next caller must still find it, also if
+/// results are kept for a moment only.
+fn trace_until_ms(clock_ms: u64, ttl_ms: u64) -> u64 {
+    time::after(clock_ms, ttl_ms.max(TTL_DEFAULT_MS))
+}
+
 /// H4.
 fn apply_hand_over<S: Store>(
     counters: &mut Counters,
@@ -428,8 +460,7 @@ fn apply_hand_over<S: Store>(
         Held::Mine { record, ttl_ms } => {
             let token = counters.next_token();
             let Ok(attempt) = Attempt::new("handed over") else { unreachable!() };
-            // The next caller must still find it, also if results are kept for a moment only.
-            let ttl_until_ms = time::after(clock_ms, ttl_ms.max(TTL_DEFAULT_MS));
+            let ttl_until_ms = trace_until_ms(clock_ms, ttl_ms);
             let state = State::InProgress {
                 attempt,
                 ttl_ms,

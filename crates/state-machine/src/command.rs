@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
-use crate::access::AccessChange;
+use crate::access::{AccessChange, ScopePattern};
 use crate::incarnation::Incarnation;
 use crate::invalid::{Invalid, in_range};
 use crate::limits::{
@@ -73,12 +73,16 @@ pub enum Command {
     CountRecords(CountRecords),
     /// Changes the placement of the members or of the leader. Only a leader proposes it.
     Place(PlacementChange),
-    /// Acquires, completes, releases or extends several records: all of them or none.
+    /// The same transition for several records: all of them or none.
     All(Box<All>),
     /// Ends a lease for an operator, so that the next acquire takes the record over (H4).
     HandOver(Release),
     /// Sets the steal policy of a scope. Changes no record.
     Policy(SetPolicy),
+    /// Ends a lease at once, and keeps the record as if its holder had died (rule R15).
+    Abandon(Release),
+    /// Sets the steal policy of all scopes that begin with [`SetPolicy::scope`]. Changes no record.
+    PrefixPolicy(SetPolicy),
 }
 
 /// Acquires a record, or returns its holder or its result.
@@ -115,7 +119,7 @@ pub struct Complete {
     pub not_after_ms: Option<u64>,
 }
 
-/// Releases a record, so that it is absent again.
+/// A record and the token that holds it: what a release, an abandon and a hand-over name.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Release {
     /// The name of the record.
@@ -159,6 +163,8 @@ pub enum Transition {
     Release(Release),
     /// An extend.
     Extend(Extend),
+    /// An abandon.
+    Abandon(Release),
 }
 
 impl Transition {
@@ -171,6 +177,7 @@ impl Transition {
             Self::Complete(complete) => Command::Complete(Complete { name, ..complete }),
             Self::Release(release) => Command::Release(Release { name, ..release }),
             Self::Extend(extend) => Command::Extend(Extend { name, ..extend }),
+            Self::Abandon(held) => Command::Abandon(Release { name, ..held }),
         }
     }
 }
@@ -300,7 +307,12 @@ impl Command {
             Self::Quota(change) => change.check()?,
             Self::All(all) => all.check()?,
             Self::Policy(policy) => check_scope(&policy.scope)?,
-            Self::Release(_) | Self::HandOver(_) | Self::Erase(_) => {}
+            // No scope has one, so the policy would protect nothing.
+            Self::PrefixPolicy(policy) if policy.scope.contains(':') => {
+                return Err(Invalid::argument("scope_prefix", "must not contain ':'"));
+            }
+            Self::PrefixPolicy(policy) => ScopePattern::Prefix(policy.scope.clone()).check()?,
+            Self::Release(_) | Self::Abandon(_) | Self::HandOver(_) | Self::Erase(_) => {}
         }
         Ok(())
     }
@@ -312,7 +324,9 @@ impl Command {
         match self {
             Self::Acquire(acquire) => Some(&acquire.name),
             Self::Complete(complete) => Some(&complete.name),
-            Self::Release(release) | Self::HandOver(release) => Some(&release.name),
+            Self::Release(release) | Self::Abandon(release) | Self::HandOver(release) => {
+                Some(&release.name)
+            }
             Self::Extend(extend) => Some(&extend.name),
             Self::Erase(erase) => Some(&erase.name),
             Self::All(_)
@@ -326,6 +340,7 @@ impl Command {
             | Self::EraseMany(_)
             | Self::Quota(_)
             | Self::Policy(_)
+            | Self::PrefixPolicy(_)
             | Self::CountRecords(_) => None,
         }
     }
@@ -363,6 +378,7 @@ impl Command {
         }
         let (Self::Complete(Complete { token, .. })
         | Self::Release(Release { token, .. })
+        | Self::Abandon(Release { token, .. })
         | Self::HandOver(Release { token, .. })
         | Self::Extend(Extend { token, .. })) = self
         else {
@@ -377,7 +393,9 @@ impl Command {
         match self {
             Self::Acquire(acquire) => acquire.not_after_ms,
             Self::Complete(complete) => complete.not_after_ms,
-            Self::Release(release) | Self::HandOver(release) => release.not_after_ms,
+            Self::Release(release) | Self::Abandon(release) | Self::HandOver(release) => {
+                release.not_after_ms
+            }
             Self::All(all) => all.each().next()?.not_after_ms(),
             Self::Extend(extend) => extend.not_after_ms,
             Self::Purge(purge) => purge.not_after_ms,
@@ -391,6 +409,7 @@ impl Command {
             | Self::NameKey(_)
             | Self::Quota(_)
             | Self::Policy(_)
+            | Self::PrefixPolicy(_)
             | Self::CountRecords(_) => None,
         }
     }
@@ -412,7 +431,9 @@ impl Command {
             Self::EraseMany(_) => EraseMany::SINCE,
             Self::Place(_) => PlacementChange::SINCE,
             Self::Quota(_) | Self::CountRecords(_) => QuotaChange::SINCE,
+            Self::All(all) if matches!(all.first, Transition::Abandon(_)) => ClusterVersion(5),
             Self::All(_) | Self::HandOver(_) | Self::Policy(_) => ClusterVersion(4),
+            Self::Abandon(_) | Self::PrefixPolicy(_) => ClusterVersion(5),
             Self::SetVersion(version) => *version,
         }
     }
@@ -430,9 +451,10 @@ impl Command {
             Self::Complete(complete) => complete.payload.as_ref().map_or(0, |p| p.size()),
             Self::Access(change) => change.size(),
             Self::All(all) => all.each().map(|command| command.size()).sum(),
-            Self::Policy(policy) => policy.scope.len(),
+            Self::Policy(policy) | Self::PrefixPolicy(policy) => policy.scope.len(),
             Self::HandOver(_)
             | Self::Release(_)
+            | Self::Abandon(_)
             | Self::Extend(_)
             | Self::Purge(_)
             | Self::Incarnation(_)

@@ -45,8 +45,8 @@
 //!
 //! - **R1** A deadline d has passed iff clock >= d: [`time::has_passed`].
 //! - **R2** COMPLETE past its ttl, or IN_PROGRESS past ttl *and* lease, is absent: [`visible`].
-//! - **R3** complete, release and extend need the record IN_PROGRESS with their token. An expired
-//!   lease alone never refuses its holder.
+//! - **R3** complete, release, abandon and extend need the record IN_PROGRESS with their token. An
+//!   expired lease alone never refuses its holder.
 //! - **R4** Each acquisition takes a token larger than every earlier one in the cluster.
 //! - **R5** Refusals change no record. One that went through the log still moves the clock.
 //! - **R6** The ttl counts from the acquire, and again from the completion. extend never touches
@@ -65,6 +65,9 @@
 //! - **R14** A command on several records changes all of them or none. An acquire gives them one
 //!   token, and never waits while it holds some of them, so there is no deadlock. It replays only if
 //!   one token has completed all of them with the same payload.
+//! - **R15** An abandon ends the lease at once and keeps the record, as if its holder had died. The
+//!   first one keeps it for at least its ttl and at least a day. Its token can still complete or
+//!   release it, but not extend it, and its attempt counts as another caller's.
 //!
 //! The rules of credentials are in [`access`], those of quotas in [`quota`], and those of steal
 //! policies in [`policy`].
@@ -77,7 +80,7 @@
 //! - **I1** At most one holder per name at any index.
 //! - **I2** Tokens strictly increase over the whole log.
 //! - **I3** The clock never goes back.
-//! - **I4** A lease ends only by release, completion, steal, purge, erase or hand-over.
+//! - **I4** A lease ends only by release, abandon, completion, steal, purge, erase or hand-over.
 //! - **I5** No answer depends on whether a purge has run, except that a quota is exceeded.
 //! - **I6** A refusal changes no record and takes no token.
 //! - **I7** The same entries give byte-equal logical snapshots: [`snapshot`].

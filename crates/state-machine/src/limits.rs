@@ -65,8 +65,8 @@ pub const ENTRY_BYTES: usize = 1024 * 1024;
 
 /// Most quotas.
 pub const QUOTAS: usize = 10_000;
-/// Most scopes with the steal policy `manual`.
-pub const MANUAL_SCOPES: usize = 1000;
+/// Most steal policies: manual scopes and prefixes, and the exceptions to them.
+pub const POLICIES: usize = 1000;
 /// Most names in a command on several records.
 pub const ALL_NAMES: usize = 16;
 /// Largest number of new records in a second that a quota can allow.

@@ -74,10 +74,17 @@ impl Record {
         matches!(self.state, State::InProgress { ttl_until_ms: NEVER_MS, .. })
     }
 
-    /// Whether an operator has taken the record from its holder (H4). Only then does a lease end
-    /// where it began.
-    pub(crate) fn is_handed_over(&self) -> bool {
+    /// Whether its lease was ended early, by an abandon (R15) or a hand-over (H4). Only then does a
+    /// lease end where it began.
+    pub(crate) fn is_lease_ended(&self) -> bool {
         matches!(self.state, State::InProgress { lease_until_ms, .. } if lease_until_ms == self.acquired_ms)
+    }
+
+    /// Whether an acquire with this attempt comes from the holder (rule R8).
+    #[must_use]
+    pub fn is_held_by(&self, caller: &Attempt) -> bool {
+        matches!(&self.state, State::InProgress { attempt, .. } if attempt == caller)
+            && !self.is_lease_ended()
     }
 
     /// Whether a deadline of the record lies between the clock and the leader's present time. If

@@ -102,7 +102,7 @@ impl Successor {
             return record;
         }
         // The old cluster may have used the hand-over after the backup. An operator decides again.
-        let is_manual = record.is_handed_over() && self.counters.manual.contains(name.scope());
+        let is_manual = record.is_lease_ended() && self.counters.policies.is_manual(name.scope());
         if let State::InProgress { attempt, lease_until_ms, ttl_until_ms, .. } = &mut record.state {
             if is_manual {
                 *ttl_until_ms = NEVER_MS;
@@ -193,13 +193,27 @@ mod tests {
     #[test]
     fn a_hand_over_in_a_manual_scope_needs_an_operator_again() {
         let mut state = old();
-        state.0.manual = std::sync::Arc::new(["mail".to_owned()].into());
+        let manual = policy::SetPolicy { scope: "ma".to_owned(), steal: policy::Steal::Manual };
+        at(&mut state, 1000, Command::PrefixPolicy(manual));
         at(&mut state, 1000, Command::SetVersion(ClusterVersion::NEWEST));
         let seen =
             Release { name: name("short"), token: Token::new(2).unwrap(), not_after_ms: None };
         assert_eq!(at(&mut state, 1000, Command::HandOver(seen)), Answer::HandedOver);
         let answer = at(&mut succeeded(&state), 2 * HOLD_MS, acquire("short", "d", 9000));
         assert!(matches!(answer, Answer::InProgress { retry_after_ms: 0, .. }), "{answer:?}");
+    }
+
+    #[test]
+    fn an_abandoned_record_is_taken_over_after_the_hold() {
+        let mut state = old();
+        let held =
+            Release { name: name("long"), token: Token::new(3).unwrap(), not_after_ms: None };
+        assert_eq!(at(&mut state, 1000, Command::Abandon(held)), Answer::Abandoned);
+        let mut new = succeeded(&state);
+        let early = at(&mut new, 1001, acquire("long", "d", 9000));
+        assert!(matches!(early, Answer::InProgress { retry_after_ms: 59_999, .. }), "{early:?}");
+        let taken = at(&mut new, 80_000_000, acquire("long", "d", 9000));
+        assert!(matches!(taken, Answer::Acquired { took_over: Some(_), .. }), "{taken:?}");
     }
 
     #[test]

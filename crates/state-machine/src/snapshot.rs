@@ -16,6 +16,7 @@ use crate::access::Access;
 use crate::apply::Counters;
 use crate::codec::{self, DecodeError, EncodeError};
 use crate::name::Name;
+use crate::policy::{Policies, Steal};
 use crate::quota::{Quota, Quotas};
 use crate::record::Record;
 use crate::store::{MemoryStore, Store};
@@ -39,6 +40,8 @@ const WITH_QUOTAS: u8 = 5;
 /// The format version of the first chunk if it also contains steal policies. Then there may be no
 /// quotas.
 const WITH_POLICIES: u8 = 6;
+/// The format version of the first chunk if some of its steal policies are of prefixes.
+const WITH_PREFIXES: u8 = 7;
 
 /// Why bytes could not be restored.
 #[derive(Debug, thiserror::Error)]
@@ -88,9 +91,12 @@ impl<F: FnMut(&[u8])> Writer<F> {
     /// [`EncodeError`] if a value is over its limit.
     pub fn new(counters: &Counters, sink: F) -> Result<Self, EncodeError> {
         let mut writer = Self { sink, records: 0 };
-        let Counters { version, access, name_key, quotas, manual, .. } = counters;
+        let Counters { version, access, name_key, quotas, policies, .. } = counters;
         let quotas: Vec<(&Quota, u64)> = quotas.iter().collect();
-        let sealed = if !manual.is_empty() {
+        let manual = policies.scopes(Steal::Manual);
+        let sealed = if policies.has_prefixes() {
+            codec::seal(WITH_PREFIXES, &(counters, version, access, name_key, quotas, policies))?
+        } else if !manual.is_empty() {
             codec::seal(WITH_POLICIES, &(counters, version, access, name_key, quotas, manual))?
         } else if !quotas.is_empty() {
             codec::seal(WITH_QUOTAS, &(counters, version, access, name_key, quotas))?
@@ -290,9 +296,21 @@ fn restore_counters(header: &[u8]) -> Result<Counters, RestoreError> {
             if manual.is_empty() || !manual.is_sorted_by(|one, next| one < next) {
                 return Err(RestoreError::Order);
             }
-            let (quotas, manual) =
-                (restore_quotas(quotas)?, Arc::new(manual.into_iter().collect()));
-            Counters { version, access, name_key, quotas, manual, ..counters }
+            let policies = Arc::new(Policies::of_manual_scopes(manual));
+            let quotas = restore_quotas(quotas)?;
+            Counters { version, access, name_key, quotas, policies, ..counters }
+        }
+        Some(&WITH_PREFIXES) => {
+            let read: (Counters, _, _, _, Vec<_>, Arc<Policies>) =
+                codec::unseal(WITH_PREFIXES, header)?;
+            // A map is read in any order, and is written in only one.
+            let is_canonical = codec::seal(WITH_PREFIXES, &read).is_ok_and(|again| again == header);
+            let (counters, version, access, name_key, quotas, policies) = read;
+            if !is_canonical || !policies.has_prefixes() {
+                return Err(RestoreError::Order);
+            }
+            let quotas = restore_quotas(quotas)?;
+            Counters { version, access, name_key, quotas, policies, ..counters }
         }
         Some(_) | None => return Ok(codec::unseal(VERSION, header)?),
     };

@@ -22,6 +22,7 @@ use tenure_state_machine::access::{
     Access, AccessChange, AccessDone, AccessRefused, ClusterVerb, CredentialId, Grants, Principal,
     ScopeGrant, ScopePattern, Verb,
 };
+use tenure_state_machine::policy::{SetPolicy, Steal};
 use tenure_state_machine::quota::{CountRecords, Counting, QuotaChange, QuotaLimits};
 use tenure_state_machine::{
     Acquire, Answer, Answers, At, Attempt, ClusterVersion, Command, Complete, Completion, Counters,
@@ -164,6 +165,7 @@ fn answers() -> Answers {
         Answer::Completed(completion.clone()),
         Answer::AlreadyComplete(completion),
         Answer::Released,
+        Answer::Abandoned,
         Answer::Extended { token: token(2), lease_until_ms: 10 },
         Answer::LeaseLost(LeaseLost::Absent),
         Answer::LeaseLost(LeaseLost::Stolen { current_token: token(4) }),
@@ -226,6 +228,8 @@ fn values_survive_encoding_and_decoding() {
     comes_back(&Command::EraseMany(EraseMany { names, through, in_progress: false, not_after_ms }));
     accesses().into_iter().map(Command::Access).for_each(|change| comes_back(&change));
     comes_back(&*access());
+    comes_back(&Command::Abandon(Release { name: name(), token: token(1), not_after_ms: Some(0) }));
+    comes_back(&Command::PrefixPolicy(SetPolicy { scope: String::new(), steal: Steal::Manual }));
     for change in quota_changes() {
         comes_back(&change);
     }
@@ -353,6 +357,8 @@ fn a_command_that_was_read_is_checked() {
             | Command::All(_)
             | Command::HandOver(_)
             | Command::Policy(_)
+            | Command::PrefixPolicy(_)
+            | Command::Abandon(_)
             | Command::CountRecords(_)
             | Command::Incarnation(_)
             | Command::SetVersion(_)
@@ -376,6 +382,8 @@ fn a_command_that_was_read_is_checked() {
             | Command::All(_)
             | Command::HandOver(_)
             | Command::Policy(_)
+            | Command::PrefixPolicy(_)
+            | Command::Abandon(_)
             | Command::CountRecords(_)
             | Command::Incarnation(_)
             | Command::SetVersion(_)
@@ -517,6 +525,8 @@ fn a_command_of_every_limit_is_written() {
     });
     accesses().into_iter().map(Command::Access).for_each(|change| comes_back(&change));
     comes_back(&*access());
+    comes_back(&Command::Abandon(Release { name: name(), token: token(1), not_after_ms: Some(0) }));
+    comes_back(&Command::PrefixPolicy(SetPolicy { scope: String::new(), steal: Steal::Manual }));
     comes_back(&Entry { stamp_ms: u64::MAX, commands: vec![command] });
 }
 

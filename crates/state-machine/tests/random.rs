@@ -55,7 +55,8 @@ fn commands_on_several_records_and_steal_policies_agree_with_the_oracle() {
     let met: std::collections::BTreeSet<_> = (first_walk()..).take(600).flat_map(walk).collect();
     assert_eq!(
         Vec::from_iter(met).join(" "),
-        "AcquiredAll AlreadyComplete Blocked Completed Extended QuotaExceeded Released Replay TooLate"
+        "Abandoned AcquiredAll AcquiredAllManual AlreadyComplete Blocked Completed Extended \
+         QuotaExceeded Released Replay TooLate"
     );
 }
 

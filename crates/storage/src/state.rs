@@ -23,7 +23,7 @@ use openraft::{OptionalSend, RaftSnapshotBuilder};
 use parking_lot::{Mutex, RwLock};
 use tenure_state_machine::access::Access;
 use tenure_state_machine::placement::Placement;
-use tenure_state_machine::policy::ManualScopes;
+use tenure_state_machine::policy::Policies;
 use tenure_state_machine::{
     ClusterVersion, Founding, Name, NameKey, Quotas, Record, snapshot, time,
 };
@@ -219,10 +219,10 @@ impl StateStore {
         (live.meta.counters.quotas.clone(), live.meta.applied())
     }
 
-    /// The scopes with a manual steal policy, as of the last applied entry.
+    /// The steal policies, as of the last applied entry.
     #[must_use]
-    pub fn manual_scopes(&self) -> ManualScopes {
-        Arc::clone(&self.shared.live.read().meta.counters.manual)
+    pub fn policies(&self) -> Arc<Policies> {
+        Arc::clone(&self.shared.live.read().meta.counters.policies)
     }
 
     /// The credentials, and the position at which they were read (A3).

@@ -158,6 +158,16 @@ impl Client {
     /// # Dropping
     /// The request is cancelled on the node. The command may still commit (C6).
     pub async fn command(&self, command: Command, wait: Duration) -> Result<Decided, CallError> {
+        let Decided { answer, at } = self.decide(command, wait).await?;
+        Ok(Decided { answer: answer.without_policy(), at })
+    }
+
+    /// As [`Client::command`], which gives [`Answer::AcquiredAll`] for every grant of several records.
+    pub(super) async fn decide(
+        &self,
+        command: Command,
+        wait: Duration,
+    ) -> Result<Decided, CallError> {
         let repeat = match command {
             Command::Purge(_)
             | Command::Erase(_)
@@ -171,10 +181,12 @@ impl Client {
             | Command::Quota(_)
             | Command::HandOver(_)
             | Command::Policy(_)
+            | Command::PrefixPolicy(_)
             | Command::CountRecords(_) => Repeat::Nameless,
             Command::Acquire(_)
             | Command::Complete(_)
             | Command::Release(_)
+            | Command::Abandon(_)
             | Command::Extend(_)
             | Command::All(_) => Repeat::Named,
         };

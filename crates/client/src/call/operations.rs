@@ -4,8 +4,9 @@ use std::time::Duration;
 
 use tenure_api::frame::Decided;
 use tenure_state_machine::{
-    Acquire, Answer, At, Attempt, Command, Complete, Completion, Erase, Extend, Fingerprint,
-    Holder, LeaseLost, Name, Purge, Release, Replay, Token, TookOver, limits,
+    Acquire, All, Answer, At, Attempt, Blocker, Command, Complete, Completion, Erase, Extend,
+    Fingerprint, Holder, LeaseLost, Name, Purge, Release, Replay, Token, TookOver, Transition,
+    limits,
 };
 
 use crate::call::client::Client;
@@ -76,6 +77,8 @@ impl AcquireOutcome {
             | Answer::Noted
             | Answer::AcquiredAll { .. }
             | Answer::Blocked { .. }
+            | Answer::AcquiredAllManual { .. }
+            | Answer::Abandoned
             | Answer::HandedOver
             | Answer::Policy { .. }
             | Answer::Access(_)
@@ -107,6 +110,49 @@ pub enum ReleaseOutcome {
     Released,
     /// The token holds nothing.
     LeaseLost(LeaseLost),
+    /// `not_after_ms` has passed.
+    TooLate,
+}
+
+/// The outcome of an abandon.
+#[derive(Debug, Clone, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum AbandonOutcome {
+    /// The lease has ended, and the record stays.
+    Abandoned,
+    /// The token holds nothing.
+    LeaseLost(LeaseLost),
+    /// `not_after_ms` has passed.
+    TooLate,
+}
+
+/// The outcome of an acquire of several records.
+#[derive(Debug, Clone, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum AcquireAllOutcome {
+    /// The caller holds all the records and must run the action.
+    #[non_exhaustive]
+    Acquired {
+        /// The fencing token.
+        token: Token,
+        /// The first deadline of the leases, in milliseconds of cluster time.
+        lease_until_ms: u64,
+        /// Whether this attempt already held the records.
+        resumed: bool,
+        /// For each name, the previous holder if its expired lease was stolen.
+        took_over: Vec<Option<TookOver>>,
+        /// Whether some record is in a manual scope. Nodes without `abandon` do not tell.
+        manual: bool,
+    },
+    /// The action has run before. This is its result.
+    Replay(Replay),
+    /// One of the records cannot be acquired, and so none was.
+    Blocked {
+        /// Its position in the names, from 0.
+        position: u32,
+        /// Its state.
+        by: Blocker,
+    },
     /// `not_after_ms` has passed.
     TooLate,
 }
@@ -201,6 +247,36 @@ impl Client {
         Ok((AcquireOutcome::of(answer)?, at))
     }
 
+    /// Acquires the record of `acquire` and the `others`, 16 at most in all, with one token: all of
+    /// them or none. It never waits. [`Command::All`] completes, releases, abandons or extends them.
+    ///
+    /// # Errors
+    /// As [`Client::command`].
+    ///
+    /// # Dropping
+    /// As [`Client::command`].
+    pub async fn acquire_all(
+        &self,
+        acquire: Acquire,
+        others: impl IntoIterator<Item = Name>,
+    ) -> Result<(AcquireAllOutcome, At), CallError> {
+        let names = std::iter::once(acquire.name.clone()).chain(others).collect();
+        let command = Command::All(Box::new(All { names, first: Transition::Acquire(acquire) }));
+        let Decided { answer, at } = self.decide(command, Duration::ZERO).await?;
+        let manual = matches!(answer, Answer::AcquiredAllManual { .. });
+        #[expect(clippy::wildcard_enum_match_arm, reason = "no other answer settles this command")]
+        let outcome = match answer.without_policy() {
+            Answer::AcquiredAll { token, lease_until_ms, resumed, took_over } => {
+                AcquireAllOutcome::Acquired { token, lease_until_ms, resumed, took_over, manual }
+            }
+            Answer::Replay(replay) => AcquireAllOutcome::Replay(replay),
+            Answer::Blocked { position, by } => AcquireAllOutcome::Blocked { position, by },
+            Answer::TooLate => AcquireAllOutcome::TooLate,
+            _ => return Err(CallError::foreign()),
+        };
+        Ok((outcome, at))
+    }
+
     /// Completes a record with the result of its action.
     ///
     /// # Errors
@@ -227,6 +303,8 @@ impl Client {
             | Answer::Noted
             | Answer::AcquiredAll { .. }
             | Answer::Blocked { .. }
+            | Answer::AcquiredAllManual { .. }
+            | Answer::Abandoned
             | Answer::HandedOver
             | Answer::Policy { .. }
             | Answer::Access(_)
@@ -262,11 +340,35 @@ impl Client {
             | Answer::Noted
             | Answer::AcquiredAll { .. }
             | Answer::Blocked { .. }
+            | Answer::AcquiredAllManual { .. }
+            | Answer::Abandoned
             | Answer::HandedOver
             | Answer::Policy { .. }
             | Answer::Access(_)
             | Answer::QuotaExceeded(_)
             | Answer::Quota(_) => return Err(CallError::foreign()),
+        };
+        Ok((outcome, at))
+    }
+
+    /// Ends a lease and keeps the record, as if its holder had died. The next caller is told that the
+    /// action may have run; in a manual scope it waits for an operator. The token can still complete
+    /// or release the record.
+    ///
+    /// # Errors
+    /// As [`Client::command`]. [`Refusal::VersionNotFinalized`](tenure_api::Refusal) from a cluster
+    /// whose version is below 5, and from a node of an older build.
+    ///
+    /// # Dropping
+    /// As [`Client::command`].
+    pub async fn abandon(&self, held: Release) -> Result<(AbandonOutcome, At), CallError> {
+        let Decided { answer, at } = self.command(Command::Abandon(held), Duration::ZERO).await?;
+        #[expect(clippy::wildcard_enum_match_arm, reason = "no other answer settles this command")]
+        let outcome = match answer {
+            Answer::Abandoned => AbandonOutcome::Abandoned,
+            Answer::LeaseLost(lost) => AbandonOutcome::LeaseLost(lost),
+            Answer::TooLate => AbandonOutcome::TooLate,
+            _ => return Err(CallError::foreign()),
         };
         Ok((outcome, at))
     }
@@ -299,6 +401,8 @@ impl Client {
             | Answer::Noted
             | Answer::AcquiredAll { .. }
             | Answer::Blocked { .. }
+            | Answer::AcquiredAllManual { .. }
+            | Answer::Abandoned
             | Answer::HandedOver
             | Answer::Policy { .. }
             | Answer::Access(_)
@@ -335,6 +439,8 @@ impl Client {
             | Answer::Noted
             | Answer::AcquiredAll { .. }
             | Answer::Blocked { .. }
+            | Answer::AcquiredAllManual { .. }
+            | Answer::Abandoned
             | Answer::HandedOver
             | Answer::Policy { .. }
             | Answer::Access(_)
@@ -373,6 +479,8 @@ impl Client {
             | Answer::Noted
             | Answer::AcquiredAll { .. }
             | Answer::Blocked { .. }
+            | Answer::AcquiredAllManual { .. }
+            | Answer::Abandoned
             | Answer::HandedOver
             | Answer::Policy { .. }
             | Answer::Access(_)

@@ -4,7 +4,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use tenure_api::frame::{Ask, Reply};
+use tenure_api::greeting::protocol_of;
 use tenure_api::{Refusal, TraceParent};
+use tenure_state_machine::ClusterVersion;
 use tokio::time::Instant;
 
 use crate::call::error::Obstacle;
@@ -16,6 +18,9 @@ use tenure_transport::{Budget, Connection, ConnectionError, NotSent, Sender};
 /// long distance or a slow disk. In that case the connection itself checks whether the node is
 /// alive.
 const SILENCE: Duration = Duration::from_millis(250);
+
+/// The first cluster version that has `abandon`.
+const ABANDON: ClusterVersion = ClusterVersion(5);
 
 /// A send without a usable reply.
 #[derive(Debug)]
@@ -139,6 +144,13 @@ fn failed(
     is_silent: bool,
 ) -> Failure {
     match &error {
+        // A node that cannot read an abandon keeps its whole cluster below that version.
+        ConnectionError::NotSent(NotSent::TooNew { needed, .. })
+            if *needed == protocol_of(ABANDON) =>
+        {
+            let cluster_version = connection.version();
+            return Failure::end(Refusal::VersionNotFinalized { needed: ABANDON, cluster_version });
+        }
         ConnectionError::NotSent(why @ (NotSent::TooLarge | NotSent::TooNew { .. })) => {
             let reason = why.to_string();
             return Failure::end(Refusal::InvalidArgument { field: None, reason });

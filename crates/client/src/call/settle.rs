@@ -20,8 +20,8 @@ pub(crate) fn settle(
     match meaning(command, &answer) {
         Meaning::Settles => Ok(Decided { answer, at }),
         Meaning::Refuses if !unsettled => Ok(Decided { answer, at }),
-        Meaning::ReleasedBefore if !unsettled => Ok(Decided { answer, at }),
-        Meaning::ReleasedBefore => Ok(Decided { answer: Answer::Released, at }),
+        Meaning::EndedBefore(_) if !unsettled => Ok(Decided { answer, at }),
+        Meaning::EndedBefore(answer) => Ok(Decided { answer, at }),
         Meaning::Refuses => {
             Err(CallError::Unknown { seen: Some(Box::new(Decided { answer, at })), last: None })
         }
@@ -63,15 +63,17 @@ enum Meaning {
     Settles,
     /// This send changed nothing, but an earlier one may have.
     Refuses,
-    /// As `Refuses`. But if there was an earlier send, the record counts as released (C3).
-    ReleasedBefore,
+    /// As `Refuses`. But if there was an earlier send, the lease counts as ended with this answer (C3).
+    EndedBefore(Answer),
     /// The answer belongs to another command.
     Foreign,
 }
 
 fn meaning(command: &Command, answer: &Answer) -> Meaning {
     match (command, answer) {
-        (Command::All(_), Answer::AcquiredAll { .. }) if command.acquire().is_some() => {
+        (Command::All(_), Answer::AcquiredAll { .. } | Answer::AcquiredAllManual { .. })
+            if command.acquire().is_some() =>
+        {
             Meaning::Settles
         }
         // One record says nothing of the others, so this never counts as an earlier release.
@@ -82,18 +84,22 @@ fn meaning(command: &Command, answer: &Answer) -> Meaning {
         (Command::Acquire(_), Answer::Acquired { .. } | Answer::Replay(_))
         | (Command::Complete(_), Answer::Completed(_) | Answer::AlreadyComplete(_))
         | (Command::Release(_), Answer::Released)
+        | (Command::Abandon(_), Answer::Abandoned)
         | (Command::Extend(_), Answer::Extended { .. })
         | (Command::Purge(_), Answer::Purged { .. })
         | (Command::Erase(_), Answer::Erased { .. })
         | (Command::Quota(_), Answer::Quota(_))
-        | (Command::Policy(_), Answer::Policy { .. })
+        | (Command::Policy(_) | Command::PrefixPolicy(_), Answer::Policy { .. })
         | (Command::HandOver(_), Answer::HandedOver)
         | (Command::Access(_), Answer::Access(Ok(_))) => Meaning::Settles,
         (Command::Release(_), Answer::LeaseLost(LeaseLost::Absent | LeaseLost::Stolen { .. })) => {
-            Meaning::ReleasedBefore
+            Meaning::EndedBefore(Answer::Released)
+        }
+        (Command::Abandon(_), Answer::LeaseLost(LeaseLost::Absent | LeaseLost::Stolen { .. })) => {
+            Meaning::EndedBefore(Answer::Abandoned)
         }
         (_, Answer::TooLate)
-        | (Command::HandOver(_), Answer::LeaseLost(_))
+        | (Command::HandOver(_) | Command::Abandon(_), Answer::LeaseLost(_))
         | (Command::Access(_), Answer::Access(Err(_)))
         | (Command::Acquire(_), Answer::InProgress { .. } | Answer::FingerprintMismatch { .. })
         | (Command::Complete(_) | Command::Release(_) | Command::Extend(_), Answer::LeaseLost(_)) => {

@@ -373,6 +373,8 @@ impl Beat<'_> {
             | Answer::Noted
             | Answer::AcquiredAll { .. }
             | Answer::Blocked { .. }
+            | Answer::AcquiredAllManual { .. }
+            | Answer::Abandoned
             | Answer::HandedOver
             | Answer::Policy { .. }
             | Answer::Access(_)

@@ -149,14 +149,17 @@ fn need_of(command: &Command) -> Need<'_> {
         Command::Acquire(_)
         | Command::Complete(_)
         | Command::Release(_)
+        | Command::Abandon(_)
         | Command::Extend(_)
         | Command::All(_) => {
             Need::Scope(command.names().first().map_or("", |name| name.scope()), Verb::Run)
         }
         Command::Erase(erase) => Need::Scope(erase.name.scope(), Verb::Erase),
-        Command::Purge(_) | Command::Quota(_) | Command::HandOver(_) | Command::Policy(_) => {
-            Need::Cluster(ClusterVerb::Operate)
-        }
+        Command::Purge(_)
+        | Command::Quota(_)
+        | Command::HandOver(_)
+        | Command::Policy(_)
+        | Command::PrefixPolicy(_) => Need::Cluster(ClusterVerb::Operate),
         Command::Access(_)
         | Command::Incarnation(_)
         | Command::SetVersion(_)

@@ -201,8 +201,5 @@ fn completed_by(record: Option<&Record>) -> Option<Token> {
 
 /// Whether the attempt of this acquire already holds the record, so that it need not wait.
 fn holds(record: Option<&Record>, acquire: &Acquire) -> bool {
-    record.is_some_and(|record| match &record.state {
-        State::InProgress { attempt, .. } => *attempt == acquire.attempt,
-        State::Complete { .. } => false,
-    })
+    record.is_some_and(|record| record.is_held_by(&acquire.attempt))
 }

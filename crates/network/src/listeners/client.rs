@@ -428,6 +428,7 @@ impl Client {
         }
         let leader = self.router.other_leader();
         let weight = reply.as_ref().map_or(0, weight::reply);
+        let reply = reply.map(|reply| reply.in_protocol(self.protocol));
         let reply = reply.map_err(|refusal| refusal.in_protocol(self.protocol));
         let frame = ServerFrame { id, leader, reply };
         if weight < weight::LARGE {

@@ -125,8 +125,8 @@ fn begin(
         }
         _ => Role::Client,
     };
-    let holds =
-        ["/v1/complete", "/v1/extend", "/v1/release"].contains(&path.trim_end_matches("_all"));
+    let holds = ["/v1/complete", "/v1/extend", "/v1/release", "/v1/abandon"]
+        .contains(&path.trim_end_matches("_all"));
     match place.take(role, is_proven) {
         Err(_) if holds => {}
         taken => taken?,

@@ -73,10 +73,12 @@ pub(crate) fn router(app: Arc<App>) -> Router {
         .route("/v1/acquire", post(acquire))
         .route("/v1/complete", post(complete))
         .route("/v1/release", post(release))
+        .route("/v1/abandon", post(abandon))
         .route("/v1/extend", post(extend))
         .route("/v1/acquire_all", post(all))
         .route("/v1/complete_all", post(all))
         .route("/v1/release_all", post(all))
+        .route("/v1/abandon_all", post(all))
         .route("/v1/extend_all", post(all))
         .route("/v1/policies", get(leases::policies).post(policy))
         .route("/v1/hand_over", post(leases::hand_over))
@@ -261,23 +263,23 @@ async fn acquire(State(app): Shared, origin: Origin, body: Body) -> AxumResponse
 
 /// Defines handlers for commands whose body has nothing but the command.
 macro_rules! commands {
-    ($($handler:ident: $variant:ident of $priority:ident),*) => {$(
+    ($($handler:ident: $read:ident => $command:path, $priority:ident);*) => {$(
         async fn $handler(State(app): Shared, origin: Origin, body: Body) -> AxumResponse {
             let answered = async {
-                let parsed = body::$handler(&read(&app, body, Priority::$priority).await?)?;
-                let parsed = Command::$variant(parsed);
-                command(&app, origin, parsed).await
+                let parsed = body::$read(&read(&app, body, Priority::$priority).await?)?;
+                command(&app, origin, $command(parsed)).await
             };
             answer(answered.await)
         }
     )*};
 }
 commands!(
-    complete: Complete of Holder,
-    release: Release of Holder,
-    extend: Extend of Holder,
-    purge: Purge of Other,
-    policy: Policy of Other
+    complete: complete => Command::Complete, Holder;
+    release: release => Command::Release, Holder;
+    abandon: release => Command::Abandon, Holder;
+    extend: extend => Command::Extend, Holder;
+    purge: purge => Command::Purge, Other;
+    policy: policy => std::convert::identity, Other
 );
 
 /// The commands on several records.

@@ -13,6 +13,7 @@ pub(crate) fn command_name(command: &Command) -> &'static str {
         Command::Acquire(_) => "acquire",
         Command::Complete(_) => "complete",
         Command::Release(_) => "release",
+        Command::Abandon(_) => "abandon",
         Command::Extend(_) => "extend",
         Command::Purge(_) => "purge",
         Command::Erase(_) | Command::EraseMany(_) => "erase",
@@ -30,11 +31,12 @@ pub(crate) fn command_name(command: &Command) -> &'static str {
         Command::Quota(QuotaChange::Remove(_)) => "remove_quota",
         Command::CountRecords(_) => "count_records",
         Command::HandOver(_) => "hand_over",
-        Command::Policy(_) => "set_policy",
+        Command::Policy(_) | Command::PrefixPolicy(_) => "set_policy",
         Command::All(all) => match all.first {
             Transition::Acquire(_) => "acquire_all",
             Transition::Complete(_) => "complete_all",
             Transition::Release(_) => "release_all",
+            Transition::Abandon(_) => "abandon_all",
             Transition::Extend(_) => "extend_all",
         },
     }
@@ -104,15 +106,21 @@ pub(super) fn answer_name(decided: &Decided) -> &'static str {
         Answer::Completed(_) => "completed",
         Answer::AlreadyComplete(_) => "already_complete",
         Answer::Released => "released",
+        Answer::Abandoned => "abandoned",
         Answer::Extended { .. } => "extended",
         Answer::LeaseLost(_) => "lease_lost",
         Answer::Purged { .. } => "purged",
         Answer::Erased { .. } => "erased",
         Answer::TooLate => "too_late",
         Answer::Noted => "noted",
-        Answer::AcquiredAll { resumed: true, .. } => "resumed",
-        Answer::AcquiredAll { took_over, .. } if took_over.iter().any(Option::is_some) => "stolen",
-        Answer::AcquiredAll { .. } => "acquired",
+        Answer::AcquiredAll { resumed: true, .. }
+        | Answer::AcquiredAllManual { resumed: true, .. } => "resumed",
+        Answer::AcquiredAll { took_over, .. } | Answer::AcquiredAllManual { took_over, .. }
+            if took_over.iter().any(Option::is_some) =>
+        {
+            "stolen"
+        }
+        Answer::AcquiredAll { .. } | Answer::AcquiredAllManual { .. } => "acquired",
         Answer::Blocked { by, .. } => match by {
             Blocker::InProgress { .. } => "in_progress",
             Blocker::FingerprintMismatch(..) => "fingerprint_mismatch",

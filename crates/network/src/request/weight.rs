@@ -49,7 +49,9 @@ pub(crate) fn priority(ask: &Ask) -> Priority {
 /// The priority of commands that share an entry: that of holders only if all are from holders.
 pub(crate) fn priority_of(commands: &[Command]) -> Priority {
     let holds = |command: &Command| match command {
-        Command::Complete(_) | Command::Release(_) | Command::Extend(_) => true,
+        Command::Complete(_) | Command::Release(_) | Command::Abandon(_) | Command::Extend(_) => {
+            true
+        }
         Command::Acquire(_)
         | Command::Purge(_)
         | Command::Erase(_)
@@ -63,6 +65,7 @@ pub(crate) fn priority_of(commands: &[Command]) -> Priority {
         | Command::Quota(_)
         | Command::HandOver(_)
         | Command::Policy(_)
+        | Command::PrefixPolicy(_)
         | Command::CountRecords(_) => false,
         Command::All(_) => command.acquire().is_none(),
     };

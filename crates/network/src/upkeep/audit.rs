@@ -19,6 +19,7 @@ use serde::Serialize;
 use tenure_api::erase::EraseWhat;
 use tenure_api::frame::{Ask, Change, Reply};
 use tenure_api::{NEXT_ID, Refusal};
+use tenure_state_machine::access::ScopePattern;
 use tenure_state_machine::access::{ClusterVerb, Need, Principal};
 use tenure_state_machine::limits::SCOPE_CHARS;
 use tenure_state_machine::quota::QuotaDone;
@@ -306,6 +307,13 @@ impl Audit {
         if let Command::Policy(policy) = command {
             return Some(format!("{}: {:?}", policy.scope, policy.steal));
         }
+        if let Command::PrefixPolicy(policy) = command {
+            return Some(format!(
+                "{}: {:?}",
+                ScopePattern::Prefix(policy.scope.clone()),
+                policy.steal
+            ));
+        }
         command.names().first().map(|name| self.log_name(name))
     }
 
@@ -357,6 +365,7 @@ pub(crate) fn is_operators(command: &Command) -> bool {
             | Command::Quota(_)
             | Command::HandOver(_)
             | Command::Policy(_)
+            | Command::PrefixPolicy(_)
     )
 }
 

@@ -199,8 +199,8 @@ enum Command {
     Bench(bench::Args),
     /// Run the pure state machine on standard input, without a cluster
     ///
-    /// Each line is {"at": STAMP_MS, "acquire": {...}}, or the same with complete, release, extend,
-    /// their forms with _all, policy, hand_over, purge, erase or get.
+    /// Each line is {"at": STAMP_MS, "acquire": {...}}, or the same with complete, release, abandon,
+    /// extend, their forms with _all, policy, hand_over, purge, erase or get.
     /// They take the bodies of the HTTP API. "tick": {} only moves the clock.
     /// {"snapshot": true} and {"hash": true} check the state. Each answer is the HTTP body with its
     /// status. The exit code is 1 if a line was malformed.

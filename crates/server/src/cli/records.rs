@@ -36,6 +36,11 @@ pub(crate) enum Command {
     /// Release a record, so that the next caller can run the action
     #[command(after_help = "Example:\n  tenure release mail order-1 --token 7")]
     Release(Release),
+    /// End a lease and keep the record, so that the next caller is told that the action may have run
+    ///
+    /// In a scope whose steal policy is manual, the record then waits for an operator.
+    #[command(after_help = "Example:\n  tenure abandon mail order-1 --token 7")]
+    Abandon(Release),
     /// Extend the lease of a record: the holder's heartbeat
     #[command(after_help = "Example:\n  tenure extend mail order-1 --token 7 --lease 30s")]
     Extend(Extend),
@@ -203,7 +208,8 @@ impl Command {
             },
             Self::Acquire(args) => args.run().await,
             Self::Complete(args) => args.run().await,
-            Self::Release(args) => args.run().await,
+            Self::Release(args) => args.run(machine::Command::Release).await,
+            Self::Abandon(args) => args.run(machine::Command::Abandon).await,
             Self::Extend(args) => args.run().await,
             Self::Get(args) => args.run().await,
             Self::Wait(args) => args.run().await,
@@ -299,13 +305,16 @@ fn attribute(text: &str) -> Result<(String, String), String> {
 }
 
 impl Release {
-    async fn run(&self) -> Result<Reply, Failure> {
+    async fn run(
+        &self,
+        command: fn(machine::Release) -> machine::Command,
+    ) -> Result<Reply, Failure> {
         let release = machine::Release {
             name: self.name.name()?,
             token: Token::new(self.token)?,
             not_after_ms: self.not_after_ms,
         };
-        send(&self.connect.client()?, machine::Command::Release(release), NO_WAIT).await
+        send(&self.connect.client()?, command(release), NO_WAIT).await
     }
 }
 

@@ -10,8 +10,9 @@ use super::output::Format;
 
 #[derive(Debug, clap::Args)]
 #[command(after_help = "Examples:
-  tenure steal policy payouts manual       # no expired lease of this scope is taken over
-  tenure list payouts --state in_progress  # which leases are over, and their tokens
+  tenure steal policy payouts manual         # no expired lease of this scope is taken over
+  tenure steal policy --prefix shop. manual  # nor of any scope that begins so
+  tenure list payouts --state in_progress    # which leases are over, and their tokens
   tenure steal hand-over payouts 2026-12 --token 7 --reason 'the bank has no such transfer'
 
 If the action has had its effect, record that instead: `tenure complete` with the same token.")]
@@ -25,14 +26,22 @@ pub(crate) struct Args {
 #[derive(Debug, clap::Subcommand)]
 enum Action {
     /// Set the policy for the records that a scope gets from now on
+    ///
+    /// A scope's own policy counts first, and then that of its longest prefix. Under a manual prefix,
+    /// auto makes an exception, which ends with that prefix.
+    #[command(allow_missing_positional = true)]
     Policy {
         /// The scope
-        scope: String,
+        #[arg(required_unless_present = "prefix")]
+        scope: Option<String>,
+        /// All scopes that begin with this; "" is every scope
+        #[arg(long, conflicts_with = "scope")]
+        prefix: Option<String>,
         /// auto: the next acquire takes an expired lease over; manual: only an operator ends it
         #[arg(value_parser = ["auto", "manual"])]
         steal: String,
     },
-    /// List the scopes whose policy is manual
+    /// List the manual scopes and prefixes, and the exceptions to them
     Policies,
     /// End a lease; the next caller runs the action, and is told that it may have run before
     HandOver(Lease),
@@ -58,7 +67,10 @@ struct Lease {
 impl Args {
     pub(crate) async fn run(self, format: Format) -> anyhow::Result<ExitCode> {
         let (path, body) = match self.action {
-            Action::Policy { scope, steal } => {
+            Action::Policy { prefix: Some(prefix), steal, .. } => {
+                ("/v1/policies", Some(json!({ "scope_prefix": prefix, "steal": steal })))
+            }
+            Action::Policy { scope, steal, .. } => {
                 ("/v1/policies", Some(json!({ "scope": scope, "steal": steal })))
             }
             Action::Policies => ("/v1/policies", None),

@@ -85,8 +85,8 @@ enum LeaderFault {
 struct FaultArgs {
     #[command(subcommand)]
     effect: Effect,
-    /// Only requests of this kind: acquire, complete, release, extend, get, wait, list, purge,
-    /// erase
+    /// Only requests of this kind: acquire, complete, release, abandon, extend, get, wait, list,
+    /// purge, erase
     #[arg(long, global = true)]
     op: Option<String>,
     /// Only requests for records in this scope

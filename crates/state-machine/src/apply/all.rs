@@ -24,7 +24,7 @@ pub(super) fn apply<S: Store>(
             return apply_acquire(counters, store, all, &records, acquire);
         }
         Transition::Complete(complete) => (complete.token, true),
-        Transition::Release(release) => (release.token, false),
+        Transition::Release(release) | Transition::Abandon(release) => (release.token, false),
         Transition::Extend(extend) => (extend.token, false),
     };
     let held = if matches!(all.first, Transition::Extend(_)) { held_for_extend } else { held };
@@ -76,8 +76,8 @@ fn apply_acquire<S: Store>(
     let resumes = records.array_windows().all(|[one, next]| token(one) == token(next))
         && verdicts(Some(&acquire.attempt)).all(|verdict| verdict == AcquireVerdict::Resume);
     if resumes && let Some((token, lease_until_ms)) = lease(&apply_each(counters, store, all)?) {
-        let took_over = vec![None; records.len()];
-        return Ok(Answer::AcquiredAll { token, lease_until_ms, resumed: true, took_over });
+        let is_manual = records.iter().flatten().any(|record| record.is_manual());
+        return Ok(acquired(is_manual, (token, lease_until_ms), true, vec![None; records.len()]));
     }
     // An attempt that holds only some of the records counts as another caller. Otherwise a late copy
     // of its acquire would take them from it, with a new token.
@@ -92,7 +92,20 @@ fn apply_acquire<S: Store>(
     for (name, old) in all.names.iter().zip(records) {
         (lease_until_ms, _) = grant(counters, store, (name, old.as_deref()), acquire, token)?;
     }
-    Ok(Answer::AcquiredAll { token, lease_until_ms, resumed: false, took_over })
+    let is_manual = all.names.iter().any(|name| counters.policies.is_manual(name.scope()));
+    Ok(acquired(is_manual, (token, lease_until_ms), false, took_over))
+}
+
+fn acquired(
+    is_manual: bool,
+    (token, lease_until_ms): (Token, u64),
+    resumed: bool,
+    took_over: Vec<Option<TookOver>>,
+) -> Answer {
+    match is_manual {
+        true => Answer::AcquiredAllManual { token, lease_until_ms, resumed, took_over },
+        false => Answer::AcquiredAll { token, lease_until_ms, resumed, took_over },
+    }
 }
 
 /// The earlier holders if all records can be granted, and else the answer. A record that is held

@@ -13,6 +13,7 @@ use std::error::Error;
 use std::str::FromStr;
 
 use tenure_state_machine::access::{AccessChange, CredentialId, Grants, Principal, ScopePattern};
+use tenure_state_machine::policy::{SetPolicy, Steal};
 use tenure_state_machine::quota::{CountRecords, Counting, QuotaChange, QuotaLimits};
 use tenure_state_machine::{
     Acquire, Answer, Attempt, Command, Complete, Counters, Entry, Erase, EraseMany, Extend,
@@ -75,6 +76,22 @@ enum Action {
         #[arg(key)]
         not_after: Option<u64>,
     },
+    /// `abandon NAME token=1 [not_after=1000]`
+    Abandon {
+        name: Text,
+        #[arg(key)]
+        token: u64,
+        #[arg(key)]
+        not_after: Option<u64>,
+    },
+    /// `hand_over NAME token=1`
+    HandOver {
+        name: Text,
+        #[arg(key)]
+        token: u64,
+    },
+    /// `policy "mail" manual`, or `policy "mail*" auto` for a prefix
+    Policy { scope: Text, steal: Text },
     /// `extend NAME token=1 lease=5s [not_after=1000]`
     Extend {
         name: Text,
@@ -283,6 +300,9 @@ impl Machine {
             Action::Acquire { .. }
             | Action::Complete { .. }
             | Action::Release { .. }
+            | Action::Abandon { .. }
+            | Action::HandOver { .. }
+            | Action::Policy { .. }
             | Action::Extend { .. }
             | Action::Erase { .. }
             | Action::EraseMany { .. }
@@ -334,7 +354,21 @@ fn command(action: &Action) -> Option<Result<Command, Invalid>> {
         Action::Complete { name, token, ttl, text, kind, attributes, not_after } => {
             complete(name, *token, ttl, text, kind, attributes, *not_after)
         }
-        Action::Release { name, token, not_after } => release(name, *token, *not_after),
+        Action::Release { name, token, not_after } => {
+            held(name, *token, *not_after).map(Command::Release)
+        }
+        Action::Abandon { name, token, not_after } => {
+            held(name, *token, *not_after).map(Command::Abandon)
+        }
+        Action::HandOver { name, token } => held(name, *token, None).map(Command::HandOver),
+        Action::Policy { scope, steal } => {
+            let steal = if steal.0 == "manual" { Steal::Manual } else { Steal::Auto };
+            let command = match pattern(scope) {
+                ScopePattern::Exact(scope) => Command::Policy(SetPolicy { scope, steal }),
+                ScopePattern::Prefix(scope) => Command::PrefixPolicy(SetPolicy { scope, steal }),
+            };
+            command.check().map(|()| command)
+        }
         Action::Extend { name, token, lease, not_after } => extend(name, *token, lease, *not_after),
         Action::Purge { limit, not_after } => command::purge_limit(*limit)
             .map(|limit| Command::Purge(Purge { limit, not_after_ms: *not_after })),
@@ -439,12 +473,8 @@ fn both((name, value): (&str, &str)) -> (String, String) {
     (name.into(), value.into())
 }
 
-fn release(name: &Text, token: u64, not_after_ms: Option<u64>) -> Result<Command, Invalid> {
-    Ok(Command::Release(Release {
-        name: self::name(name)?,
-        token: Token::new(token)?,
-        not_after_ms,
-    }))
+fn held(name: &Text, token: u64, not_after_ms: Option<u64>) -> Result<Release, Invalid> {
+    Ok(Release { name: self::name(name)?, token: Token::new(token)?, not_after_ms })
 }
 
 fn extend(

@@ -54,6 +54,7 @@ fn answer(answer: &Answer) -> String {
         Answer::Completed(done) => completion("completed", done),
         Answer::AlreadyComplete(done) => completion("already_complete", done),
         Answer::Released => "released".to_owned(),
+        Answer::Abandoned => "abandoned".to_owned(),
         Answer::Extended { token, lease_until_ms } => {
             format!("extended token={token} lease_until={lease_until_ms}")
         }
@@ -68,6 +69,7 @@ fn answer(answer: &Answer) -> String {
         Answer::TooLate => "too_late".to_owned(),
         Answer::Noted => "noted".to_owned(),
         other @ (Answer::AcquiredAll { .. }
+        | Answer::AcquiredAllManual { .. }
         | Answer::Blocked { .. }
         | Answer::HandedOver
         | Answer::Policy { .. }) => format!("{other:?}"),

@@ -113,6 +113,8 @@ pub(crate) fn label(answer: &Answer) -> &'static str {
         Answer::Noted => "noted",
         Answer::AcquiredAll { .. }
         | Answer::Blocked { .. }
+        | Answer::AcquiredAllManual { .. }
+        | Answer::Abandoned
         | Answer::HandedOver
         | Answer::Policy { .. } => "in no cell",
         Answer::Access(_) => "access",

@@ -112,6 +112,8 @@ impl Checker {
             | Answer::Noted
             | Answer::AcquiredAll { .. }
             | Answer::Blocked { .. }
+            | Answer::AcquiredAllManual { .. }
+            | Answer::Abandoned
             | Answer::HandedOver
             | Answer::Policy { .. }
             | Answer::Access(_)

@@ -5,7 +5,7 @@
 use std::sync::Arc;
 
 use tenure_state_machine::access::ScopePattern;
-use tenure_state_machine::policy::NEVER_MS;
+use tenure_state_machine::policy::{NEVER_MS, Steal};
 use tenure_state_machine::quota::{CountRecords, Counting, QuotaChange, QuotaDone, QuotaExceeded};
 use tenure_state_machine::{
     Acquire, Answer, Command, Complete, Completion, Erase, EraseMany, Extend, Fingerprint, Holder,
@@ -17,8 +17,7 @@ use super::cells::Cell;
 /// The state that the oracle expects.
 #[derive(Debug, Default, Clone)]
 pub(crate) struct Oracle {
-    /// The scopes with the steal policy `manual`.
-    pub(crate) manual: Vec<String>,
+    policies: Vec<(ScopePattern, Steal)>,
     pub(crate) now: u64,
     pub(crate) tokens: u64,
     pub(crate) kept: Vec<Kept>,
@@ -195,6 +194,8 @@ impl Oracle {
             | Command::All(_)
             | Command::HandOver(_)
             | Command::Policy(_)
+            | Command::PrefixPolicy(_)
+            | Command::Abandon(_)
             | Command::CountRecords(_) => unreachable!("answered elsewhere"),
         };
         cells.push((row, column.text(), super::cells::label(&answer)));
@@ -216,7 +217,7 @@ impl Oracle {
             Command::Acquire(acquire) => kept.attempt == acquire.attempt.as_str(),
             Command::Complete(complete) => kept.token == complete.token.get(),
             Command::Release(release) => kept.token == release.token.get(),
-            // A record that was handed over has no attempt, and cannot be extended.
+            // A lease that was ended early has no attempt, and cannot be extended.
             Command::Extend(extend) => kept.token == extend.token.get() && !kept.attempt.is_empty(),
             Command::Purge(_)
             | Command::Erase(_)
@@ -231,6 +232,8 @@ impl Oracle {
             | Command::All(_)
             | Command::HandOver(_)
             | Command::Policy(_)
+            | Command::PrefixPolicy(_)
+            | Command::Abandon(_)
             | Command::CountRecords(_) => false,
         };
         let row = match command {
@@ -249,7 +252,11 @@ impl Oracle {
             Command::EraseMany(_) => "erase many",
             Command::Quota(_) => "quota",
             Command::CountRecords(_) => "count records",
-            Command::All(_) | Command::HandOver(_) | Command::Policy(_) => {
+            Command::All(_)
+            | Command::HandOver(_)
+            | Command::Policy(_)
+            | Command::PrefixPolicy(_)
+            | Command::Abandon(_) => {
                 unreachable!("see several.rs")
             }
         };
@@ -337,7 +344,7 @@ impl Oracle {
 
     fn grant(&mut self, acquire: &Acquire, took_over: Option<TookOver>) -> Answer {
         self.tokens += 1;
-        let is_manual = self.manual.iter().any(|scope| scope == acquire.name.scope());
+        let is_manual = self.is_manual(acquire.name.scope());
         let kept = Kept {
             scope: acquire.name.scope().to_owned(),
             key: acquire.name.key().to_owned(),
@@ -374,6 +381,46 @@ impl Oracle {
         (kept.token, kept.attempt) = (token, String::new());
         (kept.lease_end, kept.ttl_end) = (kept.acquired, sum(now, kept.ttl.max(86_400_000)));
         Answer::HandedOver
+    }
+
+    /// So is an abandon.
+    pub(crate) fn abandon(&mut self, held: &Release) -> Answer {
+        let answer = self.clone().command(&Command::Release(held.clone()), &mut Vec::new());
+        if answer != Answer::Released {
+            return answer;
+        }
+        let (now, kept) = (self.now, self.find(&held.name));
+        if !kept.attempt.is_empty() && kept.ttl_end != NEVER_MS {
+            kept.ttl_end = kept.ttl_end.max(sum(now, kept.ttl)).max(sum(now, 86_400_000));
+        }
+        (kept.attempt, kept.lease_end) = (String::new(), kept.acquired);
+        Answer::Abandoned
+    }
+
+    pub(crate) fn set_policy(&mut self, scopes: ScopePattern, steal: Steal) -> Answer {
+        self.policies.retain(|(other, _)| *other != scopes);
+        self.policies.push((scopes, steal));
+        // An `auto` is forgotten if its own text is not manual without it.
+        for policy in self.policies.clone() {
+            let (ScopePattern::Exact(text) | ScopePattern::Prefix(text)) = &policy.0;
+            let mut without = self.clone();
+            without
+                .policies
+                .retain(|other| matches!(other.0, ScopePattern::Prefix(_)) && *other != policy);
+            if policy.1 == Steal::Auto && !without.is_manual(text) {
+                self.policies.retain(|other| *other != policy);
+            }
+        }
+        Answer::Policy { is_set: true }
+    }
+
+    fn is_manual(&self, scope: &str) -> bool {
+        let matches = self.policies.iter().filter(|(scopes, _)| scopes.has(scope));
+        let best = matches.max_by_key(|(scopes, _)| match scopes {
+            ScopePattern::Exact(_) => usize::MAX,
+            ScopePattern::Prefix(prefix) => prefix.len(),
+        });
+        best.is_some_and(|(_, steal)| *steal == Steal::Manual)
     }
 
     fn lost(&mut self, column: Column, name: &Name) -> Answer {

@@ -1,4 +1,4 @@
-//! Walks with commands on several records, steal policies and hand-overs.
+//! Walks with commands on several records, steal policies, abandons and hand-overs.
 //!
 //! For a command on several records, a copy of the oracle takes the commands one by one. The copy is
 //! kept if none of them was refused.
@@ -10,7 +10,8 @@ use std::collections::BTreeSet;
 use rand::rngs::Xoshiro256PlusPlus;
 use rand::seq::SliceRandom as _;
 use rand::{Rng, RngExt as _, SeedableRng as _};
-use tenure_state_machine::policy::{SetPolicy, Steal};
+use tenure_state_machine::access::ScopePattern;
+use tenure_state_machine::policy::{NEVER_MS, SetPolicy, Steal};
 use tenure_state_machine::{All, Answer, Attempt, Blocker, Command, Entry, Name, Transition};
 
 use super::oracle::Oracle;
@@ -51,9 +52,16 @@ fn vary(command: Command, oracle: &Oracle, rng: &mut impl Rng) -> Command {
     let first = match (rng.random_range(0..20), command) {
         (0, _) => {
             let steal = if rng.random_ratio(1, 3) { Steal::Manual } else { Steal::Auto };
-            return Command::Policy(SetPolicy { scope: name.scope().to_owned(), steal });
+            let scope = name.scope().to_owned();
+            return match rng.random_range(0..5) {
+                0 => Command::PrefixPolicy(SetPolicy { scope: String::new(), steal }),
+                1 | 2 => Command::PrefixPolicy(SetPolicy { scope, steal }),
+                _ => Command::Policy(SetPolicy { scope, steal }),
+            };
         }
-        (..6, Command::Release(release)) => return Command::HandOver(release),
+        (..4, Command::Release(release)) => return Command::HandOver(release),
+        (..7, Command::Release(release)) => return Command::Abandon(release),
+        (15.., Command::Release(release)) => Transition::Abandon(release),
         (8.., Command::Acquire(acquire)) => Transition::Acquire(acquire),
         (8.., Command::Complete(complete)) => Transition::Complete(complete),
         (8.., Command::Release(release)) => Transition::Release(release),
@@ -73,10 +81,12 @@ fn vary(command: Command, oracle: &Oracle, rng: &mut impl Rng) -> Command {
 fn expect(oracle: &mut Oracle, command: &Command) -> Answer {
     match command {
         Command::Policy(SetPolicy { scope, steal }) => {
-            oracle.manual.retain(|other| other != scope);
-            oracle.manual.extend((*steal == Steal::Manual).then(|| scope.clone()));
-            Answer::Policy { is_set: true }
+            oracle.set_policy(ScopePattern::Exact(scope.clone()), *steal)
         }
+        Command::PrefixPolicy(SetPolicy { scope, steal }) => {
+            oracle.set_policy(ScopePattern::Prefix(scope.clone()), *steal)
+        }
+        Command::Abandon(held) => oracle.abandon(held),
         Command::HandOver(seen) => oracle.hand_over(seen),
         Command::All(all) => expect_all(oracle, all),
         command => oracle.command(command, &mut Vec::new()),
@@ -88,7 +98,7 @@ fn one_by_one(oracle: &Oracle, all: &All) -> (Oracle, Vec<Answer>) {
     let mut copy = oracle.clone();
     let answers = all.each().map(|command| {
         copy.tokens = oracle.tokens;
-        copy.command(&command, &mut Vec::new())
+        expect(&mut copy, &command)
     });
     let answers = answers.collect();
     (copy, answers)
@@ -127,7 +137,16 @@ fn expect_all(oracle: &mut Oracle, all: &All) -> Answer {
         Answer::Acquired { took_over, .. } => took_over.clone(),
         _ => None,
     });
+    let is_manual = |it: &Answer| matches!(it, Answer::Acquired { ttl_until_ms: NEVER_MS, .. });
     match answers[0].clone() {
+        Answer::Acquired { token, resumed, .. } if answers.iter().any(is_manual) => {
+            Answer::AcquiredAllManual {
+                token,
+                lease_until_ms: lease_until_ms(),
+                resumed,
+                took_over: took_over.collect(),
+            }
+        }
         Answer::Acquired { token, resumed, .. } => Answer::AcquiredAll {
             token,
             lease_until_ms: lease_until_ms(),

@@ -119,7 +119,11 @@ fn line(command: &Command) -> String {
         Command::Access(change) => unreachable!("walks have no {change:?}"),
         Command::SkipTokens(last) => format!("skip_tokens {last}"),
         Command::NameKey(key) => unreachable!("walks have no {key:?}"),
-        Command::All(_) | Command::HandOver(_) | Command::Policy(_) => unreachable!("not shrunk"),
+        Command::All(_)
+        | Command::HandOver(_)
+        | Command::Policy(_)
+        | Command::PrefixPolicy(_)
+        | Command::Abandon(_) => unreachable!("not shrunk"),
         Command::Place(change) => unreachable!("walks have no {change:?}"),
     };
     if let Command::Acquire(acquire) = command

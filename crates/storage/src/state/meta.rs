@@ -8,6 +8,7 @@ use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use tenure_state_machine::codec::{self, DecodeError};
 use tenure_state_machine::placement::Placement;
+use tenure_state_machine::policy::{Policies, Steal};
 use tenure_state_machine::{ClusterVersion, Command, Counters, Entry, Founding, Quotas};
 
 use crate::disk::{Batch, Database, Family};
@@ -23,7 +24,10 @@ const ACCESS: &[u8] = b"access";
 const NAME_KEY: &[u8] = b"name key";
 const QUOTAS: &[u8] = b"quotas";
 const QUOTAS_USED: &[u8] = b"quotas used";
+/// The manual scopes: all the policies that cluster version 4 has.
 const MANUAL: &[u8] = b"manual";
+/// All policies, while there is a prefix. Then it counts instead of [`MANUAL`].
+const POLICIES: &[u8] = b"policies";
 const HOLD: &[u8] = b"hold";
 const PLACEMENT: &[u8] = b"placement";
 
@@ -67,8 +71,11 @@ impl Meta {
         let name_key = read(db, NAME_KEY)?;
         let (table, used) = (read(db, QUOTAS)?, read(db, QUOTAS_USED)?);
         let quotas = Quotas::from_parts(table.unwrap_or_default(), used.unwrap_or_default());
-        let manual = read(db, MANUAL)?.unwrap_or_default();
-        let counters = Counters { version, access, name_key, quotas, manual, ..counters };
+        let policies = Arc::new(match read(db, POLICIES)?.flatten() {
+            Some(policies) => policies,
+            None => Policies::of_manual_scopes(read(db, MANUAL)?.unwrap_or_default()),
+        });
+        let counters = Counters { version, access, name_key, quotas, policies, ..counters };
         let applied = applied.map(Into::into);
         let earlier_term = 0;
         let placement = read(db, PLACEMENT)?.unwrap_or_default();
@@ -120,8 +127,12 @@ impl Meta {
         if used != flushed_used {
             put(batch, QUOTAS_USED, used)?;
         }
-        if self.counters.manual != flushed.counters.manual {
-            put(batch, MANUAL, &self.counters.manual)?;
+        let policies = &self.counters.policies;
+        if *policies != flushed.counters.policies {
+            put(batch, MANUAL, &policies.scopes(Steal::Manual))?;
+            if policies.has_prefixes() || flushed.counters.policies.has_prefixes() {
+                put(batch, POLICIES, &policies.has_prefixes().then_some(policies))?;
+            }
         }
         if self.placement != flushed.placement {
             put(batch, PLACEMENT, &self.placement)?;

@@ -120,7 +120,24 @@ async fn the_format_of_steal_policies_has_not_changed() {
     let policy = Command::Policy(SetPolicy { scope: "scope".to_owned(), steal: Steal::Manual });
     let disk = disk_after(vec![Command::SetVersion(ClusterVersion(4)), policy]).await;
     write_golden(&disk, "policies.txt", |key| key == b"manual" || key == 1_u64.to_be_bytes());
-    assert!(Node::open(&disk).unwrap().storage.state.manual_scopes().contains("scope"));
+    assert!(Node::open(&disk).unwrap().storage.state.policies().is_manual("scope"));
+}
+
+#[tokio::test]
+async fn the_format_of_abandons_and_prefixes_has_not_changed() {
+    use tenure_state_machine::policy::{SetPolicy, Steal};
+    let policy = |scope: &str, steal| SetPolicy { scope: scope.to_owned(), steal };
+    let (name, token) = (Name::new("scope", "key").unwrap(), Token::new(1).unwrap());
+    let disk = disk_after(vec![
+        Command::SetVersion(ClusterVersion(5)),
+        Command::PrefixPolicy(policy("s", Steal::Manual)),
+        Command::Policy(policy("some", Steal::Auto)),
+        Command::Abandon(Release { name, token, not_after_ms: None }),
+    ])
+    .await;
+    write_golden(&disk, "prefixes.txt", |key| key == b"policies" || key == 1_u64.to_be_bytes());
+    let policies = Node::open(&disk).unwrap().storage.state.policies();
+    assert_eq!(["scope", "some"].map(|scope| policies.is_manual(scope)), [true, false]);
 }
 
 #[tokio::test]

@@ -31,7 +31,7 @@ pub(crate) fn injected_reply(code: Code, ask: &Ask, at: At) -> Option<Result<Rep
         return Some(Ok(Reply::Record { view: None, at }));
     }
     let decide = |command: &Command| {
-        let answer = decided(code, token_of(command)?)?;
+        let answer = decided(code, command.token().or(Token::new(1).ok())?)?;
         may_answer(code, command).then_some(Decided { answer, at })
     };
     match ask {
@@ -50,15 +50,15 @@ pub(crate) fn injected_reply(code: Code, ask: &Ask, at: At) -> Option<Result<Rep
 /// # Errors
 /// What would be possible.
 pub(crate) fn check(code: Code, on: Option<Operation>) -> Result<(), String> {
-    use Operation::{Acquire, Complete, Extend, Get, Release};
+    use Operation::{Abandon, Acquire, Complete, Extend, Get, Release};
     if code != Code::QuotaExceeded && refusal(code).is_some() {
         return Ok(());
     }
     let possible: &[Operation] = match code {
         Code::Absent => &[Get],
         Code::InProgress | Code::FingerprintMismatch | Code::QuotaExceeded => &[Acquire],
-        Code::LeaseLost => &[Complete, Release, Extend],
-        Code::TooLate => &[Acquire, Complete, Release, Extend],
+        Code::LeaseLost => &[Complete, Release, Abandon, Extend],
+        Code::TooLate => &[Acquire, Complete, Release, Abandon, Extend],
         _ => return Err("is no answer to a request for a record".to_owned()),
     };
     if on.is_some_and(|on| possible.contains(&on)) {
@@ -125,17 +125,9 @@ fn may_answer(code: Code, command: &Command) -> bool {
         Command::Acquire(_) => Operation::Acquire,
         Command::Complete(_) => Operation::Complete,
         Command::Release(_) => Operation::Release,
+        Command::Abandon(_) => Operation::Abandon,
         Command::Extend(_) => Operation::Extend,
         _ => return false,
     };
     check(code, Some(operation)).is_ok()
-}
-
-fn token_of(command: &Command) -> Option<Token> {
-    match command {
-        Command::Complete(complete) => Some(complete.token),
-        Command::Release(release) => Some(release.token),
-        Command::Extend(extend) => Some(extend.token),
-        _ => Token::new(1).ok(),
-    }
 }

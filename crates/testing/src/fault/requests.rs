@@ -31,14 +31,17 @@ pub enum Operation {
     Purge,
     /// An erase.
     Erase,
+    /// An abandon, alone or in a batch.
+    Abandon,
 }
 
 impl Operation {
     /// All operations.
-    pub const ALL: [Self; 9] = [
+    pub const ALL: [Self; 10] = [
         Self::Acquire,
         Self::Complete,
         Self::Release,
+        Self::Abandon,
         Self::Extend,
         Self::Get,
         Self::Wait,
@@ -54,6 +57,7 @@ impl Operation {
             Self::Acquire => "acquire",
             Self::Complete => "complete",
             Self::Release => "release",
+            Self::Abandon => "abandon",
             Self::Extend => "extend",
             Self::Get => "get",
             Self::Wait => "wait",
@@ -131,6 +135,7 @@ fn seen(command: &Command) -> Option<Seen<'_>> {
             Seen::by(Operation::Complete, &complete.name, complete.token)
         }
         Command::Release(release) => Seen::by(Operation::Release, &release.name, release.token),
+        Command::Abandon(held) => Seen::by(Operation::Abandon, &held.name, held.token),
         Command::Extend(extend) => Seen {
             lease_ms: Some(extend.lease_ms),
             ..Seen::by(Operation::Extend, &extend.name, extend.token)

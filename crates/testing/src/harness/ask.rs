@@ -42,6 +42,12 @@ pub fn complete(key: &str, token: Token) -> Command {
     })
 }
 
+/// An abandon.
+#[must_use]
+pub fn abandon(key: &str, token: Token) -> Command {
+    Command::Abandon(Release { name: name(key), token, not_after_ms: None })
+}
+
 /// A release.
 #[must_use]
 pub fn release(key: &str, token: Token) -> Command {

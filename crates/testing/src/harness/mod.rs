@@ -17,7 +17,7 @@ mod secured;
 mod threads;
 mod until;
 
-pub use ask::{acquire, complete, extend, name, payload, release, token_of};
+pub use ask::{abandon, acquire, complete, extend, name, payload, release, token_of};
 pub use audit::Audit;
 pub use caller::{Caller, NoAnswer};
 pub use clocks::{Clocks, SteeredClock};

@@ -202,6 +202,7 @@ fn read(head: &Parts, body: &[u8]) -> Option<Ask> {
         }
         (&Method::POST, "/v1/complete") => single(Command::Complete(body::complete(body).ok()?)),
         (&Method::POST, "/v1/release") => single(Command::Release(body::release(body).ok()?)),
+        (&Method::POST, "/v1/abandon") => single(Command::Abandon(body::release(body).ok()?)),
         (&Method::POST, "/v1/extend") => single(Command::Extend(body::extend(body).ok()?)),
         (&Method::POST, "/v1/purge") => single(Command::Purge(body::purge(body).ok()?)),
         (&Method::POST, "/v1/erase") => EraseRequest::read(body).ok().map(Ask::Erase),

@@ -25,12 +25,12 @@ pub(super) async fn hand_over(State(app): Shared, origin: Origin, body: Body) ->
     answer(force(app, origin, body, "hand_over", Command::HandOver).await)
 }
 
-/// The scopes in which only an operator ends an expired lease.
+/// The steal policies.
 pub(super) async fn policies(State(app): Shared, origin: Origin) -> AxumResponse {
     let answered = async {
         allow(&app, origin, "list_policies", Need::Cluster(ClusterVerb::Operate)).await?;
         catch_up(&app.router, &app.log).await?;
-        Ok(Response::policies(&app.state.manual_scopes()))
+        Ok(Response::policies(&app.state.policies()))
     };
     answer(answered.await)
 }
