@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import json
 from collections import Counter
+from contextlib import suppress
 
 from runner.cluster import Cluster
 from runner.inbox import Inbox, Report
@@ -87,12 +88,12 @@ class Load:
                 expect(done, item)
 
     def all_are_recorded(self) -> None:
+        expected, states = {"complete": len(self.keys)}, Counter[str]()
         for _ in polls():
-            # A node that has crashed may not be back yet.
-            try:
+            # A node that has crashed may not be back yet, and its list may be behind.
+            with suppress(OSError, AssertionError):
                 records = self.cluster.records(self.clients[0].scope)
-            except (OSError, AssertionError):
-                continue
-            states = Counter(record["state"] for record in records)
-            return expect({"complete": len(self.keys)}, dict(states))
-        raise AssertionError("the cluster has not come back")
+                states = Counter(record["state"] for record in records)
+            if states == expected:
+                return
+        expect(expected, states)
