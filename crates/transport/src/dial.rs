@@ -11,6 +11,10 @@ use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt};
 
 use crate::wire::{Broken, Frames};
 
+/// What to do about a node of another cluster.
+const IF_REPLACED: &str = "check the address; if the cluster was replaced on purpose, as by a restart \
+    of `tenure dev`, make a new client or restart the program";
+
 /// The time limits for the steps of a dial.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct DialTimeouts {
@@ -87,7 +91,7 @@ pub enum DialError {
         found: Versions,
     },
     /// The node belongs to another cluster, which has other records and tokens.
-    #[error("{address} belongs to cluster {found}, not {wanted}")]
+    #[error("{address} belongs to cluster {found}, not {wanted}: {IF_REPLACED}")]
     Cluster {
         /// The address dialled.
         address: String,
@@ -98,7 +102,10 @@ pub enum DialError {
     },
     /// The node belongs to a cluster of the same name that is not the one from before: an earlier
     /// one, which a restore has replaced, or one that began by itself.
-    #[error("{address} is of incarnation {found} of the cluster, and {wanted} is known already")]
+    #[error(
+        "{address} is of incarnation {found} of the cluster, and {wanted} is known already: \
+         {IF_REPLACED}"
+    )]
     Incarnation {
         /// The address dialled.
         address: String,
