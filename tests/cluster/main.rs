@@ -19,6 +19,7 @@ mod faults;
 mod holders;
 mod idempotency;
 mod log_size;
+mod many;
 mod membership;
 mod memory;
 mod moving;

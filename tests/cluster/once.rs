@@ -10,7 +10,6 @@ use tenure_api::ViewState;
 use tenure_client::{
     Client, CompleteError, Done, LeaseError, Leased, Lost, ManualBootTime, OnceError, Retry,
 };
-use tenure_state_machine::limits::BODY_BYTES;
 use tenure_state_machine::{Acquire, Answer, Payload};
 use tenure_tests::{
     Caller, Cluster, End, LIMIT, Options, acquire, eventually, name, release, token_of,
@@ -269,49 +268,6 @@ async fn a_dropped_guard_is_released_and_its_heartbeats_stop() {
     clock.advance(24 * hour);
     let mark = cluster.leader_caller().await.acquire(acquire("mark"), 0).await.unwrap();
     assert_eq!(mark.at.index, applied + 1, "no extend came in between");
-}
-
-#[tokio::test(flavor = "multi_thread")]
-async fn a_dropped_call_frees_its_record_for_the_next() {
-    let cluster = Cluster::start(3).await;
-    let client = cluster.client();
-    let (begin, begun) = oneshot::channel::<()>();
-    let run = tokio::spawn(async move {
-        let action = |_| {
-            begin.send(()).unwrap();
-            std::future::pending::<Result<u8, Infallible>>()
-        };
-        client.once("test", "k").lease(Duration::from_secs(3600)).run(action).await
-    });
-    begun.await.unwrap();
-    run.abort();
-    let next = cluster.client().once("test", "k").wait(LIMIT);
-    let next = next.run(async |_| Ok::<_, Infallible>(4_u8));
-    assert_eq!(next.await.unwrap(), Done::Ran(4));
-    assert!(run.await.unwrap_err().is_cancelled());
-}
-
-#[tokio::test(flavor = "multi_thread")]
-async fn a_result_over_the_limit_leaves_the_lease_for_a_smaller_one() {
-    let cluster = Cluster::start(3).await;
-    let client = cluster.client();
-    let once = || client.once("test", "k").wait(Duration::ZERO);
-    let big = once().run_bytes(async |_| Ok::<_, Infallible>(vec![7; BODY_BYTES + 1])).await;
-    let Err(OnceError::TooLarge { value, lease, limit: BODY_BYTES, size }) = big else {
-        panic!("{big:?}")
-    };
-    assert_eq!((value.len(), size), (BODY_BYTES + 1, BODY_BYTES + 1));
-    let other = cluster.client().once("test", "k").wait(Duration::ZERO);
-    let refused = other.run_bytes(async |_| Ok::<_, Infallible>(Vec::new())).await;
-    assert!(
-        matches!(refused, Err(OnceError::Lease(LeaseError::InProgress { .. }))),
-        "it is still held"
-    );
-    let whole = value[..BODY_BYTES].to_vec();
-    let payload = Payload::new(None, whole.clone(), std::collections::BTreeMap::new()).unwrap();
-    lease.complete(Some(Arc::new(payload))).await.unwrap();
-    let replayed = once().run_bytes(async |_| Ok::<_, Infallible>(Vec::new())).await.unwrap();
-    assert_eq!(replayed, Done::Replayed(whole));
 }
 
 #[tokio::test(flavor = "multi_thread")]

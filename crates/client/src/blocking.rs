@@ -16,6 +16,7 @@
 //!     .with(|once| once.wait(Duration::from_secs(60)))
 //!     .run(|lease| send_mail(lease.token().get()))?;
 //! println!("{}", done.into_inner());
+//! client.close();
 //! # Ok(())
 //! # }
 //! ```
@@ -44,13 +45,17 @@ use crate::call::error::CallError;
 use crate::call::operations::{
     AbandonOutcome, AcquireOutcome, CompleteOutcome, ExtendOutcome, ReleaseOutcome,
 };
+use crate::lease::ending::{Cause, Ending};
 use crate::lease::guard::CompleteError;
 use crate::lease::handle::{Ended, LeaseHandle};
 use crate::lease::thread;
+use crate::many::outcomes::Outcomes;
+use crate::many::progress::Progress;
 use crate::once::error::OnceError;
 use crate::once::policy::{ErrorPolicy, OnError};
 use crate::once::request::{LeaseError, Leased};
 use crate::once::run::{Begun, Done, replayed};
+use crate::value::key::Key;
 
 /// A client whose methods wait for their answers. It is cheap to clone.
 #[derive(Debug, Clone)]
@@ -76,6 +81,31 @@ impl Client {
     /// See [`Client::lease`](crate::Client::lease).
     pub fn lease(&self, scope: &str, key: &str) -> LeaseRequest {
         LeaseRequest { request: self.client.lease(scope, key), runtime: self.runtime.clone() }
+    }
+
+    /// See [`Client::once_for`](crate::Client::once_for).
+    pub fn once_for(&self, scope: &str, key: impl Key) -> Once {
+        self.once(scope, &key.text())
+    }
+
+    /// See [`Client::lease_for`](crate::Client::lease_for).
+    pub fn lease_for(&self, scope: &str, key: impl Key) -> LeaseRequest {
+        self.lease(scope, &key.text())
+    }
+
+    /// See [`Client::once_many`](crate::Client::once_many).
+    pub fn once_many<I, K: Key>(
+        &self,
+        scope: &str,
+        items: impl IntoIterator<Item = I>,
+        key: impl FnMut(&I) -> K,
+    ) -> OnceMany<I> {
+        OnceMany { many: self.client.once_many(scope, items, key), runtime: self.runtime.clone() }
+    }
+
+    /// See [`Client::close`](crate::Client::close).
+    pub fn close(&self) {
+        self.runtime.block_on(self.client.close());
     }
 
     /// A blocking guard of a lease, for the one that comes with an [`OnceError`].
@@ -184,13 +214,72 @@ impl<P> Once<P> {
             Begun::Running(running) => running,
         };
         let handle = running.lease.handle();
-        let action = || handle.span().in_scope(|| action(handle.clone()));
-        // After a panic the action is never used again, so it is safe to catch the panic.
-        let ended = match catch_unwind(AssertUnwindSafe(action)) {
-            Ok(returned) => Ended::Returned(returned),
-            Err(panic) => Ended::Panicked(panic),
-        };
+        let ended = caught(|| handle.span().in_scope(|| action(handle.clone())));
         runtime.block_on(Box::pin(running.conclude(&codec, ended)))
+    }
+}
+
+fn caught<R>(action: impl FnOnce() -> R) -> Ended<R> {
+    // After a panic the action is never used again, so it is safe to catch the panic.
+    catch_unwind(AssertUnwindSafe(action)).map_or_else(Ended::Panicked, Ended::Returned)
+}
+
+/// Items whose actions must run only once. [`Client::once_many`] makes one.
+#[derive(Debug, Clone)]
+#[must_use = "it does nothing until it is run"]
+pub struct OnceMany<I, P = OnError> {
+    many: crate::OnceMany<I, P>,
+    runtime: Handle,
+}
+
+impl<I, P> OnceMany<I, P> {
+    /// Changes the settings, with the methods of [`crate::OnceMany`].
+    pub fn with<Q>(
+        self,
+        set: impl FnOnce(crate::OnceMany<I, P>) -> crate::OnceMany<I, Q>,
+    ) -> OnceMany<I, Q> {
+        OnceMany { many: set(self.many), runtime: self.runtime }
+    }
+
+    /// Runs the action for each new item, in this thread and in their order. See
+    /// [`OnceMany::run`](crate::OnceMany::run).
+    pub fn run<T, E>(self, mut action: impl FnMut(I, LeaseHandle) -> Result<T, E>) -> Outcomes<T, E>
+    where
+        T: Serialize + DeserializeOwned,
+        P: ErrorPolicy<E>,
+    {
+        let Self { many, runtime } = self;
+        let mut progress = Progress::new(many, runtime.clone());
+        while let Some(claims) = runtime.block_on(progress.acquire()) {
+            for (item, claim) in claims {
+                let Some(claim) = progress.begin(claim) else { continue };
+                let handle = claim.lease.handle();
+                let ended = caught(|| handle.span().in_scope(|| action(item, handle)));
+                progress.ended(claim, ended);
+            }
+        }
+        runtime.block_on(progress.finish())
+    }
+
+    /// Runs one action for all new items, in this thread. See
+    /// [`OnceMany::run_together`](crate::OnceMany::run_together).
+    pub fn run_together<T, E>(
+        self,
+        action: impl FnOnce(Vec<(I, LeaseHandle)>) -> Result<Vec<T>, E>,
+    ) -> Outcomes<T, E>
+    where
+        T: Serialize + DeserializeOwned,
+        P: ErrorPolicy<E>,
+    {
+        let Self { many, runtime } = self;
+        let mut progress = Progress::new(many, runtime.clone());
+        let (items, claims) = runtime.block_on(progress.begin_all());
+        if !claims.is_empty() {
+            let handles = claims.iter().map(|claim| claim.lease.handle());
+            let ended = caught(|| action(items.into_iter().zip(handles).collect()));
+            progress.ended_together(claims, ended);
+        }
+        runtime.block_on(progress.finish())
     }
 }
 
@@ -222,7 +311,7 @@ impl LeaseRequest {
     }
 }
 
-/// The guard of a held record. It sends heartbeats, and releases the record when it is dropped. See
+/// The guard of a held record. It sends heartbeats, and ends the lease when it is dropped. See
 /// [`crate::Lease`].
 #[derive(Debug)]
 pub struct Lease {
@@ -235,6 +324,27 @@ impl Lease {
     #[must_use]
     pub fn handle(&self) -> LeaseHandle {
         self.lease.handle()
+    }
+
+    /// See [`Lease::end`](crate::Lease::end).
+    ///
+    /// # Errors
+    /// [`CallError`].
+    pub fn end(self, cause: Cause) -> Result<Ending, CallError> {
+        self.runtime.block_on(self.lease.end(cause))
+    }
+
+    /// See [`Lease::abandon`](crate::Lease::abandon).
+    ///
+    /// # Errors
+    /// [`CallError`].
+    pub fn abandon(self) -> Result<Ending, CallError> {
+        self.runtime.block_on(self.lease.abandon())
+    }
+
+    /// See [`Lease::end_on_drop`](crate::Lease::end_on_drop).
+    pub fn end_on_drop(&mut self, cause: Cause) {
+        self.lease.end_on_drop(cause);
     }
 
     /// See [`Lease::expire_on_drop`](crate::Lease::expire_on_drop).

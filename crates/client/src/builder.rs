@@ -107,6 +107,14 @@ impl ClientBuilder {
         self
     }
 
+    /// How long the client tries to record a result, counted from the end of its action: five
+    /// minutes by default, and 24 h at most. The call returns at its own time limit, and the
+    /// recording goes on behind it, with heartbeats. [`Client::close`] waits for it.
+    pub fn record_for(mut self, limit: Duration) -> Self {
+        self.config.record_for = limit;
+        self
+    }
+
     /// Time limits for a dial.
     pub fn dial(mut self, timeouts: DialTimeouts) -> Self {
         self.config.dial = timeouts;

@@ -1,11 +1,12 @@
 //! What a service counts about its records: how often actions ran, were replayed, and so on.
 
 use std::fmt;
+use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
 use std::time::Duration;
 
 use tenure_state_machine::Name;
-use tracing::{debug, info};
+use tracing::{debug, info, warn};
 
 /// What has happened to a record. Commands that are sent singly ([`Client::acquire`] and the like)
 /// make no events.
@@ -28,7 +29,8 @@ pub enum Event {
 }
 
 /// Counts events ([`ClientBuilder::observer`](crate::ClientBuilder::observer)). It is called where
-/// they happen, in any thread, and must not block. A closure can be one.
+/// they happen, in any thread, and must not block. A closure can be one. If it panics, the
+/// event is lost and the call goes on.
 pub trait Observer: Send + Sync {
     /// An event has happened to a record of this scope.
     fn happened(&self, scope: &str, event: Event);
@@ -54,8 +56,10 @@ impl Events {
             Event::Lost => info!(scope, %record, "lost before a result was recorded"),
             Event::Waited(waited) => debug!(scope, %record, ?waited, "a call has its answer"),
         }
-        if let Some(observer) = &self.0 {
-            observer.happened(scope, event);
+        let Some(observer) = &self.0 else { return };
+        // A panic here would lose a lease or a result, and abort the process in a drop.
+        if catch_unwind(AssertUnwindSafe(|| observer.happened(scope, event))).is_err() {
+            warn!(scope, ?event, "the observer has panicked");
         }
     }
 }

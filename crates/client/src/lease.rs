@@ -1,9 +1,11 @@
-//! Held leases: their guards, their heartbeats, and the clock on which they are counted.
+//! Held leases: their guards, their heartbeats, how they end, and the clock on which they are counted.
 
+pub(crate) mod background;
 pub(crate) mod boottime;
+pub(crate) mod ending;
 pub(crate) mod guard;
 pub(crate) mod handle;
 pub(crate) mod heartbeat;
 pub(crate) mod held;
+mod hold;
 pub(crate) mod thread;
-pub(crate) mod to_its_end;

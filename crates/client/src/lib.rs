@@ -6,9 +6,10 @@
 //! next one. [Close that gap](#an-effect-that-must-not-come-twice) if the effect must not come
 //! twice.
 //!
-//! There are three ways to use the client. [`Client::once`] does everything: it acquires the
-//! record, runs the action under heartbeats and records the result, or returns the result of an
-//! earlier run. [`Client::lease`] gives a [`Lease`], a guard that sends heartbeats, for actions
+//! [`Client::once`] does everything: it acquires the record, runs the action under heartbeats and
+//! records the result, or returns the result of an earlier run. [`Client::once_many`] does that for
+//! a batch of messages. Call [`Client::close`] before the program exits.
+//! [`Client::lease`] gives a [`Lease`], a guard that sends heartbeats, for actions
 //! that do not fit into `once`. [`Client::acquire`] and similar methods send single commands.
 //! [`blocking`] has all of this for programs without an async runtime.
 //!
@@ -34,9 +35,10 @@
 //! match sent.await {
 //!     Ok(Done::Ran(receipt)) => println!("{receipt}"),
 //!     Ok(Done::Replayed(receipt)) => println!("{receipt} before"),
-//!     Err(OnceError::Action(error)) => println!("failed, and released: {error}"),
-//!     Err(error) => return Err(error.into()),
+//!     Err(OnceError::Action(error)) => println!("failed: {error}"),
+//!     Err(error) => eprintln!("{error}"),
 //! }
+//! client.close().await;
 //! # Ok(())
 //! # }
 //! ```
@@ -133,25 +135,25 @@
 //!   as `not_after_ms`. An acquire of a [`LeaseRequest`] never takes a record after the deadline of
 //!   its call, if the client knows the cluster time.
 //! - **G4** After a guard was dropped, it sends no new heartbeats, unless its result is still being
-//!   recorded. The release waits until no heartbeat is in flight.
+//!   recorded. A release or an abandon waits until no heartbeat is in flight.
 //! - **G5** Once an action has returned a value, or [`Lease::complete`] was called, no drop and no
-//!   cancellation releases the record. The result is recorded, or the caller gets it back with the
-//!   lease, or the lease expires.
+//!   cancellation releases the record. The result, or a mark in its place ([`NotKept`]), is retried
+//!   under heartbeats until it is recorded or [`ClientBuilder::record_for`] is over.
 //! - **G6** Concurrent [`Client::once`] calls of one client for the same record and fingerprint
 //!   acquire it one after the other. A result is shared only with the calls that were waiting for
 //!   it.
 //! - **G7** The heartbeats of all leases of a client share one task and one timer. Those that are
 //!   due together share a frame.
-//! - **G8** Every [`LeaseHandle`] reports the lease as lost before its guard sends a complete or a
-//!   release. So no other caller can hold the record while an old thread still believes that it
+//! - **G8** Every [`LeaseHandle`] reports the lease as lost before its guard sends a complete, a
+//!   release or an abandon. So no other caller can hold the record while an old thread still believes that it
 //!   does.
 //! - **G9** Heartbeats have their own thread, one in the process. They also have their own
 //!   connection, which is dialled for the first heartbeat. So an action keeps its lease even if it
 //!   blocks all threads of its runtime. [`LeaseHandle::lost`] checks the clock itself, so it
 //!   returns without heartbeats, too.
-//! - **G10** The record of an action that has failed, has panicked or was dropped is released at
-//!   once, or expires with its lease, as [`Once::on_error`] says. A holder that takes over from an
-//!   expired lease is told so ([`LeaseHandle::may_have_run`]).
+//! - **G10** One function decides how a lease without a result ends ([`Cause`]). Unless the program
+//!   asks for it, the trace of an earlier run is never deleted. A holder that takes over from it is
+//!   told so ([`LeaseHandle::may_have_run`]).
 //!
 //! # What is guaranteed when
 //!
@@ -164,8 +166,8 @@
 //! - A purge or an erase has neither attempt nor token, so it is not sent again after an unknown
 //!   outcome.
 //! - A connection can have about 4000 requests in flight ([`tenure_api::frame::IN_FLIGHT`]), long
-//!   waits included. For more requests, the client dials another connection. It has no other
-//!   connection pool.
+//!   waits included. For more requests, the client dials another connection, up to eight. Then
+//!   calls queue, within their deadlines. Waits beyond about 16 000 poll.
 //! - A lease cannot stop an action. An action that blocks its thread, or whose process is stopped,
 //!   goes on after its lease is lost. [`LeaseHandle::is_lost`] reads the clock itself, so an action
 //!   can check it at any time. But only a sink that compares fencing tokens keeps late writes out.
@@ -174,9 +176,10 @@
 //! - With the clock or the dialler of a test ([`ClientBuilder::clock`]), heartbeats run in the
 //!   runtime in which the first lease was acquired. An action that blocks all its threads stops the
 //!   heartbeats.
-//! - An error of an action, a panic or a drop releases its record by default. If the action may
-//!   have had its effect, that is wrong: see [`Once::on_error`].
-//! - An acquire that is dropped, or whose answer is lost, may still take the record for one lease.
+//! - An error or a panic of an action releases a fresh grant by default. If the action may have had
+//!   its effect, that is wrong: see [`LeaseHandle::keep`] and [`Once::on_error`].
+//! - An acquire whose answer is lost, or that is dropped while it waits, may still take the record
+//!   for one lease.
 //! - The client is made for Linux. It compiles for macOS, too, but no test runs it there. A lease
 //!   needs a clock that goes on while the machine is suspended.
 //! - The types of the protocol ([`Command`], [`Answer`], [`Refusal`] and their parts) are exhaustive,
@@ -185,12 +188,19 @@
 //! - Frames are encrypted only if the client is given [`ClientBuilder::tls`]. A secured cluster
 //!   also wants [`ClientBuilder::credential`].
 
+/// The page of the manual, whose code must compile.
+#[cfg(doctest)]
+#[doc = include_str!("../../../docs/use/rust.md")]
+struct Manual;
+
 pub mod blocking;
 mod builder;
 mod call;
 mod events;
 mod lease;
+mod many;
 mod once;
+mod value;
 
 pub use builder::ClientBuilder;
 pub use call::client::Client;
@@ -202,12 +212,14 @@ pub use call::operations::{
 };
 pub use events::{Event, Observer};
 pub use lease::boottime::{BootTime, ManualBootTime, RealBootTime, Sleep};
+pub use lease::ending::{Cause, Ending};
 pub use lease::guard::{AdoptError, CompleteError, Lease};
 pub use lease::handle::{Ended, LeaseHandle};
 pub use lease::held::Lost;
-pub use once::codec::{Codec, CodecError};
+pub use many::outcomes::{Outcome, Outcomes};
+pub use many::request::OnceMany;
 pub use once::error::OnceError;
-pub use once::form::UNWRITTEN;
+pub use once::not_kept::{NotKept, UNWRITTEN};
 pub use once::policy::{ErrorPolicy, OnError};
 pub use once::request::{LeaseError, LeaseRequest, Leased};
 pub use once::run::{Done, Once};
@@ -228,3 +240,6 @@ pub use tenure_transport::wire::Broken;
 pub use tenure_transport::{
     ConnectionError, DialError, DialTimeouts, Dialler, Dialling, NotSent, Socket,
 };
+pub use value::codec::{Codec, CodecError};
+pub use value::fingerprint::portable_fingerprint;
+pub use value::key::Key;

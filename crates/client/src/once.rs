@@ -1,8 +1,9 @@
 //! Actions that run once: the request for a lease, the run, and the result as a payload.
 
-pub(crate) mod codec;
+pub(crate) mod acquire;
 pub(crate) mod error;
 pub(crate) mod form;
+pub(crate) mod not_kept;
 pub(crate) mod policy;
 pub(crate) mod queue;
 pub(crate) mod request;

@@ -2,24 +2,28 @@
 //! settled by the rules C2 and C3.
 
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use tenure_api::defaults::{REQUEST_WAIT_MAX_MS, WAIT_MAX_MS};
 use tenure_api::erase::{EraseRequest, Erased};
-use tenure_api::frame::{Ask, Consistency, Decided, List, Records, Reply, Waited};
+use tenure_api::frame::{Ask, Consistency, Decided, IN_FLIGHT, List, Records, Reply, Waited};
 use tenure_api::{Listed, TraceParent, View};
 use tenure_state_machine::{Answer, At, Command, Holder, Invalid, Name};
+use tokio::runtime::Handle;
+use tokio::sync::Semaphore;
 use tokio::time::{Instant, sleep, sleep_until};
 
 use crate::call::cluster_time::ClusterTime;
 use crate::call::config::{Config, Retry};
 use crate::call::error::{CallError, Obstacle};
 use crate::call::near::Near;
-use crate::call::route::Route;
+use crate::call::route::{CONNECTIONS, Route};
 use crate::call::send::{Failure, Patience, send};
 use crate::call::settle::{settle, settle_refusal};
 use crate::call::trace;
 use crate::events::Events;
+use crate::lease::background::Background;
 use crate::lease::boottime::{BootTime, RealBootTime};
 use crate::lease::heartbeat::Keeper;
 use crate::once::queue::Queues;
@@ -27,6 +31,9 @@ use tenure_transport::{Dialler, Tcp};
 
 /// Longest wait of one send, which is the limit of a node. A longer wait takes several sends.
 const SEND_WAIT_MAX: Duration = Duration::from_millis(REQUEST_WAIT_MAX_MS);
+/// Most calls that wait on a node. They fill half of the connections at most, so that those who are
+/// waited for can complete. Further ones poll.
+const WAITS: usize = CONNECTIONS / 2 * IN_FLIGHT;
 /// Longest timeout and longest wait of a call. For a timeout, it only prevents overflows.
 pub(crate) const CALL_MAX: Duration = Duration::from_millis(WAIT_MAX_MS);
 
@@ -40,6 +47,8 @@ pub struct Client {
     near: Option<Arc<Near>>,
     timeout: Duration,
     trace: Option<TraceParent>,
+    /// Once this is set, calls send nothing more.
+    has_left: Option<Arc<AtomicBool>>,
 }
 
 /// What clones of a client share.
@@ -47,6 +56,12 @@ pub struct Client {
 pub(crate) struct Shared {
     send_timeout: Duration,
     retry: Retry,
+    waits: Semaphore,
+    pub(crate) record_for: Duration,
+    pub(crate) background: Background,
+    /// The route of background work. It is not that of the heartbeats, which a large result would
+    /// hold up.
+    behind: Arc<Route>,
     pub(crate) holder: Holder,
     pub(crate) clock: Arc<dyn BootTime>,
     pub(crate) time: Arc<ClusterTime>,
@@ -98,7 +113,8 @@ impl Client {
             let reason = "must not be given without tls: others could read it";
             return Err(Invalid::argument("credential", reason));
         }
-        let Config { timeout, send_timeout, retry, holder, region, .. } = config.clone();
+        let Config { timeout, send_timeout, retry, holder, region, record_for, .. } =
+            config.clone();
         let has_thread = net.is_none() && clock.is_none();
         let net = net.unwrap_or_else(|| Arc::new(Tcp));
         let net = match config.tls.clone() {
@@ -116,10 +132,22 @@ impl Client {
             send_timeout,
             retry,
         );
-        let queues = Arc::default();
-        let shared = Shared { send_timeout, retry, holder, clock, time, keeper, queues, events };
+        let shared = Shared {
+            send_timeout,
+            retry,
+            waits: Semaphore::new(WAITS),
+            record_for: record_for.min(CALL_MAX),
+            background: Background::default(),
+            behind: if has_thread { Arc::new(route.beside()) } else { Arc::clone(&route) },
+            holder,
+            clock,
+            time,
+            keeper,
+            queues: Arc::default(),
+            events,
+        };
         let near = region.map(|region| Near::new(region, Arc::clone(&route)));
-        Ok(Self { shared: Arc::new(shared), route, near, timeout, trace: None })
+        Ok(Self { shared: Arc::new(shared), route, near, timeout, trace: None, has_left: None })
     }
 
     /// Time limit for a call with all its retries, not counting a wait.
@@ -143,9 +171,20 @@ impl Client {
         Self { trace: parent, ..self.clone() }
     }
 
-    /// The same client on the connection of its heartbeats, which outlives the caller's runtime.
-    pub(crate) fn beside(&self) -> Self {
-        Self { route: Arc::clone(self.shared.keeper.route()), near: None, ..self.clone() }
+    /// The same client for background work, on a connection that outlives the caller's runtime.
+    pub(crate) fn behind(&self) -> Self {
+        Self { route: Arc::clone(&self.shared.behind), near: None, ..self.clone() }
+    }
+
+    /// Runs background work, for which [`Client::close`] waits. It runs beside the heartbeats,
+    /// because the runtime `callers` may be blocked, or about to end.
+    pub(crate) fn spawn(&self, callers: &Handle, work: impl Future<Output = ()> + Send + 'static) {
+        self.shared.background.spawn(&self.shared.keeper.runtime(callers), work);
+    }
+
+    /// The same client, whose calls are not sent again once `has_left` is set.
+    pub(crate) fn until(&self, has_left: &Arc<AtomicBool>) -> Self {
+        Self { has_left: Some(Arc::clone(has_left)), ..self.clone() }
     }
 
     /// Runs one command. An acquire waits for its record up to `wait`, but at most a day, even if
@@ -351,7 +390,9 @@ impl Client {
             Some(_) | None => None,
         };
         loop {
-            let longest = Instant::now() + SEND_WAIT_MAX;
+            let place = (!wait.is_zero()).then(|| self.shared.waits.try_acquire());
+            let polls = matches!(place, Some(Err(_)));
+            let longest = Instant::now() + if polls { Duration::ZERO } else { SEND_WAIT_MAX };
             let patience = Patience {
                 waits_until: waits_until.min(longest),
                 deadline,
@@ -365,7 +406,8 @@ impl Client {
                         // Without a pause, the two calls would end each other's waits as fast as they
                         // can.
                         let pause = pauses.next().unwrap_or(self.shared.retry.pause_max);
-                        sleep_until(longest.min(Instant::now() + pause.min(CALL_MAX))).await;
+                        let latest = if polls { waits_until } else { longest };
+                        sleep_until(latest.min(Instant::now() + pause.min(CALL_MAX))).await;
                         continue;
                     }
                     Ok(reply) => {
@@ -398,7 +440,8 @@ impl Client {
             };
             let pause = asked_pause.max(pauses.next().unwrap_or(self.shared.retry.pause_max));
             let over = obstacle.is_lasting() || Instant::now() + pause.min(CALL_MAX) >= deadline;
-            if over || (unsettled && repeat == Repeat::Nameless) {
+            let has_left = self.has_left.as_ref().is_some_and(|left| left.load(Ordering::Relaxed));
+            if over || has_left || (unsettled && repeat == Repeat::Nameless) {
                 return Err(if unsettled {
                     CallError::Unknown { seen: None, last: Some(obstacle) }
                 } else {

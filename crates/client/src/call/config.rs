@@ -3,7 +3,9 @@
 use std::time::Duration;
 
 use backon::{BackoffBuilder as _, ExponentialBackoff, ExponentialBuilder};
-use tenure_api::defaults::{PAUSE_MAX_MS, PAUSE_MIN_MS, SEND_TIMEOUT_MS, TIMEOUT_MS};
+use tenure_api::defaults::{
+    PAUSE_MAX_MS, PAUSE_MIN_MS, RECORD_WITHIN_MS, SEND_TIMEOUT_MS, TIMEOUT_MS,
+};
 use tenure_api::greeting::Secret;
 use tenure_state_machine::Holder;
 use tenure_state_machine::placement::Region;
@@ -27,6 +29,8 @@ pub struct Config {
     /// It should be longer than the node's own limit (`request_timeout_ms`). While a large request
     /// or answer is on its way, this time starts again with each part that moves.
     pub send_timeout: Duration,
+    /// How long a result is retried: see [`ClientBuilder::record_for`](crate::ClientBuilder::record_for).
+    pub record_for: Duration,
     /// Time limits for a dial.
     pub dial: DialTimeouts,
     /// The pauses between the retries of a call.
@@ -88,6 +92,7 @@ impl Config {
             region: None,
             timeout: Duration::from_millis(TIMEOUT_MS),
             send_timeout: Duration::from_millis(SEND_TIMEOUT_MS),
+            record_for: Duration::from_millis(RECORD_WITHIN_MS),
             dial: DialTimeouts::default(),
             retry: Retry::default(),
             holder: Holder::default(),

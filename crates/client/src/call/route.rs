@@ -4,7 +4,7 @@
 //! follower while the client dials the leader.
 
 use std::io;
-use std::sync::{Arc, OnceLock};
+use std::sync::{Arc, OnceLock, Weak};
 use std::time::Duration;
 
 use parking_lot::{Mutex, MutexGuard};
@@ -23,6 +23,8 @@ use tenure_transport::{Connection, DialError, DialTimeouts, Dialler};
 
 /// How long the client waits after a failed dial to a leader, before it dials a leader again.
 const HINT_REST: Duration = Duration::from_secs(1);
+/// Most connections that a route opens because the others are full. Further calls queue.
+pub(crate) const CONNECTIONS: usize = 8;
 
 #[derive(Debug)]
 pub(crate) struct Route {
@@ -42,6 +44,8 @@ pub(crate) struct Route {
 #[derive(Debug, Default)]
 struct State {
     current: Option<Arc<Connection>>,
+    /// Earlier connections that were full, oldest first. Each closes with its last call.
+    full: Vec<Weak<Connection>>,
     /// The index of the endpoint to dial next.
     next: usize,
     /// A leader's address from a refusal. It is not dialled yet.
@@ -114,7 +118,7 @@ impl Route {
     async fn dial_any(&self) -> Result<Arc<Connection>, Obstacle> {
         let arrived = Instant::now();
         let mut round = self.round.lock().await;
-        if let Some(connection) = self.current() {
+        if let Some(connection) = self.current().or_else(|| self.instead_of_full()) {
             return Ok(connection);
         }
         if let Some(failed) = round.as_ref().filter(|failed| failed.began >= arrived) {
@@ -149,6 +153,24 @@ impl Route {
         let error = last.ok_or(Obstacle::NoEndpoints)?;
         *round = Some(FailedRound { began, error: Arc::clone(&error) });
         Err(Obstacle::Dial(error))
+    }
+
+    /// If the current connection is full: an earlier one to its node that has room again, or else
+    /// the next in turn if no more may be opened.
+    fn instead_of_full(&self) -> Option<Arc<Connection>> {
+        let mut state = self.lock();
+        let current = state.current.clone().filter(|c| !c.is_closed())?;
+        let is_other = |c: &Arc<Connection>| {
+            !c.is_closed() && c.address() == current.address() && !Arc::ptr_eq(c, &current)
+        };
+        let mut others: Vec<_> =
+            state.full.iter().filter_map(Weak::upgrade).filter(is_other).collect();
+        let with_room = others.iter().position(|other| !other.is_full());
+        let next = with_room.or((others.len() + 1 >= CONNECTIONS).then_some(0));
+        let next = next.map(|place| others.remove(place));
+        state.full = others.iter().chain([&current]).map(Arc::downgrade).collect();
+        state.current = next.clone().or(Some(current));
+        next
     }
 
     /// Makes the next round start after this endpoint, in case this round is cancelled during the
@@ -261,6 +283,7 @@ impl Route {
         let mut state = self.lock();
         if state.current.as_ref().is_some_and(|current| Arc::ptr_eq(current, connection)) {
             state.current = None;
+            state.full.clear();
             let endpoints = &self.config.endpoints;
             if endpoints.get(state.next).is_some_and(|next| next == connection.address()) {
                 state.next = state.next.wrapping_add(1) % endpoints.len();

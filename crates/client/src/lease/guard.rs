@@ -1,61 +1,45 @@
 //! The guard of a held record.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use tenure_api::defaults::MARGIN_PART;
 use tenure_state_machine::{
-    Complete, Completion, Extend, LeaseLost, Name, Payload, Release, Token, TookOver, command,
+    Completion, Extend, LeaseLost, Name, Payload, Token, TookOver, command,
 };
-use tokio::runtime::Handle;
+use tokio::sync::oneshot;
 use tokio::time::{Instant, sleep};
 use tracing::debug;
 
 use crate::call::client::{CALL_MAX, Client};
 use crate::call::error::CallError;
-use crate::call::operations::{CompleteOutcome, ExtendOutcome, ReleaseOutcome};
-use crate::events::Event;
+use crate::call::operations::{ExtendOutcome, ReleaseOutcome};
+use crate::lease::ending::{Cause, Ending};
 use crate::lease::handle::LeaseHandle;
 use crate::lease::held::{Grant, Held, Lost, Terms};
-use crate::lease::to_its_end::ToItsEnd;
+use crate::lease::hold::{Hold, PAUSE};
 
 /// How often [`Client::confirm`] extends a lease before it gives up.
 const CONFIRMATIONS: usize = 3;
-/// The pause of [`Lease::record`] between two tries.
-const PAUSE: Duration = Duration::from_millis(500);
 
 /// The guard of a held record. It sends heartbeats for the lease.
 ///
-/// When the guard is dropped, it stops the heartbeats and releases the record in the background.
-/// The release waits for a heartbeat in flight, and is retried until the client's time limit for a
-/// call. A lost lease is not released: it expires. After [`Lease::complete`] was called, a drop
-/// does not release the record either, because the action has run. The record then becomes
-/// COMPLETE, or its lease expires. The same is true after [`Lease::expire_on_drop`].
+/// End it with [`Lease::complete`] if the action has a result, and else with [`Lease::end`]. A guard
+/// that is dropped ends its lease in the background, as after an action that has failed
+/// ([`Cause::Failed`]): a fresh grant is released, and a trace of an earlier run stays.
+/// [`Lease::end_on_drop`] changes that. After [`Lease::complete`] was called, a drop changes
+/// nothing: the result is recorded.
 ///
 /// [`Lease::lost`], [`Lease::is_lost`] and [`Lease::why_lost`] tell whether the record is lost to
 /// the guard. The threads and tasks of the action use a [`LeaseHandle`]. It also tells when the
 /// guard has ended the lease.
 #[derive(Debug)]
 pub struct Lease {
+    // Dropped before `hold`, which counts the handles that are left.
     handle: LeaseHandle,
-    hold: Arc<Hold>,
-}
-
-/// What the guard shares with a complete in flight. Heartbeats go on as long as one of the two
-/// exists.
-#[derive(Debug)]
-struct Hold {
-    client: Client,
-    /// The lease's id in the keeper.
-    id: u64,
-    held: Arc<Held>,
-    /// Whether a drop releases the record. False once the action has run, or may have run.
-    releases: AtomicBool,
-    /// Whether this lease was counted as run or lost.
-    counted: AtomicBool,
-    /// Runs the calls whose futures the caller has dropped.
-    runtime: Handle,
+    pub(crate) hold: Arc<Hold>,
+    /// Its drop starts the recording of the fallback.
+    fallback: Option<oneshot::Sender<()>>,
 }
 
 /// Why [`Client::adopt`] has failed.
@@ -81,6 +65,7 @@ pub enum CompleteError {
     #[error("the token holds nothing any more")]
     LeaseLost(LeaseLost),
     /// There was no answer before the call's deadline. After `Unknown`, the result may be recorded.
+    /// The recording goes on in the background.
     #[error("no answer says that it is recorded")]
     Call(#[source] Box<CallError>),
 }
@@ -144,13 +129,19 @@ impl Client {
 impl Lease {
     /// Must be called in a tokio runtime.
     pub(crate) fn new(client: Client, held: Held) -> Self {
-        let held = Arc::new(held);
-        let runtime = Handle::current();
-        let id = client.shared.keeper.keep(Arc::clone(&held), &runtime);
+        let (held, alive) = (Arc::new(held), Arc::new(()));
         let clock = Arc::clone(&client.shared.clock);
-        let handle = LeaseHandle { held: Arc::clone(&held), clock };
-        let (releases, counted) = (AtomicBool::new(true), AtomicBool::new(false));
-        Self { handle, hold: Arc::new(Hold { client, id, held, releases, counted, runtime }) }
+        let hold = Hold::new(client, Arc::clone(&held), Arc::downgrade(&alive));
+        Self { handle: LeaseHandle { held, clock, _alive: alive }, hold, fallback: None }
+    }
+
+    /// Records `fallback` when this guard is dropped or its client is closed, unless the holder has
+    /// completed or released the record before.
+    pub(crate) fn fall_back_on(&mut self, fallback: Option<Arc<Payload>>) {
+        let (guard, dropped) = oneshot::channel();
+        self.hold.held.keep();
+        self.hold.fall_back_on(fallback, async { drop(dropped.await) });
+        self.fallback = Some(guard);
     }
 
     /// A handle for the threads and tasks of the action.
@@ -213,22 +204,6 @@ impl Lease {
         self.hold.held.grant.is_manual
     }
 
-    /// Releases the record after an action that had no effect. If this fails, the lease expires. A
-    /// lost lease is not released: the action may have stopped halfway, and the next holder must
-    /// learn that.
-    ///
-    /// # Dropping
-    /// The release goes on in the background.
-    pub async fn give_up(self) {
-        if self.is_lost() {
-            return;
-        }
-        let (name, token) = (self.name().clone(), self.token());
-        if let Err(error) = self.release().await {
-            debug!(record = %name, %token, %error, "not released; it expires");
-        }
-    }
-
     /// Waits until the record is lost to the holder. If the clocks are right, this returns before
     /// another caller can steal the record. It also returns as soon as the cluster answers that the
     /// record is lost. A complete in flight is not a loss.
@@ -239,23 +214,20 @@ impl Lease {
         self.hold.held.until_lost(&*self.handle.clock).await
     }
 
-    /// From now on, a drop does not release the record, and its lease expires instead. Use this if
-    /// the action has run, or may have run, and must not run again at once.
-    pub fn expire_on_drop(&mut self) {
-        self.hold.releases.store(false, Ordering::Relaxed);
-    }
-
     /// Records the result, with retries until the client's time limit for a call. From this call
     /// on, the action must be over: handles report [`Lost::Ended`], and only [`Lease::release`] can
-    /// still release the record. Heartbeats go on until the result is recorded. After
-    /// [`CompleteError::Call`], this may be called again, with the same payload or another one.
+    /// still release the record.
+    ///
+    /// After [`CompleteError::Call`], heartbeats and retries go on in the background, with or without
+    /// this guard, for as long as [`ClientBuilder::record_for`](crate::ClientBuilder::record_for)
+    /// says. [`Client::close`] waits for them. This may also be called again, with the same payload
+    /// or another one. The first that reaches the cluster stays.
     ///
     /// # Errors
     /// [`CompleteError`].
     ///
     /// # Dropping
-    /// The result is sent again in the background, with the same time limit. Heartbeats go on
-    /// meanwhile.
+    /// The recording goes on in the background.
     pub fn complete(
         &self,
         payload: Option<Arc<Payload>>,
@@ -269,40 +241,34 @@ impl Lease {
         payload: Option<Arc<Payload>>,
         timeout: Duration,
     ) -> impl Future<Output = Result<Completion, CompleteError>> + Send + use<> {
-        let hold = Arc::clone(&self.hold);
-        hold.releases.store(false, Ordering::Relaxed);
-        hold.held.end();
-        let (later, again) = (Arc::clone(&hold), payload.clone());
-        let work = async move { hold.complete(hold.client.clone(), payload, timeout).await };
-        ToItsEnd::new(work, move || {
-            let runtime = later.background();
-            runtime.spawn(async move {
-                if let Err(error) = later.complete(later.client.beside(), again, timeout).await {
-                    debug!(%error, "a result whose caller has gone is not recorded");
-                }
-            });
+        let (hold, timeout) = (Arc::clone(&self.hold), timeout.min(CALL_MAX));
+        let unrecorded = hold.returned(payload.clone(), timeout);
+        Box::pin(async move {
+            let _unrecorded = unrecorded;
+            hold.complete(&hold.client, payload, timeout).await
         })
     }
 
-    /// As [`Lease::complete`], but goes on for up to `limit` (24 h at most), also after refusals
-    /// that may pass, like that of a full disk. Use this if the action must not run again.
-    /// `delayed` is called if the first try fails and others follow. The first try ends with the
-    /// client's time limit for a call.
+    /// As [`Lease::complete`], but waits for up to `limit` (24 h at most), also after refusals that
+    /// may pass, like that of a full disk. `delayed` is called if the first try fails and others
+    /// follow. The first try ends with the client's time limit for a call.
     ///
     /// # Errors
     /// [`CompleteError`] of the last try.
     ///
     /// # Dropping
-    /// As [`Lease::complete`]. Between two tries, nothing is sent any more.
+    /// As [`Lease::complete`].
     pub async fn record(
         &self,
         payload: Option<Arc<Payload>>,
         limit: Duration,
         delayed: impl FnOnce(&CompleteError),
     ) -> Result<Completion, CompleteError> {
-        let until = Instant::now() + limit.min(CALL_MAX);
-        let first = limit.min(self.hold.client.timeout());
-        let mut recorded = self.complete_within(payload.clone(), first).await;
+        let (hold, limit) = (&self.hold, limit.min(CALL_MAX));
+        let until = Instant::now() + limit;
+        let _unrecorded = hold.returned(payload.clone(), limit);
+        let complete = |limit| Box::pin(hold.complete(&hold.client, payload.clone(), limit));
+        let mut recorded = complete(limit.min(hold.client.timeout())).await;
         if let Err(error @ CompleteError::Call(_)) = &recorded {
             delayed(error);
         }
@@ -313,13 +279,70 @@ impl Lease {
                 break;
             }
             // A large result may need all the time that is left, on a slow line.
-            recorded = self.complete_within(payload.clone(), left).await;
+            recorded = complete(left).await;
         }
         recorded
     }
 
-    /// Stops the heartbeats and releases the record without a result. Another caller may run the
-    /// action at once. Handles report [`Lost::Ended`] before anything is sent.
+    /// How [`Lease::end`] would end the lease now. [`Cause`] has the table.
+    #[must_use]
+    pub fn ending(&self, cause: Cause) -> Ending {
+        self.hold.ending(cause)
+    }
+
+    /// Ends the lease without a result, as its cause and its grant demand, and returns how. On a
+    /// cluster that cannot abandon, the lease is kept instead. Handles report [`Lost::Ended`] before
+    /// anything is sent.
+    ///
+    /// # Errors
+    /// [`CallError`]. The record may stay held until its lease expires.
+    ///
+    /// # Dropping
+    /// It goes on in the background.
+    pub fn end(
+        self,
+        cause: Cause,
+    ) -> impl Future<Output = Result<Ending, CallError>> + Send + use<> {
+        Box::pin(self.hold.end(self.ending(cause)))
+    }
+
+    /// As [`Lease::end`], for a caller that can do nothing about an error: the lease then expires.
+    pub(crate) async fn end_or_expire(self, cause: Cause) {
+        let (name, token) = (self.name().clone(), self.token());
+        if let Err(error) = self.end(cause).await {
+            debug!(record = %name, %token, %error, "a lease is not ended; it expires");
+        }
+    }
+
+    /// Sets the cause with which a drop ends the lease. With [`Cause::CutOff`], the lease is kept if
+    /// one of its handles is still alive, because that part of the action may still run.
+    pub fn end_on_drop(&mut self, cause: Cause) {
+        self.hold.end_on_drop(cause);
+    }
+
+    /// From now on, a drop leaves the lease to run out ([`Cause::Unsure`]). Use this if the action
+    /// has run, or may have run, and must not run again at once.
+    pub fn expire_on_drop(&mut self) {
+        self.end_on_drop(Cause::Unsure);
+    }
+
+    /// Ends the lease of an action that had no effect ([`Cause::NotBegun`]). If this fails, the
+    /// lease expires.
+    ///
+    /// # Dropping
+    /// It goes on in the background.
+    pub async fn give_up(self) {
+        self.end_or_expire(Cause::NotBegun).await;
+    }
+
+    /// Ends the lease of an action that has stopped, and may have had its effect
+    /// ([`Cause::CutOff`]). See [`Lease::end`].
+    pub fn abandon(self) -> impl Future<Output = Result<Ending, CallError>> + Send + use<> {
+        self.end(Cause::CutOff)
+    }
+
+    /// Deletes the record, and with it any trace of an earlier run ([`Cause::Released`]). Another
+    /// caller may run the action at once. Handles report [`Lost::Ended`] before anything is sent.
     ///
     /// # Errors
     /// [`CallError`]. The record may stay held until its lease expires.
@@ -327,99 +350,6 @@ impl Lease {
     /// # Dropping
     /// The release goes on in the background.
     pub fn release(self) -> impl Future<Output = Result<ReleaseOutcome, CallError>> + Send + use<> {
-        let hold = &self.hold;
-        hold.releases.store(false, Ordering::Relaxed);
-        let later = Arc::clone(hold);
-        ToItsEnd::new(hold.release(hold.client.clone()), move || later.release_in_background())
-    }
-}
-
-impl Hold {
-    async fn complete(
-        &self,
-        client: Client,
-        payload: Option<Arc<Payload>>,
-        timeout: Duration,
-    ) -> Result<Completion, CompleteError> {
-        let Held { name, token, .. } = &*self.held;
-        let (name, token) = (name.clone(), *token);
-        let complete = Complete { name, token, ttl_ms: None, payload, not_after_ms: None };
-        let completed = client.with_timeout(timeout).complete(complete).await;
-        let (outcome, _) = completed.map_err(|error| CompleteError::Call(error.into()))?;
-        match outcome {
-            CompleteOutcome::Completed(done) | CompleteOutcome::AlreadyComplete(done) => {
-                self.count(Event::Ran);
-                self.leave();
-                Ok(done)
-            }
-            CompleteOutcome::LeaseLost(lost) => {
-                self.held.lose(Lost::Taken(lost.clone()));
-                self.count(Event::Lost);
-                self.leave();
-                Err(CompleteError::LeaseLost(lost))
-            }
-            // The command has no `not_after_ms`, so this cannot be its answer.
-            CompleteOutcome::TooLate => Err(CompleteError::Call(CallError::foreign().into())),
-        }
-    }
-
-    /// Ends the lease at once. The release is sent when no heartbeat is in flight any more, so that
-    /// none reaches the cluster after it.
-    fn release(
-        &self,
-        client: Client,
-    ) -> impl Future<Output = Result<ReleaseOutcome, CallError>> + Send + use<> {
-        self.held.end();
-        self.leave();
-        let held = Arc::clone(&self.held);
-        async move {
-            held.until_idle().await;
-            let (name, token) = (held.name.clone(), held.token);
-            let (outcome, _) = client.release(Release { name, token, not_after_ms: None }).await?;
-            Ok(outcome)
-        }
-    }
-
-    /// The runtime for background work. The guard's own runtime may be blocked, or about to end.
-    fn background(&self) -> Handle {
-        self.client.shared.keeper.runtime(&self.runtime)
-    }
-
-    fn release_in_background(&self) {
-        let released = self.release(self.client.beside());
-        self.background().spawn(async move {
-            if let Err(error) = released.await {
-                debug!(%error, "a lease that was dropped is not released; it expires");
-            }
-        });
-    }
-
-    /// Reports how the lease has ended, once.
-    fn count(&self, event: Event) {
-        if !self.counted.swap(true, Ordering::Relaxed) {
-            self.client.shared.events.emit(&self.held.name, event);
-        }
-    }
-
-    /// Stops the heartbeats.
-    fn leave(&self) {
-        self.client.shared.keeper.leave(self.id);
-    }
-}
-
-impl Drop for Hold {
-    fn drop(&mut self) {
-        self.held.look(self.client.shared.clock.now());
-        if !matches!(self.held.over(), None | Some(Lost::Ended)) {
-            self.count(Event::Lost);
-        }
-        // A lost lease is not released. Its action may still be in the middle of a step, and no
-        // other caller gets the record before the lease ends.
-        if self.releases.load(Ordering::Relaxed) && self.held.lost().is_none() {
-            self.release_in_background();
-        } else {
-            self.held.end();
-            self.leave();
-        }
+        Box::pin(self.hold.release())
     }
 }

@@ -20,6 +20,8 @@ use crate::lease::held::{Held, Lost};
 pub struct LeaseHandle {
     pub(crate) held: Arc<Held>,
     pub(crate) clock: Arc<dyn BootTime>,
+    /// Its count tells the guard whether any part of the action is left.
+    pub(crate) _alive: Arc<()>,
 }
 
 /// How an action under a lease has ended.
@@ -92,7 +94,14 @@ impl LeaseHandle {
     /// acquire was lost. That answer may have been that it took over.
     #[must_use]
     pub fn may_have_run(&self) -> bool {
-        self.held.grant.resumed || self.took_over().is_some()
+        self.held.grant.may_have_run()
+    }
+
+    /// Says that the effect of the action may come or have come, as before a request whose answer
+    /// can get lost. If the action then ends without a result, its lease is left to run out, and
+    /// the next holder is told ([`LeaseHandle::may_have_run`]). A result is recorded as always.
+    pub fn keep(&self) {
+        self.held.keep();
     }
 
     /// How long the action may go on if no further heartbeat succeeds. Zero if it must stop.

@@ -132,12 +132,7 @@ impl Keeper {
         Arc::new(Self { route, has_thread, clock, time, send_timeout, retry, wake, state })
     }
 
-    /// The route of the heartbeats.
-    pub(crate) fn route(&self) -> &Arc<Route> {
-        &self.route
-    }
-
-    /// The runtime for heartbeats, and for the releases of dropped guards. It is that of the
+    /// The runtime for heartbeats, and for what goes on behind calls. It is that of the
     /// heartbeat thread if there is one, else `callers`.
     pub(crate) fn runtime(&self, callers: &Handle) -> Handle {
         if !self.has_thread {

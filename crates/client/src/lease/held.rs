@@ -1,5 +1,6 @@
 //! What the holder knows about one lease: its deadline, and whether it is lost.
 
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use tenure_api::defaults::HEARTBEATS;
@@ -24,7 +25,7 @@ pub enum Lost {
     /// [`crate::ClientBuilder::clock`]), or if the thread could not be started.
     #[error("heartbeats stopped with their runtime")]
     Stopped,
-    /// The holder has completed or released the record, or is about to. Only a
+    /// The holder has completed, released or abandoned the record, or is about to. Only a
     /// [`crate::LeaseHandle`] reports this.
     #[error("the holder has ended the lease")]
     Ended,
@@ -69,6 +70,13 @@ pub(crate) struct Grant {
     pub(crate) is_manual: bool,
 }
 
+impl Grant {
+    /// Whether an earlier holder may have had the effect of the action.
+    pub(crate) fn may_have_run(&self) -> bool {
+        self.resumed || self.took_over.is_some()
+    }
+}
+
 /// A lease, shared by its guard, its handles and the heartbeats.
 #[derive(Debug)]
 pub(crate) struct Held {
@@ -77,6 +85,8 @@ pub(crate) struct Held {
     pub(crate) terms: Terms,
     pub(crate) grant: Grant,
     condition: watch::Sender<Condition>,
+    /// Whether the action has said that it may have had its effect.
+    is_kept: AtomicBool,
 }
 
 #[derive(Debug)]
@@ -114,7 +124,16 @@ impl Held {
         let deadline = sent_at.saturating_add(terms.usable());
         let condition =
             Condition { deadline, lease_until_ms, beating: false, lost: None, ended: false };
-        Self { name, token, terms, grant, condition: watch::Sender::new(condition) }
+        let (condition, is_kept) = (watch::Sender::new(condition), AtomicBool::new(false));
+        Self { name, token, terms, grant, condition, is_kept }
+    }
+
+    pub(crate) fn keep(&self) {
+        self.is_kept.store(true, Ordering::SeqCst);
+    }
+
+    pub(crate) fn is_kept(&self) -> bool {
+        self.is_kept.load(Ordering::SeqCst)
     }
 
     pub(crate) fn deadline(&self) -> Duration {

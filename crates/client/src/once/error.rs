@@ -6,8 +6,9 @@ use tenure_state_machine::Payload;
 
 use crate::lease::guard::{CompleteError, Lease};
 use crate::lease::held::Lost;
-use crate::once::codec::CodecError;
+use crate::once::not_kept::NotKept;
 use crate::once::request::LeaseError;
+use crate::value::codec::CodecError;
 
 /// Why [`crate::Once::run`] has no result. With the first group of errors, the action did not run
 /// here. With the second, it ran in part. With the third, it ran to its end.
@@ -17,9 +18,9 @@ pub enum OnceError<T, E> {
     /// Not run: the caller got neither a lease nor a result.
     #[error("not run: no lease and no result")]
     Lease(#[source] LeaseError),
-    /// Not run here: the action ran before, but the record has no result of this type. It has no
-    /// result at all if that could not be encoded ([`crate::UNWRITTEN`]).
-    #[error("run before, and its result cannot be read")]
+    /// Not run here: the action ran before, but the record has no result of this type. If it has no
+    /// result at all, [`OnceError::not_kept`] says why.
+    #[error("run before, and {}", unreadable(.payload.as_deref(), .source.as_ref()))]
     Unreadable {
         /// The recorded payload.
         payload: Option<Arc<Payload>>,
@@ -28,7 +29,7 @@ pub enum OnceError<T, E> {
         source: Option<CodecError>,
     },
 
-    /// Run in part: the action returned this error. The record was released, or its lease expires.
+    /// Run in part: the action returned this error. Its lease has ended as [`crate::Cause`] says.
     #[error("the action failed, and may run again")]
     Action(E),
     /// Run in part: the lease was lost, and the action was dropped.
@@ -36,8 +37,9 @@ pub enum OnceError<T, E> {
     LeaseLost(#[source] Lost),
 
     /// Run, but not recorded: the result is over the limit. The lease is still held, with
-    /// heartbeats. Record a smaller result with [`Lease::complete`]. If the lease is dropped, it
-    /// expires, and the action may run again.
+    /// heartbeats. Record a smaller result with [`Lease::complete`]. If the lease is dropped or
+    /// the client is closed before, the record is completed with a mark ([`NotKept`]), so the action
+    /// does not run again.
     #[error("run, not recorded: the result has {size} bytes, the limit is {limit}")]
     TooLarge {
         /// The result.
@@ -50,8 +52,8 @@ pub enum OnceError<T, E> {
         size: usize,
     },
     /// Run, but not recorded, or it is unknown whether it is. Unless `source` says that the lease
-    /// was lost, it is still held, and [`Lease::complete`] may be called again. If the lease is
-    /// dropped, it expires, and the action may run again.
+    /// was lost, it is still held, and the recording goes on in the background, with or without
+    /// this error: see [`Lease::complete`].
     #[error("run, not recorded")]
     NotRecorded {
         /// The result.
@@ -62,8 +64,8 @@ pub enum OnceError<T, E> {
         #[source]
         source: CompleteError,
     },
-    /// Run, but the result could not be encoded. The record is COMPLETE without a result, so the
-    /// action does not run again. Duplicates get [`OnceError::Unreadable`].
+    /// Run, but the result could not be encoded. The record is COMPLETE with a mark, so the
+    /// action does not run again. Duplicates get [`OnceError::not_kept`].
     #[error("run, and recorded without its result, which cannot be written")]
     Unwritten {
         /// The result.
@@ -74,7 +76,28 @@ pub enum OnceError<T, E> {
     },
 }
 
+fn not_kept(payload: Option<&Payload>) -> NotKept {
+    payload.and_then(NotKept::of).unwrap_or_else(NotKept::no_payload)
+}
+
+fn unreadable(payload: Option<&Payload>, source: Option<&CodecError>) -> String {
+    source.map_or_else(|| not_kept(payload).to_string(), |_| "its result cannot be read".to_owned())
+}
+
 impl<T, E> OnceError<T, E> {
+    /// Why there is no result, if the action ran before and its record has none.
+    #[must_use]
+    pub fn not_kept(&self) -> Option<NotKept> {
+        let Self::Unreadable { payload, source: None } = self else { return None };
+        Some(not_kept(payload.as_deref()))
+    }
+
+    /// See [`LeaseError::is_expired`].
+    #[must_use]
+    pub fn is_expired(&self) -> bool {
+        matches!(self, Self::Lease(error) if error.is_expired())
+    }
+
     /// The result, if the action has run to its end.
     pub fn into_value(self) -> Option<T> {
         match self {

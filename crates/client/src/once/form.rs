@@ -7,13 +7,9 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 use tenure_state_machine::{Invalid, Payload};
 
-use crate::once::codec::{Codec, CodecError};
-
-/// The attribute of a record that is COMPLETE without a result, because the result could not be
-/// encoded. Its value is the reason.
-pub const UNWRITTEN: &str = "tenure-unwritten";
-/// Longest reason in that attribute, in characters.
-const REASON_CHARS: usize = 512;
+use crate::once::not_kept::NotKept;
+use crate::value::codec::{Codec, CodecError};
+use crate::value::exact;
 
 /// Converts the values of an action to payloads, and back.
 pub(crate) trait Form<T> {
@@ -36,7 +32,16 @@ impl<T: Serialize + DeserializeOwned> Form<T> for Codec {
     }
 
     fn read(&self, payload: Option<&Payload>) -> Result<T, Option<CodecError>> {
-        self.decode(body(payload)?).map_err(Some)
+        // No result is null, for the types that have one.
+        let Some(payload) = payload.filter(|payload| !is_empty(payload)) else {
+            return T::deserialize(serde_json::Value::Null).map_err(|_| None);
+        };
+        let body = body(Some(payload))?;
+        let value = self.decode(body).map_err(Some)?;
+        if *self == Self::Json {
+            exact::check_read(body, &value).map_err(|error| Some(error.into()))?;
+        }
+        Ok(value)
     }
 }
 
@@ -66,10 +71,13 @@ impl Form<Option<Arc<Payload>>> for Whole {
     }
 }
 
+fn is_empty(payload: &Payload) -> bool {
+    payload.size() == 0
+}
+
 /// The body of a payload, if it is the result of an action.
 fn body(payload: Option<&Payload>) -> Result<&[u8], Option<CodecError>> {
-    let payload = payload.filter(|payload| !payload.attributes().contains_key(UNWRITTEN));
-    payload.map(Payload::body).ok_or(None)
+    payload.filter(|payload| NotKept::of(payload).is_none()).map(Payload::body).ok_or(None)
 }
 
 fn payload(kind: &str, body: Vec<u8>) -> Result<Option<Arc<Payload>>, Unwritten> {
@@ -80,12 +88,4 @@ fn payload(kind: &str, body: Vec<u8>) -> Result<Option<Arc<Payload>>, Unwritten>
         // This cannot happen: the type is valid, and there are no attributes.
         Err(Invalid::Argument { .. }) => Err(Unwritten::TooLarge { limit: 0, size }),
     }
-}
-
-/// The payload for a result that could not be encoded.
-pub(crate) fn marked(error: &CodecError) -> Option<Arc<Payload>> {
-    let reason = std::error::Error::source(error).map_or(error.to_string(), ToString::to_string);
-    let reason = reason.chars().take(REASON_CHARS).collect();
-    let attributes = BTreeMap::from([(UNWRITTEN.to_owned(), reason)]);
-    Payload::new(None, Vec::new(), attributes).ok().map(Arc::new)
 }

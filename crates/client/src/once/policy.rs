@@ -1,5 +1,8 @@
 //! What happens to a record whose action has failed.
 
+use crate::lease::ending::Cause;
+use crate::lease::guard::Lease;
+
 /// What happens to the record after its action has failed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 #[non_exhaustive]
@@ -9,9 +12,12 @@ pub enum OnError {
     #[default]
     Release,
     /// The lease runs out. Then the next caller takes over, and is told so
-    /// ([`LeaseHandle::took_over`](crate::LeaseHandle::took_over)). This is right if the action may
-    /// have had its effect, for example after the timeout of a payment.
+    /// ([`LeaseHandle::took_over`](crate::LeaseHandle::took_over)). This is right if the effect may
+    /// still come, for example after the timeout of a payment.
     Keep,
+    /// As `Keep`, but the lease ends at once. This is right if the action may have had its effect,
+    /// and nothing of it is still under way.
+    Abandon,
 }
 
 /// Decides what happens to the record after an error `E` of its action. [`OnError`] is the same
@@ -33,10 +39,11 @@ pub trait ErrorPolicy<E> {
     fn after(&self, error: &E) -> OnError;
 
     /// What happens if no error of this run can tell whether there was an effect: the action has
-    /// panicked or was dropped, or it has failed and may have run before
+    /// panicked, or it has failed and may have run before
     /// ([`LeaseHandle::may_have_run`](crate::LeaseHandle::may_have_run)). A closure keeps the lease
     /// then. So the next holder knows that it has to look. With `Release`, an error is still judged
-    /// by [`ErrorPolicy::after`].
+    /// by [`ErrorPolicy::after`]. The lease of an action that is dropped is kept if this says
+    /// `Keep`, and else abandoned.
     fn after_break(&self) -> OnError {
         OnError::Keep
     }
@@ -55,5 +62,32 @@ impl<E> ErrorPolicy<E> for OnError {
 impl<E, F: Fn(&E) -> OnError> ErrorPolicy<E> for F {
     fn after(&self, error: &E) -> OnError {
         self(error)
+    }
+}
+
+/// The policy of a call, if the program has chosen one. It turns the end of an action into a cause.
+#[derive(Debug, Clone)]
+pub(crate) struct Choice<P>(pub(crate) Option<P>);
+
+impl<P> Choice<P> {
+    /// The cause if the action is dropped.
+    pub(crate) fn dropped<E>(&self) -> Cause
+    where
+        P: ErrorPolicy<E>,
+    {
+        let keeps = self.0.as_ref().is_some_and(|policy| policy.after_break() == OnError::Keep);
+        if keeps { Cause::Unsure } else { Cause::CutOff }
+    }
+
+    /// The cause after this error, or else after a panic.
+    pub(crate) fn failed<E>(&self, lease: &Lease, error: Option<&E>) -> Cause
+    where
+        P: ErrorPolicy<E>,
+    {
+        let Some(policy) = &self.0 else { return Cause::Failed };
+        // An error says nothing of an earlier run, which may have had its effect.
+        let own = error.map(|error| policy.after(error));
+        let own = own.filter(|own| *own != OnError::Release || !lease.may_have_run());
+        Cause::Chosen(own.unwrap_or_else(|| policy.after_break()))
     }
 }

@@ -1,9 +1,9 @@
 //! The request for a lease.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use tenure_api::defaults::{LEASE_MS, MARGIN_PART, TTL_MS, WAIT_MS};
-use tenure_state_machine::policy::NEVER_MS;
 use tenure_state_machine::{
     Acquire, Attempt, Fingerprint, Holder, Invalid, LeaseLost, Name, Replay, Token, command,
 };
@@ -11,14 +11,13 @@ use tokio::time::Instant;
 
 use crate::call::client::{CALL_MAX, Client};
 use crate::call::error::CallError;
-use crate::call::operations::{AcquireOutcome, new_attempt};
+use crate::call::operations::new_attempt;
 use crate::events::{Event, Events};
-use crate::lease::guard::{AdoptError, Lease};
-use crate::lease::held::{Grant, Held, Terms};
-
-/// If an acquire took longer than this fraction of its lease (1/10), a heartbeat must confirm the
-/// lease first, because it is not known when the lease was granted.
-const FRESH_PART: u32 = 10;
+use crate::lease::ending::Cause;
+use crate::lease::guard::Lease;
+use crate::lease::held::Terms;
+use crate::once::acquire::{Unclaimed, Work, ask};
+use crate::value::key::Key;
 
 /// A request for a lease. [`Client::lease`] makes one.
 #[derive(Debug, Clone)]
@@ -54,8 +53,8 @@ pub enum LeaseError {
     /// A name or a duration is not valid. Nothing was sent.
     #[error("the request is not valid")]
     Invalid(#[from] Invalid),
-    /// Another attempt still holds the record after the wait.
-    #[error("in progress elsewhere, for {retry_after_ms} ms at least unless it ends before")]
+    /// Another attempt still holds the record after the wait. See also [`LeaseError::is_expired`].
+    #[error("{}", in_progress(*.retry_after_ms, *.token))]
     InProgress {
         /// What is left of the holder's lease, in milliseconds.
         retry_after_ms: u64,
@@ -86,6 +85,27 @@ pub enum LeaseError {
     TooSlow,
 }
 
+fn in_progress(retry_after_ms: u64, token: Token) -> String {
+    match retry_after_ms {
+        0 => format!(
+            "in progress, and the lease of token {token} has expired: in this scope an operator \
+             must act, with `tenure steal hand-over`, `tenure complete` or `tenure release`"
+        ),
+        _ => {
+            format!("in progress elsewhere, for {retry_after_ms} ms at least unless it ends before")
+        }
+    }
+}
+
+impl LeaseError {
+    /// Whether the record is in progress under a lease that has expired, in a scope whose steal
+    /// policy is manual. No retry gets it until an operator acts.
+    #[must_use]
+    pub fn is_expired(&self) -> bool {
+        matches!(self, Self::InProgress { retry_after_ms: 0, .. })
+    }
+}
+
 impl From<CallError> for LeaseError {
     fn from(error: CallError) -> Self {
         Self::Call(Box::new(error))
@@ -107,6 +127,11 @@ impl Client {
             wait: Duration::from_millis(WAIT_MS),
             margin: None,
         }
+    }
+
+    /// As [`Client::lease`], for a key that may be an integer or a UUID.
+    pub fn lease_for(&self, scope: &str, key: impl Key) -> LeaseRequest {
+        self.lease(scope, &key.text())
     }
 }
 
@@ -177,7 +202,7 @@ impl LeaseRequest {
         Ok(Terms { lease, margin })
     }
 
-    fn acquire_command(&self, terms: Terms) -> Result<Acquire, Invalid> {
+    pub(crate) fn acquire_command(&self, terms: Terms) -> Result<Acquire, Invalid> {
         Ok(Acquire {
             name: self.name.clone()?,
             attempt: self.attempt.clone().unwrap_or_else(|| Ok(new_attempt()))?,
@@ -197,12 +222,16 @@ impl LeaseRequest {
     /// [`LeaseError`].
     ///
     /// # Dropping
-    /// A waiting acquire leaves its queue. If the record was just granted, it stays held for one
-    /// lease.
+    /// A waiting acquire leaves its queue. If the record was just granted to it, or to an
+    /// [attempt](LeaseRequest::attempt) of the caller's, it stays held for one lease. Any other grant
+    /// that is on its way is given up in the background.
     pub async fn acquire(self) -> Result<Leased, LeaseError> {
         let waiting = self.waiting();
-        let leased = self.acquire_unmeasured().await;
+        let mut leased = self.acquire_unmeasured().await;
         waiting.end();
+        if let Ok(Leased::Held(lease)) = &mut leased {
+            lease.end_on_drop(Cause::Failed);
+        }
         leased
     }
 
@@ -212,76 +241,30 @@ impl LeaseRequest {
         Waiting { events: self.client.shared.events.clone(), name, began: Instant::now() }
     }
 
-    /// As [`LeaseRequest::acquire`], without [`Event::Waited`].
+    /// As [`LeaseRequest::acquire`], without [`Event::Waited`]. A drop ends the guard as one whose
+    /// action has not begun.
     pub(crate) async fn acquire_unmeasured(self) -> Result<Leased, LeaseError> {
         let terms = self.terms()?;
-        let mut acquire = self.acquire_command(terms)?;
-        let waits_until = Instant::now() + self.wait;
-        let client = &self.client;
-        let mut knows_time = true;
-        loop {
-            let wait = waits_until.saturating_duration_since(Instant::now());
-            let sent_at = client.shared.clock.now();
-            let ahead = wait.saturating_add(client.timeout());
-            let latest = client.shared.time.at_most_in(sent_at, ahead);
-            acquire.not_after_ms = latest.filter(|_| knows_time);
-            let acquire_outcome = match client.acquire(acquire.clone(), wait).await {
-                Ok((acquire_outcome, _)) => acquire_outcome,
-                // An earlier send may still take the record for one lease, but no action runs then.
-                // The last answer says why this call has no lease.
-                Err(CallError::Unknown { seen: Some(seen), .. }) => {
-                    AcquireOutcome::of(seen.answer)?
-                }
-                Err(error) => return Err(error.into()),
-            };
-            return match acquire_outcome {
-                AcquireOutcome::Acquired {
-                    token,
-                    lease_until_ms,
-                    ttl_until_ms,
-                    resumed,
-                    took_over,
-                } => {
-                    let is_manual = ttl_until_ms == NEVER_MS;
-                    let (name, grant) = (acquire.name, Grant { took_over, resumed, is_manual });
-                    if grant.took_over.is_some() {
-                        client.shared.events.emit(&name, Event::TookOver);
-                    }
-                    if client.shared.clock.now().saturating_sub(sent_at) > terms.lease / FRESH_PART
-                    {
-                        return confirmed(client.confirm(name, token, terms, grant).await);
-                    }
-                    let held = Held::new(name, token, terms, grant, sent_at, lease_until_ms);
-                    Ok(Leased::Held(Lease::new(self.client, held)))
-                }
-                AcquireOutcome::Replay(replay) => {
-                    client.shared.events.emit(&acquire.name, Event::Replayed);
-                    Ok(Leased::Replay(replay))
-                }
-                AcquireOutcome::InProgress {
-                    retry_after_ms,
-                    holder,
-                    token,
-                    fingerprint_differs,
-                } => Err(LeaseError::InProgress {
-                    retry_after_ms,
-                    holder,
-                    token,
-                    fingerprint_differs,
-                }),
-                AcquireOutcome::FingerprintMismatch { stored, received } => {
-                    Err(LeaseError::FingerprintMismatch { stored, received })
-                }
-                // The cluster clock is ahead of the client's bound. Try again with the same
-                // attempt, but without `not_after_ms`.
-                AcquireOutcome::TooLate if knows_time => {
-                    client.shared.time.forget();
-                    knows_time = false;
-                    continue;
-                }
-                AcquireOutcome::TooLate => Err(CallError::foreign().into()),
-            };
+        let acquire = self.acquire_command(terms)?;
+        let Self { client, wait, attempt, .. } = self;
+        // A later call may take up the lease of an attempt that the caller knows.
+        let is_ours = attempt.is_none();
+        let has_left = Arc::default();
+
+        let asked = ask(client.until(&has_left), acquire.clone(), wait);
+        let (granting, name) = (client.clone(), acquire.name);
+        let granted = move |(outcome, sent_at)| async move {
+            granting.leased(name, terms, outcome, sent_at).await
+        };
+        let work: Work<_> = if wait.is_zero() {
+            Box::pin(async move { granted(asked.await?).await })
+        } else {
+            Box::pin(granted(asked.await?))
+        };
+        if !is_ours {
+            return work.await;
         }
+        Unclaimed::new(client, has_left, work).await
     }
 }
 
@@ -299,16 +282,6 @@ impl Waiting {
         if let Some(name) = &self.name {
             self.events.emit(name, Event::Waited(self.began.elapsed()));
         }
-    }
-}
-
-fn confirmed(lease: Result<Lease, AdoptError>) -> Result<Leased, LeaseError> {
-    match lease {
-        Ok(lease) => Ok(Leased::Held(lease)),
-        Err(AdoptError::Invalid(invalid)) => Err(LeaseError::Invalid(invalid)),
-        Err(AdoptError::LeaseLost(lost)) => Err(LeaseError::LeaseLost(lost)),
-        Err(AdoptError::Call(Some(error))) => Err(LeaseError::Call(error)),
-        Err(AdoptError::Call(None)) => Err(LeaseError::TooSlow),
     }
 }
 

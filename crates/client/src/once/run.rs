@@ -1,7 +1,7 @@
 //! Runs an action once: acquires the record, runs the action under heartbeats and records its
 //! result. Duplicates get this result.
 
-use std::panic::resume_unwind;
+use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -15,12 +15,14 @@ use crate::call::client::Client;
 use crate::events::Event;
 use crate::lease::guard::Lease;
 use crate::lease::handle::{Ended, LeaseHandle};
-use crate::once::codec::Codec;
 use crate::once::error::OnceError;
-use crate::once::form::{Bytes, Form, Unwritten, Whole, marked};
-use crate::once::policy::{ErrorPolicy, OnError};
+use crate::once::form::{Bytes, Form, Unwritten, Whole};
+use crate::once::not_kept::NotKept;
+use crate::once::policy::{Choice, ErrorPolicy, OnError};
 use crate::once::queue::{SharedResult, Turn};
 use crate::once::request::{LeaseError, LeaseRequest, Leased};
+use crate::value::codec::Codec;
+use crate::value::key::Key;
 
 /// An action that must run only once. [`Client::once`] makes one. `P` decides what happens to the
 /// record if the action fails ([`Once::on_error`]).
@@ -30,7 +32,7 @@ pub struct Once<P = OnError> {
     request: LeaseRequest,
     pub(crate) codec: Codec,
     record_within: Duration,
-    policy: P,
+    policy: Choice<P>,
 }
 
 /// The result of an action, and whether this call ran it.
@@ -91,7 +93,12 @@ impl Client {
     /// ```
     pub fn once(&self, scope: &str, key: &str) -> Once {
         let (request, codec) = (self.lease(scope, key), Codec::Json);
-        Once { request, codec, record_within: self.timeout(), policy: OnError::Release }
+        Once { request, codec, record_within: self.timeout(), policy: Choice(None) }
+    }
+
+    /// As [`Client::once`], for a key that may be an integer or a UUID.
+    pub fn once_for(&self, scope: &str, key: impl Key) -> Once {
+        self.once(scope, &key.text())
     }
 }
 
@@ -147,7 +154,8 @@ impl<P> Once<P> {
     }
 
     /// How long to try to record a result, before the call ends with [`OnceError::NotRecorded`].
-    /// The default is the client's time limit for a call.
+    /// The default is the client's time limit for a call. The recording goes on behind the call:
+    /// see [`ClientBuilder::record_for`](crate::ClientBuilder::record_for).
     pub fn record_within(mut self, limit: Duration) -> Self {
         self.record_within = limit;
         self
@@ -155,25 +163,27 @@ impl<P> Once<P> {
 
     /// What happens to the record if the action fails: an [`OnError`], or a closure that decides
     /// for each error. By default the record is released, and the next caller runs the action at
-    /// once. That is wrong for an error that means *perhaps*, like the timeout of a payment.
+    /// once, unless an earlier holder may have run it or its scope is manual ([`Cause::Failed`](crate::Cause)). That
+    /// is wrong for an error that means *perhaps*, like the timeout of a payment.
     pub fn on_error<Q>(self, policy: Q) -> Once<Q> {
         let Self { request, codec, record_within, .. } = self;
-        Once { request, codec, record_within, policy }
+        Once { request, codec, record_within, policy: Choice(Some(policy)) }
     }
 
     /// Runs the action, or gets the result of an earlier run.
     ///
     /// If the lease is lost, the action's future is dropped. If the action returns an error or
-    /// panics, the record is released, and the next caller runs the action, unless
-    /// [`Once::on_error`] says otherwise. A panic is then resumed. If the action returns a value,
+    /// panics, its lease ends as [`Once::on_error`] says. A panic is then resumed.
+    /// If the action returns a value,
     /// this value is recorded, and the record is never released after that.
     ///
     /// # Errors
     /// [`OnceError`], which says whether the action ran here.
     ///
     /// # Dropping
-    /// A waiting call leaves its queue. If the action is running, it is dropped, and the record is
-    /// released in the background, unless [`Once::on_error`] says otherwise. If the action has
+    /// A waiting call leaves its queue. If the action is running, it is dropped, and its lease is
+    /// abandoned in the background ([`Cause::CutOff`](crate::Cause)). The lease is kept instead if a task or a
+    /// thread still has a [`LeaseHandle`] of it, or if [`Once::on_error`] says so. If the action has
     /// returned a value, the value is still recorded in the background.
     pub async fn run<T, E, F, R>(self, action: F) -> Result<Done<T>, OnceError<T, E>>
     where
@@ -266,9 +276,7 @@ impl<P> Once<P> {
         let Self { request, record_within, policy, .. } = self;
         match request.acquire_unmeasured().await? {
             Leased::Held(mut lease) => {
-                if policy.after_break() == OnError::Keep {
-                    lease.expire_on_drop();
-                }
+                lease.end_on_drop(policy.dropped());
                 Ok(Begun::Running(Running { lease, turn, record_within, policy }))
             }
             Leased::Replay(replay) => {
@@ -310,7 +318,7 @@ pub(crate) struct Running<P> {
     pub(crate) lease: Lease,
     turn: Option<Turn>,
     record_within: Duration,
-    policy: P,
+    policy: Choice<P>,
 }
 
 impl<P> Running<P> {
@@ -326,42 +334,29 @@ impl<P> Running<P> {
         match ended {
             Ended::Returned(Ok(value)) => self.record(form, value).await,
             Ended::Returned(Err(error)) => {
-                // The error says nothing of an earlier run, which may have had its effect.
-                let decided = match self.policy.after_break() {
-                    OnError::Keep if self.lease.may_have_run() => OnError::Keep,
-                    OnError::Keep | OnError::Release => self.policy.after(&error),
-                };
-                self.give_up(decided).await;
+                let cause = self.policy.failed(&self.lease, Some(&error));
+                self.lease.end_or_expire(cause).await;
                 Err(OnceError::Action(error))
             }
             Ended::Panicked(panic) => {
-                let decided = self.policy.after_break();
-                self.give_up(decided).await;
+                let cause = self.policy.failed(&self.lease, None);
+                self.lease.end_or_expire(cause).await;
                 resume_unwind(panic);
             }
             Ended::Lost(lost) => Err(OnceError::LeaseLost(lost)),
         }
     }
 
-    /// Ends the lease of an action that has failed. Then the next call has its turn.
-    async fn give_up(mut self, decided: OnError) {
-        match decided {
-            OnError::Release => self.lease.give_up().await,
-            OnError::Keep => self.lease.expire_on_drop(),
-        }
-    }
-
     /// Records the value of an action. From here on, the record is never released.
     async fn record<T, E>(self, form: &impl Form<T>, value: T) -> Result<Done<T>, OnceError<T, E>> {
         let Self { mut lease, turn, record_within, .. } = self;
-        lease.expire_on_drop();
-        let (payload, unwritten) = match form.write(&value) {
-            Ok(payload) => (payload, None),
-            Err(Unwritten::TooLarge { limit, size }) => {
+        let (payload, unwritten) = match write(form, &value, &lease) {
+            (mark, Some(Unwritten::TooLarge { limit, size })) => {
+                lease.fall_back_on(mark);
                 return Err(OnceError::TooLarge { value, lease, limit, size });
             }
-            // The action has run, and must not run again because of this error.
-            Err(Unwritten::Codec(error)) => (marked(&error), Some(error)),
+            (mark, Some(Unwritten::Codec(error))) => (mark, Some(error)),
+            (payload, None) => (payload, None),
         };
         if let Err(source) = lease.complete_within(payload.clone(), record_within).await {
             return Err(OnceError::NotRecorded { value, lease, source });
@@ -374,6 +369,28 @@ impl<P> Running<P> {
             None => Ok(Done::Ran(value)),
         }
     }
+}
+
+/// The payload of a value. If there is none, a mark and the reason: the action has run, and must not
+/// run again because of that. The same holds if the serializer panics.
+pub(crate) fn write<T>(
+    form: &impl Form<T>,
+    value: &T,
+    lease: &Lease,
+) -> (SharedResult, Option<Unwritten>) {
+    let unwritten = match catch_unwind(AssertUnwindSafe(|| form.write(value))) {
+        Ok(Ok(payload)) => return (payload, None),
+        Ok(Err(unwritten)) => unwritten,
+        Err(panic) => {
+            drop(lease.complete(Some(NotKept::unencodable().mark())));
+            resume_unwind(panic);
+        }
+    };
+    let not_kept = match unwritten {
+        Unwritten::TooLarge { limit, size } => NotKept::too_large(size, limit),
+        Unwritten::Codec(_) => NotKept::unencodable(),
+    };
+    (Some(not_kept.mark()), Some(unwritten))
 }
 
 /// The result of an earlier run.

@@ -154,3 +154,35 @@ fn a_loss_is_told_when_heartbeats_are_stuck() {
     assert_eq!(actions.block_on(loss).unwrap(), Lost::Expired);
     assert_eq!(actions.block_on(soon(lease.lost())), Lost::Expired);
 }
+
+/// On one connection, a heartbeat would wait behind a large result.
+#[tokio::test]
+async fn no_result_is_sent_on_the_connection_of_the_heartbeats() {
+    let mut node = PlayedNode::start().await;
+    let client = Client::builder().endpoints([node.address.clone()]).build().unwrap();
+    let leased = client.lease("mail", "1").lease(LEASE).acquire();
+    let play = async {
+        let (mut results, mut beats) = (Vec::new(), Vec::new());
+        while results.len() < 2 || beats.is_empty() {
+            let (request, line) = node.request().await;
+            if let Ask::Batch(_) = request.ask {
+                answer_all(&request, &line, extended(61_000));
+                beats.push(line);
+            } else if let Ask::Command { command: Command::Complete(_), .. } = request.ask {
+                line.reply(&request, Err(tenure_api::Refusal::StorageFull));
+                results.push(line);
+            } else if let Ask::Command { command: Command::Extend(extend), .. } = &request.ask {
+                line.answer(&request, extended(61_000)(extend.token));
+            } else {
+                line.answer(&request, acquired(1));
+            }
+        }
+        assert!(!results.iter().any(|result| result.is_same(&beats[0])));
+    };
+    let complete = async {
+        let Ok(Leased::Held(lease)) = leased.await else { panic!("it is held") };
+        // The first try is the caller's, and the second runs in the background.
+        assert!(lease.complete(None).await.is_err());
+    };
+    crate::lease::soon(async { tokio::join!(play, complete) }).await;
+}

@@ -328,24 +328,6 @@ async fn a_dropped_lease_is_released_and_no_heartbeat_follows() {
     assert_silent(&mut node, &client).await;
 }
 
-/// The action has run, so the next caller must not get the record at once.
-#[tokio::test]
-async fn a_complete_that_fails_is_not_followed_by_a_release() {
-    let (mut node, clock) = (PlayedNode::start().await, ManualBootTime::default());
-    let client = client(&node, &clock);
-    let lease = held(&mut node, &client, "1", 1).await;
-    let play = async {
-        let (request, line) = soon(node.request()).await;
-        line.reply(&request, Err(Refusal::StorageFull));
-    };
-    let (completed, ()) = tokio::join!(lease.complete(None), play);
-    assert!(matches!(completed, Err(CompleteError::Call(_))), "{completed:?}");
-    assert_eq!(lease.why_lost(), None, "it may be tried again");
-    drop(lease);
-    clock.advance(3600 * SECOND);
-    assert_silent(&mut node, &client).await;
-}
-
 #[tokio::test]
 async fn a_complete_that_nobody_waits_for_goes_on_under_heartbeats() {
     let (mut node, clock) = (PlayedNode::start().await, ManualBootTime::default());

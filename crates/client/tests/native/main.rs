@@ -9,7 +9,9 @@
 
 mod blocked;
 mod calls;
+mod endings;
 mod lease;
+mod many;
 #[path = "../../../transport/tests/played/mod.rs"]
 mod node;
 mod once;

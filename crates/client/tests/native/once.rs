@@ -9,8 +9,7 @@ use std::time::Duration;
 use futures_util::future::join_all;
 use tenure_api::frame::{Ask, Request};
 use tenure_client::{
-    Client, Codec, CompleteError, Done, Event, LeaseError, Lost, ManualBootTime, OnError,
-    OnceError, UNWRITTEN,
+    Client, Codec, CompleteError, Done, Event, LeaseError, Lost, ManualBootTime, OnError, OnceError,
 };
 use tenure_state_machine::limits::BODY_BYTES;
 use tenure_state_machine::{
@@ -22,27 +21,27 @@ use tokio::sync::oneshot;
 use crate::lease::{SECOND, assert_silent, client, extends, soon, token};
 use crate::node::{Line, PlayedNode, acquired, attempt};
 
-fn done(number: u64) -> Answer {
+pub(crate) fn done(number: u64) -> Answer {
     Answer::Completed(Completion { token: token(number), completed_ms: 1, expires_ms: 2 })
 }
 
-fn replay(payload: Option<Payload>) -> Answer {
+pub(crate) fn replay(payload: Option<Payload>) -> Answer {
     let payload = payload.map(Arc::new);
     Answer::Replay(Replay { token: token(3), payload, completed_ms: 1, expires_ms: 2 })
 }
 
-fn json(text: &str) -> Payload {
+pub(crate) fn json(text: &str) -> Payload {
     let kind = Some("application/json".to_owned());
     Payload::new(kind, text.as_bytes().to_vec(), BTreeMap::new()).unwrap()
 }
 
-async fn grant(node: &mut PlayedNode, token: u64) {
+pub(crate) async fn grant(node: &mut PlayedNode, token: u64) {
     let (request, line) = soon(node.request()).await;
     attempt(&request);
     line.answer(&request, acquired(token));
 }
 
-async fn completion(node: &mut PlayedNode) -> (Request, Line, Complete) {
+pub(crate) async fn completion(node: &mut PlayedNode) -> (Request, Line, Complete) {
     let (request, line) = soon(node.request()).await;
     let Ask::Command { command: Command::Complete(complete), .. } = &request.ask else {
         panic!("no complete: {request:?}")
@@ -51,7 +50,7 @@ async fn completion(node: &mut PlayedNode) -> (Request, Line, Complete) {
     (request, line, complete)
 }
 
-async fn released(node: &mut PlayedNode) -> Release {
+pub(crate) async fn released(node: &mut PlayedNode) -> Release {
     let (request, line) = soon(node.request()).await;
     let Ask::Command { command: Command::Release(release), .. } = &request.ask else {
         panic!("no release: {request:?}")
@@ -116,21 +115,6 @@ async fn bytes_and_payloads_are_kept_as_they_are() {
         assert_eq!(none.await.unwrap(), Done::Ran(None));
     };
     soon(async { tokio::join!(run, play) }).await;
-}
-
-#[tokio::test]
-async fn an_action_that_fails_is_released_and_its_error_handed_on() {
-    let (mut node, clock) = (PlayedNode::start().await, ManualBootTime::default());
-    let client = client(&node, &clock);
-    let play = async {
-        grant(&mut node, 5).await;
-        assert_eq!(released(&mut node).await.token, token(5));
-    };
-    let run = client.once("mail", "1").run(async |_| Err::<(), _>("no paper"));
-    let (failed, ()) = soon(async { tokio::join!(run, play) }).await;
-    assert!(matches!(failed, Err(OnceError::Action("no paper"))));
-    clock.advance(3600 * SECOND);
-    assert_silent(&mut node, &client).await;
 }
 
 /// The timeout of a payment may come after the payment.
@@ -391,25 +375,6 @@ async fn the_result_of_a_step_that_has_outlasted_the_lease_is_recorded() {
 }
 
 #[tokio::test]
-async fn a_complete_without_an_answer_is_sent_again_and_nothing_is_released() {
-    let (mut node, clock) = (PlayedNode::start().await, ManualBootTime::default());
-    let client = client(&node, &clock);
-    let play = async {
-        grant(&mut node, 5).await;
-        let (_, line, first) = completion(&mut node).await;
-        line.hang_up();
-        let (request, line, second) = completion(&mut node).await;
-        assert_eq!(second, first);
-        let done = Completion { token: token(5), completed_ms: 1, expires_ms: 2 };
-        line.answer(&request, Answer::AlreadyComplete(done));
-    };
-    let run = client.once("mail", "1").run(async |_| Ok::<_, Infallible>(7));
-    let (ran, ()) = soon(async { tokio::join!(run, play) }).await;
-    assert_eq!(ran.unwrap(), Done::Ran(7));
-    assert_silent(&mut node, &client).await;
-}
-
-#[tokio::test]
 async fn a_result_that_cannot_be_recorded_in_time_is_handed_back_and_not_released() {
     let (mut node, clock) = (PlayedNode::start().await, ManualBootTime::default());
     let client = client(&node, &clock);
@@ -423,13 +388,11 @@ async fn a_result_that_cannot_be_recorded_in_time_is_handed_back_and_not_release
     else {
         panic!("{ran:?}")
     };
-    assert_eq!(lease.why_lost(), None, "it may be tried again");
-    let play = async {
-        let (request, line, _) = completion(&mut node).await;
-        line.answer(&request, done(5));
-    };
-    let (completed, ()) = tokio::join!(lease.complete(None), play);
-    completed.unwrap();
+    assert_eq!(lease.why_lost(), None, "it is still held");
+    let (request, line, complete) = completion(&mut node).await;
+    assert_eq!(complete.payload.unwrap().body(), b"7", "the recording goes on");
+    line.answer(&request, done(5));
+    soon(client.close()).await;
 
     let play = async {
         grant(&mut node, 6).await;
@@ -443,50 +406,6 @@ async fn a_result_that_cannot_be_recorded_in_time_is_handed_back_and_not_release
         "{ran:?}"
     );
     assert_eq!(ran.unwrap_err().into_value(), Some(7));
-    clock.advance(3600 * SECOND);
-    assert_silent(&mut node, &client).await;
-}
-
-#[tokio::test]
-async fn a_result_goes_on_to_be_recorded_when_nobody_waits_for_it_any_more() {
-    let (mut node, clock) = (PlayedNode::start().await, ManualBootTime::default());
-    let client = client(&node, &clock);
-    let background = client.clone();
-    let run = tokio::spawn(async move {
-        background.once("mail", "1").run(async |_| Ok::<_, Infallible>(7)).await.unwrap()
-    });
-    grant(&mut node, 5).await;
-    let (_, line, _) = completion(&mut node).await;
-    run.abort();
-    assert!(run.await.unwrap_err().is_cancelled());
-    line.hang_up();
-    let (request, line, complete) = completion(&mut node).await;
-    assert_eq!(complete.payload.unwrap().body(), b"7");
-    line.answer(&request, done(5));
-    assert_silent(&mut node, &client).await;
-}
-
-#[tokio::test]
-async fn a_dropped_call_releases_what_it_holds() {
-    let (mut node, clock) = (PlayedNode::start().await, ManualBootTime::default());
-    let client = client(&node, &clock);
-    let background = client.clone();
-    let (begin, begun) = oneshot::channel::<()>();
-    let run = tokio::spawn(async move {
-        let never = |_| {
-            begin.send(()).unwrap();
-            std::future::pending::<Result<(), Infallible>>()
-        };
-        background.once("mail", "1").run(never).await.unwrap()
-    });
-    grant(&mut node, 5).await;
-    begun.await.unwrap();
-    clock.advance(10 * SECOND);
-    let (beat, line) = soon(node.request()).await;
-    run.abort();
-    assert!(run.await.unwrap_err().is_cancelled());
-    line.reply(&beat, Err(tenure_api::Refusal::NoLeader));
-    assert_eq!(released(&mut node).await.token, token(5));
     clock.advance(3600 * SECOND);
     assert_silent(&mut node, &client).await;
 }
@@ -514,42 +433,6 @@ async fn a_result_over_the_limit_keeps_the_lease_for_a_smaller_one() {
     let (completed, stored) = tokio::join!(lease.complete(small.clone()), play);
     completed.unwrap();
     assert_eq!(stored, small);
-}
-
-#[tokio::test]
-async fn a_result_that_cannot_be_written_completes_the_record_without_it() {
-    let (mut node, clock) = (PlayedNode::start().await, ManualBootTime::default());
-    let client = client(&node, &clock);
-    // JSON does not allow such keys.
-    let value = || BTreeMap::from([((1_u8, 2_u8), 3_u8)]);
-    let play = async {
-        grant(&mut node, 5).await;
-        let (request, line, complete) = completion(&mut node).await;
-        line.answer(&request, done(5));
-        complete.payload.unwrap()
-    };
-    let run = client.once("mail", "1").run(|_| async { Ok::<_, Infallible>(value()) });
-    let (ran, stored) = soon(async { tokio::join!(run, play) }).await;
-    let Err(OnceError::Unwritten { value: found, .. }) = ran else { panic!("{ran:?}") };
-    assert_eq!(found, value());
-    assert!(stored.attributes()[UNWRITTEN].contains("key must be a string"), "{stored:?}");
-
-    let play = async {
-        let (request, line) = soon(node.request()).await;
-        line.answer(&request, replay(Some((*stored).clone())));
-        let (request, line) = soon(node.request()).await;
-        line.answer(&request, replay(Some(json("\"text\""))));
-        let (request, line) = soon(node.request()).await;
-        line.answer(&request, replay(None));
-    };
-    let run = async {
-        for is_readable in [false, true, false] {
-            let run = client.once("mail", "1").run(async |_| Ok::<u8, Infallible>(1));
-            let Err(OnceError::Unreadable { source, .. }) = run.await else { panic!("it ran") };
-            assert_eq!(source.is_some(), is_readable);
-        }
-    };
-    soon(async { tokio::join!(run, play) }).await;
 }
 
 #[tokio::test]

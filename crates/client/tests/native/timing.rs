@@ -2,9 +2,11 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
-use tenure_api::frame::Ask;
+use futures_util::future::join_all;
+use tenure_api::frame::{Ask, IN_FLIGHT};
 use tenure_client::{AcquireOutcome, CallError, Client, CompleteOutcome, Dialler, new_acquire};
 use tenure_state_machine::limits::BODY_BYTES;
 use tenure_state_machine::{Answer, Command, Complete, Completion, Name, Payload, Replay, Token};
@@ -186,4 +188,60 @@ async fn a_client_with_short_deadlines_leaves_a_silent_node() {
     assert_eq!(calls_in_vain(Duration::from_millis(500), &moments).await, 1);
     // Such a short silence says little, so the client checks first whether the node is alive.
     assert_eq!(calls_in_vain(Duration::from_millis(20), &moments).await, 3);
+}
+
+/// Counts the connections that are made.
+#[derive(Debug)]
+struct Counted(Memory, AtomicUsize);
+
+impl Dialler for Counted {
+    fn dial<'a>(&'a self, address: &'a str) -> Dialling<'a> {
+        self.1.fetch_add(1, Ordering::Relaxed);
+        self.0.dial(address)
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn calls_queue_when_eight_connections_are_full() {
+    const CALLS: usize = 160;
+    let net = Arc::new(Counted(Memory::default(), AtomicUsize::new(0)));
+    let mut node = PlayedNode::within(&net.0, "node");
+    let client = Client::builder().endpoints(["node"]).dialler(net.clone()).build().unwrap();
+    let play = async {
+        // All calls are made before the first answer.
+        sleep(SECOND).await;
+        for _ in 0..CALLS {
+            let (request, line) = node.request().await;
+            let done = Completion { token: token(), completed_ms: 1, expires_ms: 2 };
+            line.answer(&request, Answer::Completed(done));
+        }
+    };
+    let complete = complete();
+    let calls = join_all((0..CALLS).map(|_| client.complete(complete.clone())));
+    let (completed, ()) = tokio::join!(calls, play);
+    assert!(completed.iter().all(Result::is_ok));
+    assert!(net.1.load(Ordering::Relaxed) <= 8, "{:?}", net.1);
+}
+
+#[tokio::test(start_paused = true)]
+async fn waits_beyond_their_pool_poll() {
+    const POOL: usize = 4 * IN_FLIGHT;
+    let net = Memory::default();
+    let mut node = PlayedNode::within(&net, "node");
+    let client = Client::builder().endpoints(["node"]).dialler(Arc::new(net)).build().unwrap();
+    let wait = || {
+        let client = client.clone();
+        tokio::spawn(async move { client.acquire(new_acquire(name()), 20 * SECOND).await })
+    };
+    let waits: Vec<_> = (0..POOL).map(|_| wait()).collect();
+    for _ in &waits {
+        node.request().await;
+    }
+    let polling = wait();
+    for answer in [in_progress(), in_progress(), acquired(8)] {
+        let (request, line) = node.request().await;
+        assert!(matches!(request.ask, Ask::Command { wait_ms: 0, .. }), "{request:?}");
+        line.answer(&request, answer);
+    }
+    assert!(matches!(polling.await.unwrap(), Ok((AcquireOutcome::Acquired { .. }, _))));
 }

@@ -42,6 +42,10 @@ impl Line {
         let _ = self.0.send(Some(bytes));
     }
 
+    pub(crate) fn is_same(&self, other: &Self) -> bool {
+        self.0.same_channel(&other.0)
+    }
+
     pub(crate) fn hang_up(&self) {
         let _ = self.0.send(None);
     }

@@ -4,14 +4,16 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 use tenure_state_machine::codec;
 
+use crate::value::exact;
+
 /// How a result is encoded in a payload. All callers of a key must use the same codec.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 #[non_exhaustive]
 pub enum Codec {
     /// JSON, with type `application/json`. Every language can read it.
     ///
-    /// A replayed `f64` may differ from the original in its last digits. For exact floats, turn on
-    /// the feature `float_roundtrip` of `serde_json` in your own `Cargo.toml`.
+    /// A value that would replay as another one cannot be encoded: NaN, an infinity, and `Some` of
+    /// what is written as null, such as `Some(())`.
     #[default]
     Json,
     /// bincode with fixed-width integers, with type `application/octet-stream`. It is smaller, but
@@ -51,7 +53,7 @@ impl Codec {
     /// [`CodecError`].
     pub fn encode<T: Serialize>(self, value: &T) -> Result<Vec<u8>, CodecError> {
         Ok(match self {
-            Self::Json => serde_json::to_vec(value)?,
+            Self::Json => exact::write(value)?,
             Self::Bincode => codec::encode(value)?,
         })
     }

@@ -1,0 +1,93 @@
+//! How a lease ends if its action has no result. Every wrapper decides this here.
+//!
+//! A record that is IN_PROGRESS with an expired lease is a *trace*: it tells the next holder that
+//! the action may have had its effect. A release deletes the trace, so it is right only if no holder
+//! can have had an effect.
+
+use crate::lease::held::Grant;
+use crate::once::policy::OnError;
+
+/// Why a holder ends its lease without a result. See [`Lease::end`](crate::Lease::end).
+///
+/// | cause | fresh grant | took over, or resumed | fresh grant in a manual scope |
+/// |---|---|---|---|
+/// | `NotBegun` | release | abandon | release |
+/// | `Failed` | release | abandon | abandon |
+/// | `Chosen` | as chosen | as chosen | as chosen |
+/// | `CutOff` | abandon | abandon | abandon |
+/// | `Unsure` | keep | keep | keep |
+/// | `Released` | release | release | release |
+///
+/// A lease that is lost, or whose action has called [`LeaseHandle::keep`](crate::LeaseHandle::keep),
+/// is kept for every cause but `Released`.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Cause {
+    /// The action never began.
+    NotBegun,
+    /// The action returned an error of its own, or panicked.
+    Failed,
+    /// As `Failed`, and the program has said what follows from that.
+    Chosen(OnError),
+    /// The action was cancelled, timed out or interrupted, and has stopped.
+    CutOff,
+    /// The action may still run, or its effect may still come.
+    Unsure,
+    /// The program says that the record is to be deleted.
+    Released,
+}
+
+/// How a lease ends without a result.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Ending {
+    /// The record is deleted. The next caller runs the action as if it were the first.
+    Release,
+    /// The lease ends at once, and the record stays. The next caller is told that the action may
+    /// have run. In a manual scope it waits for an operator.
+    Abandon,
+    /// Heartbeats stop, and nothing is sent. When the lease has run out, all is as after an abandon.
+    Keep,
+}
+
+impl Ending {
+    /// `is_unsure` means that the lease is lost, or that the action has said *perhaps*.
+    pub(crate) fn of(cause: Cause, grant: &Grant, is_unsure: bool) -> Self {
+        match cause {
+            Cause::Released => Self::Release,
+            _ if is_unsure => Self::Keep,
+            Cause::Unsure | Cause::Chosen(OnError::Keep) => Self::Keep,
+            Cause::CutOff | Cause::Chosen(OnError::Abandon) => Self::Abandon,
+            Cause::NotBegun | Cause::Failed if grant.may_have_run() => Self::Abandon,
+            Cause::Failed if grant.is_manual => Self::Abandon,
+            Cause::NotBegun | Cause::Failed | Cause::Chosen(OnError::Release) => Self::Release,
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::Ending::{Abandon, Keep, Release};
+    use super::*;
+
+    #[test]
+    fn a_trace_is_deleted_only_if_no_holder_can_have_had_an_effect() {
+        let grants = [(false, false), (true, false), (false, true), (true, true)]
+            .map(|(resumed, is_manual)| Grant { took_over: None, resumed, is_manual });
+        for (cause, endings, if_unsure) in [
+            (Cause::NotBegun, [Release, Abandon, Release, Abandon], Keep),
+            (Cause::Failed, [Release, Abandon, Abandon, Abandon], Keep),
+            (Cause::Chosen(OnError::Release), [Release; 4], Keep),
+            (Cause::Chosen(OnError::Abandon), [Abandon; 4], Keep),
+            (Cause::Chosen(OnError::Keep), [Keep; 4], Keep),
+            (Cause::CutOff, [Abandon; 4], Keep),
+            (Cause::Unsure, [Keep; 4], Keep),
+            (Cause::Released, [Release; 4], Release),
+        ] {
+            for (grant, ending) in grants.iter().zip(endings) {
+                assert_eq!(Ending::of(cause, grant, false), ending, "{cause:?} {grant:?}");
+                assert_eq!(Ending::of(cause, grant, true), if_unsure, "{cause:?} {grant:?}");
+            }
+        }
+    }
+}

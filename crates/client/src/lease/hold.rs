@@ -1,0 +1,318 @@
+//! What a holder sends to end its lease: its result, a release or an abandon. All of it goes on in
+//! the background if its caller leaves.
+
+use std::sync::{Arc, Weak};
+use std::time::Duration;
+
+use parking_lot::Mutex;
+use tenure_api::Refusal;
+use tenure_state_machine::{Complete, Completion, Payload, Release};
+use tokio::runtime::Handle;
+use tokio::sync::Notify;
+use tokio::time::{Instant, sleep};
+use tracing::{debug, warn};
+
+use crate::call::client::Client;
+use crate::call::error::CallError;
+use crate::call::operations::{CompleteOutcome, ReleaseOutcome};
+use crate::events::Event;
+use crate::lease::background::OnDrop;
+use crate::lease::ending::{Cause, Ending};
+use crate::lease::guard::CompleteError;
+use crate::lease::held::{Held, Lost};
+
+/// The pause between two tries to record a result.
+pub(crate) const PAUSE: Duration = Duration::from_millis(500);
+
+/// What a guard shares with the recording of its result. Heartbeats go on as long as one of the two
+/// exists.
+#[derive(Debug)]
+pub(crate) struct Hold {
+    pub(crate) client: Client,
+    pub(crate) held: Arc<Held>,
+    /// The lease's id in the keeper.
+    id: u64,
+    /// Alive as long as a handle of the lease is.
+    handles: Weak<()>,
+    /// The runtime in which the lease was acquired.
+    runtime: Handle,
+    state: Mutex<State>,
+    /// Stops the recording in the background.
+    settled: Notify,
+}
+
+#[derive(Debug)]
+struct State {
+    on_drop: Cause,
+    /// The latest result that the holder has tried to record.
+    result: Option<Unrecorded>,
+    /// Whether a task records it in the background.
+    has_recorder: bool,
+    /// Whether there is nothing left to record: the cluster has answered a complete, or a release
+    /// or an abandon is on its way.
+    is_settled: bool,
+    /// Whether this lease was counted as run or lost.
+    is_counted: bool,
+}
+
+#[derive(Debug, Clone)]
+struct Unrecorded {
+    payload: Option<Arc<Payload>>,
+    /// When the next try is due.
+    next: Instant,
+    /// When the tries end.
+    until: Instant,
+}
+
+impl Hold {
+    /// Starts the heartbeats. Must be called in a tokio runtime.
+    pub(crate) fn new(client: Client, held: Arc<Held>, handles: Weak<()>) -> Arc<Self> {
+        let runtime = Handle::current();
+        let id = client.shared.keeper.keep(Arc::clone(&held), &runtime);
+        let state = Mutex::new(State {
+            on_drop: Cause::Failed,
+            result: None,
+            has_recorder: false,
+            is_settled: false,
+            is_counted: false,
+        });
+        Arc::new(Self { client, held, id, handles, runtime, state, settled: Notify::new() })
+    }
+
+    pub(crate) fn end_on_drop(&self, cause: Cause) {
+        self.state.lock().on_drop = cause;
+    }
+
+    pub(crate) fn ending(&self, cause: Cause) -> Ending {
+        self.held.look(self.client.shared.clock.now());
+        let has_returned = self.state.lock().result.is_some();
+        let is_unsure = has_returned || self.held.lost().is_some() || self.held.is_kept();
+        Ending::of(cause, &self.held.grant, is_unsure)
+    }
+
+    /// Ends the lease for the action at once. The future tells the cluster.
+    pub(crate) fn end(
+        &self,
+        ending: Ending,
+    ) -> impl Future<Output = Result<Ending, CallError>> + Send + use<> {
+        let (farewell, unsent) = self.farewell(ending);
+        async move {
+            let ended = farewell.send(ending).await;
+            unsent.disarm();
+            ended
+        }
+    }
+
+    /// As [`Hold::end`], with the answer to the release.
+    pub(crate) fn release(
+        &self,
+    ) -> impl Future<Output = Result<ReleaseOutcome, CallError>> + Send + use<> {
+        let (farewell, unsent) = self.farewell(self.ending(Cause::Released));
+        async move {
+            let released = farewell.release().await;
+            unsent.disarm();
+            released
+        }
+    }
+
+    /// What sends an ending, and a guard that sends it in the background.
+    fn farewell(&self, ending: Ending) -> (Farewell, OnDrop<impl FnOnce() + Send + use<>>) {
+        self.end_on_drop(Cause::Unsure);
+        self.held.end();
+        // A result that is being recorded keeps its heartbeats.
+        if ending != Ending::Keep {
+            self.settle();
+        }
+        let farewell = Farewell { client: self.client.clone(), held: Arc::clone(&self.held) };
+        let (later, runtime) = (farewell.clone(), self.runtime.clone());
+        (farewell, OnDrop::new(move || later.send_behind(ending, &runtime)))
+    }
+
+    /// Notes that the action has returned this result. When the guard is dropped, the result is
+    /// recorded in the background, if it is not by then.
+    pub(crate) fn returned(
+        self: &Arc<Self>,
+        payload: Option<Arc<Payload>>,
+        timeout: Duration,
+    ) -> OnDrop<impl FnOnce() + Send + use<>> {
+        self.end_on_drop(Cause::Unsure);
+        self.held.end();
+        let now = Instant::now();
+        let until = now + timeout.max(self.client.shared.record_for);
+        self.state.lock().result = Some(Unrecorded { payload, next: now, until });
+        let hold = Arc::clone(self);
+        OnDrop::new(move || hold.record_behind())
+    }
+
+    /// Records `fallback` once `given_up` returns or the client is closed, unless the holder has
+    /// a result of its own by then.
+    pub(crate) fn fall_back_on(
+        self: &Arc<Self>,
+        fallback: Option<Arc<Payload>>,
+        given_up: impl Future<Output = ()> + Send + 'static,
+    ) {
+        let (hold, closing) = (Arc::clone(self), self.client.shared.background.closing());
+        self.client.spawn(&self.runtime, async move {
+            tokio::select! {
+                () = given_up => {}
+                () = closing => {}
+            }
+            if hold.state.lock().result.is_none() {
+                drop(hold.returned(fallback, hold.client.timeout()));
+            }
+        });
+    }
+
+    /// One try to record a result, with the retries of one call.
+    pub(crate) async fn complete(
+        &self,
+        client: &Client,
+        payload: Option<Arc<Payload>>,
+        timeout: Duration,
+    ) -> Result<Completion, CompleteError> {
+        let (name, token) = (self.held.name.clone(), self.held.token);
+        let complete = Complete { name, token, ttl_ms: None, payload, not_after_ms: None };
+        let completed = client.with_timeout(timeout).complete(complete).await;
+        let error = match completed.map(|(outcome, _)| outcome) {
+            Ok(CompleteOutcome::Completed(done) | CompleteOutcome::AlreadyComplete(done)) => {
+                self.count(Event::Ran);
+                self.settle();
+                return Ok(done);
+            }
+            Ok(CompleteOutcome::LeaseLost(lost)) => {
+                self.held.lose(Lost::Taken(lost.clone()));
+                self.count(Event::Lost);
+                self.settle();
+                return Err(CompleteError::LeaseLost(lost));
+            }
+            // The command has no `not_after_ms`, so this cannot be its answer.
+            Ok(CompleteOutcome::TooLate) => CallError::foreign(),
+            Err(error) => error,
+        };
+        if let Some(result) = &mut self.state.lock().result {
+            result.next = Instant::now() + PAUSE;
+        }
+        Err(CompleteError::Call(error.into()))
+    }
+
+    fn record_behind(self: Arc<Self>) {
+        let mut state = self.state.lock();
+        if state.is_settled || std::mem::replace(&mut state.has_recorder, true) {
+            return;
+        }
+        drop(state);
+        let hold = Arc::clone(&self);
+        self.client.spawn(&self.runtime, async move {
+            tokio::select! {
+                biased;
+                () = hold.settled.notified() => {}
+                () = hold.record_until_settled() => {}
+            }
+        });
+    }
+
+    async fn record_until_settled(&self) {
+        let client = self.client.behind();
+        while let Some(Unrecorded { payload, next, until }) = self.unrecorded() {
+            let now = Instant::now();
+            if now < next {
+                sleep(next - now).await;
+                continue;
+            }
+            // A large result may need all the time that is left, on a slow line.
+            match self.complete(&client, payload, until.saturating_duration_since(now)).await {
+                Ok(_) => return,
+                Err(error) => debug!(record = %self.held.name, %error, "not recorded so far"),
+            }
+        }
+    }
+
+    /// The result to record. `None` ends the task that records it.
+    fn unrecorded(&self) -> Option<Unrecorded> {
+        let mut state = self.state.lock();
+        let result = state.result.clone().filter(|_| !state.is_settled);
+        let result = result.filter(|result| result.next.max(Instant::now()) < result.until);
+        state.has_recorder = result.is_some();
+        if result.is_none() && !state.is_settled {
+            let Held { name, token, .. } = &*self.held;
+            warn!(record = %name, %token, "run, and never recorded: it may run again");
+        }
+        result
+    }
+
+    /// Stops the heartbeats and the recording.
+    fn settle(&self) {
+        self.state.lock().is_settled = true;
+        self.settled.notify_one();
+        self.client.shared.keeper.leave(self.id);
+    }
+
+    /// Reports how the lease has ended, once.
+    fn count(&self, event: Event) {
+        let is_counted = std::mem::replace(&mut self.state.lock().is_counted, true);
+        if !is_counted {
+            self.client.shared.events.emit(&self.held.name, event);
+        }
+    }
+}
+
+impl Drop for Hold {
+    fn drop(&mut self) {
+        let mut cause = self.state.get_mut().on_drop;
+        // A task or a thread of the action has outlived it.
+        if cause == Cause::CutOff && self.handles.strong_count() > 0 {
+            cause = Cause::Unsure;
+        }
+        let ending = self.ending(cause);
+        if !matches!(self.held.over(), None | Some(Lost::Ended)) {
+            self.count(Event::Lost);
+        }
+        self.held.end();
+        self.client.shared.keeper.leave(self.id);
+        let farewell = Farewell { client: self.client.clone(), held: Arc::clone(&self.held) };
+        farewell.send_behind(ending, &self.runtime);
+    }
+}
+
+/// Sends the release or the abandon of a lease that gets no more heartbeats.
+#[derive(Clone)]
+struct Farewell {
+    client: Client,
+    held: Arc<Held>,
+}
+
+impl Farewell {
+    /// Waits until no heartbeat is in flight, so that none reaches the cluster after the command.
+    async fn command(&self) -> Release {
+        self.held.until_idle().await;
+        Release { name: self.held.name.clone(), token: self.held.token, not_after_ms: None }
+    }
+
+    async fn release(&self) -> Result<ReleaseOutcome, CallError> {
+        Ok(self.client.release(self.command().await).await?.0)
+    }
+
+    /// Returns how the lease has ended. On a cluster that cannot abandon, it is kept.
+    async fn send(&self, ending: Ending) -> Result<Ending, CallError> {
+        match ending {
+            Ending::Release => self.release().await.map(|_| ending),
+            Ending::Abandon => match self.client.abandon(self.command().await).await {
+                Err(CallError::Refused(Refusal::VersionNotFinalized { .. })) => Ok(Ending::Keep),
+                abandoned => abandoned.map(|_| ending),
+            },
+            Ending::Keep => Ok(ending),
+        }
+    }
+
+    fn send_behind(self, ending: Ending, callers: &Handle) {
+        if ending == Ending::Keep {
+            return;
+        }
+        let farewell = Self { client: self.client.behind(), held: self.held };
+        self.client.spawn(callers, async move {
+            if let Err(error) = farewell.send(ending).await {
+                debug!(record = %farewell.held.name, %error, "a lease is not ended; it expires");
+            }
+        });
+    }
+}

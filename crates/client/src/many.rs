@@ -1,0 +1,5 @@
+//! Many actions that run once, for the consumers of queues and streams.
+
+pub(crate) mod outcomes;
+pub(crate) mod progress;
+pub(crate) mod request;

@@ -1,0 +1,46 @@
+//! What became of each item.
+
+use std::sync::Arc;
+
+use crate::lease::guard::CompleteError;
+use crate::once::error::OnceError;
+use crate::once::request::LeaseError;
+use crate::once::run::Done;
+
+/// The outcome of one item, as that of [`Client::once`](crate::Client::once). An error of an action
+/// can belong to several items, so it is shared.
+pub type Outcome<T, E> = Result<Done<T>, OnceError<T, Arc<E>>>;
+
+/// The outcomes of [`Client::once_many`](crate::Client::once_many).
+#[derive(Debug)]
+#[non_exhaustive]
+#[must_use = "items may have failed"]
+pub struct Outcomes<T, E> {
+    /// One outcome for each item, in their order.
+    pub items: Vec<Outcome<T, E>>,
+    /// How many items, from the first on, have a COMPLETE record. A consumer may commit its offset
+    /// past these, and must be given the others again. An item whose result is not kept or cannot be
+    /// read counts, because no delivery would change that.
+    pub commit: usize,
+}
+
+/// The error of a later item with the same key as one that has no result.
+pub(crate) fn echo<T, E>(error: &OnceError<T, Arc<E>>) -> OnceError<T, Arc<E>> {
+    match error {
+        OnceError::Lease(error) => OnceError::Lease(error.clone()),
+        OnceError::Action(error) => OnceError::Action(Arc::clone(error)),
+        OnceError::LeaseLost(lost) => OnceError::LeaseLost(lost.clone()),
+        OnceError::NotRecorded { source, .. } => OnceError::Lease(unrecorded(source.clone())),
+        OnceError::Unreadable { .. } | OnceError::TooLarge { .. } | OnceError::Unwritten { .. } => {
+            unreachable!("its record is COMPLETE")
+        }
+    }
+}
+
+/// The error of an item that has no value of its own, and whose record could not be completed.
+pub(crate) fn unrecorded(error: CompleteError) -> LeaseError {
+    match error {
+        CompleteError::LeaseLost(lost) => LeaseError::LeaseLost(lost),
+        CompleteError::Call(error) => LeaseError::Call(error),
+    }
+}

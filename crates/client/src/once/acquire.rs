@@ -1,0 +1,151 @@
+//! From an acquire to a guard, also if the caller leaves on the way.
+
+use std::pin::Pin;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::task::{Context, Poll};
+use std::time::Duration;
+
+use tenure_state_machine::policy::NEVER_MS;
+use tenure_state_machine::{Acquire, Name};
+use tokio::runtime::Handle;
+use tokio::time::Instant;
+
+use crate::call::client::Client;
+use crate::call::error::CallError;
+use crate::call::operations::AcquireOutcome;
+use crate::events::Event;
+use crate::lease::ending::Cause;
+use crate::lease::guard::{AdoptError, Lease};
+use crate::lease::held::{Grant, Held, Terms};
+use crate::once::request::{LeaseError, Leased};
+
+/// If an acquire took longer than this fraction of its lease (1/10), a heartbeat must confirm the
+/// lease first, because it is not known when the lease was granted.
+const FRESH_PART: u32 = 10;
+
+/// Sends an acquire. Returns its outcome, and the time before its send.
+pub(crate) async fn ask(
+    client: Client,
+    mut acquire: Acquire,
+    wait: Duration,
+) -> Result<(AcquireOutcome, Duration), CallError> {
+    let waits_until = Instant::now() + wait;
+    let mut knows_time = true;
+    loop {
+        let wait = waits_until.saturating_duration_since(Instant::now());
+        let sent_at = client.shared.clock.now();
+        let ahead = wait.saturating_add(client.timeout());
+        acquire.not_after_ms = client.shared.time.at_most_in(sent_at, ahead).filter(|_| knows_time);
+        let outcome = match client.acquire(acquire.clone(), wait).await {
+            Ok((outcome, _)) => outcome,
+            // An earlier send may still take the record for one lease, but no action runs then.
+            // The last answer says why this call has no lease.
+            Err(CallError::Unknown { seen: Some(seen), .. }) => AcquireOutcome::of(seen.answer)?,
+            Err(error) => return Err(error),
+        };
+        if outcome != AcquireOutcome::TooLate || !knows_time {
+            return Ok((outcome, sent_at));
+        }
+        // The cluster clock is ahead of the client's bound. Try again with the same attempt, but
+        // without `not_after_ms`.
+        client.shared.time.forget();
+        knows_time = false;
+    }
+}
+
+impl Client {
+    /// Makes a guard, a replay or an error of the outcome of an acquire that was sent at `sent_at`.
+    /// A drop ends the guard as one whose action has not begun.
+    pub(crate) async fn leased(
+        &self,
+        name: Name,
+        terms: Terms,
+        outcome: AcquireOutcome,
+        sent_at: Duration,
+    ) -> Result<Leased, LeaseError> {
+        match outcome {
+            AcquireOutcome::Acquired {
+                token,
+                lease_until_ms,
+                ttl_until_ms,
+                resumed,
+                took_over,
+            } => {
+                let grant = Grant { took_over, resumed, is_manual: ttl_until_ms == NEVER_MS };
+                if grant.took_over.is_some() {
+                    self.shared.events.emit(&name, Event::TookOver);
+                }
+                let took = self.shared.clock.now().saturating_sub(sent_at);
+                let mut lease = if took > terms.lease / FRESH_PART {
+                    Box::pin(self.confirm(name, token, terms, grant)).await.map_err(unconfirmed)?
+                } else {
+                    let held = Held::new(name, token, terms, grant, sent_at, lease_until_ms);
+                    Lease::new(self.clone(), held)
+                };
+                lease.end_on_drop(Cause::NotBegun);
+                Ok(Leased::Held(lease))
+            }
+            AcquireOutcome::Replay(replay) => {
+                self.shared.events.emit(&name, Event::Replayed);
+                Ok(Leased::Replay(replay))
+            }
+            AcquireOutcome::InProgress { retry_after_ms, holder, token, fingerprint_differs } => {
+                Err(LeaseError::InProgress { retry_after_ms, holder, token, fingerprint_differs })
+            }
+            AcquireOutcome::FingerprintMismatch { stored, received } => {
+                Err(LeaseError::FingerprintMismatch { stored, received })
+            }
+            AcquireOutcome::TooLate => Err(CallError::foreign().into()),
+        }
+    }
+}
+
+fn unconfirmed(error: AdoptError) -> LeaseError {
+    match error {
+        AdoptError::Invalid(invalid) => LeaseError::Invalid(invalid),
+        AdoptError::LeaseLost(lost) => LeaseError::LeaseLost(lost),
+        AdoptError::Call(Some(error)) => LeaseError::Call(error),
+        AdoptError::Call(None) => LeaseError::TooSlow,
+    }
+}
+
+pub(crate) type Work<T> = Pin<Box<dyn Future<Output = T> + Send>>;
+
+/// Acquires whose answers are on their way. If their caller leaves, the answers are awaited in the
+/// background, and the guards are dropped. Else a grant would block its record for a lease, and in a
+/// manual scope for ever.
+pub(crate) struct Unclaimed<T: 'static> {
+    work: Option<Work<T>>,
+    client: Client,
+    has_left: Arc<AtomicBool>,
+    /// The runtime whose timers the work uses.
+    runtime: Handle,
+}
+
+impl<T> Unclaimed<T> {
+    /// `has_left` is set when the caller leaves: see [`Client::until`].
+    pub(crate) fn new(client: Client, has_left: Arc<AtomicBool>, work: Work<T>) -> Self {
+        Self { work: Some(work), client, has_left, runtime: Handle::current() }
+    }
+}
+
+impl<T> Future for Unclaimed<T> {
+    type Output = T;
+
+    fn poll(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<T> {
+        // Taken out, so that work that panics is not polled again.
+        let Some(mut work) = self.work.take() else { return Poll::Pending };
+        let polled = work.as_mut().poll(context);
+        self.work = polled.is_pending().then_some(work);
+        polled
+    }
+}
+
+impl<T> Drop for Unclaimed<T> {
+    fn drop(&mut self) {
+        let Some(work) = self.work.take() else { return };
+        self.has_left.store(true, Ordering::Relaxed);
+        self.client.shared.background.spawn(&self.runtime, async move { drop(work.await) });
+    }
+}

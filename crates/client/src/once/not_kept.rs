@@ -1,0 +1,106 @@
+//! The mark of a record whose action has run, and whose result is not kept.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use tenure_state_machine::Payload;
+
+/// The attribute of a record that is COMPLETE without a result, because the result was too large or
+/// could not be encoded. Its value is the reason.
+pub const UNWRITTEN: &str = "tenure-unwritten";
+/// The media type of the mark.
+const KIND: &str = "application/vnd.tenure.no-result";
+/// The attribute with the name of the cause.
+const ERROR: &str = "error";
+/// Longest name and longest reason in a mark, in characters.
+const ERROR_CHARS: usize = 64;
+const REASON_CHARS: usize = 512;
+
+/// An action has run, and its record has no result. Clients of all languages write and read the
+/// same mark for this.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+#[error("its result was not kept: {reason}")]
+pub struct NotKept {
+    error: String,
+    reason: String,
+}
+
+impl NotKept {
+    /// `error` is a short name of the cause, such as `too_large`. `reason` is for people, and must
+    /// not quote the result. They are cut at 64 and 512 characters.
+    #[must_use]
+    pub fn new(error: &str, reason: &str) -> Self {
+        let error = error.chars().take(ERROR_CHARS).collect();
+        Self { error, reason: reason.chars().take(REASON_CHARS).collect() }
+    }
+
+    pub(crate) fn too_large(size: usize, limit: usize) -> Self {
+        Self::new("too_large", &format!("it has {size} bytes, and the limit is {limit}"))
+    }
+
+    /// The message of a serializer may quote the value, so it is not part of the reason.
+    pub(crate) fn unencodable() -> Self {
+        Self::new("unencodable", "it cannot be encoded")
+    }
+
+    pub(crate) fn no_payload() -> Self {
+        Self::new("no_payload", "the record was completed without one")
+    }
+
+    /// Reads a mark. `None` if the payload is a result.
+    #[must_use]
+    pub fn of(payload: &Payload) -> Option<Self> {
+        let attribute = |name| payload.attributes().get(name).map(String::as_str);
+        let (error, reason) = (attribute(ERROR), attribute(UNWRITTEN));
+        let is_mark = reason.is_some() || payload.kind() == Some(KIND);
+        let error = error.unwrap_or("unencodable");
+        is_mark.then(|| Self::new(error, reason.unwrap_or(error)))
+    }
+
+    /// The payload that says this, for [`Lease::complete`](crate::Lease::complete).
+    #[must_use]
+    pub fn mark(&self) -> Arc<Payload> {
+        let attributes = [(ERROR, &self.error), (UNWRITTEN, &self.reason)];
+        let attributes = BTreeMap::from(attributes.map(|(name, text)| (name.into(), text.clone())));
+        let mark = Payload::new(Some(KIND.to_owned()), Vec::new(), attributes);
+        let Ok(mark) = mark else { unreachable!("a mark is within the limits of a payload") };
+        Arc::new(mark)
+    }
+
+    /// The name of the cause: `too_large`, `unencodable`, `no_payload`, or what another client has
+    /// written.
+    #[must_use]
+    pub fn error(&self) -> &str {
+        &self.error
+    }
+
+    /// The cause, for people.
+    #[must_use]
+    pub fn reason(&self) -> &str {
+        &self.reason
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn any_text_makes_a_mark_that_reads_back() {
+        for text in [String::new(), "\0\n".to_owned(), "\u{10ffff}".repeat(5000)] {
+            let not_kept = NotKept::new(&text, &text);
+            assert_eq!(NotKept::of(&not_kept.mark()), Some(not_kept));
+        }
+    }
+
+    #[test]
+    fn either_the_type_or_the_attribute_is_a_mark() {
+        let is_mark = |kind: Option<&str>, attribute: &str| {
+            let attributes = BTreeMap::from([(attribute.to_owned(), "why".to_owned())]);
+            let payload = Payload::new(kind.map(str::to_owned), Vec::new(), attributes).unwrap();
+            NotKept::of(&payload).is_some()
+        };
+        assert!(is_mark(Some(KIND), ERROR) && is_mark(None, UNWRITTEN));
+        assert!(!is_mark(Some("application/json"), ERROR));
+    }
+}
