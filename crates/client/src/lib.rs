@@ -196,6 +196,7 @@ struct Manual;
 pub mod blocking;
 mod builder;
 mod call;
+mod earlier_names;
 mod events;
 mod lease;
 mod many;
@@ -210,6 +211,8 @@ pub use call::operations::{
     AbandonOutcome, AcquireAllOutcome, AcquireOutcome, CompleteOutcome, EraseOutcome,
     ExtendOutcome, PurgeOutcome, ReleaseOutcome, new_acquire, new_attempt,
 };
+#[allow(deprecated, reason = "they are for the programs that use them")]
+pub use earlier_names::*;
 pub use events::{Event, Observer};
 pub use lease::boottime::{BootTime, ManualBootTime, RealBootTime, Sleep};
 pub use lease::ending::{Cause, Ending};

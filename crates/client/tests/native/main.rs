@@ -9,6 +9,7 @@
 
 mod blocked;
 mod calls;
+mod earlier_names;
 mod endings;
 mod lease;
 mod many;
