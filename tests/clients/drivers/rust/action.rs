@@ -1,0 +1,57 @@
+//! The action of a step. It does what the runner says at its gate.
+
+use std::sync::Arc;
+
+use serde_json::json;
+use tenure_client::LeaseHandle;
+
+use crate::driver::{Driver, Line};
+use crate::values::Type;
+
+/// The error of `throw` and `unsure`.
+#[derive(Debug, thiserror::Error)]
+#[error("the action was told to fail")]
+pub(crate) struct Thrown;
+
+/// Waits at a gate, and does all that its `open` says before `then`.
+pub(crate) async fn pass(driver: &Arc<Driver>, step: &Line, leases: &[LeaseHandle]) -> Line {
+    let keys: Vec<_> = leases.iter().map(|lease| lease.name().key()).collect();
+    let may_have_run = leases.iter().any(LeaseHandle::may_have_run);
+    let open = driver.gate(step, json!({ "keys": keys, "may_have_run": may_have_run })).await;
+    if open.flag("keep") || open.text("then") == Some("unsure") {
+        leases.iter().for_each(LeaseHandle::keep);
+    }
+    if let Some(time) = open.millis("block_ms") {
+        std::thread::sleep(time);
+    }
+    if let Some(first) = open.0.get("first") {
+        drop(driver.start(Line(first.clone())).await);
+    }
+    open
+}
+
+/// The `open` of an action that returns.
+pub(crate) fn returns(open: Line) -> Result<Line, Thrown> {
+    if matches!(open.text("then"), Some("throw" | "unsure")) { Err(Thrown) } else { Ok(open) }
+}
+
+/// The action of `once`.
+pub(crate) async fn value<T: Type>(
+    driver: &Arc<Driver>,
+    step: &Line,
+    lease: LeaseHandle,
+) -> anyhow::Result<T> {
+    let open = returns(pass(driver, step, &[lease]).await)?;
+    T::parse(open.text("value").unwrap_or("null"))
+}
+
+/// The action of `once_many`. The result of an item is its key.
+pub(crate) async fn keys(
+    driver: &Arc<Driver>,
+    step: &Line,
+    items: Vec<(String, LeaseHandle)>,
+) -> anyhow::Result<Vec<serde_json::Value>> {
+    let (keys, leases): (Vec<_>, Vec<_>) = items.into_iter().unzip();
+    returns(pass(driver, step, &leases).await)?;
+    Ok(keys.into_iter().map(Into::into).collect())
+}

@@ -1,0 +1,252 @@
+//! The steps, through the async client or the blocking one.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use futures_util::FutureExt as _;
+use futures_util::future::BoxFuture;
+use serde_json::{Value, json};
+use tenure_client::{
+    Client, Codec, CompleteError, Fingerprint, Key, LeaseRequest, Leased, NotKept, OnError, Once,
+    OnceError, OnceMany, Outcomes, Payload, Replay, blocking, portable_fingerprint,
+};
+use tokio::runtime::Handle;
+use tokio::sync::oneshot;
+
+use crate::action::{self, Thrown};
+use crate::driver::{Driver, Line};
+use crate::outcome::{self, plain, with};
+use crate::values::{Type, with_type};
+
+type Performed = anyhow::Result<Value>;
+
+/// Boxed, because an action can perform a step.
+pub(crate) fn perform(driver: Arc<Driver>, step: Line) -> BoxFuture<'static, Performed> {
+    Box::pin(async move {
+        match (step.need("do")?, driver.is_blocking) {
+            ("client", _) => client(&driver, &step),
+            ("fingerprint", _) if step.flag("portable") => {
+                with_type!(step, T => fingerprint::<T>(&step))
+            }
+            (_, false) => perform_async(&driver, &step).await,
+            (_, true) => {
+                let (runtime, (sender, performed)) = (Handle::current(), oneshot::channel());
+                std::thread::spawn(move || sender.send(perform_blocking(&driver, &step, &runtime)));
+                performed.await?
+            }
+        }
+    })
+}
+
+async fn perform_async(driver: &Arc<Driver>, step: &Line) -> Performed {
+    match step.need("do")? {
+        "close" => {
+            if let Some(client) = driver.take(step) {
+                client.close().await;
+            }
+            Ok(plain("ok"))
+        }
+        "once" => with_type!(step, T => once::<T>(driver, step).boxed().await),
+        "lease" => lease(driver, step).boxed().await,
+        "once_many" => once_many(driver, step).boxed().await,
+        _ => Ok(plain("unsupported")),
+    }
+}
+
+fn perform_blocking(driver: &Arc<Driver>, step: &Line, runtime: &Handle) -> Performed {
+    let client = || anyhow::Ok(blocking::Client::new(driver.client(step)?)?);
+    let thread = Thread { driver, step, runtime };
+    match step.need("do")? {
+        "close" => {
+            if let Some(client) = driver.take(step) {
+                blocking::Client::new(client)?.close();
+            }
+            Ok(plain("ok"))
+        }
+        "once" => with_type!(step, T => thread.once::<T>(&client()?)),
+        "lease" => thread.lease(&client()?),
+        "once_many" => thread.once_many(&client()?),
+        _ => Ok(plain("unsupported")),
+    }
+}
+
+fn client(driver: &Driver, step: &Line) -> Performed {
+    let mut builder = Client::builder().endpoints(step.texts("rpc"));
+    if let Some(timeout) = step.millis("timeout_ms") {
+        builder = builder.timeout(timeout);
+    }
+    if let Some(limit) = step.millis("record_ms") {
+        builder = builder.record_for(limit);
+    }
+    driver.clients.lock().insert(step.need("client")?.to_owned(), builder.build()?);
+    Ok(plain("ok"))
+}
+
+fn fingerprint<T: Type>(step: &Line) -> Performed {
+    Ok(match portable_fingerprint(&T::parse(step.text("value").unwrap_or("null"))?) {
+        Ok(fingerprint) => with(plain("ok"), "value", fingerprint.as_str()),
+        Err(error) => outcome::error("refused", &error),
+    })
+}
+
+fn key(step: &Line) -> anyhow::Result<Box<dyn Key + Send + Sync>> {
+    let text = step.need("key")?;
+    Ok(match step.text("key_type") {
+        Some("int") => Box::new(text.parse::<i64>()?),
+        Some("uuid") => Box::new(text.parse::<uuid::Uuid>()?),
+        _ => Box::new(text.to_owned()),
+    })
+}
+
+/// Calls each method of a builder whose setting is given.
+macro_rules! set {
+    ($builder:expr, $($method:ident: $setting:expr),*) => {{
+        let mut builder = $builder;
+        $(if let Some(setting) = $setting {
+            builder = builder.$method(setting);
+        })*
+        builder
+    }};
+}
+
+/// The settings that `once` and `lease` share.
+macro_rules! set_request {
+    ($request:expr, $step:expr) => {
+        set!($request, lease: $step.millis("lease_ms"), ttl: $step.millis("ttl_ms"),
+            wait: $step.millis("wait_ms"), attempt: $step.text("attempt"),
+            fingerprint: $step.text("fingerprint").and_then(|text| Fingerprint::new(text).ok()))
+    };
+}
+
+fn set_once(once: Once, step: &Line) -> Once {
+    let on_error = step.text("on_error").map(|choice| match choice {
+        "release" => OnError::Release,
+        "abandon" => OnError::Abandon,
+        _ => OnError::Keep,
+    });
+    set!(set_request!(once, step), on_error: on_error)
+}
+
+fn set_lease(request: LeaseRequest, step: &Line) -> LeaseRequest {
+    set_request!(request, step)
+}
+
+fn set_many(many: OnceMany<String>, step: &Line) -> OnceMany<String> {
+    set!(many, lease: step.millis("lease_ms"))
+}
+
+fn json_payload(text: &str) -> anyhow::Result<Option<Arc<Payload>>> {
+    let kind = Some(Codec::Json.kind().to_owned());
+    Ok(Some(Arc::new(Payload::new(kind, text.into(), BTreeMap::new())?)))
+}
+
+fn replayed(replay: &Replay) -> Value {
+    let Some(payload) = &replay.payload else { return with(plain("replayed"), "value", "null") };
+    match NotKept::of(payload) {
+        Some(not_kept) => outcome::error("not_kept", &not_kept),
+        None => with(plain("replayed"), "value", String::from_utf8_lossy(payload.body())),
+    }
+}
+
+fn completed<C>(completed: Result<C, CompleteError>, value: &str) -> Value {
+    let outcome =
+        completed.map_or_else(|error| outcome::error("not_recorded", &error), |_| plain("ran"));
+    with(outcome, "value", value)
+}
+
+fn of_many(outcomes: &Outcomes<Value, anyhow::Error>) -> Value {
+    let items: Vec<_> = outcomes.items.iter().map(outcome::of_once).collect();
+    json!({ "outcome": "ok", "items": items, "commit": outcomes.commit })
+}
+
+async fn once<T: Type>(driver: &Arc<Driver>, step: &Line) -> Performed {
+    let once = set_once(driver.client(step)?.once_for(step.need("scope")?, &*key(step)?), step);
+    let done = once.run(|lease| action::value::<T>(driver, step, lease)).await;
+    if let (Err(OnceError::TooLarge { lease, .. }), Some(less)) = (&done, step.text("less")) {
+        lease.complete(json_payload(less)?).await?;
+    }
+    Ok(outcome::of_once(&done))
+}
+
+async fn lease(driver: &Arc<Driver>, step: &Line) -> Performed {
+    let request = driver.client(step)?.lease_for(step.need("scope")?, &*key(step)?);
+    let lease = match set_lease(request, step).acquire().await {
+        Ok(Leased::Held(lease)) => lease,
+        Ok(Leased::Replay(replay)) => return Ok(replayed(&replay)),
+        Err(error) => return Ok(outcome::of_lease(&error)),
+    };
+    let open = action::pass(driver, step, &[lease.handle()]).await;
+    let value = open.text("value").unwrap_or("null");
+    Ok(match open.text("then") {
+        Some("throw" | "unsure") => outcome::error("failed", &Thrown),
+        Some("release") => {
+            lease.release().await.map_or_else(|e| outcome::of_call(&e), |_| plain("ok"))
+        }
+        Some("leave") => plain("ok"),
+        _ => completed(lease.complete(json_payload(value)?).await, value),
+    })
+}
+
+async fn once_many(driver: &Arc<Driver>, step: &Line) -> Performed {
+    let many =
+        driver.client(step)?.once_many(step.need("scope")?, step.texts("keys"), String::clone);
+    let many = set_many(many, step);
+    let action = |items| action::keys(driver, step, items);
+    let one = |key, lease| action(vec![(key, lease)]).map(|keys| Ok(keys?.remove(0)));
+    Ok(of_many(&match step.flag("together") {
+        true => many.run_together(action).await,
+        false => many.run(one).await,
+    }))
+}
+
+/// A step of the blocking client.
+struct Thread<'a> {
+    driver: &'a Arc<Driver>,
+    step: &'a Line,
+    /// Only for the waits at gates.
+    runtime: &'a Handle,
+}
+
+impl Thread<'_> {
+    fn once<T: Type>(&self, client: &blocking::Client) -> Performed {
+        let Self { driver, step, runtime } = *self;
+        let once = client.once_for(step.need("scope")?, &*key(step)?).with(|o| set_once(o, step));
+        let done = once.run(|lease| runtime.block_on(action::value::<T>(driver, step, lease)));
+        let outcome = outcome::of_once(&done);
+        if let (Err(OnceError::TooLarge { lease, .. }), Some(less)) = (done, step.text("less")) {
+            client.guard(lease).complete(json_payload(less)?)?;
+        }
+        Ok(outcome)
+    }
+
+    fn lease(&self, client: &blocking::Client) -> Performed {
+        let Self { driver, step, runtime } = *self;
+        let request = client.lease_for(step.need("scope")?, &*key(step)?);
+        let lease = match request.with(|request| set_lease(request, step)).acquire() {
+            Ok(Leased::Held(lease)) => lease,
+            Ok(Leased::Replay(replay)) => return Ok(replayed(&replay)),
+            Err(error) => return Ok(outcome::of_lease(&error)),
+        };
+        let open = runtime.block_on(action::pass(driver, step, &[lease.handle()]));
+        let value = open.text("value").unwrap_or("null");
+        Ok(match open.text("then") {
+            Some("throw" | "unsure") => outcome::error("failed", &Thrown),
+            Some("release") => {
+                lease.release().map_or_else(|e| outcome::of_call(&e), |_| plain("ok"))
+            }
+            Some("leave") => plain("ok"),
+            _ => completed(lease.complete(json_payload(value)?), value),
+        })
+    }
+
+    fn once_many(&self, client: &blocking::Client) -> Performed {
+        let Self { driver, step, runtime } = *self;
+        let many = client.once_many(step.need("scope")?, step.texts("keys"), String::clone);
+        let many = many.with(|many| set_many(many, step));
+        let action = |items| runtime.block_on(action::keys(driver, step, items));
+        Ok(of_many(&match step.flag("together") {
+            true => many.run_together(action),
+            false => many.run(|key, lease| Ok(action(vec![(key, lease)])?.remove(0))),
+        }))
+    }
+}
