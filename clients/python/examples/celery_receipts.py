@@ -3,7 +3,8 @@
 Set TENURE_ENDPOINTS and CELERY_BROKER_URL, and run ``celery -A celery_receipts worker``.
 """
 
-from celery import Celery
+from celery import Celery, signals
+from celery.exceptions import SoftTimeLimitExceeded
 
 from tenure import AlreadyInProgress, Client, LeaseLost, OutcomeUnknown, Unavailable, Unsure
 
@@ -22,8 +23,18 @@ def deliver(order: str) -> str:
     # If a worker dies, the broker delivers its message again.
     acks_late=True,
     reject_on_worker_lost=True,
+    # A hard time limit kills the holder, too. By default, Celery then drops the message.
+    acks_on_failure_or_timeout=False,
     # A duplicate must not be dropped while the holder may still die. Add the effect's own errors.
-    autoretry_for=(AlreadyInProgress, LeaseLost, OutcomeUnknown, Unavailable, Unsure),
+    # NotRecorded is not among them: the effect has happened, and the client goes on recording it.
+    autoretry_for=(
+        AlreadyInProgress,
+        LeaseLost,
+        OutcomeUnknown,
+        SoftTimeLimitExceeded,
+        Unavailable,
+        Unsure,
+    ),
     retry_backoff=True,
     retry_backoff_max=30,
     max_retries=None,
@@ -31,3 +42,9 @@ def deliver(order: str) -> str:
 def send_receipt(order: str) -> str:
     # The key is the order. The task's id would differ when a producer sends it twice.
     return client.once("receipts", order, lambda: deliver(order)).value
+
+
+@signals.worker_process_shutdown.connect
+def record_the_rest(**_: object) -> None:
+    # A child of the worker runs no exit handlers.
+    client.close()

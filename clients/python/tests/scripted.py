@@ -2,15 +2,15 @@
 
 from __future__ import annotations
 
-import asyncio
 import json
 from typing import Any, Callable
 
-from tenure import AsyncClient, Client
-from tenure.call import Call, Event, Failed, Greet, Send
+from tenure import AsyncClient, Client, clock
+from tenure.cluster import Cluster
 from tenure.http1 import Response
-from tenure.tasks.connections import Background
-from tenure.threads.connections import Cancel
+from tenure.steps import Event, NoAnswer, Send
+from tenure.tasks import connections as tasks
+from tenure.threads import connections as threads
 
 AT = {"index": 7, "slot": 0, "term": 2, "now_ms": 1000}
 
@@ -19,7 +19,7 @@ ACQUIRED = {
     "token": 7,
     "lease_until_ms": 2000,
     "ttl_until_ms": 9000,
-    "resumed": True,
+    "resumed": False,
     "took_over": None,
 }
 REPLAY = {"outcome": "replay", "token": 7, "payload": None, "completed_ms": 1, "expires_ms": 2}
@@ -35,8 +35,8 @@ IN_PROGRESS = {
 }
 TOO_LATE = {"code": "too_late"}
 
-LOST = Failed(True, "the connection was cut")
-UNSENT = Failed(False, "refused")
+LOST = NoAnswer(True, "the connection was cut")
+UNSENT = NoAnswer(False, "refused")
 
 
 def respond(status: int, body: dict[str, Any], **headers: str) -> Response:
@@ -53,19 +53,19 @@ class Node:
             "/v1/extend": lambda: respond(200, EXTENDED),
             "/v1/complete": lambda: respond(200, COMPLETED),
             "/v1/release": lambda: respond(200, RELEASED),
+            "/v1/abandon": lambda: respond(200, {"outcome": "abandoned"}),
         }
         self.sends: list[Send] = []
 
-    def client(self, **settings: Any) -> Client:
-        client = Client("a:1", holder="test", **settings)
-        driver: Any = _Threads(self)
-        client._connections = driver
+    def client(self, endpoints: str = "a:1", **settings: Any) -> Client:
+        client = Client(endpoints, holder="test", **{"record_within": 0, **settings})
+        client._connect = lambda cluster: _Threads(cluster, self)
+        client._keeper.connect = lambda cluster: _Tasks(cluster, self)
         return client
 
     def async_client(self, **settings: Any) -> AsyncClient:
-        client = AsyncClient("a:1", holder="test", **settings)
-        driver: Any = _Tasks(self)
-        client._connections = driver
+        client = AsyncClient("a:1", holder="test", **{"record_within": 0, **settings})
+        client._connect = client._keeper.connect = lambda cluster: _Tasks(cluster, self)
         return client
 
     def count(self, path: str) -> int:
@@ -77,48 +77,28 @@ class Node:
         return self.answers[send.path]()
 
 
-class _Threads:
-    def __init__(self, node: Node) -> None:
+class _Threads(threads.Connections):
+    def __init__(self, cluster: Cluster, node: Node) -> None:
+        super().__init__(cluster)
         self._node = node
 
-    def drive(self, call: Call[Any], cancel: Cancel | None = None) -> Any:
-        event: Event = None
-        try:
-            while True:
-                step = call.send(event)
-                event = None
-                assert not isinstance(step, Greet)
-                if isinstance(step, Send):
-                    event = self._node.answer(step)
-                else:
-                    (cancel or Cancel()).pause(step.seconds)
-        except StopIteration as done:
-            return done.value
+    def _send(self, sends: list[Send]) -> None:
+        for send in sends:
+            send.sent_at = clock.now()
+            send.event = self._node.answer(send)
 
 
-class _Tasks:
-    def __init__(self, node: Node) -> None:
+class _Tasks(tasks.Connections):
+    def __init__(self, cluster: Cluster, node: Node) -> None:
+        super().__init__(cluster)
         self._node = node
-        self.background = Background()
-        self.closed = False
 
-    async def close(self) -> None:
-        try:
-            await self.background.ended()
-        finally:
-            self.closed = True
-        await asyncio.sleep(0)
+    def _enter(self, sends: list[Send]) -> None:
+        for send in sends:
+            send.sent_at = clock.now()
+            send.event = self._node.answer(send)
 
-    async def drive(self, call: Call[Any]) -> Any:
-        event: Event = None
-        try:
-            while True:
-                step = call.send(event)
-                event = None
-                assert not isinstance(step, Greet)
-                if isinstance(step, Send):
-                    event = self._node.answer(step)
-                else:
-                    await asyncio.sleep(step.seconds)
-        except StopIteration as done:
-            return done.value
+
+def followers(client: Client) -> int:
+    """How many calls wait for another call of their process."""
+    return sum(len(run._followers) for run in client._connections().flights.copy().values())

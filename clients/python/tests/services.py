@@ -34,7 +34,7 @@ class Handled:
     """What a handler answers. The body is a text, or the parts of a stream."""
 
     status: int
-    body: str | Iterable[str]
+    body: str | bytes | Iterable[str]
     headers: Sequence[tuple[str, str]] = ()
 
 
@@ -47,8 +47,9 @@ def on_fastapi(handler: Handler) -> Any:
     @app.api_route("/{path:path}", methods=METHODS)
     async def view(request: fastapi.Request) -> fastapi.Response:
         handled = await asyncio.to_thread(handler, await request.body())
-        kind = fastapi.Response if isinstance(handled.body, str) else StreamingResponse
-        return kind(handled.body, handled.status, dict(handled.headers))
+        if isinstance(handled.body, (str, bytes)):
+            return fastapi.Response(handled.body, handled.status, dict(handled.headers))
+        return StreamingResponse(handled.body, handled.status, dict(handled.headers))
 
     return app
 
@@ -72,7 +73,7 @@ def django_view(request: Any) -> Any:
             yield part
 
     head = {"status": handled.status, "headers": dict(handled.headers)}
-    if isinstance(handled.body, str):
+    if isinstance(handled.body, (str, bytes)):
         return HttpResponse(handled.body, **head)
     return StreamingHttpResponse(parts() if hasattr(request, "scope") else handled.body, **head)
 
@@ -131,9 +132,6 @@ def serve_wsgi(app: Any, client: Client, name: str, options: Options) -> Iterato
             yield Service(server.port)
         finally:
             server.shutdown()
-            for thread in threading.enumerate():
-                if thread.name == "tenure-record":
-                    thread.join(PATIENCE)
 
 
 @dataclass
@@ -157,10 +155,13 @@ class Service:
         account: str | None = "ada",
         body: str = "500",
         chunked: bool = False,
+        headers: Sequence[tuple[str, str]] = (),
     ) -> http.client.HTTPConnection:
         """Sends a request. By default it is always the same one, with the same key."""
         connection = http.client.HTTPConnection("127.0.0.1", self.port, timeout=PATIENCE)
-        connection.putrequest(method, path)
+        connection.putrequest(method, path, skip_accept_encoding=True)
+        for name, value in headers:
+            connection.putheader(name, value)
         for key in keys:
             connection.putheader("Idempotency-Key", key)
         if account is not None:
@@ -180,4 +181,4 @@ class Service:
 
 def read(connection: http.client.HTTPConnection) -> Answered:
     with contextlib.closing(connection), connection.getresponse() as response:
-        return Answered(response.status, response.headers, response.read().decode())
+        return Answered(response.status, response.headers, response.read().decode("latin-1"))

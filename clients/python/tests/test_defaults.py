@@ -19,7 +19,7 @@ from tenure import AsyncClient, Client, InvalidArgument, defaults
 if TYPE_CHECKING:
     from cluster import Cluster
 
-TABLE = Path(__file__).parents[2] / "api" / "tests" / "defaults.json"
+TABLE = Path(__file__).parents[3] / "crates" / "api" / "tests" / "defaults.json"
 LEFT_TO_THE_NODE = {"ttl_ms", "ttl_min_ms", "ttl_max_ms"}
 
 

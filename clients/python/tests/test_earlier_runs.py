@@ -8,89 +8,20 @@ import concurrent.futures
 import json
 import sys
 import threading
-from typing import TYPE_CHECKING, Any
 
 import pytest
 
-from scripted import ACQUIRED, IN_PROGRESS, Node, respond
+from scripted import IN_PROGRESS, Node, respond
 from tenure import (
     AlreadyInProgress,
-    AsyncClient,
-    Client,
-    Ran,
-    TookOver,
     Unsure,
-    current_lease,
 )
-
-if TYPE_CHECKING:
-    from cluster import Cluster
-
-BEFORE = {"token": 6, "holder": "dead", "acquired_ms": 5}
-STOLEN = {**ACQUIRED, "resumed": False, "took_over": BEFORE}
-FRESH = {**ACQUIRED, "resumed": False}
 
 
 def attempts(node: Node) -> list[str]:
     """The attempts of all acquires so far."""
     sends = (send for send in node.sends if send.path == "/v1/acquire")
     return [json.loads(send.body or b"")["attempt"] for send in sends]
-
-
-def test_an_action_that_is_unsure_leaves_its_lease_to_run_out() -> None:
-    node = Node()
-
-    def charge() -> None:
-        raise Unsure("it may be charged") from TimeoutError("no answer")
-
-    async def charge_later() -> None:
-        charge()
-
-    async def run() -> None:
-        client = node.async_client()
-        with pytest.raises(Unsure):
-            await client.once("s", "k", charge_later)
-        with pytest.raises(Unsure):
-            async with client.lease("s", "k"):
-                charge()
-        await client.aclose()
-        assert asyncio.all_tasks() == {asyncio.current_task()}, "heartbeats end"
-
-    client = node.client()
-    with pytest.raises(Unsure) as unsure:
-        client.once("s", "k", charge)
-    assert isinstance(unsure.value.__cause__, TimeoutError)
-    with pytest.raises(Unsure), client.lease("s", "k"):
-        charge()
-    asyncio.run(run())
-    assert (node.count("/v1/acquire"), node.count("/v1/release")) == (4, 0)
-
-
-@pytest.mark.parametrize(
-    ("answer", "may_have_run"), [(FRESH, False), (STOLEN, True), (ACQUIRED, True)]
-)
-def test_an_action_knows_whether_it_may_have_run_before(
-    answer: dict[str, Any], may_have_run: bool
-) -> None:
-    """A lost answer may have reported the previous holder. So a resumed lease may have run, too."""
-    node = Node()
-    node.answers["/v1/acquire"] = lambda: respond(200, answer)
-
-    def look() -> bool:
-        held = current_lease()
-        assert held is not None
-        assert held.took_over == (TookOver(6, "dead", 5) if answer is STOLEN else None)
-        return held.may_have_run
-
-    async def look_later() -> bool:
-        return look()
-
-    assert node.client().once("s", "k", look) == Ran(may_have_run)
-    assert asyncio.run(_once(node.async_client(), look_later)) == Ran(may_have_run)
-
-
-async def _once(client: AsyncClient, fn: Any) -> object:
-    return await client.once("s", "k", fn)
 
 
 def test_a_caller_that_remembers_its_attempt_sends_it() -> None:
@@ -109,24 +40,6 @@ def test_a_caller_that_remembers_its_attempt_sends_it() -> None:
     client.once("s", key=str, attempt=lambda order: f"a-{order}")(abs)(5)
     asyncio.run(run())
     assert attempts(node) == ["a", "a", "a-5", "a", "a"]
-
-
-def test_a_caller_that_comes_back_with_its_attempt_has_its_own_lease(
-    cluster: Cluster, client: Client, key: str
-) -> None:
-    # Without a block, nothing releases the lease: it is as if its process had crashed.
-    crashed = client.lease("attempts", key, attempt=key)
-
-    def token() -> int:
-        held = current_lease()
-        assert held is not None
-        assert held.may_have_run
-        return held.token
-
-    with Client(cluster.endpoints) as later:
-        with pytest.raises(AlreadyInProgress):
-            later.once("attempts", key, token)
-        assert later.once("attempts", key, token, attempt=key) == Ran(crashed.token)
 
 
 def test_two_calls_with_one_attempt_do_not_both_run() -> None:

@@ -8,11 +8,11 @@ from typing import TYPE_CHECKING, Any
 
 import pytest
 
-from scripted import ACQUIRED, IN_PROGRESS, REPLAY, UNSENT, Node, respond
+from scripted import ACQUIRED, IN_PROGRESS, REPLAY, UNSENT, Node, followers, respond
 from tenure import AlreadyInProgress, Event, NotRecorded
 
 if TYPE_CHECKING:
-    from tenure import call
+    from tenure import steps
 
 BEFORE = {"token": 6, "holder": "dead", "acquired_ms": 5}
 GRANTED = respond(200, ACQUIRED)
@@ -36,7 +36,7 @@ class Observer:
         (respond(200, REPLAY), ["replayed"]),
     ],
 )
-def test_a_call_is_counted_by_what_became_of_it(answer: call.Event, expected: list[str]) -> None:
+def test_a_call_is_counted_by_what_became_of_it(answer: steps.Event, expected: list[str]) -> None:
     node, threads, tasks = Node(), Observer(), Observer()
     node.answers["/v1/acquire"] = lambda: answer
     node.client(observer=threads).once("s", "k", int)
@@ -65,7 +65,7 @@ def test_a_lost_lease_is_counted_and_an_ended_one_is_not() -> None:
             pass
         async with client.lease("completed", "k", lease=0.05) as held:
             await held.complete()
-            held._term.deadline = 0
+            held._holding.time.deadline = 0
         node.answers["/v1/extend"] = lambda: UNSENT
         async with client.lease("lost", "k", lease=0.05) as held:
             await held.lost.wait()
@@ -85,8 +85,7 @@ def test_a_heartbeat_that_hears_first_of_the_own_complete_tells_of_no_loss() -> 
     done = {"code": "lease_lost", "reason": "completed", "current_token": ACQUIRED["token"]}
     node.answers["/v1/extend"] = lambda: respond(412, done)
     with node.client(observer=observer).lease("s", "k") as held:
-        held._term.next_beat = 0
-        held._beat_once()
+        held._connections().drive(held._holding.beat())
         held.complete()
     assert observer.seen == [Event("ran", "s")]
 
@@ -110,7 +109,7 @@ def test_a_call_that_waits_for_another_one_of_its_process_reports_it_too() -> No
 
     def act() -> int:
         second.start()
-        while not client._queues._condition._waiters:
+        while not followers(client):
             pass
         return 1
 

@@ -194,14 +194,14 @@ def test_a_wait_survives_the_loss_of_its_node(
 
     waiter = threading.Thread(target=wait)
     waiter.start()
-    wait_for(lambda: proxies[0].bodies("/v1/acquire"), "the wait was sent")
+    wait_for(lambda: len(proxies[0].bodies("/v1/acquire")) == 2, "the wait was sent")
     proxies[0].go_down()
     wait_for(lambda: proxies[1].bodies("/v1/acquire"), "it was sent again")
     client.complete("faults", key, held.token)
     waiter.join()
     (answer,) = answers
     assert isinstance(answer, Replay)
-    first, second = proxies[0].bodies("/v1/acquire")[0], proxies[1].bodies("/v1/acquire")[0]
+    first, second = proxies[0].bodies("/v1/acquire")[1], proxies[1].bodies("/v1/acquire")[0]
     assert first["attempt"] == second["attempt"]
     assert second["wait_ms"] < first["wait_ms"], "the time waited counts"
 

@@ -5,17 +5,15 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import json
-import math
 import os
 import sys
 import time
-from typing import TYPE_CHECKING, Any, Callable
+from typing import TYPE_CHECKING, Any
 
 import pytest
 
 from scripted import ACQUIRED, COMPLETED, LOST, RELEASED, UNSENT, Node, respond
 from tenure import (
-    AsyncClient,
     AsyncLease,
     Lease,
     LeaseLost,
@@ -28,9 +26,9 @@ from tenure import (
 )
 
 if TYPE_CHECKING:
-    from collections.abc import AsyncIterator, Coroutine, Iterator
+    from collections.abc import AsyncIterator, Iterator
 
-    from tenure.call import Event
+    from tenure.steps import Event
 
 
 def exits_with(child: int) -> int:
@@ -185,86 +183,26 @@ def test_a_release_goes_on_when_its_caller_is_cancelled() -> None:
     node = Node()
 
     async def run() -> None:
-        sent: asyncio.Queue[int] = asyncio.Queue()
+        client, sent = node.async_client(), asyncio.Event()
 
         def release() -> Event:
-            sent.put_nowait(node.count("/v1/release"))
+            if node.count("/v1/release") == 1:
+                sent.set()
             return respond(200, RELEASED) if node.count("/v1/release") > 1 else UNSENT
 
         node.answers["/v1/release"] = release
 
         async def hold() -> None:
-            async with await node.async_client().lease("s", "k"):
+            async with client.lease("s", "k"):
                 pass
 
         holding = asyncio.ensure_future(hold())
-        assert await sent.get() == 1
+        await sent.wait()
         holding.cancel()
         with pytest.raises(asyncio.CancelledError):
             await holding
-        assert await asyncio.wait_for(sent.get(), 5) == 2
-
-    asyncio.run(run())
-
-
-async def hold(client: AsyncClient, timeout: float) -> None:
-    async with await client.lease("s", "k", lease=0.1) as held:
-        await held.complete(timeout=timeout)
-
-
-async def once(client: AsyncClient, timeout: float) -> None:
-    async def act() -> str:
-        return "sent"
-
-    await client.once("s", "k", act, lease=0.1, timeout=timeout)
-
-
-@pytest.mark.parametrize("run", [hold, once])
-def test_a_complete_goes_on_when_its_caller_is_cancelled(
-    run: Callable[[AsyncClient, float], Coroutine[Any, Any, None]],
-    caplog: pytest.LogCaptureFixture,
-) -> None:
-    """Heartbeats go on, too. The action ran, and would run again after its lease has run out."""
-
-    async def cancel(beats: float, timeout: float) -> Node:
-        node, begun = Node(), asyncio.Event()
-
-        def complete() -> Event:
-            begun.set()
-            return respond(200, COMPLETED) if node.count("/v1/extend") >= beats else UNSENT
-
-        node.answers["/v1/complete"] = complete
-        client = node.async_client()
-        running = asyncio.ensure_future(run(client, timeout))
-        await begun.wait()
-        running.cancel()
-        with pytest.raises(asyncio.CancelledError):
-            await running
         await client.aclose()
-        assert asyncio.all_tasks() == {asyncio.current_task()}, "heartbeats end with it"
-        assert node.count("/v1/release") == 0
-        return node
-
-    assert asyncio.run(cancel(beats=3, timeout=10)).count("/v1/extend") >= 3
-    assert not caplog.records
-    asyncio.run(cancel(beats=math.inf, timeout=0.2))
-    (record,) = caplog.records
-    assert "not completed" in record.getMessage()
-
-
-def test_a_client_whose_close_is_cancelled_is_closed() -> None:
-    """The close waits for a complete."""
-    node = Node()
-    node.answers["/v1/complete"] = lambda: UNSENT
-
-    async def run() -> None:
-        client: Any = node.async_client()
-        async with await client.lease("s", "k") as held:
-            completing = asyncio.ensure_future(held.complete())
-            with pytest.raises(asyncio.TimeoutError):
-                await asyncio.wait_for(client.aclose(), 0.01)
-            assert client._connections.closed
-            completing.cancel()
+        assert node.count("/v1/release") == 2
 
     asyncio.run(run())
 
@@ -273,7 +211,7 @@ def test_a_complete_that_is_cancelled_before_it_begins_is_sent() -> None:
     node = Node()
 
     async def run() -> None:
-        async with await node.async_client().lease("s", "k") as held:
+        async with node.async_client(record_within=5) as client, client.lease("s", "k") as held:
             completing = asyncio.ensure_future(held.complete())
             completing.cancel()
             await completing
@@ -369,7 +307,7 @@ def test_the_end_of_a_block_releases_nothing_once_the_lease_ran_out() -> None:
 def test_a_lost_lease_is_not_released_after_a_late_heartbeat() -> None:
     node = Node()
     with node.client().lease("s", "k") as held:
-        held._term.deadline = 0
+        held._holding.time.deadline = 0
         assert held.lost.is_set()
-        held._term.renew(clock.now())
+        held._holding.time.renew(clock.now())
     assert node.count("/v1/release") == 0

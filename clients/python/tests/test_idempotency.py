@@ -4,8 +4,10 @@ from __future__ import annotations
 
 import asyncio
 import io
+import json
 import sys
 from collections.abc import Iterator
+from pathlib import Path
 from typing import Any
 from wsgiref.util import setup_testing_defaults
 from wsgiref.validate import validator
@@ -14,15 +16,19 @@ import pytest
 
 from scripted import Node
 from tenure import InvalidArgument, Payload, Unsure, asgi, wsgi
-from tenure.idempotency.gate import Gate, Options, fingerprint_of
+from tenure.idempotency.gate import Gate, Options
+from tenure.idempotency.identity import identity_of
 from tenure.idempotency.stored import Reply, read, write
 
+TABLE = Path(__file__).parents[3] / "crates" / "idempotency" / "tests" / "cases.json"
 WHOLE = {"http-response": "1", "status": "201", "fields": "x-a: caf\xe9\x85\nx-a: \n"}
 TEXT = [("content-type", "text/plain")]
 
 
 def test_fingerprints_and_payloads_are_those_of_the_rust_layer() -> None:
-    assert fingerprint_of("POST", b"/payments", b'{"amount":5}')[:8] == "72b9f873"
+    for one in json.loads(TABLE.read_text())["fingerprints"]:
+        identity = identity_of("POST", b"/payments", one["content_type"], one["body"].encode())
+        assert identity[:2] == (one["fingerprint"], one["raw"])
     kept = [*TEXT, ("x-a", "caf\xe9\x85"), ("x-a", "")]
     dropped = [("Connection", "close, X-Hop"), ("x-hop", "1"), ("Date", "now"), ("x-secret", "s")]
     payload = write(Reply(201, kept + dropped, b"\xff"), ["X-Secret"])
@@ -43,10 +49,10 @@ def test_what_was_written_by_others_is_not_read() -> None:
 def test_wrong_options_are_refused_at_the_start() -> None:
     for options in (Options(methods="POST"), Options(response_limit=2 << 20), Options(ttl=-1)):
         with pytest.raises(InvalidArgument):
-            Gate("payments", options)
+            Gate(Node().client(), "payments", options)
     with pytest.raises(InvalidArgument):
-        Gate("a:b", Options())
-    assert Gate("payments", Options(methods=["put"])).covers("Put", "k")
+        Gate(Node().client(), "a:b", Options())
+    assert Gate(Node().client(), "payments", Options(methods=["put"])).covers("Put", "k")
 
 
 def call(node: Node, app: Any, **more: str) -> tuple[str, bytes]:
@@ -77,6 +83,17 @@ def test_an_application_may_write_its_body() -> None:
         assert b"body_broken" in call(Node(), app, CONTENT_LENGTH=length)[1]
 
 
+def test_an_application_may_write_while_a_large_body_passes_through() -> None:
+    def app(_: Any, start: Any) -> Iterator[bytes]:
+        write = start("201 Paid", TEXT)
+        yield bytes(2 << 20)
+        write(b"a")
+        yield b"b"
+        write(b"c")
+
+    assert call(Node(), app)[1] == bytes(2 << 20) + b"abc"
+
+
 @pytest.mark.parametrize(("first", "path"), [(b"", "/v1/release"), (b"half", "/v1/complete")])
 def test_an_error_replaces_a_response_until_its_first_byte(first: bytes, path: str) -> None:
     def app(_: Any, start: Any) -> Iterator[bytes]:
@@ -99,8 +116,12 @@ async def request(app: asgi.App, **more: Any) -> None:
     await app({**head, **more}, messages.get, asyncio.Queue[asgi.Message]().put)
 
 
-@pytest.mark.parametrize("error", [Unsure, asyncio.CancelledError])
-def test_a_handler_that_is_unsure_or_cut_off_is_not_released(error: type[BaseException]) -> None:
+@pytest.mark.parametrize(
+    ("error", "ends"), [(Unsure, []), (asyncio.CancelledError, ["/v1/abandon"])]
+)
+def test_a_handler_that_is_unsure_or_cut_off_is_not_released(
+    error: type[BaseException], ends: list[str]
+) -> None:
     def app(*_: Any) -> Any:
         raise error
 
@@ -109,7 +130,7 @@ def test_a_handler_that_is_unsure_or_cut_off_is_not_released(error: type[BaseExc
         call(node, app)
     with pytest.raises(error):
         asyncio.run(request(asgi.Idempotency(app, node.async_client(), "s", lambda _: "ada")))
-    assert [send.path for send in node.sends] == ["/v1/acquire"] * 2
+    assert [send.path for send in node.sends] == ["/v1/acquire", *ends] * 2
 
 
 def test_a_request_that_its_server_cancels_is_recorded_before_the_shutdown() -> None:

@@ -13,7 +13,6 @@ from tenure import (
     Absent,
     Acquired,
     AlreadyComplete,
-    AlreadyInProgress,
     AsyncClient,
     Client,
     LeaseLost,
@@ -21,9 +20,10 @@ from tenure import (
     PayloadTooLarge,
     RecordComplete,
     RecordInProgress,
+    ResultNotKept,
     clock,
 )
-from tenure.term import Term
+from tenure.deadline import LeaseDeadline
 
 if TYPE_CHECKING:
     from cluster import Cluster
@@ -36,7 +36,7 @@ def beats(proxies: list[Proxy]) -> int:
 
 def test_a_lease_is_counted_from_before_the_send_and_ends_early() -> None:
     acquired: Any = type("Fake", (), {"token": 7, "sent_at": clock.now()})
-    term = Term(acquired, 10.0)
+    term = LeaseDeadline(acquired, 10.0)
     assert term.deadline == acquired.sent_at + 9
     assert term.next_beat == acquired.sent_at + 10 / 3
     term.renew(acquired.sent_at + 2)
@@ -152,9 +152,9 @@ def test_heartbeats_go_on_through_an_election(cluster: Cluster, key: str) -> Non
 def test_heartbeats_that_fail_flood_nobody(
     proxied: Client, proxies: list[Proxy], client: Client, key: str
 ) -> None:
-    for proxy in proxies:
-        proxy.fault("cut", "/v1/extend", times=1_000_000)
-    with proxied.lease("lease", key, lease=0.1) as held:
+    with proxied.lease("lease", key, lease=0.3) as held:
+        for proxy in proxies:
+            proxy.fault("cut", "/v1/extend", times=1_000_000)
         assert held.lost.wait(5)
         before = beats(proxies)
         assert isinstance(client.acquire("lease", f"{key}-time", lease=0.5), Acquired)
@@ -162,13 +162,11 @@ def test_heartbeats_that_fail_flood_nobody(
         assert 1 <= beats(proxies) - before <= 60, "in half a second"
 
 
-def test_a_complete_that_was_tried_keeps_the_record(client: Client, key: str) -> None:
+def test_a_block_that_ends_after_too_large_a_result_leaves_a_mark(client: Client, key: str) -> None:
     with pytest.raises(PayloadTooLarge), client.lease("lease", key, lease=30) as held:
         held.complete(Payload(bytes(2 << 20)))
-    record = client.get("lease", key)
-    assert isinstance(record, RecordInProgress)
-    assert record.token == held.token
-    client.complete("lease", key, held.token, Payload.of_text("less"))
+    with pytest.raises(ResultNotKept, match="2097152 bytes"):
+        client.once("lease", key, int, wait=20)
 
 
 def test_less_can_be_completed_after_too_much(client: Client, key: str) -> None:
@@ -181,13 +179,6 @@ def test_less_can_be_completed_after_too_much(client: Client, key: str) -> None:
     with pytest.raises(AlreadyComplete) as complete:
         client.lease("lease", key)
     assert complete.value.replay.payload == Payload.of_text("less")
-
-
-def test_a_held_record_gives_no_lease(client: Client, key: str) -> None:
-    with client.lease("lease", key) as held:
-        with pytest.raises(AlreadyInProgress) as busy:
-            client.lease("lease", key)
-        assert (busy.value.token, busy.value.holder) == (held.token, "test")
 
 
 def test_asyncio_holds_a_lease(

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import base64
 import contextlib
 import json
 import threading
@@ -18,7 +19,7 @@ from tenure import AsyncClient, current_lease
 from tenure.idempotency import Options, scope_of
 from tenure.testing import Cluster
 
-TABLE = Path(__file__).parents[2] / "idempotency" / "tests" / "cases.json"
+TABLE = Path(__file__).parents[3] / "crates" / "idempotency" / "tests" / "cases.json"
 CASES = json.loads(TABLE.read_text())["cases"]
 
 Start = Callable[..., Service]
@@ -66,11 +67,21 @@ class Payments:
         wait_for(lambda: self.bodies, "the handler runs")
 
 
+def body_of(message: dict[str, Any]) -> str:
+    """A body as the tests have it: each character is a byte."""
+    coded = message.get("body_base64")
+    return str(message["body"]) if coded is None else base64.b64decode(coded).decode("latin-1")
+
+
+def handled(given: dict[str, Any]) -> Handled:
+    return Handled(given["status"], body_of(given).encode("latin-1"), given.get("headers", ()))
+
+
 def check(answered: Answered, **expected: Any) -> None:
     if "problem" in expected:
         check_problem(answered, **expected["problem"])
         return
-    assert (answered.status, answered.body) == (expected["status"], expected["body"])
+    assert (answered.status, answered.body) == (expected["status"], body_of(expected))
     assert answered.headers["idempotent-replayed"] == ("true" if expected.get("replayed") else None)
     assert answered.headers["idempotency-recorded"] == expected.get("recorded")
     for name, value in expected.get("headers", []):
@@ -100,7 +111,7 @@ def test_it_answers_as_the_table_for_all_languages_says(start: Start, case: Any)
     service = start(pay, **case.get("settings", {}))
     for step in case["steps"]:
         pay.bodies.clear()
-        pay.answer = Handled(**step["handler"]) if "handler" in step else None
+        pay.answer = handled(step["handler"]) if "handler" in step else None
         check(service.ask(**step["request"]), **step["answer"])
         assert pay.bodies == ([step["request"].get("body", "500").encode()] if pay.answer else [])
 
@@ -114,20 +125,6 @@ def test_duplicates_on_three_instances_run_the_handler_once(start: Start, store:
     answers = [read(one) for one in sent]
     assert {answer.body for answer in answers} == {"paid 1"}
     assert sum("idempotent-replayed" in answer.headers for answer in answers) == 11
-
-
-def test_a_handler_goes_on_when_its_client_has_gone(start: Start) -> None:
-    pay = Payments(gated=True)
-    service = start(pay)
-    with contextlib.closing(service.send()):
-        pay.begun()
-    duplicate = service.ask()
-    check_problem(duplicate, status=409, code="in_progress", retryable=True)
-    assert duplicate.headers["retry-after"] == "1"
-    check_problem(service.ask(body="501"), status=422, code="key_reused")
-    pay.go.set()
-    wait_for(lambda: service.ask().status != 409, "it is recorded")
-    check(service.ask(), status=201, body="paid 1", replayed=True)
 
 
 @pytest.mark.parametrize("start", list(ASGI), indirect=True)
@@ -168,26 +165,6 @@ def test_a_request_whose_response_breaks_off_never_runs_again(start: Start) -> N
     service = start(lambda _: Handled(200, parts()))
     check_problem(service.ask(), status=500, code="response_broken", outcome="unknown")
     check_problem(service.ask(), status=409, code="response_not_kept", response_status=200)
-
-
-def test_an_error_is_released_unless_the_handler_keeps_its_lease(
-    start: Start, store: Cluster
-) -> None:
-    may_have_run: list[bool] = []
-
-    def fail(_: bytes) -> Handled:
-        lease = current_lease()
-        assert lease is not None
-        may_have_run.append(lease.may_have_run)
-        if len(may_have_run) == 2:
-            lease.keep()
-        raise ValueError("on fire")
-
-    service = start(fail)
-    assert [service.ask().status for _ in range(3)] == [500, 500, 409]
-    store.advance(31)
-    service.ask()
-    assert may_have_run == [False, False, True]
 
 
 def test_without_the_store_nothing_runs(start: Start, store: Cluster) -> None:

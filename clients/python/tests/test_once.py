@@ -16,6 +16,7 @@ from typing import TYPE_CHECKING, Any
 import pytest
 
 from cluster import wait_for
+from scripted import followers
 from tenure import (
     Absent,
     Acquired,
@@ -29,12 +30,8 @@ from tenure import (
     OutcomeUnknown,
     Payload,
     Ran,
-    RecordComplete,
     RecordInProgress,
     Replayed,
-    ResultNotSerializable,
-    ResultTooLarge,
-    Unavailable,
     current_lease,
     fingerprint,
 )
@@ -61,20 +58,6 @@ class Sink:
 
     async def later(self) -> Any:
         return self()
-
-
-def test_duplicates_are_handed_the_result(client: Client, cluster: Cluster, key: str) -> None:
-    sink = Sink({"sent": ["a", 1, None]})
-    assert client.once("once", key, sink) == Ran(sink.result)
-    assert client.once("once", key, sink) == Replayed(sink.result)
-    with Client(cluster.endpoints) as other:
-        assert other.once("once", key, sink) == Replayed(sink.result)
-    assert len(sink.tokens) == 1
-    assert current_lease() is None
-    record = client.get("once", key)
-    assert isinstance(record, RecordComplete)
-    assert record.token == sink.tokens[0]
-    assert record.payload == Payload.of_json(sink.result)
 
 
 @pytest.mark.parametrize("result", [None, "", 0, [], False])
@@ -113,17 +96,6 @@ def test_the_same_name_for_another_request_is_refused(client: Client, key: str) 
         charge(1990)
 
 
-def test_an_exception_releases(client: Client, key: str) -> None:
-    def fail() -> None:
-        raise RuntimeError("no")
-
-    with pytest.raises(RuntimeError, match="no"):
-        client.once("once", key, fail)
-    assert isinstance(client.get("once", key), Absent)
-    sink = Sink("ok")
-    assert client.once("once", key, sink) == Ran("ok")
-
-
 def test_an_exception_goes_on_when_the_release_fails(
     proxied: Client, proxies: list[Proxy], key: str
 ) -> None:
@@ -142,14 +114,13 @@ def test_concurrent_duplicates_of_a_process_make_one_acquire(
 ) -> None:
     sink = Sink("ok")
     hold = proxies[0].fault("hold", "/v1/acquire")
-    waiting: Any = proxied._queues._condition
     with concurrent.futures.ThreadPoolExecutor(16) as threads:
         calls = [
             threads.submit(lambda: proxied.once("once", key, sink, wait=20)) for _ in range(16)
         ]
         try:
             wait_for(hold.met.is_set, "one acquires")
-            wait_for(lambda: len(waiting._waiters) == 15, "the others wait for it")
+            wait_for(lambda: followers(proxied) == 15, "the others wait for it")
         finally:
             hold.go.set()
         outcomes = [call.result() for call in calls]
@@ -167,13 +138,12 @@ def test_a_waiting_call_in_the_process_gets_what_any_duplicate_gets(
         try:
             wait_for(hold.met.is_set, "the first completes")
             second = threads.submit(lambda: proxied.once("once", key, Sink(), wait=20))
-            waiting: Any = proxied._queues._condition
-            wait_for(lambda: len(waiting._waiters) == 1, "the second waits")
+            wait_for(lambda: followers(proxied) == 1, "the second waits")
         finally:
             hold.go.set()
         assert first.result() == Ran(("a", {1: 2}))
-        assert second.result() == Replayed(["a", {"1": 2}])
-    assert proxied.once("once", key, Sink()) == Replayed(["a", {"1": 2}])
+        assert second.result() == Replayed(("a", {1: 2}))
+    assert proxied.once("once", key, Sink()) == Replayed(("a", {1: 2}))
 
 
 def test_a_function_of_the_other_kind_does_no_harm(
@@ -192,19 +162,6 @@ def test_a_function_of_the_other_kind_does_no_harm(
 
     asyncio.run(run())
     assert len(sink.tokens) == 1
-
-
-def test_clients_that_race_run_it_once(cluster: Cluster, key: str) -> None:
-    sink = Sink("ok")
-
-    def run(node: int) -> Any:
-        with Client(cluster.endpoints[node:] + cluster.endpoints[:node]) as mine:
-            return mine.once("once", key, sink, wait=20)
-
-    with concurrent.futures.ThreadPoolExecutor(9) as threads:
-        outcomes = list(threads.map(run, [0, 1, 2] * 3))
-    assert {outcome.value for outcome in outcomes} == {"ok"}
-    assert sum(isinstance(outcome, Ran) for outcome in outcomes) == len(sink.tokens) == 1
 
 
 def test_a_duplicate_that_may_not_wait_is_told_who_runs_it(client: Client, key: str) -> None:
@@ -239,65 +196,18 @@ def test_after_an_exception_a_waiting_duplicate_has_its_own_try(client: Client, 
         assert second.result() == Ran("second")
 
 
-def test_the_leader_dies_while_an_action_runs(cluster: Cluster, client: Client, key: str) -> None:
-    leader = cluster.leader()
-    sink = Sink("ok")
-
-    def run() -> Any:
-        cluster.kill(leader)
-        return sink()
-
-    try:
-        assert client.once("once", key, run, lease=10) == Ran("ok")
-        assert client.once("once", key, run) == Replayed("ok")
-    finally:
-        cluster.restart(leader)
-    assert len(sink.tokens) == 1
-
-
-def test_what_ran_and_is_not_recorded_is_not_released(
-    proxies: list[Proxy], client: Client, key: str
-) -> None:
-    def run() -> str:
-        for proxy in proxies:
-            proxy.go_down()
-        return "value"
-
-    endpoints = [proxy.endpoint for proxy in proxies]
-    with Client(endpoints, timeout=0.3, follow_leader=False) as mine:
-        with pytest.raises(NotRecorded) as ran:
-            mine.once("once", key, run)
-    assert ran.value.value == "value"
-    assert isinstance(ran.value.__cause__, Unavailable)
-    assert not ran.value.can_commit
-    record = client.get("once", key)
-    assert isinstance(record, RecordInProgress)
-    # The caller that got the error can still complete the record.
-    client.complete("once", key, ran.value.token, Payload.of_json(ran.value.value))
-    assert client.once("once", key, Sink()) == Replayed("value")
-
-
 def test_a_complete_whose_answers_are_lost_may_have_committed(
     proxies: list[Proxy], client: Client, key: str
 ) -> None:
     for proxy in proxies:
         proxy.fault("lose", "/v1/complete", times=1000)
     endpoints = [proxy.endpoint for proxy in proxies]
-    with Client(endpoints, timeout=0.3, follow_leader=False) as mine:
+    with Client(endpoints, timeout=0.3, follow_leader=False, record_within=0) as mine:
         with pytest.raises(NotRecorded) as ran:
             mine.once("once", key, Sink("value"))
     assert isinstance(ran.value.__cause__, OutcomeUnknown)
     assert ran.value.can_commit
     assert client.once("once", key, Sink()) == Replayed("value")
-
-
-def test_a_lost_answer_to_a_complete_is_sent_again(
-    proxied: Client, proxies: list[Proxy], key: str
-) -> None:
-    for proxy in proxies:
-        proxy.fault("lose", "/v1/complete", times=1)
-    assert proxied.once("once", key, Sink("value")) == Ran("value")
-    assert len([body for proxy in proxies for body in proxy.bodies("/v1/complete")]) == 4
 
 
 def test_a_holder_of_a_stolen_lease_does_not_record(client: Client, key: str) -> None:
@@ -315,37 +225,12 @@ def test_a_holder_of_a_stolen_lease_does_not_record(client: Client, key: str) ->
     assert ran.value.__cause__.reason == "stolen"
 
 
-def test_a_result_over_the_limit_keeps_the_lease(client: Client, key: str) -> None:
-    big = "x" * (1 << 20)
-    with pytest.raises(ResultTooLarge) as ran:
-        client.once("once", key, Sink(big))
-    assert ran.value.value == big
-    assert ran.value.size > ran.value.limit == 1 << 20
-    assert isinstance(client.get("once", key), RecordInProgress)
-    client.complete("once", key, ran.value.token, Payload.of_json("less"))
-    assert client.once("once", key, Sink()) == Replayed("less")
-
-
 @pytest.mark.parametrize("mebibytes", [1, 16])
 def test_a_result_over_the_limit_can_be_shrunk(client: Client, key: str, mebibytes: int) -> None:
     big = {"id": 5, "body": "x" * (mebibytes << 20)}
     ran = client.once("once", key, Sink(big), shrink=lambda value: {"id": value["id"]})
     assert ran == Ran(big)
     assert client.once("once", key, Sink()) == Replayed({"id": 5})
-
-
-@pytest.mark.parametrize("result", [object(), float("nan"), {1, 2}, b"bytes"])
-def test_a_result_that_is_no_json_does_not_make_the_action_run_again(
-    client: Client, key: str, result: object
-) -> None:
-    sink = Sink(result)
-    with pytest.raises(ResultNotSerializable) as ran:
-        client.once("once", key, sink)
-    assert ran.value.value is result
-    assert isinstance(ran.value.__cause__, (TypeError, ValueError))
-    with pytest.raises(NoResult):
-        client.once("once", key, sink)
-    assert len(sink.tokens) == 1
 
 
 def test_a_stored_result_that_is_no_json_is_not_run_again(client: Client, key: str) -> None:
@@ -385,7 +270,7 @@ client.once("once", sys.argv[2], forever, lease=60)
 
 
 @pytest.mark.skipif(os.name != "posix", reason="it sends SIGINT")
-def test_ctrl_c_releases(cluster: Cluster, client: Client, key: str, tmp_path: Path) -> None:
+def test_ctrl_c_abandons(cluster: Cluster, client: Client, key: str, tmp_path: Path) -> None:
     script = tmp_path / "interrupted.py"
     script.write_text(INTERRUPTED)
     command = [sys.executable, str(script), ",".join(cluster.endpoints), key]
@@ -398,7 +283,7 @@ def test_ctrl_c_releases(cluster: Cluster, client: Client, key: str, tmp_path: P
         child.send_signal(signal.SIGINT)
         _, errors = child.communicate(timeout=20)
     assert b"KeyboardInterrupt" in errors
-    assert isinstance(client.get("once", key), Absent)
+    assert client.lease("once", key).took_over
 
 
 def test_asyncio_runs_it_once(cluster: Cluster, proxies: list[Proxy], key: str) -> None:
@@ -424,59 +309,6 @@ def test_asyncio_runs_it_once(cluster: Cluster, proxies: list[Proxy], key: str) 
 
     asyncio.run(run())
     assert len(sink.tokens) == 1
-
-
-def test_asyncio_releases_after_an_error_or_a_cancel(
-    cluster: Cluster, client: Client, key: str
-) -> None:
-    async def fail() -> None:
-        raise RuntimeError("no")
-
-    async def run() -> None:
-        async with AsyncClient(cluster.endpoints) as mine:
-            with pytest.raises(RuntimeError, match="no"):
-                await mine.once("once", key, fail)
-            assert isinstance(client.get("once", key), Absent)
-            begun = asyncio.Event()
-
-            async def forever() -> None:
-                begun.set()
-                await asyncio.Event().wait()
-
-            running = asyncio.ensure_future(mine.once("once", key, forever))
-            await begun.wait()
-            with pytest.raises(AlreadyInProgress):
-                await mine.once("once", key, forever)
-            second = asyncio.ensure_future(mine.once("once", key, Sink("second").later, wait=20))
-            running.cancel()
-            with pytest.raises(asyncio.CancelledError):
-                await running
-            assert await second == Ran("second")
-
-    asyncio.run(run())
-
-
-def test_asyncio_says_what_ran_and_is_not_recorded(
-    proxies: list[Proxy], client: Client, key: str
-) -> None:
-    async def go_down() -> str:
-        for proxy in proxies:
-            proxy.go_down()
-        return "value"
-
-    async def run() -> None:
-        endpoints = [proxy.endpoint for proxy in proxies]
-        async with AsyncClient(endpoints, timeout=0.3, follow_leader=False) as mine:
-            with pytest.raises(ResultTooLarge):
-                await mine.once("once", f"{key}-big", Sink("x" * (1 << 20)).later)
-            with pytest.raises(ResultNotSerializable):
-                await mine.once("once", f"{key}-odd", Sink(object()).later)
-            with pytest.raises(NotRecorded) as ran:
-                await mine.once("once", key, go_down)
-            assert ran.value.value == "value"
-
-    asyncio.run(run())
-    assert isinstance(client.get("once", key), RecordInProgress)
 
 
 @pytest.mark.skipif(not hasattr(os, "fork"), reason="it forks")

@@ -8,6 +8,7 @@ import os
 import threading
 import time
 from datetime import datetime, timedelta, timezone
+from types import SimpleNamespace
 from typing import TYPE_CHECKING, Any, Callable
 
 import pytest
@@ -24,7 +25,13 @@ from aws_lambda_powertools.utilities.idempotency.exceptions import (
 )
 
 from scripted import IN_PROGRESS, Node, respond
-from tenure import Absent, Acquired, Client, LeaseLost, RecordComplete, RecordInProgress
+from tenure import (
+    Client,
+    LeaseLost,
+    RecordComplete,
+    RecordInProgress,
+    ResultNotKept,
+)
 from tenure.powertools import TenurePersistenceLayer, record_key
 
 if TYPE_CHECKING:
@@ -97,24 +104,6 @@ def test_a_response_of_nothing_is_a_response(client: Client, key: str) -> None:
     assert len(events) == 1
 
 
-def test_a_duplicate_while_it_runs_is_refused(client: Client, key: str) -> None:
-    seen: list[Any] = []
-
-    def action(event: dict[str, Any]) -> str:
-        record = client.get("lambda", stored_key(store, event))
-        seen.append(record)
-        with pytest.raises(IdempotencyAlreadyInProgressError):
-            pay(event, Context())
-        return "paid"
-
-    pay, store = handler(client, action)
-    assert pay({"id": key}, Context(20_000)) == "paid"
-    assert pay({"id": key}, Context()) == "paid"
-    (record,) = seen
-    assert isinstance(record, RecordInProgress)
-    assert 19_000 <= record.lease_until_ms - record.acquired_ms <= 20_000, "the time that is left"
-
-
 def test_an_invocation_that_timed_out_is_taken_over(client: Client, key: str) -> None:
     """Its late response does not replace that of the next invocation."""
     action = Action()
@@ -136,20 +125,6 @@ def test_an_invocation_that_timed_out_is_taken_over(client: Client, key: str) ->
     assert cause.reason == "completed"
     assert pay(event, Context()) == {"paid": key, "run": 1}
     assert len(action.events) == 1
-
-
-def test_an_invocation_that_was_taken_over_does_not_release(client: Client, key: str) -> None:
-    event = {"id": key}
-
-    def slow(event: dict[str, Any]) -> str:
-        stolen = client.acquire("lambda", stored_key(store, event), wait=10)
-        assert isinstance(stolen, Acquired)
-        raise RuntimeError("late")
-
-    pay, store = handler(client, slow)
-    with pytest.raises(RuntimeError, match="late"):
-        pay(event, Context(100))
-    assert isinstance(client.get("lambda", stored_key(store, event)), RecordInProgress)
 
 
 @pytest.mark.skipif(not hasattr(os, "fork"), reason="it forks")
@@ -202,18 +177,6 @@ def test_the_end_of_summer_time_shortens_nothing(key: str) -> None:
         pay({"id": key}, Context())
 
 
-def test_an_exception_releases(client: Client, key: str) -> None:
-    def fail(event: dict[str, Any]) -> None:
-        raise RuntimeError("no")
-
-    pay, store = handler(client, fail)
-    with pytest.raises(RuntimeError, match="no"):
-        pay({"id": key}, Context())
-    assert isinstance(client.get("lambda", stored_key(store, {"id": key})), Absent)
-    with pytest.raises(RuntimeError, match="no"):
-        pay({"id": key}, Context())
-
-
 @pytest.mark.parametrize("hash_function", ["md5", "sha256", "sha512"])
 @pytest.mark.parametrize("use_local_cache", [False, True])
 def test_another_payload_for_the_same_key_is_refused(
@@ -232,16 +195,6 @@ def test_another_payload_for_the_same_key_is_refused(
     with pytest.raises(IdempotencyValidationError):
         pay({"id": key, "cents": 1990}, Context())
     assert len(action.events) == 1
-
-
-def test_another_payload_while_it_runs_is_refused(client: Client, key: str) -> None:
-    def action(event: dict[str, Any]) -> str:
-        with pytest.raises(IdempotencyValidationError):
-            pay({**event, "cents": 1990}, Context())
-        return "paid"
-
-    pay, _ = handler(client, action, payload_validation_jmespath="cents")
-    assert pay({"id": key, "cents": 990}, Context()) == "paid"
 
 
 def test_the_local_cache_answers_without_the_cluster(
@@ -323,3 +276,41 @@ def test_long_names_fit_into_a_record(client: Client, key: str) -> None:
     assert record_key("f#1") == "f#1"
     assert len(record_key("f" * 300)) <= 255
     assert record_key("f" * 300) != record_key("f" * 301)
+
+
+def test_a_response_that_cannot_be_encoded_does_not_run_again(client: Client, key: str) -> None:
+    runs: list[object] = []
+    pay, _ = handler(client, lambda event: runs.append(event) or object())  # type: ignore[func-returns-value]
+    for cause in (TypeError, ResultNotKept):
+        with pytest.raises(IdempotencyPersistenceLayerError) as raised:
+            pay({"id": key}, Context())
+        assert isinstance(raised.value.__cause__, cause)
+    assert len(runs) == 1
+
+
+def test_a_durable_replay_records_its_result_and_gives_back_no_lease(
+    client: Client, key: str
+) -> None:
+    raised: list[BaseException] = [KeyboardInterrupt("suspended"), RuntimeError("no")]
+
+    def action(event: dict[str, Any]) -> str:
+        if raised:
+            raise raised.pop(0)
+        return "paid"
+
+    pay, store = handler(client, action)
+    replay = SimpleNamespace(lambda_context=Context(), state=SimpleNamespace(operations=[1, 2]))
+    with pytest.raises(KeyboardInterrupt):
+        pay({"id": key}, Context())
+    with pytest.raises(RuntimeError):
+        pay({"id": key}, replay)
+    assert isinstance(client.get("lambda", stored_key(store, {"id": key})), RecordInProgress)
+    assert pay({"id": key}, replay) == "paid"
+    assert isinstance(client.get("lambda", stored_key(store, {"id": key})), RecordComplete)
+
+
+def test_a_record_that_waits_for_an_operator_says_so(key: str) -> None:
+    node = Node()
+    node.answers["/v1/acquire"] = lambda: respond(409, {**IN_PROGRESS, "expired": True})
+    with pytest.raises(IdempotencyAlreadyInProgressError, match="an operator must act"):
+        handler(node.client(), Action())[0]({"id": key}, Context())

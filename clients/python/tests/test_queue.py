@@ -8,12 +8,11 @@ import gc
 import threading
 from typing import TYPE_CHECKING
 
-from cluster import wait_for
 from scripted import REPLAY, UNSENT, Node, respond
 from tenure import Ran, Replayed
 
 if TYPE_CHECKING:
-    from tenure.call import Event
+    from tenure.steps import Event
 
 
 def test_a_duplicate_of_an_action_that_hangs_is_handed_the_result() -> None:
@@ -85,5 +84,5 @@ def test_a_loop_that_was_closed_in_the_middle_of_it_holds_up_no_later_one() -> N
         loop.close()
         del loop
     node.answers.clear()
-    # Another thread may be collecting, and then this one does not.
-    wait_for(lambda: [gc.collect()] and not client._queues._loops, "no closed loop is kept")
+    gc.collect()
+    assert len(client._places) == 1, "closed loops are kept"

@@ -1,15 +1,21 @@
-"""Tests of the examples for Celery and Dramatiq, with their workers and brokers in memory."""
+"""Tests of the examples for Celery, Dramatiq and Kafka, with their brokers in memory."""
 
 from __future__ import annotations
 
+import contextlib
+import json
+import os
 import re
 import runpy
+import subprocess
+import sys
 from pathlib import Path
 from typing import Any, Callable
 
 import dramatiq
 import pytest
 from celery.contrib.testing.worker import start_worker
+from confluent_kafka import Producer, TopicPartition
 from dramatiq.brokers.stub import StubBroker
 
 from cluster import PATIENCE, wait_for
@@ -73,3 +79,60 @@ def test_dramatiq(deliveries: Any, capsys: pytest.CaptureFixture[str]) -> None:
         worker.stop()
         example["client"].close()
     assert (receipts(capsys), broker.dead_letters) == (["a", "b"], [])
+
+
+HANGING = """
+import os, time
+import celery_receipts as example
+from celery_receipts import app
+
+def deliver(order):
+    is_first = not os.path.exists("begun")
+    open("begun", "w").close()
+    time.sleep(600 if is_first else 0)
+    open("delivered", "w").close()
+
+example.deliver = deliver
+app.conf.update(task_time_limit=2, broker_url="memory://")
+app.conf.broker_transport_options = {"polling_interval": 0.01}
+example.send_receipt.delay("a")
+app.worker_main(["worker", "--concurrency=1", "--without-mingle", "--without-gossip"])
+"""
+
+
+def test_celery_brings_a_message_back_after_a_hard_time_limit(
+    tenure_cluster: Cluster, tmp_path: Path
+) -> None:
+    environment = {**os.environ, "TENURE_ENDPOINTS": tenure_cluster.endpoints[0]}
+    environment["PYTHONPATH"] = f"{EXAMPLES}{os.pathsep}{EXAMPLES.parent / 'src'}"
+    tries = tenure_cluster.delay(0, "acquire", times=2)
+    with subprocess.Popen([sys.executable, "-c", HANGING], cwd=tmp_path, env=environment) as worker:
+        try:
+            wait_for((tmp_path / "begun").exists, "the task runs")
+            wait_for(lambda: tenure_cluster.fired(tries) == 2, "the message is delivered again")
+            tenure_cluster.advance(31)
+            wait_for((tmp_path / "delivered").exists, "the next holder runs it")
+        finally:
+            worker.terminate()
+
+
+def test_kafka(tenure_cluster: Cluster, capsys: pytest.CaptureFixture[str]) -> None:
+    """One event is sent twice, and the holder of another has died."""
+    example = runpy.run_path(str(EXAMPLES / "kafka_orders.py"))
+    producer = Producer({"test.mock.num.brokers": 1})
+    for order in "aabc":
+        producer.produce("orders", json.dumps({"id": order}), partition=0)
+    producer.flush()
+    [broker] = producer.list_topics().brokers.values()
+    consumer = example["subscribe"](f"{broker.host}:{broker.port}")
+
+    def committed() -> int:
+        return int(consumer.committed([TopicPartition("orders", 0)])[0].offset)
+
+    with tenure_cluster.client() as client, contextlib.closing(consumer):
+        client.acquire("packing", "b", lease=600)
+        wait_for(lambda: not example["poll"](consumer, client), "an order is in progress")
+        assert committed() == 2
+        tenure_cluster.advance(601)
+        wait_for(lambda: example["poll"](consumer, client) and committed() == 4, "all are done")
+    assert sorted(re.findall("packing (.)", capsys.readouterr().out)) == ["a", "b", "c"]

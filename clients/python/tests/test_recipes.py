@@ -18,7 +18,6 @@ if TYPE_CHECKING:
     from cluster import Cluster
 
 README = Path(__file__).parent.parent / "README.md"
-ENDPOINTS = "127.0.0.1:7601,127.0.0.1:7602,127.0.0.1:7603"
 KEYED = "key=lambda order: order"
 """In the README, the holder has the default lease. The tests wait for its end."""
 
@@ -52,35 +51,34 @@ class Database(sqlite3.Connection):
 database = sqlite3.connect(folder, factory=Database)
 
 
-class Provider:
-    def charge(self, order, idempotency_key):
-        begin()
-        database.execute("INSERT OR IGNORE INTO effect VALUES (?)", [idempotency_key])
-        database.commit()
-        end()
-        return "charged"
+def charge(order, idempotency_key):
+    begin()
+    database.execute("INSERT OR IGNORE INTO effect VALUES (?)", [idempotency_key])
+    database.commit()
+    end()
+    return "charged"
 
 
 class Mailbox:
-    def sent(self):
+    def __contains__(self, order):
         begin()
-        return [order for order, in database.execute("SELECT * FROM effect")]
+        return (order,) in database.execute("SELECT * FROM effect")
 
-    def send(self, order):
+    def append(self, order):
         begin()
         database.execute("INSERT INTO effect VALUES (?)", [order])
         database.commit()
         end()
-        return "sent"
 
 
-provider, mailbox = Provider(), Mailbox()
+mailbox = Mailbox()
 """
 
 WITHOUT = """
 @client.once("without", key=lambda order: order)
 def without(order):
-    return mailbox.send(order)
+    mailbox.append(order)
+    return "sent"
 """
 
 
@@ -98,9 +96,9 @@ def without(order):
 def test_a_recipe_closes_the_window_between_the_effect_and_its_record(
     cluster: Cluster, key: str, tmp_path: Path, run: str, effects: int, result: str
 ) -> None:
-    found = re.search(r"```python\n(.*?)```", README.read_text(), re.DOTALL)
+    found = re.search(r"three ways:\s*```python\n(.*?)```", README.read_text(), re.DOTALL)
     assert found is not None
-    recipes = found[1].replace(ENDPOINTS, ",".join(cluster.endpoints)) + WITHOUT
+    recipes = found[1] + WITHOUT
     assert recipes.count(KEYED) == 4
     recipes = recipes.replace(KEYED, f"{KEYED}, lease=1, wait=20")
     file = tmp_path / "effects.db"
@@ -110,8 +108,9 @@ def test_a_recipe_closes_the_window_between_the_effect_and_its_record(
         database.execute("CREATE TABLE done (name TEXT PRIMARY KEY)")
         database.execute("CREATE TABLE account (points INTEGER)")
         database.execute("INSERT INTO account VALUES (0)")
-    code = SINKS + recipes + "\nprint(globals()[run](order))\n"
+    code = recipes + SINKS + "\nprint(globals()[run](order))\n"
     environment = {**os.environ, "PYTHONPATH": os.pathsep.join(sys.path)}
+    environment["TENURE_ENDPOINTS"] = ",".join(cluster.endpoints)
 
     def hold(fate: str) -> subprocess.CompletedProcess[str]:
         command = [sys.executable, "-c", code, str(file), fate, run, key]

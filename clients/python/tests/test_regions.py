@@ -3,14 +3,13 @@
 from __future__ import annotations
 
 import time
-from typing import Any
 
 import pytest
 
-from scripted import LOST, Node, _Threads, respond
+from scripted import LOST, Node, respond
 from tenure import Client, InvalidArgument, OutcomeUnknown
-from tenure.call import Event, Send
 from tenure.near import REST
+from tenure.steps import Event, Send
 
 
 class Regions(Node):
@@ -19,9 +18,7 @@ class Regions(Node):
     def __init__(self) -> None:
         super().__init__()
         self.down: set[str] = set()
-        self.of_us = Client("eu:1,us:1,ap:1", region="us")
-        driver: Any = _Threads(self)
-        self.of_us._connections = driver
+        self.of_us = self.client("eu:1,us:1,ap:1", region="us")
 
     def answer(self, send: Send) -> Event:
         self.answers["/livez"] = lambda: respond(200, {}, x_tenure_region=send.address.host)

@@ -50,13 +50,14 @@ from tenure import (
     Unavailable,
     operations,
 )
-from tenure.call import Call, Event, Failed, Greet, Limits, Pause, Send
+from tenure.call import Limits
 from tenure.clock import ClusterClock
 from tenure.cluster import Cluster
 from tenure.hello import check
 from tenure.http1 import Response
 from tenure.operations import PAYLOAD_BYTES
 from tenure.route import Route
+from tenure.steps import Call, Event, NoAnswer, Pause, Returned, Send
 
 LIMITS = Limits(timeout=5, send_timeout=1)
 
@@ -75,7 +76,7 @@ def drive(call: Call[Any], *events: Event) -> tuple[Any, list[Send], list[float]
     sends: list[Send] = []
     pauses: list[float] = []
     waiting = list(events)
-    event: Event = None
+    event: Event | None = None
     try:
         while True:
             step = call.send(event)
@@ -83,7 +84,7 @@ def drive(call: Call[Any], *events: Event) -> tuple[Any, list[Send], list[float]
                 pauses.append(step.seconds)
                 event = None
             else:
-                assert not isinstance(step, Greet)
+                assert isinstance(step, Send)
                 sends.append(step)
                 event = waiting.pop(0)
     except StopIteration as done:
@@ -244,10 +245,10 @@ def test_a_wait_may_be_longer_than_that_of_one_send() -> None:
     headless = respond(503, {"code": "no_leader"})
     busy = respond(409, IN_PROGRESS)
     call = operations.acquire(cluster(), Acquire("s", "k"), long)
-    answer, sends, _ = drive(call, busy, LOST, headless, busy, respond(200, ACQUIRED))
+    answer, sends, _ = drive(call, busy, busy, LOST, headless, busy, respond(200, ACQUIRED))
     assert isinstance(answer, Acquired)
-    assert {json.loads(send.body or b"")["wait_ms"] for send in sends} == {60_000}
-    assert {send.budget for send in sends} == {61.0}
+    assert [json.loads(send.body or b"").get("wait_ms") for send in sends] == [None] + [60_000] * 5
+    assert {send.budget for send in sends[1:]} == {61.0}
 
     timeout = respond(200, {"outcome": "timeout", "retry_after_ms": 1})
     waiting = operations.wait(cluster(), "s", "k", long)
@@ -297,7 +298,7 @@ def test_only_a_node_can_forbid_what_was_not_sent_yet() -> None:
         refused = respond(status, {"code": code, "outcome": "refused"})
         assert check(refused, shared) is refused
     gateway = check(respond(403, {"code": "AccessDenied"}), shared)
-    assert isinstance(gateway, Failed)
+    assert isinstance(gateway, NoAnswer)
     assert not gateway.sent
 
 
@@ -316,9 +317,22 @@ def test_a_client_follows_a_restored_cluster_and_never_goes_back() -> None:
         assert (check(status, shared) is None) == is_right, incarnation
 
 
-def test_a_defect_of_a_node_leaves_a_write_unknown() -> None:
-    with pytest.raises(OutcomeUnknown):
-        drive(complete(cluster()), respond(500, {"code": "internal", "outcome": "unknown"}))
+def test_a_defect_of_a_node_is_tried_on_others_and_leaves_a_write_unknown() -> None:
+    """A node whose disk has failed says so before it stops."""
+    defect = respond(500, {"code": "internal", "outcome": "unknown"})
+    _, sends, _ = drive(complete(cluster()), defect, respond(200, COMPLETED))
+    assert [send.address.host for send in sends] == ["a", "b"]
+    with pytest.raises(OutcomeUnknown, match="internal"):
+        drive(complete(cluster()), *[defect] * 3)
+
+
+def test_a_wait_without_room_polls_with_growing_pauses() -> None:
+    call = operations.acquire(cluster(), Acquire("s", "k"), Limits(5, 1, wait=150))
+    polls: list[Event] = [respond(409, IN_PROGRESS), Returned.FULL]
+    answer, sends, pauses = drive(call, *polls * 9, respond(200, REPLAY))
+    assert isinstance(answer, Replay)
+    assert [send.op for send in sends] == ["acquire", None] * 9 + ["acquire"]
+    assert pauses[0] <= 0.02 < 0.5 <= pauses[-1] <= 1
 
 
 def test_what_no_node_would_read_is_not_sent() -> None:

@@ -38,8 +38,10 @@ def make() -> str:
     for pattern, replacement in RULES:
         text, count = re.subn(pattern, replacement, text)
         assert count, f"{pattern!r} finds nothing any more"
-    tidy = [sys.executable, "-m", "ruff", "format", "--stdin-filename", str(TWIN), "-"]
-    return subprocess.run(tidy, input=text, capture_output=True, text=True, check=True).stdout
+    for command in (["check", "--select=I", "--fix-only"], ["format"]):
+        tidy = [sys.executable, "-m", "ruff", *command, "--stdin-filename", str(TWIN), "-"]
+        text = subprocess.run(tidy, input=text, capture_output=True, text=True, check=True).stdout
+    return text
 
 
 def test_the_client_for_threads_is_made_from_the_one_for_asyncio() -> None:

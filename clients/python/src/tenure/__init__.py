@@ -16,8 +16,8 @@ Invariants
 
 - **P1** Each logical call has one attempt. All its sends carry the same attempt or token.
 - **P2** After a send whose outcome is unknown, a call stays unknown until ``acquired``, ``replay``,
-  ``completed``, ``already_complete``, ``extended`` or ``released`` settles it. If a release is sent
-  again, ``absent`` and ``stolen`` count as released.
+  ``completed``, ``already_complete``, ``extended``, ``released`` or ``abandoned`` settles it. If a
+  release or an abandon is sent again, ``absent`` and ``stolen`` count as done.
 - **P3** One deadline covers all sends, dials and pauses of a call.
 - **P4** A send counts as *not sent* only if no byte of it was written to a socket.
 - **P5** A client belongs to one cluster: the configured one, or else the first that it reaches. If
@@ -28,10 +28,10 @@ Invariants
   last heartbeat that was answered, on a clock that includes sleep, and a tenth of the lease is left
   as a margin. While the process sleeps, the event cannot be set, but ``lost.is_set()`` is
   right as soon as it wakes.
-- **P7** No heartbeat is sent after a lease was closed, completed or released.
-- **P8** A record whose action ran, or may have run (:class:`Unsure`), is never released. With
-  asyncio, a complete and its heartbeats go on when the caller is cancelled. ``AsyncClient.aclose``
-  waits for them.
+- **P7** No heartbeat is begun or retried after a lease was closed, completed or given back.
+- **P8** A record whose action has returned is never released. Its result is recorded with
+  heartbeats, also when the caller has left, and closing the client waits for that.
+  :func:`tenure.ending.decide` says how every other lease ends.
 - **P9** A lease belongs to the process that entered its block. If a forked child leaves the block,
   or returns from the action, the record is neither released nor completed.
 - **P10** A credential is sent over TLS only, and is in no error, log or ``repr``.
@@ -48,18 +48,17 @@ Caveats
   lost one.
 - The files of certificates and credentials are read once, when the client is made.
 - The resolution of a host name may take longer than any deadline. Use IP addresses if that matters.
-- If a process is interrupted while it acquires, the record may stay held for one lease.
-- Each call in flight needs its own connection. A thousand concurrent calls dial a thousand
-  connections.
-- If a process forks while a call is in flight, the calls of the child may hang. Fork first, or make
-  the client after the fork.
+- If a caller is interrupted while its acquire waits, or while its own thread makes the request, the
+  record may stay held for one lease.
+- Native code that holds the global interpreter lock stops the heartbeats.
 - P6 does not hold in a forked child. Its copy of a lease learns nothing of the parent's heartbeats,
   complete or release, and reads as held until the deadline that it had at the fork. So wait for
   children, or end them, before the block ends.
 
-How it is built: :mod:`tenure.call` and :mod:`tenure.operations` are generators without I/O. They
-decide what to send, and what an answer means. The packages ``threads`` and ``tasks`` run them over
-sockets, and have the same modules. ``threads/client.py`` is made from ``tasks/client.py`` by
+How it is built: calls are generators without I/O (``steps``). ``operations`` and ``call`` decide
+what to send and what an answer means; ``holding``, ``once`` and ``many`` build on them. ``lanes``
+gathers sends into batches. The packages ``threads`` and ``tasks`` run all this over sockets, and
+``keeper`` does so in the background. ``threads/client.py`` is made from ``tasks/client.py`` by
 ``tests/test_twin.py``. ``http1`` is the small part of HTTP that they need. The package has no
 dependencies, because the outcome of a call depends on whether a byte was written to a socket, and
 HTTP libraries do not report this.
@@ -68,9 +67,11 @@ HTTP libraries do not report this.
 from __future__ import annotations
 
 from tenure.answers import (
+    Abandoned,
     Absent,
     Acquired,
     AcquireOutcome,
+    Acquisition,
     Answer,
     At,
     ClusterStatus,
@@ -93,8 +94,9 @@ from tenure.answers import (
     Waited,
 )
 from tenure.cluster import Event
-from tenure.codec import Codec, Json, fingerprint
-from tenure.commands import Acquire, Command, Complete, Extend, Release, new_attempt
+from tenure.codec import Codec, Json
+from tenure.commands import Abandon, Acquire, Command, Complete, Extend, Key, Release, new_attempt
+from tenure.ending import Ending
 from tenure.errors import (
     AlreadyComplete,
     AlreadyInProgress,
@@ -108,6 +110,7 @@ from tenure.errors import (
     PayloadTooLarge,
     PermissionDenied,
     Refused,
+    ResultNotKept,
     ResultNotSerializable,
     ResultTooLarge,
     StorageFull,
@@ -117,7 +120,9 @@ from tenure.errors import (
     Unavailable,
     Unsure,
 )
-from tenure.held import Held, current_lease
+from tenure.fingerprints import fingerprint, portable_fingerprint
+from tenure.held import Held, current_lease, current_leases
+from tenure.many import Busy, Failed, NotKept, Outcomes
 from tenure.once import Outcome, Ran, Replayed
 from tenure.tasks.client import AsyncClient
 from tenure.tasks.lease import AsyncLease
@@ -125,41 +130,50 @@ from tenure.threads.client import Client
 from tenure.threads.lease import Lease
 
 __all__ = [
+    "Abandon",
+    "Abandoned",
     "Absent",
     "Acquire",
     "AcquireOutcome",
     "Acquired",
+    "Acquisition",
     "AlreadyComplete",
     "AlreadyInProgress",
     "Answer",
     "AsyncClient",
     "AsyncLease",
     "At",
+    "Busy",
     "Client",
     "ClusterStatus",
     "Codec",
     "Command",
     "Complete",
     "Completed",
+    "Ending",
     "Erased",
     "Event",
     "Extend",
     "Extended",
+    "Failed",
     "FingerprintMismatch",
     "Forbidden",
     "Held",
     "InProgress",
     "InvalidArgument",
     "Json",
+    "Key",
     "Lease",
     "LeaseExpired",
     "LeaseLost",
     "Listed",
     "Member",
     "NoResult",
+    "NotKept",
     "NotRecorded",
     "Outcome",
     "OutcomeUnknown",
+    "Outcomes",
     "Payload",
     "PayloadTooLarge",
     "PermissionDenied",
@@ -173,6 +187,7 @@ __all__ = [
     "Released",
     "Replay",
     "Replayed",
+    "ResultNotKept",
     "ResultNotSerializable",
     "ResultTooLarge",
     "StorageFull",
@@ -185,6 +200,8 @@ __all__ = [
     "Unsure",
     "Waited",
     "current_lease",
+    "current_leases",
     "fingerprint",
     "new_attempt",
+    "portable_fingerprint",
 ]

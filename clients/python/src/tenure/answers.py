@@ -10,6 +10,8 @@ from collections.abc import Mapping
 from dataclasses import dataclass, field
 from typing import Union
 
+_ENCODER = json.JSONEncoder(ensure_ascii=False, allow_nan=False, separators=(",", ":"))
+
 
 @dataclass(frozen=True)
 class At:
@@ -40,8 +42,7 @@ class Payload:
     def of_json(cls, value: object) -> Payload:
         """A payload of JSON. Raises TypeError or ValueError if ``value`` is not JSON. NaN and
         infinities are not."""
-        text = json.dumps(value, ensure_ascii=False, allow_nan=False, separators=(",", ":"))
-        return cls(text.encode(), "application/json")
+        return cls(_ENCODER.encode(value).encode(), "application/json")
 
 
 @dataclass(frozen=True)
@@ -91,6 +92,8 @@ class InProgress:
     fingerprint_differs: bool
     """Whether both requests have fingerprints, and these differ."""
     at: At
+    expired: bool = False
+    """Whether the lease has run out in a manual scope. Then only an operator can free it."""
 
 
 @dataclass(frozen=True)
@@ -108,6 +111,13 @@ class Completed:
 @dataclass(frozen=True)
 class Released:
     """The record was released and is deleted."""
+
+    at: At
+
+
+@dataclass(frozen=True)
+class Abandoned:
+    """The lease has ended. The record stays, as if its holder had died."""
 
     at: At
 
@@ -237,6 +247,8 @@ class ClusterStatus:
 
 
 AcquireOutcome = Union[Acquired, Replay, InProgress]
+Acquisition = AcquireOutcome
+"""Deprecated: use ``AcquireOutcome``."""
 Record = Union[RecordInProgress, RecordComplete, Absent]
 Waited = Union[Replay, Absent, LeaseExpired, TimedOut]
-Answer = Union[Acquired, Replay, InProgress, Completed, Released, Extended]
+Answer = Union[Acquired, Replay, InProgress, Completed, Released, Abandoned, Extended]

@@ -5,34 +5,23 @@ request runs once, and its retries get the same response. The README says what e
 from __future__ import annotations
 
 import asyncio
-import contextlib
 import inspect
-import time
-from collections.abc import Awaitable, MutableMapping
+from collections.abc import Awaitable, Coroutine, Iterator, MutableMapping
 from typing import Any, Callable
 from urllib.parse import quote
 
-from tenure.answers import Payload
-from tenure.defaults import RECORD_WITHIN
-from tenure.errors import TenureError
+from tenure.ending import Cause, cause_of
 from tenure.held import current
-from tenure.idempotency.gate import (
-    NOT_RECORDED,
-    PAUSE,
-    Gate,
-    Options,
-    answer_to,
-    fingerprint_of,
-    log,
-    may_pass,
-)
+from tenure.holding import Holding
+from tenure.idempotency import Options, Principal
+from tenure.idempotency.gate import Gate, log
 from tenure.idempotency.problem import Problem
-from tenure.idempotency.stored import Fields, Reply, mark
+from tenure.idempotency.stored import Fields, Reply
+from tenure.steps import Call
 from tenure.tasks.client import AsyncClient
-from tenure.tasks.connections import Background, attend
 from tenure.tasks.lease import AsyncLease
 
-__all__ = ["Idempotency", "Options"]
+__all__ = ["Idempotency", "Options", "Reply"]
 
 Scope = MutableMapping[str, Any]
 """What ASGI calls a scope: the head of a request. It is not the scope of a record."""
@@ -41,6 +30,7 @@ Receive = Callable[[], Awaitable[Message]]
 Send = Callable[[Message], Awaitable[None]]
 App = Callable[[Scope, Receive, Send], Awaitable[None]]
 
+_KEY = b"idempotency-key"
 _UNSEEN = ("http.response.pathsend", "http.response.zerocopysend", "http.response.trailers")
 """Extensions with which a part of a response would pass by the record."""
 
@@ -57,7 +47,7 @@ class Idempotency:
         app: App,
         client: AsyncClient,
         service: str,
-        principal: Callable[[Scope], Awaitable[str | None] | str | None],
+        principal: Callable[[Scope], Awaitable[Principal] | Principal],
         options: Options | None = None,
     ) -> None:
         if not isinstance(client, AsyncClient):
@@ -65,15 +55,15 @@ class Idempotency:
         self._app = app
         self._client = client
         self._principal = principal
-        self._gate = Gate(service, options or Options())
-        self._background = Background()
+        self._gate = Gate(client, service, options or Options())
+        self._background = _Background()
 
     async def __call__(self, scope: Scope, receive: Receive, send: Send) -> None:
         if scope["type"] == "lifespan":
             await self._app(scope, lambda: self._lifespan(receive), send)
-        elif scope["type"] == "http" and self._gate.covers(scope["method"], _key_field(scope)):
+        elif scope["type"] == "http" and self._gate.covers(scope["method"], _field(scope, _KEY)):
             # Some servers cancel a request whose client has gone. Its handler must go on.
-            await attend(self._background.start(self._serve(scope, receive, send)))
+            await _attend(self._background.start(self._serve(scope, receive, send)))
         else:
             await self._app(scope, receive, send)
 
@@ -81,8 +71,7 @@ class Idempotency:
         """Waits until the running handlers have ended and are recorded. The end of the
         application's lifespan does this by itself."""
         await self._background.ended()
-        # A handler may have left its response to be recorded later.
-        await self._background.ended()
+        await self._client.aclose()
 
     async def _lifespan(self, receive: Receive) -> Message:
         message = await receive()
@@ -91,25 +80,26 @@ class Idempotency:
         return message
 
     async def _serve(self, scope: Scope, receive: Receive, send: Send) -> None:
-        with contextlib.ExitStack() as stack:
-            try:
-                name = await self._name(scope)
-                body = await self._read(receive)
-                # After the body, a server has nothing to tell but that the client has gone.
-                gone = asyncio.ensure_future(receive())
-                stack.callback(gone.cancel)
-                fingerprint = fingerprint_of(scope["method"], _target(scope), body)
-                lease = await self._acquire(*name, fingerprint, gone)
-            except (Problem, TenureError) as error:
-                await _answer(send, answer_to(error))
+        gate, gone = self._gate, None
+        try:
+            key, found = gate.key(_field(scope, _KEY)), self._principal(scope)
+            name = gate.scope(await found if inspect.isawaitable(found) else found)
+            body, kind = await self._read(receive), next(_fields(scope, b"content-type"), None)
+            identity = gate.identity(scope, scope["method"], _target(scope), kind, body)
+            # After the body, a server has nothing to tell but that the client has gone.
+            gone = asyncio.ensure_future(receive())
+            admitting = gate.admit(name, key, identity, _field(scope, b"accept-encoding"))
+            admitted = await self._admitted(admitting, gone)
+            if isinstance(admitted, Reply):
+                await _answer(send, admitted)
             else:
-                running = _Running(self._gate, self._background, lease, body, gone, send)
+                running = _Running(gate, self._client, self._background, admitted, body, gone, send)
                 await running.run(self._app, scope)
-
-    async def _name(self, scope: Scope) -> tuple[str, str]:
-        key = self._gate.key(_key_field(scope))
-        found = self._principal(scope)
-        return self._gate.scope(await found if inspect.isawaitable(found) else found), key
+        except Problem as problem:
+            await _answer(send, gate.refusal(problem))
+        finally:
+            if gone is not None:
+                gone.cancel()
 
     async def _read(self, receive: Receive) -> bytes:
         body = bytearray()
@@ -122,28 +112,62 @@ class Idempotency:
             if not message.get("more_body"):
                 return bytes(body)
 
-    async def _acquire(
-        self, scope: str, key: str, fingerprint: str, gone: asyncio.Future[Message]
-    ) -> AsyncLease:
-        options = self._gate.options
-        acquiring = asyncio.ensure_future(
-            self._client.lease(
-                scope,
-                key,
-                lease=options.lease,
-                ttl=options.ttl,
-                wait=options.wait,
-                fingerprint=fingerprint,
-            )
-        )
-        # An acquire that is cut off may leave the record held. Only a wait is worth that.
-        if options.wait:
-            either: list[asyncio.Future[Any]] = [acquiring, gone]
-            await asyncio.wait(either, return_when=asyncio.FIRST_COMPLETED)
-            if not acquiring.done():
-                acquiring.cancel()
+    async def _admitted(
+        self, admitting: Call[Holding | Reply], gone: asyncio.Future[Message]
+    ) -> Holding | Reply:
+        """Acquires the record, unless the client hangs up first."""
+        drive = self._client._connections().drive
+
+        async def admit() -> Holding | Reply:
+            admitted = await drive(admitting)
+            if _has_gone(gone) and isinstance(admitted, Holding):
+                await drive(admitted.end(Cause.NOT_BEGUN))
                 raise Problem("store_unreachable")
-        return await acquiring
+            return admitted
+
+        # Only a wait is worth a task that can be cut off.
+        if not self._gate.options.wait:
+            return await admit()
+        waiting = asyncio.ensure_future(admit())
+        gone.add_done_callback(lambda _: _has_gone(gone) and waiting.cancel())
+        try:
+            return await waiting
+        except asyncio.CancelledError:
+            if not _has_gone(gone):
+                raise
+            raise Problem("store_unreachable") from None
+
+
+class _Background:
+    """Work that goes on when its caller is cancelled."""
+
+    def __init__(self) -> None:
+        # An event loop has only weak references to its tasks.
+        self._tasks: set[asyncio.Task[None]] = set()
+
+    def start(self, work: Coroutine[Any, Any, None]) -> asyncio.Task[None]:
+        task = asyncio.ensure_future(work)
+        self._tasks.add(task)
+        task.add_done_callback(self._end)
+        return task
+
+    async def ended(self) -> None:
+        """Waits until all of this work in the current event loop has ended."""
+        here = asyncio.get_running_loop()
+        while tasks := {task for task in self._tasks if task.get_loop() is here}:
+            await asyncio.wait(tasks)
+
+    def _end(self, task: asyncio.Task[None]) -> None:
+        self._tasks.discard(task)
+        if not task.cancelled():
+            # Otherwise asyncio reports it as never retrieved if the caller is gone.
+            task.exception()
+
+
+async def _attend(task: asyncio.Task[None]) -> None:
+    """Waits for work in the background. A cancellation ends only the wait."""
+    await asyncio.wait({task})
+    task.result()
 
 
 class _Running:
@@ -152,19 +176,21 @@ class _Running:
     def __init__(
         self,
         gate: Gate,
-        background: Background,
-        lease: AsyncLease,
+        client: AsyncClient,
+        background: _Background,
+        holding: Holding,
         body: bytes,
         gone: asyncio.Future[Message],
         send: Send,
     ) -> None:
         self._gate = gate
+        self._drive = client._connections().drive
         self._background = background
-        self._lease = lease
+        self._holding = holding
+        self._lease = AsyncLease._of(holding, client._connections)
         self._unread: list[Message] = [{"type": "http.request", "body": body, "more_body": False}]
         self._gone = gone
         self._send = send
-        self._holding = contextlib.AsyncExitStack()
         self._head: tuple[int, Fields] | None = None
         self._body = bytearray()
         self._deciding: asyncio.Task[None] | None = None
@@ -173,24 +199,32 @@ class _Running:
     async def run(self, app: App, scope: Scope) -> None:
         offered = scope.get("extensions") or {}
         scope["extensions"] = {name: one for name, one in offered.items() if name not in _UNSEEN}
-        async with self._holding:
-            current.set(await self._holding.enter_async_context(self._lease))
-            try:
-                await app(scope, self._receive, self._take)
-            except asyncio.CancelledError:
-                # The handler was cut off at any point, or goes on in a thread.
-                self._lease.keep()
+        current.set((self._lease,))
+        self._lease._enter()
+        try:
+            await app(scope, self._receive, self._take)
+        except GeneratorExit:
+            raise
+        except BaseException as error:
+            if not await self._conclude(cause_of(error)) or not isinstance(error, Exception):
                 raise
-            except Exception:
-                if self._head is None or self._deciding is not None:
-                    raise
-                log.exception("%s: a response broke off", self._lease.scope)
-            finally:
-                if self._deciding is not None:
-                    await asyncio.wait([self._deciding])
-            if self._head is not None and self._deciding is None:
-                await self._record(mark(self._head[0], "body-broken"))
-                await _answer(self._send, Problem("response_broken").reply)
+            log.exception("%s: a response broke off", self._lease.scope)
+        else:
+            await self._conclude(Cause.FAILED)
+        finally:
+            self._holding.leave(Cause.UNSURE)
+
+    async def _conclude(self, cause: Cause) -> bool:
+        """Ends the lease if no whole response has. Returns whether an answer took its place."""
+        if self._deciding is not None:
+            await asyncio.wait([self._deciding])
+            return False
+        if self._head is None or not self._gate.is_stored(self._head[0]):
+            await self._drive(self._holding.end(cause))
+            return False
+        reply = await self._drive(self._gate.broke_off(self._holding, self._head[0]))
+        await _answer(self._send, reply)
+        return True
 
     async def _receive(self) -> Message:
         if self._unread:
@@ -205,26 +239,21 @@ class _Running:
             await self._send(message)
         elif self._deciding is not None or (self._head is None) != (kind == "http.response.start"):
             raise RuntimeError(f"{kind} is out of order")
-        elif self._head is not None:
+        elif self._head is None:
+            given = message.get("headers") or ()
+            fields = [(str(name, "latin-1"), str(value, "latin-1")) for name, value in given]
+            self._head = message["status"], fields
+        else:
             self._body += message.get("body", b"")
             has_more = message.get("more_body", False)
             if not has_more or len(self._body) > self._gate.options.response_limit:
                 # The application may cancel its own send, after a timeout of its own.
                 reply = Reply(*self._head, bytes(self._body))
                 self._deciding = self._background.start(self._open(reply, has_more))
-                await attend(self._deciding)
-        elif self._gate.options.stores(message["status"]):
-            self._lease.keep()
-            given = message.get("headers", ())
-            fields = [(name.decode("latin-1"), value.decode("latin-1")) for name, value in given]
-            self._head = message["status"], fields
-        else:
-            await self._holding.aclose()
-            self._opened.set()
-            await self._send(message)
+                await _attend(self._deciding)
 
     async def _open(self, reply: Reply, has_more: bool) -> None:
-        marks = await self._record(self._gate.payload(reply))
+        marks = await self._drive(self._gate.conclude(self._holding, reply))
         try:
             await self._send(_start(reply.status, reply.fields + marks))
             await self._send(
@@ -233,32 +262,19 @@ class _Running:
         finally:
             self._opened.set()
 
-    async def _record(self, payload: Payload) -> Fields:
-        """Returns the header fields that tell if the response is not recorded by now."""
-        try:
-            await self._lease.complete(payload)
-        except TenureError as error:
-            if may_pass(self._lease.scope, error):
-                self._background.start(self._go_on(payload, self._holding.pop_all()))
-            return [NOT_RECORDED]
-        return []
 
-    async def _go_on(self, payload: Payload, holding: contextlib.AsyncExitStack) -> None:
-        until = time.monotonic() + RECORD_WITHIN
-        async with holding:
-            while (left := until - time.monotonic()) > 0:
-                await asyncio.sleep(PAUSE)
-                try:
-                    await self._lease.complete(payload, timeout=left)
-                except TenureError as error:
-                    if may_pass(self._lease.scope, error):
-                        continue
-                return
+def _has_gone(gone: asyncio.Future[Message]) -> bool:
+    has_message = gone.done() and not gone.cancelled() and gone.exception() is None
+    return has_message and gone.result()["type"] == "http.disconnect"
 
 
-def _key_field(scope: Scope) -> str | None:
-    fields = [value for name, value in scope["headers"] if name.lower() == b"idempotency-key"]
-    return b",".join(fields).decode("latin-1") if fields else None
+def _fields(scope: Scope, wanted: bytes) -> Iterator[str]:
+    return (value.decode("latin-1") for name, value in scope["headers"] if name.lower() == wanted)
+
+
+def _field(scope: Scope, name: bytes) -> str | None:
+    values = list(_fields(scope, name))
+    return ",".join(values) if values else None
 
 
 def _target(scope: Scope) -> bytes:

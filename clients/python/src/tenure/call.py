@@ -1,8 +1,4 @@
-"""A logical call, without I/O. It has one deadline and is retried until then.
-
-:func:`deliver` is a generator. It yields the next step (:class:`Send`, :class:`Greet` or
-:class:`Pause`), and receives the result of this step. Threads and asyncio run the same generator.
-"""
+"""A logical call, without I/O. It has one deadline and is retried until then."""
 
 from __future__ import annotations
 
@@ -10,11 +6,10 @@ import enum
 import json
 import random
 import time
-from collections.abc import Generator
 from dataclasses import dataclass
-from typing import Any, Callable, TypeVar, Union
+from typing import Any, Callable, NamedTuple
 
-from tenure import clock, greeting
+from tenure import greeting
 from tenure.defaults import PAUSE_MAX, PAUSE_MIN, REQUEST_WAIT_MAX
 from tenure.errors import (
     Forbidden,
@@ -31,52 +26,17 @@ from tenure.errors import (
 from tenure.http1 import Response
 from tenure.near import PROBE
 from tenure.route import Address, Route
+from tenure.steps import Call, Kind, NoAnswer, Pause, Returned, Send
+from tenure.trace import traceparent
 
 BODY_BYTES = 8 * 1024 * 1024
 """Most bytes of a request's body. A node does not read more, and closes the connection."""
-
-
-@dataclass(frozen=True)
-class Send:
-    """Send this to ``address``, and wait for the answer for at most ``budget`` seconds."""
-
-    address: Address
-    method: str
-    path: str
-    body: bytes | None
-    budget: float
-
-
-@dataclass(frozen=True)
-class Greet:
-    """Greet ``address`` as an RPC port, and wait for the answer for at most ``budget`` seconds."""
-
-    address: Address
-    budget: float
-
-
-@dataclass(frozen=True)
-class Pause:
-    """Do nothing for this time."""
-
-    seconds: float
-
-
-@dataclass(frozen=True)
-class Failed:
-    """A send without an answer. ``sent`` is true if a byte of it was written to a socket, or may
-    have been."""
-
-    sent: bool
-    why: str
-    is_no_http: bool = False
-    """Whether something accepted the connection and then did not speak HTTP."""
-
-
-Event = Union[Response, bytes, Failed, None]
-"""The result of a step. The answer to a greeting is bytes."""
-T = TypeVar("T")
-Call = Generator[Union[Send, Greet, Pause], Event, T]
+LARGE_BYTES = 64 * 1024
+"""A larger request shares neither a batch nor a connection with small ones."""
+DEFECTS = 2
+"""How often a call goes on after ``internal``. A node says that when its disk has failed."""
+POLL_MAX = 1.0
+"""Longest pause of a waiting call that has found no room among the waits, in seconds."""
 
 
 class Repeat(enum.Enum):
@@ -91,8 +51,7 @@ class Repeat(enum.Enum):
     """Not after an unknown outcome, because it carries neither."""
 
 
-@dataclass(frozen=True)
-class Limits:
+class Limits(NamedTuple):
     """How long a call may take, in seconds. ``timeout`` comes on top of ``wait``."""
 
     timeout: float
@@ -100,7 +59,7 @@ class Limits:
     wait: float = 0.0
 
 
-@dataclass(frozen=True)
+@dataclass
 class Request:
     """A request. ``body`` makes the HTTP body from the number of seconds that this send may
     wait."""
@@ -109,15 +68,17 @@ class Request:
     path: str
     body: Callable[[float], dict[str, Any] | None]
     repeat: Repeat
-    goes_on: Callable[[dict[str, Any], bool], bool] = lambda answer, waits: False
+    goes_on: Callable[[dict[str, Any], bool], bool] | None = None
     """Whether the call must go on after this answer. The second argument tells whether the call may
     still wait after this send."""
     near: bool = False
     """Whether a node that does not lead may know the answer."""
+    op: str | None = None
+    """The name of the command in a batch, if it may share one."""
+    unwanted: Callable[[Send], None] | None = None
 
 
-@dataclass(frozen=True)
-class Reply:
+class Reply(NamedTuple):
     """The answer that ends a call: an outcome, or a refusal by a record's rules."""
 
     status: int
@@ -138,9 +99,13 @@ def deliver(request: Request, route: Route, limits: Limits) -> Call[Reply]:
     """Sends a request, with retries, until an answer settles the call or the deadline passes."""
     waits_until = time.monotonic() + limits.wait
     deadline = waits_until + limits.timeout
-    unsettled = False
-    pause = PAUSE_MIN
+    unsettled = is_alone = False
+    # A command first tries without a wait, so that it can share a batch. Most find no other holder.
+    parks = request.op is None
+    pause = poll = PAUSE_MIN
+    defects = 0
     obstacle: str | None = None
+    trace = traceparent()
     if request.near and route.near.begin_search():
         yield from _search(route, time.monotonic() + limits.timeout / 2)
     near = first = route.near.node if request.near else None
@@ -150,40 +115,60 @@ def deliver(request: Request, route: Route, limits: Limits) -> Call[Reply]:
         if rest == 0:
             now = time.monotonic()
             whole_wait = max(0.0, waits_until - now)
-            wait = min(whole_wait, REQUEST_WAIT_MAX)
+            wait = min(whole_wait, REQUEST_WAIT_MAX) if parks else 0.0
             budget = min(wait + limits.send_timeout, deadline - now)
             if budget <= 0:
                 break
             body = _encode(request.body(wait))
-            sent_at = clock.now()
-            event = yield Send(address, request.method, request.path, body, budget)
+            kind = _kind(request, body, wait)
+            send = Send(kind, address, request.method, request.path, body, budget, deadline)
+            if kind <= Kind.HOLDER and not is_alone:
+                send.op = request.op
+            send.trace, send.unwanted = trace, request.unwanted
+            event = yield send
             if isinstance(event, Response):
                 route.heard(event.headers.get("x-tenure-leader"))
-                reply = _read_json(event)
+                reply = event.document()
                 code = str(reply.get("code") or "")
                 is_answer = event.status == 200 or code in ANSWERS
-                if is_answer and not request.goes_on(reply, whole_wait > wait):
+                if is_answer and not (
+                    request.goes_on and request.goes_on(reply, whole_wait > wait)
+                ):
                     # A refusal alone is no reason: a region that is cut off answers duplicates.
                     if near is not None and near != address:
                         route.near.leave(near)
-                    return Reply(event.status, reply, unsettled, sent_at)
+                    return Reply(event.status, reply, unsettled, send.sent_at)
                 obstacle = f"{address} answered {event.status} {code or 'without a code'}"
                 asked_pause = _seconds(event.headers.get("retry-after"))
                 if is_answer:
                     pause, first = PAUSE_MIN, near if near == address else None
+                    if not parks and code != "too_late":
+                        parks = True
+                        continue
                 elif code in UNPROPOSED:
                     route.leave(address, asked_pause)
                 elif code == "overloaded":
-                    rest = asked_pause
-                elif reply.get("outcome") != "refused" and code != "internal":
+                    # The cause may be another command of its batch.
+                    rest, is_alone = asked_pause, True
+                elif reply.get("outcome") != "refused" and (
+                    code != "internal" or defects < DEFECTS
+                ):
                     # An answer without an outcome does not come from a node, but from a gateway or
                     # proxy.
+                    defects += code == "internal"
                     unsettled |= request.repeat is not Repeat.READ
                     route.leave(address)
                 else:
                     raise conclude_refusal(reply, unsettled, request.repeat)
+            elif isinstance(event, Returned):
+                is_alone |= event is Returned.ALONE
+                first = address if was_near and event is not Returned.AGAIN else None
+                obstacle = obstacle or f"{address} is busy with other calls of this client"
+                if event is Returned.FULL:
+                    parks, poll = False, min(poll * 2, POLL_MAX)
+                    yield Pause(min(_jittered(poll), whole_wait))
+                continue
             else:
-                assert isinstance(event, Failed)
                 unsettled |= event.sent and request.repeat is not Repeat.READ
                 if not event.sent:
                     route.near.leave(address)
@@ -196,7 +181,7 @@ def deliver(request: Request, route: Route, limits: Limits) -> Call[Reply]:
             route.near.leave(address)
         if unsettled and request.repeat is Repeat.NAMELESS:
             break
-        rest = max(rest, pause * random.uniform(0.5, 1.0))  # noqa: S311 - it spreads load
+        rest = max(rest, _jittered(pause))
         if time.monotonic() + rest >= deadline:
             break
         yield Pause(rest)
@@ -205,6 +190,20 @@ def deliver(request: Request, route: Route, limits: Limits) -> Call[Reply]:
     if unsettled:
         raise OutcomeUnknown(obstacle)
     raise Unavailable(f"no node took the request in time; the last obstacle: {obstacle}")
+
+
+def _kind(request: Request, body: bytes | None, wait: float) -> Kind:
+    if wait > 0:
+        return Kind.WAIT
+    if body is not None and len(body) > LARGE_BYTES:
+        return Kind.LARGE
+    if request.op is None:
+        return Kind.OTHER
+    return Kind.ACQUIRE if request.op == "acquire" else Kind.HOLDER
+
+
+def _jittered(pause: float) -> float:
+    return pause * random.uniform(0.5, 1.0)  # noqa: S311 - it spreads load
 
 
 def _search(route: Route, deadline: float) -> Call[None]:
@@ -218,8 +217,8 @@ def _search(route: Route, deadline: float) -> Call[None]:
             if until <= began:
                 break
             route.near.asked[endpoint] = began
-            event = yield Send(address, "GET", "/livez", None, until - began)
-            if isinstance(event, Failed) and event.is_no_http:
+            event = yield Send(Kind.OTHER, address, "GET", "/livez", None, until - began)
+            if isinstance(event, NoAnswer) and event.is_no_http:
                 yield from _move_on(address, event, route, until)
                 continue
             region = event.headers.get("x-tenure-region") if isinstance(event, Response) else None
@@ -231,12 +230,12 @@ def _search(route: Route, deadline: float) -> Call[None]:
     route.near.node = min(found, key=found.__getitem__, default=None)
 
 
-def _move_on(address: Address, failed: Failed, route: Route, deadline: float) -> Call[str]:
+def _move_on(address: Address, failed: NoAnswer, route: Route, deadline: float) -> Call[str]:
     """Finds the HTTP port of the node if ``address`` is its RPC port. Otherwise goes on with
     another endpoint. Returns the obstacle."""
     why = failed.why
     if failed.is_no_http and route.may_be_rpc(address):
-        answer = yield Greet(address, max(0.0, deadline - time.monotonic()))
+        answer = yield Send(Kind.GREETING, address, "", "", None, deadline - time.monotonic())
         if isinstance(answer, bytes):
             try:
                 route.introduce(address, greeting.http_address(answer))
@@ -280,24 +279,19 @@ def conclude_refusal(
     return error
 
 
+_ENCODER = json.JSONEncoder(ensure_ascii=False, check_circular=False, separators=(",", ":"))
+
+
 def _encode(body: dict[str, Any] | None) -> bytes | None:
     if body is None:
         return None
     try:
-        encoded = json.dumps(body, ensure_ascii=False, separators=(",", ":")).encode()
+        encoded = _ENCODER.encode(body).encode()
     except (TypeError, ValueError) as error:
         raise InvalidArgument(f"it makes no JSON in UTF-8: {error}") from error
     if len(encoded) > BODY_BYTES:
         raise PayloadTooLarge(BODY_BYTES, len(encoded))
     return encoded
-
-
-def _read_json(response: Response) -> dict[str, Any]:
-    try:
-        value = json.loads(response.body)
-    except (ValueError, RecursionError):
-        return {}
-    return value if isinstance(value, dict) else {}
 
 
 def _seconds(retry_after: str | None) -> float:

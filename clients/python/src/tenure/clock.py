@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import time
-from threading import Lock
 
 if hasattr(time, "CLOCK_BOOTTIME"):
 
@@ -27,23 +26,19 @@ class ClusterClock:
     """
 
     def __init__(self) -> None:
-        self._lock = Lock()
         self._ahead: float | None = None
 
     def heard(self, now_ms: int) -> None:
         """Stores the stamp of a command that was just answered."""
-        with self._lock:
-            self._ahead = now_ms - now() * 1000
+        self._ahead = now_ms - now() * 1000
 
     def forget(self) -> None:
         """Forgets the stamp, because the cluster is ahead of the estimate: this machine's clock has
         lost time."""
-        with self._lock:
-            self._ahead = None
+        self._ahead = None
 
     def after(self, seconds: float) -> int | None:
         """The estimated cluster time in milliseconds, ``seconds`` from now. None if no stamp was
         seen."""
-        with self._lock:
-            ahead = self._ahead
+        ahead = self._ahead
         return None if ahead is None else int(ahead + (now() + seconds) * 1000)

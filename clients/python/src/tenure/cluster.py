@@ -2,7 +2,10 @@
 
 from __future__ import annotations
 
+import functools
 import logging
+import os
+import socket
 import ssl
 from dataclasses import dataclass, field
 from typing import Callable, Literal
@@ -10,7 +13,7 @@ from typing import Callable, Literal
 from tenure.call import Limits
 from tenure.clock import ClusterClock
 from tenure.commands import Duration, seconds
-from tenure.defaults import DIAL_TIMEOUT, SEND_TIMEOUT, TIMEOUT, WAIT_MAX
+from tenure.defaults import DIAL_TIMEOUT, RECORD_WITHIN, SEND_TIMEOUT, TIMEOUT, WAIT_MAX
 from tenure.errors import InvalidArgument
 from tenure.route import Route
 
@@ -42,19 +45,31 @@ class Event:
 Observer = Callable[[Event], object]
 
 
-@dataclass(frozen=True)
+@functools.lru_cache(maxsize=1)
+def _process_name(process: int) -> str:
+    return f"{socket.gethostname()}:{process}"[:128]
+
+
+@dataclass
 class Cluster:
     """The cluster of a client."""
 
     route: Route
     clock: ClusterClock
-    holder: str
+    name: str | None
+    """The name of the holder, if the program has chosen one."""
     timeout: float = TIMEOUT
     send_timeout: float = SEND_TIMEOUT
     dial_timeout: float = DIAL_TIMEOUT
     tls: ssl.SSLContext | None = None
     credential: str | None = field(default=None, repr=False)
     observer: Observer | None = None
+    record_within: float = RECORD_WITHIN
+
+    @property
+    def holder(self) -> str:
+        """The name of the holder. By default it names this process, also after a fork."""
+        return _process_name(os.getpid()) if self.name is None else self.name
 
     def limits(self, timeout: Duration | None, wait: Duration = 0.0) -> Limits:
         """The limits of a call. ``timeout`` is the client's if it is None."""

@@ -2,15 +2,25 @@
 
 from __future__ import annotations
 
-import hashlib
+import contextlib
 import json
-from typing import Any, Protocol
+import math
+from typing import Any, Callable, Protocol
 
+from tenure import typed
 from tenure.answers import Payload
-from tenure.errors import NoResult
+from tenure.errors import NoResult, PayloadTooLarge, ResultNotKept
+from tenure.fingerprints import fingerprint
+from tenure.shape import restore, shape_of
+
+__all__ = ["NO_RESULT", "Codec", "Json", "decode", "fingerprint", "is_mark", "mark"]
 
 NO_RESULT = "application/vnd.tenure.no-result"
-"""The type of a payload which means that the action ran, but its result could not be serialized."""
+"""The type of the mark: a payload which means that the action ran, but its result was not kept."""
+UNWRITTEN = "tenure-unwritten"
+"""The attribute of the mark that says why."""
+SHAPE = "python-shape"
+"""The attribute of a plain value that has a shape, or that is not of the type that was named."""
 
 
 class Codec(Protocol):
@@ -24,42 +34,113 @@ class Codec(Protocol):
 
 
 class Json:
-    """Stores results as JSON. A duplicate gets only what JSON can store: tuples come back as lists,
-    and keys as text.
+    """Stores results as JSON. A replay equals the result, or else the result is refused.
 
-    A record that was completed without a payload, by another program, reads as None.
+    Without a type, it takes None, bools, numbers, texts, lists, tuples and dicts. With the type as
+    ``returns``, it also takes dataclasses, pydantic models, named tuples, enums, sets, decimals,
+    dates, times, UUIDs and bytes. A record that was completed without a payload reads as None.
     """
 
+    _returns: Any = Any
+
+    def __init__(self, returns: Any = Any) -> None:
+        self._returns = returns
+
     def encode(self, value: Any) -> Payload | None:
-        """Raises TypeError or ValueError if ``value`` is not JSON. NaN and infinities are not."""
-        return Payload.of_json(value)
+        """Raises an exception if ``value`` would not come back as it is."""
+        if self._returns is Any:
+            return _plain(value, always=False)
+        try:
+            payload = Payload.of_json(typed.dump(value))
+            if typed.same(value, self.decode(payload)):
+                return payload
+            failure: Exception = TypeError(f"it would not be replayed as it is, by {self._returns}")
+        except Exception as error:  # noqa: BLE001 - the checks of a class may raise anything
+            failure = error
+        # An annotation that is wrong must not cost a result that needs none.
+        with contextlib.suppress(TypeError):
+            return _plain(value, always=True)
+        raise failure
 
     def decode(self, payload: Payload | None) -> Any:
-        """Raises ValueError if the payload is not JSON."""
-        return None if payload is None else json.loads(payload.body)
+        """Raises an exception if the payload is not JSON, or not of the type."""
+        if payload is None:
+            return None
+        data = _DECODER.decode(payload.body.decode(json.detect_encoding(payload.body)))
+        if SHAPE in payload.attributes:
+            return restore(data, json.loads(payload.attributes[SHAPE]))
+        return data if self._returns is Any else typed.load(self._returns, data)
 
 
-def without_result(error: Exception) -> Payload:
-    """The payload for a result that cannot be serialized."""
-    return Payload(b"", NO_RESULT, {"error": type(error).__name__})
+def _plain(value: object, *, always: bool) -> Payload:
+    payload, shape = Payload.of_json(value), shape_of(value)
+    if not shape and not always:
+        return payload
+    return Payload(payload.body, payload.type, {SHAPE: json.dumps(shape, separators=(",", ":"))})
+
+
+def _finite(text: str) -> float:
+    number = float(text)
+    if not math.isfinite(number):
+        raise ValueError("a number is beyond the range of a float")
+    return number
+
+
+_DECODER = json.JSONDecoder(parse_float=_finite, parse_constant=_finite)
+_BY_ANNOTATION: dict[tuple[object, int], tuple[object, Json | None]] = {}
+
+
+def annotated(action: Callable[..., Any], *, for_each: bool = False) -> Json | None:
+    """The codec for the annotated return type of an action, if that needs one. With ``for_each``,
+    the action returns a list of results."""
+    code = getattr(action, "__code__", None)
+    if code is not None and code.co_name == "<lambda>":
+        return None
+    # A function that is defined anew for each call has the same code, and mostly the same type.
+    named = _annotation(action)
+    known = _BY_ANNOTATION.get((code, for_each))
+    if code is not None and known is not None and known[0] == named:
+        return known[1]
+    kind = typed.return_type(action)
+    if for_each:
+        kind = next(iter(getattr(kind, "__args__", ())), Any)
+    codec = None if typed.is_plain(kind) else Json(kind)
+    if code is not None and not hasattr(action, "__wrapped__"):
+        _BY_ANNOTATION[code, for_each] = named, codec
+    return codec
+
+
+def _annotation(action: Callable[..., Any]) -> object:
+    try:
+        return getattr(action, "__annotations__", {}).get("return")
+    except NameError:
+        # From Python 3.14 on, annotations are evaluated here.
+        return None
+
+
+def mark(error: BaseException) -> Payload:
+    """The payload for a result that is not kept. The error's text may have a user's data."""
+    name = type(error).__name__
+    reason = f"the result could not be encoded: {name}"
+    if isinstance(error, PayloadTooLarge):
+        name, reason = "too_large", f"the result has {error.size} bytes, the limit is {error.limit}"
+    return Payload(b"", NO_RESULT, {"error": name[:128], UNWRITTEN: reason[:512]})
+
+
+def is_mark(payload: Payload | None) -> bool:
+    """Whether a payload says that a result was not kept."""
+    return payload is not None and (payload.type == NO_RESULT or UNWRITTEN in payload.attributes)
 
 
 def decode(codec: Codec, payload: Payload | None) -> Any:
     """Decodes the result in a payload. Raises :class:`NoResult` if there is none."""
-    if payload is not None and payload.type == NO_RESULT:
-        raise NoResult("its result could not be serialized then", payload)
+    if payload is not None and is_mark(payload):
+        reason = payload.attributes.get(UNWRITTEN, "it could not be serialized")
+        raise ResultNotKept(f"its result was not kept: {reason}", payload)
     try:
         return codec.decode(payload)
     except Exception as error:
+        if payload is None:
+            # An operator has completed the record: it is done, without a result.
+            return None
         raise NoResult("the stored payload is not what the codec reads", payload) from error
-
-
-def fingerprint(value: object) -> str:
-    """The fingerprint of a request: the SHA-256 of its JSON with sorted keys. Raises TypeError if
-    it is not JSON.
-
-    >>> fingerprint({"to": "a@example.org", "cents": 990})[:16]
-    '6bb89e7eacbae8d5'
-    """
-    text = json.dumps(value, sort_keys=True, separators=(",", ":"), allow_nan=False)
-    return hashlib.sha256(text.encode()).hexdigest()

@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import base64
 import math
+import os
 import uuid
 from dataclasses import dataclass, field
 from datetime import timedelta
@@ -16,6 +17,18 @@ from tenure.answers import Payload
 from tenure.errors import InvalidArgument
 
 Duration = Union[float, timedelta]
+Key = Union[str, int, uuid.UUID]
+
+
+def key_text(key: Key) -> str:
+    """The key of a record: a text as it is, an integer in decimal, a UUID in lower case."""
+    if isinstance(key, str):
+        return key
+    if isinstance(key, uuid.UUID):
+        return str(key)
+    if isinstance(key, int) and not isinstance(key, bool):
+        return str(int(key))
+    raise InvalidArgument(f"must be a text, an integer or a UUID, not {type(key).__name__}", "key")
 
 
 def seconds(duration: Duration, name: str) -> float:
@@ -38,7 +51,9 @@ def milliseconds(duration: Duration, name: str) -> int:
 
 def new_attempt() -> str:
     """Makes an attempt: a random UUID. Use one for each logical call, with all its retries."""
-    return str(uuid.uuid4())
+    # Several times faster than the module uuid.
+    r = os.urandom(16).hex()
+    return f"{r[:8]}-{r[8:12]}-4{r[13:16]}-a{r[17:20]}-{r[20:]}"
 
 
 @dataclass(frozen=True)
@@ -46,7 +61,7 @@ class Acquire:
     """Acquires a record. The command has its own attempt, so it is safe to send it again."""
 
     scope: str
-    key: str
+    key: Key
     lease: Duration | None = None
     ttl: Duration | None = None
     holder: str | None = None
@@ -58,7 +73,7 @@ class Acquire:
         """The body of the command in the HTTP API."""
         return _given(
             scope=self.scope,
-            key=self.key,
+            key=key_text(self.key),
             attempt=self.attempt,
             holder=self.holder,
             lease_ms=None if self.lease is None else milliseconds(self.lease, "lease"),
@@ -73,7 +88,7 @@ class Complete:
     """Completes a record with the result of its action."""
 
     scope: str
-    key: str
+    key: Key
     token: int
     payload: Payload | None = None
     ttl: Duration | None = None
@@ -90,7 +105,7 @@ class Complete:
                 payload["attributes"] = dict(self.payload.attributes)
         return _given(
             scope=self.scope,
-            key=self.key,
+            key=key_text(self.key),
             token=self.token,
             ttl_ms=None if self.ttl is None else milliseconds(self.ttl, "ttl"),
             payload=payload,
@@ -103,15 +118,32 @@ class Release:
     """Releases a record without a result."""
 
     scope: str
-    key: str
+    key: Key
     token: int
     not_after_ms: int | None = None
 
     def body(self) -> dict[str, Any]:
         """The body of the command in the HTTP API."""
         return _given(
-            scope=self.scope, key=self.key, token=self.token, not_after_ms=self.not_after_ms
+            scope=self.scope,
+            key=key_text(self.key),
+            token=self.token,
+            not_after_ms=self.not_after_ms,
         )
+
+
+@dataclass(frozen=True)
+class Abandon:
+    """Ends a lease at once. The record stays, so the next holder sees ``took_over``."""
+
+    scope: str
+    key: Key
+    token: int
+    not_after_ms: int | None = None
+
+    def body(self) -> dict[str, Any]:
+        """The body of the command in the HTTP API."""
+        return Release(self.scope, self.key, self.token, self.not_after_ms).body()
 
 
 @dataclass(frozen=True)
@@ -119,7 +151,7 @@ class Extend:
     """Extends a lease. This is the holder's heartbeat."""
 
     scope: str
-    key: str
+    key: Key
     token: int
     lease: Duration
     not_after_ms: int | None = None
@@ -128,14 +160,14 @@ class Extend:
         """The body of the command in the HTTP API."""
         return _given(
             scope=self.scope,
-            key=self.key,
+            key=key_text(self.key),
             token=self.token,
             lease_ms=milliseconds(self.lease, "lease"),
             not_after_ms=self.not_after_ms,
         )
 
 
-Command = Union[Acquire, Complete, Release, Extend]
+Command = Union[Acquire, Complete, Release, Abandon, Extend]
 
 
 def _given(**members: Any) -> dict[str, Any]:

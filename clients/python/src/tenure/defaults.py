@@ -33,4 +33,4 @@ PAUSE_MIN = 0.01
 PAUSE_MAX = 0.5
 """Longest pause between two sends, unless a node asks for a longer one."""
 RECORD_WITHIN = 5 * 60.0
-"""How long a middleware goes on trying to record a response."""
+"""How long a client goes on trying to record the result of an action."""

@@ -96,8 +96,9 @@ class LeaseLost(TenureError):
     """The token holds nothing: ``reason`` is "absent", "stolen" or "completed".
 
     A :class:`Lease` also uses other reasons. "expired" means that no heartbeat was answered in
-    time, so another caller may steal the record. "completed" and "released" are used as soon as the
-    holder itself ends the lease. ``current_token`` is the token that stole or completed the record.
+    time, so another caller may steal the record. "completed", "released" and "abandoned" are used
+    as soon as the holder itself ends the lease. ``current_token`` is the token that stole or
+    completed the record.
     """
 
     def __init__(self, reason: str, current_token: int | None = None) -> None:
@@ -130,7 +131,11 @@ class OutcomeUnknown(TenureError):
 
 
 class AlreadyInProgress(TenureError):
-    """Another attempt still holds the record after the wait. The action did not run here."""
+    """Another attempt still holds the record after the wait. The action did not run here.
+
+    With ``expired``, its lease has run out in a manual scope, and no retry helps until an operator
+    has acted.
+    """
 
     def __init__(
         self,
@@ -138,14 +143,21 @@ class AlreadyInProgress(TenureError):
         holder: str,
         token: int | None,
         fingerprint_differs: bool = False,
+        expired: bool = False,
     ) -> None:
         holder_name = holder or "another attempt"
         until = f"its lease runs out in {retry_after_ms} ms unless it is extended"
+        if expired:
+            until = (
+                "its lease has expired in a manual scope, so an operator must act: "
+                "`tenure complete` if the action had its effect, else `tenure steal hand-over`"
+            )
         super().__init__(f"held by {holder_name}: {until}")
         self.retry_after_ms = retry_after_ms
         self.holder = holder
         self.token = token
         self.fingerprint_differs = fingerprint_differs
+        self.expired = expired
 
 
 class AlreadyComplete(TenureError):
@@ -160,7 +172,7 @@ class Unsure(Exception):
     """Raise this in an action that may have had its effect, for example after a timeout.
 
     The record is not released then. Its lease runs out, and the next holder sees ``took_over``, so
-    that it can look before it acts. Any other exception releases the record at once.
+    that it can look before it acts. Any other error ends the lease at once.
 
         try:
             return provider.charge(order, timeout=5)
@@ -172,10 +184,9 @@ class Unsure(Exception):
 class NotRecorded(TenureError):
     """The action ran and returned ``value``, but the result is not recorded.
 
-    The record is not released, because the action ran. ``__cause__`` is the reason why the complete
-    failed. If it is :class:`OutcomeUnknown`, the record may be COMPLETE all the same. Otherwise
-    ``token`` holds the record until its lease has expired and another caller steals it. Until then,
-    ``client.complete(scope, key, token, payload)`` can still complete it.
+    ``__cause__`` is the reason why the complete failed. If another try can help, the client goes on
+    with tries and heartbeats in the background, for ``record_within``. Closing the client, and the
+    end of the process, wait for that.
     """
 
     def __init__(self, detail: str, *, value: object, token: int, can_commit: bool) -> None:
@@ -186,10 +197,11 @@ class NotRecorded(TenureError):
 
 
 class ResultTooLarge(NotRecorded):
-    """The result is over the payload limit. The lease is still held: complete with a smaller
-    result.
+    """The result is over the payload limit. The client holds the record for one more lease, or
+    until it is closed. In this time, ``client.complete(scope, key, token, less)`` stores a smaller
+    result. After it, the record is completed with a mark, and duplicates get :class:`NoResult`.
 
-    ``once(..., shrink=...)`` can do this automatically.
+    ``once(..., shrink=...)`` makes the smaller result automatically.
     """
 
     def __init__(self, *, value: object, token: int, limit: int, size: int) -> None:
@@ -213,9 +225,13 @@ class ResultNotSerializable(NotRecorded):
 class NoResult(TenureError):
     """The action ran before, but its result is not available. Do not run it again.
 
-    Either the result could not be serialized, or the codec cannot decode ``payload``.
+    Either the codec cannot decode ``payload``, or this is a :class:`ResultNotKept`.
     """
 
     def __init__(self, detail: str, payload: Payload | None) -> None:
         super().__init__(f"the action ran before: {detail}")
         self.payload = payload
+
+
+class ResultNotKept(NoResult):
+    """The action ran before. Its result was too large, or could not be encoded."""

@@ -7,25 +7,33 @@ before it has sent anything, so the outcome stays known.
 
 from __future__ import annotations
 
+import contextlib
 import json
-import select
 import ssl
-from typing import Protocol, TypeVar
+import time
+from typing import Generic, Protocol, TypeVar
 
-from tenure.call import Failed
+from tenure import native
 from tenure.cluster import Cluster
 from tenure.greeting import ADVICE
-from tenure.http1 import Response
+from tenure.http1 import Response, request
+from tenure.route import Address
+from tenure.steps import Call, Kind, NoAnswer, Send
 
 IDLE_SECONDS = 15.0
 """A connection that was idle for longer is not used again. A node closes it after 30 seconds."""
-IDLE_CONNECTIONS = 32
+IDLE_CONNECTIONS = 48
 """Most idle connections that are kept. Further ones are closed."""
 SILENCE_SECONDS = 10.0
 """If a node is silent for this long, for example during a wait, the client checks whether it is
 alive. It leaves the node if this gets no answer either."""
 HELLO = "/v1/cluster"
 """The path of the first request on a connection."""
+ANOTHER_CLUSTER = (
+    "the node belongs to another cluster than this client. A new `tenure dev` without --data-dir "
+    "is a new cluster: restart this program, or make a new client. In a test, call "
+    "tenure_cluster.attach(client)"
+)
 
 Read = TypeVar("Read", covariant=True)
 
@@ -37,19 +45,36 @@ class Reads(Protocol[Read]):
         """Adds received bytes, or their end. Returns the answer when it is complete."""
 
 
-def check(response: Response, cluster: Cluster) -> Response | Failed | None:
-    """None if the connection may be used, else the result of the send."""
+def hello(address: Address, cluster: Cluster) -> bytes:
+    """The first request on a connection."""
+    return request("GET", address.authority, HELLO, None, cluster.credential)
+
+
+def check(response: Response, cluster: Cluster) -> Response | NoAnswer | None:
+    """None if the connection may be used after this answer to its first request, else the result of
+    the send."""
     try:
         body = json.loads(response.body)
-        if body.get("outcome") == "refused":
+        if body.get("outcome") != "refused":
+            is_right = cluster.route.belongs(str(body["cluster_id"]), body.get("incarnation"))
+        elif body["code"] == "permission_denied":
             # The credential may not see the cluster's status. But the node knows it, and only the
             # cluster that made a credential does.
-            return None if body["code"] == "permission_denied" else response
-        is_right = cluster.route.belongs(str(body["cluster_id"]), body.get("incarnation"))
+            is_right = True
+        else:
+            return response
     except (ValueError, KeyError, TypeError, AttributeError, RecursionError):
         what = f"it answered {response.status}, and is no node of Tenure: {ADVICE}"
-        return Failed(False, what)
-    return None if is_right else Failed(False, "the node belongs to another cluster")
+        return NoAnswer(False, what)
+    if not is_right:
+        return NoAnswer(False, ANOTHER_CLUSTER)
+    return None if response.keeps else NoAnswer(False, "it closes connections after one answer")
+
+
+def probe(address: Address, cluster: Cluster) -> Call[bool]:
+    """Whether a node is alive."""
+    event = yield Send(Kind.PROBE, address, "GET", "/livez", None, cluster.dial_timeout)
+    return not isinstance(event, NoAnswer)
 
 
 def explain(error: Exception) -> str:
@@ -61,13 +86,72 @@ def explain(error: Exception) -> str:
     return str(error) or type(error).__name__
 
 
-def is_stale(descriptor: int) -> bool:
+class Pooled(Protocol):
+    """A connection in a pool."""
+
+    address: Address
+    rested_since: float
+
+    def fileno(self) -> int:
+        """Its descriptor, or -1 if it is closed."""
+
+    def close(self) -> None:
+        """Closes it."""
+
+
+Connection = TypeVar("Connection", bound=Pooled)
+
+
+class Pool(Generic[Connection]):
+    """Idle connections. Threads share it without a lock: whoever removes a connection has it."""
+
+    def __init__(self) -> None:
+        self._idle: list[Connection] = []
+        self._is_closed = False
+
+    def take(self, address: Address) -> Connection | None:
+        """An open connection to this address, if there is one."""
+        for connection in self._idle[::-1]:
+            if connection.address != address:
+                continue
+            try:
+                self._idle.remove(connection)
+            except ValueError:
+                continue
+            is_recent = time.monotonic() - connection.rested_since < IDLE_SECONDS
+            if is_recent and not _is_stale(connection.fileno()):
+                return connection
+            connection.close()
+        return None
+
+    def give(self, connection: Connection, *, keeps: bool) -> None:
+        """Takes back a connection after its request. It is closed unless it ``keeps``."""
+        if not keeps:
+            connection.close()
+            return
+        connection.rested_since = time.monotonic()
+        self._idle.append(connection)
+        if self._is_closed or len(self._idle) > IDLE_CONNECTIONS:
+            self._trim(0 if self._is_closed else IDLE_CONNECTIONS)
+
+    def close(self) -> None:
+        """Closes the idle connections, and all that are given back later."""
+        self._is_closed = True
+        self._trim(0)
+
+    def _trim(self, most: int) -> None:
+        with contextlib.suppress(IndexError):
+            while len(self._idle) > most:
+                self._idle.pop(0).close()
+
+
+def _is_stale(descriptor: int) -> bool:
     """Whether an idle connection has data to read. This can only be its end, because no request is
     in flight."""
     if descriptor < 0:
         return True
-    if hasattr(select, "poll"):
-        poll = select.poll()
-        poll.register(descriptor, select.POLLIN)
-        return bool(poll.poll(0))
-    return bool(select.select([descriptor], [], [], 0)[0])
+    if native.poll is None:
+        return bool(native.select([descriptor], [], [], 0)[0])
+    poll = native.poll()
+    poll.register(descriptor, native.READABLE)
+    return bool(poll.poll(0))

@@ -2,19 +2,16 @@
 waits.
 
 ``threads`` and ``tasks`` move the bytes between this module and their sockets. Bodies are read as a
-whole and have a size limit. The standard library parses the heads.
+whole and have a size limit.
 """
 
 from __future__ import annotations
 
-import socket
+import json
+import re
 from collections.abc import Mapping
 from dataclasses import dataclass, field
-from http.client import HTTPException, HTTPResponse
-from io import BytesIO
-from typing import IO, Any, cast
-
-from tenure.trace import traceparent
+from typing import Any
 
 HEAD_BYTES = 64 * 1024
 """Most bytes of an answer's head."""
@@ -26,7 +23,7 @@ class NotHttp(Exception):
     """The received bytes are not an HTTP answer, or are more than one answer may have."""
 
 
-@dataclass(frozen=True)
+@dataclass
 class Response:
     """A complete answer. Header names are in lower case."""
 
@@ -35,70 +32,104 @@ class Response:
     body: bytes
     keeps: bool
     """Whether the connection can be used for another request."""
+    parsed: dict[str, Any] | None = field(default=None, compare=False)
+
+    def document(self) -> dict[str, Any]:
+        """The JSON object in the body. It is empty if there is none."""
+        if self.parsed is None:
+            try:
+                value = json.loads(self.body.decode())
+            except (ValueError, RecursionError):
+                value = None
+            self.parsed = value if isinstance(value, dict) else {}
+        return self.parsed
 
 
 def request(
-    method: str, host: str, path: str, body: bytes | None, credential: str | None = None
+    method: str,
+    host: str,
+    path: str,
+    body: bytes | None,
+    credential: str | None = None,
+    trace: str | None = None,
 ) -> bytes:
     """The bytes of a request."""
     head = f"{method} {path} HTTP/1.1\r\nHost: {host}\r\nUser-Agent: tenure-python\r\n"
     if credential is not None:
         head += f"Authorization: Bearer {credential}\r\n"
-    if (parent := traceparent()) is not None:
-        head += f"traceparent: {parent}\r\n"
+    if trace is not None:
+        head += f"traceparent: {trace}\r\n"
     if body is None:
         return (head + "\r\n").encode("ascii")
     head += f"Content-Type: application/json\r\nContent-Length: {len(body)}\r\n\r\n"
     return head.encode("ascii") + body
 
 
+_STATUS = re.compile(r"HTTP/1\.([01]) ([1-9][0-9][0-9])(?: |$)")
+
+
 class _Head:
-    """Bytes that :class:`HTTPResponse` can read like a socket."""
+    """The head of an answer. Parsing it with ``http.client`` would cost more than a whole call."""
 
     def __init__(self, head: bytes) -> None:
-        self._head = head
+        first, *lines = head.decode("latin-1").split("\r\n")
+        status = _STATUS.match(first)
+        if status is None:
+            raise NotHttp("what arrived is no HTTP")
+        self.status = int(status[2])
+        headers: dict[str, str] = {}
+        self.headers = headers
+        for line in lines:
+            name, _, value = line.partition(":")
+            headers[name.lower()] = value.strip()
+        has_body = self.status >= 200 and self.status not in (204, 304)
+        self.chunked = has_body and "chunked" in headers.get("transfer-encoding", "").lower()
+        length = headers.get("content-length", "") if has_body else "0"
+        is_sized = not self.chunked and length.isascii() and length.isdigit() and len(length) < 19
+        self.length = int(length) if is_sized else None
+        connection = headers.get("connection", "").lower()
+        stays = "keep-alive" in connection if status[1] == "0" else "close" not in connection
+        self.keeps = stays and (self.chunked or is_sized)
 
-    def makefile(self, *_: Any) -> IO[bytes]:
-        return BytesIO(self._head)
 
-
-@dataclass
 class Reader:
     """Reads one answer from the bytes of a connection, as they arrive."""
 
-    _bytes: bytearray = field(default_factory=bytearray)
-    _head: HTTPResponse | None = None
-    _body: bytearray = field(default_factory=bytearray)
+    def __init__(self) -> None:
+        self._bytes = bytearray()
+        self._head: _Head | None = None
+        self._body = bytearray()
 
     def feed(self, data: bytes) -> Response | None:
         """Adds received bytes. Empty ``data`` means the end of the stream. Returns the answer when
         it is complete."""
         self._bytes += data
-        if self._head is None:
+        # An interim answer (1xx) is followed by the real one.
+        while self._head is None or self._head.status < 200:
             end = self._bytes.find(b"\r\n\r\n")
             if end < 0:
                 if not data or len(self._bytes) > HEAD_BYTES:
                     raise NotHttp("the connection ended before an answer")
                 return None
-            self._head = _parse_head(bytes(self._bytes[: end + 4]))
+            self._head = _Head(bytes(self._bytes[:end]))
             del self._bytes[: end + 4]
-        if self._head.chunked:
+        head = self._head
+        if head.chunked:
             ended = self._take_chunks()
-        elif self._head.length is None:
+        elif head.length is None:
             self._body += self._bytes
             self._bytes.clear()
             ended = not data
         else:
-            ended = len(self._bytes) >= self._head.length
+            ended = len(self._bytes) >= head.length
             if ended:
-                self._body += self._bytes[: self._head.length]
-                del self._bytes[: self._head.length]
-        if max(len(self._bytes), len(self._body), self._head.length or 0) > BODY_BYTES:
+                self._body = self._bytes[: head.length]
+                del self._bytes[: head.length]
+        if max(len(self._bytes), len(self._body), head.length or 0) > BODY_BYTES:
             raise NotHttp(f"the answer is longer than {BODY_BYTES} bytes")
         if ended:
-            headers = {name.lower(): value for name, value in self._head.getheaders()}
-            keeps = not (self._head.will_close or self._bytes)
-            return Response(self._head.status, headers, bytes(self._body), keeps)
+            keeps = head.keeps and not self._bytes
+            return Response(head.status, head.headers, bytes(self._body), keeps)
         if not data:
             raise NotHttp("the connection ended within an answer")
         return None
@@ -131,12 +162,3 @@ class Reader:
                 return False
             self._body += self._bytes[start : start + size]
             del self._bytes[: start + size + 2]
-
-
-def _parse_head(head: bytes) -> HTTPResponse:
-    parsed = HTTPResponse(cast("socket.socket", _Head(head)))
-    try:
-        parsed.begin()
-    except (HTTPException, ValueError) as error:
-        raise NotHttp("what arrived is no HTTP") from error
-    return parsed

@@ -8,7 +8,6 @@ from __future__ import annotations
 
 import re
 import time
-from threading import Lock
 from typing import Generic, TypeVar
 
 from tenure.errors import InvalidArgument
@@ -34,20 +33,17 @@ class Near(Generic[Node]):
         self.asked: dict[Node, float] = {}
         """When each endpoint was last asked for its region."""
         self._rests_until = 0.0
-        self._lock = Lock()
 
     def begin_search(self) -> bool:
         """Whether the caller is to search now. Other calls go to the leader meanwhile."""
         if self.region is None or self.node is not None:
             return False
-        with self._lock:
-            is_due = self._rests_until <= time.monotonic()
-            if is_due:
-                self._rests_until = time.monotonic() + REST
-            return is_due
+        is_due = self._rests_until <= time.monotonic()
+        if is_due:
+            self._rests_until = time.monotonic() + REST
+        return is_due
 
     def leave(self, node: Node) -> None:
         """Sends nothing to a node until the next search."""
-        with self._lock:
-            if self.node == node:
-                self.node, self._rests_until = None, time.monotonic() + REST
+        if self.node == node:
+            self.node, self._rests_until = None, time.monotonic() + REST

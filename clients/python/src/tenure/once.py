@@ -1,24 +1,31 @@
-"""Runs an action once: the options of a call, its outcome, and calls that share one run."""
+"""Runs an action once, without I/O: the options of a call, its steps, and its outcome."""
 
 from __future__ import annotations
 
+import dis
 import inspect
-import os
 import time
-from dataclasses import dataclass, field, replace
-from typing import Any, Callable, Generic, Optional, TypeVar, Union
+from dataclasses import dataclass
+from types import AsyncGeneratorType, CoroutineType, GeneratorType
+from typing import Any, Callable, Generic, NamedTuple, Optional, TypeVar, Union
 
-from tenure.answers import Payload
+from tenure.answers import Payload, Replay
 from tenure.call import Limits
-from tenure.codec import Codec, decode, without_result
+from tenure.codec import Codec, decode, mark
 from tenure.commands import Acquire, new_attempt
+from tenure.ending import Cause, Ending, cause_of
 from tenure.errors import (
     AlreadyInProgress,
+    InvalidArgument,
     NotRecorded,
     PayloadTooLarge,
+    ResultNotSerializable,
     ResultTooLarge,
     TenureError,
 )
+from tenure.holding import Holding, hold
+from tenure.keeper import Keeper
+from tenure.steps import Call, Pause
 
 T = TypeVar("T")
 
@@ -44,114 +51,246 @@ class Replayed(Generic[T]):
 Outcome = Union[Ran[T], Replayed[T]]
 
 
-@dataclass(frozen=True)
-class Options:
-    """How one call runs an action once."""
+class Options(NamedTuple):
+    """How calls run an action once."""
 
     lease: float
     ttl: float | None
     limits: Limits
     codec: Codec
     shrink: Callable[[Any], Any] | None
-    fingerprint: str | None = None
-    attempt: str = field(default_factory=new_attempt)
-    began: float = field(default_factory=time.monotonic)
+    on_error: Ending | None
+
+
+class NotBegun(TypeError):
+    """An action has returned its body instead of running it."""
+
+
+def refuse_unstarted(value: object) -> None:
+    """Raises :class:`NotBegun` for a generator or a coroutine that was never started."""
+    if not isinstance(value, (GeneratorType, CoroutineType, AsyncGeneratorType)):
+        return
+    if isinstance(value, CoroutineType):
+        if inspect.getcoroutinestate(value) == inspect.CORO_CREATED:
+            value.close()
+            advice = "await it, in an action of tenure.AsyncClient"
+            raise NotBegun(f"the action returned a coroutine that has not run: {advice}")
+    elif _is_unstarted(value):
+        raise NotBegun("the action returned a generator that has not run: make a list of it")
+
+
+def _is_unstarted(value: Any) -> bool:
+    if isinstance(value, GeneratorType):
+        return inspect.getgeneratorstate(value) == inspect.GEN_CREATED
+    if hasattr(value, "ag_suspended"):
+        return value.ag_frame is not None and not (value.ag_suspended or value.ag_running)
+    # Before Python 3.12, only its place in its code tells.
+    last = None if value.ag_frame is None else value.ag_frame.f_lasti
+    return last is not None and (
+        last < 0 or dis.opname[value.ag_code.co_code[last]] == "RETURN_GENERATOR"
+    )
+
+
+def why(error: BaseException) -> Cause:
+    """Why the action of a call has ended with this error."""
+    return Cause.NOT_BEGUN if isinstance(error, NotBegun) else cause_of(error)
+
+
+class Result:
+    """What an action has returned. From its making on, it is owed to the record."""
+
+    def __init__(self, holding: Holding, value: object, options: Options) -> None:
+        self.holding = holding
+        self.value = value
+        self.payload: Payload | None = None
+        self._options = options
+        self._failure: Exception | None = None
+        if holding.time.is_inherited():
+            raise self._not_recorded(
+                TenureError("a forked child returned from its parent's action")
+            )
+        holding.time.kept = True
+        self._owe(lambda: value)
 
     @property
-    def wait_left(self) -> float:
-        """For how many more seconds the call waits for another holder."""
-        return max(0.0, self.began + self.limits.wait - time.monotonic())
+    def is_too_large(self) -> bool:
+        """Whether the mark that is owed should wait for a smaller result."""
+        return isinstance(self._failure, PayloadTooLarge)
 
-    def apart_from(self, queue: Queue) -> Options:
-        """These options, with another attempt if the first call of ``queue`` uses the same one."""
-        return replace(self, attempt=new_attempt()) if self.attempt == queue.attempt else self
+    def _owe(self, make: Callable[[], object]) -> None:
+        try:
+            self.payload, self._failure = self._options.codec.encode(make()), None
+            self.holding.owe(self.payload)
+        except BaseException as error:
+            # A codec may raise anything, and an interrupt does not undo the action.
+            self.payload = mark(error)
+            self.holding.owe(self.payload)
+            if not isinstance(error, Exception):
+                raise
+            self._failure = error
 
-    def acquire(self, scope: str, key: str) -> Acquire:
-        """The acquire that starts the run."""
-        return Acquire(
-            scope, key, self.lease, self.ttl, fingerprint=self.fingerprint, attempt=self.attempt
-        )
+    def record(self) -> Call[None]:
+        """Raises :class:`NotRecorded` unless duplicates get the value. The caller must end the
+        lease after that, which leaves to the keeper what is still owed."""
+        yield from self._send()
+        shrink = self._options.shrink
+        if self.is_too_large and shrink is not None:
+            self._owe(lambda: shrink(self.value))
+            yield from self._send()
+        failure, token = self._failure, self.holding.time.token
+        if isinstance(failure, PayloadTooLarge):
+            # The caller may still complete with less.
+            self.holding.hand_over(after=self.holding.time.lease)
+            limit, size = failure.limit, failure.size
+            raise ResultTooLarge(value=self.value, token=token, limit=limit, size=size) from failure
+        if failure is not None:
+            raise ResultNotSerializable(value=self.value, token=token) from failure
 
+    def _send(self) -> Call[None]:
+        if self.is_too_large or self.holding.is_recorded:
+            return
+        try:
+            yield from self.holding.complete(self.payload, Limits(*self._options.limits[:2]))
+        except TenureError as error:
+            if self._failure is not None or not isinstance(
+                error, (PayloadTooLarge, InvalidArgument)
+            ):
+                raise self._not_recorded(error) from error
+            self.payload, self._failure = mark(error), error
+            yield from self._send()
 
-def refuse_generator(fn: Callable[[], Any]) -> None:
-    """Raises TypeError for a generator function, because a call of it runs nothing."""
-    if inspect.isgeneratorfunction(fn) or inspect.isasyncgenfunction(fn):
-        raise TypeError("a generator function does not run when it is called")
-
-
-def encode(codec: Codec, value: object) -> tuple[Payload | None, Exception | None]:
-    """The payload for a result. If the result cannot be serialized, returns a payload that says so,
-    and the error."""
-    try:
-        return codec.encode(value), None
-    except Exception as error:  # noqa: BLE001 - a codec may raise anything
-        return without_result(error), error
-
-
-def shrink(options: Options, value: object, error: PayloadTooLarge) -> Payload | None:
-    """Makes a smaller payload from a result over the limit. Raises ``error`` if ``shrink`` is not
-    set."""
-    if options.shrink is None:
-        raise error
-    return options.codec.encode(options.shrink(value))
-
-
-def not_recorded(value: object, token: int, error: Exception) -> NotRecorded:
-    """The error for an action that ran, but whose complete failed."""
-    if isinstance(error, PayloadTooLarge):
-        return ResultTooLarge(value=value, token=token, limit=error.limit, size=error.size)
-    can_commit = isinstance(error, TenureError) and error.can_commit
-    return NotRecorded(str(error), value=value, token=token, can_commit=can_commit)
-
-
-@dataclass(eq=False)
-class Queue:
-    """The concurrent calls of this process for one name. The first call runs the action, or learns
-    that it ran. The other calls wait for its result."""
-
-    attempt: str
-    """The attempt of the call that leads."""
-    token: int | None = None
-    """The token, once the record is acquired."""
-    ran: bool = False
-    """Whether the action has returned."""
-    ended: bool = False
-    payload: Payload | None = None
-    """The stored payload, after a success. Waiting calls decode it, like every other duplicate."""
-    error: TenureError | None = None
-    """The error that the waiting calls share. An error of the action itself is not shared. After
-    that, each of them tries for itself."""
-    has_result: bool = False
-
-    def share(self, payload: Payload | None) -> None:
-        """Ends the queue with a result."""
-        self.payload, self.has_result, self.ended = payload, True, True
-
-    def fail(self, error: BaseException) -> None:
-        """Ends the queue with an error."""
-        if isinstance(error, TenureError) and (self.token is None or self.ran):
-            self.error = error
-        self.ended = True
-
-    def outcome(self, options: Options) -> Replayed[Any] | None:
-        """The result for a waiting call. None if it must try for itself."""
-        if self.has_result:
-            return Replayed(decode(options.codec, self.payload))
-        is_busy = isinstance(self.error, AlreadyInProgress)
-        if self.error is None or (is_busy and options.wait_left > 0):
-            return None
-        raise self.error
-
-    def patience(self, options: Options) -> float:
-        """For how many more seconds a call may wait for this queue."""
-        extra = options.limits.timeout * SHARE if self.token is None else 0.0
-        return options.began + options.limits.wait + extra - time.monotonic()
+    def _not_recorded(self, error: TenureError) -> NotRecorded:
+        token = self.holding.time.token
+        return NotRecorded(str(error), value=self.value, token=token, can_commit=error.can_commit)
 
 
-Name = tuple[int, str, str, Optional[str]]
+Name = tuple[str, str, Optional[str]]
 
 
-def queue_name(scope: str, key: str, fingerprint: str | None) -> Name:
-    """The name of a queue. Calls with the same name share it. A call with another fingerprint must
-    ask the cluster. A forked child must not wait for the threads of its parent."""
-    return (os.getpid(), scope, key, fingerprint)
+class Run:
+    """One call of ``once``.
+
+    Of concurrent calls with the same name, the first one *leads*: it runs the action, or learns
+    that it ran. The others wait for its result. A call with another fingerprint asks the cluster.
+    """
+
+    holding: Holding | None = None
+    _has_result = False
+    _payload: Payload | None = None
+    _error: TenureError | None = None
+    """The error of the acquire. After any other error, each waiting call tries for itself."""
+    _has_ended = False
+
+    def __init__(
+        self,
+        keeper: Keeper,
+        flights: dict[Name, Run],
+        name: Name,
+        attempt: str | None,
+        options: Options,
+    ) -> None:
+        self._keeper = keeper
+        self._flights = flights
+        self._name = name
+        self._attempt = attempt
+        self._options = options
+        self._began = time.monotonic()
+        self._followers: set[Pause] = set()
+
+    def begin(self) -> Call[Holding | Replayed[Any]]:
+        """Gets the lease and starts its heartbeats, or gets the result of an earlier run."""
+        while (leader := self._flights.setdefault(self._name, self)) is not self:
+            if not (yield from self._follow(leader)):
+                # The other call's action may hang, and may have run elsewhere since. So ask the
+                # cluster. With the same attempt, it would give this call the other one's lease.
+                self._attempt = None if self._attempt == leader._attempt else self._attempt
+                break
+            if leader._has_result:
+                self._waited()
+                return self._replayed(leader._payload)
+            waits_on = isinstance(leader._error, AlreadyInProgress) and self._wait_left() > 0
+            if leader._error is not None and not waits_on:
+                raise leader._error
+        try:
+            answer = yield from self.acquire()
+        except TenureError as error:
+            self._error = error
+            raise
+        if isinstance(answer, Replay):
+            self._payload, self._has_result = answer.payload, True
+            return self._replayed(answer.payload)
+        self.holding = answer
+        answer.start()
+        self._tell()
+        return answer
+
+    def acquire(self) -> Call[Holding | Replay]:
+        """Asks the cluster for the record."""
+        (scope, key, fingerprint), options = self._name, self._options
+        attempt = self._attempt or new_attempt()
+        command = Acquire(scope, key, options.lease, options.ttl, None, fingerprint, None, attempt)
+        limits = options.limits
+        try:
+            return (
+                yield from hold(
+                    self._keeper,
+                    command,
+                    options.lease,
+                    limits._replace(wait=self._wait_left()) if limits.wait else limits,
+                    on_error=options.on_error,
+                    is_resumable=bool(self._attempt),
+                )
+            )
+        finally:
+            self._waited()
+
+    def record(self, value: object) -> Call[None]:
+        """Records what the action has returned."""
+        assert self.holding is not None
+        result = Result(self.holding, value, self._options)
+        try:
+            yield from result.record()
+        finally:
+            self._payload, self._has_result = result.payload, self.holding.is_recorded
+
+    def close(self) -> None:
+        """Ends the call, however it went."""
+        if self.holding is not None:
+            # Only an interrupt between the steps leaves a lease that has not been ended.
+            self.holding.leave(Cause.CUT_OFF)
+        if self._flights.get(self._name) is self:
+            del self._flights[self._name]
+        self._has_ended = True
+        self._tell()
+
+    def _follow(self, leader: Run) -> Call[bool]:
+        """Waits for another call. Returns whether it has ended before the wait was over."""
+        while True:
+            pause = Pause(0.0)
+            leader._followers.add(pause)
+            try:
+                if leader._has_ended:
+                    return True
+                limits = self._options.limits
+                extra = limits.timeout * SHARE if leader.holding is None else 0.0
+                pause.seconds = self._began + limits.wait + extra - time.monotonic()
+                if pause.seconds <= 0:
+                    return False
+                yield pause
+            finally:
+                leader._followers.discard(pause)
+
+    def _tell(self) -> None:
+        for pause in self._followers.copy():
+            pause.end()
+
+    def _wait_left(self) -> float:
+        return max(0.0, self._began + self._options.limits.wait - time.monotonic())
+
+    def _waited(self) -> None:
+        if self._options.limits.wait > 0:
+            self._keeper.cluster.happened("waited", self._name[0], time.monotonic() - self._began)
+
+    def _replayed(self, payload: Payload | None) -> Replayed[Any]:
+        self._keeper.cluster.happened("replayed", self._name[0])
+        return Replayed(decode(self._options.codec, payload))

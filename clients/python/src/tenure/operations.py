@@ -1,23 +1,23 @@
 """The operations: what each one sends, and which answers settle it.
 
 - After a send whose outcome is unknown, a call stays unknown until ``acquired``, ``replay``,
-  ``completed``, ``already_complete``, ``extended`` or ``released`` settles it. Refusals do not
-  settle it. ``too_late`` and ``in_progress`` are refusals, too.
-- If a release is sent again, ``absent`` and ``stolen`` both count as released, because the token
-  does not hold the record any more.
+  ``completed``, ``already_complete``, ``extended``, ``released`` or ``abandoned`` settles it.
+  Refusals do not settle it. ``too_late`` and ``in_progress`` are refusals, too.
+- If a release or an abandon is sent again, ``absent`` and ``stolen`` both count as done, because
+  the token does not hold the record any more.
 """
 
 from __future__ import annotations
 
 import base64
-import time
+import contextlib
 from collections.abc import Sequence
 from dataclasses import fields, replace
 from typing import Any, Callable, TypeVar
 from urllib.parse import quote, urlencode
 
-from tenure import clock
 from tenure.answers import (
+    Abandoned,
     Absent,
     Acquired,
     AcquireOutcome,
@@ -44,7 +44,6 @@ from tenure.answers import (
 )
 from tenure.call import (
     ANSWERS,
-    Call,
     Limits,
     Repeat,
     Reply,
@@ -53,10 +52,8 @@ from tenure.call import (
     deliver,
 )
 from tenure.cluster import Cluster
-from tenure.commands import Acquire, Command, Complete, Extend, Release
-from tenure.defaults import HEARTBEATS
+from tenure.commands import Abandon, Acquire, Command, Complete, Extend, Key, Release, key_text
 from tenure.errors import (
-    AlreadyInProgress,
     FingerprintMismatch,
     InvalidArgument,
     LeaseLost,
@@ -66,6 +63,8 @@ from tenure.errors import (
     TooLate,
     Unavailable,
 )
+from tenure.http1 import Response
+from tenure.steps import Call, Send
 
 T = TypeVar("T")
 
@@ -75,12 +74,17 @@ SLACK = 1.0
 """How many seconds the ``not_after_ms`` of an acquire is after the deadline of its call."""
 
 
-def acquire(cluster: Cluster, command: Acquire, limits: Limits) -> Call[AcquireOutcome]:
+def acquire(
+    cluster: Cluster,
+    command: Acquire,
+    limits: Limits,
+    unwanted: Callable[[Acquired], None] | None = None,
+) -> Call[AcquireOutcome]:
     """Acquires a record. Each send has a deadline in cluster time, so that a delayed one does not
-    take the record after the call has ended."""
-    if command.holder is None:
-        command = replace(command, holder=cluster.holder)
+    take the record after the call has ended. ``unwanted`` gets a grant whose caller has left."""
     body = command.body()
+    if command.holder is None:
+        body["holder"] = cluster.holder
     dies_ms = cluster.clock.after(limits.wait + limits.timeout + SLACK)
     is_estimated = "not_after_ms" not in body and dies_ms is not None
     if is_estimated:
@@ -96,7 +100,16 @@ def acquire(cluster: Cluster, command: Acquire, limits: Limits) -> Call[AcquireO
             return True
         return code == "in_progress" and waits
 
-    request = Request("POST", "/v1/acquire", with_wait, Repeat.NAMED, goes_on, near=True)
+    def left(send: Send) -> None:
+        if unwanted is not None and isinstance(send.event, Response):
+            reply = Reply(send.event.status, send.event.document(), False, send.sent_at)
+            with contextlib.suppress(TenureError):
+                if isinstance(late := settle(cluster, command, reply), Acquired):
+                    unwanted(late)
+
+    request = Request(
+        "POST", "/v1/acquire", with_wait, Repeat.NAMED, goes_on, True, "acquire", left
+    )
     try:
         reply = yield from deliver(request, cluster.route, limits)
         answer = settle(cluster, command, reply)
@@ -107,42 +120,15 @@ def acquire(cluster: Cluster, command: Acquire, limits: Limits) -> Call[AcquireO
     return answer
 
 
-def hold(
-    cluster: Cluster, command: Acquire, lease: float, limits: Limits
-) -> Call[Acquired | Replay]:
-    """Acquires a record for a holder that will act under the lease, which is counted from the send.
-
-    After a long wait, much of the lease may be over on this count. If the first heartbeat is
-    already due, it is sent before the action starts.
-    """
-    ends = time.monotonic() + limits.wait + limits.timeout
-    answer = yield from acquire(cluster, command, limits)
-    if isinstance(answer, InProgress):
-        raise AlreadyInProgress(
-            answer.retry_after_ms, answer.holder, answer.token, answer.fingerprint_differs
-        )
-    while isinstance(answer, Acquired) and clock.now() >= answer.sent_at + lease / HEARTBEATS:
-        beat = Extend(command.scope, command.key, answer.token, lease)
-        timeout = min(limits.timeout, ends - time.monotonic())
-        left = Limits(timeout, min(limits.send_timeout, lease / HEARTBEATS))
-        try:
-            extended = yield from extend(cluster, beat, left)
-        except (Unavailable, OutcomeUnknown) as error:
-            detail = "it was acquired, and no heartbeat was answered since"
-            raise OutcomeUnknown(detail, seen=error, attempt=command.attempt) from error
-        answer = replace(answer, lease_until_ms=extended.lease_until_ms, sent_at=extended.sent_at)
-    return answer
+def check_size(payload: Payload | None) -> None:
+    """Refuses a payload over the limit, before anything is sent."""
+    if payload is not None and len(payload.body) > PAYLOAD_BYTES:
+        raise PayloadTooLarge(PAYLOAD_BYTES, len(payload.body))
 
 
 def complete(cluster: Cluster, command: Complete, limits: Limits) -> Call[Completed]:
-    """Completes a record. A payload over the limit is refused here, before the call starts."""
-    size = 0 if command.payload is None else len(command.payload.body)
-    if size > PAYLOAD_BYTES:
-        raise PayloadTooLarge(PAYLOAD_BYTES, size)
-    return _complete(cluster, command, limits)
-
-
-def _complete(cluster: Cluster, command: Complete, limits: Limits) -> Call[Completed]:
+    """Completes a record."""
+    check_size(command.payload)
     answer = yield from _command(cluster, command, limits)
     assert isinstance(answer, Completed)
     return answer
@@ -155,6 +141,13 @@ def release(cluster: Cluster, command: Release, limits: Limits) -> Call[Released
     return answer
 
 
+def abandon(cluster: Cluster, command: Abandon, limits: Limits) -> Call[Abandoned]:
+    """Ends a lease, and leaves its record."""
+    answer = yield from _command(cluster, command, limits)
+    assert isinstance(answer, Abandoned)
+    return answer
+
+
 def extend(cluster: Cluster, command: Extend, limits: Limits) -> Call[Extended]:
     """Extends a lease. This is the holder's heartbeat."""
     answer = yield from _command(cluster, command, limits)
@@ -164,8 +157,8 @@ def extend(cluster: Cluster, command: Extend, limits: Limits) -> Call[Extended]:
 
 def _command(cluster: Cluster, command: Command, limits: Limits) -> Call[Answer]:
     body = command.body()
-    path = f"/v1/{type(command).__name__.lower()}"
-    request = Request("POST", path, lambda _: body, Repeat.NAMED)
+    op = type(command).__name__.lower()
+    request = Request("POST", f"/v1/{op}", lambda _: body, Repeat.NAMED, op=op)
     reply = yield from deliver(request, cluster.route, limits)
     return settle(cluster, command, reply)
 
@@ -199,7 +192,7 @@ def _settle_part(
             if code == "outcome_unknown":
                 return OutcomeUnknown("the node proposed it, and has no word of it")
             return conclude_refusal(body, reply.unsettled)
-        return settle(cluster, command, replace(reply, status=status, body=body))
+        return settle(cluster, command, reply._replace(status=status, body=body))
     except (KeyError, TypeError, AttributeError):
         return OutcomeUnknown("the node's answer is not one to this command")
     except OutcomeUnknown as unknown:
@@ -210,20 +203,20 @@ def _settle_part(
         return error
 
 
-def get(cluster: Cluster, scope: str, key: str, stale: bool, limits: Limits) -> Call[Record]:
+def get(cluster: Cluster, scope: str, key: Key, stale: bool, limits: Limits) -> Call[Record]:
     """Reads a record."""
-    path = f"/v1/scopes/{_segment(scope, 'scope')}/keys/{_segment(key, 'key')}"
+    path = f"/v1/scopes/{_segment(scope, 'scope')}/keys/{_segment(key_text(key), 'key')}"
     path += "?consistency=stale" if stale else ""
     request = Request("GET", path, lambda _: None, Repeat.READ, near=True)
     reply = yield from deliver(request, cluster.route, limits)
     return _read(reply, _record)
 
 
-def wait(cluster: Cluster, scope: str, key: str, limits: Limits) -> Call[Waited]:
+def wait(cluster: Cluster, scope: str, key: Key, limits: Limits) -> Call[Waited]:
     """Waits until a record is COMPLETE, absent, or its lease has expired."""
 
     def body(wait: float) -> dict[str, Any]:
-        return {"scope": scope, "key": key, "timeout_ms": int(wait * 1000)}
+        return {"scope": scope, "key": key_text(key), "timeout_ms": int(wait * 1000)}
 
     def goes_on(answer: dict[str, Any], waits: bool) -> bool:
         return answer.get("outcome") == "timeout" and waits
@@ -302,9 +295,10 @@ def settle(cluster: Cluster, command: Command, reply: Reply) -> Answer:
         raise OutcomeUnknown("the node's answer is not one to this command") from None
     if not isinstance(answer, TenureError) and answer.at.slot is not None:
         cluster.clock.heard(answer.at.now_ms)
-    if reply.unsettled and isinstance(command, Release) and isinstance(answer, LeaseLost):
-        released_before = answer.reason in ("absent", "stolen")
-        answer = Released(_at(reply.body)) if released_before else answer
+    if reply.unsettled and isinstance(command, (Release, Abandon)):
+        ended_before = isinstance(answer, LeaseLost) and answer.reason in ("absent", "stolen")
+        ended = Released if isinstance(command, Release) else Abandoned
+        answer = ended(_at(reply.body)) if ended_before else answer
     if reply.unsettled and isinstance(answer, (TenureError, InProgress)):
         detail = "an earlier send had no answer, and this one does not tell what became of it"
         raise OutcomeUnknown(f"{detail}: {reply.body.get('code')}", seen=answer)
@@ -326,8 +320,8 @@ def _meaning(command: Command, reply: Reply) -> Answer | TenureError:
         return FingerprintMismatch(body["stored"], body["received"])
     at = _at(body)
     if code == "in_progress" and isinstance(command, Acquire):
-        differs = body["fingerprint_differs"]
-        return InProgress(body["retry_after_ms"], body["holder"], body["token"], differs, at)
+        rest = body["fingerprint_differs"], at, body.get("expired", False)
+        return InProgress(body["retry_after_ms"], body["holder"], body["token"], *rest)
     readers = _READERS[type(command)]
     return readers[body["outcome"]](command, reply, at)
 
@@ -360,11 +354,6 @@ def _completed(_: object, reply: Reply, at: At) -> Completed:
     return Completed(body["token"], body["completed_ms"], body["expires_ms"], before, at)
 
 
-def _released(_: object, reply: Reply, at: At) -> Released:
-    del reply
-    return Released(at)
-
-
 def _extended(_: object, reply: Reply, at: At) -> Extended:
     return Extended(reply.body["token"], reply.body["lease_until_ms"], at, reply.sent_at)
 
@@ -372,7 +361,8 @@ def _extended(_: object, reply: Reply, at: At) -> Extended:
 _READERS: dict[type, dict[str, Callable[[Any, Reply, At], Answer]]] = {
     Acquire: {"acquired": _acquired, "replay": _replay},
     Complete: {"completed": _completed, "already_complete": _completed},
-    Release: {"released": _released},
+    Release: {"released": lambda command, reply, at: Released(at)},
+    Abandon: {"abandoned": lambda command, reply, at: Abandoned(at)},
     Extend: {"extended": _extended},
 }
 

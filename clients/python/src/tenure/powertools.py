@@ -11,26 +11,29 @@ the records in a Tenure cluster.
     def handler(event, context): ...
 
 Each idempotency record becomes a Tenure record. INPROGRESS is an acquire, whose lease is the time
-that the invocation has left. COMPLETED is a complete with the response as its payload. An exception
-is a release. The hash of payload validation is the fingerprint. If an invocation has lost its
-lease, its token is refused, so it cannot overwrite the result of the next one. A database cannot
-prevent this.
+that the invocation has left. COMPLETED is a complete with the response as its payload. After an
+exception, the lease ends as it does in ``once``. The hash of payload validation is the fingerprint.
+If an invocation has lost its lease, its token is refused, so it cannot overwrite the result of the
+next one. A database cannot prevent this.
 
-The layer stores the token of an invocation by thread. The utility stays on one thread during an
-invocation. A forked child does not get the tokens of its parent.
+Several functions may share one layer, nested or in threads. A forked child does not end the
+invocations of its parent.
 """
 
 from __future__ import annotations
 
+import contextlib
 import hashlib
 import math
-import os
 import re
-import threading
 import time
+from collections.abc import Iterator
+from contextvars import ContextVar
+from dataclasses import dataclass
 from typing import Any
 
 from aws_lambda_powertools.utilities.idempotency.exceptions import (
+    IdempotencyAlreadyInProgressError,
     IdempotencyItemAlreadyExistsError,
     IdempotencyItemNotFoundError,
     IdempotencyValidationError,
@@ -41,28 +44,35 @@ from aws_lambda_powertools.utilities.idempotency.persistence.datarecord import (
     DataRecord,
 )
 
+from tenure import operations
 from tenure.answers import Absent, Acquired, InProgress, Payload, RecordInProgress, Replay
-from tenure.commands import Duration, milliseconds
+from tenure.codec import Json, decode, is_mark, mark
+from tenure.commands import Acquire, Duration, milliseconds
 from tenure.defaults import LEASE_MAX, LEASE_MIN
-from tenure.errors import FingerprintMismatch, LeaseLost, TenureError
+from tenure.ending import cause_of
+from tenure.errors import AlreadyInProgress, FingerprintMismatch, PayloadTooLarge, TenureError
+from tenure.holding import Holding
 from tenure.threads.client import Client
 
 KEY_CHARACTERS = 255
 """Longest key of a record."""
+INVOCATIONS = 64
+"""Most invocations that a thread remembers. The utility does not report one that is interrupted."""
 _FINGERPRINT = re.compile("[0-9a-fA-F]{16,128}")
 
 
-class _Held(threading.local):
-    """The tokens of the invocations of one thread."""
+@dataclass(eq=False)
+class _Invocation:
+    """A call of an idempotent function."""
 
-    def __init__(self) -> None:
-        self.process = os.getpid()
-        self.tokens: dict[str, int] = {}
-        """The tokens by key."""
-        self.left_ms: int | None = None
-        """The remaining time of the latest invocation, if it is known."""
-        self.found: tuple[str, int] | None = None
-        """The key of the latest record that was found in progress, and its holder's token."""
+    data: object
+    """The utility's copy of the event. It gives the same object at the start and at the end."""
+    function: str
+    left_ms: int | None
+    holding: Holding | None = None
+    continues: int | None = None
+    """The token of the holder that it found. Only the replay of a durable function runs all the
+    same: it continues that holder's execution, and records its result."""
 
 
 class TenurePersistenceLayer(BasePersistenceLayer):
@@ -77,19 +87,100 @@ class TenurePersistenceLayer(BasePersistenceLayer):
     def __init__(
         self, client: Client, *, scope: str = "powertools", lease: Duration | None = None
     ) -> None:
+        self._function: ContextVar[str] = ContextVar("function")
+        self._begun: ContextVar[tuple[_Invocation, ...]] = ContextVar("begun", default=())
+        self._served: ContextVar[_Invocation] = ContextVar("served")
         super().__init__()  # type: ignore[no-untyped-call]
         self._client = client
         self._scope = scope
         self._lease_ms = None if lease is None else milliseconds(lease, "lease")
-        self._invocations = _Held()
+
+    @property
+    def function_name(self) -> str:
+        """The prefix of keys. The utility sets it for each call, so each thread needs its own."""
+        return self._function.get(self._latest_function)
+
+    @function_name.setter
+    def function_name(self, name: str) -> None:
+        self._latest_function = name
+        self._function.set(name)
 
     def save_inprogress(
         self, data: dict[str, Any], remaining_time_in_millis: int | None = None
     ) -> None:
         """Starts an invocation. Its lease is the time that it has left."""
-        # The utility converts this into a time of day, which is an hour off when summer time ends.
-        self._held.left_ms = remaining_time_in_millis
-        super().save_inprogress(data, remaining_time_in_millis)
+        # The utility converts that into a time of day, which is an hour off when summer time ends.
+        invocation = _Invocation(data, self.function_name, remaining_time_in_millis)
+        try:
+            with self._serving(invocation):
+                super().save_inprogress(data, remaining_time_in_millis)
+        finally:
+            if invocation.holding is not None or invocation.continues is not None:
+                self._remember(invocation)
+
+    def save_success(self, data: dict[str, Any], result: dict[str, Any]) -> None:
+        """Records the response of an invocation, or a mark if it cannot be stored."""
+        invocation = self._take(data)
+        with self._serving(invocation):
+            try:
+                super().save_success(data, result)
+            except BaseException as error:
+                holding = invocation.holding
+                if holding is not None and not holding.time.is_inherited():
+                    self._conclude(holding, error)
+                raise
+
+    def delete_record(self, data: dict[str, Any], exception: Exception) -> None:
+        """Ends the lease of an invocation that has failed."""
+        invocation = self._take(data)
+        if invocation.holding is not None:
+            self._client._connections().drive(invocation.holding.end(cause_of(exception)))
+        with self._serving(invocation):
+            super().delete_record(data, exception)
+
+    @contextlib.contextmanager
+    def _serving(self, invocation: _Invocation) -> Iterator[None]:
+        # A nested function has left its own name.
+        self._function.set(invocation.function)
+        outer = self._served.set(invocation)
+        try:
+            yield
+        finally:
+            self._served.reset(outer)
+
+    def _remember(self, invocation: _Invocation) -> None:
+        begun = [*self._begun.get(), invocation]
+        if len(begun) > INVOCATIONS:
+            begun.remove(next((one for one in begun[:-1] if one.holding is None), begun[0]))
+        self._begun.set(tuple(begun))
+
+    def _take(self, data: object) -> _Invocation:
+        """The innermost invocation with this event. Events that cannot change are not copied, so a
+        duplicate that was turned away may have had the same object."""
+        begun = self._begun.get()
+        alike = [one for one in reversed(begun) if one.data is data] or [
+            one
+            for one in reversed(begun)
+            if one.data == data and one.function == self.function_name
+        ]
+        if not alike:
+            return _Invocation(data, self.function_name, None)
+        found = min(alike, key=lambda one: one.holding is None)
+        self._begun.set(tuple(one for one in begun if one is not found))
+        return found
+
+    def _conclude(self, holding: Holding, error: BaseException) -> None:
+        """Sees to it that a function whose response is not recorded does not run again."""
+        if holding.is_recorded or holding.time.concluded:
+            return
+        if holding.owed is None or isinstance(error, PayloadTooLarge):
+            with contextlib.suppress(TenureError):
+                self._complete(holding, mark(error))
+        holding.hand_over()
+
+    def _complete(self, holding: Holding, payload: Payload) -> None:
+        call = holding.complete(payload, holding.cluster.limits(None), self._ttl_ms / 1000)
+        self._client._connections().drive(call)
 
     def _get_expiry_timestamp(self) -> int:
         # The utility's own method also uses the time of day.
@@ -100,34 +191,31 @@ class TenurePersistenceLayer(BasePersistenceLayer):
         return max(1, int(self.expires_after_seconds * 1000))
 
     def _put_record(self, data_record: DataRecord) -> None:
-        key = record_key(data_record.idempotency_key)
-        now_ms = time.time() * 1000
-        left_ms = self._held.left_ms
+        invocation, cluster = self._served.get(), self._client._cluster
+        now_ms, left_ms = time.time() * 1000, invocation.left_ms
         lease_ms = (self._lease_ms or self._ttl_ms) if left_ms is None else int(left_ms)
+        lease = min(max(lease_ms / 1000, LEASE_MIN), LEASE_MAX)
+        key, fingerprint = record_key(data_record.idempotency_key), self._fingerprint(data_record)
+        command = Acquire(self._scope, key, lease, self._ttl_ms / 1000, fingerprint=fingerprint)
         try:
-            answer = self._client.acquire(
-                self._scope,
-                key,
-                lease=min(max(lease_ms / 1000, LEASE_MIN), LEASE_MAX),
-                ttl=self._ttl_ms / 1000,
-                fingerprint=self._fingerprint(data_record),
-            )
+            call = operations.acquire(cluster, command, cluster.limits(None))
+            answer = self._client._connections().drive(call)
         except FingerprintMismatch as error:
             raise _other_payload() from error
         if isinstance(answer, Acquired):
-            self._held.tokens[key] = answer.token
+            invocation.holding = Holding(self._client._keeper, command, answer, lease)
             return
-        if isinstance(answer, InProgress):
-            if answer.fingerprint_differs:
-                raise _other_payload()
-            # A durable function's replay goes on in spite of this error. It then uses the token of
-            # the holder that it found. If that holder is gone by then, the token is refused.
-            self._held.found = (key, answer.token)
-            expiry_ms = math.ceil(now_ms) + answer.retry_after_ms
-            found = _in_progress(data_record, data_record.expiry_timestamp, expiry_ms)
-        else:
+        if not isinstance(answer, InProgress):
             found = _completed(data_record, answer, now_ms)
             self._save_to_cache(found)
+        elif answer.fingerprint_differs:
+            raise _other_payload()
+        elif answer.expired:
+            found = _Expired(data_record, answer)
+        else:
+            invocation.continues = answer.token
+            expiry_ms = math.ceil(now_ms) + answer.retry_after_ms
+            found = _in_progress(data_record, data_record.expiry_timestamp, expiry_ms)
         raise IdempotencyItemAlreadyExistsError(old_data_record=found)
 
     def _get_record(self, idempotency_key: str) -> DataRecord:
@@ -145,37 +233,18 @@ class TenurePersistenceLayer(BasePersistenceLayer):
         return _completed(asked, replay, now_ms)
 
     def _update_record(self, data_record: DataRecord) -> None:
-        key = record_key(data_record.idempotency_key)
-        token = self._take_token(key)
-        if token is None:
-            raise TenureError("this thread did not begin the invocation that it is to complete")
+        invocation = self._served.get()
         payload = Payload(data_record.response_data.encode(), "application/json")
-        self._client.complete(self._scope, key, token, payload, ttl=self._ttl_ms / 1000)
+        if invocation.holding is not None and not invocation.holding.time.is_inherited():
+            self._complete(invocation.holding, payload)
+        elif invocation.continues is not None:
+            key, ttl = record_key(data_record.idempotency_key), self._ttl_ms / 1000
+            self._client.complete(self._scope, key, invocation.continues, payload, ttl=ttl)
+        else:
+            raise TenureError("this thread did not begin the invocation that it is to complete")
 
     def _delete_record(self, data_record: DataRecord) -> None:
-        key = record_key(data_record.idempotency_key)
-        token = self._take_token(key)
-        if token is None:
-            return
-        try:
-            self._client.release(self._scope, key, token)
-        except LeaseLost:
-            # The invocation ran into its timeout, and the next one has taken over the record.
-            return
-
-    @property
-    def _held(self) -> _Held:
-        if self._invocations.process != os.getpid():
-            # After a fork, the tokens belong to the parent.
-            self._invocations = _Held()
-        return self._invocations
-
-    def _take_token(self, key: str) -> int | None:
-        token = self._held.tokens.pop(key, None)
-        found = self._held.found
-        if token is None and found is not None and found[0] == key:
-            return found[1]
-        return token
+        """:meth:`delete_record` has ended the lease, because only it knows the error."""
 
     def _fingerprint(self, data_record: DataRecord) -> str | None:
         if not (self.payload_validation_enabled and data_record.payload_hash):
@@ -192,6 +261,21 @@ def record_key(idempotency_key: str) -> str:
     return f"sha256#{hashlib.sha256(idempotency_key.encode()).hexdigest()}"
 
 
+class _Expired(DataRecord):
+    """A record that waits for an operator. The utility has no such status, and wraps all errors of
+    a store. So this raises the utility's own error when its status is read."""
+
+    def __init__(self, asked: DataRecord, answer: InProgress) -> None:
+        super().__init__(asked.idempotency_key)
+        self._error = AlreadyInProgress(0, answer.holder, answer.token, expired=True)
+
+    @property
+    def status(self) -> str:
+        """Raises IdempotencyAlreadyInProgressError."""
+        what = f"{self.idempotency_key} is {self._error}"
+        raise IdempotencyAlreadyInProgressError(what) from self._error
+
+
 def _in_progress(asked: DataRecord, expiry_s: int | None, lease_until_ms: int) -> DataRecord:
     return DataRecord(
         asked.idempotency_key,
@@ -204,7 +288,9 @@ def _in_progress(asked: DataRecord, expiry_s: int | None, lease_until_ms: int) -
 
 def _completed(asked: DataRecord, replay: Replay, now_ms: float) -> DataRecord:
     """A completed record. Its expiry is in this machine's time: what is left of the ttl, from
-    now."""
+    now. Raises :class:`ResultNotKept` for a mark."""
+    if is_mark(replay.payload):
+        decode(Json(), replay.payload)
     expiry_s = math.ceil((now_ms + replay.expires_ms - replay.at.now_ms) / 1000)
     body = b"" if replay.payload is None else replay.payload.body
     return DataRecord(

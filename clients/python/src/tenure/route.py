@@ -7,8 +7,7 @@ from __future__ import annotations
 
 import time
 from collections.abc import Sequence
-from dataclasses import dataclass
-from threading import Lock
+from typing import NamedTuple
 from urllib.parse import urlsplit
 
 from tenure.errors import InvalidArgument
@@ -18,8 +17,7 @@ HINT_REST = 1.0
 """For how many seconds a leader's address is not preferred after it has failed."""
 
 
-@dataclass(frozen=True)
-class Address:
+class Address(NamedTuple):
     """The address of a node."""
 
     host: str
@@ -61,7 +59,10 @@ def _named(address: str, tls: bool) -> Address:
 
 
 class Route:
-    """The endpoints of one cluster, and their state. Threads share it."""
+    """The endpoints of one cluster, and their state.
+
+    Threads share it without a lock, which a fork could inherit while held. A race costs a hop.
+    """
 
     def __init__(
         self,
@@ -81,12 +82,14 @@ class Route:
         # Behind a gateway, the leader's address is of no use.
         self._follows = follow_leader and not any("https://" in known for known in endpoints)
         self._tls = tls
-        self._lock = Lock()
         self._next = 0
         self._leader: Address | None = None
+        self._named: tuple[str, Address] | None = None
+        """The latest word of a node for the leader, and its address."""
         self._unpreferred_until: dict[Address, float] = {}
         self._rests_until: dict[Address, float] = {}
-        self._cluster_id = cluster_id
+        self._cluster_ids = [] if cluster_id is None else [cluster_id]
+        """The first one counts, also when threads race."""
         self._incarnation: str | None = None
         self._http: dict[Address, Address] = {}
         """The HTTP address behind each endpoint that is an RPC port."""
@@ -94,6 +97,10 @@ class Route:
     def is_encrypted(self) -> bool:
         """Whether all endpoints use TLS."""
         return all(known.tls for known in self._endpoints)
+
+    def names(self, endpoint: str) -> bool:
+        """Whether this is one of the endpoints."""
+        return parse(endpoint) in self._endpoints
 
     def maybe_near(self) -> list[Address]:
         """The endpoints that may be in the client's region. A search may have no time for all, so
@@ -103,32 +110,29 @@ class Route:
 
     def http_of(self, endpoint: Address) -> Address:
         """The HTTP address of an endpoint, as far as it is known."""
-        with self._lock:
-            return self._http.get(endpoint, endpoint)
+        return self._http.get(endpoint, endpoint)
 
     def pick(self) -> tuple[Address, float]:
         """Returns the best address for a send, and for how many more seconds it has asked for a
         pause."""
-        now = time.monotonic()
-        with self._lock:
-            turns = self._endpoints[self._next :] + self._endpoints[: self._next]
-            turns = [self._http.get(turn, turn) for turn in turns]
-            if self._leader is not None:
-                turns.insert(0, self._leader)
-            rests = [max(0.0, self._rests_until.get(turn, 0.0) - now) for turn in turns]
-            return min(zip(turns, rests), key=lambda pair: pair[1])
+        now, leader, first = time.monotonic(), self._leader, self._next
+        best = leader or self.http_of(self._endpoints[first])
+        if self._rests_until.get(best, 0.0) <= now:
+            return best, 0.0
+        turns = [best, *map(self.http_of, self._endpoints[first:] + self._endpoints[:first])]
+        rests = [max(0.0, self._rests_until.get(turn, 0.0) - now) for turn in turns]
+        return min(zip(turns, rests), key=lambda pair: pair[1])
 
     def heard(self, leader: str | None) -> None:
         """Stores the leader's address that came with an answer."""
-        if leader is None or not self._follows:
+        if leader is None or not self._follows or self._named == (leader, self._leader):
             return
         try:
             address = _named(leader, self._tls)
         except InvalidArgument:
             return
-        with self._lock:
-            if self._unpreferred_until.get(address, 0.0) <= time.monotonic():
-                self._leader = address
+        if self._unpreferred_until.get(address, 0.0) <= time.monotonic():
+            self._leader, self._named = address, (leader, address)
 
     def may_be_rpc(self, address: Address) -> bool:
         """Whether an address may be an RPC port. A node's own word for its HTTP port is not."""
@@ -139,40 +143,38 @@ class Route:
         address = _named(http, rpc.tls)
         if address == rpc:
             raise InvalidArgument(f"it speaks no HTTP, and names {http} as its HTTP address")
-        with self._lock:
-            self._http[rpc] = address
+        self._http[rpc] = address
 
     def leave(self, address: Address, rest: float = 0.0) -> None:
         """Goes on with another endpoint. ``address`` gets no requests for ``rest`` seconds."""
         now = time.monotonic()
-        with self._lock:
-            self._unpreferred_until[address] = now + HINT_REST
-            if rest > 0:
-                self._rests_until[address] = now + rest
-            if self._leader == address:
-                self._leader = None
-            endpoint = self._endpoints[self._next]
-            if address in (endpoint, self._http.get(endpoint)):
-                self._next = (self._next + 1) % len(self._endpoints)
-            # The node may come back with another one.
-            self._http = {rpc: http for rpc, http in self._http.items() if http != address}
+        self._unpreferred_until[address] = now + HINT_REST
+        if rest > 0:
+            self._rests_until[address] = now + rest
+        if self._leader == address:
+            self._leader = None
+        place = self._next
+        if address in (self._endpoints[place], self._http.get(self._endpoints[place])):
+            self._next = (place + 1) % len(self._endpoints)
+        # The node may come back with another one.
+        self._http = {rpc: http for rpc, http in self._http.copy().items() if http != address}
 
     def belongs(self, cluster_id: str, incarnation: str | None) -> bool:
         """Whether a node is of the right cluster. If none is configured, the first one that is
         reached is. A restore makes a new incarnation of a later generation, such as "2-9f2c04e1".
         The client follows it, and takes no other one after that."""
-        with self._lock:
-            if self._cluster_id is None:
-                self._cluster_id = cluster_id
-            known = self._incarnation
-            if known is not None and incarnation != known:
-                # A node without an incarnation is new, and so may be its cluster.
-                is_later = incarnation is not None and _generation(incarnation) > _generation(known)
-                if not is_later:
-                    return False
-            if self._cluster_id == cluster_id:
-                self._incarnation = incarnation
-            return self._cluster_id == cluster_id
+        if not self._cluster_ids:
+            self._cluster_ids.append(cluster_id)
+        if self._cluster_ids[0] != cluster_id:
+            return False
+        known = self._incarnation
+        if known is not None and incarnation != known:
+            # A node without an incarnation is new, and so may be its cluster.
+            is_later = incarnation is not None and _generation(incarnation) > _generation(known)
+            if not is_later:
+                return False
+        self._incarnation = incarnation
+        return True
 
 
 def _generation(incarnation: str) -> int:

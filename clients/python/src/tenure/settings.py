@@ -4,25 +4,27 @@ from __future__ import annotations
 
 import os
 import re
-import socket
 import ssl
 from collections.abc import Sequence
 from pathlib import Path
-from typing import Any, Callable, Optional, TypeVar, Union
+from typing import Any, Callable, Union
 
 from tenure.clock import ClusterClock
 from tenure.cluster import Cluster, Observer
-from tenure.codec import Codec, Json
-from tenure.commands import Duration, new_attempt, seconds
-from tenure.defaults import DIAL_TIMEOUT, SEND_TIMEOUT, TIMEOUT
+from tenure.codec import Codec, Json, annotated
+from tenure.commands import Duration, Key, seconds
+from tenure.defaults import DIAL_TIMEOUT, RECORD_WITHIN, SEND_TIMEOUT, TIMEOUT
+from tenure.ending import Ending
 from tenure.errors import InvalidArgument
+from tenure.keeper import Keeper
 from tenure.once import Options
 from tenure.route import Route
 
 Text = Union[str, Callable[..., str]]
 """A text, or a function that makes it from the arguments of a decorated function."""
 
-MaybeText = TypeVar("MaybeText", bound=Optional[str])
+Keyed = Union[Key, Callable[..., Key]]
+"""A key, or such a function for it."""
 
 _CREDENTIAL = re.compile("tnr_[0-9A-Za-z-]+_[0-9A-Za-z]+")
 
@@ -47,6 +49,7 @@ class Settings:
         credential: str | None = None,
         credential_file: str | os.PathLike[str] | None = None,
         tls: ssl.SSLContext | None = None,
+        record_within: Duration = RECORD_WITHIN,
     ) -> None:
         endpoints = endpoints or os.environ.get("TENURE_ENDPOINTS")
         if not endpoints:
@@ -67,23 +70,30 @@ class Settings:
             )
         if tls is None and route.is_encrypted():
             tls = trust(ca)
-        self.holder = f"{socket.gethostname()}:{os.getpid()}"[:128] if holder is None else holder
         self.codec: Codec = Json() if codec is None else codec
         self._cluster = Cluster(
             route,
             ClusterClock(),
-            self.holder,
+            holder,
             timeout=seconds(timeout, "timeout"),
             send_timeout=seconds(send_timeout, "send_timeout"),
             dial_timeout=seconds(dial_timeout, "dial_timeout"),
             tls=tls,
             credential=secret,
             observer=observer,
+            record_within=seconds(record_within, "record_within"),
         )
-        self._open()
+        self._keeper = Keeper(self._cluster)
+        self._places: dict[tuple[Any, ...], Any] = {}
 
-    def _open(self) -> None:
-        raise NotImplementedError
+    @property
+    def holder(self) -> str:
+        """The name of the holder, for people. By default it names the host and this process."""
+        return self._cluster.holder
+
+    @holder.setter
+    def holder(self, name: str) -> None:
+        self._cluster.name = name
 
     def _options(
         self,
@@ -91,16 +101,27 @@ class Settings:
         ttl: Duration | None,
         wait: Duration,
         timeout: Duration | None,
+        on_error: Ending | None,
         codec: Codec | None = None,
         shrink: Callable[[Any], Any] | None = None,
-    ) -> Callable[[str | None, str | None], Options]:
-        """Checks the options of a call. Returns a function that adds fingerprint and attempt."""
+    ) -> Options:
+        """Checks the options of a call."""
+        if on_error not in (None, "release", "abandon", "keep"):
+            raise InvalidArgument('must be "release", "abandon" or "keep"', "on_error")
         limits = self._cluster.limits(timeout, wait)
         held, kept = seconds(lease, "lease"), None if ttl is None else seconds(ttl, "ttl")
-        used = self.codec if codec is None else codec
-        return lambda fingerprint, attempt: Options(
-            held, kept, limits, used, shrink, fingerprint, attempt or new_attempt()
-        )
+        return Options(held, kept, limits, self.codec if codec is None else codec, shrink, on_error)
+
+    def _codec(
+        self, codec: Codec | None, returns: Any, action: Callable[..., Any], for_each: bool = False
+    ) -> Codec:
+        """The codec of a call: the given one, or the one for the type that is named."""
+        if returns is not None and codec is not None:
+            raise InvalidArgument("is for the default codec: give only one of them", "returns")
+        if returns is not None or codec is not None:
+            return Json(returns) if codec is None else codec
+        is_default = type(self.codec) is Json and self.codec._returns is Any
+        return (is_default and annotated(action, for_each=for_each)) or self.codec
 
 
 def find_credential(text: str | None, file: str | os.PathLike[str] | None) -> str | None:
@@ -130,15 +151,13 @@ def trust(ca: str | os.PathLike[str] | None) -> ssl.SSLContext:
     return context
 
 
-def of_call(
-    text: Callable[..., str] | MaybeText, args: tuple[Any, ...], kwargs: dict[str, Any]
-) -> str | MaybeText:
-    """The text for one call of a decorated function."""
-    return text(*args, **kwargs) if callable(text) else text
+def of_call(given: Any, args: tuple[Any, ...], kwargs: dict[str, Any]) -> Any:
+    """The value of an option for one call of a decorated function."""
+    return given(*args, **kwargs) if callable(given) else given
 
 
-def fixed(text: Callable[..., str] | MaybeText, name: str) -> MaybeText:
-    """Returns the text. It must not be a function, because there are no arguments for it."""
-    if callable(text):
+def fixed(given: Any, name: str) -> Any:
+    """The value of an option. It must not be a function, because there are no arguments for it."""
+    if callable(given):
         raise InvalidArgument("a function of arguments is for the decorator", name)
-    return text
+    return given

@@ -18,6 +18,7 @@ Only its time moves: the clocks of its clients do not, nor do the time limits of
 
 from __future__ import annotations
 
+import contextlib
 import json
 import os
 import shutil
@@ -25,14 +26,19 @@ import subprocess
 import urllib.error
 import urllib.request
 from datetime import timedelta
-from typing import Any, Union
+from typing import Any, TypeVar, Union
 
-from tenure import Client
+from tenure import AsyncClient, Client
+from tenure.clock import ClusterClock
+from tenure.keeper import KEEPERS
+from tenure.route import Route
 
 __all__ = ["Cluster"]
 
 Seconds = Union[float, timedelta]
 """A duration: in seconds, or as a timedelta."""
+
+AnyClient = TypeVar("AnyClient", Client, AsyncClient)
 
 ANSWER = 60.0
 """How many seconds a call to the cluster may take. Elections fit."""
@@ -54,6 +60,7 @@ class Cluster:
             *("--base-port", "0", "--nodes", str(nodes)),
         ]
         self.manual_time = manual_time
+        self._attached = contextlib.ExitStack()
         self.endpoints: list[str] = []
         """The HTTP addresses of the nodes, for clients."""
         self.rpc_endpoints: list[str] = []
@@ -79,6 +86,11 @@ class Cluster:
         return self
 
     def __exit__(self, *_: object) -> None:
+        for keeper in list(KEEPERS):
+            # Otherwise the end of the process would wait for results that no node can take.
+            if any(map(keeper.cluster.route.names, self.endpoints + self.rpc_endpoints)):
+                keeper.give_up()
+        self._attached.close()
         self.process.terminate()
         self.process.wait()
         for stream in (self.process.stdin, self.process.stdout):
@@ -91,6 +103,17 @@ class Cluster:
         settings = {"ca": "", "credential": "", **settings}
         return Client(self.endpoints, **settings)
 
+    def attach(self, client: AnyClient) -> AnyClient:
+        """Makes a client that exists already, such as that of a module with ``@client.once``, use
+        this cluster as long as it runs. Returns the client."""
+        cluster = client._cluster
+        self._attached.callback(vars(cluster).update, vars(cluster).copy())
+        cluster.route = Route(self.endpoints, follow_leader=True, cluster_id=None)
+        cluster.clock, cluster.tls, cluster.credential = ClusterClock(), None, None
+        if isinstance(client, Client):
+            self._attached.callback(client.close)
+        return client
+
     def advance(self, by: Seconds) -> int:
         """Moves the cluster's time forward, and returns it, in milliseconds. Leases run out.
         Requests that have waited for that, and duplicates that were delayed until then, are
@@ -102,7 +125,7 @@ class Cluster:
         """The connection breaks before the request arrives, and nothing happens.
 
         This and the methods after it add a fault, and return its id. ``op`` is the kind of request
-        that meets it: acquire, complete, release, extend, get, wait, list, purge or erase.
+        that meets it: acquire, complete, release, abandon, extend, get, wait, list, purge or erase.
         ``scope``, ``key`` and ``holder`` choose the records. After ``skip`` requests that pass
         unharmed, ``times`` requests meet the fault: 1 by default."""
         return self.fault("lose_request", op, **on)

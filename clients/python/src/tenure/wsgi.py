@@ -6,33 +6,22 @@ from __future__ import annotations
 
 import contextlib
 import io
-import threading
-import time
 from collections.abc import Iterable, Iterator
 from http.client import responses
 from typing import Any, Callable
 from urllib.parse import quote
 
-from tenure.answers import Payload
-from tenure.defaults import RECORD_WITHIN
-from tenure.errors import TenureError
+from tenure.ending import Cause, cause_of
 from tenure.held import current
-from tenure.idempotency.gate import (
-    NOT_RECORDED,
-    PAUSE,
-    Gate,
-    Options,
-    answer_to,
-    fingerprint_of,
-    log,
-    may_pass,
-)
+from tenure.holding import Holding
+from tenure.idempotency import Options, Principal
+from tenure.idempotency.gate import Gate, log
 from tenure.idempotency.problem import Problem
-from tenure.idempotency.stored import Fields, Reply, mark
+from tenure.idempotency.stored import Fields, Reply
 from tenure.threads.client import Client
 from tenure.threads.lease import Lease
 
-__all__ = ["Idempotency", "Options"]
+__all__ = ["Idempotency", "Options", "Reply"]
 
 Environ = dict[str, Any]
 Start = Callable[..., Any]
@@ -51,7 +40,7 @@ class Idempotency:
         app: App,
         client: Client,
         service: str,
-        principal: Callable[[Environ], str | None],
+        principal: Callable[[Environ], Principal],
         options: Options | None = None,
     ) -> None:
         if not isinstance(client, Client):
@@ -59,30 +48,32 @@ class Idempotency:
         self._app = app
         self._client = client
         self._principal = principal
-        self._gate = Gate(service, options or Options())
+        self._gate = Gate(client, service, options or Options())
 
     def __call__(self, environ: Environ, start: Start) -> Iterable[bytes]:
-        gate, options = self._gate, self._gate.options
+        gate = self._gate
         method, field = environ["REQUEST_METHOD"], environ.get("HTTP_IDEMPOTENCY_KEY")
         if not gate.covers(method, field):
             return self._app(environ, start)
         try:
             key, scope = gate.key(field), gate.scope(self._principal(environ))
-            fingerprint = fingerprint_of(method, _target(environ), self._read(environ))
-            lease = self._client.lease(
-                scope,
-                key,
-                lease=options.lease,
-                ttl=options.ttl,
-                wait=options.wait,
-                fingerprint=fingerprint,
-            )
-        except (Problem, TenureError) as error:
-            return _answer(start, answer_to(error))
-        outer = current.set(lease)
+            body, kind = self._read(environ), environ.get("CONTENT_TYPE")
+            identity = gate.identity(environ, method, _target(environ), kind, body)
+            admitting = gate.admit(scope, key, identity, environ.get("HTTP_ACCEPT_ENCODING"))
+            admitted = self._client._connections().drive(admitting)
+        except Problem as problem:
+            return _answer(start, gate.refusal(problem))
+        if isinstance(admitted, Reply):
+            return _answer(start, admitted)
+        # A hook may have read the body.
+        environ["wsgi.input"] = io.BytesIO(body)
+        lease = Lease._of(admitted, self._client._connections)
+        outer = current.set((lease,))
         try:
-            return self._run(lease, environ, start)
+            lease._enter()
+            return self._run(admitted, environ, start)
         finally:
+            admitted.leave(Cause.CUT_OFF)
             current.reset(outer)
 
     def _read(self, environ: Environ) -> bytes:
@@ -104,28 +95,24 @@ class Idempotency:
         environ["wsgi.input"], environ["CONTENT_LENGTH"] = io.BytesIO(body), str(len(body))
         return bytes(body)
 
-    def _run(self, lease: Lease, environ: Environ, start: Start) -> Iterable[bytes]:
-        response = _Response(self._gate.options)
-        with contextlib.ExitStack() as unsent, contextlib.ExitStack() as holding:
+    def _run(self, holding: Holding, environ: Environ, start: Start) -> Iterable[bytes]:
+        gate, drive = self._gate, self._client._connections().drive
+        response = _Response()
+        with contextlib.ExitStack() as unsent:
             unsent.callback(response.close)
-            holding.enter_context(lease)
             try:
-                response.gather(self._app, environ)
-            except Exception:
-                if not response.is_stored:
+                response.gather(self._app, environ, gate.options.response_limit)
+            except BaseException as error:
+                if not (response.line and gate.is_stored(response.status)):
+                    drive(holding.end(cause_of(error)))
                     raise
-                log.exception("%s: a response broke off", lease.scope)
-                _record(lease, mark(response.status, "body-broken"), holding)
-                return _answer(start, Problem("response_broken").reply)
-            except BaseException:
-                # The handler was cut off at any point, for example by the timeout of its worker.
-                lease.keep()
-                raise
-            if response.is_stored:
-                lease.keep()
-                reply = Reply(response.status, response.fields, bytes(response.body))
-                response.fields += _record(lease, self._gate.payload(reply), holding)
-            start(response.line, response.fields)
+                reply = drive(gate.broke_off(holding, response.status))
+                if not isinstance(error, Exception):
+                    raise
+                log.exception("%s: a response broke off", holding.scope)
+                return _answer(start, reply)
+            reply = Reply(response.status, response.fields, bytes(response.body))
+            start(response.line, response.fields + drive(gate.conclude(holding, reply)))
             # From here on, the server closes the response.
             unsent.pop_all()
         return response
@@ -134,24 +121,23 @@ class Idempotency:
 class _Response:
     """The response of a handler. Its beginning is held back until it is recorded."""
 
-    def __init__(self, options: Options) -> None:
+    def __init__(self) -> None:
         self.line = ""
         self.status = 0
         self.fields: Fields = []
         self.body = bytearray()
-        self.is_stored = False
-        self._options = options
+        """What the handler has made, and the server has not taken."""
         self._is_gathered = False
         self._returned: Iterable[bytes] = ()
         self._rest: Iterator[bytes] = iter(())
 
-    def gather(self, app: App, environ: Environ) -> None:
-        """Runs the handler, and reads as much of its response as may be stored."""
+    def gather(self, app: App, environ: Environ, limit: int) -> None:
+        """Runs the handler, and reads its response to the end or beyond the limit."""
         self._returned = app(environ, self._start)
         self._rest = iter(self._returned)
         for part in self._rest:
             self.body += part
-            if len(self.body) > (self._options.response_limit if self.is_stored else 0):
+            if len(self.body) > limit:
                 break
         if not self.line:
             raise RuntimeError("the application has started no response")
@@ -162,44 +148,24 @@ class _Response:
         if exc_info is not None and (self.body or self._is_gathered):
             raise exc_info[1]
         self.line, self.status, self.fields = status, int(status[:3]), list(headers)
-        self.is_stored = self._options.stores(self.status)
         return self.body.extend
 
     def __iter__(self) -> Iterator[bytes]:
-        yield bytes(self.body)
-        # `yield from` would close the rest a second time.
-        for part in self._rest:  # noqa: UP028
-            yield part
+        yield self._taken()
+        # The handler may also write while it makes a part.
+        for part in self._rest:
+            yield self._taken() + part
+        if self.body:
+            yield self._taken()
+
+    def _taken(self) -> bytes:
+        taken = bytes(self.body)
+        self.body.clear()
+        return taken
 
     def close(self) -> None:
         if hasattr(self._returned, "close"):
             self._returned.close()
-
-
-def _record(lease: Lease, payload: Payload, holding: contextlib.ExitStack) -> Fields:
-    """Returns the header fields that tell if the response is not recorded by now."""
-    try:
-        lease.complete(payload)
-    except TenureError as error:
-        if may_pass(lease.scope, error):
-            # The thread is no daemon, so that a process does not end before its responses are safe.
-            given = (lease, payload, holding.pop_all())
-            threading.Thread(target=_go_on, args=given, name="tenure-record", daemon=False).start()
-        return [NOT_RECORDED]
-    return []
-
-
-def _go_on(lease: Lease, payload: Payload, holding: contextlib.ExitStack) -> None:
-    until = time.monotonic() + RECORD_WITHIN
-    with holding:
-        while (left := until - time.monotonic()) > 0:
-            time.sleep(PAUSE)
-            try:
-                lease.complete(payload, timeout=left)
-            except TenureError as error:
-                if may_pass(lease.scope, error):
-                    continue
-            return
 
 
 def _target(environ: Environ) -> bytes:

@@ -4,6 +4,8 @@ Names, fingerprints, payloads and answers are those of the Rust layer ``tenure-i
 services in both languages can serve the same keys.
 """
 
-from tenure.idempotency.gate import Options, scope_of
+from tenure.idempotency.gate import Principal, scope_of
+from tenure.idempotency.options import Options, is_last_word
+from tenure.idempotency.stored import Reply
 
-__all__ = ["Options", "scope_of"]
+__all__ = ["Options", "Principal", "Reply", "is_last_word", "scope_of"]

@@ -4,87 +4,54 @@ from __future__ import annotations
 
 import hashlib
 import logging
-from collections.abc import Collection
-from dataclasses import dataclass, replace
-from typing import Callable
+import uuid
+from dataclasses import replace
+from typing import Any, Union
 
-from tenure.answers import Payload
-from tenure.commands import Duration, milliseconds
-from tenure.defaults import LEASE, WAIT
+from tenure.answers import Payload, Replay
+from tenure.codec import is_mark
+from tenure.commands import key_text, milliseconds
+from tenure.ending import Cause
 from tenure.errors import (
     AlreadyComplete,
     AlreadyInProgress,
     FingerprintMismatch,
     InvalidArgument,
-    LeaseLost,
-    PayloadTooLarge,
     TenureError,
 )
+from tenure.holding import Holding
 from tenure.idempotency import stored
+from tenure.idempotency.coding import acceptable
+from tenure.idempotency.identity import Identity, fingerprint_of, identity_of
 from tenure.idempotency.key import read_key
+from tenure.idempotency.options import TURNED_AWAY, Options, is_last_word
 from tenure.idempotency.problem import Problem
-from tenure.idempotency.stored import Reply
+from tenure.idempotency.stored import Fields, Reply
+from tenure.once import Run
 from tenure.operations import PAYLOAD_BYTES
+from tenure.settings import Settings
+from tenure.steps import Call
+
+__all__ = ["Gate", "Options", "Principal", "fingerprint_of", "is_last_word", "log", "scope_of"]
 
 log = logging.getLogger("tenure")
 
-PAUSE = 0.5
-"""The pause between two tries to record a response, in seconds."""
 NOT_RECORDED = ("idempotency-recorded", "false")
 """The header field of a response whose request may run again."""
 
-
-def is_last_word(status: int) -> bool:
-    """Whether a status is final for its request. The others ask the client to retry."""
-    return 200 <= status < 500 and status not in (408, 421, 425, 429)
+Principal = Union[str, int, uuid.UUID, None]
+"""The sender of a request. None and the empty text are nobody."""
 
 
-@dataclass(frozen=True)
-class Options:
-    """The options of a middleware. Durations are seconds or timedeltas."""
-
-    methods: Collection[str] = ("POST", "PATCH")
-    """The methods that are covered. Other requests pass through, even if they have a key."""
-    optional: bool = False
-    """Lets requests without a key pass through. By default they are refused."""
-    strict: bool = False
-    """Takes only keys in double quotes, as the IETF draft has them."""
-    stores: Callable[[int], bool] = is_last_word
-    """Whether a response with this status is stored. After another one, the record is released."""
-    lease: Duration = LEASE
-    """How long a handler is protected without a heartbeat."""
-    ttl: Duration | None = None
-    """How long a response is kept: 24 hours by default. A later retry runs again."""
-    wait: Duration = WAIT
-    """How long a duplicate waits for the first response before it gets 409."""
-    request_limit: int = PAYLOAD_BYTES
-    """Most bytes of the body of a covered request. It is held in memory."""
-    response_limit: int = PAYLOAD_BYTES
-    """Most bytes of a body that is stored. A larger one is sent, and does not run again."""
-    unstored_headers: Collection[str] = ("set-cookie",)
-    """Header fields that are not stored. A replay could bring back a login that has ended."""
-
-
-def scope_of(service: str, principal: str) -> str:
+def scope_of(service: str, principal: str | int | uuid.UUID) -> str:
     """The scope of a principal's records. The hash keeps the names of people out of logs."""
-    return f"{service}.{hashlib.sha256(principal.encode()).hexdigest()}"
-
-
-def fingerprint_of(method: str, target: bytes, body: bytes) -> str:
-    """The hash of a request. It must never change. Otherwise a retry after an upgrade would look
-    like another request."""
-    whole = hashlib.sha256()
-    # Each part follows its length, so that different requests never give the same bytes.
-    for part in (method.encode(), target, body):
-        whole.update(len(part).to_bytes(8, "big"))
-        whole.update(part)
-    return whole.hexdigest()
+    return f"{service}.{hashlib.sha256(key_text(principal).encode()).hexdigest()}"
 
 
 class Gate:
     """The rules of one middleware. Its methods raise :class:`Problem` to refuse a request."""
 
-    def __init__(self, service: str, options: Options) -> None:
+    def __init__(self, client: Settings, service: str, options: Options) -> None:
         if not service.strip() or len(service) > 63 or ":" in service or not service.isprintable():
             raise InvalidArgument("must have 1 to 63 characters and no ':'", "service")
         if options.response_limit > PAYLOAD_BYTES:
@@ -95,6 +62,8 @@ class Gate:
         for name in ("lease", "ttl", "wait"):
             milliseconds(getattr(options, name) or 0, name)
         self.options = options
+        self._keeper = client._keeper
+        self._calls = client._options(options.lease, options.ttl, options.wait, None, None)
         self._service = service
         self._methods = {method.upper() for method in options.methods}
 
@@ -109,11 +78,16 @@ class Gate:
             raise Problem("key_missing")
         return read_key(field, self.options.strict)
 
-    def scope(self, principal: str | None) -> str:
+    def scope(self, principal: Principal) -> str:
         """The scope of a covered request."""
-        if principal is None:
+        if principal is None or (isinstance(principal, str) and not principal):
             raise Problem("no_principal")
-        return scope_of(self._service, principal)
+        try:
+            return scope_of(self._service, principal)
+        except (InvalidArgument, UnicodeError):
+            kind = type(principal).__name__
+        log.error("a principal must be a text in UTF-8, an integer or a UUID: this %s is not", kind)
+        raise Problem("internal")
 
     def check_size(self, size: int) -> None:
         """Refuses a request whose body has this many bytes, if that is over the limit."""
@@ -121,42 +95,136 @@ class Gate:
         if size > limit:
             raise Problem("body_too_large", f"nothing was run: the limit is {limit} bytes")
 
-    def payload(self, reply: Reply) -> Payload:
-        """What is recorded for a response that was read to its end, or beyond the limit."""
-        if len(reply.body) > self.options.response_limit:
+    def identity(
+        self, request: Any, method: str, target: bytes, content_type: str | None, body: bytes
+    ) -> Identity:
+        """The identity of a covered request."""
+        identity = identity_of(method, target, content_type, body)
+        if self.options.fingerprint is None:
+            return identity
+        given = self.options.fingerprint(request, body)
+        own = hashlib.sha256(given.encode() if isinstance(given, str) else given)
+        return identity._replace(fingerprint=own.hexdigest())
+
+    def admit(
+        self, scope: str, key: str, identity: Identity, accept_encoding: str | None
+    ) -> Call[Holding | Reply]:
+        """Gets the lease for a request, or the response to an earlier one."""
+        try:
+            try:
+                return (yield from self._acquire(scope, key, identity.fingerprint))
+            except FingerprintMismatch as mismatch:
+                if mismatch.stored != identity.raw:
+                    raise
+            return (yield from self._acquire(scope, key, identity.raw))
+        except AlreadyComplete as complete:
+            return _replayed(complete.replay.payload, accept_encoding)
+        except TenureError as error:
+            raise _problem(error, identity) from None
+
+    def _acquire(self, scope: str, key: str, fingerprint: str) -> Call[Holding]:
+        run = Run(self._keeper, {}, (scope, key, fingerprint), None, self._calls)
+        answer = yield from run.acquire()
+        if isinstance(answer, Replay):
+            self._keeper.cluster.happened("replayed", scope)
+            raise AlreadyComplete(answer)
+        return answer
+
+    def conclude(self, holding: Holding, reply: Reply) -> Call[Fields]:
+        """Ends the lease after a response that was read to its end, or beyond the limit. Returns
+        the header fields that tell if it is not recorded by now."""
+        try:
+            payload = self._payload(reply)
+        except Exception:
+            log.exception("%s: a hook failed, and the response is not kept", holding.scope)
+            payload = stored.mark(reply.status, "hook-failed")
+        if payload is not None:
+            return (yield from self._record(holding, payload))
+        yield from holding.end(Cause.NOT_BEGUN if reply.status in TURNED_AWAY else Cause.FAILED)
+        return []
+
+    def is_stored(self, status: int) -> bool:
+        """Whether a response that breaks off after this status has used up its key."""
+        try:
+            return self.options.stores(status)
+        except Exception:
+            log.exception("a hook failed")
+            return True
+
+    def broke_off(self, holding: Holding, status: int) -> Call[Reply]:
+        """Ends the lease after such a response. Returns what is sent in its place."""
+        yield from self._record(holding, stored.mark(status, "body-broken"))
+        return self.refusal(Problem("response_broken"))
+
+    def _payload(self, reply: Reply) -> Payload | None:
+        options = self.options
+        if len(reply.body) > options.response_limit:
+            is_stored = options.stores(reply.status)
+            return stored.mark(reply.status, "body-too-large") if is_stored else None
+        # A hook must not change what is sent.
+        reply = replace(reply, fields=list(reply.fields))
+        if not (options.stores(reply.status) if options.store is None else options.store(reply)):
+            return None
+        reply = reply if options.strip is None else options.strip(reply)
+        if len(reply.body) > options.response_limit:
             return stored.mark(reply.status, "body-too-large")
-        return stored.write(reply, self.options.unstored_headers)
+        payload = stored.write(replace(reply, body=bytes(reply.body)), options.unstored_headers)
+        if stored.read(payload) is None:
+            raise ValueError(f"{reply.status} is no status")
+        return payload
+
+    def _record(self, holding: Holding, payload: Payload) -> Call[Fields]:
+        try:
+            yield from holding.complete(payload, holding.cluster.limits(None))
+        except TenureError as error:
+            log.warning("%s: a request was run, and is not recorded: %s", holding.scope, error)
+            return [NOT_RECORDED]
+        finally:
+            holding.leave(Cause.UNSURE)
+        return []
+
+    def refusal(self, problem: Problem) -> Reply:
+        """The answer to a request that is not run."""
+        reply = problem.reply
+        if self.options.refusal is None:
+            return reply
+        try:
+            kind, body = self.options.refusal(dict(problem.document))
+            fields = [("content-type", stored.media_type(kind)), *reply.fields[1:]]
+            return Reply(
+                reply.status, fields, body.encode() if isinstance(body, str) else b"" + body
+            )
+        except Exception:
+            log.exception("the hook for refusals failed")
+            return reply
 
 
-def answer_to(error: Problem | TenureError) -> Reply:
-    """The answer to a request that has got no lease."""
-    if isinstance(error, Problem):
-        return error.reply
-    if isinstance(error, AlreadyComplete):
-        return _replayed(error.replay.payload)
+def _problem(error: TenureError, identity: Identity) -> Problem:
     if isinstance(error, AlreadyInProgress):
-        return Problem("key_reused" if error.fingerprint_differs else "in_progress").reply
+        # The holder of a multipart request may have hashed its boundary.
+        if error.fingerprint_differs and not identity.is_multipart:
+            return Problem("key_reused")
+        if error.expired:
+            until = "until an operator of the service has settled it"
+            return Problem(
+                "in_progress", f"it may have run, and is not run again {until}", expired=True
+            )
+        return Problem("in_progress")
     if isinstance(error, FingerprintMismatch):
-        return Problem("key_reused").reply
+        return Problem("key_reused")
     log.warning("no lease, nothing was run: %s", error)
-    return Problem("internal" if isinstance(error, InvalidArgument) else "store_unreachable").reply
+    return Problem("internal" if isinstance(error, InvalidArgument) else "store_unreachable")
 
 
-def _replayed(payload: Payload | None) -> Reply:
-    found = None if payload is None else stored.read(payload)
+def _replayed(payload: Payload | None, accept_encoding: str | None) -> Reply:
+    advice = "is not run again: read what it made by other means"
+    if payload is None or payload == Payload() or is_mark(payload):
+        raise Problem("response_not_kept", f"it is done and {advice}")
+    found = stored.read(payload)
     if found is None:
-        return Problem("record_unreadable").reply
+        raise Problem("record_unreadable")
     if isinstance(found, int):
-        detail = (
-            f"it was answered with {found} and is not run again: read what it made by other means"
-        )
-        return Problem("response_not_kept", detail, response_status=found).reply
+        detail = f"it was answered with {found} and {advice}"
+        raise Problem("response_not_kept", detail, response_status=found)
+    found = acceptable(found, accept_encoding)
     return replace(found, fields=[*found.fields, ("idempotent-replayed", "true")])
-
-
-def may_pass(scope: str, error: TenureError) -> bool:
-    """Logs a complete that has failed. Returns whether another try may succeed."""
-    is_over = isinstance(error, (LeaseLost, InvalidArgument, PayloadTooLarge))
-    what = "never recorded, it may run again" if is_over else "not recorded so far"
-    log.warning("%s: a request was run, and %s: %s", scope, what, error)
-    return not is_over

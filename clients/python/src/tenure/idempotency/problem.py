@@ -34,6 +34,7 @@ _ROWS = {
         "The request is nobody's",
         "keys are kept for each principal, and this request has none",
     ),
+    "coding_not_accepted": _Row(406, "Run before, and the response is in another content coding"),
     "in_progress": _Row(
         409,
         "A request is outstanding for this Idempotency-Key",
@@ -83,4 +84,5 @@ class Problem(Exception):
         if code in ("in_progress", "store_unreachable"):
             # The holder's lease may be much longer, but most handlers end long before it.
             fields.append(("retry-after", "1"))
+        self.document = document
         self.reply = Reply(row.status, fields, json.dumps(document).encode())

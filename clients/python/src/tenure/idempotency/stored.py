@@ -69,6 +69,13 @@ def write(reply: Reply, left_out: Collection[str]) -> Payload:
     return Payload(reply.body, kind, {**_form(reply.status), "fields": text})
 
 
+def media_type(text: str) -> str:
+    """The text, if a header field can hold it. Raises ValueError if not."""
+    if not _TYPE.fullmatch(text):
+        raise ValueError("it is no content type")
+    return text
+
+
 def mark(status: int, why: str) -> Payload:
     """The payload for a response that is not stored."""
     return Payload(attributes={**_form(status), "not-kept": why})

@@ -7,14 +7,12 @@ from __future__ import annotations
 
 import builtins
 import functools
-import time
-from collections.abc import AsyncIterator, Awaitable, Coroutine, Sequence
-from dataclasses import replace
+from collections.abc import AsyncIterator, Awaitable, Coroutine, Iterable, Sequence
 from typing import TYPE_CHECKING, Any, Callable, Literal, TypeVar, overload
 
 from tenure import operations
 from tenure.answers import (
-    Acquired,
+    Abandoned,
     AcquireOutcome,
     Answer,
     ClusterStatus,
@@ -29,40 +27,28 @@ from tenure.answers import (
     Replay,
     Waited,
 )
-from tenure.codec import Codec, decode
+from tenure.codec import Codec
 from tenure.commands import (
+    Abandon,
     Acquire,
     Command,
     Complete,
     Duration,
     Extend,
+    Key,
     Release,
+    key_text,
     milliseconds,
     new_attempt,
 )
 from tenure.defaults import LEASE, WAIT
-from tenure.errors import (
-    AlreadyComplete,
-    PayloadTooLarge,
-    ResultNotSerializable,
-    TenureError,
-)
-from tenure.held import current
-from tenure.once import (
-    Options,
-    Outcome,
-    Queue,
-    Ran,
-    Replayed,
-    encode,
-    not_recorded,
-    queue_name,
-    shrink,
-)
-from tenure.settings import Settings, Text, fixed, of_call
+from tenure.ending import Ending
+from tenure.errors import AlreadyComplete, TenureError
+from tenure.many import Entry, Many, Outcomes, Results
+from tenure.once import Name, Options, Outcome, Ran, Replayed, Run, refuse_unstarted, why
+from tenure.settings import Keyed, Settings, Text, fixed, of_call
 from tenure.tasks.connections import Connections
-from tenure.tasks.lease import AsyncLease, Entering
-from tenure.tasks.queues import Queues, act
+from tenure.tasks.lease import AsyncLease, Entering, act
 
 if TYPE_CHECKING:
     from typing_extensions import ParamSpec
@@ -70,6 +56,7 @@ if TYPE_CHECKING:
     P = ParamSpec("P")
 
 T = TypeVar("T")
+Item = TypeVar("Item")
 
 
 class AsyncClient(Settings):
@@ -82,7 +69,8 @@ class AsyncClient(Settings):
     ``dial_timeout`` the time to open a connection. ``cluster_id`` is the id of the cluster. The
     default is the cluster of the first node that is reached. The client sends its requests directly
     to the leader when it knows the leader's address, unless ``follow_leader`` is false. ``codec``
-    turns the results of :meth:`once` into payloads. The default is JSON.
+    turns the results of :meth:`once` into payloads. The default is JSON. ``record_within`` is how
+    long the client goes on trying to record a result.
 
     With ``region`` (or TENURE_REGION), acquires, gets and waits go to the nearest endpoint of this
     region, which answers duplicates by itself.
@@ -96,14 +84,24 @@ class AsyncClient(Settings):
     is for all that these cannot express.
     """
 
-    def _open(self) -> None:
-        self._connections = Connections(self._cluster)
-        self._queues = Queues()
+    _connect: Callable[..., Connections] = Connections
+
+    def _connections(self) -> Connections:
+        place = Connections.place()
+        found: Connections | None = self._places.get(place)
+        if found is None:
+            for other, connections in self._places.copy().items():
+                if connections.is_gone():
+                    self._places.pop(other, None)
+            found = self._places.setdefault(place, self._connect(self._cluster))
+        return found
 
     async def aclose(self) -> None:
-        """Closes idle connections. With asyncio, it first waits for completes and releases that go
-        on after their callers were cancelled. The client can still be used."""
-        await self._connections.close()
+        """Waits for the results that are being recorded in the background, and closes the
+        connections. The client can still be used."""
+        connections = self._connections()
+        await connections.close()
+        await connections.drive(self._keeper.drain())
 
     async def __aenter__(self) -> AsyncClient:
         return self
@@ -114,7 +112,7 @@ class AsyncClient(Settings):
     async def acquire(
         self,
         scope: str,
-        key: str,
+        key: Key,
         *,
         lease: Duration | None = None,
         ttl: Duration | None = None,
@@ -133,12 +131,12 @@ class AsyncClient(Settings):
             scope, key, lease, ttl, fingerprint=fingerprint, attempt=attempt or new_attempt()
         )
         limits = self._cluster.limits(timeout, wait)
-        return await self._connections.drive(operations.acquire(self._cluster, command, limits))
+        return await self._connections().drive(operations.acquire(self._cluster, command, limits))
 
     async def complete(
         self,
         scope: str,
-        key: str,
+        key: Key,
         token: int,
         payload: Payload | None = None,
         *,
@@ -149,20 +147,30 @@ class AsyncClient(Settings):
         disk."""
         command = Complete(scope, key, token, payload, ttl)
         call = operations.complete(self._cluster, command, self._cluster.limits(timeout))
-        return await self._connections.drive(call)
+        return await self._connections().drive(call)
 
     async def release(
-        self, scope: str, key: str, token: int, *, timeout: Duration | None = None
+        self, scope: str, key: Key, token: int, *, timeout: Duration | None = None
     ) -> Released:
-        """Releases a record without a result. The next caller can acquire it."""
+        """Deletes a record that has no result. The next caller can acquire it, and does not learn
+        of this holder."""
         command = Release(scope, key, token)
         call = operations.release(self._cluster, command, self._cluster.limits(timeout))
-        return await self._connections.drive(call)
+        return await self._connections().drive(call)
+
+    async def abandon(
+        self, scope: str, key: Key, token: int, *, timeout: Duration | None = None
+    ) -> Abandoned:
+        """Ends a lease at once, and leaves the record. The next holder sees ``took_over``; in a
+        manual scope, an operator must act. A cluster below version 5 refuses it."""
+        command = Abandon(scope, key, token)
+        call = operations.abandon(self._cluster, command, self._cluster.limits(timeout))
+        return await self._connections().drive(call)
 
     async def extend(
         self,
         scope: str,
-        key: str,
+        key: Key,
         token: int,
         lease: Duration,
         *,
@@ -172,26 +180,26 @@ class AsyncClient(Settings):
         heartbeat."""
         command = Extend(scope, key, token, lease)
         call = operations.extend(self._cluster, command, self._cluster.limits(timeout))
-        return await self._connections.drive(call)
+        return await self._connections().drive(call)
 
     async def get(
-        self, scope: str, key: str, *, stale: bool = False, timeout: Duration | None = None
+        self, scope: str, key: Key, *, stale: bool = False, timeout: Duration | None = None
     ) -> Record:
         """Reads a record. With ``stale``, any node may answer, and the answer may be out of
         date."""
         call = operations.get(self._cluster, scope, key, stale, self._cluster.limits(timeout))
-        return await self._connections.drive(call)
+        return await self._connections().drive(call)
 
     async def wait(
-        self, scope: str, key: str, wait: Duration, *, timeout: Duration | None = None
+        self, scope: str, key: Key, wait: Duration, *, timeout: Duration | None = None
     ) -> Waited:
         """Waits up to ``wait`` seconds until a record is COMPLETE, absent, or its lease expired."""
         call = operations.wait(self._cluster, scope, key, self._cluster.limits(timeout, wait))
-        return await self._connections.drive(call)
+        return await self._connections().drive(call)
 
     async def purge(self, limit: int | None = None, *, timeout: Duration | None = None) -> Purged:
         """Deletes purgeable records. The nodes also do this by themselves."""
-        return await self._connections.drive(
+        return await self._connections().drive(
             operations.purge(self._cluster, limit, self._cluster.limits(timeout))
         )
 
@@ -218,7 +226,7 @@ class AsyncClient(Settings):
         }
         while True:
             call = operations.page(self._cluster, scope, query, self._cluster.limits(timeout))
-            page, query["page_token"] = await self._connections.drive(call)
+            page, query["page_token"] = await self._connections().drive(call)
             for listed in page:
                 yield listed
             if query["page_token"] is None:
@@ -227,12 +235,12 @@ class AsyncClient(Settings):
     async def cluster(self, *, timeout: Duration | None = None) -> ClusterStatus:
         """The members and the leader, as the answering node sees them. It needs no quorum."""
         call = operations.status(self._cluster, self._cluster.limits(timeout))
-        return await self._connections.drive(call)
+        return await self._connections().drive(call)
 
     async def erase(
         self,
         scope: str,
-        key: str | None = None,
+        key: Key | None = None,
         *,
         prefix: str | None = None,
         all_keys: bool = False,
@@ -246,10 +254,14 @@ class AsyncClient(Settings):
         After :class:`OutcomeUnknown`, any part may be erased. Another call also erases the results
         of actions that have run again since.
         """
-        which = {"key": key, "prefix": prefix, "all": all_keys or None}
+        which = {
+            "key": None if key is None else key_text(key),
+            "prefix": prefix,
+            "all": all_keys or None,
+        }
         what = {"scope": scope, **which, "in_progress": in_progress}
         call = operations.erase(self._cluster, what, self._cluster.limits(timeout))
-        return await self._connections.drive(call)
+        return await self._connections().drive(call)
 
     async def batch(
         self, commands: Sequence[Command], *, timeout: Duration | None = None
@@ -257,44 +269,48 @@ class AsyncClient(Settings):
         """Runs independent commands in one log entry. Returns an answer or an error for each, in
         order."""
         call = operations.batch(self._cluster, commands, self._cluster.limits(timeout))
-        return await self._connections.drive(call)
+        return await self._connections().drive(call)
 
     def lease(
         self,
         scope: str,
-        key: str,
+        key: Key,
         *,
         lease: Duration = LEASE,
         ttl: Duration | None = None,
         wait: Duration = WAIT,
         fingerprint: str | None = None,
         attempt: str | None = None,
+        on_error: Ending | None = None,
         timeout: Duration | None = None,
     ) -> Entering:
-        """Acquires a record for a ``with`` block, which sends heartbeats and releases the record at
+        """Acquires a record for a ``with`` block, which sends heartbeats and ends the lease at
         its end.
 
         No heartbeat is sent outside of the block: a lease without one runs out after ``lease``
         seconds. ``attempt`` is the caller's id for this try. A caller that has stored it, and comes
-        back with it after a crash, gets its own lease again. ``ttl`` is as for :meth:`once`.
+        back with it after a crash, gets its own lease again. ``ttl`` and ``on_error`` are as for
+        :meth:`once`.
 
         Raises :class:`AlreadyComplete` or :class:`AlreadyInProgress` if the record cannot be
         acquired, and :class:`LeaseLost` if it was acquired but lost again at once.
         """
-        options = self._options(lease, ttl, wait, timeout)(fingerprint, attempt)
-        return Entering(self._lease(options.acquire(scope, key), options))
+        options = self._options(lease, ttl, wait, timeout, on_error)
+        return Entering(self._lease((scope, key_text(key), fingerprint), attempt, options))
 
-    async def _lease(self, command: Acquire, options: Options) -> AsyncLease:
-        acquired = await self._acquired(command, options)
-        if isinstance(acquired, Replay):
-            raise AlreadyComplete(acquired)
-        return AsyncLease(self._cluster, self._connections, command, acquired, options.lease)
+    async def _lease(self, name: Name, attempt: str | None, options: Options) -> AsyncLease:
+        run = Run(self._keeper, {}, name, attempt, options)
+        answer = await self._connections().drive(run.acquire())
+        if isinstance(answer, Replay):
+            self._cluster.happened("replayed", name[0])
+            raise AlreadyComplete(answer)
+        return AsyncLease._of(answer, self._connections)
 
     @overload
     def once(
         self,
         scope: str,
-        key: str,
+        key: Key,
         fn: Callable[[], Awaitable[T]],
         *,
         lease: Duration = ...,
@@ -304,6 +320,8 @@ class AsyncClient(Settings):
         attempt: str | None = ...,
         codec: Codec | None = ...,
         shrink: Callable[[T], Any] | None = ...,
+        returns: Any = ...,
+        on_error: Ending | None = ...,
         timeout: Duration | None = ...,
     ) -> Awaitable[Outcome[T]]: ...
 
@@ -311,7 +329,7 @@ class AsyncClient(Settings):
     def once(
         self,
         scope: str,
-        key: Text,
+        key: Keyed,
         fn: None = ...,
         *,
         lease: Duration = ...,
@@ -321,13 +339,15 @@ class AsyncClient(Settings):
         attempt: Text | None = ...,
         codec: Codec | None = ...,
         shrink: Callable[[Any], Any] | None = ...,
+        returns: Any = ...,
+        on_error: Ending | None = ...,
         timeout: Duration | None = ...,
     ) -> Callable[[Callable[P, Awaitable[T]]], Callable[P, Coroutine[Any, Any, T]]]: ...
 
     def once(
         self,
         scope: str,
-        key: Text,
+        key: Keyed,
         fn: Callable[[], Awaitable[Any]] | None = None,
         *,
         lease: Duration = LEASE,
@@ -337,6 +357,8 @@ class AsyncClient(Settings):
         attempt: Text | None = None,
         codec: Codec | None = None,
         shrink: Callable[[Any], Any] | None = None,
+        returns: Any = None,
+        on_error: Ending | None = None,
         timeout: Duration | None = None,
     ) -> Any:
         """Runs ``fn`` once for a scope and key. Duplicates get what it returned.
@@ -348,7 +370,8 @@ class AsyncClient(Settings):
         The call acquires the record, and waits up to ``wait`` seconds for the result of another
         holder: by default not at all, and at most 24 hours. It sends heartbeats at a third of the
         lease while ``fn`` runs. Then it completes the record with the returned value, encoded by
-        ``codec``. ``shrink`` makes a smaller value from a result over the limit.
+        ``codec``. The default codec takes the type of the value from ``returns``, or else from the
+        annotation of ``fn``. ``shrink`` makes a smaller value from a result over the limit.
 
         ``ttl`` is how long the result is kept, from its completion: 24 hours by default. A retry
         that comes later finds no record, and runs ``fn`` again. So choose a ttl that is longer than
@@ -356,108 +379,149 @@ class AsyncClient(Settings):
         have passed, a holder that died is forgotten, and ``may_have_run`` is false. ``attempt`` is
         as for :meth:`lease`.
 
-        If ``fn`` raises, the record is released and the error is raised again. If it raises
-        :class:`Unsure`, the record is not released, and the next holder sees ``took_over``. If the
-        complete fails, the record is not released either, and :class:`NotRecorded` carries the
-        value. With asyncio, a cancellation stops ``fn`` and releases the record. It does not stop
-        work in ``asyncio.to_thread``, so call ``current_lease().keep()`` before such work. The next
-        holder then waits until the lease has run out, and sees ``may_have_run``. Once ``fn`` has
-        returned, the complete goes on in the background.
+        If ``fn`` raises, the lease ends and the error is raised again. The record is released,
+        unless an action may have had its effect: then it is abandoned, and the next holder sees
+        ``took_over``. That is so after a cancellation or an interrupt, after a takeover, and in a
+        manual scope. ``on_error`` chooses the ending for errors of ``fn`` itself. After
+        :class:`Unsure`, or if ``fn`` may go on in a thread, the lease is kept until it runs out.
+
+        If the complete fails, :class:`NotRecorded` carries the value. The client goes on recording
+        it in the background, as it does if the caller is cancelled after ``fn`` has returned.
         """
-        options = self._options(lease, ttl, wait, timeout, codec, shrink)
         if fn is not None:
-            chosen = options(fixed(fingerprint, "fingerprint"), fixed(attempt, "attempt"))
-            return self._once(scope, fixed(key, "key"), fn, chosen)
+            chosen = self._codec(codec, returns, fn)
+            options = self._options(lease, ttl, wait, timeout, on_error, chosen, shrink)
+            name = (scope, key_text(fixed(key, "key")), fixed(fingerprint, "fingerprint"))
+            return self._once(name, fixed(attempt, "attempt"), fn, options)
+        checked = self._options(lease, ttl, wait, timeout, on_error, codec, shrink)
 
         def decorate(action: Callable[..., Awaitable[Any]]) -> Callable[..., Any]:
+            # An annotation may name a class that is defined after the function.
+            @functools.cache
+            def options() -> Options:
+                return checked._replace(codec=self._codec(codec, returns, action))
+
             @functools.wraps(action)
             async def run(*args: Any, **kwargs: Any) -> Any:
-                printed = of_call(fingerprint, args, kwargs)
-                chosen = options(printed, of_call(attempt, args, kwargs))
+                printed, tried = of_call(fingerprint, args, kwargs), of_call(attempt, args, kwargs)
+                name = (scope, key_text(of_call(key, args, kwargs)), printed)
                 call = functools.partial(action, *args, **kwargs)
-                return (await self._once(scope, of_call(key, args, kwargs), call, chosen)).value
+                return (await self._once(name, tried, call, options())).value
 
             return run
 
         return decorate
 
     async def _once(
-        self, scope: str, key: str, fn: Callable[[], Any], options: Options
+        self, name: Name, attempt: str | None, fn: Callable[[], Any], options: Options
     ) -> Outcome[Any]:
-        name = queue_name(scope, key, options.fingerprint)
-        while True:
-            queue, leads = self._queues.join(name, options.attempt)
-            if leads:
-                break
-            if not await self._queues.follow(queue, options):
-                # The other call's action may hang, and may have run elsewhere since. So ask the
-                # cluster. With the same attempt, it would give this call the other one's lease.
-                options = options.apart_from(queue)
-                queue = Queue(options.attempt)
-                break
-            shared = queue.outcome(options)
-            if shared is not None:
-                self._waited(scope, options)
-                self._cluster.happened("replayed", scope)
-                return shared
+        connections = self._connections()
+        run = Run(self._keeper, connections.flights, name, attempt, options)
         try:
-            return await self._lead(queue, options.acquire(scope, key), fn, options)
-        except BaseException as error:
-            queue.fail(error)
-            raise
-        finally:
-            self._queues.end(name, queue)
-
-    async def _lead(
-        self, queue: Queue, command: Acquire, fn: Callable[[], Any], options: Options
-    ) -> Outcome[Any]:
-        acquired = await self._acquired(command, options)
-        if isinstance(acquired, Replay):
-            outcome = Replayed(decode(options.codec, acquired.payload))
-            queue.share(acquired.payload)
-            return outcome
-        self._queues.acquired(queue, acquired.token)
-        held = AsyncLease(self._cluster, self._connections, command, acquired, options.lease)
-        async with held:
-            outer = current.set(held)
+            holding = await connections.drive(run.begin())
+            if isinstance(holding, Replayed):
+                return holding
             try:
-                value = await act(fn)
-                held.keep()
-                if held._term.is_inherited():
-                    forked = TenureError("a forked child returned from its parent's action")
-                    raise not_recorded(value, held.token, forked)
-            finally:
-                current.reset(outer)
-            queue.ran = True
-            queue.share(await self._record(held, value, options))
-        return Ran(value)
-
-    async def _record(self, held: AsyncLease, value: object, options: Options) -> Payload | None:
-        payload, failure = encode(options.codec, value)
-        timeout = options.limits.timeout
-        try:
-            try:
-                await held.complete(payload, timeout=timeout)
-            except PayloadTooLarge as error:
-                payload = shrink(options, value, error)
-                await held.complete(payload, timeout=timeout)
-        except Exception as error:
-            raise not_recorded(value, held.token, error) from error
-        if failure is not None:
-            raise ResultNotSerializable(value=value, token=held.token) from failure
-        return payload
-
-    async def _acquired(self, command: Acquire, options: Options) -> Acquired | Replay:
-        limits = replace(options.limits, wait=options.wait_left)
-        try:
-            call = operations.hold(self._cluster, command, options.lease, limits)
-            acquired = await self._connections.drive(call)
+                value = await act((AsyncLease._of(holding, self._connections),), fn)
+                refuse_unstarted(value)
+            except GeneratorExit:
+                raise
+            except BaseException as error:
+                await connections.drive(holding.end(why(error)))
+                raise
+            await connections.drive(run.record(value))
+            return Ran(value)
         finally:
-            self._waited(command.scope, options)
-        if isinstance(acquired, Replay):
-            self._cluster.happened("replayed", command.scope)
-        return acquired
+            run.close()
 
-    def _waited(self, scope: str, options: Options) -> None:
-        if options.limits.wait > 0:
-            self._cluster.happened("waited", scope, time.monotonic() - options.began)
+    @overload
+    async def once_many(
+        self,
+        scope: str,
+        items: Iterable[Item],
+        key: Callable[[Item], Key],
+        action: Callable[[Item], Awaitable[T]],
+        *,
+        together: Literal[False] = ...,
+        lease: Duration = ...,
+        ttl: Duration | None = ...,
+        fingerprint: Callable[[Item], str | None] | None = ...,
+        codec: Codec | None = ...,
+        returns: Any = ...,
+        on_error: Ending | None = ...,
+        timeout: Duration | None = ...,
+    ) -> Outcomes[T]: ...
+
+    @overload
+    async def once_many(
+        self,
+        scope: str,
+        items: Iterable[Item],
+        key: Callable[[Item], Key],
+        action: Callable[[builtins.list[Item]], Awaitable[Results[T]]],
+        *,
+        together: Literal[True],
+        lease: Duration = ...,
+        ttl: Duration | None = ...,
+        fingerprint: Callable[[Item], str | None] | None = ...,
+        codec: Codec | None = ...,
+        returns: Any = ...,
+        timeout: Duration | None = ...,
+    ) -> Outcomes[T]: ...
+
+    async def once_many(
+        self,
+        scope: str,
+        items: Iterable[Any],
+        key: Callable[[Any], Key],
+        action: Callable[[Any], Awaitable[Any]],
+        *,
+        together: bool = False,
+        lease: Duration = LEASE,
+        ttl: Duration | None = None,
+        fingerprint: Callable[[Any], str | None] | None = None,
+        codec: Codec | None = None,
+        returns: Any = None,
+        on_error: Ending | None = None,
+        timeout: Duration | None = None,
+    ) -> Outcomes[Any]:
+        """Runs ``action`` once for each item, such as the messages of one poll of a queue.
+
+        The records are acquired and completed in batches. The action runs for the new items one
+        after the other, in order, also after one has failed. With ``together``, it runs once, with
+        the list of all new items, and returns None or a list with a result for each. If it raises
+        then, all of them are abandoned. Items with the same key run once. An item whose lease is
+        lost does not start.
+
+        Returns an outcome for each item: :class:`Ran`, :class:`Replayed`, :class:`NotKept`,
+        :class:`Busy` or :class:`Failed`. Its ``committable`` is how many items from the start are
+        done. Only an interrupt, or an error of ``key`` or ``fingerprint``, is raised. The other
+        options are those of :meth:`once`.
+        """
+        chosen = self._codec(codec, returns, action, together)
+        options = self._options(lease, ttl, 0, timeout, on_error, chosen)
+        entries = [
+            Entry(item, key_text(key(item)), fingerprint(item) if fingerprint else None)
+            for item in items
+        ]
+        many, connections = (
+            Many(self._keeper, scope, entries, options, together),
+            self._connections(),
+        )
+        try:
+            for window in many.windows():
+                await connections.drive(many.acquire(window))
+                for group in many.groups(window):
+                    leases = tuple(AsyncLease._of(one.holding, self._connections) for one in group)
+                    given = [one.item for one in group] if together else group[0].item
+                    try:
+                        value = await act(leases, functools.partial(action, given))
+                        refuse_unstarted(value)
+                    except BaseException as error:  # noqa: BLE001 - it is an outcome, or raised again
+                        many.failed(group, error)
+                    else:
+                        many.returned(group, value)
+                await connections.drive(many.conclude())
+        finally:
+            many.close()
+        return many.outcomes()

@@ -1,256 +1,348 @@
-"""Runs calls over asyncio's streams. When a task is cancelled, its connection is closed, and the
-node then drops the waiting request from its queue."""
+"""Runs calls on an event loop. A request on an open connection needs no task and no timer of its
+own: one timer watches all deadlines."""
 
 from __future__ import annotations
 
 import asyncio
 import contextlib
+import contextvars
+import math
 import os
 import socket
 import ssl
 import time
 from collections.abc import Coroutine
-from typing import Any, TypeVar
+from functools import partial
+from typing import Any, Callable, TypeVar, cast
 
 from tenure import greeting
-from tenure.call import Call, Event, Failed, Greet, Send
 from tenure.cluster import Cluster
-from tenure.hello import (
-    HELLO,
-    IDLE_CONNECTIONS,
-    IDLE_SECONDS,
-    SILENCE_SECONDS,
-    Read,
-    Reads,
-    check,
-    explain,
-    is_stale,
-)
-from tenure.http1 import NotHttp, Reader, Response, request
+from tenure.hello import SILENCE_SECONDS, Pool, Read, Reads, check, explain, hello, probe
+from tenure.http1 import NotHttp, Reader, Response
+from tenure.lanes import Bundle, Lane, Lanes, wake
 from tenure.route import Address
+from tenure.steps import Call, Event, Kind, NoAnswer, Pause, Send
 
 T = TypeVar("T")
 
+SWEEP = 0.005
+"""Fewest seconds between two looks at all deadlines."""
 
-class _Connection:
-    def __init__(
-        self, address: Address, reader: asyncio.StreamReader, writer: asyncio.StreamWriter
-    ) -> None:
+
+class _Connection(asyncio.BufferedProtocol):
+    def __init__(self, address: Address) -> None:
         self.address = address
-        self.reader = reader
-        self.writer = writer
         self.rested_since = 0.0
+        self._transport: asyncio.Transport | None = None
+        self._descriptor = -1
+        self._buffer = memoryview(bytearray(65536))
+        self._asked: tuple[Reads[Any], Callable[[Any], None]] | None = None
+
+    def fileno(self) -> int:
+        return self._descriptor
 
     def close(self) -> None:
-        self.writer.transport.abort()
+        self._asked, self._descriptor = None, -1
+        if self._transport is not None:
+            self._transport.abort()
 
-    def is_stale(self) -> bool:
-        raw = self.writer.get_extra_info("socket")
-        ended = self.writer.is_closing() or self.reader.at_eof()
-        return ended or raw is None or is_stale(raw.fileno())
+    def ask(self, data: bytes, reader: Reads[Read], done: Callable[[Any], None]) -> None:
+        """Sends a request. ``done`` gets the answer, an OSError or NotHttp."""
+        assert self._transport is not None
+        if self._descriptor < 0:
+            done(ConnectionResetError("the connection has ended"))
+        else:
+            self._asked = reader, done
+            self._transport.write(data)
 
-    async def exchange(self, data: bytes, reader: Reads[Read], until: float) -> Read:
+    async def exchange(self, data: bytes, reader: Reads[Read]) -> Read:
         """Raises OSError or NotHttp. After that, the connection must not be used."""
-        late = False
+        answered: asyncio.Future[Read | Exception] = asyncio.get_running_loop().create_future()
+        self.ask(data, reader, partial(resolve_future, answered))
+        answer = await answered
+        if isinstance(answer, Exception):
+            raise answer
+        return answer
 
-        def give_up() -> None:
-            nonlocal late
-            late = True
+    def connection_made(self, transport: asyncio.BaseTransport) -> None:
+        self._transport = cast("asyncio.Transport", transport)
+        self._descriptor = transport.get_extra_info("socket").fileno()
+
+    def get_buffer(self, sizehint: int) -> memoryview:
+        return self._buffer
+
+    def buffer_updated(self, nbytes: int) -> None:
+        self._received(bytes(self._buffer[:nbytes]))
+
+    def connection_lost(self, exc: Exception | None) -> None:
+        self._descriptor = -1
+        self._received(exc or b"")
+
+    def _received(self, data: bytes | Exception) -> None:
+        if self._asked is None:
             self.close()
-
-        left = max(0.0, until - time.monotonic())
-        timer = asyncio.get_running_loop().call_later(left, give_up)
+            return
+        reader, done = self._asked
         try:
-            self.writer.write(data)
-            await self.writer.drain()
-            while True:
-                answer = reader.feed(await self.reader.read(65536))
-                if answer is not None:
-                    return answer
-        except (OSError, NotHttp):
-            if late:
-                raise socket.timeout("timed out") from None
-            raise
-        finally:
-            timer.cancel()
+            answer = data if isinstance(data, Exception) else reader.feed(data)
+        except NotHttp as error:
+            answer = error
+        if answer is not None:
+            self._asked = None
+            done(answer)
 
 
-class Background:
-    """Work that goes on when its caller is cancelled."""
-
-    def __init__(self) -> None:
-        # An event loop has only weak references to its tasks.
-        self._tasks: set[asyncio.Task[Any]] = set()
-
-    def start(self, work: Coroutine[Any, Any, T]) -> asyncio.Task[T]:
-        """Starts such work at once."""
-        task = asyncio.ensure_future(work)
-        self._tasks.add(task)
-        task.add_done_callback(self._end)
-        return task
-
-    async def ended(self) -> None:
-        """Waits until all of this work in the current event loop has ended."""
-        here = asyncio.get_running_loop()
-        tasks = {task for task in self._tasks if task.get_loop() is here}
-        if tasks:
-            await asyncio.wait(tasks)
-
-    def _end(self, task: asyncio.Task[Any]) -> None:
-        self._tasks.discard(task)
-        if not task.cancelled():
-            # Reads the exception. Otherwise asyncio reports it as never retrieved if the caller is
-            # gone.
-            task.exception()
+def resolve_future(future: asyncio.Future[Any], result: object = None) -> None:
+    """Gives a future its result, unless it has ended."""
+    if not future.done():
+        future.set_result(result)
 
 
-async def attend(task: asyncio.Task[T]) -> T:
-    """Waits for work in the background. A cancellation ends only the wait."""
-    await asyncio.wait({task})
-    return task.result()
+class _Request:
+    """A bundle in flight."""
+
+    def __init__(self, bundle: Bundle, pool: Pool[_Connection]) -> None:
+        self.bundle = bundle
+        self.pool = pool
+        self.connection: _Connection | None = None
+        self.task: asyncio.Task[None] | None = None
+        """Its dial, or the question whether its node is alive."""
+        self.until = bundle.until
+        self.look_at = min(bundle.until, time.monotonic() + SILENCE_SECONDS)
 
 
 class Connections:
-    """Connections to a cluster, shared by the tasks of one event loop at a time."""
+    """Connections to a cluster, shared by the tasks of one event loop."""
 
     def __init__(self, cluster: Cluster) -> None:
         self._cluster = cluster
-        self.background = Background()
-        self._resting: list[_Connection] = []
-        self._home: tuple[int, asyncio.AbstractEventLoop] | None = None
+        self._loop = asyncio.get_running_loop()
+        self._lanes = Lanes(cluster)
+        self._pool: Pool[_Connection] = Pool()
+        self._requests: dict[Bundle, _Request] = {}
+        self._left: set[Send] = set()
+        """Sends in flight whose answers are unwanted."""
+        self._is_flushing = False
+        self._is_alone = True
+        """Whether the latest request had no company. Then the next one does not wait for any."""
+        self._timer: asyncio.TimerHandle | None = None
+        self._sweep_at = math.inf
+        self._context = contextvars.Context()
+        self.flights: dict[Any, Any] = {}
+        """The running calls of ``once``, by name."""
+
+    @staticmethod
+    def place() -> tuple[Any, ...]:
+        """Callers in the same place can share connections."""
+        return (os.getpid(), asyncio.get_running_loop())
+
+    def is_gone(self) -> bool:
+        """Whether no caller can come to this place again."""
+        return self._loop.is_closed()
 
     async def close(self) -> None:
-        """Waits for the work in the background, and closes all idle connections."""
-        try:
-            await self.background.ended()
-        finally:
-            while self._resting:
-                self._resting.pop().close()
-        # The event loop closes the sockets in its next iteration.
-        await asyncio.sleep(0)
+        """Closes the idle connections, and the others when their requests end. Waits for the
+        answers to acquires whose callers have left, because a grant must be given back."""
+        pool, self._pool = self._pool, Pool()
+        pool.close()
+        while any(send.event is None for send in self._left):  # noqa: ASYNC110 - it is rare
+            await asyncio.sleep(SWEEP)
+        # The event loop closes the sockets in its next iterations.
+        for _ in range(3):
+            await asyncio.sleep(0)
+
+    def abort(self) -> None:
+        """Ends all requests in flight."""
+        for request in list(self._requests.values()):
+            self._land(request, NoAnswer(True, "the client was closed"), is_left=True)
+        self._left.clear()
 
     async def drive(self, call: Call[T]) -> T:
         """Runs a call to its end."""
-        event: Event = None
+        event: Event | None = None
         try:
             while True:
                 step = call.send(event)
-                event = None
-                if isinstance(step, Send):
-                    event = await self._send_watched(step)
-                elif isinstance(step, Greet):
-                    event = await self._greet(step)
-                else:
-                    await asyncio.sleep(step.seconds)
+                if isinstance(step, Pause):
+                    event = None
+                    await self._pause(step)
+                    continue
+                sends = [step] if isinstance(step, Send) else step
+                try:
+                    self._enter(sends)
+                    for send in sends:
+                        if send.event is None:
+                            woken = self._loop.create_future()
+                            send.wake = partial(resolve_future, woken)
+                            await woken
+                except BaseException:
+                    self._leave(sends)
+                    raise
+                event = sends[0].event
         except StopIteration as done:
             value: T = done.value
             return value
         finally:
             call.close()
 
-    async def _send_watched(self, step: Send) -> Event:
-        """Sends a request. If the node is silent for long, checks whether it is alive."""
-        if step.budget <= SILENCE_SECONDS:
-            return await self._send(step)
-        sending = asyncio.ensure_future(self._send(step))
+    async def _pause(self, pause: Pause) -> None:
+        woken = self._loop.create_future()
+        pause.wake = partial(resolve_future, woken)
+        timer = self._loop.call_later(pause.seconds, pause.wake)
         try:
-            while not (await asyncio.wait({sending}, timeout=SILENCE_SECONDS))[0]:
-                question = Send(step.address, "GET", "/livez", None, self._cluster.dial_timeout)
-                if not isinstance(await self._send(question), Response) and not sending.done():
-                    return Failed(True, "the node is silent")
-            return sending.result()
+            await woken
         finally:
-            sending.cancel()
+            timer.cancel()
+            pause.wake = None
 
-    async def _send(self, step: Send) -> Event:
-        until = time.monotonic() + step.budget
-        connection = self._take(step.address)
-        if connection is None:
-            dialled = await self._dial(step.address, until)
-            if not isinstance(dialled, _Connection):
-                return dialled
-            connection = dialled
-        host, credential = step.address.authority, self._cluster.credential
-        data = request(step.method, host, step.path, step.body, credential)
-        try:
-            response = await connection.exchange(data, Reader(), until)
-        except (OSError, NotHttp) as error:
-            connection.close()
-            return Failed(True, str(error) or type(error).__name__)
-        except BaseException:
-            connection.close()
-            raise
-        self._give(connection, response)
-        return response
-
-    async def _dial(self, address: Address, until: float) -> _Connection | Response | Failed:
-        """Opens a connection and checks its node. Returns the connection, or the result of the
-        send."""
-        until = min(until, time.monotonic() + self._cluster.dial_timeout)
-        try:
-            connection = await self._open(address, until)
-        except (OSError, UnicodeError) as error:
-            return Failed(False, explain(error))
-        hello = request("GET", address.authority, HELLO, None, self._cluster.credential)
-        try:
-            response = await connection.exchange(hello, Reader(), until)
-        except (OSError, NotHttp) as error:
-            connection.close()
-            return Failed(False, explain(error), not isinstance(error, socket.timeout))
-        except BaseException:
-            connection.close()
-            raise
-        obstacle = check(response, self._cluster)
-        if obstacle is None and response.keeps:
-            return connection
-        connection.close()
-        return obstacle or Failed(False, "the node closes connections after one answer")
-
-    async def _greet(self, step: Greet) -> bytes | Failed:
-        """Greets an RPC port. Returns the answer."""
-        until = time.monotonic() + min(step.budget, self._cluster.dial_timeout)
-        hello = greeting.hello(self._cluster.credential)
-        try:
-            with contextlib.closing(await self._open(step.address, until)) as connection:
-                with contextlib.suppress(ConnectionError):
-                    return await connection.exchange(hello, greeting.Reader(), until)
-                return b""
-        except OSError as error:
-            return Failed(False, explain(error))
-
-    async def _open(self, address: Address, until: float) -> _Connection:
-        """Opens a connection. Raises OSError, or UnicodeError for a host name that is none."""
-        tls = (self._cluster.tls or ssl.create_default_context()) if address.tls else None
-        opening = asyncio.ensure_future(
-            asyncio.open_connection(address.host, address.port, ssl=tls)
-        )
-        try:
-            await asyncio.wait({opening}, timeout=max(0.001, until - time.monotonic()))
-        finally:
-            if not opening.done():
-                opening.cancel()
-        if opening.cancelled() or not opening.done():
-            raise socket.timeout("timed out")
-        reader, writer = opening.result()
-        return _Connection(address, reader, writer)
-
-    def _take(self, address: Address) -> _Connection | None:
-        home = (os.getpid(), asyncio.get_running_loop())
-        if self._home != home:
-            # These streams belong to another event loop, or to the parent of a fork.
-            self._home, self._resting = home, []
-        for place in range(len(self._resting) - 1, -1, -1):
-            if self._resting[place].address == address:
-                connection = self._resting.pop(place)
-                rested = time.monotonic() - connection.rested_since
-                if rested < IDLE_SECONDS and not connection.is_stale():
-                    return connection
-                connection.close()
-        return None
-
-    def _give(self, connection: _Connection, response: Response) -> None:
-        connection.rested_since = time.monotonic()
-        if response.keeps and len(self._resting) < IDLE_CONNECTIONS:
-            self._resting.append(connection)
+    def _enter(self, sends: list[Send]) -> None:
+        for send in sends:
+            lane = self._lanes.enter(send)
+            if send.until < self._sweep_at:
+                self._watch(send.until)
+        if self._is_flushing:
+            return
+        if self._is_alone and not self._requests and len(sends) == 1:
+            self._dispatch(lane)
         else:
-            connection.close()
+            self._flush_soon()
+
+    def _leave(self, sends: list[Send]) -> None:
+        if self._loop.is_closed():
+            return
+        for send in sends:
+            is_in_flight = send.event is None and send not in self._lanes.of(send).queue
+            self._lanes.leave(send)
+            if is_in_flight and send.kind is Kind.WAIT:
+                # The node then drops the waiter from its queue.
+                request = next(one for one in self._requests.values() if send in one.bundle.sends)
+                self._land(request, NoAnswer(True, "its caller has left"), is_left=True)
+            elif is_in_flight:
+                self._left.add(send)
+        wake([send for send in sends if send.event is not None])
+
+    def _flush_soon(self) -> None:
+        """Sends after the tasks that are ready have run, so that their commands go together."""
+        self._is_flushing = True
+        self._loop.call_soon(self._flush, context=self._context)
+
+    def _flush(self) -> None:
+        self._is_flushing = False
+        for lane in list(self._lanes.all.values()):
+            self._dispatch(lane)
+
+    def _dispatch(self, lane: Lane) -> None:
+        while lane.queue and lane.room > 0:
+            first = next(iter(lane.queue))
+            if first.deadline <= time.monotonic():
+                lane.expire(first)
+                wake([first])
+                continue
+            bundle = lane.take(first)
+            self._is_alone = len(bundle.sends) == 1 and not self._requests
+            request = self._requests[bundle] = _Request(bundle, self._pool)
+            connection = None if lane.kind is Kind.GREETING else self._pool.take(bundle.address)
+            if connection is None:
+                request.task = self._start(self._dial(request))
+            else:
+                self._ask(request, connection)
+            if request.look_at < self._sweep_at:
+                self._watch(request.look_at)
+
+    def _start(self, work: Coroutine[Any, Any, None]) -> asyncio.Task[None]:
+        return self._context.copy().run(self._loop.create_task, work)
+
+    def _ask(self, request: _Request, connection: _Connection) -> None:
+        def done(answer: Response | Exception) -> None:
+            is_error = isinstance(answer, Exception)
+            self._land(request, NoAnswer(True, explain(answer)) if is_error else answer)  # type: ignore[arg-type]
+
+        request.connection = connection
+        connection.ask(request.bundle.request(self._cluster.credential), Reader(), done)
+
+    def _land(self, request: _Request, event: Event, is_left: bool = False) -> None:
+        bundle = request.bundle
+        if self._requests.pop(bundle, None) is None:
+            return
+        if request.task is not None:
+            request.task.cancel()
+        if request.connection is not None:
+            request.pool.give(request.connection, keeps=isinstance(event, Response) and event.keeps)
+        if is_left:
+            bundle.lane.room += 1
+        else:
+            wake(self._lanes.land(bundle, bundle.split(event)))
+        if self._left:
+            self._left.difference_update(bundle.sends)
+        if bundle.lane.queue and not self._is_flushing:
+            self._flush_soon()
+
+    def _watch(self, at: float) -> None:
+        if self._timer is not None:
+            self._timer.cancel()
+        self._sweep_at = at
+        delay = max(SWEEP, at - time.monotonic())
+        self._timer = self._loop.call_later(delay, self._sweep, context=self._context)
+
+    def _sweep(self) -> None:
+        """Ends what is overdue."""
+        self._timer, self._sweep_at, now = None, math.inf, time.monotonic()
+        for request in list(self._requests.values()):
+            if request.until <= now:
+                self._land(request, NoAnswer(request.connection is not None, "timed out"))
+            elif request.look_at <= now:
+                request.look_at = min(request.until, now + SILENCE_SECONDS)
+                if request.connection is not None and request.bundle.lane.kind is not Kind.PROBE:
+                    request.task = self._start(self._check_silent(request))
+        times = [request.look_at for request in self._requests.values()]
+        for lane in self._lanes.all.values():
+            overdue = [send for send in lane.queue if send.until <= now]
+            for send in overdue:
+                lane.expire(send)
+            wake(overdue)
+            times += [send.until for send in lane.queue]
+        if times:
+            self._watch(min(times))
+
+    async def _check_silent(self, request: _Request) -> None:
+        if not await self.drive(probe(request.bundle.address, self._cluster)):
+            self._land(request, NoAnswer(True, "the node is silent"))
+
+    async def _dial(self, request: _Request) -> None:
+        """Opens a connection, checks its node, and makes the request."""
+        bundle, address = request.bundle, request.bundle.address
+        request.until = min(bundle.until, time.monotonic() + self._cluster.dial_timeout)
+        request.look_at = min(request.look_at, request.until)
+        self._watch(min(self._sweep_at, request.look_at))
+        connection, is_open = _Connection(address), False
+        obstacle: Event | None = NoAnswer(False, "the dial was cancelled")
+        try:
+            tls = (self._cluster.tls or ssl.create_default_context()) if address.tls else None
+            await self._loop.create_connection(
+                lambda: connection, address.host, address.port, ssl=tls
+            )
+            is_open = True
+            obstacle = await self._introduce(connection, bundle)
+        except (OSError, UnicodeError, NotHttp) as error:
+            is_no_http = is_open and not isinstance(error, socket.timeout)
+            obstacle = NoAnswer(False, explain(error), is_no_http)
+        finally:
+            request.task = None
+            if obstacle is not None or bundle not in self._requests:
+                connection.close()
+            if obstacle is not None and not self._loop.is_closed():
+                self._land(request, obstacle)
+        if bundle in self._requests:
+            request.until = bundle.until
+            request.look_at = min(bundle.until, time.monotonic() + SILENCE_SECONDS)
+            self._ask(request, connection)
+
+    async def _introduce(self, connection: _Connection, bundle: Bundle) -> Event | None:
+        """The first exchange. None if the connection is for the request, else its result."""
+        if bundle.lane.kind is not Kind.GREETING:
+            response = await connection.exchange(hello(bundle.address, self._cluster), Reader())
+            return check(response, self._cluster)
+        with contextlib.suppress(ConnectionError):
+            data = bundle.request(self._cluster.credential)
+            return await connection.exchange(data, greeting.Reader())
+        return b""

@@ -1,47 +1,65 @@
-"""A lease that is held while a block runs. A task sends its heartbeats."""
+"""A lease that is held while an ``async with`` block runs."""
 
 from __future__ import annotations
 
 import asyncio
 import contextlib
-import os
+import inspect
 from collections.abc import Awaitable, Coroutine, Generator
-from typing import Any, Literal
+from typing import TYPE_CHECKING, Any, Callable, Literal, cast
 
-from tenure import operations
-from tenure.answers import Acquired, Completed, Payload, Released
-from tenure.call import Call
+from tenure.answers import Abandoned, Acquired, Completed, Payload, Released
 from tenure.cluster import Cluster
-from tenure.commands import Acquire, Complete, Duration, Extend, Release
-from tenure.errors import LeaseLost, TenureError
-from tenure.held import Held
-from tenure.tasks.connections import Connections, attend
-from tenure.term import Term, definite_loss
+from tenure.commands import Acquire, Duration
+from tenure.deadline import LeaseDeadline
+from tenure.ending import Ending, cause_of
+from tenure.held import Held, current
+from tenure.holding import Holding
+from tenure.tasks.connections import Connections
 
 
 class AsyncLost(asyncio.Event):
     """As ``lost`` of :class:`tenure.Lease`, for tasks."""
 
-    def __init__(self, term: Term) -> None:
-        super().__init__()
-        self._term = term
+    def __init__(self, lease: LeaseDeadline) -> None:
+        # Python 3.9 looks for an event loop here, and the action may ask from another thread.
+        self._value, self._lease = False, lease
+        self._waiting: set[asyncio.Future[None]] = set()
+
+    def __repr__(self) -> str:
+        return f"<AsyncLost {'set' if self.is_set() else 'unset'}>"
 
     def is_set(self) -> bool:
         """Whether the lease counts as lost."""
-        return super().is_set() or self._term.over() is not None
+        return self._value or self._lease.over() is not None
+
+    def set(self) -> None:
+        """Sets it, and wakes all that wait for it."""
+        self._value = True
+        for waiting in list(self._waiting):
+            with contextlib.suppress(RuntimeError):
+                waiting.get_loop().call_soon_threadsafe(waiting.cancel)
 
     async def wait(self) -> Literal[True]:
         """Waits until the lease counts as lost."""
         while not self.is_set():
-            with contextlib.suppress(asyncio.TimeoutError):
-                await asyncio.wait_for(super().wait(), max(0.001, self._term.left()))
+            waiting = asyncio.get_running_loop().create_future()
+            self._waiting.add(waiting)
+            try:
+                await asyncio.wait([waiting], timeout=self._lease.next_news())
+            finally:
+                self._waiting.discard(waiting)
         return True
 
 
 class AsyncLease(Held):
-    """As :class:`tenure.Lease`, for ``async with``. A task sends the heartbeats."""
+    """As :class:`tenure.Lease`, for ``async with``. Heartbeats go on if the event loop is
+    blocked."""
 
-    lost: AsyncLost
+    if TYPE_CHECKING:
+
+        @property
+        def lost(self) -> AsyncLost: ...
 
     def __init__(
         self,
@@ -51,11 +69,20 @@ class AsyncLease(Held):
         acquired: Acquired,
         lease: float,
     ) -> None:
+        """Deprecated: a client makes leases."""
         super().__init__(cluster, command, acquired, lease)
-        self._connections = connections
-        self._beats: asyncio.Task[None] | None = None
-        self._completing: asyncio.Task[Completed] | None = None
-        self.lost = AsyncLost(self._term)
+        self._connections: Callable[[], Connections] = lambda: connections
+
+    @classmethod
+    def _of(cls, holding: Holding, connections: Callable[[], Connections]) -> AsyncLease:
+        lease = cls.__new__(cls)
+        lease._adopt(holding)
+        lease._connections = connections
+        holding.is_deserted = asyncio.get_running_loop().is_closed
+        return lease
+
+    def _new_flag(self, time: LeaseDeadline) -> AsyncLost:
+        return AsyncLost(time)
 
     def complete(
         self,
@@ -66,90 +93,32 @@ class AsyncLease(Held):
     ) -> Coroutine[Any, Any, Completed]:
         """As :meth:`tenure.Lease.complete`. If the caller is cancelled, the complete goes on, with
         heartbeats, because the action ran."""
-        self.keep()
-        command = Complete(self.scope, self.key, self.token, payload, ttl)
-        call = operations.complete(self._cluster, command, self._cluster.limits(timeout))
-        # The task must start now. If the caller is cancelled before its first step, a coroutine
-        # never runs.
-        self._completing = self._connections.background.start(self._complete(call))
-        return attend(self._completing)
-
-    async def _complete(self, call: Call[Completed]) -> Completed:
-        with self._term.completing(self.lost):
-            try:
-                completed = await self._connections.drive(call)
-            except LeaseLost as lost:
-                self._lose(lost)
-                raise
-        self._conclude()
-        self.close()
-        return completed
+        return self._connections().drive(self._complete(payload, ttl, timeout))
 
     def release(self, *, timeout: Duration | None = None) -> Awaitable[Released]:
         """As :meth:`tenure.Lease.release`. If the caller is cancelled, the release goes on."""
-        self._lose(LeaseLost("released"))
-        command = Release(self.scope, self.key, self.token)
-        call = operations.release(self._cluster, command, self._cluster.limits(timeout))
-        return asyncio.shield(self._connections.background.start(self._connections.drive(call)))
+        return cast("Awaitable[Released]", self._give_back("release", timeout))
 
-    def close(self) -> None:
-        """Stops the heartbeats, so that the lease runs out. None is sent after this returns."""
-        if self._beats is not None and self._beats is not asyncio.current_task():
-            self._beats.cancel()
+    def abandon(self, *, timeout: Duration | None = None) -> Awaitable[Abandoned]:
+        """As :meth:`tenure.Lease.abandon`. If the caller is cancelled, the abandon goes on."""
+        return cast("Awaitable[Abandoned]", self._give_back("abandon", timeout))
+
+    def _give_back(self, ending: Ending, timeout: Duration | None) -> Awaitable[object]:
+        call = self._holding.give_back(ending, self._holding.cluster.limits(timeout))
+        # It begins at once, whether it is awaited or not.
+        return asyncio.ensure_future(self._connections().drive(call))
 
     async def __aenter__(self) -> AsyncLease:
-        self._term.process = os.getpid()
-        self._beats = asyncio.ensure_future(self._beat())
+        self._enter()
         return self
 
     async def __aexit__(self, _: object, error: BaseException | None, __: object) -> None:
-        if self._term.is_inherited():
-            return
-        try:
-            within = self._end(error)
-            if within > 0:
-                await self.release(timeout=within)
-        except TenureError as failure:
-            self._warn("released", failure)
-        finally:
-            if self._completing is None or self._completing.done():
-                self.close()
-            else:
-                self._completing.add_done_callback(self._completed_alone)
-
-    def _completed_alone(self, completing: asyncio.Task[Completed]) -> None:
-        self.close()
-        failure = None if completing.cancelled() else completing.exception()
-        if failure is not None:
-            self._warn("completed", failure)
-
-    async def _beat(self) -> None:
-        try:
-            while not self._term.concluded:
-                await self._beat_once()
-        except Exception:  # noqa: BLE001 - it is logged
-            self._break_off()
-
-    async def _beat_once(self) -> None:
-        limits = self._term.beat_limits(self._cluster.send_timeout)
-        if limits is None:
-            await asyncio.sleep(self._term.next_look())
-            return
-        command = Extend(self.scope, self.key, self.token, self._term.lease)
-        call = operations.extend(self._cluster, command, limits)
-        try:
-            self._term.renew((await self._connections.drive(call)).sent_at)
-        except TenureError as error:
-            lost = definite_loss(error)
-            if lost is not None:
-                self._lose(lost)
-            else:
-                await asyncio.sleep(self._missed(error))
-
-    def _lose(self, lost: LeaseLost) -> None:
-        self._term.lose(lost)
-        self.lost.set()
-        self.close()
+        self._is_entered = False
+        if isinstance(error, GeneratorExit):
+            # The coroutine is being destroyed, and must not wait.
+            self._holding.leave(cause_of(error))
+        else:
+            await self._connections().drive(self._holding.end(cause_of(error)))
 
 
 class Entering:
@@ -157,13 +126,25 @@ class Entering:
 
     def __init__(self, acquiring: Coroutine[Any, Any, AsyncLease]) -> None:
         self._acquiring = acquiring
-        self._stack = contextlib.AsyncExitStack()
 
     def __await__(self) -> Generator[Any, None, AsyncLease]:
         return self._acquiring.__await__()
 
     async def __aenter__(self) -> AsyncLease:
-        return await self._stack.enter_async_context(await self._acquiring)
+        self._lease = await self._acquiring
+        return await self._lease.__aenter__()
 
     async def __aexit__(self, *raised: Any) -> None:
-        await self._stack.__aexit__(*raised)
+        await self._lease.__aexit__(*raised)
+
+
+async def act(leases: tuple[Held, ...], action: Callable[[], Any]) -> Any:
+    """Runs an action under its leases. A plain function has run when it returns."""
+    outer = current.set(leases)
+    try:
+        value = action()
+        return await value if inspect.isawaitable(value) else value
+    finally:
+        # A coroutine that is being destroyed runs in another context.
+        with contextlib.suppress(ValueError):
+            current.reset(outer)

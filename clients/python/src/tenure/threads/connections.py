@@ -1,5 +1,8 @@
-"""Runs calls over blocking sockets. Each call has its own connection, which is kept for later
-calls."""
+"""Runs calls over blocking sockets.
+
+No thread is started. A caller that finds room in its lane makes the request itself, and takes along
+the sends that have queued there. Their callers sleep until it has the answer.
+"""
 
 from __future__ import annotations
 
@@ -10,258 +13,262 @@ import socket
 import ssl
 import threading
 import time
-from functools import partial
-from typing import Callable, TypeVar
+from typing import Any, Callable, TypeVar
 
-from tenure import greeting
-from tenure.call import Call, Event, Failed, Greet, Send
+from tenure import greeting, native
 from tenure.cluster import Cluster
-from tenure.hello import (
-    HELLO,
-    IDLE_CONNECTIONS,
-    IDLE_SECONDS,
-    SILENCE_SECONDS,
-    Read,
-    Reads,
-    check,
-    explain,
-    is_stale,
-)
-from tenure.http1 import NotHttp, Reader, Response, request
+from tenure.hello import SILENCE_SECONDS, Pool, Read, Reads, check, explain, hello, probe
+from tenure.http1 import NotHttp, Reader, Response
+from tenure.lanes import Bundle, Lane, Lanes, wake
 from tenure.route import Address
+from tenure.steps import Call, Event, Kind, NoAnswer, Pause, Send
 
 T = TypeVar("T")
 
 
-class Cancelled(Exception):
-    """The call was cancelled. Nothing more is sent."""
-
-
-class Cancel:
-    """Cancels a call from another thread. Nothing more is sent after :meth:`cancel` returns."""
-
-    def __init__(self) -> None:
-        self._lock = threading.Lock()
-        self._cancelled = threading.Event()
-        self._socket: socket.socket | None = None
-
-    def cancel(self) -> None:
-        """Cancels the call, even while it waits for its answer."""
-        with self._lock:
-            self._cancelled.set()
-            if self._socket is not None:
-                with contextlib.suppress(OSError):
-                    self._socket.shutdown(socket.SHUT_RDWR)
-
-    def is_set(self) -> bool:
-        """Whether the call was cancelled."""
-        return self._cancelled.is_set()
-
-    def pause(self, seconds: float) -> None:
-        """Waits for ``seconds``. Raises :class:`Cancelled` if the call is cancelled."""
-        if self._cancelled.wait(seconds):
-            raise Cancelled
-
-    def send(self, connection: socket.socket, data: bytes) -> None:
-        """Sends ``data``. Raises :class:`Cancelled` if the call was cancelled."""
-        with self._lock:
-            if self._cancelled.is_set():
-                raise Cancelled
-            self._socket = connection
-            connection.sendall(data)
-
-    def release(self) -> None:
-        """Forgets the connection after an exchange, because another call may use it next."""
-        with self._lock:
-            self._socket = None
-
-
 class _Connection:
+    """A socket. TLS is done in memory, because a context that was made before monkey-patching
+    makes sockets that block all greenlets."""
+
     def __init__(self, address: Address, raw: socket.socket) -> None:
         self.address = address
-        self.socket = raw
         self.rested_since = 0.0
+        self._socket = raw
+        self._tls: ssl.SSLObject | None = None
+
+    def fileno(self) -> int:
+        return self._socket.fileno()
 
     def close(self) -> None:
         with contextlib.suppress(OSError):
-            self.socket.close()
+            self._socket.close()
+
+    def secure(self, context: ssl.SSLContext, until: float) -> None:
+        self._in, self._out = ssl.MemoryBIO(), ssl.MemoryBIO()
+        self._tls = context.wrap_bio(self._in, self._out, server_hostname=self.address.host)
+        self._limit(until)
+        self._until_done(self._tls.do_handshake)
 
     def exchange(
-        self,
-        data: bytes,
-        reader: Reads[Read],
-        until: float,
-        cancel: Cancel | None,
-        lives: Callable[[], bool] = lambda: True,
+        self, data: bytes, reader: Reads[Read], until: float, lives: Callable[[], bool]
     ) -> Read:
-        """Raises OSError, NotHttp or Cancelled. After that, the connection must not be used."""
+        """Raises OSError or NotHttp. After that, the connection must not be used."""
         self._limit(until)
+        if self._tls is not None:
+            self._tls.write(data)
+            data = self._out.read()
+        self._socket.sendall(data)
+        while True:
+            self._limit(until, SILENCE_SECONDS)
+            try:
+                received = self._receive()
+            except socket.timeout:
+                if until <= time.monotonic() or not lives():
+                    raise
+                continue
+            answer = reader.feed(received)
+            if answer is not None:
+                return answer
+
+    def _receive(self) -> bytes:
+        tls = self._tls
+        if tls is None:
+            return self._socket.recv(65536)
         try:
-            if cancel is None:
-                self.socket.sendall(data)
-            else:
-                cancel.send(self.socket, data)
-            while True:
-                self._limit(until, SILENCE_SECONDS)
-                try:
-                    received = self.socket.recv(65536)
-                except socket.timeout:
-                    if until <= time.monotonic() or not lives():
-                        raise
-                    continue
-                answer = reader.feed(received)
-                if answer is not None:
-                    return answer
-        finally:
-            if cancel is not None:
-                cancel.release()
+            return self._until_done(lambda: tls.read(65536))
+        except (ssl.SSLEOFError, ssl.SSLZeroReturnError):
+            return b""
+
+    def _until_done(self, step: Callable[[], T]) -> T:
+        while True:
+            try:
+                return step()
+            except ssl.SSLWantReadError:
+                if self._out.pending:
+                    self._socket.sendall(self._out.read())
+                if received := self._socket.recv(65536):
+                    self._in.write(received)
+                else:
+                    self._in.write_eof()
 
     def _limit(self, until: float, most: float = math.inf) -> None:
         left = until - time.monotonic()
         if left <= 0:
             raise socket.timeout("timed out")
-        self.socket.settimeout(min(left, most))
+        self._socket.settimeout(min(left, most))
 
 
 class Connections:
-    """Connections to a cluster, shared by threads."""
+    """Connections to a cluster, shared by threads, or by the greenlets of one thread."""
 
     def __init__(self, cluster: Cluster) -> None:
         self._cluster = cluster
-        self._lock = threading.Lock()
-        self._resting: list[_Connection] = []
-        self._process = os.getpid()
+        self._lock = native.RLock()
+        self._lanes = Lanes(cluster)
+        self._pool: Pool[_Connection] = Pool()
+        self.flights: dict[Any, Any] = {}
+        """The running calls of ``once``, by name."""
+
+    @staticmethod
+    def place() -> tuple[Any, ...]:
+        """Callers in the same place can share connections. A forked child must not use those of
+        its parent, and a green socket belongs to one thread."""
+        return (os.getpid(), native.thread_id() if native.is_green() else None)
+
+    def is_gone(self) -> bool:
+        """Whether no caller can come to this place again."""
+        return False
 
     def close(self) -> None:
-        """Closes all idle connections."""
-        with self._lock:
-            resting, self._resting = self._resting, []
-        for connection in resting:
-            connection.close()
+        """Closes the idle connections, and the others when their requests end."""
+        pool, self._pool = self._pool, Pool()
+        pool.close()
 
-    def drive(self, call: Call[T], cancel: Cancel | None = None) -> T:
+    def drive(self, call: Call[T]) -> T:
         """Runs a call to its end."""
-        event: Event = None
+        event: Event | None = None
         try:
             while True:
                 step = call.send(event)
-                event = None
                 if isinstance(step, Send):
-                    event = self._send(step, cancel, partial(self._lives, step.address))
-                elif isinstance(step, Greet):
-                    event = self._greet(step, cancel)
-                elif cancel is not None:
-                    cancel.pause(step.seconds)
+                    self._send([step])
+                    event = step.event
+                elif isinstance(step, Pause):
+                    event, woken = None, threading.Event()
+                    step.wake = woken.set
+                    if not step.is_over:
+                        woken.wait(step.seconds)
                 else:
-                    time.sleep(step.seconds)
+                    event = None
+                    self._send(step)
         except StopIteration as done:
             value: T = done.value
             return value
         finally:
             call.close()
 
-    def _lives(self, address: Address) -> bool:
-        """Whether a node is alive."""
-        question = Send(address, "GET", "/livez", None, self._cluster.dial_timeout)
-        return isinstance(self._send(question, None, lambda: True), Response)
-
-    def _send(self, step: Send, cancel: Cancel | None, lives: Callable[[], bool]) -> Event:
-        until = time.monotonic() + step.budget
-        connection = self._take(step.address)
-        if connection is None:
-            dialled = self._dial(step.address, until, cancel)
-            if not isinstance(dialled, _Connection):
-                return dialled
-            connection = dialled
-        host, credential = step.address.authority, self._cluster.credential
-        data = request(step.method, host, step.path, step.body, credential)
+    def _send(self, sends: list[Send]) -> None:
         try:
-            response = connection.exchange(data, Reader(), until, cancel, lives)
-        except (OSError, NotHttp) as error:
-            connection.close()
-            if cancel is not None and cancel.is_set():
-                raise Cancelled from error
-            return Failed(True, str(error) or type(error).__name__)
+            with self._lock:
+                lanes = [self._lanes.enter(send) for send in sends]
+            for send, lane in zip(sends, lanes):
+                while send.event is None:
+                    self._advance(send, lane)
         except BaseException:
-            # The answer may still arrive, and no other call may read it.
-            connection.close()
+            with self._lock:
+                for send in sends:
+                    self._lanes.leave(send)
+                answered = [send for send in sends if send.event is not None]
+                following = [send for lane in self._lanes.all.values() for send in _next(lane)]
+            wake(answered + following)
             raise
-        self._give(connection, response)
+
+    def _advance(self, send: Send, lane: Lane) -> None:
+        """Makes the request of a send, or sleeps until something has changed."""
+        bundle = None
+        events: list[Event] = []
+        try:
+            with self._lock:
+                left = send.until - time.monotonic()
+                if send in lane.queue and left <= 0:
+                    lane.expire(send)
+                elif send in lane.queue and lane.room > 0:
+                    bundle = lane.take(send)
+                elif send.event is None:
+                    woken = threading.Event()
+                    send.wake = woken.set
+                    # In flight, it ends with its bundle. A carrier that is stuck must not hold it.
+                    left = left if send in lane.queue else send.deadline - time.monotonic()
+                    if left <= 0:
+                        send.event = NoAnswer(True, "timed out")
+                is_asleep = bundle is None and send.event is None
+                following = _next(lane)
+            wake(following)
+            if is_asleep:
+                woken.wait(left)
+                send.wake = None
+            elif bundle is not None:
+                events = bundle.split(self._exchange(bundle))
+        finally:
+            if bundle is not None:
+                events = events or bundle.split(NoAnswer(True, "its sender was interrupted"))
+                with self._lock:
+                    ended = self._lanes.land(bundle, events) + _next(lane)
+                wake(ended)
+
+    def _exchange(self, bundle: Bundle) -> Event:
+        address, pool = bundle.address, self._pool
+        data = bundle.request(self._cluster.credential)
+        if bundle.lane.kind is Kind.GREETING:
+            return self._greet(address, data, bundle.until)
+        connection = pool.take(address) or self._dial(address, bundle.until)
+        if not isinstance(connection, _Connection):
+            return connection
+        response = None
+        try:
+            response = connection.exchange(
+                data, Reader(), bundle.until, lambda: self._lives(bundle)
+            )
+        except (OSError, NotHttp) as error:
+            return NoAnswer(True, explain(error))
+        finally:
+            # Without an answer, one may still arrive, and no other request may read it.
+            pool.give(connection, keeps=response is not None and response.keeps)
         return response
 
-    def _dial(
-        self, address: Address, until: float, cancel: Cancel | None
-    ) -> _Connection | Response | Failed:
+    def _lives(self, bundle: Bundle) -> bool:
+        """Whether a node that has been silent for long is alive."""
+        return bundle.lane.kind is Kind.PROBE or self.drive(probe(bundle.address, self._cluster))
+
+    def _dial(self, address: Address, until: float) -> _Connection | Response | NoAnswer:
         """Opens a connection and checks its node. Returns the connection, or the result of the
         send."""
         until = min(until, time.monotonic() + self._cluster.dial_timeout)
         try:
             connection = self._open(address, until)
         except (OSError, UnicodeError) as error:
-            return Failed(False, explain(error))
-        hello = request("GET", address.authority, HELLO, None, self._cluster.credential)
-        try:
-            response = connection.exchange(hello, Reader(), until, cancel)
-        except (OSError, NotHttp) as error:
-            connection.close()
-            if cancel is not None and cancel.is_set():
-                raise Cancelled from error
-            return Failed(False, explain(error), not isinstance(error, socket.timeout))
-        except BaseException:
-            connection.close()
-            raise
-        obstacle = check(response, self._cluster)
-        if obstacle is None and response.keeps:
-            return connection
-        connection.close()
-        return obstacle or Failed(False, "the node closes connections after one answer")
+            return NoAnswer(False, explain(error))
+        with contextlib.ExitStack() as unless_good:
+            unless_good.callback(connection.close)
+            try:
+                response = connection.exchange(hello(address, self._cluster), Reader(), until, bool)
+            except (OSError, NotHttp) as error:
+                return NoAnswer(False, explain(error), not isinstance(error, socket.timeout))
+            obstacle = check(response, self._cluster)
+            if obstacle is None:
+                unless_good.pop_all()
+            return obstacle or connection
 
-    def _greet(self, step: Greet, cancel: Cancel | None) -> bytes | Failed:
+    def _greet(self, address: Address, data: bytes, until: float) -> bytes | NoAnswer:
         """Greets an RPC port. Returns the answer."""
-        until = time.monotonic() + min(step.budget, self._cluster.dial_timeout)
-        hello = greeting.hello(self._cluster.credential)
+        until = min(until, time.monotonic() + self._cluster.dial_timeout)
         try:
-            with contextlib.closing(self._open(step.address, until)) as connection:
+            with contextlib.closing(self._open(address, until)) as connection:
                 with contextlib.suppress(ConnectionError):
-                    return connection.exchange(hello, greeting.Reader(), until, cancel)
+                    return connection.exchange(data, greeting.Reader(), until, bool)
                 return b""
         except OSError as error:
-            if cancel is not None and cancel.is_set():
-                raise Cancelled from error
-            return Failed(False, explain(error))
+            return NoAnswer(False, explain(error))
 
     def _open(self, address: Address, until: float) -> _Connection:
         """Opens a connection. Raises OSError, or UnicodeError for a host name that is none."""
         left = max(0.001, until - time.monotonic())
         raw = socket.create_connection((address.host, address.port), left)
+        connection = _Connection(address, raw)
         try:
             raw.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
             if address.tls:
-                context = self._cluster.tls or ssl.create_default_context()
-                raw = context.wrap_socket(raw, server_hostname=address.host)
+                connection.secure(self._cluster.tls or ssl.create_default_context(), until)
         except BaseException:
-            raw.close()
+            connection.close()
             raise
-        return _Connection(address, raw)
+        return connection
 
-    def _take(self, address: Address) -> _Connection | None:
-        with self._lock:
-            if self._process != os.getpid():
-                # After a fork, these sockets belong to the parent.
-                self._process, self._resting = os.getpid(), []
-            for place in range(len(self._resting) - 1, -1, -1):
-                if self._resting[place].address == address:
-                    connection = self._resting.pop(place)
-                    rested = time.monotonic() - connection.rested_since
-                    if rested < IDLE_SECONDS and not is_stale(connection.socket.fileno()):
-                        return connection
-                    connection.close()
-        return None
 
-    def _give(self, connection: _Connection, response: Response) -> None:
-        connection.rested_since = time.monotonic()
-        with self._lock:
-            if response.keeps and len(self._resting) < IDLE_CONNECTIONS:
-                self._resting.append(connection)
-                return
-        connection.close()
+def _next(lane: Lane) -> list[Send]:
+    """The send whose sleeping caller should make the next request, if there is room."""
+    if lane.room > 0:
+        for send in lane.queue:
+            if send.wake is not None:
+                return [send]
+    return []

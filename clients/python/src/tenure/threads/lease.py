@@ -1,20 +1,20 @@
-"""A lease that is held while a block runs. A thread sends its heartbeats."""
+"""A lease that is held while a block runs."""
 
 from __future__ import annotations
 
 import math
-import os
 import threading
 import time
+from typing import TYPE_CHECKING, Any, Callable, cast
 
-from tenure import operations
-from tenure.answers import Acquired, Completed, Payload, Released
+from tenure.answers import Abandoned, Acquired, Completed, Payload, Released
 from tenure.cluster import Cluster
-from tenure.commands import Acquire, Complete, Duration, Extend, Release
-from tenure.errors import LeaseLost, TenureError
-from tenure.held import Held
-from tenure.term import Term, definite_loss
-from tenure.threads.connections import Cancel, Cancelled, Connections
+from tenure.commands import Acquire, Duration
+from tenure.deadline import LeaseDeadline
+from tenure.ending import cause_of
+from tenure.held import Held, current
+from tenure.holding import Holding
+from tenure.threads.connections import Connections
 
 
 class Lost(threading.Event):
@@ -25,13 +25,13 @@ class Lost(threading.Event):
     itself, so it is right without heartbeats, too.
     """
 
-    def __init__(self, term: Term) -> None:
+    def __init__(self, lease: LeaseDeadline) -> None:
         super().__init__()
-        self._term = term
+        self._lease = lease
 
     def is_set(self) -> bool:
         """Whether the lease counts as lost."""
-        return super().is_set() or self._term.over() is not None
+        return super().is_set() or self._lease.over() is not None
 
     def wait(self, timeout: float | None = None) -> bool:
         """Waits until the lease counts as lost, for at most ``timeout`` seconds. Returns whether it
@@ -41,7 +41,7 @@ class Lost(threading.Event):
             left = until - time.monotonic()
             if left <= 0:
                 return False
-            super().wait(min(left, max(0.001, self._term.left())))
+            super().wait(min(left, self._lease.next_news()))
         return True
 
 
@@ -51,13 +51,17 @@ class Lease(Held):
     Heartbeats are sent only in the block. Without a block, the lease runs out, unless
     :meth:`Client.extend` extends it.
 
-    On exit, the record is released, unless it was completed or :meth:`keep` was called. It is not
-    released after a failed complete or after :class:`Unsure` either, because the action ran, or may
-    have. If the release fails, the exit raises nothing, and the lease runs out. The lease belongs
-    to the process that entered the block. If a forked child leaves the block, nothing changes.
+    A normal exit releases the record, unless it was completed or :meth:`keep` was called. After an
+    exception, the lease ends as it does in :meth:`Client.once`. If that fails, the exit raises
+    nothing, and the lease runs out. After a complete that has failed, the exit leaves the result to
+    be recorded in the background. The lease belongs to the process that entered the block. If a
+    forked child leaves the block, nothing changes.
     """
 
-    lost: Lost
+    if TYPE_CHECKING:
+
+        @property
+        def lost(self) -> Lost: ...
 
     def __init__(
         self,
@@ -67,10 +71,19 @@ class Lease(Held):
         acquired: Acquired,
         lease: float,
     ) -> None:
+        """Deprecated: a client makes leases."""
         super().__init__(cluster, command, acquired, lease)
-        self._connections = connections
-        self._cancel = Cancel()
-        self.lost = Lost(self._term)
+        self._connections: Callable[[], Connections] = lambda: connections
+
+    @classmethod
+    def _of(cls, holding: Holding, connections: Callable[[], Connections]) -> Lease:
+        lease = cls.__new__(cls)
+        lease._adopt(holding)
+        lease._connections = connections
+        return lease
+
+    def _new_flag(self, time: LeaseDeadline) -> Lost:
+        return Lost(time)
 
     def complete(
         self,
@@ -82,79 +95,35 @@ class Lease(Held):
         """Completes the record with the result of the action, and stops the heartbeats. From this
         call on, the lease counts as lost.
 
-        After an error that cannot commit, such as :class:`PayloadTooLarge`, the lease is still
-        held. Then complete again with a smaller payload.
+        After an error that cannot commit, the lease is still held. After :class:`PayloadTooLarge`,
+        complete again with a smaller payload, or the exit completes the record with a mark.
         """
-        self.keep()
-        command = Complete(self.scope, self.key, self.token, payload, ttl)
-        call = operations.complete(self._cluster, command, self._cluster.limits(timeout))
-        with self._term.completing(self.lost):
-            try:
-                completed = self._connections.drive(call)
-            except LeaseLost as lost:
-                self._lose(lost)
-                raise
-        self._conclude()
-        self.close()
-        return completed
+        return self._connections().drive(self._complete(payload, ttl, timeout))
 
     def release(self, *, timeout: Duration | None = None) -> Released:
-        """Releases the record without a result, and stops the heartbeats. From this call on, the
-        lease counts as lost."""
-        self._lose(LeaseLost("released"))
-        command = Release(self.scope, self.key, self.token)
-        call = operations.release(self._cluster, command, self._cluster.limits(timeout))
-        return self._connections.drive(call)
+        """Deletes the record, and stops the heartbeats. From this call on, the lease counts as
+        lost."""
+        call = self._holding.give_back("release", self._holding.cluster.limits(timeout))
+        return cast("Released", self._connections().drive(call))
 
-    def close(self) -> None:
-        """Stops the heartbeats, so that the lease runs out. None is sent after this returns."""
-        # A forked child shares the socket of its parent, but has none of its threads.
-        if not self._term.is_inherited():
-            self._cancel.cancel()
+    def abandon(self, *, timeout: Duration | None = None) -> Abandoned:
+        """As :meth:`release`, but the record stays, so that the next holder sees ``took_over``."""
+        call = self._holding.give_back("abandon", self._holding.cluster.limits(timeout))
+        return cast("Abandoned", self._connections().drive(call))
 
     def __enter__(self) -> Lease:
-        self._term.process = os.getpid()
-        threading.Thread(target=self._beat, name="tenure-heartbeat", daemon=True).start()
+        self._enter()
         return self
 
     def __exit__(self, _: object, error: BaseException | None, __: object) -> None:
-        if self._term.is_inherited():
-            return
-        try:
-            within = self._end(error)
-            if within > 0:
-                self.release(timeout=within)
-        except TenureError as failure:
-            self._warn("released", failure)
-        finally:
-            self.close()
+        self._is_entered = False
+        self._connections().drive(self._holding.end(cause_of(error)))
 
-    def _beat(self) -> None:
-        try:
-            while not self._term.concluded:
-                self._beat_once()
-        except Cancelled:
-            pass
-        except Exception:  # noqa: BLE001 - it is logged
-            self._break_off()
 
-    def _beat_once(self) -> None:
-        limits = self._term.beat_limits(self._cluster.send_timeout)
-        if limits is None:
-            self._cancel.pause(self._term.next_look())
-            return
-        command = Extend(self.scope, self.key, self.token, self._term.lease)
-        call = operations.extend(self._cluster, command, limits)
-        try:
-            self._term.renew(self._connections.drive(call, self._cancel).sent_at)
-        except TenureError as error:
-            lost = definite_loss(error)
-            if lost is not None:
-                self._lose(lost)
-            else:
-                self._cancel.pause(self._missed(error))
-
-    def _lose(self, lost: LeaseLost) -> None:
-        self._term.lose(lost)
-        self.lost.set()
-        self.close()
+def act(leases: tuple[Held, ...], action: Callable[[], Any]) -> Any:
+    """Runs an action under its leases."""
+    outer = current.set(leases)
+    try:
+        return action()
+    finally:
+        current.reset(outer)

@@ -1,0 +1,105 @@
+"""Decides how a lease ends when there is no result. Every wrapper asks :func:`decide`."""
+
+from __future__ import annotations
+
+import asyncio
+import enum
+import sys
+import traceback
+from collections.abc import Iterator
+from types import FrameType
+from typing import Literal
+
+from tenure.answers import Acquired
+from tenure.errors import Unsure
+
+NEVER_MS = 2**53 - 1
+"""The ``ttl_until_ms`` of a grant in a manual scope."""
+
+Ending = Literal["release", "abandon", "keep"]
+"""*Release* deletes the record. *Abandon* ends the lease, and leaves the record as a sign that the
+action may have run. *Keep* sends nothing, so that the lease runs out."""
+
+
+class Cause(enum.Enum):
+    """Why a lease ends without a result."""
+
+    NOT_BEGUN = enum.auto()
+    FAILED = enum.auto()
+    """The action raised an error of its own."""
+    CUT_OFF = enum.auto()
+    """The action was cancelled or interrupted, and has stopped."""
+    UNSURE = enum.auto()
+    """The action may still run, or it says that it may have had its effect."""
+    LEFT = enum.auto()
+    """The program left the block of its lease normally."""
+
+
+def decide(cause: Cause, grant: Acquired, on_error: Ending | None = None) -> Ending:
+    """How a lease ends. A release is right only if no holder can have had an effect."""
+    if cause is Cause.UNSURE:
+        return "keep"
+    if cause is Cause.LEFT:
+        return "release"
+    if cause is Cause.FAILED and on_error is not None:
+        return on_error
+    is_fresh = grant.took_over is None and not grant.resumed
+    is_harmless = cause is Cause.NOT_BEGUN or (
+        cause is Cause.FAILED and grant.ttl_until_ms < NEVER_MS
+    )
+    return "release" if is_fresh and is_harmless else "abandon"
+
+
+def cause_of(raised: BaseException | None) -> Cause:
+    """Why an action has ended, from what it raised. A task group may have wrapped the cause, or a
+    cleanup may have failed after it."""
+    if raised is None:
+        return Cause.LEFT
+    chain = list(_chain(raised))
+    if any(isinstance(error, Unsure) for error in chain):
+        return Cause.UNSURE
+    cancels = [error for error in chain if isinstance(error, asyncio.CancelledError)]
+    if cancels and _left_a_thread(cancels):
+        return Cause.UNSURE
+    # A time limit inside the action cancels, too, but makes an error of the action from it.
+    if any(isinstance(error, (asyncio.TimeoutError, TimeoutError)) for error in chain):
+        chain = [error for error in chain if error is raised or error not in cancels]
+    return Cause.CUT_OFF if any(map(_is_interrupt, chain)) else Cause.FAILED
+
+
+def _chain(raised: BaseException) -> Iterator[BaseException]:
+    left: list[object] = [raised]
+    seen: set[int] = set()
+    while left:
+        error = left.pop()
+        if isinstance(error, BaseException) and id(error) not in seen:
+            seen.add(id(error))
+            yield error
+            group = getattr(error, "exceptions", ())
+            left += [error.__cause__, error.__context__]
+            left += group if isinstance(group, tuple) else ()
+
+
+def _is_interrupt(error: BaseException) -> bool:
+    # Celery's time limit is the one interrupt that is an ordinary Exception.
+    return not isinstance(error, Exception) or type(error).__name__ == "SoftTimeLimitExceeded"
+
+
+def _left_a_thread(cancels: list[asyncio.CancelledError]) -> bool:
+    """Whether a cancelled action may go on in a thread, which no cancellation stops."""
+    frames = (frame for error in cancels for frame, _ in traceback.walk_tb(error.__traceback__))
+    if any(frame.f_code.co_name in ("to_thread", "run_sync_in_worker_thread") for frame in frames):
+        return True
+    stacks = sys._current_frames().values()
+    return any(_is_orphan(frame) for top in stacks for frame, _ in traceback.walk_stack(top))
+
+
+def _is_orphan(frame: FrameType) -> bool:
+    """Whether this frame runs a job of ``run_in_executor`` whose future is cancelled. The job of
+    another action counts, too. That only delays the next holder."""
+    is_job = frame.f_globals.get("__name__") == "concurrent.futures.thread"
+    job = frame.f_locals.get("self") if is_job and frame.f_code.co_name == "run" else None
+    callbacks = getattr(getattr(job, "future", None), "_done_callbacks", ())
+    cells = (cell for done in callbacks for cell in getattr(done, "__closure__", None) or ())
+    waiting = (cell.cell_contents for cell in cells)
+    return any(isinstance(future, asyncio.Future) and future.cancelled() for future in waiting)

@@ -1,0 +1,86 @@
+"""Hashes of requests. Records hold them, so what they give for a value never changes."""
+
+from __future__ import annotations
+
+import hashlib
+import json
+import math
+from decimal import Decimal
+
+EXACT = 2**53 - 1
+"""The largest integer that every reader of JSON keeps exact."""
+
+
+def fingerprint(value: object) -> str:
+    """The fingerprint of a request, for programs in Python: the SHA-256 of its JSON with sorted
+    keys. Raises TypeError or ValueError if it is not JSON. A key that is no text is not: ``{1: 2}``
+    would be the same as ``{"1": 2}``.
+
+    >>> fingerprint({"to": "a@example.org", "cents": 990})[:16]
+    '6bb89e7eacbae8d5'
+    """
+    text = json.dumps(value, sort_keys=True, separators=(",", ":"), allow_nan=False)
+    _check_keys(value)
+    return hashlib.sha256(text.encode()).hexdigest()
+
+
+def _check_keys(value: object) -> None:
+    if isinstance(value, dict):
+        for key in value:
+            _text_key(key)
+        value = list(value.values())
+    if isinstance(value, (list, tuple)):
+        for item in value:
+            _check_keys(item)
+
+
+def _text_key(key: object) -> str:
+    if not isinstance(key, str):
+        raise TypeError(f"a key in a fingerprint must be a text, not {type(key).__name__}")
+    return key
+
+
+def portable_fingerprint(value: object) -> str:
+    """The fingerprint of a request that is the same in all languages: the SHA-256 of its form in
+    RFC 8785. Raises TypeError or ValueError if it has none, as NaN and integers over 2**53 - 1.
+
+    >>> portable_fingerprint({"amount": 10.0}) == portable_fingerprint({"amount": 10})
+    True
+    """
+    return hashlib.sha256(_canonical(value).encode()).hexdigest()
+
+
+def _canonical(value: object) -> str:
+    if value is None or isinstance(value, (str, bool)):
+        return json.dumps(value, ensure_ascii=False)
+    if isinstance(value, int):
+        if abs(value) > EXACT:
+            raise ValueError("an integer beyond 2**53 - 1 has no portable form: give it as a text")
+        return str(int(value))
+    if isinstance(value, float):
+        return _number(float(value))
+    if isinstance(value, (list, tuple)):
+        return f"[{','.join(map(_canonical, value))}]"
+    if isinstance(value, dict):
+        keys = sorted(value, key=lambda key: _text_key(key).encode("utf-16-be"))
+        return f"{{{','.join(f'{_canonical(key)}:{_canonical(value[key])}' for key in keys)}}}"
+    raise TypeError(f"a value of type {type(value).__name__} is not JSON")
+
+
+def _number(value: float) -> str:
+    """A number as ECMAScript writes it."""
+    if not math.isfinite(value):
+        raise ValueError("NaN and infinities have no portable form")
+    if value == 0:
+        return "0"
+    sign, figures, exponent = Decimal(repr(value)).as_tuple()
+    digits, point = "".join(map(str, figures)).rstrip("0"), len(figures) + int(exponent)
+    if len(digits) <= point <= 21:
+        text = digits.ljust(point, "0")
+    elif 0 < point <= 21:
+        text = f"{digits[:point]}.{digits[point:]}"
+    elif -6 < point <= 0:
+        text = f"0.{'0' * -point}{digits}"
+    else:
+        text = f"{digits[0]}{'.' if digits[1:] else ''}{digits[1:]}e{point - 1:+}"
+    return "-" * sign + text

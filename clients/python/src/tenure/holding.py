@@ -1,0 +1,331 @@
+"""The life of a lease, without I/O: its grant, its heartbeats, and its last command.
+
+A caller's thread or task sends the last command itself. What it cannot finish, because the cluster
+does not answer or the caller is interrupted, is *owed*, and the keeper goes on with it.
+"""
+
+from __future__ import annotations
+
+import logging
+import math
+import os
+import time
+from dataclasses import replace
+from typing import TYPE_CHECKING, Callable, Union
+
+from tenure import clock, operations
+from tenure.answers import Abandoned, Acquired, Completed, InProgress, Payload, Released, Replay
+from tenure.call import Limits
+from tenure.codec import is_mark, mark
+from tenure.commands import Abandon, Acquire, Complete, Duration, Extend, Release, key_text
+from tenure.deadline import Flag, LeaseDeadline, definite_loss
+from tenure.defaults import HEARTBEATS, PAUSE_MAX
+from tenure.ending import Cause, Ending, decide
+from tenure.errors import (
+    AlreadyInProgress,
+    InvalidArgument,
+    LeaseLost,
+    OutcomeUnknown,
+    PayloadTooLarge,
+    Refused,
+    TenureError,
+    Unavailable,
+)
+from tenure.steps import Call, Pause, T
+
+if TYPE_CHECKING:
+    from tenure.keeper import Keeper
+
+log = logging.getLogger("tenure")
+
+Last = Union[Complete, Release, Abandon]
+
+
+def in_progress(answer: InProgress) -> AlreadyInProgress:
+    """The error for a record that another holder has."""
+    details = answer.fingerprint_differs, answer.expired
+    return AlreadyInProgress(answer.retry_after_ms, answer.holder, answer.token, *details)
+
+
+def hold(
+    keeper: Keeper,
+    command: Acquire,
+    lease: float,
+    limits: Limits,
+    *,
+    on_error: Ending | None = None,
+    is_resumable: bool = False,
+) -> Call[Holding | Replay]:
+    """Acquires a record for a holder that will act under the lease, which is counted from the send.
+
+    If the caller leaves before it has the grant, the grant is given back, unless the program knows
+    the attempt and so may resume it.
+    """
+
+    def unwanted(grant: Acquired) -> None:
+        if not is_resumable:
+            Holding(keeper, command, grant, lease).leave(Cause.NOT_BEGUN)
+
+    ends = time.monotonic() + limits.wait + limits.timeout
+    answer = yield from operations.acquire(keeper.cluster, command, limits, unwanted)
+    if isinstance(answer, Replay):
+        return answer
+    if isinstance(answer, InProgress):
+        raise in_progress(answer)
+    # After a long wait, much of the lease may be over on this count.
+    while clock.now() >= answer.sent_at + lease / HEARTBEATS:
+        beat = Extend(command.scope, command.key, answer.token, lease)
+        timeout = min(limits.timeout, ends - time.monotonic())
+        left = Limits(timeout, min(limits.send_timeout, lease / HEARTBEATS))
+        try:
+            extended = yield from operations.extend(keeper.cluster, beat, left)
+        except (Unavailable, OutcomeUnknown) as error:
+            detail = "it was acquired, and no heartbeat was answered since"
+            raise OutcomeUnknown(detail, seen=error, attempt=command.attempt) from error
+        except GeneratorExit:
+            unwanted(answer)
+            raise
+        answer = replace(answer, lease_until_ms=extended.lease_until_ms, sent_at=extended.sent_at)
+    return Holding(keeper, command, answer, lease, on_error)
+
+
+class Holding:
+    """A granted lease. Its caller and the keeper's thread share it."""
+
+    flag: Flag | None = None
+    """The event that tells the action to stop, once the action has asked for it."""
+    owed: Last | None = None
+    """The last command, until it is settled."""
+    due = math.inf
+    """When the keeper begins to send ``owed``, on :func:`tenure.clock.now`."""
+    beats = False
+    """Whether the keeper sends heartbeats."""
+    is_recorded = False
+    _has_ended = False
+    is_deserted: Callable[[], bool] | None = None
+    """Whether the action can never end, because its event loop is closed."""
+
+    def __init__(
+        self,
+        keeper: Keeper,
+        command: Acquire,
+        grant: Acquired,
+        lease: float,
+        on_error: Ending | None = None,
+    ) -> None:
+        self.keeper = keeper
+        self.cluster = keeper.cluster
+        self.scope = command.scope
+        self.key = key_text(command.key)
+        self.grant = grant
+        self.time = LeaseDeadline(grant, lease)
+        self._on_error = on_error
+        if grant.took_over is not None:
+            self.cluster.happened("took_over", self.scope)
+
+    def start(self) -> None:
+        """Starts the heartbeats. The lease then belongs to this process."""
+        self.time.process, self.beats, self._has_ended = os.getpid(), True, False
+        self.keeper.watch(self)
+
+    def stop(self) -> None:
+        """Stops the heartbeats, unless the keeper is to record a result."""
+        if self.owed is None or self.due == math.inf:
+            self.beats = False
+            self.keeper.forget(self)
+
+    def owe(self, payload: Payload | None, ttl: Duration | None = None) -> Complete:
+        """Notes that the action has returned. Raises :class:`PayloadTooLarge` for a result that no
+        node takes, and then owes a mark."""
+        self.time.kept = True
+        try:
+            operations.check_size(payload)
+        except PayloadTooLarge as error:
+            self.owe(mark(error), ttl)
+            raise
+        self.owed = command = Complete(self.scope, self.key, self.time.token, payload, ttl)
+        return command
+
+    def complete(
+        self, payload: Payload | None, limits: Limits, ttl: Duration | None = None
+    ) -> Call[Completed]:
+        """Sends a result. It is owed from this call on."""
+        return self._complete(self.owe(payload, ttl), limits, self.flag)
+
+    def or_hand_over(self, call: Call[T]) -> Call[T]:
+        """Runs a call, and then leaves to the keeper what is still owed."""
+        try:
+            return (yield from call)
+        finally:
+            self.hand_over()
+
+    def _complete(self, command: Complete, limits: Limits, flag: Flag | None) -> Call[Completed]:
+        # Another caller may hold the record as soon as the complete has committed.
+        this = object()
+        self.time.completes.add(this)
+        if flag is not None:
+            flag.set()
+        try:
+            completed = yield from operations.complete(self.cluster, command, limits)
+        except TenureError as error:
+            self._refused(command, error)
+            if not error.can_commit:
+                self.time.completes.discard(this)
+                if flag is not None and self.time.over() is None:
+                    flag.clear()
+            raise
+        self.time.concluded, self.owed = True, None
+        self.stop()
+        if not self.is_recorded:
+            self.is_recorded = True
+            self.cluster.happened("ran", self.scope)
+        return completed
+
+    def _refused(self, command: Complete, error: TenureError) -> None:
+        """Decides what is still owed after a complete has failed."""
+        lost = definite_loss(error)
+        seen = error.seen if isinstance(error, OutcomeUnknown) else error
+        if lost is not None:
+            self.time.lose(lost)
+            self.owed = None
+            self.stop()
+        elif isinstance(seen, (PayloadTooLarge, InvalidArgument)) and self.owed is command:
+            is_last = is_mark(command.payload) and command.ttl is None
+            self.owed = (
+                None if is_last else Complete(self.scope, self.key, command.token, mark(seen))
+            )
+
+    def give_back(self, ending: Ending, limits: Limits) -> Call[Released | Abandoned]:
+        """Releases or abandons the record. From this call on, the lease counts as lost."""
+        kind = Release if ending == "release" else Abandon
+        command = kind(self.scope, self.key, self.time.token)
+        self.time.lose(LeaseLost("released" if ending == "release" else "abandoned"))
+        if self.flag is not None:
+            self.flag.set()
+        self.owed = None
+        self.stop()
+        self.owed = command
+        return self._give_back(command, limits)
+
+    def _give_back(self, command: Release | Abandon, limits: Limits) -> Call[Released | Abandoned]:
+        try:
+            ended: Released | Abandoned
+            if isinstance(command, Release):
+                ended = yield from operations.release(self.cluster, command, limits)
+            else:
+                ended = yield from operations.abandon(self.cluster, command, limits)
+        except TenureError:
+            self.owed = None
+            raise
+        except GeneratorExit:
+            self.hand_over()
+            raise
+        self.owed = None
+        return ended
+
+    def end(self, cause: Cause) -> Call[None]:
+        """Ends the block of an action. It raises nothing: if it fails, the lease runs out."""
+        call = self._end(cause)
+        if call is not None:
+            yield from self._quietly(call)
+
+    def leave(self, cause: Cause) -> None:
+        """As :meth:`end`, for a caller that cannot wait."""
+        if self._end(cause) is not None:
+            self.hand_over()
+
+    def _end(self, cause: Cause) -> Call[object] | None:
+        if self._has_ended or self.time.is_inherited():
+            return None
+        self._has_ended = True
+        if self.cluster.observer is not None and self.time.was_lost():
+            self.cluster.happened("lost", self.scope)
+        if self.owed is not None:
+            self.hand_over()
+            return None
+        self.stop()
+        if self.time.concluded:
+            return None
+        # A late heartbeat may extend a lost lease, whose action has stopped halfway.
+        is_unsure = self.time.kept or self.time.look() is not None
+        ending = decide(Cause.UNSURE if is_unsure else cause, self.grant, self._on_error)
+        return None if ending == "keep" else self.give_back(ending, self._last_limits())
+
+    def _last_limits(self) -> Limits:
+        """After the lease, a release or an abandon is of no use."""
+        return self.cluster.limits(max(0.0, min(self.time.left(), self.cluster.timeout)))
+
+    def _quietly(self, call: Call[object]) -> Call[None]:
+        try:
+            yield from call
+        except TenureError as error:
+            seen = error.seen if isinstance(error, OutcomeUnknown) else error
+            # On a cluster that has no abandon, the lease is kept instead.
+            if not (
+                isinstance(seen, Refused) and seen.code in ("not_found", "version_not_finalized")
+            ):
+                log.warning("a lease in %s was not ended, and runs out: %s", self.scope, error)
+
+    def hand_over(self, after: float = 0.0) -> None:
+        """Leaves what is owed to the keeper, which begins after this many seconds."""
+        if self.owed is not None and self.due == math.inf and not self.time.is_inherited():
+            self.due = clock.now() + after
+            self.beats = isinstance(self.owed, Complete)
+            self.keeper.watch(self)
+
+    def take_back(self) -> None:
+        """Undoes :meth:`hand_over`. If the keeper has begun, both send, which does no harm."""
+        self.due = math.inf
+
+    def finish(self) -> Call[None]:
+        """The keeper sends what is owed."""
+        until = time.monotonic() + self.cluster.record_within
+        failure: TenureError | None = None
+        if isinstance(self.owed, (Release, Abandon)):
+            yield from self._quietly(self._give_back(self.owed, self._last_limits()))
+        while isinstance(command := self.owed, Complete) and (left := until - time.monotonic()) > 0:
+            limits = self.cluster.limits(min(left, self.cluster.timeout))
+            try:
+                yield from self._complete(command, limits, None)
+            except TenureError as error:
+                failure = error
+                if self.owed is command:
+                    yield Pause(min(PAUSE_MAX, max(0.0, until - time.monotonic())))
+        if failure is not None and not self.is_recorded and not self.time.is_completed():
+            what = "an action in %s ran, and was not completed, so it may run again: %s"
+            log.warning(what, self.scope, failure)
+
+    def beat(self) -> Call[None]:
+        """The keeper sends a heartbeat."""
+        command = Extend(self.scope, self.key, self.time.token, self.time.lease)
+        limits = self.time.beat_limits(self.cluster.send_timeout)
+        try:
+            extended = yield from self._while_beating(
+                operations.extend(self.cluster, command, limits)
+            )
+        except TenureError as error:
+            lost = definite_loss(error)
+            if lost is None:
+                log.info("no heartbeat for %s: %s", self.scope, error)
+                self.time.missed()
+            else:
+                self.time.lose(lost)
+                self.beats = False
+                if self.due < math.inf:
+                    # No smaller result can come any more, so the mark need not wait.
+                    self.due = 0.0
+        else:
+            if extended is not None:
+                self.time.renew(extended.sent_at)
+
+    def _while_beating(self, call: Call[T]) -> Call[T | None]:
+        event = None
+        try:
+            while True:
+                step = call.send(event)
+                if not self.beats:
+                    return None
+                event = yield step
+        except StopIteration as done:
+            value: T = done.value
+            return value

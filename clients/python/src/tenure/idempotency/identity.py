@@ -1,0 +1,44 @@
+"""The fingerprint of a request. What it gives must never change. Otherwise a retry after an upgrade
+would look like another request."""
+
+from __future__ import annotations
+
+import hashlib
+from collections.abc import Iterable
+from typing import NamedTuple
+
+
+class Identity(NamedTuple):
+    """What makes a retry the same request."""
+
+    fingerprint: str
+    raw: str
+    """The hash of the bytes. The record of a service that knew no other may hold it."""
+    is_multipart: bool
+
+
+def fingerprint_of(method: str, target: bytes, body: bytes, *more: bytes) -> str:
+    """The hash of a request."""
+    return hashlib.sha256(_framed([method.encode(), target, body, *more])).hexdigest()
+
+
+def identity_of(method: str, target: bytes, content_type: str | None, body: bytes) -> Identity:
+    """The identity of a request. The boundary of a multipart body is no part of it, because a
+    client draws a new one for each try."""
+    raw, boundary = fingerprint_of(method, target, body), _boundary(content_type or "")
+    if not boundary:
+        return Identity(raw, raw, is_multipart=False)
+    pieces = _framed(body.split(b"--" + boundary.encode("latin-1")))
+    return Identity(fingerprint_of(method, target, pieces, b"multipart"), raw, is_multipart=True)
+
+
+def _framed(parts: Iterable[bytes]) -> bytes:
+    # Each part follows its length, so that different parts never give the same bytes.
+    return b"".join(len(part).to_bytes(8, "big") + part for part in parts)
+
+
+def _boundary(content_type: str) -> str:
+    kind, *parameters = (part.strip(" \t") for part in content_type.split(";"))
+    given = (one[9:] for one in parameters if one[:9].lower() == "boundary=")
+    value = next(given, "") if kind.lower().startswith("multipart/") else ""
+    return value[1:-1] if len(value) > 1 and value[0] == value[-1] == '"' else value

@@ -1,0 +1,56 @@
+"""The options of a middleware."""
+
+from __future__ import annotations
+
+from collections.abc import Collection
+from dataclasses import dataclass
+from typing import Any, Callable
+
+from tenure.commands import Duration
+from tenure.defaults import LEASE, WAIT
+from tenure.idempotency.stored import Reply
+from tenure.operations import PAYLOAD_BYTES
+
+TURNED_AWAY = (307, 308, 401, 407, 421, 425)
+"""Statuses that ask for the request again, and say that nothing was done."""
+
+
+def is_last_word(status: int) -> bool:
+    """Whether a status is final for its request. The others ask the client to retry."""
+    return 200 <= status < 500 and status not in (*TURNED_AWAY, 408, 429)
+
+
+@dataclass(frozen=True)
+class Options:
+    """The options of a middleware. Durations are seconds or timedeltas."""
+
+    methods: Collection[str] = ("POST", "PATCH")
+    """The methods that are covered. Other requests pass through, even if they have a key."""
+    optional: bool = False
+    """Lets requests without a key pass through. By default they are refused."""
+    strict: bool = False
+    """Takes only keys in double quotes, as the IETF draft has them."""
+    stores: Callable[[int], bool] = is_last_word
+    """Whether a response with this status is stored. After another one, a retry runs again."""
+    lease: Duration = LEASE
+    """How long a handler is protected without a heartbeat."""
+    ttl: Duration | None = None
+    """How long a response is kept: 24 hours by default. A later retry runs again."""
+    wait: Duration = WAIT
+    """How long a duplicate waits for the first response before it gets 409."""
+    request_limit: int = PAYLOAD_BYTES
+    """Most bytes of the body of a covered request. It is held in memory."""
+    response_limit: int = PAYLOAD_BYTES
+    """Most bytes of a body that is stored. A larger one is sent, and does not run again."""
+    unstored_headers: Collection[str] = ("set-cookie",)
+    """Header fields that are not stored. A replay could bring back a login that has ended."""
+    store: Callable[[Reply], bool] | None = None
+    """Whether a response is stored, in place of ``stores``. That decides beyond the limit."""
+    strip: Callable[[Reply], Reply] | None = None
+    """Makes the stored copy of a response. If this, ``store`` or ``stores`` raises, the response is
+    sent and not kept, and the request does not run again."""
+    fingerprint: Callable[[Any, bytes], str | bytes] | None = None
+    """What makes two requests the same, in place of method, target and body. It gets the ASGI scope
+    or the WSGI environ, and the body."""
+    refusal: Callable[[dict[str, Any]], tuple[str, str | bytes]] | None = None
+    """The content type and the body of the middleware's own answer, from its problem document."""

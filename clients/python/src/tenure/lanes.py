@@ -1,0 +1,182 @@
+"""Decides which sends share a request, and how many requests are in flight. No I/O.
+
+A *lane* holds the sends of one kind to one node. It has room for a few requests. Sends that find
+no room queue, and leave together as one *bundle* as soon as there is room. Nothing waits for a
+timer.
+"""
+
+from __future__ import annotations
+
+import time
+
+from tenure import clock, greeting, http1
+from tenure.cluster import Cluster
+from tenure.http1 import Response
+from tenure.route import Address
+from tenure.steps import Event, Kind, NoAnswer, Returned, Send
+
+ROOM = {
+    Kind.ACQUIRE: 4,
+    Kind.HOLDER: 4,
+    Kind.LARGE: 4,
+    Kind.WAIT: 32,
+    Kind.PROBE: 1,
+    Kind.GREETING: 1,
+    Kind.OTHER: 16,
+}
+"""Most requests in flight: for each node, and waits for all nodes together."""
+BATCH_COMMANDS = 128
+BATCH_BYTES = 512 * 1024
+"""Most bytes of a batch. A node takes 1 MiB of payloads."""
+ALIKE = 1.25
+"""A bundle ends with its least patient send. So the patience of its sends differs by at most this
+factor from that of the first."""
+ANY_COMMAND = ("no_leader", "not_leader", "shutting_down", "overloaded")
+"""Refusals of a batch that each of its commands would get alone, too."""
+
+
+class Bundle:
+    """The sends of one request. All wait for the answer until ``until``."""
+
+    def __init__(self, lane: Lane, sends: list[Send], until: float) -> None:
+        self.lane = lane
+        self.sends = sends
+        self.until = until
+        self.address = sends[0].address
+        self._is_batch = len(sends) > 1 and sends[0].op is not None
+
+    def request(self, credential: str | None) -> bytes:
+        """The bytes to write."""
+        first, host = self.sends[0], self.address.authority
+        if first.kind is Kind.GREETING:
+            return greeting.hello(credential)
+        if not self._is_batch:
+            return http1.request(
+                first.method, host, first.path, first.body, credential, first.trace
+            )
+        parts = [b'{"%s":%s}' % (str(send.op).encode(), send.body) for send in self.sends]
+        body = b'{"commands":[%s]}' % b",".join(parts)
+        sampled = (send.trace for send in self.sends if send.trace and send.trace.endswith("1"))
+        return http1.request("POST", host, "/v1/batch", body, credential, next(sampled, None))
+
+    def split(self, event: Event) -> list[Event]:
+        """The result of each send."""
+        count = len(self.sends)
+        if not self._is_batch or not isinstance(event, Response):
+            return [event] * count
+        document = event.document()
+        if event.status != 200:
+            is_refused = document.get("outcome") == "refused"
+            is_for_all = not is_refused or document.get("code") in ANY_COMMAND
+            return [event if is_for_all else Returned.ALONE] * count
+        try:
+            parts = [_part(event, one["status"], one["body"]) for one in document["results"]]
+        except (KeyError, TypeError, AttributeError):
+            parts = []
+        if len(parts) != count:
+            return [NoAnswer(True, "its answer is not one to this batch")] * count
+        return parts
+
+
+def _part(whole: Response, status: int, body: dict[str, object]) -> Event:
+    # Alone, a replay has room in its answer, and a refusal names the field as the caller knows it.
+    if status in (400, 413) and body.get("outcome") == "refused":
+        return Returned.ALONE
+    return Response(status, whole.headers, b"", True, {**body})
+
+
+class Lane:
+    """The sends of one kind to one node."""
+
+    def __init__(self, kind: Kind) -> None:
+        self.kind = kind
+        self.room = ROOM[kind]
+        self.queue: dict[Send, None] = {}
+        self.answered_at = 0.0
+
+    def take(self, first: Send) -> Bundle:
+        """Takes a send from the queue, and all that can go with it. There must be room."""
+        now = time.monotonic()
+        patience = least = min(first.budget, first.deadline - now)
+        del self.queue[first]
+        sends = [first]
+        if self.queue and (first.op is not None or self.kind in (Kind.PROBE, Kind.GREETING)):
+            size, passed = len(first.body or b""), 0
+            for send in self.queue:
+                own = min(send.budget, send.deadline - now)
+                is_alike = patience / ALIKE <= own <= patience * ALIKE
+                if is_alike and (send.op is None) == (first.op is None):
+                    sends.append(send)
+                    least, size = min(least, own), size + len(send.body or b"")
+                else:
+                    passed += 1
+                if max(len(sends), passed) == BATCH_COMMANDS or size > BATCH_BYTES:
+                    break
+            for send in sends[1:]:
+                del self.queue[send]
+        sent_at = clock.now()
+        for send in sends:
+            send.sent_at = sent_at
+        self.room -= 1
+        return Bundle(self, sends, now + least)
+
+    def expire(self, send: Send) -> None:
+        """Ends a send that has queued for all its budget. A node that answers is not at fault."""
+        del self.queue[send]
+        is_busy = self.answered_at > send.until - send.budget
+        send.event = Returned.AGAIN if is_busy else NoAnswer(False, "it answers no request")
+
+
+class Lanes:
+    """The lanes of a client."""
+
+    def __init__(self, cluster: Cluster) -> None:
+        self._cluster = cluster
+        self.all: dict[tuple[Kind, Address | None], Lane] = {}
+
+    def of(self, send: Send) -> Lane:
+        """The lane of a send."""
+        name = (send.kind, None if send.kind is Kind.WAIT else send.address)
+        return self.all.get(name) or self.all.setdefault(name, Lane(send.kind))
+
+    def enter(self, send: Send) -> Lane:
+        """Queues a send. A wait does not queue, because those before it may take a minute."""
+        lane = self.of(send)
+        if lane.kind is Kind.WAIT and len(lane.queue) >= lane.room:
+            send.event = Returned.FULL
+        else:
+            lane.queue[send] = None
+        return lane
+
+    def land(self, bundle: Bundle, events: list[Event]) -> list[Send]:
+        """Ends a request. Returns the sends that have ended with it."""
+        lane, first = bundle.lane, events[0]
+        lane.room += 1
+        for send, event in zip(bundle.sends, events):
+            send.event = event
+        if not isinstance(first, NoAnswer):
+            lane.answered_at = time.monotonic()
+            return bundle.sends
+        # The queue would meet the same fate, one bundle after the other.
+        queued = [send for send in lane.queue if send.address == bundle.address]
+        if queued and first.sent:
+            self._cluster.route.leave(bundle.address)
+        for send in queued:
+            del lane.queue[send]
+            send.event = Returned.AGAIN if first.sent else first
+        return bundle.sends + queued
+
+    def leave(self, send: Send) -> None:
+        """Forgets a send whose caller has left. If it is in flight, its answer is unwanted."""
+        self.of(send).queue.pop(send, None)
+        unwanted = send.unwanted
+        send.wake = None if unwanted is None else lambda: unwanted(send)
+
+
+def wake(sends: list[Send]) -> None:
+    """Tells the callers of these sends to look."""
+    for send in sends:
+        # Another thread may take it away.
+        call = send.wake
+        if call is not None:
+            call()

@@ -1,0 +1,242 @@
+"""Runs an action once for each of many items, without I/O."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Sequence
+from dataclasses import dataclass
+from typing import Any, Generic, Optional, TypeVar, Union, overload
+
+from tenure.answers import InProgress, Payload, Replay
+from tenure.codec import decode
+from tenure.commands import Acquire
+from tenure.ending import Cause
+from tenure.errors import (
+    AlreadyInProgress,
+    FingerprintMismatch,
+    LeaseLost,
+    NoResult,
+    OutcomeUnknown,
+    ResultNotKept,
+    TenureError,
+)
+from tenure.holding import Holding, hold, in_progress
+from tenure.keeper import Keeper
+from tenure.once import Options, Ran, Replayed, Result, why
+from tenure.steps import Call, together
+
+T = TypeVar("T")
+
+WINDOW = 1024
+"""Most items that are held at a time, if each has its own action."""
+RECORD_AFTER = 0.05
+"""Results are recorded together after the last action, or after this many seconds."""
+
+
+@dataclass(frozen=True)
+class NotKept:
+    """The action ran before, and its result was not kept. The item is done."""
+
+    error: ResultNotKept
+
+
+@dataclass(frozen=True)
+class Busy:
+    """Another holder has the record. It may still die, so the item must come again."""
+
+    error: AlreadyInProgress
+
+
+@dataclass(frozen=True)
+class Failed:
+    """The item is not done. ``error`` is that of its action, or one of :meth:`Client.once`."""
+
+    error: Exception
+
+
+Results = Optional[Sequence[T]]
+"""What one action for several items returns."""
+ItemOutcome = Union[Ran[T], Replayed[T], NotKept, Busy, Failed]
+
+
+class Outcomes(Sequence[ItemOutcome[T]], Generic[T]):
+    """The outcome of each item, in order."""
+
+    def __init__(self, outcomes: list[ItemOutcome[T]]) -> None:
+        self._outcomes = outcomes
+        undone = (at for at, one in enumerate(outcomes) if isinstance(one, (Busy, Failed)))
+        self.committable = next(undone, len(outcomes))
+        """How many items from the start are done. A consumer may commit its offset past these."""
+
+    @overload
+    def __getitem__(self, index: int) -> ItemOutcome[T]: ...
+
+    @overload
+    def __getitem__(self, index: slice) -> list[ItemOutcome[T]]: ...
+
+    def __getitem__(self, index: int | slice) -> Any:
+        return self._outcomes[index]
+
+    def __len__(self) -> int:
+        return len(self._outcomes)
+
+    def __repr__(self) -> str:
+        return f"Outcomes({self._outcomes!r})"
+
+
+class Entry:
+    """The first item with its key."""
+
+    holding: Holding
+    result: Result | None = None
+    outcome: ItemOutcome[Any] | None = None
+    cause = Cause.NOT_BEGUN
+    """Why its lease would end now."""
+    payload: Payload | None = None
+
+    def __init__(self, item: Any, key: str, fingerprint: str | None) -> None:
+        self.item = item
+        self.key = key
+        self.fingerprint = fingerprint
+
+
+class Many:
+    """One call of ``once_many``. For each window: acquire, run its groups, and conclude."""
+
+    def __init__(
+        self, keeper: Keeper, scope: str, entries: list[Entry], options: Options, as_one: bool
+    ) -> None:
+        self._keeper = keeper
+        self._scope = scope
+        self._entries = entries
+        self._options = options
+        self._as_one = as_one
+        self._first: dict[str, Entry] = {}
+        self._held: list[Entry] = []
+        for entry in entries:
+            self._first.setdefault(entry.key, entry)
+
+    def windows(self) -> Iterator[list[Entry]]:
+        """The items that are held at the same time."""
+        entries = list(self._first.values())
+        size = max(1, len(entries)) if self._as_one else WINDOW
+        return (entries[at : at + size] for at in range(0, len(entries), size))
+
+    def acquire(self, window: list[Entry]) -> Call[None]:
+        """Acquires the records of a window, and starts their heartbeats."""
+        # The deadline of an acquire must not run while a long line of others is served.
+        for at in range(0, len(window), WINDOW):
+            yield from together(map(self._acquire, window[at : at + WINDOW]))
+
+    def _acquire(self, entry: Entry) -> Call[None]:
+        lease, ttl, limits = self._options[:3]
+        command = Acquire(self._scope, entry.key, lease, ttl, fingerprint=entry.fingerprint)
+        try:
+            answer = yield from hold(
+                self._keeper, command, lease, limits, on_error=self._options.on_error
+            )
+        except TenureError as error:
+            # Whatever became of a send without an answer, another holder has the item now.
+            seen = error.seen if isinstance(error, OutcomeUnknown) else None
+            found = in_progress(seen) if isinstance(seen, InProgress) else error
+            entry.outcome = Busy(found) if isinstance(found, AlreadyInProgress) else Failed(found)
+            return
+        if isinstance(answer, Replay):
+            entry.payload = answer.payload
+            entry.outcome = self._replayed(answer.payload)
+        else:
+            entry.holding = answer
+            self._held.append(entry)
+            answer.start()
+
+    def groups(self, window: list[Entry]) -> Iterator[list[Entry]]:
+        """The items of each run of the action. Each is checked right before its run."""
+        held = [entry for entry in window if entry.outcome is None]
+        for group in [held] if self._as_one else ([entry] for entry in held):
+            if starting := [entry for entry in group if self._may_start(entry)]:
+                yield starting
+
+    def _may_start(self, entry: Entry) -> bool:
+        lost = entry.holding.time.over()
+        if lost is None:
+            entry.cause = Cause.CUT_OFF
+        else:
+            entry.outcome = Failed(LeaseLost(lost.reason, lost.current_token))
+        return lost is None
+
+    def failed(self, group: list[Entry], error: BaseException) -> None:
+        """Notes the error of an action. An interrupt is raised again."""
+        cause = why(error)
+        # Nobody knows for which of several items the action has had its effect.
+        cause = Cause.CUT_OFF if self._as_one and cause is Cause.FAILED else cause
+        for entry in group:
+            entry.cause = cause
+        if not isinstance(error, Exception) or why(error) is Cause.CUT_OFF:
+            raise error
+        for entry in group:
+            entry.outcome = Failed(error)
+
+    def returned(self, group: list[Entry], value: Any) -> None:
+        """Notes the result of an action."""
+        values = _spread(value, len(group)) if self._as_one else [value]
+        for entry in group:
+            entry.holding.time.kept = True
+        for entry, one in zip(group, values):
+            entry.result = Result(entry.holding, one, self._options)
+            if not self._as_one and not entry.result.is_too_large:
+                # The next action may take long, and the process may die in it.
+                entry.holding.hand_over(after=RECORD_AFTER)
+
+    def conclude(self) -> Call[None]:
+        """Records the results of a window, and ends its other leases."""
+        for at in range(0, len(self._held), WINDOW):
+            yield from together(map(self._conclude, self._held[at : at + WINDOW]))
+        self.close()
+
+    def _conclude(self, entry: Entry) -> Call[None]:
+        if entry.result is None:
+            yield from entry.holding.end(entry.cause)
+            return
+        entry.holding.take_back()
+        try:
+            yield from entry.result.record()
+            entry.outcome = Ran(entry.result.value)
+        except TenureError as error:
+            entry.outcome = Failed(error)
+        entry.payload = entry.result.payload
+
+    def close(self) -> None:
+        """Leaves to the keeper what has not been ended."""
+        while self._held:
+            entry = self._held.pop()
+            entry.holding.leave(entry.cause)
+
+    def outcomes(self) -> Outcomes[Any]:
+        """The outcome of the whole call."""
+        return Outcomes([entry.outcome or self._repeated(entry) for entry in self._entries])
+
+    def _repeated(self, entry: Entry) -> ItemOutcome[Any]:
+        first = self._first[entry.key]
+        assert first.outcome is not None
+        stored, received = first.fingerprint, entry.fingerprint
+        if stored and received and stored.lower() != received.lower():
+            return Failed(FingerprintMismatch(stored, received))
+        is_done = isinstance(first.outcome, (Ran, Replayed))
+        return self._replayed(first.payload) if is_done else first.outcome
+
+    def _replayed(self, payload: Payload | None) -> ItemOutcome[Any]:
+        self._keeper.cluster.happened("replayed", self._scope)
+        try:
+            return Replayed(decode(self._options.codec, payload))
+        except NoResult as error:
+            return NotKept(error) if isinstance(error, ResultNotKept) else Failed(error)
+
+
+class _NoResultForEach:
+    """No codec can store this: the action returned neither None nor one result for each item."""
+
+
+def _spread(value: Any, count: int) -> Sequence[object]:
+    if value is None:
+        return [None] * count
+    is_fit = isinstance(value, (list, tuple)) and len(value) == count
+    return value if is_fit else [_NoResultForEach()] * count

@@ -1,0 +1,157 @@
+"""The steps of calls.
+
+A call is a generator without I/O. It yields its next step, and receives the result of this step.
+Threads and asyncio run the same generators. If a caller is interrupted, its generator is closed.
+"""
+
+from __future__ import annotations
+
+import enum
+import math
+import time
+from collections.abc import Generator, Iterable
+from dataclasses import dataclass
+from typing import Any, Callable, TypeVar, Union
+
+from tenure.errors import TenureError
+from tenure.http1 import Response
+from tenure.route import Address
+
+
+class Kind(enum.IntEnum):
+    """The kinds of sends. Each has its own connections, so that none holds up another."""
+
+    ACQUIRE = enum.auto()
+    HOLDER = enum.auto()
+    """A command with a token. A node refuses these last."""
+    LARGE = enum.auto()
+    WAIT = enum.auto()
+    PROBE = enum.auto()
+    """A question for a node's health."""
+    GREETING = enum.auto()
+    """The greeting of an RPC port. Its answer is bytes."""
+    OTHER = enum.auto()
+
+
+@dataclass(frozen=True)
+class NoAnswer:
+    """A send without an answer. ``sent`` is true if a byte of it was written to a socket, or may
+    have been."""
+
+    sent: bool
+    why: str
+    is_no_http: bool = False
+    """Whether something accepted the connection and then did not speak HTTP."""
+
+
+class Returned(enum.Enum):
+    """A send that had no effect, through no fault of its node."""
+
+    AGAIN = enum.auto()
+    """It has left its queue. Choose a node again."""
+    ALONE = enum.auto()
+    """It needs a request of its own."""
+    FULL = enum.auto()
+    """There is no room for another wait."""
+
+
+Event = Union[Response, bytes, NoAnswer, Returned]
+"""The result of a send."""
+
+
+class Send:
+    """Send this to ``address``, and wait for the answer for at most ``budget`` seconds."""
+
+    op: str | None = None
+    """The name of the command in a batch, if it may be part of one."""
+    trace: str | None = None
+    sent_at = 0.0
+    """:func:`tenure.clock.now` before the first byte was written."""
+    unwanted: Callable[[Send], None] | None = None
+    """Called with the answered send if its caller has left."""
+    event: Event | None = None
+    wake: Callable[[], object] | None = None
+    """Called when ``event`` is set."""
+
+    def __init__(
+        self,
+        kind: Kind,
+        address: Address,
+        method: str,
+        path: str,
+        body: bytes | None,
+        budget: float,
+        deadline: float | None = None,
+    ) -> None:
+        self.kind = kind
+        self.address = address
+        self.method = method
+        self.path = path
+        self.body = body
+        self.budget = budget
+        self.until = time.monotonic() + budget
+        """How long it may stay in a queue. The budget begins anew when it leaves the queue."""
+        self.deadline = self.until if deadline is None else deadline
+        """The end of its call."""
+
+
+class Pause:
+    """Do nothing for this time, or until :meth:`end` is called."""
+
+    is_over = False
+    wake: Callable[[], object] | None = None
+
+    def __init__(self, seconds: float) -> None:
+        self.seconds = seconds
+
+    def end(self) -> None:
+        """Ends the pause early."""
+        self.is_over = True
+        if self.wake is not None:
+            self.wake()
+
+
+T = TypeVar("T")
+Step = Union[Send, list[Send], Pause]
+Call = Generator[Step, Any, T]
+
+
+def together(calls: Iterable[Call[T]]) -> Call[list[T | TenureError]]:
+    """Runs calls side by side, so that their sends share batches. Returns the result or the error
+    of each."""
+    running = dict(enumerate(calls))
+    results: list[Any] = [None] * len(running)
+    ready: dict[int, Event | None] = dict.fromkeys(running)
+    paused: dict[int, float] = {}
+    try:
+        while True:
+            sends: dict[int, Send] = {}
+            for place, event in ready.items():
+                try:
+                    step = running[place].send(event)
+                except (StopIteration, TenureError) as end:
+                    results[place] = end.value if isinstance(end, StopIteration) else end
+                    del running[place]
+                    continue
+                if isinstance(step, Pause):
+                    paused[place] = time.monotonic() + step.seconds
+                else:
+                    assert isinstance(step, Send)
+                    sends[place] = step
+            if not running:
+                return results
+            if sends:
+                yield list(sends.values())
+                now = time.monotonic()
+            else:
+                now = min(paused.values(), default=math.inf)
+                yield Pause(max(0.0, now - time.monotonic()))
+                # Those that are almost due go along, so that retries share batches, too.
+                now += 0.005
+            ready = {place: send.event for place, send in sends.items()}
+            for place in [place for place, until in paused.items() if until <= now]:
+                ready[place] = None
+                del paused[place]
+    finally:
+        for call in running.values():
+            call.close()

@@ -1,0 +1,218 @@
+"""Converts values of named types to plain JSON values, and back."""
+
+from __future__ import annotations
+
+import base64
+import collections.abc
+import dataclasses
+import enum
+import functools
+import inspect
+import json
+import re
+import sys
+import types
+import typing
+from datetime import date, datetime, time
+from decimal import Decimal
+from typing import Any, Callable, Literal, Union, get_args, get_origin
+from uuid import UUID
+
+_NONE = type(None)
+_UNIONS = (Union, getattr(types, "UnionType", Union))
+_LISTS = (list, collections.abc.Sequence, collections.abc.Collection, collections.abc.Iterable)
+_SETS = (set, frozenset, collections.abc.Set)
+_DICTS = (dict, collections.abc.Mapping, collections.abc.MutableMapping)
+
+
+def return_type(action: Callable[..., Any]) -> Any:
+    """The annotated return type of a function. Any if it has none, or if it cannot be resolved."""
+    while isinstance(action, functools.partial):
+        action = action.func
+    try:
+        named = getattr(action, "__annotations__", {}).get("return", Any)
+        if named is Any:
+            return Any
+        # The annotations of the arguments may name what only a type checker imports.
+        alone = types.SimpleNamespace(__annotations__={"return": named})
+        names = getattr(inspect.unwrap(action), "__globals__", {})
+        kind = typing.get_type_hints(alone, names)["return"]
+    except Exception:  # noqa: BLE001 - an annotation is any expression
+        return Any
+    is_awaited = get_origin(kind) in (collections.abc.Awaitable, collections.abc.Coroutine)
+    return get_args(kind)[-1] if is_awaited and get_args(kind) else kind
+
+
+def is_plain(kind: Any) -> bool:
+    """Whether JSON holds the values of a type without its name."""
+    if get_origin(kind) in (*_UNIONS, *_LISTS, *_DICTS):
+        return all(map(is_plain, get_args(kind)))
+    return kind in (Any, object, None, _NONE, str, int, float, bool, list, dict)
+
+
+def dump(value: Any) -> Any:
+    """The plain form of a value. What has none stays as it is, for the encoder to refuse."""
+    if isinstance(value, enum.Enum):
+        return dump(value.value)
+    if value is None or isinstance(value, (str, int, float)):
+        return value
+    if isinstance(value, (list, tuple, set, frozenset)):
+        return [dump(item) for item in value]
+    if isinstance(value, dict):
+        return {dump(key): dump(item) for key, item in value.items()}
+    if isinstance(value, (Decimal, UUID)):
+        return str(value)
+    if isinstance(value, (date, time)):
+        return value.isoformat()
+    if isinstance(value, (bytes, bytearray)):
+        return base64.b64encode(value).decode()
+    if _is_model(type(value)):
+        return json.loads(value.model_dump_json(by_alias=True, round_trip=True))
+    if dataclasses.is_dataclass(value):
+        return {one.name: dump(getattr(value, one.name)) for one in dataclasses.fields(value)}
+    return value
+
+
+def load(kind: Any, data: Any) -> Any:
+    """The value of a type in its plain form. Raises an exception if ``data`` is not one."""
+    origin, arguments = get_origin(kind) or kind, get_args(kind)
+    if origin is typing.Annotated or hasattr(kind, "__supertype__"):
+        return load(arguments[0] if arguments else kind.__supertype__, data)
+    if type(origin).__name__ == "TypeAliasType":
+        return load(_bound(origin.__value__, origin.__type_params__, arguments), data)
+    if kind in (Any, object) or isinstance(kind, typing.TypeVar):
+        return data
+    if origin in _UNIONS or origin is Literal:
+        return _one_of(origin, arguments, data)
+    if origin in (*_LISTS, *_SETS):
+        items = [load(arguments[0] if arguments else Any, item) for item in _of(list, data)]
+        return items if origin in _LISTS else (frozenset if origin is frozenset else set)(items)
+    if origin is tuple:
+        is_open = not arguments or arguments[-1] is ...
+        kinds = (arguments[:1] or (Any,)) * len(data) if is_open else arguments
+        return tuple(_each(kinds, data))
+    if origin in _DICTS:
+        keys, values = arguments or (Any, Any)
+        return {_key(keys, key): load(values, item) for key, item in _of(dict, data).items()}
+    return _instance(_NONE if kind is None else origin, arguments, data)
+
+
+def _instance(kind: Any, arguments: tuple[Any, ...], data: Any) -> Any:
+    if kind is float and type(data) is int and float(data) == data:
+        return float(data)
+    if kind in (_NONE, str, int, float, bool):
+        return _of(kind, data)
+    if kind is Decimal:
+        return Decimal(data if type(data) is int else _of(str, data))
+    if kind is UUID:
+        return UUID(_of(str, data))
+    if kind in (datetime, date, time):
+        return kind.fromisoformat(_iso(_of(str, data)))
+    if kind in (bytes, bytearray):
+        return kind(base64.b64decode(_of(str, data), validate=True))
+    if isinstance(kind, enum.EnumMeta):
+        return kind(data)
+    if _is_model(kind):
+        return kind.model_validate_json(json.dumps(data))
+    parameters = getattr(kind, "__parameters__", ())
+    hints = {name: _bound(one, parameters, arguments) for name, one in _hints(kind).items()}
+    if dataclasses.is_dataclass(kind):
+        return _record(kind, hints, _of(dict, data))
+    if issubclass(kind, tuple) and hasattr(kind, "_fields"):
+        return kind(*_each([hints.get(name, Any) for name in kind._fields], data))
+    if issubclass(kind, dict) and hasattr(kind, "__total__"):
+        return {key: load(hints.get(key, Any), item) for key, item in _of(dict, data).items()}
+    raise TypeError(f"{kind.__name__} has no form in JSON: give a codec")
+
+
+def _record(kind: Any, hints: dict[str, Any], data: dict[str, Any]) -> Any:
+    fields = [one for one in dataclasses.fields(kind) if one.name in data]
+    values = {one.name: load(hints[one.name], data[one.name]) for one in fields}
+    record = kind(**{one.name: values.pop(one.name) for one in fields if one.init})
+    for name, value in values.items():
+        object.__setattr__(record, name, value)
+    return record
+
+
+def _one_of(origin: Any, choices: tuple[Any, ...], data: Any) -> Any:
+    fitting = []
+    for choice in choices:
+        try:
+            value = choice if origin is Literal else load(choice, data)
+        except (TypeError, ValueError, ArithmeticError):
+            continue
+        # A record with fewer fields may fit, too.
+        if same(dump(value), data):
+            return value
+        fitting += [] if origin is Literal else [value]
+    if not fitting:
+        raise TypeError(f"a value of type {type(data).__name__} is none of {choices}")
+    return fitting[0]
+
+
+def _each(kinds: typing.Sequence[Any], data: Any) -> list[Any]:
+    if len(_of(list, data)) != len(kinds):
+        raise TypeError(f"{len(kinds)} items were expected, not {len(data)}")
+    return list(map(load, kinds, data))
+
+
+def _key(kind: Any, text: str) -> Any:
+    try:
+        return load(kind, text)
+    except (TypeError, ValueError):
+        return load(kind, json.loads(text))
+
+
+def _of(kind: type, data: Any) -> Any:
+    if type(data) is not kind:
+        raise TypeError(f"{kind.__name__} was expected, not {type(data).__name__}")
+    return data
+
+
+def _iso(text: str) -> str:
+    """RFC 3339 in the form that Python 3.9 reads."""
+
+    def microseconds(fraction: re.Match[str]) -> str:
+        if fraction[1][6:].strip("0"):
+            raise ValueError("a time is more exact than a microsecond")
+        return f".{fraction[1][:6]:0<6}"
+
+    return re.sub("[Zz]$", "+00:00", re.sub(r"\.([0-9]+)", microseconds, text))
+
+
+@functools.lru_cache(maxsize=256)
+def _hints(kind: type) -> dict[str, Any]:
+    names = {**vars(sys.modules[kind.__module__]), kind.__name__: kind}
+    return typing.get_type_hints(kind, localns=names)
+
+
+def _bound(kind: Any, parameters: tuple[Any, ...], arguments: tuple[Any, ...]) -> Any:
+    """A type with the arguments of its generic class in place of the parameters."""
+    given = dict(zip(parameters, arguments))
+    if isinstance(kind, typing.TypeVar):
+        return given.get(kind, Any)
+    open_ones = getattr(kind, "__parameters__", ()) if get_origin(kind) else ()
+    return kind[tuple(given.get(one, Any) for one in open_ones)] if open_ones else kind
+
+
+def _is_model(kind: Any) -> bool:
+    """Whether this is a model of pydantic, which this package does not import."""
+    return hasattr(kind, "model_validate_json")
+
+
+def same(one: Any, other: Any) -> bool:
+    """Whether a replay of ``one`` may be ``other``."""
+    if dataclasses.is_dataclass(one):
+        names = (field.name for field in dataclasses.fields(one))
+        is_alike = type(one) is type(other)
+        return is_alike and all(same(getattr(one, name), getattr(other, name)) for name in names)
+    if isinstance(one, (list, tuple)):
+        is_alike = isinstance(other, list if isinstance(one, list) else tuple)
+        return is_alike and len(one) == len(other) and all(map(same, one, other))
+    if isinstance(one, dict):
+        is_alike = isinstance(other, dict) and one.keys() == other.keys()
+        return is_alike and all(same(item, other[key]) for key, item in one.items())
+    if isinstance(one, datetime):
+        # In the hour that a zone repeats, a time never equals one of another zone.
+        return isinstance(other, datetime) and one.isoformat() == other.isoformat()
+    return bool(one == other) and isinstance(one, bool) == isinstance(other, bool)

@@ -1,0 +1,314 @@
+"""Tests of many calls at once: what they share, and what each keeps for itself."""
+
+from __future__ import annotations
+
+import asyncio
+import concurrent.futures
+import gc
+import json
+import os
+import subprocess
+import sys
+import threading
+from collections.abc import Iterator
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+from cluster import wait_for
+from proxy import Proxy
+from scripted import ACQUIRED, AT, LOST, respond
+from tenure import (
+    Absent,
+    Acquired,
+    AsyncClient,
+    Client,
+    InvalidArgument,
+    Outcomes,
+    OutcomeUnknown,
+    Payload,
+    Ran,
+    Replayed,
+    Unavailable,
+)
+from tenure.lanes import ROOM, Lanes
+from tenure.route import Address
+from tenure.steps import Kind, Returned, Send
+from tenure.testing import Cluster
+
+
+@pytest.fixture(scope="module")
+def store() -> Iterator[Cluster]:
+    with Cluster() as cluster:
+        yield cluster
+
+
+@pytest.fixture
+def proxy(store: Cluster) -> Iterator[Proxy]:
+    made = Proxy(store.endpoints[0])
+    yield made
+    made.close()
+
+
+def batches(proxy: Proxy) -> list[list[str]]:
+    """The names of the commands in each batch."""
+    return [[next(iter(one)) for one in body["commands"]] for body in proxy.bodies("/v1/batch")]
+
+
+async def nothing() -> None:
+    pass
+
+
+def test_tasks_share_batches_in_which_acquires_are_apart(proxy: Proxy, key: str) -> None:
+    async def work(client: AsyncClient, worker: int) -> None:
+        for turn in range(1 + worker % 3):
+            assert await client.once(key, f"{worker} {turn}", nothing) == Ran(None)
+
+    async def run() -> None:
+        async with AsyncClient(proxy.endpoint, follow_leader=False) as client:
+            await asyncio.gather(*(work(client, worker) for worker in range(300)))
+
+    asyncio.run(run())
+    assert len(proxy.seen) < 1200 / 10
+    assert {frozenset(batch) for batch in batches(proxy)} == {
+        frozenset(["acquire"]),
+        frozenset(["complete"]),
+    }
+
+
+def test_threads_that_queue_share_a_batch_and_keep_their_deadlines(proxy: Proxy, key: str) -> None:
+    room = ROOM[Kind.ACQUIRE]
+    held = proxy.fault("hold", "/v1/acquire", times=room)
+    with Client(proxy.endpoint, follow_leader=False, send_timeout=30, timeout=30) as client:
+        with concurrent.futures.ThreadPoolExecutor(room + 20) as threads:
+            calls = [threads.submit(client.acquire, key, number) for number in range(room + 20)]
+            try:
+                lanes = client._connections()._lanes.all
+                wait_for(
+                    lambda: sum(len(one.queue) for one in lanes.copy().values()) == 20, "a queue"
+                )
+                with pytest.raises(Unavailable):
+                    client.acquire(key, "impatient", timeout=0.05)
+                assert isinstance(client.get(key, "impatient"), Absent), "reads have their own room"
+            finally:
+                held.go.set()
+            assert all(isinstance(call.result(), Acquired) for call in calls)
+    assert batches(proxy) == [["acquire"] * 20]
+
+
+def test_a_bad_command_fails_alone(store: Cluster, key: str) -> None:
+    async def run() -> list[Any]:
+        async with AsyncClient(store.endpoints) as client:
+            calls = [client.once(key, name, nothing) for name in ("a", "b", " ", "c")]
+            return await asyncio.gather(*calls, return_exceptions=True)
+
+    *before, bad, after = asyncio.run(run())
+    assert [*before, after] == [Ran(None)] * 3
+    assert isinstance(bad, InvalidArgument)
+    assert bad.field == "key"
+
+
+def test_replays_beyond_the_room_of_one_answer_arrive(store: Cluster, key: str) -> None:
+    large = "x" * 1_000_000
+    with store.client(timeout=60, send_timeout=60) as client:
+        first = client.once_many(key, range(10), int, lambda _: large)
+        assert list(first) == [Ran(large)] * 10
+        assert list(client.once_many(key, range(10), int, str)) == [Replayed(large)] * 10
+
+
+def test_a_slow_answer_holds_up_no_heartbeat(proxy: Proxy, key: str) -> None:
+    held = proxy.fault("hold", "/v1/complete")
+    with Client(proxy.endpoint, follow_leader=False) as client:
+        other = client.lease(key, "other")
+        completing = threading.Thread(target=other.complete, args=[Payload(bytes(100_000))])
+        completing.start()
+        with client.lease(key, "k", lease=1.5):
+            wait_for(lambda: held.met.is_set() and len(proxy.bodies("/v1/extend")) > 1, "beats")
+        held.go.set()
+        completing.join()
+
+
+def test_leases_share_their_heartbeats_and_one_thread(proxy: Proxy, key: str) -> None:
+    def action(_: list[int]) -> None:
+        wait_for(lambda: any(set(batch) == {"extend"} for batch in batches(proxy)), "heartbeats")
+        stacks = sys._current_frames().values()
+        assert sum(frame.f_code.co_filename.endswith("keeper.py") for frame in stacks) < 10
+
+    with Client(proxy.endpoint, follow_leader=False) as client:
+        outcomes: Outcomes[None] = client.once_many(
+            key, range(200), int, action, together=True, lease=3
+        )
+    assert outcomes.committable == 200
+    assert len(proxy.seen) < 60
+
+
+def test_each_command_of_a_batch_without_an_answer_is_unknown(proxy: Proxy, key: str) -> None:
+    proxy.fault("lose", "/v1/batch", times=1000)
+    proxy.fault("lose", "/v1/acquire", times=1000)
+    with Client(proxy.endpoint, follow_leader=False, timeout=0.5) as client:
+        outcomes: Any = client.once_many(key, range(5), int, str)
+    assert [type(outcome.error) for outcome in outcomes] == [OutcomeUnknown] * 5
+
+
+def test_what_a_batch_is_answered_means_for_each_command() -> None:
+    lanes = Lanes(Client("a:1")._cluster)
+    sends = [Send(Kind.ACQUIRE, Address("a", 1), "POST", "/", b"{}", 1) for _ in range(2)]
+    for send in sends:
+        send.op = "acquire"
+        lane = lanes.enter(send)
+    bundle = lane.take(sends[0])
+    granted = {"status": 200, "body": {**ACQUIRED, "at": AT}}
+    no_room = {"status": 413, "body": {"code": "payload_too_large", "outcome": "refused"}}
+    assert bundle.split(respond(200, {"results": [granted, no_room]}))[1] is Returned.ALONE
+    full = respond(507, {"code": "storage_full", "outcome": "refused"})
+    assert bundle.split(full) == [Returned.ALONE] * 2
+    headless = respond(503, {"code": "no_leader", "outcome": "refused"})
+    for whole in (LOST, headless, respond(502, {}), respond(504, {"outcome": "unknown"})):
+        assert bundle.split(whole) == [whole] * 2
+    for results in ([granted], [granted, None], None):
+        parts: Any = bundle.split(respond(200, {"results": results}))
+        assert [part.sent for part in parts] == [True] * 2
+
+
+def test_waits_beyond_their_room_poll(store: Cluster, proxy: Proxy, key: str) -> None:
+    count = ROOM[Kind.WAIT] + 20
+
+    async def run() -> None:
+        async with AsyncClient(proxy.endpoint, follow_leader=False) as client:
+            leases = await asyncio.gather(*(client.lease(key, n) for n in range(count)))
+            calls = asyncio.gather(*(client.once(key, n, nothing, wait=30) for n in range(count)))
+
+            def parked() -> int:
+                return sum("wait_ms" in body for body in proxy.bodies("/v1/acquire"))
+
+            await asyncio.to_thread(wait_for, lambda: parked() >= ROOM[Kind.WAIT], "waits")
+            seen = len(proxy.seen)
+            await asyncio.to_thread(wait_for, lambda: len(proxy.seen) > seen + 5, "polls")
+            assert parked() == ROOM[Kind.WAIT]
+            await asyncio.gather(*(lease.complete() for lease in leases))
+            assert await calls == [Replayed(None)] * count
+
+    asyncio.run(run())
+
+
+def test_a_call_that_is_cancelled_at_any_moment_leaks_no_connection(
+    store: Cluster, key: str
+) -> None:
+    """A leaked one gives a ResourceWarning, which is an error here."""
+
+    async def run(turns: int) -> None:
+        async with AsyncClient(store.endpoints) as client:
+            call = asyncio.ensure_future(client.acquire(key, turns))
+            for _ in range(turns):
+                await asyncio.sleep(0)
+            call.cancel()
+            await asyncio.wait([call])
+
+    for turns in range(15):
+        asyncio.run(run(turns))
+    gc.collect()
+
+
+def test_a_cancelled_action_whose_thread_runs_on_keeps_its_lease(store: Cluster, key: str) -> None:
+    begun, go = threading.Event(), threading.Event()
+
+    def work() -> None:
+        begun.set()
+        go.wait()
+
+    async def in_a_group() -> None:
+        await asyncio.gather(asyncio.to_thread(work))
+
+    async def run() -> None:
+        loop = asyncio.get_running_loop()
+        actions: list[Any] = [
+            lambda: asyncio.to_thread(work),
+            lambda: loop.run_in_executor(None, work),
+            in_a_group,
+        ]
+        async with AsyncClient(store.endpoints) as client:
+            for number, action in enumerate(actions):
+                begun.clear()
+                go.clear()
+                call = asyncio.ensure_future(client.once(key, number, action))
+                await asyncio.to_thread(begun.wait)
+                call.cancel()
+                await asyncio.wait([call])
+                record: Any = await client.get(key, number)
+                go.set()
+                assert record.lease_left_ms > 0
+
+    asyncio.run(run())
+
+
+def python(code: str, *arguments: str) -> str:
+    environment = {**os.environ, "PYTHONPATH": str(Path(__file__).parents[1] / "src")}
+    command = [sys.executable, "-c", code, *arguments]
+    return subprocess.check_output(command, env=environment, text=True, timeout=200)
+
+
+BURST = """
+import asyncio, json, resource, sys, tenure
+
+resource.setrlimit(resource.RLIMIT_NOFILE, (256, 256))
+
+async def main():
+    async with tenure.AsyncClient(sys.argv[1], timeout=120) as client:
+        calls = (client.once("burst", n, lambda: asyncio.sleep(0)) for n in range(20_000))
+        ran = (await asyncio.gather(*calls)).count(tenure.Ran(None))
+    print(json.dumps([ran, resource.getrusage(resource.RUSAGE_SELF).ru_maxrss]))
+
+asyncio.run(main())
+"""
+
+
+@pytest.mark.skipif(sys.platform != "linux", reason="it measures memory")
+def test_twenty_thousand_calls_at_once_need_few_descriptors(store: Cluster) -> None:
+    ran, kibibytes = json.loads(python(BURST, store.endpoints[0]))
+    assert ran == 20_000
+    assert kibibytes < 400_000
+
+
+UNRECORDED = """
+import multiprocessing, sys, tenure
+
+def run():
+    try:
+        tenure.Client(sys.argv[1], timeout=1).once(sys.argv[2], "k", lambda: "sent")
+    except tenure.NotRecorded:
+        print("not recorded", flush=True)
+
+if sys.argv[3] == "child":
+    multiprocessing.get_context("fork").Process(target=run).start()
+else:
+    run()
+"""
+
+
+@pytest.mark.parametrize("process", ["main", "child"])
+def test_the_end_of_a_process_waits_for_its_result(store: Cluster, key: str, process: str) -> None:
+    store.answer("storage_full", "complete", scope=key, times=2)
+    endpoint = store.endpoints[0].replace("127.0.0.1", "localhost")
+    assert python(UNRECORDED, endpoint, key, process) == "not recorded\n"
+    with store.client() as client:
+        assert client.once(key, "k", str) == Replayed("sent")
+
+
+def test_a_result_is_recorded_while_the_next_item_runs(store: Cluster, key: str) -> None:
+    with store.client() as client:
+
+        def action(item: int) -> int:
+            if item == 1:
+                assert client.once(key, 0, int, wait=20) == Replayed(7)
+            return 7
+
+        assert list(client.once_many(key, range(2), int, action)) == [Ran(7)] * 2
+
+
+def test_one_action_with_too_few_results_does_not_run_again(store: Cluster, key: str) -> None:
+    with store.client() as client:
+        for kind, committable in (("Failed", 0), ("NotKept", 2)):
+            outcomes = client.once_many(key, "ab", str, lambda _: [1], together=True)
+            assert [type(outcome).__name__ for outcome in outcomes] == [kind] * 2
+            assert outcomes.committable == committable

@@ -1,0 +1,150 @@
+"""Tests of the default codec: a replay equals its result, or the result is refused."""
+
+# Python 3.9 evaluates these annotations.
+# ruff: noqa: UP045
+
+from __future__ import annotations
+
+import enum
+import json
+from dataclasses import dataclass, field
+from datetime import date, datetime, time, timezone
+from decimal import Decimal
+from typing import Any, Generic, Literal, NamedTuple, Optional, TypedDict, TypeVar, Union
+from uuid import UUID
+
+import pydantic
+import pytest
+
+from scripted import Node
+from tenure import InvalidArgument, Json, Payload, fingerprint, portable_fingerprint
+from tenure.codec import annotated
+
+T = TypeVar("T")
+ID = UUID(int=7)
+
+
+class Colour(enum.Enum):
+    RED = 1
+
+
+class Point(NamedTuple):
+    x: int
+    at: date
+
+
+class Line(TypedDict):
+    price: Decimal
+
+
+class Model(pydantic.BaseModel):
+    total: Decimal = pydantic.Field(alias="Total")
+
+
+class Secret(pydantic.BaseModel):
+    word: pydantic.SecretStr
+
+
+@dataclass
+class Small:
+    id: UUID
+
+
+@dataclass
+class Large(Small):
+    parent: Optional[Large] = None
+    size: int = field(default=3, init=False)
+
+
+@dataclass(frozen=True)
+class Box(Generic[T]):
+    items: list[T]
+
+
+@pytest.mark.parametrize(
+    ("kind", "value"),
+    [
+        (Any, (1, [(), {2: (3,), "a": None, None: 1.5}])),
+        (Any, [(n, str(n)) for n in range(10_000)]),
+        (Any, {2.5: [], True: {}}),
+        (Any, 10**40),
+        (Large, Large(ID, Large(ID))),
+        (Union[Small, Large], Large(ID)),
+        (Box[bytes], Box([b"\xff"])),
+        (dict[UUID, set[Colour]], {ID: {Colour.RED}}),
+        (dict[int, tuple[Decimal, ...]], {1: (Decimal("1.10"),)}),
+        (Point, Point(1, date(2024, 5, 1))),
+        (list[Line], [{"price": Decimal("1E+30")}]),
+        (Optional[Model], Model(Total=Decimal("0.10"))),
+        (tuple[time, datetime], (time(1, 2), datetime(2024, 5, 1, 1, 2, 3, 4, timezone.utc))),
+        (Literal["a", 1], 1),
+        # The annotation is wrong, as it may be in a program that works.
+        (Small, {"id": str(ID)}),
+        (Union[Decimal, str], "1.5"),
+    ],
+)
+def test_a_replay_is_the_same_value(kind: Any, value: object) -> None:
+    assert repr(Json(kind).decode(Json(kind).encode(value))) == repr(value)
+
+
+@pytest.mark.parametrize(
+    ("kind", "value"),
+    [
+        (Any, {1: "a", "1": "b"}),
+        (Any, Small(ID)),
+        (Any, Decimal(1)),
+        (Small, Large(ID)),
+        (Union[str, Decimal], Decimal(1)),
+        (dict[str, Any], {"at": date(2024, 5, 1)}),
+        (date, datetime(2024, 5, 1, 12)),
+        (Secret, Secret(word=pydantic.SecretStr("hidden"))),
+    ],
+)
+def test_what_would_come_back_as_another_value_is_refused(kind: Any, value: object) -> None:
+    with pytest.raises((TypeError, ValueError)):
+        Json(kind).encode(value)
+
+
+@pytest.mark.parametrize(
+    ("kind", "text"),
+    [
+        (Any, "1e400"),
+        (Any, "NaN"),
+        (float, "9007199254740993"),
+        (int, "true"),
+        (Decimal, "0.1"),
+        (datetime, '"2024-05-01T12:30:00.000000001Z"'),
+    ],
+)
+def test_what_would_be_read_as_another_value_is_refused(kind: Any, text: str) -> None:
+    with pytest.raises((TypeError, ValueError)):
+        Json(kind).decode(Payload(text.encode()))
+
+
+def test_other_readers_get_ordinary_json() -> None:
+    assert Json().encode({"a": [1]}) == Payload(b'{"a":[1]}', "application/json")
+    payload = Json().encode({1: (2,)})
+    assert payload is not None
+    assert json.loads(payload.body) == {"1": [2]}
+
+
+def test_an_annotation_names_the_type() -> None:
+    async def typed(unresolved: Missing) -> list[Small]: ...  # type: ignore[name-defined,empty-body]  # noqa: F821
+    def plain() -> dict[str, int]: ...  # type: ignore[empty-body]
+    def unresolved() -> Missing: ...  # type: ignore[name-defined]  # noqa: F821
+
+    codecs: Any = annotated(typed), annotated(typed, for_each=True)
+    assert [codec._returns for codec in codecs] == [list[Small], Small]
+    assert annotated(plain) is annotated(unresolved) is annotated(int) is None
+
+
+@pytest.mark.parametrize("key", [True, 1.0, b"k", None])
+def test_a_key_of_another_type_is_refused(key: Any) -> None:
+    with pytest.raises(InvalidArgument, match="a text, an integer or a UUID"):
+        Node().client().once("s", key, int)
+
+
+def test_a_key_that_is_no_text_has_no_fingerprint() -> None:
+    for function in (fingerprint, portable_fingerprint):
+        with pytest.raises(TypeError, match="must be a text"):
+            function([{"a": {1: 2}}])
