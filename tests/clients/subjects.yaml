@@ -33,7 +33,6 @@ python-threads:
   frameworks: [flask, django-wsgi]
   cannot: &threads
     <<: &python
-      on_error: an action raises Unsure or calls keep() instead
       middy: Middy is a library for Node.js
     cancel-early: an interrupt reaches only the main thread, so a driver can raise it only at a gate
 
