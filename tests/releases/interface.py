@@ -22,6 +22,8 @@ from typing import Any
 HERE = Path(__file__).resolve().parent
 RUST_CRATES = ["tenure_client", "tenure_idempotency", "tenure_testing"]
 PYTHON_MODULES = ["", ".asgi", ".idempotency", ".powertools", ".testing", ".wsgi"]
+INTERNAL = re.compile(r"tenure:(Async)?Lease\(")
+"""Only the client constructs a lease."""
 
 
 def output(*command: str | Path) -> str:
@@ -135,6 +137,7 @@ def main(verb: str, checkout: Path, binary: str, rustdoc: Path) -> str | None:
     released = {line for file in lists for line in file.read_text().splitlines()}
     offered = {*commands(binary), *routes(checkout), *python(checkout, released)}
     offered |= {*typescript(checkout), *rust(rustdoc)}
+    offered = {line for line in offered if not INTERNAL.search(line)}
     if verb == "list":
         print("\n".join(sorted(offered)))
         return None
