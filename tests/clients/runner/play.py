@@ -199,10 +199,12 @@ class Play:
         expect({"outcome": "ok"}, self.inbox.outcome("close"))
 
     def do_sockets(self, expected: Fields) -> None:
-        """How many sockets the process of the client has."""
+        """How many sockets the driver has while it takes up the calls that were started."""
         client = self.caller()
         assert isinstance(client, Client)
-        expect(expected, client.driver.sockets())
+        client.perform({"do": "fingerprint", "portable": True, "value": "null"})
+        for _ in polls(0.5):
+            expect(expected, client.driver.sockets())
 
     def do_load(self, fields: Fields) -> None:
         load.Load(self.cluster, self.inbox, self.caller(), self.caller("other"), fields).run()

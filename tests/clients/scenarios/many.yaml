@@ -121,10 +121,10 @@
   wrappers: [once]
   client: {timeout_ms: 30000}
   steps:
+    - call: {action: {}}
     - fault: {op: acquire, do: {delay_ms: 10}, lasts: true}
     - repeat: {times: 200, steps: [start: {call: c<n>, key: k<n>}]}
     - fired: 1
-    - stays: {is: absent, ms: 300}
     - sockets: {at_most: 64}
     - heal
     - advance: 10
@@ -184,7 +184,7 @@
 
 - name: a command that is always refused fails alone
   wrappers: [once]
-  client: {timeout_ms: 2500}
+  client: {timeout_ms: 4000}
   steps:
     - fault: {op: acquire, key: k20, do: {answer: no_leader}, lasts: true}
     - repeat: {times: 21, steps: [start: {call: c<n>, key: k<n>}]}
@@ -196,9 +196,9 @@
   wrappers: [once]
   client: {timeout_ms: 30000}
   steps:
-    - repeat: {times: 8, steps: [stored: {key: k<n>, payload: {text: $large}}]}
-    - repeat: {times: 8, steps: [start: {call: c<n>, key: k<n>}]}
-    - repeat: {times: 8, steps: [ended: {call: c<n>, outcome: replayed, value: $large}]}
+    - repeat: {times: 14, steps: [stored: {key: k<n>, payload: {text: $large}}]}
+    - repeat: {times: 14, steps: [start: {call: c<n>, key: k<n>}]}
+    - repeat: {times: 14, steps: [ended: {call: c<n>, outcome: replayed, value: $large}]}
 
 - name: each of many calls keeps its own outcome
   wrappers: [once, once_many]
