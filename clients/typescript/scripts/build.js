@@ -1,0 +1,19 @@
+// Builds dist/. `npm install` of this folder runs it without the compiler, so it fetches its tools.
+
+import { execFileSync, execSync } from "node:child_process";
+import { existsSync, rmSync, writeFileSync } from "node:fs";
+
+const TSC = "node_modules/typescript/bin/tsc";
+// The output of `npm pack` is the name of its file.
+const stdio = ["ignore", 2, 2];
+
+if (!existsSync(TSC)) {
+  // The flags override what the calling npm has put into the environment.
+  const here = "--prefix . --global=false --dry-run=false --include=dev";
+  execSync(`npm ci ${here} --ignore-scripts --no-audit --no-fund`, { stdio });
+}
+rmSync("dist", { recursive: true, force: true });
+for (const project of ["tsconfig.esm.json", "tsconfig.cjs.json"]) {
+  execFileSync(process.execPath, [TSC, "--noCheck", "--project", project], { stdio });
+}
+writeFileSync("dist/cjs/package.json", '{ "type": "commonjs" }\n');
