@@ -4,6 +4,9 @@
  * Fields that end in `Ms` are in milliseconds: a point in cluster time, or a length of time.
  */
 
+import { toUtf8 } from "./bytes.js";
+import { toJson } from "./json.js";
+
 /** Where in the log and when a command or a read was decided. `slot` is null for a read. */
 export interface At {
   readonly index: number;
@@ -28,39 +31,16 @@ export const Payload = {
     if (!text.isWellFormed()) {
       throw new TypeError("the text is not valid Unicode");
     }
-    const body = new TextEncoder().encode(text);
+    const body = toUtf8(text);
     return { body, type: "text/plain; charset=utf-8", attributes: {} };
   },
 
-  /** A payload of JSON. Throws a TypeError if JSON would lose the value: see {@link toJson}. */
+  /** A payload of JSON. Throws a TypeError if JSON would lose a part of the value. */
   ofJson(value: unknown): Payload {
-    const body = new TextEncoder().encode(toJson(value));
+    const body = toUtf8(toJson(value));
     return { body, type: "application/json", attributes: {} };
   },
 };
-
-/**
- * JSON of a value. Throws a TypeError for what `JSON.stringify` would quietly turn into something
- * else: NaN, infinities, functions, symbols, maps and sets.
- */
-export function toJson(value: unknown): string {
-  const text: unknown = JSON.stringify(value, (_, part: unknown) => {
-    const isOdd =
-      (typeof part === "number" && !Number.isFinite(part)) ||
-      typeof part === "function" ||
-      typeof part === "symbol" ||
-      part instanceof Map ||
-      part instanceof Set;
-    if (isOdd) {
-      throw new TypeError(`${Object.prototype.toString.call(part)} is not JSON`);
-    }
-    return part;
-  });
-  if (typeof text !== "string") {
-    throw new TypeError("undefined is not JSON");
-  }
-  return text;
-}
 
 /** The previous holder, whose expired lease was stolen. */
 export interface TookOver {
@@ -101,6 +81,8 @@ export interface InProgress {
   readonly token: number;
   /** Whether both requests have fingerprints, and these differ. */
   readonly fingerprintDiffers: boolean;
+  /** Only if the lease has run out in a manual scope. Then an operator must end it. */
+  readonly expired?: true;
   readonly at: At;
 }
 
@@ -119,6 +101,12 @@ export interface Completed {
 /** The record was released and is deleted. */
 export interface Released {
   readonly outcome: "released";
+  readonly at: At;
+}
+
+/** The lease has ended, and the record stays as if its holder had died. */
+export interface Abandoned {
+  readonly outcome: "abandoned";
   readonly at: At;
 }
 
@@ -180,4 +168,4 @@ export type Waited =
 
 export type AcquireOutcome = Acquired | Replay | InProgress;
 export type StoredRecord = RecordInProgress | RecordComplete | RecordAbsent;
-export type Answer = Acquired | Replay | InProgress | Completed | Released | Extended;
+export type Answer = Acquired | Replay | InProgress | Completed | Released | Abandoned | Extended;

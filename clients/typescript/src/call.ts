@@ -1,7 +1,6 @@
 /** A logical call. It has one deadline and is retried until then. */
 
-import type { Cluster, Limits } from "./cluster.js";
-import { now } from "./clock.js";
+import type { Cluster, LaneName, Limits } from "./cluster.js";
 import { PAUSE_MAX_MS, PAUSE_MIN_MS, REQUEST_WAIT_MAX_MS } from "./defaults.js";
 import {
   Forbidden,
@@ -15,12 +14,16 @@ import {
   Unauthenticated,
   Unavailable,
 } from "./errors.js";
-import { type Answered, type Failed, attend } from "./http.js";
 import type { Body } from "./reading.js";
-import type { Address } from "./route.js";
+import { attend, sleep } from "./timers.js";
+import type { Answered, Failed } from "./wire/http.js";
+import type { Send, Sent } from "./wire/lane.js";
+import type { Address } from "./wire/route.js";
 
 /** Most bytes of a request's body. A node does not read more, and closes the connection. */
 const BODY_BYTES = 8 * 1024 * 1024;
+/** Longest pause between two looks of a call that waits without a connection of its own. */
+const POLL_MAX_MS = 1000;
 
 /**
  * Whether a request may be sent again.
@@ -32,11 +35,18 @@ const BODY_BYTES = 8 * 1024 * 1024;
  */
 export type Repeat = "read" | "named" | "nameless";
 
-/** A request. `body` makes the HTTP body from how long this send may wait. */
+/** A request. */
 export interface Call {
   readonly method: "GET" | "POST";
   readonly path: string;
-  readonly body?: (waitMs: number) => Body;
+  /** Makes the HTTP body from how long this send may wait, and the call may still take. */
+  readonly body?: (waitMs: number, leftMs: number) => Body;
+  /** The lane of the sends that do not wait. */
+  readonly lane: LaneName;
+  /** Its name in a batch, if it may share one. Its first send then does not wait. */
+  readonly command?: string | undefined;
+  /** Whether a send that is on its way, and does not wait, gets its answer in spite of an abort. */
+  readonly lingers?: boolean;
   readonly repeat: Repeat;
   /** Whether a node that does not lead may know the answer. */
   readonly near?: boolean;
@@ -67,6 +77,8 @@ const ANSWERS: unknown[] = [
 ];
 /** Codes of a node that has proposed nothing. Another node may accept the request. */
 const UNPROPOSED: unknown[] = ["no_leader", "shutting_down", "not_leader"];
+/** Codes of one command in a batch that may be the fault of the batch, or name a field of it. */
+const OF_THE_BATCH: unknown[] = ["payload_too_large", "overloaded", "invalid_argument"];
 
 /** Whether the rules of a record have decided an answer. */
 export function isDecided(status: number, body: Body): boolean {
@@ -74,16 +86,28 @@ export function isDecided(status: number, body: Body): boolean {
 }
 
 /** Sends a request, with retries, until an answer settles the call or the deadline passes. */
-export async function deliver(call: Call, cluster: Cluster, limits: Limits): Promise<Reply> {
+export function deliver(call: Call, cluster: Cluster, limits: Limits): Promise<Reply> {
   return new Delivery(call, cluster, limits).run();
 }
 
-class Delivery {
+class Delivery implements Send {
+  readonly method: string;
+  readonly path: string;
+  readonly signal: AbortSignal | undefined;
+  command: string | undefined;
+  to: Address | undefined;
+  budgetMs = 0;
+  deadline: number;
+  lingers = false;
   readonly #call: Call;
   readonly #cluster: Cluster;
   readonly #limits: Limits;
   readonly #waitsUntil: number;
-  readonly #deadline: number;
+  /** How long the present send may wait at the node. */
+  #waitMs = 0;
+  /** Whether the record was found held, or the call is for nothing but the wait. */
+  #mustWait: boolean;
+  #mayShare = true;
   #unsettled = false;
   #pauseMs = PAUSE_MIN_MS;
   #obstacle: string | undefined;
@@ -91,76 +115,118 @@ class Delivery {
   #isRetry = false;
 
   constructor(call: Call, cluster: Cluster, limits: Limits) {
+    this.method = call.method;
+    this.path = call.path;
+    this.signal = limits.signal;
     this.#call = call;
     this.#cluster = cluster;
     this.#limits = limits;
     this.#waitsUntil = performance.now() + limits.waitMs;
-    this.#deadline = this.#waitsUntil + limits.timeoutMs;
+    this.deadline = this.#waitsUntil + limits.timeoutMs;
+    this.#mustWait = call.command === undefined;
   }
 
   async run(): Promise<Reply> {
+    const { lanes, route } = this.#cluster;
     const region = this.#call.near === true ? this.#cluster.near : undefined;
     const { timeoutMs, signal } = this.#limits;
     const near = region && (await attend(region.node(timeoutMs / 2), signal));
     for (;;) {
-      const isNear = near !== undefined && !this.#isRetry;
-      let { address, restMs } = isNear ? { address: near, restMs: 0 } : this.#cluster.route.pick();
+      this.to = this.#isRetry ? undefined : near;
+      let restMs = this.to === undefined ? route.restMs(route.pick()) : 0;
       if (restMs === 0) {
-        const sent = await this.#send(address);
-        if (typeof sent === "object") {
+        const waitLeftMs = this.#limits.waitMs && Math.max(0, this.#waitsUntil - performance.now());
+        const sent = await lanes[this.#prepare(waitLeftMs)].send(this);
+        const { address, event, sentAt } = sent;
+        if (event.kind === "failed") {
+          await this.#moveOn(address, event);
+        } else if (!isDecided(event.status, event.body)) {
+          if (this.#goesAlone(event, sent.of)) {
+            continue;
+          }
+          restMs = this.#refused(address, event);
+        } else if (this.#call.goesOn?.(event.body, waitLeftMs > this.#waitMs) === true) {
+          this.#obstacle = describeAnswer(address, event);
+          await this.#poll(waitLeftMs);
+          continue;
+        } else {
           // A refusal alone is no reason: a region that is cut off answers duplicates.
           if (near !== undefined && near !== address) {
             region?.leave(near);
           }
-          return sent;
+          return { status: event.status, body: event.body, unsettled: this.#unsettled, sentAt };
         }
-        restMs = sent;
+        this.#isRetry = true;
       }
       // With so little time left, the leader may never get to show that it answers.
-      if (isNear && this.#isRetry && this.#deadline - performance.now() < timeoutMs / 2) {
-        region?.leave(address);
+      if (this.to !== undefined && this.deadline - performance.now() < timeoutMs / 2) {
+        region?.leave(this.to);
       }
       if (this.#unsettled && this.#call.repeat === "nameless") {
         throw this.#failure();
       }
-      restMs = Math.max(restMs, this.#pauseMs * (0.5 + Math.random() / 2));
-      if (performance.now() + restMs >= this.#deadline) {
+      restMs = Math.max(restMs, this.#pause(PAUSE_MAX_MS));
+      if (performance.now() + restMs >= this.deadline) {
         throw this.#failure();
       }
-      await sleep(restMs, this.#limits.signal);
-      this.#pauseMs = Math.min(this.#pauseMs * 2, PAUSE_MAX_MS);
+      await sleep(restMs, signal);
     }
   }
 
-  /** Sends once. Returns the reply that ends the call, or how long the node wants a pause. */
-  async #send(address: Address): Promise<Reply | number> {
-    const time = performance.now();
-    const wholeWait = Math.max(0, this.#waitsUntil - time);
-    const wait = Math.min(wholeWait, REQUEST_WAIT_MAX_MS);
-    const budget = Math.min(wait + this.#limits.sendTimeoutMs, this.#deadline - time);
-    if (budget <= 0) {
-      throw this.#failure();
+  encode(): string | undefined {
+    const body = this.#call.body?.(Math.floor(this.#waitMs), this.deadline - performance.now());
+    return body && encode(body);
+  }
+
+  /** Sets up the next send, and returns its lane. */
+  #prepare(waitLeftMs: number): LaneName {
+    const { command, lane, lingers } = this.#call;
+    const waits = this.#mustWait && waitLeftMs > 0 && !this.#cluster.lanes.waits.isFull;
+    this.#waitMs = waits ? Math.min(waitLeftMs, REQUEST_WAIT_MAX_MS) : 0;
+    this.budgetMs = this.#waitMs + this.#limits.sendTimeoutMs;
+    this.command = this.#mayShare && !waits ? command : undefined;
+    this.lingers = lingers === true && !waits;
+    if (waits) {
+      return "waits";
     }
-    const { body: makeBody, goesOn, method, path } = this.#call;
-    const request = { method, path, body: makeBody && encode(makeBody(Math.floor(wait))) };
-    const sentAt = now();
-    const event = await this.#cluster.http.send(address, request, budget, this.#limits.signal);
-    this.#isRetry ||= event.kind === "failed" || !isDecided(event.status, event.body);
-    if (event.kind === "failed") {
-      await this.#moveOn(address, event);
-      return 0;
+    return lane === "acquires" && this.to !== undefined ? "nearAcquires" : lane;
+  }
+
+  /** Pauses before a further look at a held record, unless a node can do the waiting. */
+  async #poll(waitLeftMs: number): Promise<void> {
+    const isFirst = !this.#mustWait;
+    this.#mustWait = true;
+    if (this.#waitMs > 0) {
+      this.#pauseMs = PAUSE_MIN_MS;
+    } else if (!isFirst || this.#cluster.lanes.waits.isFull) {
+      await sleep(Math.min(this.#pause(POLL_MAX_MS), waitLeftMs), this.signal);
     }
-    const { body, leader, status } = event;
-    this.#cluster.route.heard(leader);
-    if (!isDecided(status, body)) {
-      return this.#refused(address, event);
+  }
+
+  /** The next pause. They double, up to `mostMs`. */
+  #pause(mostMs: number): number {
+    const ms = Math.min(this.#pauseMs, mostMs);
+    this.#pauseMs = ms * 2;
+    return ms * (0.5 + Math.random() / 2);
+  }
+
+  /**
+   * A command leaves the batches after a problem that may not be its own. Returns whether it is to
+   * be sent again at once.
+   */
+  #goesAlone({ body }: Answered, of: Sent["of"]): boolean {
+    const { code, outcome } = body;
+    const isPassing = UNPROPOSED.includes(code) || code === "outcome_unknown";
+    if (of === "request") {
+      // So it was not the batch, and after an election many calls need theirs.
+      this.#mayShare ||= isPassing;
+      return false;
     }
-    if (goesOn?.(body, wholeWait > wait) !== true) {
-      return { status, body, unsettled: this.#unsettled, sentAt };
+    if (of === "place" && !OF_THE_BATCH.includes(code)) {
+      return false;
     }
-    this.#obstacle = describeAnswer(address, event);
-    this.#pauseMs = PAUSE_MIN_MS;
-    return 0;
+    this.#mayShare = false;
+    return outcome === "refused" && !isPassing && (of === "place" || code !== "overloaded");
   }
 
   /** Goes on after a refusal, or throws it if a retry would not change it. */
@@ -197,7 +263,7 @@ class Delivery {
     }
     let { why } = failed;
     if (failed.isNoHttp === true && route.mayBeRpc(address)) {
-      const left = this.#deadline - performance.now();
+      const left = this.deadline - performance.now();
       const greeted = await attend(http.greet(address, left), this.#limits.signal);
       if ("http" in greeted && route.introduce(address, greeted.http)) {
         this.#obstacle = `${address} is an RPC port`;
@@ -207,7 +273,7 @@ class Delivery {
     }
     route.leave(address);
     // The last send may have had no time. Then an earlier obstacle says more.
-    if (this.#obstacle === undefined || performance.now() < this.#deadline) {
+    if (this.#obstacle === undefined || performance.now() < this.deadline) {
       this.#obstacle = `${address}: ${why}`;
     }
   }
@@ -266,32 +332,20 @@ function textOr(value: unknown, other: string): string {
 }
 
 function encode(body: Body): string {
-  const encoded = JSON.stringify(body, (field, value: unknown) => {
-    // JSON would make null of it, and a node would take its default.
-    if (typeof value === "number" && !Number.isFinite(value)) {
-      throw new InvalidArgument("must be a finite number", field);
-    }
-    return value;
-  });
+  const encoded = JSON.stringify(body);
+  // JSON makes null of a number that is not finite, and a node would take its default.
+  if (encoded.includes(":null")) {
+    JSON.stringify(body, (field, value: unknown) => {
+      if (typeof value === "number" && !Number.isFinite(value)) {
+        throw new InvalidArgument("must be a finite number", field);
+      }
+      return value;
+    });
+  }
   // Most bodies are far below the limit, whatever their characters.
   const size = encoded.length * 3 <= BODY_BYTES ? 0 : new TextEncoder().encode(encoded).length;
   if (size > BODY_BYTES) {
     throw new PayloadTooLarge(BODY_BYTES, size);
   }
   return encoded;
-}
-
-/** Does nothing for a while. An abort throws its reason. */
-async function sleep(ms: number, signal: AbortSignal | undefined): Promise<void> {
-  let timer: ReturnType<typeof setTimeout> | undefined;
-  try {
-    await attend(
-      new Promise<void>((resolve) => {
-        timer = setTimeout(resolve, ms);
-      }),
-      signal,
-    );
-  } finally {
-    clearTimeout(timer);
-  }
 }

@@ -1,6 +1,7 @@
 /** The client. */
 
 import type {
+  Abandoned,
   AcquireOutcome,
   Answer,
   Completed,
@@ -8,68 +9,27 @@ import type {
   Payload,
   Purged,
   Released,
-  Replay,
   StoredRecord,
   Waited,
 } from "./answers.js";
 import { type CallOptions, type Cluster, duration } from "./cluster.js";
-import { type Codec, decode, json, withoutResult } from "./codec.js";
-import { type Command, newAttempt } from "./commands.js";
-import { LEASE_MS, WAIT_MS } from "./defaults.js";
-import {
-  AlreadyComplete,
-  NotRecorded,
-  PayloadTooLarge,
-  ResultNotSerializable,
-  ResultTooLarge,
-  type TenureError,
-} from "./errors.js";
+import { type Codec, json } from "./codec.js";
+import { type Command, type Key, keyText, newAttempt } from "./commands.js";
+import { WAIT_MS } from "./defaults.js";
+import { AlreadyComplete, type TenureError } from "./errors.js";
 import { Lease } from "./lease.js";
+import { Many, type ManyOptions, type ManyOutcome } from "./many.js";
 import * as operations from "./operations.js";
-import { type Patience, Queue, waitLeftMs } from "./queue.js";
+import { Queue } from "./queue.js";
+import {
+  type AcquireOptions,
+  type LeaseOptions,
+  type OnceOptions,
+  type Outcome,
+  Run,
+  perform,
+} from "./run.js";
 import { type ClientOptions, openCluster } from "./settings.js";
-
-/** The options of a call that may acquire a record. */
-export interface AcquireOptions extends CallOptions {
-  /** How long the holder is protected without a heartbeat: 30 s. */
-  readonly leaseMs?: number | undefined;
-  /** How long the record is kept: 24 h. It counts from the acquire, and again from the completion. */
-  readonly ttlMs?: number | undefined;
-  /** How long to wait for another holder: by default not at all, and at most 24 h. */
-  readonly waitMs?: number | undefined;
-  /** A hash of the request: see {@link fingerprint}. A record with another one is refused. */
-  readonly fingerprint?: string | undefined;
-  /**
-   * The caller's own id for this try. A caller that has stored it, and comes back with it after a
-   * crash, gets its own lease again at once. Two callers must not share one.
-   */
-  readonly attempt?: string | undefined;
-}
-
-/** The options of {@link Client.once}. */
-export interface OnceOptions<T> extends AcquireOptions {
-  /** Turns the result into a payload: the client's, or JSON. */
-  readonly codec?: Codec | undefined;
-  /** Makes a smaller value from a result over the limit of 1 MiB. */
-  readonly shrink?: ((value: T) => unknown) | undefined;
-}
-
-/** The action ran here, and returned `value`; or it ran before, and `value` is its stored result. */
-export type Outcome<T> =
-  | { readonly outcome: "ran"; readonly value: T }
-  | { readonly outcome: "replayed"; readonly value: T };
-
-/** The options of one run, with their defaults. */
-interface Run extends Patience {
-  readonly scope: string;
-  readonly key: string;
-  readonly leaseMs: number;
-  readonly ttlMs: number | undefined;
-  readonly fingerprint: string | undefined;
-  readonly attempt: string;
-  readonly codec: Codec;
-  readonly shrink: ((value: never) => unknown) | undefined;
-}
 
 /**
  * A client of one cluster. Make one and share it in the process.
@@ -77,7 +37,7 @@ interface Run extends Patience {
  * The endpoints are addresses (`host:port`) of some nodes, either their HTTP or their RPC ports, or
  * of a gateway (`https://…`). The default is the environment variable TENURE_ENDPOINTS.
  */
-export class Client {
+export class Client implements AsyncDisposable {
   readonly #cluster: Cluster;
   readonly #codec: Codec;
   readonly #queues = new Map<string, Queue>();
@@ -94,40 +54,37 @@ export class Client {
    * sends heartbeats at a third of the lease while `fn` runs. Then it completes the record with the
    * returned value, as JSON.
    *
-   * If `fn` throws, the record is released and the error is thrown again. If it throws
-   * {@link Unsure}, the record is not released, and the next holder sees `lease.tookOver`. If the
-   * complete fails, the record is not released either, and {@link NotRecorded} carries the value.
+   * If `fn` throws, the lease ends as {@link Lease.end} says, and the error is thrown again. If the
+   * complete fails, {@link NotRecorded} carries the value, and the client goes on trying.
    *
    * An abort of `signal` ends the call until `fn` starts. It does not stop `fn`, and what has run is
    * recorded.
    */
   async once<T>(
     scope: string,
-    key: string,
+    key: Key,
     fn: (lease: Lease) => T | Promise<T>,
     options: OnceOptions<T> = {},
   ): Promise<Outcome<T>> {
-    let run = this.#run(scope, key, options);
-    const name = JSON.stringify([scope, key, run.fingerprint]);
-    let queue = this.#queues.get(name);
-    while (queue !== undefined) {
+    const run = new Run<T>(this.#cluster, this.#codec, scope, key, options);
+    const name = run.name();
+    for (let queue = this.#queues.get(name); queue; queue = this.#queues.get(name)) {
       if (!(await queue.follow(run))) {
         // The other call's action may hang, and may have run elsewhere since. So ask the cluster.
         // With the same attempt, it would give this call the other one's lease.
-        run = run.attempt === queue.attempt ? { ...run, attempt: newAttempt() } : run;
-        return this.#lead(new Queue(run.attempt), run, fn);
+        run.attempt = run.attempt === queue.attempt ? newAttempt() : run.attempt;
+        return lead(new Queue(run.attempt), run, fn);
       }
       const shared = queue.result(run);
       if (shared !== undefined) {
-        this.#waited(run);
-        return this.#replayed(run, shared);
+        run.waited();
+        return run.replay(shared);
       }
-      queue = this.#queues.get(name);
     }
     const led = new Queue(run.attempt);
     this.#queues.set(name, led);
     try {
-      return await this.#lead(led, run, fn);
+      return await lead(led, run, fn);
     } catch (error) {
       led.fail(error);
       throw error;
@@ -138,6 +95,38 @@ export class Client {
   }
 
   /**
+   * As {@link once} for each of any number of items, such as the messages of a poll. `key` gives the
+   * key of an item. Items with one key run once.
+   *
+   * The records are acquired in batches, and `fn` runs for each new one, in order. An error concerns
+   * only its item. The result has an outcome for each item, and says how many may be committed.
+   */
+  async onceMany<Item, T>(
+    scope: string,
+    items: Iterable<Item>,
+    key: (item: Item) => Key,
+    fn: (item: Item, lease: Lease) => T | Promise<T>,
+    options: ManyOptions<Item, T> = {},
+  ): Promise<ManyOutcome<T>> {
+    return new Many(this.#cluster, this.#codec, scope, key, options).each([...items], fn);
+  }
+
+  /**
+   * As {@link onceMany}, with one call of `fn` for all new items, such as one bulk insert. It returns
+   * a result for each, in order, or nothing. If it throws, all their records are abandoned.
+   */
+  async onceTogether<Item, T = undefined>(
+    scope: string,
+    items: Iterable<Item>,
+    key: (item: Item) => Key,
+    // eslint-disable-next-line @typescript-eslint/no-invalid-void-type -- it may return nothing
+    fn: (items: Item[], leases: Lease[]) => readonly T[] | void | Promise<readonly T[] | void>,
+    options: Omit<ManyOptions<Item, T>, "concurrency" | "onError"> = {},
+  ): Promise<ManyOutcome<T>> {
+    return new Many(this.#cluster, this.#codec, scope, key, options).together([...items], fn);
+  }
+
+  /**
    * Acquires a record and holds it, with heartbeats, until the returned lease ends:
    *
    *     await using lease = await client.lease("import", "customers");
@@ -145,12 +134,28 @@ export class Client {
    * Throws {@link AlreadyComplete} or {@link AlreadyInProgress} if the record cannot be acquired,
    * and {@link LeaseLost} if it was acquired but lost again at once.
    */
-  async lease(scope: string, key: string, options: AcquireOptions = {}): Promise<Lease> {
-    const held = await this.#hold(this.#run(scope, key, options));
+  async lease(scope: string, key: Key, options: LeaseOptions = {}): Promise<Lease> {
+    const held = await new Run(this.#cluster, this.#codec, scope, key, options).hold();
     if (held instanceof Lease) {
       return held;
     }
     throw new AlreadyComplete(held);
+  }
+
+  /**
+   * As {@link lease}, for the time of `fn`. Unlike the end of an `await using` block, this learns how
+   * `fn` has ended: if it returns without a complete, the record is released, as a lock is.
+   */
+  async withLease<T>(
+    scope: string,
+    key: Key,
+    fn: (lease: Lease) => T | Promise<T>,
+    options: LeaseOptions = {},
+  ): Promise<T> {
+    const lease = await this.lease(scope, key, options);
+    const value = await perform(lease, fn, options.signal);
+    await lease.endAfter("left");
+    return value;
   }
 
   /**
@@ -159,11 +164,12 @@ export class Client {
    * All sends of the call carry the same attempt. It is a new one unless `attempt` is given: the
    * attempt of an {@link OutcomeUnknown}, or one that was stored before.
    */
-  async acquire(scope: string, key: string, options: AcquireOptions = {}): Promise<AcquireOutcome> {
+  async acquire(scope: string, key: Key, options: AcquireOptions = {}): Promise<AcquireOutcome> {
     const { attempt = newAttempt(), fingerprint, leaseMs, ttlMs, waitMs = WAIT_MS } = options;
-    const command = { do: "acquire", scope, key, leaseMs, ttlMs, fingerprint, attempt } as const;
+    const { holder } = this.#cluster;
+    const command = { scope, key: keyText(key), leaseMs, ttlMs, fingerprint, attempt, holder };
     const limits = this.#cluster.limits(options, waitMs);
-    return (await operations.acquire(this.#cluster, command, limits)).answer;
+    return (await operations.acquire(this.#cluster, { do: "acquire", ...command }, limits)).answer;
   }
 
   /**
@@ -171,36 +177,52 @@ export class Client {
    */
   async complete(
     scope: string,
-    key: string,
+    key: Key,
     token: number,
     payload: Payload | null = null,
     options: CallOptions & { readonly ttlMs?: number | undefined } = {},
   ): Promise<Completed> {
     const { ttlMs } = options;
-    const command = { do: "complete", scope, key, token, payload, ttlMs } as const;
-    return operations.complete(this.#cluster, command, this.#cluster.limits(options));
+    const command = { do: "complete", scope, key: keyText(key), token, payload, ttlMs } as const;
+    const done = await operations.complete(this.#cluster, command, this.#cluster.limits(options));
+    this.#cluster.recordings.supersede(token);
+    return done;
   }
 
   /** Releases a record without a result. The next caller can acquire it. */
   async release(
     scope: string,
-    key: string,
+    key: Key,
     token: number,
     options: CallOptions = {},
   ): Promise<Released> {
-    const command = { do: "release", scope, key, token } as const;
+    const command = { do: "release", scope, key: keyText(key), token } as const;
     return operations.release(this.#cluster, command, this.#cluster.limits(options));
+  }
+
+  /**
+   * Ends a lease at once, and leaves the record as if its holder had died: the next holder is told
+   * that it took over. A cluster before version 5 refuses it.
+   */
+  async abandon(
+    scope: string,
+    key: Key,
+    token: number,
+    options: CallOptions = {},
+  ): Promise<Abandoned> {
+    const command = { do: "abandon", scope, key: keyText(key), token } as const;
+    return operations.abandon(this.#cluster, command, this.#cluster.limits(options));
   }
 
   /** Extends the lease to at least `leaseMs` from now. This is the holder's heartbeat. */
   async extend(
     scope: string,
-    key: string,
+    key: Key,
     token: number,
     leaseMs: number,
     options: CallOptions = {},
   ): Promise<Extended> {
-    const command = { do: "extend", scope, key, token, leaseMs } as const;
+    const command = { do: "extend", scope, key: keyText(key), token, leaseMs } as const;
     const limits = this.#cluster.limits(options);
     return (await operations.extend(this.#cluster, command, limits)).answer;
   }
@@ -210,21 +232,26 @@ export class Client {
    */
   async get(
     scope: string,
-    key: string,
+    key: Key,
     options: CallOptions & { readonly stale?: boolean } = {},
   ): Promise<StoredRecord> {
     const limits = this.#cluster.limits(options);
-    return operations.get(this.#cluster, { scope, key }, options.stale ?? false, limits);
+    return operations.get(
+      this.#cluster,
+      { scope, key: keyText(key) },
+      options.stale ?? false,
+      limits,
+    );
   }
 
   /** Waits up to `waitMs` until a record is COMPLETE, absent, or its lease has expired. */
-  async wait(
-    scope: string,
-    key: string,
-    waitMs: number,
-    options: CallOptions = {},
-  ): Promise<Waited> {
-    return operations.wait(this.#cluster, scope, key, this.#cluster.limits(options, waitMs));
+  async wait(scope: string, key: Key, waitMs: number, options: CallOptions = {}): Promise<Waited> {
+    return operations.wait(
+      this.#cluster,
+      scope,
+      keyText(key),
+      this.#cluster.limits(options, waitMs),
+    );
   }
 
   /** Deletes purgeable records: 1000 by default. The nodes also do this by themselves. */
@@ -242,118 +269,44 @@ export class Client {
     return operations.batch(this.#cluster, commands, this.#cluster.limits(options));
   }
 
-  #run<T>(scope: string, key: string, options: OnceOptions<T>): Run {
-    const { leaseMs = LEASE_MS, waitMs = WAIT_MS } = options;
-    const limits = this.#cluster.limits(options, waitMs);
-    return {
-      ...limits,
-      scope,
-      key,
-      leaseMs: duration(leaseMs, "leaseMs"),
-      ttlMs: options.ttlMs,
-      fingerprint: options.fingerprint,
-      attempt: options.attempt ?? newAttempt(),
-      codec: options.codec ?? this.#codec,
-      shrink: options.shrink,
-      began: performance.now(),
-    };
+  /**
+   * Waits until the results that are still being recorded are, or are given up. Call it before the
+   * process exits. After `timeoutMs`, by default never, it gives up the rest.
+   */
+  async close(options: Pick<CallOptions, "timeoutMs"> = {}): Promise<void> {
+    const { log, recordings } = this.#cluster;
+    const { timeoutMs } = options;
+    const left = await recordings.finish(
+      timeoutMs === undefined ? Infinity : duration(timeoutMs, "timeoutMs"),
+    );
+    if (left > 0) {
+      log.warn(`closed before ${String(left)} leases had ended: their actions may run again`);
+    }
   }
 
-  async #lead<T>(
-    queue: Queue,
-    run: Run,
-    fn: (lease: Lease) => T | Promise<T>,
-  ): Promise<Outcome<T>> {
-    const held = await this.#hold(run);
-    if (!(held instanceof Lease)) {
-      queue.share(held.payload);
-      return this.#replayed(run, held.payload);
-    }
-    queue.acquired();
-    let value: T;
-    try {
-      value = refuseGenerator(await fn(held));
-    } catch (error) {
-      await held.end(error);
-      throw error;
-    }
-    held.keep();
-    queue.ran = true;
-    try {
-      queue.share(await record(held, value, run));
-    } finally {
-      await held.end();
-    }
-    return { outcome: "ran", value };
+  async [Symbol.asyncDispose](): Promise<void> {
+    await this.close();
   }
 
-  /** Acquires the record of a run. */
-  async #hold(run: Run): Promise<Lease | Replay> {
-    const { attempt, fingerprint, key, leaseMs, scope, ttlMs } = run;
-    const command = { do: "acquire", scope, key, leaseMs, ttlMs, fingerprint, attempt } as const;
-    const limits = {
-      timeoutMs: run.timeoutMs,
-      sendTimeoutMs: this.#cluster.sendTimeoutMs,
-      waitMs: waitLeftMs(run),
-      signal: run.signal,
-    };
-    const holding = operations.hold(this.#cluster, command, limits);
-    const { answer, sentAt } = await holding.finally(() => {
-      this.#waited(run);
-    });
-    return answer.outcome === "replay"
-      ? answer
-      : new Lease(this.#cluster, { scope, key, leaseMs, acquired: answer, sentAt });
-  }
-
-  #replayed<T>(run: Run, payload: Payload | null): Outcome<T> {
-    this.#cluster.happened("replayed", run.scope);
-    return { outcome: "replayed", value: decode(run.codec, payload) as T };
-  }
-
-  #waited({ began, scope, waitMs }: Run): void {
-    if (waitMs > 0) {
-      this.#cluster.happened("waited", scope, performance.now() - began);
-    }
+  /** @internal For the adapters of this package. */
+  get cluster(): Cluster {
+    return this.#cluster;
   }
 }
 
-/** Records the result of an action that ran. Returns the stored payload. */
-async function record(held: Lease, value: unknown, run: Run): Promise<Payload | null> {
-  const { codec, shrink, timeoutMs } = run;
-  let payload: Payload | null;
-  let failure: { readonly why: unknown } | undefined;
-  try {
-    payload = codec.encode(value);
-  } catch (error) {
-    payload = withoutResult(error);
-    failure = { why: error };
+/** The call of `once` that asks the cluster. */
+async function lead<T>(
+  queue: Queue,
+  run: Run<T>,
+  fn: (lease: Lease) => T | Promise<T>,
+): Promise<Outcome<T>> {
+  const held = await run.hold();
+  if (!(held instanceof Lease)) {
+    queue.share(held.payload);
+    return run.replay(held.payload);
   }
-  try {
-    try {
-      await held.complete(payload, { timeoutMs });
-    } catch (error) {
-      if (shrink === undefined || !(error instanceof PayloadTooLarge)) {
-        throw error;
-      }
-      payload = codec.encode(shrink(value as never));
-      await held.complete(payload, { timeoutMs });
-    }
-  } catch (error) {
-    throw error instanceof PayloadTooLarge
-      ? new ResultTooLarge(value, held.token, error)
-      : new NotRecorded(String(error), value, held.token, error);
-  }
-  if (failure !== undefined) {
-    throw new ResultNotSerializable(value, held.token, failure.why);
-  }
-  return payload;
-}
-
-/** A generator function has not run when it returns. */
-function refuseGenerator<T>(value: T): T {
-  if (Object.prototype.toString.call(value).endsWith("Generator]")) {
-    throw new TypeError("a generator function does not run when it is called");
-  }
-  return value;
+  queue.acquired();
+  const value = await perform(held, fn, run.signal);
+  queue.share(await run.record(held, value, "later"));
+  return { outcome: "ran", value };
 }

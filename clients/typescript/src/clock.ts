@@ -8,16 +8,23 @@ const SLEEP_MIN_MS = 1100;
 /**
  * A clock that goes on while the machine sleeps, because a lease does, too. Most systems stop
  * `monotonic` meanwhile, and not `uptime`. It ignores changes of the time of day.
+ *
+ * The uptime takes system calls. So it is only read when the time of day, `wall`, has moved.
  */
-export function sleeplessClock(monotonic: () => number, uptime?: () => number): () => number {
+export function sleeplessClock(
+  monotonic: () => number,
+  uptime: () => number,
+  wall: () => number,
+): () => number {
   let slept = 0;
-  let ahead = uptime === undefined ? 0 : uptime() - monotonic();
+  let ahead = uptime() - monotonic();
+  let readAt = wall();
   return () => {
     const now = monotonic();
-    if (uptime !== undefined) {
+    if (Math.abs(wall() - readAt) > SLEEP_MIN_MS / 2) {
       const next = uptime() - now;
       slept += next - ahead > SLEEP_MIN_MS ? next - ahead : 0;
-      ahead = next;
+      [ahead, readAt] = [next, wall()];
     }
     return now + slept;
   };
@@ -26,10 +33,14 @@ export function sleeplessClock(monotonic: () => number, uptime?: () => number): 
 const os = builtin("node:os");
 
 /** Milliseconds since some moment, including sleep where the platform tells it. */
-export const now = sleeplessClock(
-  () => performance.now(),
-  os === undefined ? undefined : () => os.uptime() * 1000,
-);
+export const now: () => number =
+  os === undefined
+    ? () => performance.now()
+    : sleeplessClock(
+        () => performance.now(),
+        () => os.uptime() * 1000,
+        Date.now,
+      );
 
 /**
  * An estimate of cluster time: the last stamp that was seen, plus the time since then.

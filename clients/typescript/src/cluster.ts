@@ -3,9 +3,19 @@
 import { ClusterClock } from "./clock.js";
 import { WAIT_MAX_MS } from "./defaults.js";
 import { InvalidArgument } from "./errors.js";
-import type { Http } from "./http.js";
-import type { Near } from "./near.js";
-import type { Route } from "./route.js";
+import { Recordings } from "./recordings.js";
+import type { Http } from "./wire/http.js";
+import { Lane } from "./wire/lane.js";
+import type { Near } from "./wire/near.js";
+import type { Route } from "./wire/route.js";
+import type { StandIn } from "./wire/stand-in.js";
+
+/**
+ * The lanes of a client, with the most connections of each. A node refuses the commands of holders
+ * last, so they share no batch with acquires. Heartbeats wait behind nothing else.
+ */
+const LANES = { acquires: 8, nearAcquires: 8, endings: 8, heartbeats: 8, others: 16, waits: 32 };
+export type LaneName = keyof typeof LANES;
 
 /**
  * Something that a service may want to count: `what` has happened to a record of `scope`.
@@ -35,8 +45,8 @@ export interface CallOptions {
   /** Time limit for the call with all its retries, not counting a wait: the client's, or 10 s. */
   readonly timeoutMs?: number | undefined;
   /**
-   * Ends the call early, with the signal's reason. A node then drops the waiting request. If an
-   * acquire was on its way, the record may stay held for one lease.
+   * Ends the call early, with the signal's reason. A node then drops the waiting request. If a plain
+   * `acquire` was on its way, the record may stay held for one lease.
    */
   readonly signal?: AbortSignal | undefined;
 }
@@ -54,9 +64,11 @@ export interface ClusterSettings {
   readonly route: Route;
   readonly http: Http;
   readonly near: Near | undefined;
+  readonly standIn: StandIn | undefined;
   readonly holder: string;
   readonly timeoutMs: number;
   readonly sendTimeoutMs: number;
+  readonly recordWithinMs: number;
   readonly observer: ((event: Event) => void) | undefined;
   readonly log: Log;
 }
@@ -64,6 +76,10 @@ export interface ClusterSettings {
 /** The cluster of a client. */
 export class Cluster {
   readonly clock = new ClusterClock();
+  readonly recordings = new Recordings();
+  readonly lanes: Readonly<Record<LaneName, Lane>>;
+  readonly standIn: StandIn | undefined;
+  readonly recordWithinMs: number;
   readonly route: Route;
   readonly http: Http;
   readonly near: Near | undefined;
@@ -77,10 +93,17 @@ export class Cluster {
     this.route = settings.route;
     this.http = settings.http;
     this.near = settings.near;
+    const lanes = Object.entries(LANES).map(([name, connections]) => [
+      name,
+      new Lane(this.route, this.http, connections),
+    ]);
+    this.lanes = Object.fromEntries(lanes) as Record<LaneName, Lane>;
+    this.standIn = settings.standIn;
+    this.recordWithinMs = duration(settings.recordWithinMs, "recordWithinMs");
     this.holder = settings.holder;
     this.timeoutMs = duration(settings.timeoutMs, "timeoutMs");
     this.sendTimeoutMs = duration(settings.sendTimeoutMs, "sendTimeoutMs");
-    this.log = settings.log;
+    this.log = harmless(settings.log);
     this.#observer = settings.observer;
   }
 
@@ -102,6 +125,18 @@ export class Cluster {
       this.log.warn(`the client's observer failed: ${String(error)}`);
     }
   }
+}
+
+/** A log whose errors are dropped: they must not come between a lease and its end. */
+export function harmless(log: Partial<Log>): Log {
+  const guarded = (level: keyof Log) => (message: string) => {
+    try {
+      log[level]?.(message);
+    } catch {
+      // There is no other place to tell.
+    }
+  };
+  return { info: guarded("info"), warn: guarded("warn") };
 }
 
 /** Checks a length of time. It must be finite and not negative. */

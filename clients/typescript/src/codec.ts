@@ -1,10 +1,16 @@
 /** Encodes results as payloads, and decodes them. */
 
-import { Payload, toJson } from "./answers.js";
-import { NoResult } from "./errors.js";
+import { Payload } from "./answers.js";
+import { fromUtf8, toUtf8 } from "./bytes.js";
+import { NoResult, PayloadTooLarge } from "./errors.js";
+import { toJson } from "./json.js";
+import { parseJson } from "./numbers.js";
+import { type Shape, revive } from "./shape.js";
 
-/** The type of a payload which means that the action ran, but its result could not be serialized. */
+/** The type of a payload which means that the action ran, but its result was not kept. */
 const NO_RESULT = "application/vnd.tenure.no-result";
+/** The attribute that says why. Alone, it means the same. */
+const UNWRITTEN = "tenure-unwritten";
 
 /** Turns results into payloads and back. A decoded value should equal the encoded one. */
 export interface Codec {
@@ -15,70 +21,65 @@ export interface Codec {
 }
 
 /**
- * Stores results as JSON. A duplicate gets only what JSON can store: a Date comes back as text.
+ * Stores results as JSON. It refuses what JSON would lose, such as a `Map` or a `Response`, and a
+ * stored number that JavaScript would round. A value with `toJSON` comes back as what that gives: a
+ * Date as text. {@link jsonOf} restores such types.
  *
  * An action that returns nothing leaves no payload, and a record without one reads as undefined.
  */
 export const json: Codec = {
   encode: (value) => (value === undefined ? null : Payload.ofJson(value)),
-  decode: (payload) =>
-    payload === null ? undefined : (JSON.parse(decodeText(payload.body)) as unknown),
+  decode: (payload) => (payload === null ? undefined : parseJson(fromUtf8(payload.body))),
 };
 
-function decodeText(body: Uint8Array): string {
-  return new TextDecoder("utf-8", { fatal: true }).decode(body);
+/**
+ * As {@link json}, for results with types that JSON lacks. `shape` names them:
+ *
+ *     jsonOf({ id: BigInt, paidAt: Date, receipts: [Uint8Array] })
+ */
+export function jsonOf(shape: Shape): Codec {
+  const decode = (body: Uint8Array) => revive(parseJson(fromUtf8(body), "bigint"), shape);
+  return {
+    encode: (value) => {
+      if (value === undefined) {
+        return null;
+      }
+      const body = toUtf8(toJson(value, shape));
+      return { body, type: "application/json", attributes: {} };
+    },
+    decode: (payload) => (payload === null ? undefined : decode(payload.body)),
+  };
 }
 
-/** The payload for a result that cannot be serialized. */
-export function withoutResult(error: unknown): Payload {
-  const name = error instanceof Error ? error.name : typeof error;
-  return { body: new Uint8Array(), type: NO_RESULT, attributes: { error: name } };
+/** The payload for a result that is not kept because of `error`. It has no part of the result. */
+export function markOf(error: unknown): Payload {
+  const isLarge = error instanceof PayloadTooLarge;
+  const name = error instanceof Error && /^\w{1,64}$/.test(error.name) ? error.name : typeof error;
+  const attributes = {
+    error: isLarge ? "too_large" : name,
+    [UNWRITTEN]: isLarge ? error.message : "it could not be serialized",
+  };
+  return { body: new Uint8Array(), type: NO_RESULT, attributes };
 }
 
-/** Decodes the result in a payload. Throws {@link NoResult} if there is none. */
+/** Whether a payload says that the result was not kept. */
+export function isMark({ attributes, type }: Payload): boolean {
+  return type === NO_RESULT || UNWRITTEN in attributes;
+}
+
+/** Decodes the result in a payload. Throws {@link NoResult} if it cannot be had. */
 export function decode(codec: Codec, payload: Payload | null): unknown {
-  if (payload?.type === NO_RESULT) {
-    throw new NoResult("its result could not be serialized then", payload);
+  if (payload !== null && isMark(payload)) {
+    const why = payload.attributes[UNWRITTEN] ?? "it could not be serialized";
+    throw new NoResult(`its result was not kept: ${why}`, payload, undefined, true);
   }
   try {
     return codec.decode(payload);
   } catch (error) {
+    // An operator completes without a payload, whatever the codec expects.
+    if (payload === null) {
+      return undefined;
+    }
     throw new NoResult("the stored payload is not what the codec reads", payload, error);
   }
-}
-
-/**
- * The fingerprint of a request: the SHA-256 of its JSON with sorted keys. Other clients make the
- * same one of the same texts and whole numbers.
- */
-export async function fingerprint(value: unknown): Promise<string> {
-  return sha256(canonical(JSON.parse(toJson(value))));
-}
-
-/** JSON in ASCII, with sorted names. An object of JavaScript would put numbers first. */
-function canonical(value: unknown): string {
-  if (Array.isArray(value)) {
-    return `[${value.map(canonical).join(",")}]`;
-  }
-  if (typeof value !== "object" || value === null) {
-    return ascii(value);
-  }
-  const members = Object.entries(value).map(([name, part]) => ({
-    order: Array.from(name, (char) => char.codePointAt(0)?.toString(16).padStart(6, "0")).join(""),
-    text: `${ascii(name)}:${canonical(part)}`,
-  }));
-  members.sort((one, other) => (one.order < other.order ? -1 : 1));
-  return `{${members.map(({ text }) => text).join(",")}}`;
-}
-
-function ascii(value: unknown): string {
-  const escape = (char: string) => `\\u${char.charCodeAt(0).toString(16).padStart(4, "0")}`;
-  return JSON.stringify(value).replace(/[\u007f-\uffff]/g, escape);
-}
-
-/** The SHA-256 of a text or of bytes, in hex digits. */
-export async function sha256(data: string | Uint8Array<ArrayBuffer>): Promise<string> {
-  const bytes = typeof data === "string" ? new TextEncoder().encode(data) : data;
-  const hash = new Uint8Array(await crypto.subtle.digest("SHA-256", bytes));
-  return Array.from(hash, (byte) => byte.toString(16).padStart(2, "0")).join("");
 }

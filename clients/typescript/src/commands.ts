@@ -6,7 +6,20 @@
  */
 
 import type { Payload } from "./answers.js";
-import { type Body, toBase64 } from "./reading.js";
+import { toBase64 } from "./bytes.js";
+import { InvalidArgument } from "./errors.js";
+import type { Body } from "./reading.js";
+
+/** The key of a record. An integer stands for its decimal text. */
+export type Key = string | number | bigint;
+
+/** The text of a key. */
+export function keyText(key: Key): string {
+  if (typeof key === "string" || typeof key === "bigint" || Number.isSafeInteger(key)) {
+    return String(key);
+  }
+  throw new InvalidArgument("must be a text, a bigint, or an integer within ±(2^53 - 1)", "key");
+}
 
 /** Acquires a record. With an `attempt`, it is safe to send the command again. */
 export interface Acquire {
@@ -42,6 +55,11 @@ export interface Release {
   readonly notAfterMs?: number | undefined;
 }
 
+/** Ends a lease at once, and leaves the record: the next holder is told that it took over. */
+export interface Abandon extends Omit<Release, "do"> {
+  readonly do: "abandon";
+}
+
 /** Extends a lease. This is the holder's heartbeat. */
 export interface Extend {
   readonly do: "extend";
@@ -52,7 +70,7 @@ export interface Extend {
   readonly notAfterMs?: number | undefined;
 }
 
-export type Command = Acquire | Complete | Release | Extend;
+export type Command = Acquire | Complete | Release | Abandon | Extend;
 
 /** Makes an attempt: a random UUID. Use one for each logical call, with all its retries. */
 export function newAttempt(): string {
@@ -61,21 +79,22 @@ export function newAttempt(): string {
 
 /** The body of a command in the HTTP API. JSON leaves out what is undefined. */
 export function bodyOf(command: Command): Body {
-  const { key, notAfterMs, scope } = command;
-  const common = { scope, key, not_after_ms: notAfterMs };
+  const { key, notAfterMs: not_after_ms, scope } = command;
   switch (command.do) {
     case "acquire": {
-      const { attempt, fingerprint, holder, leaseMs, ttlMs } = command;
-      return { ...common, attempt, holder, lease_ms: leaseMs, ttl_ms: ttlMs, fingerprint };
+      const { attempt, fingerprint, holder, leaseMs: lease_ms, ttlMs: ttl_ms } = command;
+      return { scope, key, not_after_ms, attempt, holder, lease_ms, ttl_ms, fingerprint };
     }
     case "complete": {
-      const { payload, token, ttlMs } = command;
-      return { ...common, token, ttl_ms: ttlMs, payload: payload ? encoded(payload) : undefined };
+      const { token, ttlMs: ttl_ms } = command;
+      const payload = command.payload ? encoded(command.payload) : undefined;
+      return { scope, key, not_after_ms, token, ttl_ms, payload };
     }
     case "release":
-      return { ...common, token: command.token };
+    case "abandon":
+      return { scope, key, not_after_ms, token: command.token };
     case "extend":
-      return { ...common, token: command.token, lease_ms: command.leaseMs };
+      return { scope, key, not_after_ms, token: command.token, lease_ms: command.leaseMs };
   }
 }
 

@@ -33,8 +33,5 @@ export const DIAL_TIMEOUT_MS = 1000;
 export const PAUSE_MIN_MS = 10;
 /** Longest pause between two sends, unless a node asks for a longer one. */
 export const PAUSE_MAX_MS = 500;
-/**
- * How long the middleware tries to record a response. If it takes longer than the client's timeout,
- * the response is sent meanwhile.
- */
+/** How long a client tries to record a result, also after the call has returned. */
 export const RECORD_WITHIN_MS = 300_000;

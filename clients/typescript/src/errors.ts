@@ -103,8 +103,9 @@ export class TooLate extends TenureError {
  * The token holds nothing: `reason` is "absent", "stolen" or "completed".
  *
  * A {@link Lease} also uses other reasons. "expired" means that no heartbeat was answered in time,
- * so another caller may steal the record. "completed" and "released" are used as soon as the holder
- * itself ends the lease. `currentToken` is the token that stole or completed the record.
+ * so another caller may steal the record. "completed", "released" and "abandoned" are used as soon as
+ * the holder itself ends the lease.
+ * `currentToken` is the token that stole or completed the record.
  */
 export class LeaseLost extends TenureError {
   override readonly name = "LeaseLost";
@@ -150,7 +151,11 @@ export class OutcomeUnknown extends TenureError {
   }
 }
 
-/** Another attempt still holds the record after the wait. The action did not run here. */
+/**
+ * Another attempt still holds the record after the wait. The action did not run here.
+ *
+ * `expired` says that its lease has ended in a manual scope. No retry helps until an operator acts.
+ */
 export class AlreadyInProgress extends TenureError {
   override readonly name = "AlreadyInProgress";
 
@@ -159,8 +164,12 @@ export class AlreadyInProgress extends TenureError {
     readonly holder: string,
     readonly token: number | null,
     readonly fingerprintDiffers = false,
+    readonly expired = false,
   ) {
-    const until = `its lease runs out in ${String(retryAfterMs)} ms unless it is extended`;
+    const until = expired
+      ? "its lease has expired in a manual scope, so an operator must look whether the action " +
+        "had its effect, and then complete or release the record"
+      : `its lease runs out in ${String(retryAfterMs)} ms unless it is extended`;
     super(`held by ${holder || "another attempt"}: ${until}`);
   }
 }
@@ -178,7 +187,7 @@ export class AlreadyComplete extends TenureError {
  * Throw this in an action that may have had its effect, for example after a timeout.
  *
  * The record is not released then. Its lease runs out, and the next holder sees `tookOver`, so that
- * it can look before it acts. Any other error releases the record at once.
+ * it can look before it acts. Any other error ends the lease at once.
  */
 export class Unsure extends Error {
   override readonly name = "Unsure";
@@ -187,10 +196,9 @@ export class Unsure extends Error {
 /**
  * The action ran and returned `value`, but the result is not recorded.
  *
- * The record is not released, because the action ran. `cause` is the reason why the complete failed.
- * If it is {@link OutcomeUnknown}, the record may be COMPLETE all the same. Otherwise `token` holds
- * the record until its lease has expired and another caller steals it. Until then,
- * `client.complete(scope, key, token, payload)` can still complete it.
+ * `cause` is the reason why the complete failed. If it is {@link OutcomeUnknown}, the record may be
+ * COMPLETE all the same. Unless the lease is lost, the client goes on with heartbeats and retries for
+ * `recordWithinMs`, and `client.close()` waits for that.
  */
 export class NotRecorded extends TenureError {
   override readonly name: string = "NotRecorded";
@@ -208,8 +216,9 @@ export class NotRecorded extends TenureError {
 }
 
 /**
- * The result is over the payload limit. The lease is still held: complete with a smaller result.
- * The option `shrink` of `once` can do this automatically.
+ * The result is over the payload limit. For one more lease, `client.complete` with `token` can
+ * record a smaller one; the option `shrink` of `once` does that. Then, or when the client is closed,
+ * the record is completed without a result, and duplicates get {@link NoResult}.
  */
 export class ResultTooLarge extends NotRecorded {
   override readonly name = "ResultTooLarge";
@@ -245,7 +254,8 @@ export class ResultNotSerializable extends NotRecorded {
 /**
  * The action ran before, but its result is not available. Do not run it again.
  *
- * Either the result could not be serialized, or the codec cannot decode `payload`.
+ * If `notKept` is true, the result was too large or could not be serialized. Else the codec cannot
+ * decode `payload`.
  */
 export class NoResult extends TenureError {
   override readonly name = "NoResult";
@@ -254,6 +264,7 @@ export class NoResult extends TenureError {
     detail: string,
     readonly payload: Payload | null,
     cause?: unknown,
+    readonly notKept = false,
   ) {
     super(`the action ran before: ${detail}`, { cause });
   }

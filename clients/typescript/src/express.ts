@@ -11,11 +11,15 @@
 import type { IncomingMessage, ServerResponse } from "node:http";
 
 import type { Client } from "./client.js";
-import { Gate, type IdempotencyOptions, type MaybePrincipal, Running } from "./idempotency/gate.js";
-import { answer, guard } from "./idempotency/node.js";
+import { Gate } from "./idempotency/gate.js";
+import { HeldResponse } from "./idempotency/held.js";
+import { admit, answer } from "./idempotency/node.js";
+import type { HandlerResponse, IdempotencyOptions, MaybePrincipal } from "./idempotency/options.js";
+import type { Problem } from "./idempotency/problem.js";
+import { Running } from "./idempotency/running.js";
 import type { Lease } from "./lease.js";
 
-export type { IdempotencyOptions, MaybePrincipal };
+export type { HandlerResponse, IdempotencyOptions, MaybePrincipal, Problem };
 
 /** The middleware of {@link idempotency}. */
 export interface ExpressIdempotency<R> {
@@ -42,13 +46,14 @@ export function idempotency<R extends IncomingMessage>(
   client: Client,
   service: string,
   principal: (request: R) => MaybePrincipal | Promise<MaybePrincipal>,
-  options: IdempotencyOptions = {},
+  options: IdempotencyOptions<R> = {},
 ): ExpressIdempotency<R> {
-  const gate = new Gate(client, service, options);
+  const gate = new Gate(client, service, principal, options);
   const run = async (request: R, response: ServerResponse, next: () => void) => {
-    const admitted = await guard(gate, request, response, () => principal(request));
+    const admitted = await admit(gate, request, request, response);
     if (admitted instanceof Running) {
       leases.set(request, admitted.lease);
+      new HeldResponse(admitted, response);
     } else if (admitted !== "pass") {
       answer(response, admitted);
       return;

@@ -10,12 +10,16 @@
 import type { IncomingMessage, ServerResponse } from "node:http";
 
 import type { Client } from "./client.js";
-import { Gate, type IdempotencyOptions, type MaybePrincipal, Running } from "./idempotency/gate.js";
-import { answer, guard } from "./idempotency/node.js";
-import type { Reply } from "./idempotency/stored.js";
+import { Gate } from "./idempotency/gate.js";
+import { HeldResponse } from "./idempotency/held.js";
+import { type HeaderMap, admit, answer, setFields, toFields } from "./idempotency/node.js";
+import type { HandlerResponse, IdempotencyOptions, MaybePrincipal } from "./idempotency/options.js";
+import type { Problem } from "./idempotency/problem.js";
+import { Running } from "./idempotency/running.js";
+import type { Field, Reply } from "./idempotency/stored.js";
 import type { Lease } from "./lease.js";
 
-export type { IdempotencyOptions, MaybePrincipal };
+export type { HandlerResponse, IdempotencyOptions, MaybePrincipal, Problem };
 
 /** The part of Fastify's request that this hook uses. */
 export interface FastifyRequest {
@@ -27,6 +31,7 @@ export interface FastifyReply {
   readonly raw: ServerResponse;
   code(status: number): unknown;
   header(name: string, value: string): unknown;
+  getHeaders(): HeaderMap;
   hijack(): unknown;
   send(body: Uint8Array): unknown;
 }
@@ -39,6 +44,10 @@ export interface FastifyIdempotency<R> {
   /** The name of the record of a principal's key. */
   nameOf(principal: string, key: string): Promise<{ scope: string; key: string }>;
 }
+
+/** The fields that describe a body. An `onSend` hook that changes the body changes them with it. */
+const OF_THE_BODY =
+  /^(content-(type|length|encoding|digest|md5|range)|transfer-encoding|(repr-)?digest|etag)$/;
 
 const leases = new WeakMap<object, Lease>();
 
@@ -56,13 +65,14 @@ export function idempotency<R extends FastifyRequest>(
   client: Client,
   service: string,
   principal: (request: R) => MaybePrincipal | Promise<MaybePrincipal>,
-  options: IdempotencyOptions = {},
+  options: IdempotencyOptions<R> = {},
 ): FastifyIdempotency<R> {
-  const gate = new Gate(client, service, options);
+  const gate = new Gate(client, service, principal, options);
   const run = async (request: R, reply: FastifyReply, next: () => void) => {
-    const admitted = await guard(gate, request.raw, reply.raw, () => principal(request));
+    const admitted = await admit(gate, request, request.raw, reply.raw);
     if (admitted instanceof Running) {
       leases.set(request, admitted.lease);
+      hold(reply, admitted);
     } else if (admitted !== "pass") {
       send(reply, admitted);
       return;
@@ -82,15 +92,60 @@ export function idempotency<R extends FastifyRequest>(
   });
 }
 
+/**
+ * Holds the response back. Its body is stored as it is sent. The other fields are stored as they
+ * were before the `onSend` hooks, which run again for a replay.
+ */
+function hold(reply: FastifyReply, running: Running): void {
+  let beforeHooks: Field[] | undefined;
+  const send = reply.send.bind(reply);
+  reply.send = (payload: unknown) => {
+    if (!reply.raw.headersSent) {
+      const isResponse = Object.prototype.toString.call(payload) === "[object Response]";
+      const own = isResponse ? [...(payload as Response).headers] : [];
+      const set = toFields(reply.getHeaders()).filter(
+        ([name]) => !own.some(([one]) => one === name),
+      );
+      beforeHooks = [...set, ...own];
+    }
+    return send(payload as Uint8Array);
+  };
+  new HeldResponse(running, reply.raw, {
+    outer: toFields(reply.getHeaders()),
+    select: (sent) => [
+      ...sent.filter(([name]) => OF_THE_BODY.test(name)),
+      ...(beforeHooks ?? sent).filter(([name]) => !OF_THE_BODY.test(name)),
+    ],
+  });
+}
+
 /** Answers in the handler's place. */
 function send(reply: FastifyReply, given: Reply): void {
   if (given.fields.some(([name]) => name === "idempotent-replayed")) {
-    // The `onSend` hooks have changed this response before it was stored.
-    reply.hijack();
-    answer(reply.raw, given);
-    return;
+    pin(reply, given);
   }
   reply.code(given.status);
   given.fields.forEach(([name, value]) => reply.header(name, value));
   reply.send(Buffer.from(given.body));
+}
+
+/** Lets the `onSend` hooks add their fields to a replay, but not change its body a second time. */
+function pin(reply: FastifyReply, stored: Reply): void {
+  const { raw } = reply;
+  const original = {
+    writeHead: raw.writeHead.bind(raw),
+    write: raw.write.bind(raw),
+    end: raw.end.bind(raw),
+  };
+  const end = () => {
+    Object.assign(raw, original);
+    const added = toFields(reply.getHeaders()).filter(([name]) => !OF_THE_BODY.test(name));
+    for (const name of raw.getHeaderNames().filter((one) => OF_THE_BODY.test(one))) {
+      raw.removeHeader(name);
+    }
+    setFields(raw, added);
+    answer(raw, stored);
+    return raw;
+  };
+  Object.assign(raw, { writeHead: () => raw, write: () => true, end });
 }

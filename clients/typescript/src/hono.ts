@@ -6,19 +6,25 @@
  * The package's README says what is covered, and what each answer means.
  */
 
+import { concat, toUtf8 } from "./bytes.js";
 import type { Client } from "./client.js";
-import { Gate, type IdempotencyOptions, type MaybePrincipal, Running } from "./idempotency/gate.js";
-import { problem } from "./idempotency/problem.js";
-import type { Head, Reply } from "./idempotency/stored.js";
+import { Gate } from "./idempotency/gate.js";
+import type { HandlerResponse, IdempotencyOptions, MaybePrincipal } from "./idempotency/options.js";
+import type { Problem } from "./idempotency/problem.js";
+import { type Result, Running } from "./idempotency/running.js";
+import { type Field, type Head, type Reply, withoutOuter } from "./idempotency/stored.js";
 import type { Lease } from "./lease.js";
 
-export type { IdempotencyOptions, MaybePrincipal };
+export type { HandlerResponse, IdempotencyOptions, MaybePrincipal, Problem };
 
 /** The part of Hono's context that this middleware uses. */
 export interface HonoContext {
   readonly req: { raw: Request; arrayBuffer(): Promise<ArrayBuffer> };
   get res(): Response;
   set res(response: Response | undefined);
+  readonly error?: Error | undefined;
+  readonly finalized?: boolean;
+  newResponse?(body: null): Response;
 }
 
 /** The middleware of {@link idempotency}. */
@@ -32,8 +38,9 @@ export interface HonoIdempotency<C> {
 
 /** What is recorded of a response, and what its client gets. */
 interface Answer {
-  readonly stored: Parameters<Running["record"]>[0];
-  readonly sent: Response;
+  readonly result: Result;
+  /** Undefined if its body broke off. */
+  readonly sent: Response | undefined;
 }
 
 /** The statuses that allow no body. */
@@ -55,18 +62,17 @@ export function idempotency<C extends HonoContext>(
   client: Client,
   service: string,
   principal: (context: C) => MaybePrincipal | Promise<MaybePrincipal>,
-  options: IdempotencyOptions = {},
+  options: IdempotencyOptions<C> = {},
 ): HonoIdempotency<C> {
-  const gate = new Gate(client, service, options);
+  const gate = new Gate(client, service, principal, options);
   const run = async (context: C, next: () => Promise<void>): Promise<Response | undefined> => {
     const { headers, method, signal, url } = context.req.raw;
-    const key = headers.get("idempotency-key");
     const { pathname, search } = new URL(url);
     const admitted = await gate.admit({
+      request: context,
       method,
       target: pathname + search,
-      keys: key === null ? [] : [key],
-      principal: () => principal(context),
+      field: (name) => headers.get(name) ?? undefined,
       read: (limit) => readRequest(context, limit),
       gone: signal,
     });
@@ -74,11 +80,13 @@ export function idempotency<C extends HonoContext>(
       await next();
       return undefined;
     }
-    if (!(admitted instanceof Running)) {
-      return toResponse(admitted);
+    // Unlike a look at `context.res`, this leaves the context as it is.
+    const outer = [...(context.newResponse?.(null).headers ?? [])];
+    if (admitted instanceof Running) {
+      leases.set(context, admitted.lease);
+      return conclude(admitted, context, next, outer);
     }
-    leases.set(context, admitted.lease);
-    return conclude(gate, admitted, context, next);
+    return replace(context, toResponse(admitted, outer));
   };
   return Object.assign(run, {
     drain: () => gate.drain(),
@@ -87,84 +95,82 @@ export function idempotency<C extends HonoContext>(
 }
 
 async function conclude(
-  gate: Gate,
   running: Running,
   context: HonoContext,
   next: () => Promise<void>,
+  outer: readonly Field[],
 ): Promise<Response | undefined> {
   const isLost = new Promise<"lost">((resolve) => {
     running.whenTaken(() => {
       resolve("lost");
     });
   });
-  const handled = handle(gate, context, next);
-  let answer: Awaited<typeof handled> | "lost";
+  const handled = next().then(() =>
+    context.finalized === false ? undefined : readResponse(context.res, running.limit),
+  );
+  let answer: Answer | "lost" | undefined;
   try {
     answer = await Promise.race([handled, isLost]);
   } catch (error) {
-    await running.release();
+    await running.fail(error);
     throw error;
   }
   if (answer === "lost") {
-    handled.catch(() => undefined);
-    return toResponse(running.lost());
+    return replace(context, toResponse(running.lost(), outer));
   }
-  if (answer === "released") {
-    await running.release();
+  if (answer === undefined) {
+    // The handler has given no response. Hono makes an error of that.
+    await running.fail(undefined);
     return undefined;
   }
-  const marks = await running.record(answer.stored);
-  const response = answer.sent;
+  const { result, sent } = answer;
+  const fields = withoutOuter(result.fields, outer);
+  const marks = await running.conclude({ ...result, fields }, context.error);
+  const response = sent ?? toResponse(running.broken(), outer);
   marks.forEach(([name, value]) => {
     response.headers.set(name, value);
   });
+  return replace(context, response);
+}
+
+function replace(context: HonoContext, response: Response): Response {
   // Hono would merge the header fields of both.
   context.res = undefined;
   context.res = response;
-  return undefined;
+  return response;
 }
 
-/** Runs the handler, and reads its response up to the limit. */
-async function handle(
-  gate: Gate,
-  context: HonoContext,
-  next: () => Promise<void>,
-): Promise<"released" | Answer> {
-  await next();
-  const response = context.res;
-  const { status } = response;
-  if (!gate.stores(status)) {
-    return "released";
-  }
-  // The handler has had its effect. From here on, an error must not release the record.
-  return readResponse(response, gate.responseLimit).catch(() => broken(status));
-}
-
-function broken(status: number): Answer {
-  return {
-    stored: { status, fields: [], notKept: "body-broken" },
-    sent: toResponse(problem("response_broken")),
-  };
-}
-
+/** Reads a response up to the limit. It never throws, because the handler has had its effect. */
 async function readResponse(response: Response, limit: number): Promise<Answer> {
-  const { headers, status } = response;
-  const head: Head = { status, fields: [...headers] };
-  if (BODILESS.includes(status) || response.body === null) {
-    return { stored: { ...head, body: new Uint8Array() }, sent: new Response(null, response) };
+  const { status } = response;
+  const broken: Result = { status, fields: [], notKept: "body-broken" };
+  try {
+    // The handler has written to the socket of Node.js by itself.
+    if (response.headers.has("x-hono-already-sent")) {
+      return { result: broken, sent: new Response(null, response) };
+    }
+    const body = BODILESS.includes(status)
+      ? null
+      : (response.body as ReadableStream<Uint8Array> | null);
+    const head: Head = { status, fields: [...response.headers] };
+    if (body === null) {
+      return { result: { ...head, body: new Uint8Array() }, sent: new Response(null, response) };
+    }
+    const reader = body.getReader();
+    const read = await readStream(reader, limit);
+    if (read === "broken") {
+      return { result: broken, sent: undefined };
+    }
+    const { bytes, isWhole } = read;
+    return isWhole
+      ? { result: { ...head, body: bytes }, sent: new Response(bytes, response) }
+      : {
+          result: { ...head, notKept: "body-too-large" },
+          sent: new Response(rejoin(bytes, reader), response),
+        };
+  } catch {
+    return { result: broken, sent: undefined };
   }
-  const reader = response.body.getReader();
-  const read = await readStream(reader, limit);
-  if (read === "broken") {
-    return broken(status);
-  }
-  const { bytes, isWhole } = read;
-  return isWhole
-    ? { stored: { ...head, body: bytes }, sent: new Response(bytes, response) }
-    : {
-        stored: { ...head, notKept: "body-too-large" },
-        sent: new Response(rejoin(bytes, reader), response),
-      };
 }
 
 type Reader = ReadableStreamDefaultReader<Uint8Array>;
@@ -181,20 +187,17 @@ async function readStream(
       const part = await reader.read();
       isWhole = part.done;
       if (!part.done) {
-        chunks.push(part.value);
-        size += part.value.length;
+        // The server for Node.js takes text, too.
+        const value = part.value as Uint8Array | string;
+        const chunk = typeof value === "string" ? toUtf8(value) : value;
+        chunks.push(chunk);
+        size += chunk.length;
       }
     }
   } catch {
     return "broken";
   }
-  const bytes = new Uint8Array(size);
-  let place = 0;
-  for (const chunk of chunks) {
-    bytes.set(chunk, place);
-    place += chunk.length;
-  }
-  return { bytes, isWhole };
+  return { bytes: concat(chunks), isWhole };
 }
 
 /** A body of what was read, and of the rest. */
@@ -240,13 +243,20 @@ async function readRequest(
     void reader.cancel().catch(() => undefined);
     return "too large";
   }
-  req.raw = new Request(raw, { body: read.bytes });
+  const { headers, method, signal, url } = raw;
+  try {
+    req.raw = new Request(raw, { body: read.bytes });
+  } catch {
+    // The server for Node.js has requests of its own, which the global class may not take.
+    req.raw = new Request(url, { method, headers, signal, body: read.bytes });
+  }
   return read.bytes;
 }
 
-function toResponse({ body, fields, status }: Reply): Response {
+function toResponse({ body, fields, status }: Reply, outer: readonly Field[]): Response {
   const headers = new Headers();
-  fields.forEach(([name, value]) => {
+  const others = outer.filter(([name]) => !fields.some(([own]) => own === name));
+  [...others, ...fields].forEach(([name, value]) => {
     headers.append(name, value);
   });
   const hasBody = !BODILESS.includes(status);

@@ -14,9 +14,11 @@
  *
  * - **P1** Each logical call has one attempt. All its sends carry the same attempt or token.
  * - **P2** After a send whose outcome is unknown, a call stays unknown until `acquired`, `replay`,
- *   `completed`, `already_complete`, `extended` or `released` settles it. If a release is sent again,
- *   `absent` and `stolen` count as released. An answer that does not read as an outcome is none.
- * - **P3** One deadline covers all sends, greetings and pauses of a call.
+ *   `completed`, `already_complete`, `extended`, `released` or `abandoned` settles it. If one of the
+ *   last two is sent again, `absent` and `stolen` count as done. An answer that does not read as an
+ *   outcome is none. All of this holds for each command of a shared batch.
+ * - **P3** One deadline covers all sends, greetings and pauses of a call. It stands still while the
+ *   call waits for a connection behind others that are being answered.
  * - **P4** A send counts as *not sent* only if its connection was never opened.
  * - **P5** A client belongs to one cluster: the configured one, or else the first that it reaches. If
  *   this cluster is restored from a backup, the client follows, and never goes back.
@@ -25,28 +27,30 @@
  *   last heartbeat that was answered, on a clock that includes sleep, and a tenth of the lease is left
  *   as a margin.
  * - **P7** No heartbeat is sent after a lease was closed, completed or released.
- * - **P8** A record whose action ran, or may have run ({@link Unsure}), is never released.
+ * - **P8** A record whose action ran, or may have run ({@link Unsure}), is never released. `ending.ts`
+ *   alone decides how a lease ends without a result.
  * - **P10** A credential is sent over TLS only, and is in no error or log.
  *
  * Caveats:
  *
  * - `fetch` does not tell which connection a request takes. So P5 rests on asking each node for its
- *   cluster now and then: see `http.ts`.
- * - Heartbeats and `lost` need the event loop. While it is blocked, only a look at `lease.lost` or
+ *   cluster now and then: see `wire/http.ts`.
+ * - `lost` needs the event loop. While it is blocked, only a look at `lease.lost` or
  *   `lease.check()` tells of a loss.
  * - The client stores nothing on disk. A caller that wants its lease back after a crash has to store
  *   the attempt before it acquires.
  * - If the answer to an acquire was lost, the next one says `resumed`, and no longer `tookOver`. So
  *   check `lease.mayHaveRun`, which covers both.
- * - If a call is aborted while it acquires, the record may stay held for one lease.
+ * - If a call is aborted while a node grants its wait, the record may stay held for one lease.
  *
  * How it is built: `call.ts` sends until an answer settles a call, and `operations.ts` says which do.
- * `http.ts` alone calls `fetch`, and `platform.ts` alone uses the modules of Node.js.
+ * `wire/` gathers the sends in batches, and carries them.
  *
  * @module
  */
 
 export type {
+  Abandoned,
   Acquired,
   AcquireOutcome,
   Answer,
@@ -65,18 +69,25 @@ export type {
   Waited,
 } from "./answers.js";
 export { Payload } from "./answers.js";
-export { type AcquireOptions, Client, type OnceOptions, type Outcome } from "./client.js";
+export { Client } from "./client.js";
 export type { CallOptions, Event, Log } from "./cluster.js";
-export { type Codec, fingerprint, json } from "./codec.js";
+export { type Codec, json, jsonOf } from "./codec.js";
 export {
+  type Abandon,
   type Acquire,
   type Command,
   type Complete,
   type Extend,
+  type Key,
   type Release,
   newAttempt,
 } from "./commands.js";
+export type { Cause, Ending } from "./ending.js";
 export * from "./errors.js";
-export type { Fetch } from "./http.js";
+export { fingerprint, portableFingerprint } from "./fingerprint.js";
 export { type EndOptions, Lease } from "./lease.js";
+export type { ItemOutcome, ManyOptions, ManyOutcome } from "./many.js";
+export type { AcquireOptions, LeaseOptions, OnceOptions, Outcome } from "./run.js";
 export type { ClientOptions } from "./settings.js";
+export type { Shape } from "./shape.js";
+export type { Fetch } from "./wire/transport.js";

@@ -1,12 +1,18 @@
-/** A held record. Timers send its heartbeats. */
+/** A held record, and the ways in which its lease ends. */
 
 import type { Acquired, Completed, Payload, Released, TookOver } from "./answers.js";
 import type { CallOptions, Cluster, Limits } from "./cluster.js";
+import { markOf } from "./codec.js";
 import type { Complete } from "./commands.js";
-import { LeaseLost, OutcomeUnknown, TenureError, Unsure } from "./errors.js";
-import { checkSize, complete, extend, release } from "./operations.js";
-import { inBackground } from "./platform.js";
-import { Term } from "./term.js";
+import { PAUSE_MAX_MS } from "./defaults.js";
+import { type Cause, type Ending, causeOf, chooseEnding } from "./ending.js";
+import { InvalidArgument, LeaseLost, OutcomeUnknown, PayloadTooLarge, Refused } from "./errors.js";
+import { Heartbeats, definiteLoss } from "./heartbeats.js";
+import { abandon, checkSize, complete, release } from "./operations.js";
+import { inBackground, sleep } from "./timers.js";
+
+/** How a cluster refuses a command that it does not have. */
+const LACKING = ["not_found", "version_not_finalized"];
 
 /** What a lease is made of. */
 export interface Grant {
@@ -15,6 +21,11 @@ export interface Grant {
   readonly leaseMs: number;
   readonly acquired: Acquired;
   readonly sentAt: number;
+  readonly onError?: Ending | undefined;
+  /** The signal of the call. An error after its abort counts as a cut from outside. */
+  readonly signal?: AbortSignal | undefined;
+  /** Whether heartbeats only begin with the complete. */
+  readonly isFixed?: boolean;
 }
 
 /** The options of a call that ends a lease. It cannot be aborted, because the action ran. */
@@ -26,7 +37,8 @@ export type EndOptions = Pick<CallOptions, "timeoutMs">;
  *
  *     await using lease = await client.lease("import", "customers");
  *
- * Without a `complete`, the end of the block releases the record.
+ * The end of the block does not learn whether something was thrown. Without a `complete` or a
+ * `release`, it ends the lease as after an error: see {@link end}.
  */
 export class Lease implements AsyncDisposable {
   readonly scope: string;
@@ -34,27 +46,32 @@ export class Lease implements AsyncDisposable {
   /** The answer that granted the lease. */
   readonly acquired: Acquired;
   readonly #cluster: Cluster;
-  readonly #term: Term;
-  /** Ends heartbeats that are on their way. */
-  readonly #beats = new AbortController();
-  #lost = new AbortController();
-  #completing: Promise<unknown> | undefined;
+  readonly #grant: Grant;
+  readonly #beats: Heartbeats;
+  #isKept = false;
   #hasEnded = false;
-  #cancelBeat = (): void => undefined;
-  #cancelAlarm = (): void => undefined;
+  /** The complete that is on its way, or the recording that goes on after it. */
+  #recording: Promise<unknown> | undefined;
+  /** Gives up a recording that goes on after its call. */
+  #retries: AbortController | undefined;
+  /** What the end of the lease records, because the result was refused. */
+  #mark: Complete | undefined;
 
   /** Made by `client.lease` and `client.once`. */
   constructor(cluster: Cluster, grant: Grant) {
-    this.scope = grant.scope;
-    this.key = grant.key;
-    this.acquired = grant.acquired;
+    const { acquired, key, leaseMs, scope, sentAt } = grant;
+    this.scope = scope;
+    this.key = key;
+    this.acquired = acquired;
     this.#cluster = cluster;
-    this.#term = new Term(grant.leaseMs, grant.sentAt);
+    this.#grant = grant;
+    this.#beats = new Heartbeats(cluster, { scope, key, token: acquired.token, leaseMs, sentAt });
     if (this.tookOver !== null) {
-      cluster.happened("took_over", this.scope);
+      cluster.happened("took_over", scope);
     }
-    this.#nextBeat(this.#term.untilBeatMs());
-    this.#setAlarm();
+    if (grant.isFixed !== true) {
+      this.#beats.start();
+    }
   }
 
   /** The fencing token. Pass it to a sink that refuses a token smaller than one it has seen. */
@@ -71,8 +88,8 @@ export class Lease implements AsyncDisposable {
   }
 
   /**
-   * Whether the action may have had its effect before. Then look first, and {@link keep} the lease
-   * if the look fails: after a release, the next holder would not know that it has to.
+   * Whether the action may have had its effect before. Then look first. If the look throws, the
+   * next holder is told, too.
    *
    * This is so after the record was taken over from another holder. It is also so if this attempt
    * held the record already: either the caller has come back after a crash, or an answer was lost.
@@ -91,94 +108,122 @@ export class Lease implements AsyncDisposable {
    * still held, it is a new signal.
    */
   get lost(): AbortSignal {
-    this.#look();
-    return this.#lost.signal;
+    return this.#beats.signal;
   }
 
   /** Throws {@link LeaseLost} if the lease counts as lost. */
   check(): void {
-    const over = this.#term.over(this.token);
+    const over = this.#beats.catchUp().over(this.token);
     if (over !== undefined) {
       throw new LeaseLost(over.reason, over.currentToken);
     }
   }
 
   /**
-   * From now on, the record is not released, however the block or the action ends. The lease runs
+   * From now on, nothing is sent when the block or the action ends without a result. The lease runs
    * out, unless the record is completed.
    */
   keep(): void {
-    this.#term.kept = true;
+    this.#isKept = true;
   }
 
   /**
    * Completes the record with the result of its action. When this resolves, a majority has it on
    * disk. `lost` is aborted before, because another caller may have the record at once.
+   *
+   * If the cluster does not take it in time, this throws, and the client goes on trying. If the
+   * payload is too large or not valid, complete with another one. Else the end of the lease
+   * completes the record with a mark that the result was not kept.
    */
   async complete(
     payload: Payload | null = null,
     options: EndOptions & { readonly ttlMs?: number | undefined } = {},
   ): Promise<Completed> {
     const { key, scope, token } = this;
-    const { ttlMs, ...others } = options;
-    const command: Complete = { do: "complete", scope, key, token, payload, ttlMs };
+    const { timeoutMs, ttlMs } = options;
     this.keep();
-    checkSize(command);
-    const completing = this.#complete(command, this.#cluster.limits(others));
-    this.#completing = completing.catch(() => undefined);
-    return completing;
+    const limits = this.#cluster.limits({ timeoutMs });
+    return await this.#record({ do: "complete", scope, key, token, payload, ttlMs }, limits);
   }
 
-  /** Releases the record without a result. The next caller can acquire it. */
+  /** Releases the record without a result, whatever has happened. The next caller can acquire it. */
   async release(options: EndOptions = {}): Promise<Released> {
     const { key, scope, token } = this;
     const limits = this.#cluster.limits(options);
-    this.#lose(new LeaseLost("released"));
+    this.#retries?.abort();
+    this.#mark = undefined;
+    this.#beats.lose(new LeaseLost("released"));
     return release(this.#cluster, { do: "release", scope, key, token }, limits);
   }
 
   /** Stops the heartbeats, so that the lease runs out. None is sent after this. */
   close(): void {
-    this.#beats.abort();
-    this.#cancelBeat();
-    // Work that has the signal must still hear when the lease runs out.
-    if (this.#lost.signal.aborted) {
-      this.#cancelAlarm();
-    }
+    this.#beats.stop();
   }
 
   /**
-   * Ends the lease: releases the record, unless it was completed, lost or kept. A failure is only
-   * logged, because the lease then runs out.
+   * Ends a lease that was neither completed nor released, as after an error of its action. `error`
+   * is that error, if it is known.
    *
-   * `error` is what the action has thrown, if it is known. After an {@link Unsure}, the record is
-   * not released.
+   * The record is released if no holder can have had an effect, and else abandoned. After an
+   * {@link Unsure}, a {@link keep} or a loss, nothing is sent. A failure is only logged, because the
+   * lease then runs out.
    */
-  async end(error?: unknown): Promise<void> {
+  end(error?: unknown): Promise<void> {
+    return this.endAfter(causeOf(error, this.#grant.signal));
+  }
+
+  /** As {@link end}, for a wrapper that knows why the lease ends. */
+  async endAfter(cause: Cause): Promise<void> {
     if (this.#hasEnded) {
       return;
     }
     this.#hasEnded = true;
-    if (this.#term.wasLost(this.token)) {
+    const term = this.#beats.catchUp();
+    if (term.wasLost(this.token)) {
       this.#cluster.happened("lost", this.scope);
     }
-    if (isUnsure(error)) {
-      this.keep();
+    if (term.concluded || this.#recording !== undefined) {
+      return;
     }
-    const timeoutMs = Math.min(this.#term.releaseWithinMs(), this.#cluster.timeoutMs);
-    try {
-      if (timeoutMs > 0) {
-        await this.release({ timeoutMs });
-      }
-    } catch (failure) {
-      this.#cluster.log.warn(
-        `${this.scope} was not released, its lease runs out: ${String(failure)}`,
-      );
-    } finally {
-      // A complete that no caller awaits still needs its heartbeats.
-      void Promise.resolve(this.#completing).then(() => {
-        this.close();
-      });
+    if (this.#mark !== undefined) {
+      await this.#record(this.#mark, this.#cluster.limits({})).catch(() => undefined);
+      return;
+    }
+    const ending = chooseEnding(cause, {
+      acquired: this.acquired,
+      isKept: this.#isKept,
+      isLost: term.look() !== undefined,
+      onError: this.#grant.onError,
+    });
+    if (ending === "keep") {
+      this.close();
+      return;
+    }
+    const done = this.#send(ending, Math.min(term.leftMs(), this.#cluster.timeoutMs));
+    this.#cluster.recordings.add({ done });
+    await done;
+  }
+
+  /** @internal Ends the lease after one more, in which the program may complete with its token. */
+  endLater(): void {
+    let hurry = (): void => undefined;
+    const done = new Promise<void>((resolve) => (hurry = resolve)).then(() => {
+      timer.cancel();
+      return this.end();
+    });
+    const timer = inBackground(hurry, this.#grant.leaseMs);
+    const stop = () => {
+      this.#mark = undefined;
+      hurry();
+    };
+    this.#cluster.recordings.add({ done, hurry, stop }, this.token);
+  }
+
+  /** @internal Resolves when no recording goes on any more. */
+  async settled(): Promise<void> {
+    while (this.#recording !== undefined) {
+      await this.#recording.catch(() => undefined);
     }
   }
 
@@ -186,112 +231,129 @@ export class Lease implements AsyncDisposable {
     await this.end();
   }
 
-  async #complete(command: Complete, limits: Limits): Promise<Completed> {
-    const term = this.#term;
-    term.completes += 1;
-    this.#look();
+  async #send(ending: "release" | "abandon", timeoutMs: number): Promise<void> {
+    const { key, scope, token } = this;
+    const ended = ending === "release" ? "released" : "abandoned";
+    const limits = this.#cluster.limits({ timeoutMs: Math.max(1, timeoutMs) });
+    this.#beats.lose(new LeaseLost(ended));
     try {
+      await (ending === "release"
+        ? release(this.#cluster, { do: ending, scope, key, token }, limits)
+        : abandon(this.#cluster, { do: ending, scope, key, token }, limits));
+    } catch (error) {
+      const seen = error instanceof OutcomeUnknown ? error.seen : error;
+      if (!(
+        seen instanceof LeaseLost ||
+        (seen instanceof Refused && LACKING.includes(seen.code))
+      )) {
+        this.#cluster.log.warn(`${scope} was not ${ended}, its lease runs out: ${String(error)}`);
+      }
+    }
+  }
+
+  /** Completes. If that fails and may still succeed, the recording goes on after the call. */
+  #record(command: Complete, limits: Limits): Promise<Completed> {
+    const until = performance.now() + this.#cluster.recordWithinMs;
+    this.#retries?.abort();
+    if (this.#grant.isFixed === true) {
+      this.#beats.start();
+    }
+    const recording: Promise<Completed> = this.#complete(command, limits).then(
+      (completed) => {
+        this.#stopRecording(recording);
+        return completed;
+      },
+      (error: unknown) => {
+        const goesOn = this.#mark === undefined || this.#hasEnded;
+        if (this.#recording === recording && goesOn && !this.#beats.term.concluded) {
+          this.#goOn(command, until);
+        }
+        this.#stopRecording(recording);
+        throw error;
+      },
+    );
+    this.#recording = recording;
+    this.#cluster.recordings.add({ done: recording });
+    return recording;
+  }
+
+  #goOn(command: Complete, until: number): void {
+    const retries = (this.#retries = new AbortController());
+    const done: Promise<void> = this.#retry(command, until, retries.signal).then(() => {
+      this.#stopRecording(done);
+    });
+    this.#recording = done;
+    const stop = () => {
+      retries.abort();
+    };
+    this.#cluster.recordings.add({ done, stop }, this.token);
+  }
+
+  async #retry(command: Complete, until: number, signal: AbortSignal): Promise<void> {
+    let why: unknown = "the time for it has passed";
+    while (performance.now() < until && !this.#beats.term.concluded) {
+      try {
+        await sleep(PAUSE_MAX_MS * Math.random(), signal);
+        const timeoutMs = Math.max(1, until - performance.now());
+        command = this.#mark ?? command;
+        await this.#complete(command, this.#cluster.limits({ timeoutMs, signal }));
+        return;
+      } catch (error) {
+        if (signal.aborted) {
+          return;
+        }
+        why = error;
+      }
+    }
+    if (this.#beats.term.lost?.currentToken !== this.token) {
+      const what = `${this.scope}: an action ran, is not recorded, and may run again`;
+      this.#cluster.log.warn(`${what}: ${String(this.#beats.term.lost ?? why)}`);
+    }
+    this.close();
+  }
+
+  /** A complete needs its heartbeats, even after the lease has ended. */
+  #stopRecording(recording: Promise<unknown>): void {
+    if (this.#recording === recording) {
+      this.#recording = undefined;
+      if (this.#hasEnded) {
+        this.close();
+      }
+    }
+  }
+
+  async #complete(command: Complete, limits: Limits): Promise<Completed> {
+    const { term } = this.#beats;
+    this.#mark = undefined;
+    let isCounted = false;
+    try {
+      checkSize(command);
+      term.completes += 1;
+      isCounted = true;
+      this.#beats.look();
       const completed = await complete(this.#cluster, command, limits);
       term.concluded = true;
       this.#cluster.happened("ran", this.scope);
       this.close();
       return completed;
     } catch (error) {
-      if (error instanceof LeaseLost) {
-        this.#lose(error);
-      }
-      const isRefused = error instanceof TenureError && !error.canCommit;
-      term.completes -= isRefused ? 1 : 0;
-      if (term.over(this.token) === undefined) {
-        this.#lost = new AbortController();
+      const lost = definiteLoss(error);
+      const seen = error instanceof OutcomeUnknown ? error.seen : error;
+      if (lost !== undefined) {
+        this.#beats.lose(lost);
+      } else if (isUnfit(seen)) {
+        // The ttl may be what was refused.
+        const ttlMs = seen instanceof PayloadTooLarge ? command.ttlMs : undefined;
+        this.#mark = { ...command, payload: markOf(seen), ttlMs };
+        term.completes -= isCounted && seen === error ? 1 : 0;
+        this.#beats.look();
       }
       throw error;
     }
   }
-
-  #look(): void {
-    const over = this.#term.over(this.token);
-    if (over !== undefined && !this.#lost.signal.aborted) {
-      this.#lost.abort(over);
-    }
-  }
-
-  #nextBeat(ms: number): void {
-    if (!this.#beats.signal.aborted) {
-      this.#cancelBeat = inBackground(() => void this.#beat(), ms);
-    }
-  }
-
-  async #beat(): Promise<void> {
-    const { key, scope, token } = this;
-    const term = this.#term;
-    const limits = term.beatLimits(this.#cluster.sendTimeoutMs);
-    if (limits === undefined) {
-      this.#nextBeat(term.untilBeatMs());
-      return;
-    }
-    const { signal } = this.#beats;
-    try {
-      const beat = { do: "extend", scope, key, token, leaseMs: term.leaseMs } as const;
-      const { sentAt } = await extend(this.#cluster, beat, { ...limits, waitMs: 0, signal });
-      term.renew(sentAt);
-      this.#setAlarm();
-      this.#nextBeat(term.untilBeatMs());
-    } catch (error) {
-      const lost = definiteLoss(error);
-      if (signal.aborted) {
-        return;
-      }
-      if (lost !== undefined) {
-        this.#lose(lost);
-        return;
-      }
-      this.#cluster.log.info(`no heartbeat for ${scope}: ${String(error)}`);
-      this.#nextBeat(term.pauseAfterFailureMs());
-    }
-  }
-
-  /** Aborts `lost` at the deadline of the lease. */
-  #setAlarm(): void {
-    this.#cancelAlarm();
-    this.#cancelAlarm = inBackground(
-      () => {
-        if (!this.lost.aborted) {
-          this.#setAlarm();
-        }
-      },
-      Math.max(1, this.#term.leftMs()),
-    );
-  }
-
-  #lose(lost: LeaseLost): void {
-    this.#term.lose(lost);
-    this.#look();
-    this.close();
-  }
 }
 
-/**
- * The loss, if a failed heartbeat shows for certain that the token holds nothing now. This is
- * certain even if the outcome of an earlier send is unknown.
- */
-function definiteLoss(error: unknown): LeaseLost | undefined {
-  const seen = error instanceof OutcomeUnknown ? error.seen : error;
-  return seen instanceof LeaseLost ? seen : undefined;
-}
-
-/**
- * Whether an action has thrown {@link Unsure}, alone or inside another error. An `instanceof` is not
- * enough: a program that both imports and requires this package has two copies of the class.
- */
-function isUnsure(thrown: unknown): boolean {
-  const found = new Set([thrown]);
-  for (const error of found) {
-    if (error instanceof Unsure || (error instanceof Error && error.name === "Unsure")) {
-      return true;
-    }
-    const { cause, errors, suppressed } = Object(error) as Record<string, unknown>;
-    [cause, errors, suppressed].flat().forEach((inner) => found.add(inner));
-  }
-  return false;
+/** Whether a complete has failed for what it carries, so that no retry helps. */
+export function isUnfit(error: unknown): boolean {
+  return [PayloadTooLarge, InvalidArgument, TypeError].some((kind) => error instanceof kind);
 }

@@ -2,13 +2,15 @@
  * The operations: what each one sends, and which answers settle it.
  *
  * - After a send whose outcome is unknown, a call stays unknown until `acquired`, `replay`,
- *   `completed`, `already_complete`, `extended` or `released` settles it. Refusals do not settle it.
+ *   `completed`, `already_complete`, `extended`, `released` or `abandoned` settles it.
+ *   Refusals do not settle it.
  *   `too_late` and `in_progress` are refusals, too.
- * - If a release is sent again, `absent` and `stolen` both count as released, because the token does
- *   not hold the record any more.
+ * - If a release or an abandon is sent again, `absent` and `stolen` both count as done, because the
+ *   token does not hold the record any more.
  */
 
 import type {
+  Abandoned,
   Acquired,
   AcquireOutcome,
   Answer,
@@ -24,6 +26,7 @@ import { type Call, type Reply, concludeRefusal, deliver, isDecided } from "./ca
 import { now } from "./clock.js";
 import type { Cluster, Limits } from "./cluster.js";
 import {
+  type Abandon,
   type Acquire,
   type Command,
   type Complete,
@@ -48,6 +51,8 @@ import * as read from "./reading.js";
 
 /** Most bytes of a payload's body. */
 const PAYLOAD_BYTES = 1024 * 1024;
+/** A complete with a larger payload shares no batch, and holds up none. */
+const SHARED_BYTES = 64 * 1024;
 /** How much later than the deadline of its call an acquire may still take the record. */
 const SLACK_MS = 1000;
 
@@ -57,8 +62,11 @@ export interface Timed<T> {
   readonly sentAt: number;
 }
 
-/** An acquire with its attempt. */
-export type Attempt = Acquire & { readonly attempt: string };
+/** An acquire with its attempt and holder. Its deadline is set for each send. */
+export type Attempt = Omit<Acquire, "notAfterMs"> & {
+  readonly attempt: string;
+  readonly holder: string;
+};
 
 /**
  * Acquires a record. Each send has a deadline in cluster time, so that a delayed one does not take
@@ -68,16 +76,22 @@ export async function acquire(
   cluster: Cluster,
   command: Attempt,
   limits: Limits,
+  lingers = false,
 ): Promise<Timed<AcquireOutcome>> {
-  const { holder = cluster.holder, notAfterMs } = command;
-  let diesMs = cluster.clock.after(limits.waitMs + limits.timeoutMs + SLACK_MS);
-  const body = (waitMs: number) => ({
-    ...bodyOf({ ...command, holder, notAfterMs: notAfterMs ?? diesMs }),
-    wait_ms: waitMs > 0 ? waitMs : undefined,
-  });
+  let trustsClock = true;
+  let diesMs: number | undefined;
+  const body = (waitMs: number, leftMs: number) => {
+    diesMs = trustsClock ? cluster.clock.after(leftMs + SLACK_MS) : undefined;
+    const fields: Record<string, unknown> = bodyOf(command);
+    fields["not_after_ms"] = diesMs;
+    if (waitMs > 0) {
+      fields["wait_ms"] = waitMs;
+    }
+    return fields;
+  };
   const goesOn = ({ code }: read.Body, waits: boolean) => {
-    if (code === "too_late" && notAfterMs === undefined && diesMs !== undefined) {
-      diesMs = undefined;
+    if (code === "too_late" && diesMs !== undefined) {
+      trustsClock = false;
       cluster.clock.forget();
       return true;
     }
@@ -87,6 +101,9 @@ export async function acquire(
     method: "POST",
     path: "/v1/acquire",
     body,
+    lane: "acquires",
+    command: "acquire",
+    lingers,
     repeat: "named",
     near: true,
     goesOn,
@@ -104,24 +121,27 @@ export async function acquire(
  *
  * After a long wait, much of the lease may be over on this count. If the first heartbeat is already
  * due, it is sent before the action starts.
+ *
+ * A grant that is on its way at an abort is still returned, so that the caller can end its lease.
  */
 export async function hold(
   cluster: Cluster,
   command: Attempt & { readonly leaseMs: number },
   limits: Limits,
 ): Promise<Timed<Acquired | Replay>> {
-  const ends = performance.now() + limits.waitMs + limits.timeoutMs;
   const { attempt, key, leaseMs, scope } = command;
-  const { answer, ...sent } = await acquire(cluster, command, limits);
+  const acquired = await acquire(cluster, command, limits, true);
+  const { answer } = acquired;
   if (answer.outcome === "in_progress") {
-    const { fingerprintDiffers, holder, retryAfterMs, token } = answer;
-    throw new AlreadyInProgress(retryAfterMs, holder, token, fingerprintDiffers);
+    const { expired, fingerprintDiffers, holder, retryAfterMs, token } = answer;
+    throw new AlreadyInProgress(retryAfterMs, holder, token, fingerprintDiffers, expired);
   }
-  let { sentAt } = sent;
+  let { sentAt } = acquired;
+  const ends = performance.now() + limits.timeoutMs;
   while (answer.outcome === "acquired" && now() >= sentAt + leaseMs / HEARTBEATS) {
-    const timeoutMs = Math.min(limits.timeoutMs, ends - performance.now());
+    const timeoutMs = ends - performance.now();
     const sendTimeoutMs = Math.min(limits.sendTimeoutMs, leaseMs / HEARTBEATS);
-    const left = { ...limits, timeoutMs, sendTimeoutMs, waitMs: 0 };
+    const left = { timeoutMs, sendTimeoutMs, waitMs: 0 };
     const beat: Extend = { do: "extend", scope, key, token: answer.token, leaseMs };
     try {
       ({ sentAt } = await extend(cluster, beat, left));
@@ -163,6 +183,15 @@ export async function release(
   return (await send(cluster, command, limits)).answer as Released;
 }
 
+/** Ends a lease, and leaves the record as if its holder had died. */
+export async function abandon(
+  cluster: Cluster,
+  command: Abandon,
+  limits: Limits,
+): Promise<Abandoned> {
+  return (await send(cluster, command, limits)).answer as Abandoned;
+}
+
 /** Extends a lease. This is the holder's heartbeat. */
 export async function extend(
   cluster: Cluster,
@@ -173,8 +202,15 @@ export async function extend(
 }
 
 async function send(cluster: Cluster, command: Command, limits: Limits): Promise<Timed<Answer>> {
-  const path = `/v1/${command.do}`;
-  const call: Call = { method: "POST", path, body: () => bodyOf(command), repeat: "named" };
+  const isLarge = command.do === "complete" && (command.payload?.body.length ?? 0) > SHARED_BYTES;
+  const call: Call = {
+    method: "POST",
+    path: `/v1/${command.do}`,
+    body: () => bodyOf(command),
+    lane: isLarge ? "others" : command.do === "extend" ? "heartbeats" : "endings",
+    command: isLarge ? undefined : command.do,
+    repeat: "named",
+  };
   const reply = await deliver(call, cluster, limits);
   return { answer: settle(cluster, command, reply), sentAt: reply.sentAt };
 }
@@ -192,7 +228,7 @@ export async function batch(
   const body = () => ({
     commands: commands.map((command) => ({ [command.do]: bodyOf(command) })),
   });
-  const call: Call = { method: "POST", path: "/v1/batch", body, repeat: "named" };
+  const call: Call = { method: "POST", path: "/v1/batch", body, lane: "others", repeat: "named" };
   const reply = await deliver(call, cluster, limits);
   const { results } = reply.body;
   if (!Array.isArray(results) || results.length !== commands.length) {
@@ -245,7 +281,11 @@ export async function get(
   const record = `/v1/scopes/${segment(name.scope, "scope")}/keys/${segment(name.key, "key")}`;
   const path = `${record}${isStale ? "?consistency=stale" : ""}`;
   return reading(
-    await deliver({ method: "GET", path, repeat: "read", near: true }, cluster, limits),
+    await deliver(
+      { method: "GET", path, lane: "others", repeat: "read", near: true },
+      cluster,
+      limits,
+    ),
     read.record,
   );
 }
@@ -260,6 +300,7 @@ export async function wait(
   const call: Call = {
     method: "POST",
     path: "/v1/wait",
+    lane: "others",
     near: true,
     body: (waitMs) => ({ scope, key, timeout_ms: waitMs }),
     repeat: "read",
@@ -278,7 +319,13 @@ export async function purge(
   limits: Limits,
 ): Promise<Purged> {
   const body = () => ({ limit });
-  const call: Call = { method: "POST", path: "/v1/purge", body, repeat: "nameless" };
+  const call: Call = {
+    method: "POST",
+    path: "/v1/purge",
+    body,
+    lane: "others",
+    repeat: "nameless",
+  };
   const reply = await deliver(call, cluster, limits);
   try {
     const deleted = read.whole(reply.body, "deleted");
@@ -298,8 +345,9 @@ export function settle(cluster: Cluster, command: Command, reply: Reply): Answer
       cluster.clock.heard(answer.at.nowMs);
     }
     const isGone = answer instanceof LeaseLost && ["absent", "stolen"].includes(answer.reason);
-    if (reply.unsettled && command.do === "release" && isGone) {
-      answer = { outcome: "released", at: read.at(reply.body) };
+    if (reply.unsettled && isGone && (command.do === "release" || command.do === "abandon")) {
+      const outcome = command.do === "release" ? "released" : "abandoned";
+      answer = { outcome, at: read.at(reply.body) };
     }
   } catch (error) {
     const why = error instanceof read.OddAnswer ? `: ${error.message}` : "";
@@ -340,6 +388,7 @@ function meaning(command: Command, body: read.Body): Answer | TenureError {
       holder: read.text(body, "holder"),
       token: read.token(body),
       fingerprintDiffers: read.flag(body, "fingerprint_differs"),
+      ...(body["expired"] === true && { expired: true }),
       at: read.at(body),
     };
   }
@@ -357,6 +406,9 @@ function meaning(command: Command, body: read.Body): Answer | TenureError {
     return { outcome, token: read.token(body), completedMs, expiresMs, at: read.at(body) };
   }
   if (command.do === "release" && outcome === "released") {
+    return { outcome, at: read.at(body) };
+  }
+  if (command.do === "abandon" && outcome === "abandoned") {
     return { outcome, at: read.at(body) };
   }
   if (command.do === "extend" && outcome === "extended") {

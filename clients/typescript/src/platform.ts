@@ -4,46 +4,48 @@
  */
 
 interface Builtins {
+  "node:buffer": typeof import("node:buffer");
   "node:fs": typeof import("node:fs");
-  "node:https": typeof import("node:https");
   "node:net": typeof import("node:net");
   "node:os": typeof import("node:os");
-  "node:stream": typeof import("node:stream");
+  "node:timers": typeof import("node:timers");
   "node:tls": typeof import("node:tls");
+  "node:zlib": typeof import("node:zlib");
 }
+
+const globals = globalThis as {
+  process?: Partial<NodeJS.Process>;
+  navigator?: { userAgent?: string };
+};
 
 /** A built-in module, without an `import` that a bundler for browsers and edges would follow. */
 export function builtin<Name extends keyof Builtins>(name: Name): Builtins[Name] | undefined {
-  const host = (globalThis as { process?: Partial<NodeJS.Process> }).process;
-  return host?.getBuiltinModule?.(name);
+  return globals.process?.getBuiltinModule?.(name);
 }
+
+/** Whether timers and requests end with the request that began them. Calls then share nothing. */
+export const isolatesRequests = globals.navigator?.userAgent === "Cloudflare-Workers";
+
+/** Whether this is Node.js itself, and no runtime that has some of its modules. */
+export const isNode =
+  builtin("node:net") !== undefined &&
+  !isolatesRequests &&
+  !["bun", "deno"].some((name) => name in (globals.process?.versions ?? {}));
 
 /** A variable of the environment. An empty one counts as missing. */
 export function variable(name: string): string | undefined {
-  const host = (globalThis as { process?: Partial<NodeJS.Process> }).process;
-  return host?.env?.[name] || undefined;
+  return globals.process?.env?.[name] || undefined;
 }
 
 /** The name of this process, for people: its host and process id. */
 export function processName(): string {
   const host = builtin("node:os")?.hostname() ?? "javascript";
-  const id = (globalThis as { process?: Partial<NodeJS.Process> }).process?.pid;
+  const id = globals.process?.pid;
   return id === undefined ? host : `${host}:${String(id)}`;
 }
 
-/** Calls `run` after a while. Returns a function that cancels this. */
-export function later(run: () => void, ms: number): () => void {
-  const timer = setTimeout(run, ms);
-  return () => {
-    clearTimeout(timer);
-  };
-}
-
-/** As {@link later}, but does not keep a process alive that has nothing else to do. */
-export function inBackground(run: () => void, ms: number): () => void {
-  const timer: unknown = setTimeout(run, ms);
-  (timer as { unref?: () => void }).unref?.();
-  return () => {
-    clearTimeout(timer as NodeJS.Timeout);
-  };
+/** Calls `run` when the process has nothing more to do. Returns a function that cancels this. */
+export function beforeExit(run: () => void): () => void {
+  globals.process?.once?.("beforeExit", run);
+  return () => globals.process?.off?.("beforeExit", run);
 }

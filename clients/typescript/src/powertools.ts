@@ -6,10 +6,10 @@
  *     export const handler = makeIdempotent(pay, { persistenceStore });
  *
  * Each idempotency record becomes a Tenure record. INPROGRESS is an acquire, whose lease is the time
- * that the invocation has left. COMPLETED is a complete with the response as its payload. An error is
- * a release. The hash of payload validation is the fingerprint. If an invocation has lost its lease,
- * its token is refused, so it cannot overwrite the result of the next one. A database cannot prevent
- * this.
+ * that the invocation has left. COMPLETED is a complete with the response as its payload. An error
+ * ends the lease as it does in `once`. The hash of payload validation is the fingerprint. If an
+ * invocation has lost its lease, its token is refused, so it cannot overwrite the result of the next
+ * one. A database cannot prevent this.
  */
 
 import type { JSONValue } from "@aws-lambda-powertools/commons/types";
@@ -17,26 +17,35 @@ import {
   IdempotencyItemAlreadyExistsError,
   IdempotencyItemNotFoundError,
   IdempotencyRecordStatus,
-  IdempotencyValidationError,
 } from "@aws-lambda-powertools/idempotency";
 import {
   BasePersistenceLayer,
   IdempotencyRecord,
 } from "@aws-lambda-powertools/idempotency/persistence";
 
-import type { RecordComplete, Replay } from "./answers.js";
+import type { Payload, RecordComplete, Replay } from "./answers.js";
+import { sha256 } from "./bytes.js";
 import type { Client } from "./client.js";
-import { json, sha256 } from "./codec.js";
+import { now as leaseClock } from "./clock.js";
+import { decode, json, markOf } from "./codec.js";
 import { LEASE_MAX_MS, LEASE_MIN_MS } from "./defaults.js";
-import { FingerprintMismatch, LeaseLost, TenureError } from "./errors.js";
+import { FingerprintMismatch, ResultNotSerializable, TenureError } from "./errors.js";
+import { type Invocation, Invocations } from "./invocations.js";
+import { Lease } from "./lease.js";
 
 /** Longest key of a record. */
 const KEY_CHARACTERS = 255;
 
-/** A token, and the record as it began. A handler may change its event, and so the later hashes. */
+/** What an invocation has learnt at its start. */
 interface Begun {
-  readonly record: IdempotencyRecord;
-  readonly token: number;
+  /** A handler may change its event, and another function the store's prefix, and so the later key. */
+  record?: IdempotencyRecord;
+  lease?: Lease;
+  /** The token of the holder that it found. */
+  found?: number;
+  /** Whether the record was found complete, or with another payload. */
+  isTaken?: boolean;
+  readonly isMiddy: boolean;
 }
 
 export interface TenurePersistenceOptions {
@@ -58,16 +67,9 @@ export class TenurePersistenceLayer extends BasePersistenceLayer {
   readonly #client: Client;
   readonly #scope: string;
   readonly #leaseMs: number | undefined;
-  /**
-   * The tokens of the invocations, by their data. The utility hands over the same object at the end.
-   * A key would not do: if an invocation has lost its lease, the next one has the same key. Undefined
-   * if two at a time have the same data. Then neither can be completed.
-   */
-  readonly #tokens = new ByData<Begun | undefined>();
-  /** The tokens of records that were found in progress. */
-  readonly #found = new ByData<Begun>();
-  /** The data of the call that is about to use one of the methods below. */
-  #data: unknown;
+  readonly #invocations = new Invocations<Begun>();
+  /** The invocation that is about to use one of the protected methods. They begin synchronously. */
+  #current: Invocation<Begun> | undefined;
 
   constructor(client: Client, options: TenurePersistenceOptions = {}) {
     super();
@@ -76,63 +78,84 @@ export class TenurePersistenceLayer extends BasePersistenceLayer {
     this.#leaseMs = options.leaseMs;
   }
 
+  /**
+   * The lease of the function that runs under `makeIdempotent`: its token, `mayHaveRun` and `keep()`.
+   * Read it at the start of the function, before that calls another idempotent one.
+   */
+  get lease(): Lease | undefined {
+    return this.#invocations.running()?.state.lease;
+  }
+
   override async saveInProgress(data: JSONValue, remainingTimeInMillis?: number): Promise<void> {
-    this.#data = data;
-    return super.saveInProgress(data, remainingTimeInMillis);
+    const isMiddy = new Error().stack?.includes("handleMiddyBefore") === true;
+    const invocation = (this.#current = this.#invocations.begin(data, { isMiddy }));
+    try {
+      await super.saveInProgress(data, remainingTimeInMillis);
+    } finally {
+      const { lease, record } = invocation.state;
+      this.#invocations.settle(invocation, record?.idempotencyKey, lease !== undefined);
+    }
   }
 
   override async saveSuccess(data: JSONValue, result: JSONValue): Promise<void> {
-    this.#data = data;
-    return super.saveSuccess(data, result);
+    const invocation = (this.#current = this.#invocations.find(data, "returned"));
+    const { isTaken, record } = invocation?.state ?? {};
+    // Only the replay of a durable function goes on after it has found a record. That one stays.
+    if (invocation === undefined || !(isTaken === true || record === undefined)) {
+      await super.saveSuccess(data, result);
+    }
   }
 
   override async deleteRecord(data: JSONValue): Promise<void> {
-    this.#data = data;
-    return super.deleteRecord(data);
+    // Middy calls this for a duplicate, too, which has no lease.
+    await this.#invocations.find(data, "failed")?.state.lease?.endAfter("failed");
   }
 
   protected override async _putRecord(record: IdempotencyRecord): Promise<void> {
-    const data = this.#data;
+    const state = this.#current?.state ?? { isMiddy: false };
+    state.record = record;
     const now = Date.now();
     const ttlMs = this.#ttlMs();
-    const until = record.inProgressExpiryTimestamp;
-    const leaseMs = until === undefined ? (this.#leaseMs ?? ttlMs) : until - now;
-    const { payloadHash } = record;
+    const { expiryTimestamp, idempotencyKey, inProgressExpiryTimestamp, payloadHash } = record;
+    const leftMs =
+      inProgressExpiryTimestamp === undefined
+        ? (this.#leaseMs ?? ttlMs)
+        : inProgressExpiryTimestamp - now;
+    const leaseMs = Math.round(Math.min(Math.max(leftMs, LEASE_MIN_MS), LEASE_MAX_MS));
     const fingerprint = payloadHash ? await sha256(payloadHash) : undefined;
-    const options = {
-      leaseMs: Math.round(Math.min(Math.max(leaseMs, LEASE_MIN_MS), LEASE_MAX_MS)),
-      ttlMs,
-      fingerprint,
-    };
-    const key = await recordKey(record.idempotencyKey);
-    const answer = await this.#client.acquire(this.#scope, key, options).catch((error: unknown) => {
-      throw error instanceof FingerprintMismatch ? otherPayload(error) : error;
-    });
-    if (answer.outcome === "acquired") {
-      const tokens = this.#tokens.of(data);
-      tokens.set(data, tokens.has(data) ? undefined : { record, token: answer.token });
+    const [scope, key] = [this.#scope, await recordKey(idempotencyKey)];
+    const sentAt = leaseClock();
+    const answer = await this.#client
+      .acquire(scope, key, { leaseMs, ttlMs, fingerprint })
+      .catch((error: unknown) => {
+        if (error instanceof FingerprintMismatch) {
+          return undefined;
+        }
+        throw error;
+      });
+    if (answer?.outcome === "acquired") {
+      const grant = { scope, key, leaseMs, acquired: answer, sentAt, isFixed: true };
+      state.lease = new Lease(this.#client.cluster, grant);
       return;
     }
     let found: IdempotencyRecord;
-    if (answer.outcome === "in_progress") {
-      if (answer.fingerprintDiffers) {
-        throw otherPayload();
-      }
-      // A durable function's replay goes on in spite of this error. It then uses the token of the
-      // holder that it found. If that holder is gone by then, the token is refused.
-      this.#found.of(data).set(data, { record, token: answer.token });
-      const { expiryTimestamp, idempotencyKey } = record;
+    if (answer?.outcome === "replay") {
+      state.isTaken = true;
+      // Middy takes undefined for no answer, and would run the handler.
+      found = completed(record, answer, now, state.isMiddy ? null : undefined);
+    } else {
+      const differs = answer === undefined || answer.fingerprintDiffers;
+      Object.assign(state, differs ? { isTaken: true } : { found: answer.token });
       found = new IdempotencyRecord({
         idempotencyKey,
         status: IdempotencyRecordStatus.INPROGRESS,
-        inProgressExpiryTimestamp: now + answer.retryAfterMs,
-        ...(expiryTimestamp === undefined ? {} : { expiryTimestamp }),
-        ...(payloadHash === undefined ? {} : { payloadHash }),
+        inProgressExpiryTimestamp: now + (answer?.retryAfterMs ?? 0),
+        ...(expiryTimestamp !== undefined && { expiryTimestamp }),
+        // The utility compares the hashes, and throws its validation error.
+        payloadHash: differs ? "another payload" : (payloadHash ?? ""),
       });
-    } else {
-      found = completed(record, answer, now);
     }
-    const message = `there is a record for the idempotency key ${record.idempotencyKey}`;
+    const message = `there is a record for the idempotency key ${idempotencyKey}`;
     throw new IdempotencyItemAlreadyExistsError(message, found);
   }
 
@@ -143,7 +166,7 @@ export class TenurePersistenceLayer extends BasePersistenceLayer {
       throw new IdempotencyItemNotFoundError();
     }
     if (record.state === "complete") {
-      return completed({ idempotencyKey }, record, now);
+      return completed({ idempotencyKey }, record, now, undefined);
     }
     return new IdempotencyRecord({
       idempotencyKey,
@@ -154,53 +177,42 @@ export class TenurePersistenceLayer extends BasePersistenceLayer {
   }
 
   protected override async _updateRecord(record: IdempotencyRecord): Promise<void> {
-    const begun = this.#take(this.#data);
-    if (begun === undefined) {
+    const { found, lease, record: begun } = this.#current?.state ?? {};
+    const token = lease?.token ?? found;
+    if (begun === undefined || token === undefined) {
       throw new TenureError("this layer did not begin the invocation that it is to complete");
     }
-    const { idempotencyKey, payloadHash } = begun.record;
+    const { idempotencyKey, payloadHash } = begun;
     // The utility puts this record into its local cache.
     Object.assign(record, { idempotencyKey, payloadHash });
-    const payload = json.encode(record.responseData);
-    const key = await recordKey(idempotencyKey);
-    await this.#client.complete(this.#scope, key, begun.token, payload, { ttlMs: this.#ttlMs() });
+    let payload: Payload | null;
+    let failure: Error | undefined;
+    try {
+      payload = json.encode(record.responseData);
+    } catch (error) {
+      payload = markOf(error);
+      failure = new ResultNotSerializable(record.responseData, token, error);
+    }
+    const options = { ttlMs: this.#ttlMs() };
+    if (lease === undefined) {
+      // The replay of a durable function continues the execution that holds the record.
+      const key = await recordKey(idempotencyKey);
+      await this.#client.complete(this.#scope, key, token, payload, options);
+    } else {
+      await lease.complete(payload, options).finally(() => lease.end());
+    }
+    if (failure !== undefined) {
+      throw failure;
+    }
   }
 
+  /** Not called: a key does not say whose lease it is. */
   protected override async _deleteRecord(): Promise<void> {
-    const begun = this.#take(this.#data);
-    if (begun === undefined) {
-      return;
-    }
-    const key = await recordKey(begun.record.idempotencyKey);
-    await this.#client.release(this.#scope, key, begun.token).catch((error: unknown) => {
-      // The invocation ran into its timeout, and the next one has taken over the record.
-      if (!(error instanceof LeaseLost)) {
-        throw error;
-      }
-    });
+    throw new TenureError("a record is only deleted through deleteRecord");
   }
 
   #ttlMs(): number {
     return Math.max(1, Math.round(this.expiresAfterSeconds * 1000));
-  }
-
-  #take(data: unknown): Begun | undefined {
-    const [own, found] = [this.#tokens.of(data), this.#found.of(data)];
-    const begun = own.has(data) ? own.get(data) : found.get(data);
-    own.delete(data);
-    found.delete(data);
-    return begun;
-  }
-}
-
-/** Values by the data of an invocation, which is an object or a mere text or number. */
-class ByData<T> {
-  readonly #objects = new WeakMap<object, T>();
-  readonly #others = new Map<unknown, T>();
-
-  of(data: unknown): Pick<Map<unknown, T>, "get" | "has" | "set" | "delete"> {
-    const isObject = typeof data === "object" && data !== null;
-    return isObject ? (this.#objects as unknown as Map<unknown, T>) : this.#others;
   }
 }
 
@@ -216,18 +228,18 @@ function completed(
   asked: Pick<IdempotencyRecord, "idempotencyKey" | "payloadHash">,
   found: Replay | RecordComplete,
   now: number,
+  nothing: null | undefined,
 ): IdempotencyRecord {
   const { idempotencyKey, payloadHash } = asked;
-  return new IdempotencyRecord({
+  const record = new IdempotencyRecord({
     idempotencyKey,
     status: IdempotencyRecordStatus.COMPLETED,
     expiryTimestamp: Math.ceil((now + found.expiresMs - found.at.nowMs) / 1000),
-    responseData: json.decode(found.payload) as JSONValue,
-    ...(payloadHash === undefined ? {} : { payloadHash }),
+    ...(payloadHash !== undefined && { payloadHash }),
   });
-}
-
-function otherPayload(cause?: Error): IdempotencyValidationError {
-  const message = "Payload does not match stored record for this event key";
-  return Object.assign(new IdempotencyValidationError(message), { cause });
+  // A response that cannot be had throws `NoResult` only when it is asked for.
+  return Object.defineProperty(record, "responseData", {
+    enumerable: true,
+    get: () => (found.payload === null ? nothing : decode(json, found.payload)),
+  });
 }

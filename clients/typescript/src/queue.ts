@@ -2,8 +2,7 @@
 
 import type { Payload } from "./answers.js";
 import { AlreadyInProgress, TenureError } from "./errors.js";
-import { attend } from "./http.js";
-import { later } from "./platform.js";
+import { within } from "./timers.js";
 
 /**
  * If the wait of a call is over, the call still waits for this part of its timeout while another
@@ -21,7 +20,7 @@ export interface Patience {
 
 /** For how much longer a call waits for another holder. */
 export function waitLeftMs({ began, waitMs }: Patience): number {
-  return Math.max(0, began + waitMs - performance.now());
+  return waitMs && Math.max(0, began + waitMs - performance.now());
 }
 
 /**
@@ -31,18 +30,18 @@ export function waitLeftMs({ began, waitMs }: Patience): number {
 export class Queue {
   /** The attempt of the call that leads. */
   readonly attempt: string;
-  /** Whether the action has returned. */
-  ran = false;
   #isAcquired = false;
   #hasEnded = false;
   /** The stored payload, after a success. Waiting calls decode it, like every other duplicate. */
   #payload: Payload | null | undefined;
   /**
-   * The error that the waiting calls share. An error of the action itself is not shared. After that,
-   * each of them tries for itself.
+   * The error that the waiting calls share. One that comes after the acquire belongs to the holder
+   * alone. After that, each of them tries for itself.
    */
   #error: TenureError | undefined;
-  readonly #waiting = new Set<() => void>();
+  /** Resolves when something happens. Most calls have no follower, and need none. */
+  #moved: Promise<void> | undefined;
+  #move: (() => void) | undefined;
 
   constructor(attempt: string) {
     this.attempt = attempt;
@@ -61,7 +60,7 @@ export class Queue {
 
   /** The queue ends with an error. */
   fail(error: unknown): void {
-    if (error instanceof TenureError && (!this.#isAcquired || this.ran)) {
+    if (error instanceof TenureError && !this.#isAcquired) {
       this.#error = error;
     }
   }
@@ -80,7 +79,8 @@ export class Queue {
       if (left <= 0) {
         return false;
       }
-      await this.#move(left, patience.signal);
+      this.#moved ??= new Promise((resolve) => (this.#move = resolve));
+      await within(this.#moved, left, undefined, patience.signal);
     }
     return true;
   }
@@ -94,25 +94,8 @@ export class Queue {
     return this.#payload;
   }
 
-  /** Waits until something has happened, or `ms` have passed. */
-  async #move(ms: number, signal: AbortSignal | undefined): Promise<void> {
-    let wake = (): void => undefined;
-    const moved = new Promise<void>((resolve) => {
-      wake = resolve;
-    });
-    const cancel = later(wake, ms);
-    this.#waiting.add(wake);
-    try {
-      await attend(moved, signal);
-    } finally {
-      cancel();
-      this.#waiting.delete(wake);
-    }
-  }
-
   #wake(): void {
-    this.#waiting.forEach((wake) => {
-      wake();
-    });
+    this.#move?.();
+    this.#moved = undefined;
   }
 }

@@ -4,6 +4,7 @@
  */
 
 import type { At, Payload, Replay, StoredRecord, TookOver, Waited } from "./answers.js";
+import { fromBase64 } from "./bytes.js";
 
 /** An object of JSON. */
 export type Body = Readonly<Record<string, unknown>>;
@@ -76,13 +77,12 @@ function object(body: Body, field: string): Body {
 
 export function at(body: Body): At {
   const read = object(body, "at");
-  return {
-    index: whole(read, "index"),
-    slot: orNull(read, "slot", whole),
-    term: whole(read, "term"),
-    nowMs: whole(read, "now_ms"),
-    ...(typeof read["via"] === "string" && { via: read["via"] }),
-  };
+  const index = whole(read, "index");
+  const slot = orNull(read, "slot", whole);
+  const term = whole(read, "term");
+  const nowMs = whole(read, "now_ms");
+  const { via } = read;
+  return typeof via === "string" ? { index, slot, term, nowMs, via } : { index, slot, term, nowMs };
 }
 
 export function tookOver(body: Body): TookOver | null {
@@ -163,30 +163,13 @@ function payload(body: Body): Payload | null {
   if (!isText) {
     throw new OddAnswer("attributes");
   }
+  const bytes = fromBase64(text(found, "body"));
+  if (bytes === undefined) {
+    throw new OddAnswer("body");
+  }
   return {
-    body: fromBase64(text(found, "body")),
+    body: bytes,
     type: orNull(found, "type", text),
     attributes: attributes as Record<string, string>,
   };
-}
-
-function fromBase64(encoded: string): Uint8Array {
-  let bytes: string;
-  try {
-    bytes = atob(encoded);
-  } catch {
-    throw new OddAnswer("body");
-  }
-  return Uint8Array.from(bytes, (byte) => byte.charCodeAt(0));
-}
-
-/** How many bytes are turned into text at a time: more arguments than this overflow the stack. */
-const CHUNK_BYTES = 8192;
-
-export function toBase64(bytes: Uint8Array): string {
-  let text = "";
-  for (let start = 0; start < bytes.length; start += CHUNK_BYTES) {
-    text += String.fromCharCode(...bytes.subarray(start, start + CHUNK_BYTES));
-  }
-  return btoa(text);
 }

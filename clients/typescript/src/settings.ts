@@ -1,13 +1,16 @@
 /** The options of a client: its cluster's addresses, its identity, and its timeouts. */
 
-import { Cluster, type Event, type Log, duration } from "./cluster.js";
+import { Cluster, type Event, type Log, duration, harmless } from "./cluster.js";
 import type { Codec } from "./codec.js";
-import { DIAL_TIMEOUT_MS, SEND_TIMEOUT_MS, TIMEOUT_MS } from "./defaults.js";
+import { DIAL_TIMEOUT_MS, RECORD_WITHIN_MS, SEND_TIMEOUT_MS, TIMEOUT_MS } from "./defaults.js";
 import { InvalidArgument } from "./errors.js";
-import { type Fetch, Http, trustingFetch } from "./http.js";
-import { Near } from "./near.js";
-import { builtin, processName, variable } from "./platform.js";
-import { Route } from "./route.js";
+import { builtin, isNode, processName, variable } from "./platform.js";
+import { Http } from "./wire/http.js";
+import { Near } from "./wire/near.js";
+import { Route } from "./wire/route.js";
+import { overSockets } from "./wire/sockets.js";
+import { StandIn } from "./wire/stand-in.js";
+import { type Fetch, type Transport, overFetch } from "./wire/transport.js";
 
 /** Longest name of a holder. */
 const HOLDER_CHARACTERS = 128;
@@ -21,6 +24,13 @@ export interface ClientOptions {
   readonly sendTimeoutMs?: number;
   /** How long a node may take to accept a connection and to say which cluster it is of: 1 s. */
   readonly dialTimeoutMs?: number;
+  /** How long the client tries to record a result, also after its call has thrown: 5 min. */
+  readonly recordWithinMs?: number;
+  /**
+   * Whether a thread sends the heartbeats that a blocked event loop cannot. By default it does on
+   * Node.js, unless `fetch` is given.
+   */
+  readonly heartbeatThread?: boolean;
   /** The id of the cluster. By default that of the first node that is reached. */
   readonly clusterId?: string;
   /**
@@ -48,7 +58,10 @@ export interface ClientOptions {
   readonly credential?: string;
   /** The path of a file with the credential. By default TENURE_CREDENTIAL_FILE. */
   readonly credentialFile?: string;
-  /** Sends the requests. By default the global `fetch`. */
+  /**
+   * Sends the requests. By default the client opens its own connections on Node.js. It uses the
+   * global `fetch` on other runtimes, and for an `https://` endpoint without `ca`.
+   */
   readonly fetch?: Fetch;
 }
 
@@ -72,25 +85,46 @@ export function openCluster(
     throw new InvalidArgument("a credential is not sent over http://: use https://", "endpoints");
   }
   const http = new Http(route, {
-    fetch: options.fetch ?? (ca === undefined ? globalFetch : trustingFetch(ca)),
+    transport: chooseTransport(options.fetch, ca, route),
     dialTimeoutMs: duration(options.dialTimeoutMs ?? DIAL_TIMEOUT_MS, "dialTimeoutMs"),
     credential,
     ca,
   });
   const region = options.region ?? variable("TENURE_REGION");
+  const { heartbeatThread = options.fetch === undefined, log = quietLog } = options;
+  const { sendTimeoutMs = SEND_TIMEOUT_MS } = options;
   return new Cluster({
+    standIn:
+      isNode && heartbeatThread
+        ? new StandIn(route, { ca, credential, sendTimeoutMs }, harmless(log))
+        : undefined,
     route,
     http,
     near: region === undefined ? undefined : new Near(region, route, http),
     holder: options.holder ?? processName().slice(0, HOLDER_CHARACTERS),
     timeoutMs: options.timeoutMs ?? TIMEOUT_MS,
-    sendTimeoutMs: options.sendTimeoutMs ?? SEND_TIMEOUT_MS,
+    sendTimeoutMs,
+    recordWithinMs: options.recordWithinMs ?? RECORD_WITHIN_MS,
     observer: options.observer,
-    log: options.log ?? quietLog,
+    log,
   });
 }
 
-const globalFetch: Fetch = async (url, init) => fetch(url, init);
+function chooseTransport(
+  given: Fetch | undefined,
+  ca: string | undefined,
+  route: Route,
+): Transport {
+  // The way to a gateway may lead through a proxy, which only `fetch` knows.
+  const needsSockets = ca !== undefined || (isNode && !route.hasGateway);
+  if (given !== undefined || !needsSockets) {
+    return overFetch(given ?? (async (url, init) => fetch(url, init)));
+  }
+  if (builtin("node:net") === undefined) {
+    throw new InvalidArgument("this runtime takes none: give a fetch that trusts it", "ca");
+  }
+  return overSockets(ca);
+}
 
 const quietLog: Log = {
   info: () => undefined,

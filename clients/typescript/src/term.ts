@@ -12,6 +12,8 @@ import { LeaseLost } from "./errors.js";
 
 /** Longest pause after a heartbeat that failed. */
 const PAUSE_MS = 50;
+/** Heartbeats are due on a grid of this part of the lease, so that many leases share a batch. */
+const GRID_PART = 30;
 /** Shortest useful time for a send. */
 const LEAST_MS = 10;
 
@@ -25,8 +27,6 @@ export class Term {
   completes = 0;
   /** Whether there is nothing left to release: the record is released, COMPLETE or lost. */
   concluded = false;
-  /** Whether the record must not be released, because the action ran. */
-  kept = false;
 
   constructor(leaseMs: number, sentAt: number) {
     this.leaseMs = leaseMs;
@@ -36,22 +36,13 @@ export class Term {
   /** Extends the lease after an answer to a send at `sentAt`. */
   renew(sentAt: number): void {
     this.#deadline = Math.max(this.#deadline, sentAt + this.leaseMs * (1 - 1 / MARGIN_PART));
-    this.#nextBeat = sentAt + this.leaseMs / HEARTBEATS;
+    const due = sentAt + this.leaseMs / HEARTBEATS;
+    this.#nextBeat = Math.max(this.#nextBeat, due - (due % (this.leaseMs / GRID_PART)));
   }
 
   /** For how much longer the lease is certainly held. */
   leftMs(): number {
     return this.#deadline - now();
-  }
-
-  /**
-   * How long a release at the end is useful. After that, the lease has run out. Zero if there is
-   * nothing to release.
-   */
-  releaseWithinMs(): number {
-    // A late heartbeat may extend a lost lease. Its action may have stopped halfway, and a release
-    // would hide that from the next holder.
-    return this.concluded || this.kept || this.lost !== undefined ? 0 : Math.max(0, this.leftMs());
   }
 
   /** Why the lease counts as lost, if it does. Once lost, it stays lost. */
@@ -71,10 +62,14 @@ export class Term {
   wasLost(token: number): boolean {
     const lost = this.concluded ? this.lost : this.look();
     // A heartbeat may hear of the holder's own complete before the holder does.
-    return lost !== undefined && lost.reason !== "released" && lost.currentToken !== token;
+    return (
+      lost !== undefined &&
+      !["released", "abandoned"].includes(lost.reason) &&
+      lost.currentToken !== token
+    );
   }
 
-  /** Marks the lease as lost after a definite `lease_lost`, or after the holder's own release. */
+  /** Marks the lease as lost after a definite `lease_lost`, or when the holder ends it. */
   lose(lost: LeaseLost): void {
     this.concluded = true;
     if (this.lost === undefined || this.lost.reason === "expired") {

@@ -17,6 +17,7 @@
 
 import { type ChildProcess, spawn } from "node:child_process";
 import { once } from "node:events";
+import type { Socket } from "node:net";
 import { createInterface } from "node:readline";
 
 import { Client } from "./client.js";
@@ -35,7 +36,16 @@ export interface TestClusterOptions {
 export interface On {
   /** The kind of request. */
   readonly op?:
-    "acquire" | "complete" | "release" | "extend" | "get" | "wait" | "list" | "purge" | "erase";
+    | "acquire"
+    | "complete"
+    | "release"
+    | "abandon"
+    | "extend"
+    | "get"
+    | "wait"
+    | "list"
+    | "purge"
+    | "erase";
   readonly scope?: string;
   readonly key?: string;
   readonly holder?: string;
@@ -74,6 +84,9 @@ export async function startTestCluster(options: TestClusterOptions = {}): Promis
     throw new Error(`${binary} did not start a cluster: it has printed the reason`);
   }
   const ready = JSON.parse(String(line[0])) as { nodes: { http: string; rpc: string }[] };
+  // A test that fails before `stop()` must still end.
+  child.unref();
+  [child.stdin, child.stdout].forEach((pipe) => (pipe as Socket).unref());
   const cluster = new TestCluster(child, ready.nodes);
   if (manualTime) {
     await cluster.call("POST", "clock", { mode: "manual" });
@@ -88,6 +101,7 @@ export class TestCluster implements AsyncDisposable {
   /** Their RPC addresses, for clients in other languages: `TENURE_ENDPOINTS`. */
   readonly rpcEndpoints: readonly string[];
   readonly #child: ChildProcess;
+  readonly #clients: Client[] = [];
 
   /** Made by {@link startTestCluster}. */
   constructor(child: ChildProcess, nodes: readonly { http: string; rpc: string }[]) {
@@ -99,7 +113,15 @@ export class TestCluster implements AsyncDisposable {
   /** A client of this cluster. */
   client(options: ClientOptions = {}): Client {
     // A CA or a credential in the environment is for another cluster.
-    return new Client(this.endpoints, { ca: "", credential: "", ...options });
+    const client = new Client(this.endpoints, { ca: "", credential: "", ...options });
+    this.#clients.push(client);
+    return client;
+  }
+
+  /** Sets the steal policy of a scope, or of all scopes that begin with a prefix. */
+  async setPolicy(of: string | { prefix: string }, steal: "auto" | "manual"): Promise<void> {
+    const scopes = typeof of === "string" ? { scope: of } : { scope_prefix: of.prefix };
+    await this.#ask("POST", "policies", { ...scopes, steal });
   }
 
   /**
@@ -156,8 +178,13 @@ export class TestCluster implements AsyncDisposable {
 
   /** Makes a call under `/v1/test/`. A TypeError says what is wrong with it. */
   async call(method: string, path: string, body?: unknown): Promise<unknown> {
-    const answer = await fetch(`http://${String(this.endpoints[0])}/v1/test/${path}`, {
+    return this.#ask(method, `test/${path}`, body);
+  }
+
+  async #ask(method: string, path: string, body: unknown): Promise<unknown> {
+    const answer = await fetch(`http://${String(this.endpoints[0])}/v1/${path}`, {
       method,
+      headers: { "content-type": "application/json" },
       ...(body === undefined ? {} : { body: JSON.stringify(body) }),
     });
     const read = (await answer.json()) as { detail?: string };
@@ -167,10 +194,12 @@ export class TestCluster implements AsyncDisposable {
     return read;
   }
 
-  /** Ends the cluster. */
+  /** Ends the cluster. Its clients give up the results that they still try to record. */
   async stop(): Promise<void> {
+    await Promise.all(this.#clients.splice(0).map((client) => client.close({ timeoutMs: 0 })));
     if (this.#child.exitCode === null && this.#child.signalCode === null) {
       const ended = once(this.#child, "exit");
+      this.#child.ref();
       this.#child.kill();
       await ended;
     }

@@ -13,3 +13,10 @@ export async function until<T>(condition: () => T | Promise<T>): Promise<Exclude
   }
   throw new Error(`not within ${String(PATIENCE_MS)} ms: ${condition.toString()}`);
 }
+
+/** A promise that the test resolves. */
+export function latch(): { opened: Promise<void>; open: () => void } {
+  let open = (): void => undefined;
+  const opened = new Promise<void>((resolve) => (open = resolve));
+  return { opened, open };
+}

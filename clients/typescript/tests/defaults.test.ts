@@ -5,10 +5,10 @@ import { readFileSync } from "node:fs";
 import { test } from "node:test";
 
 import * as defaults from "../src/defaults.js";
-import { InvalidArgument, fingerprint } from "../src/index.js";
+import { InvalidArgument } from "../src/index.js";
 import { Node } from "./scripted.js";
 
-const TABLE = new URL("../../../api/tests/defaults.json", import.meta.url);
+const TABLE = new URL("../../../../crates/api/tests/defaults.json", import.meta.url);
 const LEFT_TO_THE_NODE = ["ttl_ms", "ttl_min_ms", "ttl_max_ms"];
 const DAY_MS = 24 * 60 * 60 * 1000;
 
@@ -28,12 +28,4 @@ test("a wait is at most a day", async () => {
     assert.match(error.message, /waitMs: must be at most 86400000/);
     return true;
   });
-});
-
-test("the fingerprint is that of the Python client", async () => {
-  const printed = await fingerprint({ to: "a@example.org", cents: 990 });
-  assert.equal(printed.slice(0, 16), "6bb89e7eacbae8d5");
-  // Python: fingerprint({"9": 1, "10": [True, None], "\U0001f511": "é", "\uffff": "\x7f"})
-  const odd = { "9": 1, "10": [true, null], "\u{1f511}": "é", "\uffff": "\x7f" };
-  assert.equal((await fingerprint(odd)).slice(0, 16), "d0b475b61624af44");
 });

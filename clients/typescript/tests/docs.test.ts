@@ -22,28 +22,33 @@ const blocks = [...readFileSync("README.md", "utf8").matchAll(/```ts\n(.*?)```/g
 );
 
 mkdirSync(FOLDER, { recursive: true });
-const [recipes = ""] = blocks;
+const blockWith = (words: string) =>
+  blocks.find((block) => block.includes(words)) ?? assert.fail(words);
+const connect = `import { Client } from "tenure";
+const client = new Client("${cluster.endpoints.join()}");`;
+const recipes = [connect, blockWith("const pay ="), blockWith("function consume")].join("\n");
 const main = `
 const without = (order: string) => client.once("without", order, () => mailbox.send(order));
-const runs = { pay, addPoints, sendMail, without };
+const consumer = async () => ({ value: await consume() });
+const runs = { pay, addPoints, sendMail, without, consumer };
 const [run = "", order = ""] = process.argv.slice(2);
 console.log((await runs[run as keyof typeof runs](order)).value);
 `;
 writeFileSync(`${FOLDER}/recipes.ts`, [sinks, recipes, main].join("\n"));
 writeFileSync(`${FOLDER}/examples.ts`, [sinks, ...blocks].join("\n"));
 const unsure = `
-import { Client } from "tenure";
-const client = new Client("${cluster.endpoints.join()}");
+${connect}
 const fail = (why: string): Promise<string[]> => Promise.reject(new Error(why));
 const provider = {
   charge: (_order: string, _options: object) => fail("Charged"),
   charges: () => fail("Looked"),
 };
-${blocks.find((block) => block.includes("the provider may have charged")) ?? ""}
+${blockWith("the provider may have charged")}
 await charge("unsure");
 `;
 writeFileSync(`${FOLDER}/unsure.ts`, unsure);
-const compilerOptions = { noEmit: false, noUnusedLocals: false };
+// With this target, syntax that Node.js lacks stays as it is, and fails.
+const compilerOptions = { noEmit: false, noUnusedLocals: false, target: "ESNext" };
 const config = { extends: "../../tsconfig.json", compilerOptions, include: ["*.ts"] };
 writeFileSync(`${FOLDER}/tsconfig.json`, JSON.stringify(config));
 execFileSync("node_modules/.bin/tsc", ["-p", FOLDER], { stdio: "inherit" });
@@ -56,10 +61,14 @@ function node(program: string, args: string[], env: Record<string, string>) {
 }
 
 test("the README's examples run", () => {
-  assert.equal(blocks.length, 8);
+  assert.equal(blocks.length, 10);
   const { status, stderr, stdout } = node("examples", [], { FILE: `${FOLDER}/examples.json` });
   assert.equal(status, 0, stderr);
-  assert.equal(stdout.match(/sending order-1/g)?.length, 1);
+  const promised = [...blocks.join().matchAll(/^ *console\.log\(.*\); \/\/ (.*)$/gm)];
+  assert.equal(promised.length, 4);
+  for (const [, line = ""] of promised) {
+    assert.ok(stdout.split("\n").includes(line), line);
+  }
   assert.equal(stdout.match(/part \d/g)?.length, 3);
 });
 
@@ -96,3 +105,19 @@ for (const [run, effects, result] of [
     assert.equal(mails.length + payments.length + points / 10, effects);
   });
 }
+
+test("a consumer that dies after an effect, or after a commit, sends each mail once", async () => {
+  const FILE = `${FOLDER}/consumer-${String(process.pid)}.json`;
+  // The third life ends at the commit of the first poll.
+  for (const LIVES of ["3", "4", "6"]) {
+    assert.equal(node("recipes", ["consumer"], { FATE: "dies", FILE, LIVES }).signal, "SIGKILL");
+    await cluster.advance(31_000);
+  }
+  const last = node("recipes", ["consumer"], { FILE });
+  assert.equal(last.status, 0, last.stderr);
+  const { mails, offset } = JSON.parse(readFileSync(FILE, "utf8")) as {
+    mails: string[];
+    offset: number;
+  };
+  assert.deepEqual([mails.length, new Set(mails).size, offset], [12, 12, 30]);
+});

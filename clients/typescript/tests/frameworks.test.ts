@@ -2,12 +2,15 @@
 
 import assert from "node:assert/strict";
 import type { AddressInfo } from "node:net";
+import { Readable } from "node:stream";
 import { type TestContext, test } from "node:test";
 import { setImmediate } from "node:timers/promises";
 
 import fastify, { type FastifyInstance } from "fastify";
+import { Hono } from "hono";
 
 import * as forFastify from "../src/fastify.js";
+import * as forHono from "../src/hono.js";
 import { until } from "./conditions.js";
 import { ACQUIRED, IN_PROGRESS, Node, REPLAY, respond } from "./scripted.js";
 import { FRAMEWORKS, type Handler, ask } from "./services.js";
@@ -78,7 +81,7 @@ test("a second answer of a handler does not change the first", async (context) =
   const app = guarded(remembering());
   app.post("/payments", (_, reply) => {
     reply.hijack();
-    reply.raw.end("paid");
+    reply.raw.on("error", () => undefined).end("paid");
     reply.raw.statusCode = 500;
     reply.raw.end("failed");
   });
@@ -123,4 +126,45 @@ test("a request that fastify injects is a request", async () => {
     assert.deepEqual(answered.json(), { body: { cents: 5 }, run: 1 });
   }
   assert.equal((await app.inject("/")).statusCode, 200);
+});
+
+test("fastify gives a replay the fields of its own onSend hooks", async () => {
+  const app = guarded(remembering());
+  let sent = 0;
+  app.addHook("onSend", async (_, reply, payload) => {
+    reply.header("x-trace", String((sent += 1)));
+    return payload;
+  });
+  app.post("/", () => new Response("paid", { status: 201, headers: { location: "/1" } }));
+  for (const trace of ["1", "2"]) {
+    const asked = { method: "POST", url: "/", headers: { "idempotency-key": "k" } } as const;
+    const { body, headers, statusCode } = await app.inject(asked);
+    assert.deepEqual(
+      [statusCode, body, headers.location, headers["x-trace"]],
+      [201, "paid", "/1", trace],
+    );
+  }
+});
+
+test("a body without a length is part of a request", async () => {
+  const node = new Node();
+  const app = guarded(node).post("/", ({ body }) => body);
+  const headers = { "idempotency-key": "k", "content-type": "text/plain" };
+  for (const body of ["a", "b"]) {
+    const payload = Readable.from([Buffer.from(body)]);
+    assert.equal((await app.inject({ method: "POST", url: "/", headers, payload })).body, body);
+  }
+  assert.equal(new Set(node.bodies("/v1/acquire").map((body) => body["fingerprint"])).size, 2);
+});
+
+test("hono gives a replay the fields that outer middleware has prepared for it", async () => {
+  let asked = 0;
+  const app = new Hono()
+    .use((c, next) => (c.header("x-trace", String((asked += 1))), next()))
+    .use(forHono.idempotency(remembering().client(), "payments", () => "ada"))
+    .post("/", (c) => c.text("paid"));
+  for (const trace of ["1", "2"]) {
+    const answer = await app.request("/", { method: "POST", headers: { "idempotency-key": "k" } });
+    assert.deepEqual([await answer.text(), answer.headers.get("x-trace")], ["paid", trace]);
+  }
 });

@@ -1,18 +1,26 @@
 /** Tests of the parts of the middleware that know no framework. */
 
 import assert from "node:assert/strict";
+import { readFileSync } from "node:fs";
 import { test } from "node:test";
 
 import type { Payload } from "../src/index.js";
-import { fingerprintOf } from "../src/idempotency/gate.js";
+import { identify } from "../src/idempotency/identity.js";
 import { type Field, mark, read, write } from "../src/idempotency/stored.js";
 
 const bytes = (text: string) => new TextEncoder().encode(text);
 
 test("the fingerprint is that of the Rust layer", async () => {
-  const print = (method: string, target: string, body: string) =>
-    fingerprintOf({ method, target }, bytes(body));
-  assert.equal((await print("POST", "/payments", '{"amount":5}')).slice(0, 8), "72b9f873");
+  const table = new URL("../../../../crates/idempotency/tests/cases.json", import.meta.url);
+  const { fingerprints } = JSON.parse(readFileSync(table, "utf8")) as {
+    fingerprints: Record<"content_type" | "body" | "fingerprint" | "raw", string>[];
+  };
+  for (const { body, content_type: type, fingerprint, raw } of fingerprints) {
+    const identity = await identify({ method: "POST", target: "/payments", type }, bytes(body));
+    assert.deepEqual([identity.fingerprint, await identity.ofBytes()], [fingerprint, raw], type);
+  }
+  const print = async (method: string, target: string, body: string) =>
+    (await identify({ method, target, type: undefined }, bytes(body))).fingerprint;
   const prints = await Promise.all([
     print("POST", "/payments?a=1", "{}"),
     print("PATCH", "/payments?a=1", "{}"),

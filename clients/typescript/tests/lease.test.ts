@@ -5,7 +5,6 @@ import { test } from "node:test";
 
 import { now, sleeplessClock } from "../src/clock.js";
 import {
-  type Client,
   LeaseLost,
   OutcomeUnknown,
   Payload,
@@ -18,6 +17,7 @@ import { Term } from "../src/term.js";
 import { until } from "./conditions.js";
 import {
   ACQUIRED,
+  AT,
   COMPLETED,
   EXTENDED,
   Node,
@@ -36,6 +36,7 @@ test("the clock of leases goes on while the machine sleeps", () => {
   const clock = sleeplessClock(
     () => monotonic,
     () => uptime,
+    () => uptime + monotonic,
   );
   assert.equal(clock(), 1000);
   // Some systems tell their uptime in seconds.
@@ -64,7 +65,6 @@ test("a lease is counted from before the send and ends early", () => {
   assert.equal(expired?.reason, "expired");
   old.renew(now());
   assert.equal(old.look(), expired, "once lost it stays lost");
-  assert.equal(old.releaseWithinMs(), 0, "the next holder must learn of the loss");
 });
 
 test("heartbeats go on until the end of the block, which releases", async () => {
@@ -155,38 +155,68 @@ test("a lease is lost before its release or complete is sent", async () => {
   }
 });
 
-test("a lease is held as before once its complete was refused", async () => {
-  const node = new Node();
-  await using lease = await node.client(QUIET).lease("s", "k");
-  const answers: [() => Step, new (...given: never[]) => Error, boolean][] = [
-    [() => respond(507, FULL), StorageFull, false],
-    [() => "unsent", Unavailable, false],
-    // From here on, it may have committed.
-    [() => "lost", OutcomeUnknown, true],
-    [() => respond(507, FULL), StorageFull, true],
+test("a complete that has failed goes on, until the holder itself releases", async () => {
+  const answers: [() => Step, new (...given: never[]) => Error][] = [
+    [() => respond(507, FULL), StorageFull],
+    [() => "unsent", Unavailable],
+    [() => "lost", OutcomeUnknown],
   ];
-  for (const [answer, kind, isLost] of answers) {
+  for (const [answer, kind] of answers) {
+    const node = new Node();
+    const client = node.client(QUIET);
+    const lease = await client.lease("s", "k");
     node.answers["/v1/complete"] = answer;
-    await assert.rejects(lease.complete(null, { timeoutMs: 20 }), kind);
-    assert.equal(lease.lost.aborted, isLost);
+    await assert.rejects(lease.complete(null, { timeoutMs: 50 }), kind);
+    const sent = node.bodies("/v1/complete").length;
+    await until(() => node.bodies("/v1/complete").length > sent);
+    assert.ok(lease.lost.aborted);
+    await lease.release();
+    await client.close();
   }
 });
 
-test("a complete that was tried keeps the record", async () => {
+test("a guard whose result is too large may complete with less, or else leaves a mark", async () => {
   const node = new Node();
   const client = node.client();
+  const types = () => node.bodies("/v1/complete").map(({ payload }) => (payload as Payload).type);
   await assert.rejects(async () => {
     await using lease = await client.lease("s", "k");
     await lease.complete(TOO_MUCH);
   }, PayloadTooLarge);
-  assert.deepEqual(
-    node.seen.map(({ path }) => path),
-    ["/v1/acquire"],
-  );
-  await using lease = await client.lease("s", "k");
-  await assert.rejects(lease.complete(TOO_MUCH), PayloadTooLarge);
-  lease.check();
-  await lease.complete(Payload.ofText("less"));
+  assert.deepEqual(types(), ["application/vnd.tenure.no-result"]);
+  {
+    await using lease = await client.lease("s", "k");
+    await assert.rejects(lease.complete(TOO_MUCH), PayloadTooLarge);
+    lease.check();
+    await lease.complete(Payload.ofJson("less"));
+  }
+  assert.deepEqual(types().slice(1), ["application/json"]);
+});
+
+test("the end of an `await using` block counts as an error", async () => {
+  const before = { token: 6, holder: "h", acquired_ms: 1 };
+  for (const [grant, path] of [
+    [{}, "/v1/release"],
+    [{ took_over: before }, "/v1/abandon"],
+    [{ resumed: true }, "/v1/abandon"],
+    [{ ttl_until_ms: Number.MAX_SAFE_INTEGER }, "/v1/abandon"],
+  ] as const) {
+    const node = new Node(respond(200, { ...ACQUIRED, ...grant }));
+    {
+      await using lease = await node.client(QUIET).lease("s", "k", { leaseMs: 1000 });
+      lease.check();
+    }
+    assert.equal(node.seen[1]?.path, path);
+  }
+});
+
+test("a timeout or an abort inside the action counts as a cut from outside", async () => {
+  const timeout = new DOMException("late", "TimeoutError");
+  for (const error of [timeout, AbortSignal.abort().reason, new Error("no", { cause: timeout })]) {
+    const node = new Node(respond(200, ACQUIRED), respond(200, { outcome: "abandoned", at: AT }));
+    await assert.rejects(node.client().once("s", "k", () => Promise.reject(error as Error)));
+    assert.equal(node.seen[1]?.path, "/v1/abandon");
+  }
 });
 
 test("a lease that was won after a long wait is counted from a heartbeat", async () => {
@@ -223,25 +253,6 @@ test("leaving a block takes no longer than its lease", async () => {
   assert.match(warned.join(), /^s was not released/);
 });
 
-test("an action that is no action is refused and not recorded", async () => {
-  const node = new Node();
-  const once = (fn: Parameters<Client["once"]>[2]) => node.client().once("s", "k", fn);
-  await assert.rejects(
-    once(function* () {
-      yield 1;
-    }),
-    /generator/,
-  );
-  await assert.rejects(
-    once(async function* () {
-      yield 1;
-    }),
-    /generator/,
-  );
-  assert.equal(node.bodies("/v1/complete").length, 0);
-  assert.equal(node.bodies("/v1/release").length, 2);
-});
-
 test("a signal that was given away is aborted when a kept lease runs out", async () => {
   const lease = await new Node().client().lease("s", "k", { leaseMs: 300 });
   const signal = lease.lost;
@@ -258,6 +269,8 @@ test("an Unsure inside another error keeps the record", async () => {
     [new Error("no receipt", { cause: unsure }), 0],
     [new AggregateError([circle, unsure]), 0],
     [Object.assign(new Error("a disposal failed"), { suppressed: unsure }), 0],
+    // As from the other copy of a package that is both imported and required.
+    [Object.assign(new Error("perhaps"), { name: "Unsure" }), 0],
     [circle, 1],
   ] as const) {
     await assert.rejects(node.client().once("s", "k", () => Promise.reject(error)));

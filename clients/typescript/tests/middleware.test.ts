@@ -21,6 +21,7 @@ interface Expected {
   readonly headers?: [string, string][];
   readonly without?: string[];
   readonly body?: string;
+  readonly body_base64?: string;
   readonly replayed?: boolean;
   readonly problem?: Record<string, unknown> & { status: number };
 }
@@ -33,10 +34,14 @@ interface Case {
     request_limit?: number;
     response_limit?: number;
   };
-  readonly steps: { request: Asked; handler?: Handled; answer: Expected }[];
+  readonly steps: {
+    request: Asked;
+    handler?: Handled & { body_base64?: string };
+    answer: Expected;
+  }[];
 }
 
-const TABLE = new URL("../../../idempotency/tests/cases.json", import.meta.url);
+const TABLE = new URL("../../../../crates/idempotency/tests/cases.json", import.meta.url);
 const { cases } = JSON.parse(readFileSync(TABLE, "utf8")) as { cases: Case[] };
 
 const cluster: TestCluster = await startTestCluster();
@@ -69,7 +74,9 @@ function check(answered: Answered, expected: Expected): void {
     }
     return;
   }
-  assert.equal(answered.body, expected.body);
+  const body =
+    expected.body_base64 === undefined ? answered.body : answered.bytes.toString("base64");
+  assert.equal(body, expected.body_base64 ?? expected.body);
   assert.equal(headers["idempotent-replayed"], expected.replayed === true ? "true" : undefined);
   for (const [name, value] of expected.headers ?? []) {
     assert.equal([headers[name]].flat().join(", "), value, name);
@@ -83,7 +90,7 @@ for (const [framework, start] of Object.entries(FRAMEWORKS)) {
   describe(framework, () => {
     for (const { name, settings = {}, steps } of cases) {
       test(name, async () => {
-        let [handled, runs] = [undefined as Handled | undefined, 0];
+        let [handled, runs] = [undefined as Case["steps"][0]["handler"], 0];
         const me = newUser();
         const service = await start(
           client,
@@ -92,7 +99,8 @@ for (const [framework, start] of Object.entries(FRAMEWORKS)) {
             const { request } = steps.find((step) => step.handler === handled) ?? {};
             assert.equal(body, request?.body ?? "500", "the body is put back");
             assert.equal(path, request?.path ?? "/payments");
-            return handled ?? assert.fail("it must not run");
+            const { body_base64: bytes, ...answer } = handled ?? assert.fail("it must not run");
+            return bytes === undefined ? answer : { ...answer, body: Buffer.from(bytes, "base64") };
           },
           {
             log,
@@ -106,7 +114,7 @@ for (const [framework, start] of Object.entries(FRAMEWORKS)) {
           handled = step.handler;
           const before = runs;
           const { account = "ada" } = step.request;
-          const mine = account === null ? null : `${me} ${account}`;
+          const mine = account && `${me} ${account}`;
           check(await ask(service, { ...step.request, account: mine }), step.answer);
           assert.equal(runs - before, handled === undefined ? 0 : 1);
         }
@@ -168,26 +176,6 @@ for (const [framework, start] of Object.entries(FRAMEWORKS)) {
       await service.close();
     });
 
-    test("a handler goes on when its client disconnects, and the retry gets its response", async () => {
-      const account = newUser();
-      const { handler, open, runs } = gated();
-      const service = await start(client, handler, { log });
-      const leave = new AbortController();
-      const first = ask(service, { account, signal: leave.signal });
-      await until(() => runs.length === 1);
-      leave.abort();
-      await assert.rejects(first);
-      check(await ask(service, { account }), { problem: { status: 409, code: "in_progress" } });
-      open();
-      const retry = await until(async () => {
-        const answered = await ask(service, { account });
-        return answered.status === 201 && answered;
-      });
-      check(retry, { status: 201, body: "paid 1", replayed: true });
-      assert.equal(runs.length, 1);
-      await service.close();
-    });
-
     test("a duplicate that hangs up while it waits never runs", async () => {
       const account = newUser();
       const { handler, open, runs } = gated();
@@ -205,25 +193,6 @@ for (const [framework, start] of Object.entries(FRAMEWORKS)) {
       await service.drain();
       assert.equal(runs.length, 1);
       await service.close();
-    });
-
-    test("a client that hangs up before its handler starts leaves nothing behind", async () => {
-      const account = newUser();
-      const runs: number[] = [];
-      const handler = () => ({ status: 200, body: `run ${String(runs.push(1))}` });
-      const service = await start(client, handler, { log });
-      const { key, scope } = await service.nameOf(account, "k");
-      const late = await cluster.fault({ delay_ms: 200 }, { op: "acquire", scope, key });
-      const leave = new AbortController();
-      const first = ask(service, { account, signal: leave.signal });
-      await until(() => cluster.fired(late));
-      leave.abort();
-      await assert.rejects(first);
-      await service.drain();
-      assert.equal(runs.length, 0);
-      const other = await start(client, handler, { log });
-      check(await ask(other, { account }), { status: 200, body: "run 1" });
-      await Promise.all([service.close(), other.close()]);
     });
 
     test("a client that hangs up in the middle of its response does not hold up the next", async () => {
@@ -296,22 +265,6 @@ for (const [framework, start] of Object.entries(FRAMEWORKS)) {
       assert.equal(first.body.length, 5_000_000);
       const again = { status: 409, code: "response_not_kept" };
       check(await ask(service, { account: large, body: "5000" }), { problem: again });
-      await service.close();
-    });
-
-    test("an error of the handler is released", async () => {
-      const account = newUser();
-      let runs = 0;
-      const handler = () => {
-        runs += 1;
-        if (runs === 1) {
-          throw new Error("on fire");
-        }
-        return { status: 200, body: "ok" };
-      };
-      const service = await start(client, handler, { log });
-      assert.equal((await ask(service, { account })).status, 500);
-      check(await ask(service, { account }), { status: 200, body: "ok" });
       await service.close();
     });
 

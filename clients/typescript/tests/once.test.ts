@@ -8,18 +8,13 @@ import {
   AlreadyInProgress,
   type ClientOptions,
   type Event,
-  FingerprintMismatch,
   type Lease,
   LeaseLost,
-  NoResult,
   NotRecorded,
   OutcomeUnknown,
   Payload,
-  ResultNotSerializable,
   ResultTooLarge,
   Unavailable,
-  Unsure,
-  fingerprint,
   newAttempt,
 } from "../src/index.js";
 import { startTestCluster } from "../src/testing.js";
@@ -41,66 +36,12 @@ function sink<T>(result: T): ((lease: Lease) => T) & { tokens: number[] } {
   return Object.assign(run, { tokens });
 }
 
-test("duplicates are handed the result", async () => {
-  const key = newAttempt();
-  const result = { sent: ["a", 1, null] };
-  const action = sink(result);
-  assert.deepEqual(await client.once("once", key, action), { outcome: "ran", value: result });
-  const replayed = { outcome: "replayed", value: result };
-  assert.deepEqual(await client.once("once", key, fail), replayed);
-  assert.deepEqual(await cluster.client().once("once", key, fail), replayed);
-  const record = await client.get("once", key);
-  assert.ok(record.state === "complete");
-  assert.deepEqual([record.token, record.holder], [action.tokens[0], "test"]);
-  assert.deepEqual(record.payload, Payload.ofJson(result));
-});
-
 test("results that look like nothing are results", async () => {
   for (const value of [undefined, null, "", 0, [], false]) {
     const key = newAttempt();
     assert.deepEqual(await client.once("once", key, () => value), { outcome: "ran", value });
     assert.deepEqual(await client.once("once", key, fail), { outcome: "replayed", value });
   }
-});
-
-test("the same name for another request is refused", async () => {
-  const key = newAttempt();
-  const charge = async (cents: number) =>
-    client.once("once", key, () => cents, { fingerprint: await fingerprint({ cents }) });
-  assert.equal((await charge(990)).value, 990);
-  assert.equal((await charge(990)).value, 990);
-  await assert.rejects(charge(1990), FingerprintMismatch);
-});
-
-test("an error releases, and the next caller has a try of its own", async () => {
-  const key = newAttempt();
-  const error = new Error("no");
-  await assert.rejects(
-    client.once("once", key, () => {
-      throw error;
-    }),
-    error,
-  );
-  assert.equal((await client.get("once", key)).state, "absent");
-  assert.equal((await client.once("once", key, () => "ok")).outcome, "ran");
-});
-
-test("after Unsure the lease runs out, and the next holder is told", async () => {
-  const key = newAttempt();
-  // As from the other copy of a package that is both imported and required.
-  const foreign = Object.assign(new Error("perhaps"), { name: "Unsure" });
-  for (const error of [new Unsure("perhaps"), foreign]) {
-    await assert.rejects(
-      client.once("once", key, () => Promise.reject(error)),
-      error,
-    );
-    await assert.rejects(client.once("once", key, fail), AlreadyInProgress);
-    await cluster.advance(31_000);
-  }
-  const looked = await client.once("once", key, (lease) => [lease.mayHaveRun, lease.tookOver]);
-  const [mayHaveRun, tookOver] = looked.value;
-  assert.equal(mayHaveRun, true);
-  assert.equal((tookOver as { holder: string }).holder, "test");
 });
 
 test("concurrent duplicates of a process make one acquire", async () => {
@@ -176,18 +117,6 @@ test("an abort ends the wait of a duplicate, and nothing else", async () => {
   assert.equal((await client.once("once", key, fail)).value, "done");
 });
 
-test("the leader dies while an action runs", async () => {
-  const key = newAttempt();
-  const action = sink("ok");
-  const run = async (lease: Lease) => {
-    await cluster.crashLeader();
-    return action(lease);
-  };
-  assert.deepEqual(await client.once("once", key, run), { outcome: "ran", value: "ok" });
-  assert.deepEqual(await client.once("once", key, fail), { outcome: "replayed", value: "ok" });
-  assert.equal(action.tokens.length, 1);
-});
-
 test("the leader dies while duplicates wait", async () => {
   const key = newAttempt();
   const held = await client.lease("once", key);
@@ -199,18 +128,6 @@ test("the leader dies while duplicates wait", async () => {
   for (const call of calls) {
     assert.deepEqual(await call, { outcome: "replayed", value: "ok" });
   }
-});
-
-test("answers that get lost are asked for again", async () => {
-  const key = newAttempt();
-  const action = sink("ok");
-  for (const op of ["acquire", "complete"] as const) {
-    await cluster.fault("lose_answer", { op, key, times: 2 });
-  }
-  const ran = await client.once("once", key, (lease) => [action(lease), lease.mayHaveRun]);
-  assert.deepEqual(ran, { outcome: "ran", value: ["ok", true] });
-  assert.equal(action.tokens.length, 1);
-  assert.equal((await client.once("once", key, fail)).outcome, "replayed");
 });
 
 test("an acquire that arrives once more, late, holds nothing up", async () => {
@@ -233,8 +150,8 @@ test("what ran and is not recorded is not released", async () => {
   const error = await run.then(fail, (error: unknown) => error as NotRecorded);
   assert.ok(error instanceof NotRecorded && error.cause instanceof Unavailable);
   assert.deepEqual([error.value, error.canCommit], ["value", false]);
-  await cluster.clearFaults();
   assert.equal((await client.get("once", key)).state, "in_progress");
+  await cluster.clearFaults();
   // The caller that got the error can still complete the record.
   await client.complete("once", key, error.token, Payload.ofJson(error.value));
   assert.equal((await client.once("once", key, fail)).value, "value");
@@ -266,16 +183,6 @@ test("a result over the limit keeps the lease, or is shrunk", async () => {
   assert.equal((await client.once<unknown>("once", other, fail)).value, 2 << 20);
 });
 
-test("a result that is no JSON is not run again", async () => {
-  for (const value of [NaN, new Map(), () => 1, 1n, { deep: [Infinity] }]) {
-    const key = newAttempt();
-    const run = client.once<unknown>("once", key, () => value);
-    const error = await run.then(fail, (error: unknown) => error as ResultNotSerializable);
-    assert.ok(error instanceof ResultNotSerializable && error.cause instanceof TypeError);
-    await assert.rejects(client.once("once", key, fail), NoResult);
-  }
-});
-
 test("a holder that was paused past its lease is refused", async () => {
   const key = newAttempt();
   const held = await client.acquire("once", key);
@@ -288,16 +195,6 @@ test("a holder that was paused past its lease is refused", async () => {
     assert.deepEqual([lost.reason, lost.currentToken], ["stolen", next.token]);
     return true;
   });
-});
-
-test("a caller that comes back with its attempt has its lease again", async () => {
-  const [key, attempt] = [newAttempt(), newAttempt()];
-  const held = await client.acquire("once", key, { attempt });
-  assert.ok(held.outcome === "acquired");
-  const run = await client.once("once", key, (lease) => [lease.token, lease.mayHaveRun], {
-    attempt,
-  });
-  assert.deepEqual(run.value, [held.token, true]);
 });
 
 test("every command has its answer", async () => {

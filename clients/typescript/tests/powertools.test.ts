@@ -2,6 +2,7 @@
 
 import assert from "node:assert/strict";
 import { after, test } from "node:test";
+import { setImmediate } from "node:timers/promises";
 
 import {
   IdempotencyAlreadyInProgressError,
@@ -10,11 +11,14 @@ import {
   IdempotencyValidationError,
   makeIdempotent,
 } from "@aws-lambda-powertools/idempotency";
+import { makeHandlerIdempotent } from "@aws-lambda-powertools/idempotency/middleware";
+import middy from "@middy/core";
 import type { Context } from "aws-lambda";
 
-import { LeaseLost, newAttempt } from "../src/index.js";
+import { NoResult, newAttempt } from "../src/index.js";
 import { TenurePersistenceLayer } from "../src/powertools.js";
 import { startTestCluster } from "../src/testing.js";
+import { latch } from "./conditions.js";
 
 interface Order {
   readonly id: string;
@@ -45,15 +49,6 @@ function handler<T>(
   };
 }
 
-test("a duplicate is handed the response", async () => {
-  const id = newAttempt();
-  let runs = 0;
-  const pay = handler(({ id }) => ({ paid: id, run: (runs += 1) }));
-  assert.deepEqual(await pay({ id }, context()), { paid: id, run: 1 });
-  assert.deepEqual(await pay({ id }, context()), { paid: id, run: 1 });
-  assert.equal((await pay({ id: newAttempt() }, context())).run, 2);
-});
-
 test("a response of nothing is a response", async () => {
   const id = newAttempt();
   let runs = 0;
@@ -77,40 +72,6 @@ test("a duplicate while it runs is refused", async () => {
   assert.equal(await pay({ id }, context()), "paid");
 });
 
-test("an invocation that ran into its timeout cannot overwrite the next one's response", async () => {
-  const id = newAttempt();
-  const next = handler(() => "next");
-  const slow = handler(async (order) => {
-    await cluster.advance(31_000);
-    // Even if the next one runs in the same environment, and returns first.
-    assert.equal(await next({ ...order }, context()), "next");
-    return "late";
-  });
-  await assert.rejects(slow({ id }, context()), (error: Error) => {
-    assert.ok(error instanceof IdempotencyPersistenceLayerError);
-    assert.ok(error.cause instanceof LeaseLost);
-    return true;
-  });
-  assert.equal(await next({ id }, context()), "next");
-});
-
-test("the next one in the same environment does not lend its token", async () => {
-  const id = newAttempt();
-  let runs = 0;
-  const pay: ReturnType<typeof handler> = handler(async (order) => {
-    runs += 1;
-    if (runs === 2) {
-      return "next";
-    }
-    await cluster.advance(31_000);
-    const late = pay({ ...order }, context());
-    assert.equal(await late, "next");
-    return "late";
-  });
-  await assert.rejects(pay({ id }, context()), IdempotencyPersistenceLayerError);
-  assert.equal(await pay({ id }, context()), "next");
-});
-
 test("invocations with the same text for data do not lend each other their tokens", async () => {
   const id = newAttempt();
   let runs = 0;
@@ -120,7 +81,7 @@ test("invocations with the same text for data do not lend each other their token
       runs += 1;
       if (runs === 1) {
         await cluster.advance(31_000);
-        await assert.rejects(pay(text), IdempotencyPersistenceLayerError);
+        assert.equal(await pay(text), "next");
         return "late";
       }
       return "next";
@@ -128,20 +89,7 @@ test("invocations with the same text for data do not lend each other their token
     { persistenceStore },
   );
   await assert.rejects(pay(id), IdempotencyPersistenceLayerError);
-});
-
-test("an error releases", async () => {
-  const id = newAttempt();
-  let runs = 0;
-  const pay = handler(() => {
-    runs += 1;
-    if (runs === 1) {
-      throw new Error("no");
-    }
-    return "paid";
-  });
-  await assert.rejects(pay({ id }, context()), /no/);
-  assert.equal(await pay({ id }, context()), "paid");
+  assert.equal(await pay(id), "next");
 });
 
 test("another payload for the same key is refused", async () => {
@@ -154,9 +102,7 @@ test("another payload for the same key is refused", async () => {
     assert.equal(await pay({ id, cents: 990 }, context()), 990);
     assert.equal(await pay({ id, cents: 990 }, context()), 990);
     const other = pay({ id, cents: 1990 }, context());
-    await assert.rejects(other, (error: Error) =>
-      [error, error.cause].some((one) => one instanceof IdempotencyValidationError),
-    );
+    await assert.rejects(other, IdempotencyValidationError);
   }
 });
 
@@ -186,4 +132,90 @@ test("a handler that changes its event is released and recorded under the first 
   assert.equal(await pay({ id, cents: 1 }, context()), 2);
   assert.equal(await pay({ id, cents: 1 }, context()), 2);
   assert.equal(await pay({ id: other, cents: 2 }, context()), 3);
+});
+
+/** Makes functions on one store. */
+function onOneStore() {
+  const persistenceStore = new TenurePersistenceLayer(cluster.client(), { scope: "lambda" });
+  const config = new IdempotencyConfig({ eventKeyJmesPath: "id" });
+  const options = (keyPrefix: string) => ({ persistenceStore, config, keyPrefix });
+  const make = <T>(name: string, run: (order: Order, context: Context) => Promise<T>) =>
+    makeIdempotent(run, options(name));
+  return { make, options, persistenceStore };
+}
+
+test("an outer function that ends first does not end the lease of an inner one", async () => {
+  const { make } = onOneStore();
+  const [order, slow, began] = [{ id: newAttempt() }, latch(), latch()];
+  const inner = make("inner", () => (began.open(), slow.opened.then(() => "inner")));
+  const failing = make("failing", () => began.opened.then(() => assert.fail("declined")));
+  let running: Promise<unknown> = Promise.resolve();
+  const outer = make("outer", (event, given) =>
+    Promise.all([failing(event, given), (running = inner(event, given))]),
+  );
+  await assert.rejects(outer(order, context()), /declined/);
+  await assert.rejects(inner({ ...order }, context()), IdempotencyAlreadyInProgressError);
+  slow.open();
+  assert.equal(await running, "inner");
+  assert.equal(await make("inner", async () => "again")(order, context()), "inner");
+  assert.equal(await make("outer", async () => "again")(order, context()), "again");
+});
+
+test("duplicates under Middy leave the holder alone, also behind other middleware", async () => {
+  for (const isSameObject of [true, false]) {
+    const [order, slow, began] = [{ id: newAttempt() }, latch(), latch()];
+    let runs = 0;
+    const run = async () => {
+      runs += 1;
+      began.open();
+      await slow.opened;
+    };
+    const pause = () => setImmediate();
+    const pay = middy<Order, unknown>(run)
+      .use({ before: pause })
+      .use(makeHandlerIdempotent(onOneStore().options("middy")))
+      .use({ onError: pause });
+    const deliver = () => pay(isSameObject ? order : { ...order }, context());
+    const first = deliver();
+    await began.opened;
+    await assert.rejects(deliver(), IdempotencyAlreadyInProgressError);
+    await assert.rejects(deliver(), IdempotencyAlreadyInProgressError);
+    slow.open();
+    await first;
+    assert.equal(await deliver(), null, "Middy would take undefined for no answer");
+    assert.equal(runs, 1);
+  }
+});
+
+test("the replay of a durable function completes its record, and releases none", async () => {
+  const { make } = onOneStore();
+  const [order, began] = [{ id: newAttempt() }, latch()];
+  const replaying = { ...context(), step: () => undefined, durableExecutionMode: "ReplayMode" };
+  const suspend = () => (began.open(), latch().opened);
+  void make("durable", suspend)({ ...order }, context());
+  await began.opened;
+  const failing = make("durable", async () => assert.fail("declined"));
+  await assert.rejects(failing({ ...order }, replaying), /declined/);
+  await assert.rejects(failing({ ...order }, context()), IdempotencyAlreadyInProgressError);
+  assert.equal(await make("durable", async () => "first")({ ...order }, replaying), "first");
+  assert.equal(await make("durable", async () => "second")({ ...order }, replaying), "second");
+  assert.equal(await failing({ ...order }, context()), "first");
+});
+
+test("a function can keep its lease", async () => {
+  const { make, persistenceStore } = onOneStore();
+  const order = { id: newAttempt() };
+  const pay = make("unsure", async () => {
+    persistenceStore.lease?.keep();
+    throw new Error("perhaps");
+  });
+  await assert.rejects(pay(order, context()), /perhaps/);
+  await assert.rejects(pay(order, context()), IdempotencyAlreadyInProgressError);
+});
+
+test("a response that is not JSON is not made again", async () => {
+  const order = { id: newAttempt() };
+  const pay = handler(() => new Map());
+  await assert.rejects(pay(order, context()), IdempotencyPersistenceLayerError);
+  await assert.rejects(pay(order, context()), NoResult);
 });

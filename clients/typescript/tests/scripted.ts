@@ -8,7 +8,7 @@ export const ACQUIRED = {
   token: 7,
   lease_until_ms: 2000,
   ttl_until_ms: 9000,
-  resumed: true,
+  resumed: false,
   took_over: null,
   at: AT,
 };
@@ -63,6 +63,10 @@ export interface Seen {
 export class Node {
   readonly seen: Seen[] = [];
   readonly steps: Step[];
+  /** Whether each command of a batch is answered, and seen, as if it had come alone. */
+  splitsBatches = true;
+  /** The kinds of the commands of each batch that was split. */
+  readonly batches: string[][] = [];
   /** What each node says of its cluster. */
   hello: () => Step = () => respond(200, { cluster_id: "c", incarnation: null });
   answers: Record<string, () => Step | Promise<Step>> = {
@@ -86,16 +90,31 @@ export class Node {
     return this.seen.filter((seen) => seen.path === path).map((seen) => seen.body);
   }
 
-  readonly fetch: Fetch = async (url, { body, headers, signal }) => {
+  readonly fetch: Fetch = async (url, init) => {
+    const { body, headers, signal } = init;
     const { host, pathname: path } = new URL(url);
     if (path === "/v1/cluster") {
       return this.#carryOut(this.hello(), signal);
     }
     const read = (body === undefined ? {} : JSON.parse(body)) as Record<string, unknown>;
+    if (path === "/v1/batch" && this.splitsBatches && this.steps.length === 0) {
+      return this.#split(url, read["commands"] as Record<string, object>[], init);
+    }
     this.seen.push({ host, path, body: read, authorization: headers["authorization"] });
     const step = this.steps.shift() ?? (await this.answers[path]?.()) ?? respond(404, {});
     return this.#carryOut(step, signal);
   };
+
+  async #split(url: string, commands: Record<string, object>[], init: Parameters<Fetch>[1]) {
+    const named = commands.flatMap((command) => Object.entries(command));
+    this.batches.push(named.map(([name]) => name));
+    const results = named.map(async ([name, fields]) => {
+      const alone = { ...init, body: JSON.stringify(fields) };
+      const answer = await this.fetch(url.replace("batch", name), alone);
+      return { status: answer.status, body: await new Response(answer.body).json() };
+    });
+    return Response.json({ results: await Promise.all(results) });
+  }
 
   async #carryOut(step: Step, signal: AbortSignal): Promise<Response> {
     if (step === "never") {

@@ -26,7 +26,7 @@ export interface Handled {
   readonly status: number;
   readonly headers?: readonly (readonly [string, string])[];
   /** A text, or the parts of a stream. An error breaks it off. */
-  readonly body: string | Iterable<string | Error> | AsyncIterable<string>;
+  readonly body: string | Buffer | Iterable<string | Error> | AsyncIterable<string>;
 }
 
 /** A request, as a handler sees it. */
@@ -54,6 +54,9 @@ type Start = (
 ) => Promise<Service>;
 
 const account = (request: IncomingMessage) => request.headers["x-account"]?.toString();
+
+const isWhole = (body: unknown): body is string | Buffer =>
+  typeof body === "string" || body instanceof Buffer;
 
 function stream(parts: Iterable<string | Error> | AsyncIterable<string>): Readable {
   return Readable.from(
@@ -96,7 +99,7 @@ const startExpress: Start = async (client, handler, options) => {
     const handled = await handler({ method, path, body, lease: forExpress.leaseOf(request) });
     response.status(handled.status);
     handled.headers?.forEach(([name, value]) => response.setHeader(name, value));
-    if (typeof handled.body === "string") {
+    if (isWhole(handled.body)) {
       response.end(handled.body);
     } else {
       stream(handled.body)
@@ -110,6 +113,7 @@ const startExpress: Start = async (client, handler, options) => {
 const startFastify: Start = async (client, handler, options) => {
   const layer = forFastify.idempotency(client, "payments", ({ raw }) => account(raw), options);
   const app = fastify();
+  app.removeAllContentTypeParsers();
   app.addContentTypeParser("*", { parseAs: "string" }, (_, body, done) => {
     done(null, body);
   });
@@ -123,7 +127,7 @@ const startFastify: Start = async (client, handler, options) => {
       const handled = await handler({ method, path, body, lease: forFastify.leaseOf(request) });
       reply.code(handled.status);
       reply.headers(Object.fromEntries(handled.headers ?? []));
-      return reply.send(typeof handled.body === "string" ? handled.body : stream(handled.body));
+      return reply.send(isWhole(handled.body) ? handled.body : stream(handled.body));
     },
   });
   await app.listen({ port: 0, host: "127.0.0.1" });
@@ -143,10 +147,9 @@ const startHono: Start = async (client, handler, options) => {
     const { pathname, search } = new URL(c.req.url);
     const seen = { method: c.req.method, path: pathname + search, body: await c.req.text() };
     const handled = await handler({ ...seen, lease: forHono.leaseOf(c) });
-    const body =
-      typeof handled.body === "string"
-        ? handled.body
-        : (Readable.toWeb(stream(handled.body)) as ReadableStream);
+    const body = isWhole(handled.body)
+      ? handled.body
+      : (Readable.toWeb(stream(handled.body)) as ReadableStream);
     const headers = (handled.headers ?? []).map(([name, value]): [string, string] => [name, value]);
     return new Response(handled.status === 204 ? null : body, { status: handled.status, headers });
   });
@@ -163,6 +166,7 @@ export interface Asked {
   readonly path?: string;
   readonly keys?: readonly string[];
   readonly account?: string | null;
+  readonly headers?: readonly (readonly [string, string])[];
   readonly body?: string;
   readonly signal?: AbortSignal;
 }
@@ -171,6 +175,7 @@ export interface Answered {
   readonly status: number;
   readonly headers: IncomingHttpHeaders;
   readonly body: string;
+  readonly bytes: Buffer;
 }
 
 /** Sends a request. By default it is always the same one, with the same key. */
@@ -187,6 +192,7 @@ export async function ask(service: Pick<Service, "port">, asked: Asked = {}): Pr
       ...(keys.length === 0 ? {} : { "idempotency-key": [...keys] }),
       "content-type": "text/plain",
       "content-length": Buffer.byteLength(body),
+      ...Object.fromEntries(asked.headers ?? []),
     },
     ...(asked.signal === undefined ? {} : { signal: asked.signal }),
   });
@@ -197,5 +203,6 @@ export async function ask(service: Pick<Service, "port">, asked: Asked = {}): Pr
     chunks.push(chunk as Buffer);
   }
   const { headers, statusCode = 0 } = response;
-  return { status: statusCode, headers, body: Buffer.concat(chunks).toString() };
+  const bytes = Buffer.concat(chunks);
+  return { status: statusCode, headers, body: bytes.toString(), bytes };
 }

@@ -20,8 +20,9 @@ import {
   Unauthenticated,
   Unavailable,
 } from "../src/index.js";
-import { Http } from "../src/http.js";
-import { Route } from "../src/route.js";
+import { Http } from "../src/wire/http.js";
+import { Route } from "../src/wire/route.js";
+import { overFetch } from "../src/wire/transport.js";
 import { until } from "./conditions.js";
 import {
   ACQUIRED,
@@ -245,7 +246,12 @@ test("a wait may be longer than that of one send", async () => {
   const node = new Node(respond(409, IN_PROGRESS), "lost", headless, respond(409, IN_PROGRESS));
   const answer = await node.client().acquire("s", "k", { waitMs: 150_000 });
   assert.equal(answer.outcome, "acquired");
-  assert.ok(node.bodies("/v1/acquire").every((body) => body["wait_ms"] === 60_000));
+  const waits = node.bodies("/v1/acquire").map((body) => body["wait_ms"]);
+  assert.deepEqual(
+    waits,
+    [undefined, 60_000, 60_000, 60_000, 60_000],
+    "the first may share a batch",
+  );
   const timeout = { outcome: "timeout", retry_after_ms: 1, at: AT };
   const waiting = new Node(
     respond(200, timeout),
@@ -304,7 +310,7 @@ test("no token goes to a node of another cluster", async () => {
   await CALLS.complete(client);
   node.steps.push("lost");
   const error = await failure(CALLS.complete(client));
-  assert.match(error.message, /belongs to another cluster/);
+  assert.match(error.message, /belongs to another cluster.*make a new client/);
   assert.equal(node.bodies("/v1/complete").length, 2);
 });
 
@@ -417,9 +423,9 @@ test("a wait leaves a node that hangs, and stays while it answers", async () => 
   node.answers["/livez"] = () => respond(node.bodies("/livez").length > 2 ? 503 : 200, {});
   const route = new Route("a:1", { followLeader: true, tls: false });
   const settings = { dialTimeoutMs: 30, credential: undefined, ca: undefined, silenceMs: 10 };
-  const http = new Http(route, { fetch: node.fetch, ...settings });
+  const http = new Http(route, { transport: overFetch(node.fetch), ...settings });
   const request = { method: "POST", path: "/v1/acquire", body: "{}" };
-  const sending = http.send("http://a:1", request, 20_000);
+  const sending = http.send("http://a:1", request, 20_000).answer;
   await until(() => node.bodies("/livez").length > 4);
   node.answers["/livez"] = () => "never";
   assert.deepEqual(await sending, {

@@ -12,22 +12,25 @@ interface Effects {
   mails: string[];
   done: string[];
   points: number;
+  offset: number;
 }
 
-const { FATE, FILE = "" } = process.env;
+const { FATE, FILE = "", LIVES = "1" } = process.env;
+/** After how many effects a process dies. */
+let lives = Number(LIVES);
 
 async function effect<T>(change: (effects: Effects) => T | Promise<T>): Promise<T> {
   if (FATE === "fails") {
     throw new Error("the sink is down");
   }
-  const none: Effects = { payments: [], mails: [], done: [], points: 0 };
+  const none: Effects = { payments: [], mails: [], done: [], points: 0, offset: 0 };
   const effects = existsSync(FILE) ? (JSON.parse(readFileSync(FILE, "utf8")) as Effects) : none;
   const before = JSON.stringify(effects);
   const result = await change(effects);
   if (JSON.stringify(effects) !== before) {
     writeFileSync(`${FILE}.new`, JSON.stringify(effects));
     renameSync(`${FILE}.new`, FILE);
-    if (FATE === "dies") {
+    if (FATE === "dies" && --lives === 0) {
       // The effect has happened, and its result is not recorded.
       process.kill(process.pid, "SIGKILL");
       await new Promise(() => undefined);
@@ -77,3 +80,11 @@ export const mailbox = {
 };
 
 export const accountOf = (request: IncomingMessage) => request.headers["x-account"]?.toString();
+
+/** A partition of 30 messages, in which each of 12 orders comes several times. */
+const MESSAGES = Array.from({ length: 30 }, (_, place) => ({ id: `order-${String(place % 12)}` }));
+
+export const topic = {
+  poll: () => effect(({ offset }) => MESSAGES.slice(offset, offset + 16)),
+  commit: (count: number) => effect((effects) => (effects.offset += count)),
+};

@@ -1,5 +1,6 @@
 /** The middleware's own answers, as RFC 9457 problems. This is the only table of them. */
 
+import { toUtf8 } from "../bytes.js";
 import type { Reply } from "./stored.js";
 
 interface Row {
@@ -38,6 +39,12 @@ const PROBLEMS = {
     detail: "keys are kept for each principal, and this request has none",
     outcome: "refused",
   },
+  coding_not_accepted: {
+    status: 406,
+    title: "Run before, and the response is in another content coding",
+    detail: "",
+    outcome: "refused",
+  },
   in_progress: {
     status: 409,
     title: "A request is outstanding for this Idempotency-Key",
@@ -48,7 +55,7 @@ const PROBLEMS = {
   response_not_kept: {
     status: 409,
     title: "Run before, and the response was not kept",
-    detail: "",
+    detail: "it is done and is not run again: read what it made by other means",
     outcome: "refused",
   },
   body_too_large: {
@@ -118,13 +125,38 @@ export interface More {
   readonly detail?: string;
   readonly retryAfterS?: number;
   readonly responseStatus?: number;
+  readonly expired?: true;
 }
 
-/** The answer for a problem. */
-export function problem(code: keyof typeof PROBLEMS, more: More = {}): Reply {
+export type Code = keyof typeof PROBLEMS;
+
+/** The document of an answer. */
+export interface Problem {
+  readonly type: string;
+  readonly title: string;
+  readonly status: number;
+  readonly detail: string;
+  readonly code: Code;
+  readonly retryable: boolean;
+  readonly outcome: "refused" | "unknown";
+  /** The status of a response that was not kept. */
+  readonly response_status?: number;
+  /** Only if the record waits for an operator. */
+  readonly expired?: true;
+}
+
+/** The answer for a problem. `shape` makes its body. */
+export function problem(
+  code: Code,
+  more: More,
+  shape = (document: Problem): { type: string; body: string | Uint8Array } => ({
+    type: "application/problem+json",
+    body: JSON.stringify(document),
+  }),
+): Reply {
   const row: Row = PROBLEMS[code];
-  const { detail = row.detail, responseStatus, retryAfterS } = more;
-  const document = {
+  const { detail = row.detail, expired, responseStatus, retryAfterS } = more;
+  const { body, type } = shape({
     type: `urn:tenure:problem:${code}`,
     title: row.title,
     status: row.status,
@@ -132,14 +164,19 @@ export function problem(code: keyof typeof PROBLEMS, more: More = {}): Reply {
     code,
     retryable: row.retryable === true,
     outcome: row.outcome,
-    response_status: responseStatus,
-  };
+    ...(responseStatus !== undefined && { response_status: responseStatus }),
+    ...(expired && { expired }),
+  });
+  const bytes: unknown = typeof body === "string" ? toUtf8(body) : body;
+  if (typeof type !== "string" || !/^[ -~]+$/.test(type) || !(bytes instanceof Uint8Array)) {
+    throw new TypeError("it must give a media type, and a body of text or bytes");
+  }
   return {
     status: row.status,
     fields: [
-      ["content-type", "application/problem+json"],
+      ["content-type", type],
       ...(retryAfterS === undefined ? [] : [["retry-after", String(retryAfterS)] as const]),
     ],
-    body: new TextEncoder().encode(JSON.stringify(document)),
+    body: bytes,
   };
 }

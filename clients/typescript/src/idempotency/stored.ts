@@ -31,7 +31,12 @@ export interface Reply extends Head {
 }
 
 /** Why a response is not stored. */
-export type NotKept = "body-too-large" | "fields-too-large" | "body-broken";
+export type NotKept = "body-too-large" | "fields-too-large" | "body-broken" | "hook-failed";
+
+/** The fields of `all` that are not in `outer`: those that a handler has set or changed. */
+export function withoutOuter(all: readonly Field[], outer: readonly Field[]): Field[] {
+  return all.filter(([name, value]) => !outer.some((one) => one[0] === name && one[1] === value));
+}
 
 /**
  * Header fields that belong to one connection or one message, not to its content. A replay is

@@ -5,8 +5,9 @@
  * wait. Retries and all other requests go to the leader.
  */
 
-import { InvalidArgument } from "./errors.js";
-import { type Http, within } from "./http.js";
+import { InvalidArgument } from "../errors.js";
+import { within } from "../timers.js";
+import type { Http } from "./http.js";
 import type { Address, Route } from "./route.js";
 
 /** A node that needs longer for its first answer is not near. */
@@ -61,7 +62,7 @@ export class Near {
 
   async #probe(endpoint: Address, mayGreet = true): Promise<Address> {
     const address = this.#route.httpOf(endpoint);
-    const answer = await this.#http.send(address, { method: "GET", path: "/livez" }, PROBE_MS);
+    const answer = await this.#http.probe(address, PROBE_MS);
     if (answer.kind === "answered" && answer.region === this.#region) {
       return address;
     }

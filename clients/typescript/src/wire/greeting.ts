@@ -5,10 +5,10 @@
  * their length, in all versions of the protocol. So a client that only speaks HTTP understands it.
  */
 
+import { asBody } from "../reading.js";
 import { explain } from "./failures.js";
-import { builtin } from "./platform.js";
-import { asBody } from "./reading.js";
-import { type Address, hostAndPort } from "./route.js";
+import type { Address } from "./route.js";
+import { dial } from "./sockets.js";
 
 const MAGIC = "tenure\r\n";
 /** Most bytes of a greeting. */
@@ -77,16 +77,10 @@ export interface GreetSettings {
 
 /** Greets an RPC port. Where the platform has no sockets, it is not asked. */
 export async function greet(address: Address, settings: GreetSettings): Promise<Greeted> {
-  const [net, tls] = [builtin("node:net"), builtin("node:tls")];
-  if (net === undefined || tls === undefined) {
+  const socket = dial(address, settings.ca);
+  if (socket === undefined) {
     return { why: `it speaks no HTTP: ${ADVICE}` };
   }
-  const { host, port, tls: isSecured } = hostAndPort(address);
-  const ca = settings.ca === undefined ? {} : { ca: settings.ca };
-  const servername = net.isIP(host) === 0 ? { servername: host } : {};
-  const socket = isSecured
-    ? tls.connect({ host, port, ...ca, ...servername, minVersion: "TLSv1.2" })
-    : net.connect({ host, port });
   return new Promise((resolve) => {
     let received = new Uint8Array();
     const end = (greeted: Greeted) => {

@@ -4,7 +4,7 @@
  * Every node accepts requests and forwards them to the leader. So a wrong choice only costs a hop.
  */
 
-import { InvalidArgument } from "./errors.js";
+import { InvalidArgument } from "../errors.js";
 
 /** How long a leader's address is not preferred after it has failed. */
 const HINT_REST_MS = 1000;
@@ -49,6 +49,10 @@ export interface RouteSettings {
 
 /** The endpoints of one cluster, and their state. */
 export class Route {
+  /** Changes whenever {@link describe} may give something else. */
+  revision = 0;
+  /** Whether an endpoint may be a gateway: it was given with `https://`. */
+  readonly hasGateway: boolean;
   readonly #endpoints: readonly Address[];
   readonly #follows: boolean;
   readonly #tls: boolean;
@@ -58,6 +62,8 @@ export class Route {
   readonly #http = new Map<Address, Address>();
   #next = 0;
   #leader: Address | undefined;
+  /** The leader's address as a node has named it. */
+  #leaderName: string | undefined;
   #clusterId: string | undefined;
   #incarnation: string | null | undefined;
 
@@ -68,8 +74,8 @@ export class Route {
       throw new InvalidArgument("at least one is needed", "endpoints");
     }
     // Behind a gateway, the leader's address is of no use.
-    const hasGateway = given.some((endpoint) => endpoint.includes("https://"));
-    this.#follows = settings.followLeader && !hasGateway;
+    this.hasGateway = given.some((endpoint) => endpoint.includes("https://"));
+    this.#follows = settings.followLeader && !this.hasGateway;
     this.#tls = settings.tls;
     this.#clusterId = settings.clusterId;
   }
@@ -89,30 +95,40 @@ export class Route {
     return this.#http.get(endpoint) ?? endpoint;
   }
 
-  /** The best address for a send, and for how long it has asked for a pause. */
-  pick(): { address: Address; restMs: number } {
-    const now = performance.now();
-    const turns = [...this.#endpoints.slice(this.#next), ...this.#endpoints.slice(0, this.#next)];
-    const addresses = turns.map((turn) => this.httpOf(turn));
-    if (this.#leader !== undefined) {
-      addresses.unshift(this.#leader);
+  /** The addresses of the nodes, the best first, and whose they must be. */
+  describe() {
+    return {
+      addresses: this.#addresses(),
+      clusterId: this.#clusterId,
+      incarnation: this.#incarnation,
+    };
+  }
+
+  /** The best address for a send: the first that has not asked for a pause, or whose ends first. */
+  pick(): Address {
+    if (this.#leader !== undefined && this.restMs(this.#leader) === 0) {
+      return this.#leader;
     }
-    return addresses
-      .map((address) => ({
-        address,
-        restMs: Math.max(0, (this.#restsUntil.get(address) ?? 0) - now),
-      }))
-      .reduce((best, turn) => (turn.restMs < best.restMs ? turn : best));
+    return this.#addresses().reduce((best, turn) =>
+      this.restMs(turn) < this.restMs(best) ? turn : best,
+    );
+  }
+
+  /** For how much longer a node has asked for a pause. */
+  restMs(address: Address): number {
+    const until = this.#restsUntil.get(address);
+    return until === undefined ? 0 : Math.max(0, until - performance.now());
   }
 
   /** Stores the leader's address that came with an answer. */
   heard(leader: string | null): void {
-    if (leader === null || !this.#follows) {
+    if (leader === null || leader === this.#leaderName || !this.#follows) {
       return;
     }
     const address = this.#named(leader);
     if (address !== undefined && (this.#unpreferredUntil.get(address) ?? 0) <= performance.now()) {
-      this.#leader = address;
+      [this.#leader, this.#leaderName] = [address, leader];
+      this.revision += 1;
     }
   }
 
@@ -128,6 +144,7 @@ export class Route {
       return false;
     }
     this.#http.set(rpc, address);
+    this.revision += 1;
     return true;
   }
 
@@ -139,7 +156,7 @@ export class Route {
       this.#restsUntil.set(address, now + restMs);
     }
     if (this.#leader === address) {
-      this.#leader = undefined;
+      this.#leader = this.#leaderName = undefined;
     }
     const endpoint = this.#endpoints[this.#next];
     if (endpoint !== undefined && [endpoint, this.#http.get(endpoint)].includes(address)) {
@@ -171,7 +188,14 @@ export class Route {
       return false;
     }
     this.#incarnation = incarnation;
+    this.revision += 1;
     return true;
+  }
+
+  #addresses(): Address[] {
+    const turns = [...this.#endpoints.slice(this.#next), ...this.#endpoints.slice(0, this.#next)];
+    const addresses = turns.map((turn) => this.httpOf(turn));
+    return this.#leader === undefined ? addresses : [this.#leader, ...addresses];
   }
 
   /** Reads the `host:port` that a node has named. A node cannot turn TLS off. */

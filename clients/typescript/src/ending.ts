@@ -1,0 +1,86 @@
+/** How a lease ends when there is no result. Every wrapper leaves this to {@link chooseEnding}. */
+
+import type { Acquired } from "./answers.js";
+import { Unsure } from "./errors.js";
+
+/** The ttl of a record in a manual scope: never. */
+const NEVER_MS = Number.MAX_SAFE_INTEGER;
+
+/**
+ * - "release" deletes the record, and with it every sign that the action may have had its effect.
+ * - "abandon" ends the lease at once. The next holder is told that it took over; in a manual scope
+ *   the record waits for an operator.
+ * - "keep" sends nothing. The lease runs out, and then the record is as after "abandon".
+ */
+export type Ending = "release" | "abandon" | "keep";
+
+/**
+ * Why a lease ends without a result.
+ *
+ * - "not_begun": the action never began.
+ * - "failed": it threw an error of its own, or nothing tells how it ended.
+ * - "cut_off": it was aborted or timed out, and has stopped.
+ * - "unsure": it said that it may have had its effect, or it may still run.
+ * - "left": the program is done with the record, and wants no result in it.
+ */
+export type Cause = "not_begun" | "failed" | "cut_off" | "unsure" | "left";
+
+/** What a holder knows when its lease ends. */
+export interface Facts {
+  readonly acquired: Pick<Acquired, "tookOver" | "resumed" | "ttlUntilMs">;
+  /** Whether `keep()` was called, or a complete was tried. */
+  readonly isKept: boolean;
+  readonly isLost: boolean;
+  /** The caller's own choice for "failed". */
+  readonly onError: Ending | undefined;
+}
+
+export function chooseEnding(cause: Cause, { acquired, isKept, isLost, onError }: Facts): Ending {
+  // A late heartbeat may extend a lost lease, and its action may have stopped halfway.
+  if (isKept || isLost) {
+    return "keep";
+  }
+  const mayHaveRun = acquired.tookOver !== null || acquired.resumed;
+  switch (cause) {
+    case "not_begun":
+      return mayHaveRun ? "abandon" : "release";
+    case "failed":
+      return onError ?? (mayHaveRun || acquired.ttlUntilMs === NEVER_MS ? "abandon" : "release");
+    case "cut_off":
+      return "abandon";
+    case "unsure":
+      return "keep";
+    case "left":
+      return "release";
+  }
+}
+
+/**
+ * What an error of an action says, alone or inside another error. `signal` is that of its call.
+ *
+ * It goes by names: a program that both imports and requires this package has two copies of a class.
+ */
+export function causeOf(thrown: unknown, signal?: AbortSignal): Cause {
+  let cause: Cause = signal?.aborted === true ? "cut_off" : "failed";
+  const found = new Set([thrown]);
+  for (const one of found) {
+    try {
+      const { name, ...inner } = partsOf(one);
+      if (name === "Unsure") {
+        return "unsure";
+      }
+      cause = name === "AbortError" || name === "TimeoutError" ? "cut_off" : cause;
+      Object.values(inner)
+        .flat()
+        .forEach((error) => found.add(error));
+    } catch {
+      // A getter of the error has thrown.
+    }
+  }
+  return cause;
+}
+
+function partsOf(thrown: unknown): Record<string, unknown> {
+  const { cause, error, errors, name, suppressed } = Object(thrown) as Record<string, unknown>;
+  return { name: thrown instanceof Unsure ? "Unsure" : name, cause, error, errors, suppressed };
+}

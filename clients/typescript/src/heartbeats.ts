@@ -1,0 +1,143 @@
+/** Keeps a lease alive, and tells when it is lost. */
+
+import type { Cluster } from "./cluster.js";
+import { LeaseLost, OutcomeUnknown } from "./errors.js";
+import { extend } from "./operations.js";
+import { Term } from "./term.js";
+import { type Timer, inBackground } from "./timers.js";
+import type { Held, Slot } from "./wire/stand-in.js";
+
+export class Heartbeats {
+  readonly term: Term;
+  readonly #cluster: Cluster;
+  readonly #held: Held;
+  #isBeating = false;
+  #next: Timer | undefined;
+  #slot: Slot | undefined;
+  /** Ends a heartbeat that is on its way. */
+  #sending: AbortController | undefined;
+  /** Most actions never ask for the signal, and it is costly. */
+  #lost: AbortController | undefined;
+  #alarm: Timer | undefined;
+
+  constructor(cluster: Cluster, held: Held) {
+    this.term = new Term(held.leaseMs, held.sentAt);
+    this.#cluster = cluster;
+    this.#held = held;
+  }
+
+  start(): void {
+    if (!this.#isBeating && !this.term.concluded) {
+      this.#isBeating = true;
+      this.#slot = this.#cluster.standIn?.cover(this.#held);
+      this.#schedule(this.term.untilBeatMs());
+    }
+  }
+
+  /** No heartbeat is sent after this. Work that has the signal still hears when the lease runs out. */
+  stop(): void {
+    this.#isBeating = false;
+    this.#next?.cancel();
+    this.#sending?.abort();
+    this.catchUp();
+    this.#slot?.clear();
+    this.#slot = undefined;
+  }
+
+  /** Counts the heartbeats that the thread has sent. */
+  catchUp(): Term {
+    const sentAt = this.#slot?.renewedAt();
+    if (sentAt !== undefined) {
+      this.term.renew(sentAt);
+    }
+    return this.term;
+  }
+
+  /** A signal that is aborted when the action must stop. */
+  get signal(): AbortSignal {
+    if (this.#lost === undefined) {
+      this.#lost = new AbortController();
+      this.#setAlarm();
+    }
+    this.look();
+    return this.#lost.signal;
+  }
+
+  /** Aborts the signal if the action must stop. After a complete was refused, it may go on. */
+  look(): void {
+    if (this.#lost === undefined) {
+      return;
+    }
+    const over = this.catchUp().over(this.#held.token);
+    if (over !== undefined) {
+      this.#alarm?.cancel();
+      this.#lost.abort(over);
+    } else if (this.#lost.signal.aborted) {
+      this.#lost = new AbortController();
+      this.#setAlarm();
+    }
+  }
+
+  /** The token holds nothing any more. */
+  lose(lost: LeaseLost): void {
+    this.term.lose(lost);
+    this.look();
+    this.stop();
+  }
+
+  #setAlarm(): void {
+    const ring = () => {
+      if (!this.signal.aborted) {
+        this.#setAlarm();
+      }
+    };
+    this.#alarm?.cancel();
+    this.#alarm = inBackground(ring, Math.max(1, this.term.leftMs()));
+  }
+
+  #schedule(ms: number): void {
+    if (this.#isBeating) {
+      this.#next = inBackground(() => void this.#beat(), ms);
+    }
+  }
+
+  async #beat(): Promise<void> {
+    const { key, leaseMs, scope, token } = this.#held;
+    const term = this.catchUp();
+    const limits = term.beatLimits(this.#cluster.sendTimeoutMs);
+    if (limits === undefined) {
+      this.#schedule(term.untilBeatMs());
+      return;
+    }
+    const { signal } = (this.#sending = new AbortController());
+    try {
+      const beat = { do: "extend", scope, key, token, leaseMs } as const;
+      const { sentAt } = await extend(this.#cluster, beat, { ...limits, waitMs: 0, signal });
+      term.renew(sentAt);
+      this.#slot?.renew(sentAt);
+      this.#schedule(term.untilBeatMs());
+    } catch (error) {
+      if (signal.aborted) {
+        return;
+      }
+      const lost = definiteLoss(error);
+      if (lost === undefined) {
+        this.#cluster.log.info(`no heartbeat for ${scope}: ${String(error)}`);
+        this.#schedule(term.pauseAfterFailureMs());
+      } else {
+        this.lose(lost);
+      }
+    } finally {
+      this.#sending = undefined;
+    }
+  }
+}
+
+/**
+ * The loss, if an error shows for certain that the token holds nothing now. This is certain even if
+ * the outcome of an earlier send is unknown.
+ */
+export function definiteLoss(error: unknown): LeaseLost | undefined {
+  const seen = error instanceof OutcomeUnknown ? error.seen : error;
+  return seen instanceof LeaseLost ? seen : undefined;
+}

@@ -1,0 +1,75 @@
+/** The options of the middleware, for all frameworks. */
+
+import type { Log } from "../cluster.js";
+import type { Problem } from "./problem.js";
+
+type MaybePromise<T> = T | Promise<T>;
+
+/** The sender of a request. An integer stands for its decimal text. An empty text is nobody. */
+export type MaybePrincipal = string | number | bigint | null | undefined;
+
+/** A handler's response, without the header fields that outer middleware has set. */
+export interface HandlerResponse {
+  readonly status: number;
+  readonly headers: Headers;
+  body: Uint8Array;
+}
+
+/** `R` is the framework's request, or its context. */
+export interface IdempotencyOptions<R = unknown> {
+  /**
+   * The methods that are covered: POST and PATCH. Requests of other methods pass through as if the
+   * middleware were not there, even if they have a key.
+   */
+  readonly methods?: readonly string[];
+  /** Lets requests without a key pass through. By default they are refused. */
+  readonly optional?: boolean;
+  /**
+   * Takes only keys in double quotes, as the IETF draft has them. By default a key without quotes is
+   * taken, too. Both forms of a key are the same key.
+   */
+  readonly strict?: boolean;
+  /**
+   * Whether a response with this status is stored and replayed: by default each, except 307, 308,
+   * 401, 407, 408, 421, 425, 429 and 5xx, which ask for the request again. A response that is not
+   * stored is sent unchanged, and its lease ends without a result.
+   *
+   * Store every status that can follow an effect that must not come twice.
+   */
+  readonly stores?: (status: number) => boolean;
+  /** Decides in place of `stores` for each response whose body is within `responseLimit`. */
+  readonly store?: (response: Readonly<HandlerResponse>) => MaybePromise<boolean>;
+  /** Changes `headers` and `body` of the copy that is stored. The first client gets the original. */
+  readonly strip?: (response: HandlerResponse) => MaybePromise<void>;
+  /** What makes two requests the same, in place of method, path, query and body. It is hashed. */
+  readonly fingerprint?: (request: R, body: Uint8Array) => MaybePromise<string | Uint8Array>;
+  /** The media type and body of the middleware's own answers. Status and `Retry-After` stay. */
+  readonly refusal?: (problem: Problem) => { type: string; body: string | Uint8Array };
+  /** How long a handler is protected without a heartbeat: 30 s. */
+  readonly leaseMs?: number;
+  /**
+   * How long a response is kept after it was recorded: 24 h. Tell this to your clients, because a
+   * later retry runs again.
+   */
+  readonly ttlMs?: number;
+  /** How long a duplicate waits for the first response before it gets 409: not at all. */
+  readonly waitMs?: number;
+  /** The longest `Retry-After`: one second. */
+  readonly retryAfterMs?: number;
+  /** Largest body of a covered request, in bytes: 1 MiB. It is held in memory. */
+  readonly requestLimit?: number;
+  /**
+   * Largest body of a response that is stored, in bytes: 1 MiB, which is also the maximum. A larger
+   * one is sent but not stored, and its request does not run again.
+   */
+  readonly responseLimit?: number;
+  /**
+   * Header fields of responses that are not stored, in addition to those of one connection or
+   * message: Set-Cookie. Hours later, a replay could bring back a session that has ended.
+   */
+  readonly unstoredHeaders?: readonly string[];
+  /** Most handlers that run at a time, including those whose clients have disconnected: 1024. */
+  readonly runningLimit?: number;
+  /** Where failures go that no client hears of: `console`. */
+  readonly log?: Pick<Log, "warn">;
+}

@@ -1,0 +1,156 @@
+/** A request that holds its record: what becomes of the record after the handler. */
+
+import type { Payload } from "../answers.js";
+import { type Cause, causeOf } from "../ending.js";
+import type { LeaseLost } from "../errors.js";
+import type { Lease } from "../lease.js";
+import type { Settings } from "./gate.js";
+import type { HandlerResponse } from "./options.js";
+import type { Code, More } from "./problem.js";
+import { type Field, type Head, type NotKept, type Reply, mark, write } from "./stored.js";
+
+/** The statuses which say that the request was not carried out, and ask for it again. */
+const NOT_BEGUN = [307, 308, 401, 407, 421, 425];
+
+/** Whether a status is final for its request. Any other, if stored, would answer all retries. */
+export function isLastWord(status: number): boolean {
+  return ![...NOT_BEGUN, 408, 429].includes(status) && status >= 200 && status < 500;
+}
+
+/** A handler's response, or why there is no whole one. */
+export type Result = Reply | (Head & { readonly notKept: NotKept });
+
+/** What a request has from the gate. */
+interface Admission {
+  /** Gives its place among the running handlers back. */
+  leave(): void;
+  refuse(code: Code, more?: More): Reply;
+  readonly retryAfterS: number;
+}
+
+/** Its handler may run. One of `conclude`, `fail`, `lost` and `giveUp` must follow. */
+export class Running {
+  readonly lease: Lease;
+  readonly #settings: Settings<never>;
+  readonly #admission: Admission;
+
+  constructor(lease: Lease, settings: Settings<never>, admission: Admission) {
+    this.lease = lease;
+    this.#settings = settings;
+    this.#admission = admission;
+  }
+
+  /** Most bytes of a body that is stored. */
+  get limit(): number {
+    return this.#settings.responseLimit;
+  }
+
+  /**
+   * Calls `notify` if the cluster says the token holds nothing. A lease that has only expired is
+   * no reason to give up: nothing stops the handler, and its response may still be recorded.
+   */
+  whenTaken(notify: () => void): void {
+    const { lost } = this.lease;
+    lost.addEventListener("abort", () => {
+      const { currentToken, reason } = lost.reason as LeaseLost;
+      if (["stolen", "absent", "completed"].includes(reason) && currentToken !== this.lease.token) {
+        notify();
+      }
+    });
+  }
+
+  /** The answer after the lease was lost. The handler goes on, and its response is dropped. */
+  lost(): Reply {
+    const { scope, token } = this.lease;
+    this.#settings.log.warn(`${scope}: the lease of a handler was lost, token ${String(token)}`);
+    this.giveUp();
+    return this.#admission.refuse("lease_lost", { retryAfterS: this.#admission.retryAfterS });
+  }
+
+  /** The answer in place of a response that broke off. */
+  broken(): Reply {
+    return this.#admission.refuse("response_broken");
+  }
+
+  /** The handler may still run, and its answer is not awaited any more. */
+  giveUp(): void {
+    void this.#end("unsure");
+  }
+
+  /** The handler has thrown, and there is no response. */
+  fail(error: unknown): Promise<void> {
+    return this.#end(causeOf(error));
+  }
+
+  /**
+   * Records a response, or ends the lease without it. `error` is what the handler has thrown, where
+   * the framework tells. Resolves when this is done, or takes longer than the client's timeout.
+   * Returns the header fields that say so.
+   */
+  async conclude(result: Result, error?: unknown): Promise<readonly Field[]> {
+    const { lease } = this;
+    const payload = await this.#payloadOf(result);
+    if (payload === undefined) {
+      const cause = causeOf(error);
+      await this.#end(
+        cause === "failed" && NOT_BEGUN.includes(result.status) ? "not_begun" : cause,
+      );
+      return [];
+    }
+    try {
+      await lease.complete(payload);
+      return [];
+    } catch (failure) {
+      const what = `${lease.scope}: a request was run, and is not recorded so far`;
+      this.#settings.log.warn(`${what}: ${String(failure)}`);
+      return [["idempotency-recorded", "false"]];
+    } finally {
+      void this.#end("unsure");
+    }
+  }
+
+  /** Undefined if nothing is to be stored. */
+  async #payloadOf(result: Result): Promise<Payload | undefined> {
+    const { log, store, stores, strip, unstoredHeaders } = this.#settings;
+    const { status } = result;
+    try {
+      if ("notKept" in result || result.body.length > this.limit) {
+        const why = "notKept" in result ? result.notKept : "body-too-large";
+        return stores(status) ? mark(status, why) : undefined;
+      }
+      if (!(store === undefined ? stores(status) : await store(copyOf(result)))) {
+        return undefined;
+      }
+      if (strip === undefined) {
+        return write(result, unstoredHeaders);
+      }
+      const copy = copyOf(result);
+      // It would be stored unstripped if the hook has made another one in place of changing this.
+      const made = await (strip as (response: HandlerResponse) => unknown)(copy);
+      const { body, headers } = isResponse(made) ? made : copy;
+      if (!((body as unknown) instanceof Uint8Array)) {
+        throw new TypeError("the body must be bytes");
+      }
+      return write({ status, fields: [...headers], body }, unstoredHeaders);
+    } catch (error) {
+      log.warn(`a hook has failed, and the response is not kept: ${String(error)}`);
+      return mark(status, "hook-failed");
+    }
+  }
+
+  async #end(cause: Cause): Promise<void> {
+    await this.lease.endAfter(cause);
+    void this.lease.settled().then(() => {
+      this.#admission.leave();
+    });
+  }
+}
+
+function copyOf({ body, fields, status }: Reply): HandlerResponse {
+  const headers = new Headers(fields.map(([name, value]) => [name, value]));
+  return { status, headers, body: new Uint8Array(body) };
+}
+
+function isResponse(value: unknown): value is HandlerResponse {
+  return typeof value === "object" && value !== null && "headers" in value && "body" in value;
+}

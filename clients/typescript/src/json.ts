@@ -1,0 +1,120 @@
+/** JSON that loses nothing: it throws where `JSON.stringify` and `JSON.parse` give another value. */
+
+import { toBase64 } from "./bytes.js";
+import { type Shape, namesBytes, shapeOf } from "./shape.js";
+
+/** Classes whose instances have private fields. */
+const secretive = new WeakMap<object, boolean>();
+
+/** Whether the enumerable fields of an object are all of its state, as far as one can tell. */
+function isTransparent(object: object): boolean {
+  const prototype = Object.getPrototypeOf(object) as object | null;
+  const tag = Object.prototype.toString.call(object);
+  if (Symbol.iterator in object || Symbol.asyncIterator in object) {
+    return false;
+  }
+  if (prototype === null || Object.getPrototypeOf(prototype) === null) {
+    return true;
+  }
+  return tag === "[object Object]" && Object.keys(object).length > 0 && !isSecretive(prototype);
+}
+
+/** Only the source of a class tells of its private fields. */
+function isSecretive(prototype: object | null): boolean {
+  if (prototype === null) {
+    return false;
+  }
+  let found = secretive.get(prototype);
+  if (found === undefined) {
+    const source = String((prototype as { constructor?: unknown }).constructor);
+    found =
+      /\bthis\.#[\w$]+(?![\w$(])/.test(source) ||
+      isSecretive(Object.getPrototypeOf(prototype) as object | null);
+    secretive.set(prototype, found);
+  }
+  return found;
+}
+
+/** Throws a TypeError unless JSON can stand for this value. Its members are not looked at. */
+export function checkJson(value: unknown): void {
+  const isFit =
+    typeof value === "object"
+      ? value === null || Array.isArray(value) || isTransparent(value)
+      : typeof value === "number"
+        ? Number.isFinite(value)
+        : ["string", "boolean", "undefined"].includes(typeof value);
+  if (!isFit) {
+    throw notJson(value);
+  }
+}
+
+export function notJson(value: unknown): TypeError {
+  const isTyped = typeof value === "bigint" || value instanceof Uint8Array;
+  const { name = "object" } =
+    (Object(value) as { constructor?: { name?: string } }).constructor ?? {};
+  const what = typeof value === "number" || value === undefined ? String(value) : `this ${name}`;
+  return new TypeError(`${what} is not JSON${isTyped ? ": name its type with jsonOf" : ""}`);
+}
+
+/** What stands for a value in JSON: what its `toJSON` gives. */
+export function represent(value: unknown, name: string): unknown {
+  const { toJSON } = (value ?? {}) as { toJSON?: unknown };
+  if (typeof toJSON !== "function") {
+    return value;
+  }
+  if (value instanceof Date && Number.isNaN(value.getTime())) {
+    throw new TypeError("an invalid Date is not JSON");
+  }
+  return (toJSON as (name: string) => unknown).call(value, name);
+}
+
+/**
+ * The JSON of a value. Throws a TypeError for what has none. A bigint or bytes have one only where
+ * `shape` names them, because only there they are read back.
+ */
+export function toJson(value: unknown, shape?: Shape): string {
+  const text = write(value, "", shape, []);
+  if (text === undefined) {
+    throw notJson(undefined);
+  }
+  return text;
+}
+
+function write(
+  given: unknown,
+  name: string,
+  shape: Shape | undefined,
+  parents: unknown[],
+): string | undefined {
+  if (typeof given === "bigint" && shape === BigInt) {
+    return String(given);
+  }
+  if (given instanceof Uint8Array) {
+    if (!namesBytes(shape)) {
+      throw notJson(given);
+    }
+    return `"${toBase64(given)}"`;
+  }
+  const value = represent(given, name);
+  checkJson(value);
+  if (typeof value !== "object" || value === null) {
+    return JSON.stringify(value);
+  }
+  if (parents.includes(value)) {
+    throw new TypeError("a value that contains itself is not JSON");
+  }
+  parents.push(value);
+  const isList = Array.isArray(value);
+  let members = "";
+  for (const key of isList ? value.keys() : Object.keys(value)) {
+    const part = (value as Record<string, unknown>)[key];
+    const text = write(part, String(key), shapeOf(shape, key), parents);
+    if (isList) {
+      members += `${members && ","}${text ?? "null"}`;
+    } else if (text !== undefined) {
+      members += `${members && ","}${JSON.stringify(key)}:${text}`;
+    }
+  }
+  parents.pop();
+  return isList ? `[${members}]` : `{${members}}`;
+}

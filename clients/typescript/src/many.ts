@@ -1,0 +1,277 @@
+/** `onceMany` and `onceTogether`: the actions for many items, as a consumer of a queue has them. */
+
+import type { Answer, Payload } from "./answers.js";
+import type { Cluster } from "./cluster.js";
+import { type Codec, markOf } from "./codec.js";
+import { type Key, keyText } from "./commands.js";
+import { causeOf } from "./ending.js";
+import {
+  AlreadyInProgress,
+  FingerprintMismatch,
+  InvalidArgument,
+  NoResult,
+  type NotRecorded,
+  OutcomeUnknown,
+  ResultNotSerializable,
+} from "./errors.js";
+import { Lease } from "./lease.js";
+import { type OnceOptions, Run, isGenerator, perform } from "./run.js";
+import { soon } from "./timers.js";
+
+/**
+ * How many records are acquired ahead of their actions. If the process dies, their next holders
+ * cannot tell that they never began.
+ */
+const AHEAD = 512;
+/** Actions that never wait let the event loop run this often, so that their results are sent. */
+const TURN_MS = 5;
+
+/** The options of `onceMany`. */
+export interface ManyOptions<Item, T> extends Omit<OnceOptions<T>, "attempt" | "fingerprint"> {
+  /** Gives the fingerprint of an item. */
+  readonly fingerprint?: ((item: Item) => string | Promise<string>) | undefined;
+  /** How many actions run at a time: one, so that they run in order. */
+  readonly concurrency?: number | undefined;
+}
+
+/**
+ * What became of an item.
+ *
+ * - "ran": its action has returned `value`. With an `error`, that is not recorded, or not yet.
+ * - "replayed": its action ran before. With an `error`, the result cannot be had.
+ * - "in_progress": another holder has its record. The error is unknown if a send had no answer.
+ * - "failed": its action has thrown, or has not begun.
+ */
+export type ItemOutcome<T> =
+  | { readonly outcome: "ran"; readonly value: T; readonly error?: NotRecorded }
+  | { readonly outcome: "replayed"; readonly value: T; readonly error?: undefined }
+  | { readonly outcome: "replayed"; readonly value?: undefined; readonly error: NoResult }
+  | { readonly outcome: "in_progress"; readonly error: AlreadyInProgress | OutcomeUnknown }
+  | { readonly outcome: "failed"; readonly error: unknown };
+
+export interface ManyOutcome<T> {
+  /** One for each item, in order. */
+  readonly outcomes: readonly ItemOutcome<T>[];
+  /** How many items from the start are done. A consumer commits its offset for these, and no more. */
+  readonly committable: number;
+}
+
+/** The first item with some key. */
+interface Entry<Item, T> {
+  readonly item: Item;
+  readonly run: Run<T>;
+  readonly fingerprint: string | undefined;
+  /** Undefined if the item has its outcome without an action. */
+  lease?: Promise<Lease | undefined>;
+  outcome?: ItemOutcome<T>;
+  /** What later items with its key are handed. */
+  payload?: Payload | null;
+}
+
+/** One call for many items. */
+export class Many<Item, T> {
+  readonly #entries = new Map<string, Entry<Item, T>>();
+  /** Gives the outcome of each item, once the entries have theirs. */
+  readonly #outcomes: (() => ItemOutcome<T> | undefined)[] = [];
+  readonly #recordings: Promise<void>[] = [];
+
+  constructor(
+    private readonly cluster: Cluster,
+    private readonly codec: Codec,
+    private readonly scope: string,
+    private readonly key: (item: Item) => Key,
+    private readonly options: ManyOptions<Item, T>,
+  ) {}
+
+  async each(
+    items: readonly Item[],
+    action: (item: Item, lease: Lease) => T | Promise<T>,
+  ): Promise<ManyOutcome<T>> {
+    const { concurrency = 1, signal } = this.options;
+    if (!(concurrency >= 1)) {
+      throw new InvalidArgument("must be at least 1", "concurrency");
+    }
+    const entries = await this.#plan(items);
+    let [next, asked, turnAt] = [0, 0, performance.now() + TURN_MS];
+    const work = async () => {
+      for (let entry = entries[next++]; entry !== undefined; entry = entries[next++]) {
+        if (asked - next < AHEAD / 2) {
+          entries.slice(asked, next + AHEAD - 1).forEach((ahead) => void this.#hold(ahead));
+          asked = next + AHEAD - 1;
+        }
+        const lease = await this.#hold(entry);
+        if (lease === undefined) {
+          continue;
+        }
+        const { item } = entry;
+        try {
+          const value = await perform(lease, () => action(item, lease), signal);
+          this.#recordings.push(this.#record(entry, lease, value));
+        } catch (error) {
+          entry.outcome = { outcome: "failed", error };
+        }
+        if (performance.now() > turnAt) {
+          await new Promise<void>(soon);
+          turnAt = performance.now() + TURN_MS;
+        }
+      }
+    };
+    await Promise.all(Array.from({ length: Math.min(concurrency, entries.length) }, work));
+    return this.#conclude();
+  }
+
+  async together(
+    items: readonly Item[],
+    action: (items: Item[], leases: Lease[]) => unknown,
+  ): Promise<ManyOutcome<T>> {
+    const entries = await this.#plan(items);
+    const leases = await Promise.all(entries.map((entry) => this.#hold(entry)));
+    const held: { entry: Entry<Item, T>; lease: Lease }[] = [];
+    entries.forEach((entry, place) => {
+      const lease = leases[place];
+      try {
+        if (lease !== undefined) {
+          this.options.signal?.throwIfAborted();
+          lease.check();
+          held.push({ entry, lease });
+        }
+      } catch (error) {
+        entry.outcome = { outcome: "failed", error };
+        this.#recordings.push(Promise.resolve(lease?.endAfter("not_begun")));
+      }
+    });
+    if (held.length > 0) {
+      await this.#performAll(held, action);
+    }
+    return this.#conclude();
+  }
+
+  async #performAll(
+    held: readonly { entry: Entry<Item, T>; lease: Lease }[],
+    action: (items: Item[], leases: Lease[]) => unknown,
+  ): Promise<void> {
+    let values: unknown;
+    try {
+      values = await action(
+        held.map(({ entry }) => entry.item),
+        held.map(({ lease }) => lease),
+      );
+      if (isGenerator(values)) {
+        throw new TypeError("a generator function does not run when it is called");
+      }
+    } catch (error) {
+      // Nothing tells for which of the items it has had its effect.
+      const cause = causeOf(error) === "unsure" ? "unsure" : "cut_off";
+      for (const { entry, lease } of held) {
+        entry.outcome = { outcome: "failed", error };
+        this.#recordings.push(lease.endAfter(isGenerator(values) ? "not_begun" : cause));
+      }
+      return;
+    }
+    const fits = values === undefined || (Array.isArray(values) && values.length === held.length);
+    held.forEach(({ entry, lease }, place) => {
+      this.#recordings.push(
+        fits
+          ? this.#record(entry, lease, (values as T[] | undefined)?.[place] as T)
+          : this.#mark(entry, lease, values),
+      );
+    });
+  }
+
+  /** Finds the first item for each key. An item whose key or fingerprint throws has failed. */
+  async #plan(items: readonly Item[]): Promise<Entry<Item, T>[]> {
+    const { fingerprint: print, ...others } = this.options;
+    // Options that are not valid are the fault of the call, and not of an item.
+    new Run(this.cluster, this.codec, this.scope, "", others);
+    for (const item of items) {
+      try {
+        const key = keyText(this.key(item));
+        const fingerprint = print && (await print(item));
+        const first = this.#entries.get(key);
+        if (first === undefined) {
+          const options = fingerprint === undefined ? others : { ...others, fingerprint };
+          const run = new Run(this.cluster, this.codec, this.scope, key, options);
+          const entry: Entry<Item, T> = { item, run, fingerprint };
+          this.#entries.set(key, entry);
+          this.#outcomes.push(() => entry.outcome);
+        } else if (first.fingerprint === fingerprint) {
+          this.#outcomes.push(() => repeated(first));
+        } else {
+          throw new FingerprintMismatch(String(first.fingerprint), String(fingerprint));
+        }
+      } catch (error) {
+        this.#outcomes.push(() => ({ outcome: "failed", error }));
+      }
+    }
+    return [...this.#entries.values()];
+  }
+
+  #hold(entry: Entry<Item, T>): Promise<Lease | undefined> {
+    return (entry.lease ??= entry.run.hold().then(
+      (held) => {
+        if (held instanceof Lease) {
+          return held;
+        }
+        entry.payload = held.payload;
+        entry.outcome = replayed(entry.run, held.payload);
+        return undefined;
+      },
+      (error: unknown) => {
+        entry.outcome = isBusy(error)
+          ? { outcome: "in_progress", error }
+          : { outcome: "failed", error };
+        return undefined;
+      },
+    ));
+  }
+
+  async #record(entry: Entry<Item, T>, lease: Lease, value: T): Promise<void> {
+    try {
+      entry.payload = await entry.run.record(lease, value, "now");
+      entry.outcome = { outcome: "ran", value };
+    } catch (error) {
+      entry.outcome = { outcome: "ran", value, error: error as NotRecorded };
+    }
+  }
+
+  /** The action has returned, and its value does not say which result is whose. */
+  async #mark(entry: Entry<Item, T>, lease: Lease, values: unknown): Promise<void> {
+    const why = new TypeError("the action must return one result for each item, or nothing");
+    const error = new ResultNotSerializable(values, lease.token, why);
+    entry.outcome = { outcome: "ran", value: undefined as T, error };
+    await lease.complete(markOf(why)).catch(() => undefined);
+    await lease.end();
+  }
+
+  async #conclude(): Promise<ManyOutcome<T>> {
+    await Promise.all(this.#recordings);
+    const outcomes = this.#outcomes.map((outcome) => outcome()) as ItemOutcome<T>[];
+    const open = outcomes.findIndex(({ outcome }) => outcome !== "ran" && outcome !== "replayed");
+    return { outcomes, committable: open < 0 ? outcomes.length : open };
+  }
+}
+
+function isBusy(error: unknown): error is AlreadyInProgress | OutcomeUnknown {
+  const seen = error instanceof OutcomeUnknown ? (error.seen as Answer | undefined) : undefined;
+  return error instanceof AlreadyInProgress || seen?.outcome === "in_progress";
+}
+
+/** The outcome of a later item with the key of `first`. */
+function repeated<Item, T>({ outcome, payload, run }: Entry<Item, T>): ItemOutcome<T> | undefined {
+  if (payload !== undefined) {
+    return replayed(run, payload);
+  }
+  if (outcome?.outcome !== "ran") {
+    return outcome;
+  }
+  const error = new NoResult("its result is not recorded", null, outcome.error, true);
+  return { outcome: "replayed", error };
+}
+
+function replayed<T>(run: Run<T>, payload: Payload | null): ItemOutcome<T> {
+  try {
+    return run.replay(payload);
+  } catch (error) {
+    return { outcome: "replayed", error: error as NoResult };
+  }
+}

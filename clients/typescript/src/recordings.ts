@@ -1,0 +1,58 @@
+/** What a client still has to tell the cluster after the calls have returned. */
+
+import { beforeExit } from "./platform.js";
+import { within } from "./timers.js";
+
+/** Work on one record. */
+export interface Recording {
+  readonly done: Promise<unknown>;
+  /** Skips a delay that only serves the caller: it will not come back. */
+  hurry?(): void;
+  /** Gives up. */
+  stop?(): void;
+}
+
+export class Recordings {
+  readonly #running = new Map<Recording, number | undefined>();
+  #unwatch: (() => void) | undefined;
+
+  /** Makes {@link finish} wait for a recording. `token` is that of its lease. */
+  add(recording: Recording, token?: number): void {
+    this.#running.set(recording, token);
+    this.#unwatch ??= beforeExit(() => {
+      this.#unwatch = undefined;
+      this.#running.forEach((_, one) => one.hurry?.());
+    });
+    const remove = () => {
+      this.#running.delete(recording);
+      if (this.#running.size === 0) {
+        this.#unwatch?.();
+        this.#unwatch = undefined;
+      }
+    };
+    recording.done.then(remove, remove);
+  }
+
+  /** The program itself has ended the lease of this token. */
+  supersede(token: number): void {
+    for (const [recording, own] of this.#running) {
+      if (own === token) {
+        recording.stop?.();
+      }
+    }
+  }
+
+  /** Waits for all recordings, and gives up the rest after `timeoutMs`. Returns how many that were. */
+  async finish(timeoutMs: number): Promise<number> {
+    const end = performance.now() + timeoutMs;
+    while (this.#running.size > 0 && performance.now() < end) {
+      const all = [...this.#running.keys()].map((recording) => {
+        recording.hurry?.();
+        return recording.done;
+      });
+      await within<unknown>(Promise.allSettled(all), end - performance.now(), undefined);
+    }
+    this.#running.forEach((_, recording) => recording.stop?.());
+    return this.#running.size;
+  }
+}

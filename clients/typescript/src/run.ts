@@ -1,0 +1,226 @@
+/** The steps of one action: acquire its record, run it, and record or replay its result. */
+
+import type { Payload, Replay } from "./answers.js";
+import { type CallOptions, type Cluster, duration } from "./cluster.js";
+import { type Codec, decode, markOf } from "./codec.js";
+import { type Key, keyText, newAttempt } from "./commands.js";
+import { LEASE_MS, WAIT_MS } from "./defaults.js";
+import type { Ending } from "./ending.js";
+import {
+  InvalidArgument,
+  NotRecorded,
+  PayloadTooLarge,
+  ResultNotSerializable,
+  ResultTooLarge,
+} from "./errors.js";
+import { Lease, isUnfit } from "./lease.js";
+import { hold } from "./operations.js";
+import { type Patience, waitLeftMs } from "./queue.js";
+import { attend } from "./timers.js";
+
+const ENDINGS: unknown[] = [undefined, "release", "abandon", "keep"];
+
+/** The options of a call that may acquire a record. */
+export interface AcquireOptions extends CallOptions {
+  /** How long the holder is protected without a heartbeat: 30 s. */
+  readonly leaseMs?: number | undefined;
+  /** How long the record is kept: 24 h. It counts from the acquire, and again from the completion. */
+  readonly ttlMs?: number | undefined;
+  /** How long to wait for another holder: by default not at all, and at most 24 h. */
+  readonly waitMs?: number | undefined;
+  /** A hash of the request: see `portableFingerprint`. A record with another one is refused. */
+  readonly fingerprint?: string | undefined;
+  /**
+   * The caller's own id for this try. A caller that has stored it, and comes back with it after a
+   * crash, gets its own lease again at once. Two callers must not share one.
+   */
+  readonly attempt?: string | undefined;
+}
+
+/** The options of a call that holds a lease. */
+export interface LeaseOptions extends AcquireOptions {
+  /**
+   * How the lease ends after an error of the action. By default it is released if no holder can have
+   * had an effect and the scope is not manual, and else abandoned.
+   */
+  readonly onError?: Ending | undefined;
+}
+
+/** The options of `once`. */
+export interface OnceOptions<T> extends LeaseOptions {
+  /** Turns the result into a payload: the client's, or JSON. */
+  readonly codec?: Codec | undefined;
+  /** Makes a smaller value from a result over the limit of 1 MiB. */
+  readonly shrink?: ((value: T) => unknown) | undefined;
+}
+
+/** The action ran here, and returned `value`; or it ran before, and `value` is its stored result. */
+export type Outcome<T> =
+  | { readonly outcome: "ran"; readonly value: T }
+  | { readonly outcome: "replayed"; readonly value: T };
+
+/** One call for one record. */
+export class Run<T> implements Patience {
+  readonly began = performance.now();
+  readonly waitMs: number;
+  readonly timeoutMs: number;
+  readonly signal: AbortSignal | undefined;
+  attempt: string;
+  readonly #cluster: Cluster;
+  readonly #codec: Codec;
+  readonly #scope: string;
+  readonly #key: string;
+  readonly #leaseMs: number;
+  readonly #options: OnceOptions<T>;
+
+  constructor(cluster: Cluster, codec: Codec, scope: string, key: Key, options: OnceOptions<T>) {
+    const { leaseMs = LEASE_MS, waitMs = WAIT_MS } = options;
+    if (!ENDINGS.includes(options.onError)) {
+      throw new InvalidArgument('must be "release", "abandon" or "keep"', "onError");
+    }
+    this.waitMs = waitMs;
+    this.timeoutMs = cluster.limits(options, waitMs).timeoutMs;
+    this.signal = options.signal;
+    this.attempt = options.attempt ?? newAttempt();
+    this.#cluster = cluster;
+    this.#codec = options.codec ?? codec;
+    this.#scope = scope;
+    this.#key = keyText(key);
+    this.#leaseMs = duration(leaseMs, "leaseMs");
+    this.#options = options;
+  }
+
+  /** What calls have in common that may share a result. No valid name has a line feed. */
+  name(): string {
+    return `${this.#scope}\n${this.#key}\n${this.#options.fingerprint ?? "\n"}`;
+  }
+
+  /** Acquires the record. After an abort, a lease that is granted all the same is ended. */
+  hold(): Promise<Lease | Replay> {
+    const { signal } = this;
+    const holding = this.#hold();
+    if (signal === undefined) {
+      return holding;
+    }
+    return attend(holding, signal).catch((error: unknown) => {
+      const done = holding.then((held) =>
+        held instanceof Lease ? held.endAfter("not_begun") : undefined,
+      );
+      this.#cluster.recordings.add({ done });
+      throw error;
+    });
+  }
+
+  async #hold(): Promise<Lease | Replay> {
+    const { attempt, signal, timeoutMs } = this;
+    const [cluster, scope, key, leaseMs] = [this.#cluster, this.#scope, this.#key, this.#leaseMs];
+    const { holder, sendTimeoutMs } = cluster;
+    const { fingerprint, onError, ttlMs } = this.#options;
+    const holding = hold(
+      cluster,
+      { do: "acquire", scope, key, leaseMs, ttlMs, fingerprint, attempt, holder },
+      { timeoutMs, sendTimeoutMs, waitMs: waitLeftMs(this), signal },
+    );
+    const { answer, sentAt } = await (this.waitMs > 0
+      ? holding.finally(this.waited.bind(this))
+      : holding);
+    return answer.outcome === "replay"
+      ? answer
+      : new Lease(cluster, { scope, key, leaseMs, acquired: answer, sentAt, onError, signal });
+  }
+
+  /** Tells the observer that the wait is over. */
+  waited(): void {
+    if (this.waitMs > 0) {
+      this.#cluster.happened("waited", this.#scope, performance.now() - this.began);
+    }
+  }
+
+  /** The outcome of a duplicate. Throws {@link NoResult} if the result cannot be had. */
+  replay(payload: Payload | null): Outcome<T> {
+    this.#cluster.happened("replayed", this.#scope);
+    return { outcome: "replayed", value: decode(this.#codec, payload) as T };
+  }
+
+  /**
+   * Records what the action has returned, and ends the lease. Returns the stored payload, or throws
+   * {@link NotRecorded}. `marks` says when a result that is too large is marked as not kept.
+   */
+  async record(lease: Lease, value: T, marks: "now" | "later"): Promise<Payload | null> {
+    try {
+      const payload = await this.#store(lease, value);
+      void lease.endAfter("left");
+      return payload;
+    } catch (error) {
+      if (error instanceof ResultTooLarge && marks === "later") {
+        lease.endLater();
+      } else {
+        await lease.end();
+      }
+      throw error;
+    }
+  }
+
+  async #store(lease: Lease, value: T): Promise<Payload | null> {
+    const { timeoutMs } = this;
+    const { shrink } = this.#options;
+    let payload: Payload | null;
+    let failure: ResultNotSerializable | undefined;
+    try {
+      payload = this.#codec.encode(value);
+    } catch (error) {
+      payload = markOf(error);
+      failure = new ResultNotSerializable(value, lease.token, error);
+    }
+    try {
+      try {
+        await lease.complete(payload, { timeoutMs });
+      } catch (error) {
+        if (shrink === undefined || !(error instanceof PayloadTooLarge)) {
+          throw error;
+        }
+        payload = this.#codec.encode(shrink(value));
+        await lease.complete(payload, { timeoutMs });
+      }
+    } catch (error) {
+      if (error instanceof PayloadTooLarge) {
+        throw new ResultTooLarge(value, lease.token, error);
+      }
+      throw isUnfit(error)
+        ? new ResultNotSerializable(value, lease.token, error)
+        : new NotRecorded(String(error), value, lease.token, error);
+    }
+    if (failure !== undefined) {
+      throw failure;
+    }
+    return payload;
+  }
+}
+
+/** Runs an action under its lease. If it does not return a value, the lease has ended. */
+export async function perform<T>(
+  lease: Lease,
+  action: (lease: Lease) => T | Promise<T>,
+  signal: AbortSignal | undefined,
+): Promise<T> {
+  let hasBegun = false;
+  try {
+    signal?.throwIfAborted();
+    lease.check();
+    hasBegun = true;
+    const value = await action(lease);
+    if (isGenerator(value)) {
+      hasBegun = false;
+      throw new TypeError("a generator function does not run when it is called");
+    }
+    return value;
+  } catch (error) {
+    await (hasBegun ? lease.end(error) : lease.endAfter("not_begun"));
+    throw error;
+  }
+}
+
+export function isGenerator(value: unknown): boolean {
+  const tag = (value as Partial<Generator & Map<0, 0>> | undefined)?.[Symbol.toStringTag];
+  return tag === "Generator" || tag === "AsyncGenerator";
+}

@@ -1,0 +1,213 @@
+/**
+ * Sends requests, and says of each that got no answer whether it may have arrived.
+ *
+ * `fetch` does not tell which connection a request takes. So the client asks each node for its
+ * cluster before the first request to it, and again after a failed one or after some silence. Then a
+ * token is never sent to a node of another cluster, and a node that accepts connections without
+ * answering is noticed before anything was sent to it.
+ */
+
+import { isolatesRequests } from "../platform.js";
+import { type Body, asBody } from "../reading.js";
+import { type Timer, later, within } from "../timers.js";
+import { explain, isNoHttp, isUnsent } from "./failures.js";
+import { ADVICE, type Greeted, greet } from "./greeting.js";
+import type { Address, Route } from "./route.js";
+import type { Flight, Request, Response, Transport } from "./transport.js";
+
+/** A node that has not answered for longer is asked for its cluster again. */
+const KNOWN_MS = 15_000;
+/**
+ * If a node is silent for this long, for example during a wait, the client checks whether it is
+ * alive. It leaves the node if this gets no answer either.
+ */
+const SILENCE_MS = 10_000;
+const OTHER_CLUSTER =
+  "the node belongs to another cluster than this client: if that is intended, as after a restart " +
+  "of `tenure dev`, make a new client or restart this program; else check endpoints and clusterId";
+
+/** An answer. If it was not JSON, `body` is empty. */
+export interface Answered {
+  readonly kind: "answered";
+  readonly status: number;
+  readonly region?: string | undefined;
+  readonly retryAfterMs: number;
+  readonly body: Body;
+}
+
+/** A send without an answer. `sent` is true if a byte of it may have been written to a socket. */
+export interface Failed {
+  readonly kind: "failed";
+  readonly sent: boolean;
+  readonly why: string;
+  /** Whether something accepted the connection and then did not speak HTTP. */
+  readonly isNoHttp?: boolean;
+}
+
+/** A request whose time was over before it was sent. */
+export const LATE: Failed = { kind: "failed", sent: false, why: "timed out" };
+
+export interface HttpSettings {
+  readonly transport: Transport;
+  readonly dialTimeoutMs: number;
+  readonly credential: string | undefined;
+  readonly ca: string | undefined;
+  readonly silenceMs?: number;
+}
+
+/** The requests of a client to the nodes of its cluster. */
+export class Http {
+  readonly #route: Route;
+  readonly #settings: HttpSettings;
+  readonly #knownUntil = new Map<Address, number>();
+  /** Questions about a node that are on their way. All who have the same one share its answer. */
+  readonly #questions = new Map<string, Promise<unknown>>();
+
+  constructor(route: Route, settings: HttpSettings) {
+    this.#route = route;
+    this.#settings = settings;
+  }
+
+  /** Whether a node may be sent requests without {@link meet}. */
+  knows(address: Address): boolean {
+    return (this.#knownUntil.get(address) ?? 0) > performance.now();
+  }
+
+  /** Asks a node for its cluster. Undefined if it may be sent requests, else why not. */
+  async meet(address: Address, budgetMs: number): Promise<Answered | Failed | undefined> {
+    const meeting = this.#shared(`meet ${address}`, async () => {
+      const answer = await this.#get(address, "/v1/cluster", this.#settings.dialTimeoutMs);
+      const obstacle =
+        answer.kind === "failed" ? { ...answer, sent: false } : check(answer, this.#route);
+      if (obstacle === undefined) {
+        this.#knownUntil.set(address, performance.now() + KNOWN_MS);
+      }
+      return obstacle;
+    });
+    return within(meeting, budgetMs, LATE);
+  }
+
+  /** Asks a node whether it is alive. */
+  async probe(address: Address, budgetMs: number): Promise<Answered | Failed> {
+    const obstacle = this.knows(address) ? undefined : await this.meet(address, budgetMs);
+    return obstacle ?? this.#get(address, "/livez", budgetMs);
+  }
+
+  /** Greets an address as an RPC port. */
+  async greet(address: Address, budgetMs: number): Promise<Greeted> {
+    const { ca, credential, dialTimeoutMs } = this.#settings;
+    const greeting = this.#shared(`greet ${address}`, () =>
+      greet(address, { ca, credential, budgetMs: dialTimeoutMs }),
+    );
+    return within(greeting, budgetMs, LATE);
+  }
+
+  /** Sends a request to a node that is known. The caller cancels it after `budgetMs`. */
+  send(address: Address, request: Request, budgetMs: number): Flight<Answered | Failed> {
+    const flight = this.#settings.transport(address, request, this.#settings.credential);
+    let cancelled: Error | undefined;
+    const cancel = (why: Error) => {
+      flight.cancel((cancelled = why));
+    };
+    const isLong = budgetMs > (this.#settings.silenceMs ?? SILENCE_MS);
+    const watch = isLong ? this.#watch(address, cancel) : undefined;
+    const answer = flight.answer.then(
+      (response) => {
+        watch?.cancel();
+        if (this.#knownUntil.has(address)) {
+          this.#knownUntil.set(address, performance.now() + KNOWN_MS);
+        }
+        this.#route.heard(response.headers.get("x-tenure-leader") ?? null);
+        return answered(response);
+      },
+      (error: unknown): Failed => {
+        watch?.cancel();
+        this.#knownUntil.delete(address);
+        return {
+          kind: "failed",
+          sent: cancelled !== undefined || !isUnsent(error),
+          why: explain(cancelled ?? error),
+          isNoHttp: cancelled === undefined && isNoHttp(error),
+        };
+      },
+    );
+    return { answer, cancel };
+  }
+
+  async #get(address: Address, path: string, budgetMs: number): Promise<Answered | Failed> {
+    const flight = this.send(address, { method: "GET", path }, 0);
+    const timer = later(() => {
+      flight.cancel(new Error("timed out"));
+    }, budgetMs);
+    const answer = await flight.answer;
+    timer.cancel();
+    return answer;
+  }
+
+  #shared<T>(question: string, ask: () => Promise<T>): Promise<T> {
+    let asked = this.#questions.get(question) as Promise<T> | undefined;
+    if (asked === undefined || isolatesRequests) {
+      asked = ask().finally(() => this.#questions.delete(question));
+      this.#questions.set(question, asked);
+    }
+    return asked;
+  }
+
+  /** Asks now and then whether a node is alive that is silent for long. */
+  #watch(address: Address, giveUp: (why: Error) => void): Timer {
+    const { dialTimeoutMs, silenceMs = SILENCE_MS } = this.#settings;
+    let timer: Timer | undefined;
+    const look = async () => {
+      const ask = () => this.#get(address, "/livez", dialTimeoutMs);
+      const { kind } = await this.#shared(`look ${address}`, ask);
+      if (kind === "failed") {
+        giveUp(new Error("the node is silent"));
+      } else {
+        timer &&= later(() => void look(), silenceMs);
+      }
+    };
+    timer = later(() => void look(), silenceMs);
+    return {
+      cancel: () => {
+        timer?.cancel();
+        timer = undefined;
+      },
+    };
+  }
+}
+
+/** Undefined if a node may be sent requests, else the result of the send. */
+function check(answer: Answered, route: Route): Answered | Failed | undefined {
+  const { outcome, code, cluster_id: clusterId, incarnation } = answer.body;
+  if (outcome === "refused") {
+    // The credential may not see the cluster's status. But the node knows it, and only the cluster
+    // that made a credential does.
+    return code === "permission_denied" ? undefined : answer;
+  }
+  if (typeof clusterId !== "string") {
+    const why = `it answered ${String(answer.status)}, and is no node of Tenure: ${ADVICE}`;
+    return { kind: "failed", sent: false, why };
+  }
+  return route.belongs(clusterId, typeof incarnation === "string" ? incarnation : null)
+    ? undefined
+    : { kind: "failed", sent: false, why: OTHER_CLUSTER };
+}
+
+function answered({ headers, status, text }: Response): Answered {
+  const retryAfter = status === 200 ? "" : (headers.get("retry-after") ?? "");
+  return {
+    kind: "answered",
+    status,
+    region: headers.get("x-tenure-region") ?? undefined,
+    retryAfterMs: /^\d{1,9}$/.test(retryAfter) ? Number(retryAfter) * 1000 : 0,
+    body: parse(text),
+  };
+}
+
+function parse(text: string): Body {
+  try {
+    return asBody(JSON.parse(text));
+  } catch {
+    return {};
+  }
+}

@@ -1,0 +1,317 @@
+/**
+ * A queue of sends with a bounded number of connections. Commands that have gathered in it go out as
+ * one batch, as soon as a connection is free: none waits for a timer.
+ *
+ * A lane sends each request once. What an answer means, and whether to send again, is up to its call.
+ */
+
+import { now } from "../clock.js";
+import { isolatesRequests } from "../platform.js";
+import { asBody } from "../reading.js";
+import { type Timer, later, onAbort, soon } from "../timers.js";
+import { type Answered, type Failed, type Http, LATE } from "./http.js";
+import type { Address, Route } from "./route.js";
+import type { Flight } from "./transport.js";
+
+/** Most commands of a batch: the limit of a node. */
+const BATCH_COMMANDS = 128;
+/** A batch takes no further command beyond this size. */
+const BATCH_CHARACTERS = 128 * 1024;
+const TIMED_OUT: Failed = { ...LATE, sent: true };
+
+/** The next send of a call. */
+export interface Send {
+  readonly method: string;
+  readonly path: string;
+  /** Its name in a batch. Without one it is sent alone. */
+  readonly command: string | undefined;
+  /** The node that it is for. By default the best one at the time of the send. */
+  readonly to: Address | undefined;
+  /** How long it may have no answer. */
+  readonly budgetMs: number;
+  /**
+   * The end of the call. The lane moves it by the time for which the send waits behind others that
+   * are being answered: a burst makes calls slower, and does not make them fail.
+   */
+  deadline: number;
+  /** Takes the send out of the queue, or gives it up. It then throws the signal's reason. */
+  readonly signal: AbortSignal | undefined;
+  /** Whether it waits for its answer in spite of an abort, once it is on its way. */
+  readonly lingers: boolean;
+  /** Makes the body, just before it is sent. What it throws, the send throws. */
+  encode(): string | undefined;
+}
+
+/** What became of a send. */
+export interface Sent {
+  readonly event: Answered | Failed;
+  readonly address: Address;
+  /** The time before the send, on the clock of leases. */
+  readonly sentAt: number;
+  /** Whether `event` is that of a request of its own, of a whole batch, or of its place in one. */
+  readonly of: "request" | "batch" | "place";
+}
+
+/** A request on its way. */
+interface Trip {
+  readonly flight: Flight<Answered | Failed>;
+  readonly address: Address;
+  readonly sentAt: number;
+  /** How many sends still want its answer. */
+  wanted: number;
+}
+
+/** A send in a lane. */
+class Ticket {
+  isOver = false;
+  /** Since when it waits without a move of its deadline. */
+  since = performance.now();
+  trip: Trip | undefined;
+  timer: Timer | undefined;
+  listener: Timer | undefined;
+  next: Ticket | undefined;
+
+  constructor(
+    readonly send: Send,
+    readonly resolve: (sent: Sent) => void,
+    readonly reject: (error: unknown) => void,
+  ) {}
+
+  /** Marks it as over, and returns it. A later result changes nothing: its promise has one. */
+  end(): this {
+    this.isOver = true;
+    this.timer?.cancel();
+    this.listener?.cancel();
+    return this;
+  }
+
+  /** As {@link end}, before the answer. The last one of a request closes its connection. */
+  giveUp(): this {
+    if (this.trip !== undefined && --this.trip.wanted === 0) {
+      this.trip.flight.cancel(new Error("timed out"));
+    }
+    return this.end();
+  }
+}
+
+export class Lane {
+  readonly #route: Route;
+  readonly #http: Http;
+  readonly #connections: number;
+  #first: Ticket | undefined;
+  #last: Ticket | undefined;
+  #queued = 0;
+  #flying = 0;
+  #isScheduled = false;
+  #isMeeting = false;
+  /** Until when the sends in the queue have waited for this process, and not for a cluster in trouble. */
+  #movedAt = 0;
+
+  constructor(route: Route, http: Http, connections: number) {
+    this.#route = route;
+    this.#http = http;
+    this.#connections = connections;
+  }
+
+  /** Whether a further send that goes alone would have to wait for a connection. */
+  get isFull(): boolean {
+    return this.#flying + this.#queued >= this.#connections;
+  }
+
+  /** Sends once. Throws only if the send is aborted, or cannot be encoded. */
+  send(send: Send): Promise<Sent> {
+    if (isolatesRequests) {
+      return new Lane(this.#route, this.#http, 1).#enqueue(send);
+    }
+    return this.#enqueue(send);
+  }
+
+  #enqueue(send: Send): Promise<Sent> {
+    return new Promise((resolve, reject) => {
+      const { signal } = send;
+      signal?.throwIfAborted();
+      const ticket = new Ticket(send, resolve, reject);
+      ticket.listener =
+        signal &&
+        onAbort(signal, () => {
+          if (ticket.trip === undefined || !send.lingers) {
+            ticket.giveUp().reject(signal.reason);
+          }
+        });
+      this.#expire(ticket, send.deadline - ticket.since);
+      const isNext = this.#last === undefined && this.#flying < this.#connections;
+      if (this.#last === undefined) {
+        this.#first = ticket;
+      } else {
+        this.#last.next = ticket;
+      }
+      this.#last = ticket;
+      this.#queued += 1;
+      this.#schedule(isNext);
+    });
+  }
+
+  #expire(ticket: Ticket, ms: number): void {
+    ticket.timer?.cancel();
+    ticket.timer = later(() => {
+      const { trip } = ticket;
+      const leftMs = trip === undefined ? this.#leftMs(ticket) : 0;
+      if (leftMs > 0) {
+        this.#expire(ticket, leftMs);
+        return;
+      }
+      const address = trip?.address ?? ticket.send.to ?? this.#route.pick();
+      const event = trip === undefined ? LATE : TIMED_OUT;
+      ticket.giveUp().resolve({ event, address, sentAt: 0, of: "request" });
+    }, ms);
+  }
+
+  /** The time until the deadline of a send in the queue. */
+  #leftMs(ticket: Ticket, time = performance.now()): number {
+    if (this.#movedAt > ticket.since) {
+      ticket.send.deadline += this.#movedAt - ticket.since;
+      ticket.since = this.#movedAt;
+    }
+    return ticket.send.deadline - time;
+  }
+
+  /** `isNext`: the queue waits for nothing but the event loop, which an action may block. */
+  #schedule(isNext = false): void {
+    if (this.#isScheduled || this.#first === undefined) {
+      return;
+    }
+    this.#isScheduled = true;
+    soon(() => {
+      this.#isScheduled = false;
+      if (isNext) {
+        this.#movedAt = performance.now();
+      }
+      this.#flush();
+    });
+  }
+
+  #flush(): void {
+    while (!this.#isMeeting && this.#flying < this.#connections) {
+      const send = this.#peek()?.send;
+      if (send === undefined) {
+        return;
+      }
+      const address = send.to ?? this.#route.pick();
+      if (this.#http.knows(address)) {
+        this.#start(address, send);
+      } else {
+        void this.#meet(address, send);
+      }
+    }
+  }
+
+  /** The first send that is not over. */
+  #peek(): Ticket | undefined {
+    while (this.#first?.isOver === true) {
+      this.#shift(this.#first);
+    }
+    return this.#first;
+  }
+
+  #shift(first: Ticket): void {
+    this.#first = first.next;
+    first.next = undefined;
+    this.#queued -= 1;
+    if (this.#first === undefined) {
+      this.#last = undefined;
+    }
+  }
+
+  async #meet(address: Address, { budgetMs, to }: Send): Promise<void> {
+    this.#isMeeting = true;
+    const event = await this.#http.meet(address, budgetMs);
+    this.#isMeeting = false;
+    for (let first = this.#peek(); event && first && first.send.to === to; first = this.#peek()) {
+      this.#leftMs(first);
+      first.end().resolve({ event, address, sentAt: 0, of: "request" });
+    }
+    this.#schedule();
+  }
+
+  /** Sends the first of the queue, with as many of the next as may share its request. */
+  #start(address: Address, { command, to }: Send): void {
+    const tickets: Ticket[] = [];
+    const time = performance.now();
+    let [body, commands, longestMs] = [undefined as string | undefined, "", 0];
+    const most = command === undefined ? 1 : BATCH_COMMANDS;
+    while (tickets.length < most && commands.length < BATCH_CHARACTERS) {
+      const ticket = this.#peek();
+      if (ticket === undefined || ticket.send.to !== to) {
+        break;
+      }
+      const { send } = ticket;
+      if (send.command === undefined && tickets.length > 0) {
+        break;
+      }
+      this.#shift(ticket);
+      const budgetMs = Math.min(send.budgetMs, this.#leftMs(ticket, time));
+      if (budgetMs <= 0) {
+        ticket.end().resolve({ event: LATE, address, sentAt: 0, of: "request" });
+        continue;
+      }
+      try {
+        body = send.encode();
+      } catch (error) {
+        ticket.end().reject(error);
+        continue;
+      }
+      this.#expire(ticket, budgetMs);
+      longestMs = Math.max(longestMs, budgetMs);
+      tickets.push(ticket);
+      if (send.command === undefined) {
+        break;
+      }
+      commands += `${commands && ","}{"${send.command}":${body ?? ""}}`;
+    }
+    const first = tickets[0]?.send;
+    if (first === undefined) {
+      return;
+    }
+    const request =
+      tickets.length === 1
+        ? { method: first.method, path: first.path, body }
+        : { method: "POST", path: "/v1/batch", body: `{"commands":[${commands}]}` };
+    const sentAt = now();
+    const flight = this.#http.send(address, request, longestMs);
+    const trip = { flight, address, sentAt, wanted: tickets.length };
+    for (const ticket of tickets) {
+      ticket.trip = trip;
+    }
+    this.#flying += 1;
+    void flight.answer.then((event) => {
+      this.#flying -= 1;
+      if (event.kind === "answered" && event.status < 429) {
+        this.#movedAt = performance.now();
+      }
+      handOut(event, tickets, trip);
+      this.#schedule();
+    });
+  }
+}
+
+function handOut(event: Answered | Failed, tickets: readonly Ticket[], trip: Trip): void {
+  const { address, sentAt } = trip;
+  if (tickets.length === 1 || event.kind === "failed" || event.status !== 200) {
+    const of = tickets.length === 1 ? "request" : "batch";
+    for (const ticket of tickets) {
+      ticket.end().resolve({ event, address, sentAt, of });
+    }
+    return;
+  }
+  const { results } = event.body;
+  const places: unknown[] =
+    Array.isArray(results) && results.length === tickets.length ? results : [];
+  tickets.forEach((ticket, place) => {
+    const { body, status } = asBody(places[place]);
+    const part: Answered | Failed =
+      typeof status === "number"
+        ? { kind: "answered", status, retryAfterMs: 0, body: asBody(body) }
+        : { kind: "failed", sent: true, why: "its answer is not one to this batch" };
+    ticket.end().resolve({ event: part, address, sentAt, of: "place" });
+  });
+}

@@ -1,0 +1,182 @@
+/**
+ * Heartbeats for actions that block the event loop.
+ *
+ * A holder writes each lease into a slot of shared memory, which costs no system call. One thread of
+ * the process reads the slots, and extends the leases whose own heartbeats are overdue. It writes back
+ * when it sent the last one that was answered.
+ */
+
+import type { Worker } from "node:worker_threads";
+
+import { now } from "../clock.js";
+import type { Log } from "../cluster.js";
+import type { Route } from "./route.js";
+import {
+  type Message,
+  OVERDUE_PART,
+  SLOT,
+  type Setup,
+  type Target,
+  standIn,
+} from "./stand-in-thread.js";
+
+const PAGE_SLOTS = 256;
+
+/** What the thread needs to extend a lease. */
+export interface Held {
+  readonly scope: string;
+  readonly key: string;
+  readonly token: number;
+  readonly leaseMs: number;
+  readonly sentAt: number;
+}
+
+/** The place of one lease in the shared memory. */
+export class Slot {
+  readonly #words: Int32Array;
+  readonly #doubles: Float64Array;
+  readonly #name: Buffer;
+  readonly #free: Slot[];
+
+  constructor(page: SharedArrayBuffer, start: number, free: Slot[]) {
+    this.#words = new Int32Array(page, start, SLOT.name / 4);
+    this.#doubles = new Float64Array(page, start, SLOT.name / 8);
+    this.#name = Buffer.from(page, start + SLOT.name, SLOT.bytes - SLOT.name);
+    this.#free = free;
+  }
+
+  fill(held: Held, target: number, serial: number): void {
+    this.#words[SLOT.target] = target;
+    this.#words[SLOT.length] = this.#name.write(`${held.scope}\n${held.key}`);
+    this.#doubles[SLOT.token] = held.token;
+    this.#doubles[SLOT.leaseMs] = held.leaseMs;
+    this.#doubles[SLOT.sentAt] = held.sentAt;
+    Atomics.store(this.#words, SLOT.serial, serial);
+  }
+
+  /** The holder's own heartbeat of `sentAt` was answered. */
+  renew(sentAt: number): void {
+    this.#doubles[SLOT.sentAt] = sentAt;
+  }
+
+  /** The time before the thread's last heartbeat that was answered. */
+  renewedAt(): number | undefined {
+    const isMine = Atomics.load(this.#words, SLOT.renewed) === this.#words[SLOT.serial];
+    return isMine ? this.#doubles[SLOT.renewedAt] : undefined;
+  }
+
+  /** Ends the thread's heartbeats. The slot must not be used after this. */
+  clear(): void {
+    Atomics.store(this.#words, SLOT.serial, 0);
+    this.#free.push(this);
+  }
+}
+
+/** The thread, as the holders see it. */
+class Thread {
+  readonly #worker: Worker;
+  readonly #offset = new Float64Array(new SharedArrayBuffer(8));
+  readonly #origin = Number(process.hrtime.bigint()) / 1e6 - performance.now();
+  readonly #free: Slot[] = [];
+  readonly #targets = new Map<string, number>();
+  #serial = 0;
+  /** The thread looks at all slots at this time or before. */
+  #looksAt = 0;
+
+  constructor(warn: (error: unknown) => void) {
+    const { Worker } = process.getBuiltinModule("node:worker_threads");
+    const workerData: Setup = { slot: SLOT, overduePart: OVERDUE_PART, offset: this.#offset };
+    // esbuild wraps functions in `__name`. The program's preloads are not for this thread.
+    const source = `const __name = (given) => given; (${standIn.toString()})()`;
+    this.#worker = new Worker(source, { eval: true, execArgv: [], env: {}, workerData });
+    this.#worker.on("error", warn).unref();
+  }
+
+  /** The id of a target. Clients with the same settings share one. */
+  idOf(target: Target): number {
+    const text = JSON.stringify(target);
+    let id = this.#targets.get(text);
+    if (id === undefined) {
+      this.#targets.set(text, (id = this.#targets.size));
+      this.#post({ id, target });
+    }
+    return id;
+  }
+
+  cover(held: Held, target: number): Slot {
+    const slot = this.#free.pop() ?? this.#grow();
+    const time = now();
+    // If the machine has slept since, the thread's clock is behind, which is the safe side.
+    this.#offset[0] = time - performance.now() - this.#origin;
+    this.#serial = (this.#serial % 2 ** 30) + 1;
+    slot.fill(held, target, this.#serial);
+    const due = held.sentAt + held.leaseMs * OVERDUE_PART;
+    if (due < this.#looksAt || this.#looksAt <= now() + 2) {
+      this.#looksAt = due;
+      this.#post({ lookAt: due });
+    }
+    return slot;
+  }
+
+  #grow(): Slot {
+    const page = new SharedArrayBuffer(PAGE_SLOTS * SLOT.bytes);
+    for (let place = PAGE_SLOTS - 1; place > 0; place -= 1) {
+      this.#free.push(new Slot(page, place * SLOT.bytes, this.#free));
+    }
+    this.#post({ page });
+    return new Slot(page, 0, this.#free);
+  }
+
+  #post(message: Message): void {
+    this.#worker.postMessage(message);
+  }
+}
+
+/** It starts with the first lease of the process. Null if it cannot. */
+let thread: Thread | null | undefined;
+
+/** Hands the leases of one client to the thread. */
+export class StandIn {
+  readonly #route: Route;
+  readonly #settings: Pick<Target, "ca" | "credential" | "sendTimeoutMs">;
+  readonly #log: Log;
+  #target = 0;
+  #revision = -1;
+
+  constructor(
+    route: Route,
+    settings: Pick<Target, "ca" | "credential" | "sendTimeoutMs">,
+    log: Log,
+  ) {
+    this.#route = route;
+    this.#settings = settings;
+    this.#log = log;
+  }
+
+  /** Undefined if the process has no thread. */
+  cover(held: Held): Slot | undefined {
+    if (thread === undefined) {
+      this.#start();
+    }
+    if (!thread) {
+      return undefined;
+    }
+    if (this.#revision !== this.#route.revision) {
+      this.#revision = this.#route.revision;
+      this.#target = thread.idOf({ ...this.#route.describe(), ...this.#settings });
+    }
+    return thread.cover(held, this.#target);
+  }
+
+  #start(): void {
+    const fail = (error: unknown) => {
+      thread = null;
+      this.#log.warn(`no thread for heartbeats, so do not block the event loop: ${String(error)}`);
+    };
+    try {
+      thread = new Thread(fail);
+    } catch (error) {
+      fail(error);
+    }
+  }
+}

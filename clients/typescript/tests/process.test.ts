@@ -1,0 +1,78 @@
+/** Tests of what takes a process of its own: its end, its descriptors, its runtime, its packaging. */
+
+import assert from "node:assert/strict";
+import { execFile } from "node:child_process";
+import { after, test } from "node:test";
+import { promisify } from "node:util";
+
+import { NoResult } from "../src/index.js";
+import { startTestCluster } from "../src/testing.js";
+
+const cluster = await startTestCluster();
+after(() => cluster.stop());
+const fail = () => assert.fail("it must not run");
+
+/** Runs a program that has a `client`, with 256 descriptors. Returns what it prints. */
+async function run(program: string, before = ""): Promise<string> {
+  const source = `${before}
+    const { Client } = await import("tenure");
+    const client = new Client("${cluster.endpoints.join()}");
+    ${program}`;
+  const node = [process.execPath, "--input-type=module", "--eval", source];
+  const args = ["-c", 'ulimit -n 256 && exec "$@"', "sh", ...node];
+  const { stderr, stdout } = await promisify(execFile)("sh", args, { timeout: 240_000 });
+  assert.equal(stderr, "");
+  return stdout.trim();
+}
+
+const burst = (scope: string, count: number) => `
+  const { signal } = new AbortController();
+  const calls = Array.from({ length: ${String(count)} }, (_, key) =>
+    client.once("${scope}", key, () => key, { signal }));
+  console.log((await Promise.all(calls)).filter(({ outcome }) => outcome === "ran").length);`;
+
+test("20 000 calls at once succeed with 256 descriptors", async () => {
+  assert.equal(await run(burst("burst", 20_000)), "20000");
+});
+
+test("a runtime that has only fetch shares batches, too", async () => {
+  const before = `process.getBuiltinModule = undefined;
+    const [real, paths] = [fetch, []];
+    globalThis.fetch = (url, init) => (paths.push(url), real(url, init));`;
+  assert.equal(
+    await run(`${burst("fetch", 500)} console.log(paths.length < 30);`, before),
+    "500\ntrue",
+  );
+});
+
+test("a runtime that isolates its requests shares nothing", async () => {
+  const before = `Object.defineProperty(globalThis, "navigator", { value: { userAgent: "Cloudflare-Workers" } });
+    const [real, paths] = [fetch, []];
+    globalThis.fetch = (url, init) => (paths.push(url), real(url, init));`;
+  const count = 'console.log(paths.filter((url) => url.endsWith("/acquire")).length);';
+  assert.equal(await run(burst("isolated", 5) + count, before), "5\n5");
+});
+
+test("the first action of a process may block for longer than its lease", async () => {
+  const program = `const { value } = await client.once("blocked", "k", (lease) => {
+      Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, 4500);
+      return lease.lost.aborted;
+    }, { leaseMs: 4000 });
+    console.log(value);`;
+  assert.equal(await run(program), "false");
+});
+
+test("a process that ends after a result that is too large writes the mark first", async () => {
+  const options = "{ leaseMs: 3_600_000 }";
+  await run(
+    `await client.once("large", "k", () => "x".repeat(2 << 20), ${options}).catch(() => 0);`,
+  );
+  await assert.rejects(cluster.client().once("large", "k", fail), NoResult);
+});
+
+test("a process ends although it has not stopped its test cluster, nor ended a lease", async () => {
+  const program = `const { startTestCluster } = await import("tenure/testing");
+    const own = await startTestCluster();
+    console.log((await own.client().lease("s", "k")).key);`;
+  assert.equal(await run(program), "k");
+});
