@@ -3,12 +3,12 @@ import { defineConfig, globalIgnores } from "eslint/config";
 import typescript from "typescript-eslint";
 
 export default defineConfig(
-  globalIgnores(["build", "dist", "*.js"]),
+  globalIgnores(["build", "dist", "**/*.js"]),
   js.configs.recommended,
   typescript.configs.strictTypeChecked,
   typescript.configs.stylisticTypeChecked,
   {
-    languageOptions: { parserOptions: { projectService: true } },
+    languageOptions: { parserOptions: { projectService: true, tsconfigRootDir: process.cwd() } },
     rules: {
       // An `async` function without `await` turns what it throws into a rejection.
       "@typescript-eslint/require-await": "off",
@@ -22,7 +22,7 @@ export default defineConfig(
     },
   },
   {
-    files: ["tests/**"],
+    files: ["bench/**", "tests/**"],
     rules: {
       "no-console": "off",
       // node:test gives a promise that a test need not await.

@@ -55,10 +55,8 @@ typescript:
   command: node {root}/drivers/typescript/build/driver.js
   frameworks: [express, fastify, hono]
   cannot:
-    on_error: an action throws Unsure or calls keep() instead
     fork: Node.js does not fork
-    block: heartbeats need the event loop
-    lease/see-exit: "`await using` does not tell how its block was left"
+    powertools/unsure: the utility does not hand the error to its store, so a function calls keep()
     coroutine: a promise has begun when it is made
     decimal: the language has no decimals
     model: types do not exist at run time

@@ -1,0 +1,103 @@
+/** The lines of the protocol in `tests/clients/README.md`, and the gates at which actions wait. */
+
+import { Unsure } from "tenure";
+
+export interface Step {
+  readonly id: number;
+  readonly do: string;
+  readonly client: string;
+  readonly http: string[];
+  readonly timeout_ms?: number;
+  readonly record_ms?: number;
+  readonly scope: string;
+  readonly key: string;
+  readonly keys: string[];
+  readonly key_type?: string;
+  readonly lease_ms?: number;
+  readonly ttl_ms?: number;
+  readonly wait_ms?: number;
+  readonly fingerprint?: string;
+  readonly attempt?: string;
+  readonly type?: string;
+  readonly value?: string;
+  readonly on_error?: "release" | "abandon" | "keep";
+  readonly less?: string;
+  readonly stubborn?: boolean;
+  readonly together?: boolean;
+  readonly portable?: boolean;
+  readonly function: string;
+  readonly event: object;
+  readonly remaining_ms?: number;
+  readonly validate?: boolean;
+  readonly middy?: boolean;
+  readonly framework: "express" | "fastify" | "hono";
+  readonly service: string;
+  readonly running_limit?: number;
+  readonly bare?: boolean;
+  readonly hooks?: Record<string, "on" | "throw" | undefined>;
+}
+
+export interface Open {
+  readonly gate: number;
+  readonly keep?: boolean;
+  readonly block_ms?: number;
+  readonly first?: Step;
+  readonly then: "return" | "throw" | "unsure" | "release" | "leave";
+  readonly value?: string;
+  readonly status?: number;
+  readonly headers?: [string, string][];
+  readonly chunks?: string[];
+}
+
+/** The line that ends a step, without its id. */
+export type Ended = { outcome: string } & Record<string, unknown>;
+
+/** The error of an action that is told to throw. */
+export class Failure extends Error {}
+
+export function say(line: object): void {
+  process.stdout.write(`${JSON.stringify(line)}\n`);
+}
+
+export class Gates {
+  readonly #waiting = new Map<number, (open: Open) => void>();
+  #count = 0;
+
+  /** `perform` carries out a step inside an action. */
+  constructor(private readonly perform: (step: Step) => Promise<void>) {}
+
+  open(open: Open): void {
+    this.#waiting.get(open.gate)?.(open);
+    this.#waiting.delete(open.gate);
+  }
+
+  /** Reports that an action has begun, and does what the runner says, except to return. */
+  async pass(
+    step: Step,
+    report: object,
+    leases: readonly { keep(): void }[],
+    signal?: AbortSignal,
+  ): Promise<Open> {
+    const gate = (this.#count += 1);
+    const open = await new Promise<Open>((resolve, reject) => {
+      this.#waiting.set(gate, resolve);
+      if (signal !== undefined) {
+        signal.onabort = () => {
+          reject(signal.reason as Error);
+        };
+      }
+      say({ id: step.id, gate, ...report });
+    });
+    for (const lease of open.keep === true ? leases : []) {
+      lease.keep();
+    }
+    Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, open.block_ms ?? 0);
+    if (open.first !== undefined) {
+      await this.perform(open.first);
+    }
+    if (open.then === "throw" || open.then === "unsure") {
+      throw open.then === "throw" ? new Failure("told to throw") : new Unsure("told to be unsure");
+    }
+    return open;
+  }
+}
