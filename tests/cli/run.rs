@@ -16,6 +16,8 @@ use tenure_jepsen::eventually;
 use tenure_jepsen::process::{self, Process, preload, tenure};
 use tokio::time::Instant;
 
+mod terminal;
+
 /// Time limit for each event that a test waits for.
 const SOON: Duration = Duration::from_secs(30);
 
@@ -48,12 +50,24 @@ impl Bench {
     fn run_command(&self, key: &str, flags: &[&str], command: &[&str]) -> Command {
         let mut run = tenure(&["run", "--scope", "test", "--key", key]);
         run.args(flags).arg("--").args(command).env("TENURE_ENDPOINTS", self.endpoints());
-        run.current_dir(self.directory.path());
-        run
+        // As under cron, there is no terminal, even if the tests have one.
+        behind(&["setsid"], run.current_dir(self.directory.path()))
     }
 
     fn output(&self, key: &str, flags: &[&str], script: &str) -> Output {
         self.run(key, flags, script).output().unwrap()
+    }
+
+    /// Another command of the binary.
+    fn tenure(&self, arguments: &[&str]) -> Output {
+        tenure(arguments).env("TENURE_ENDPOINTS", self.endpoints()).output().unwrap()
+    }
+
+    /// Whether the next caller is told at once that an earlier run may have had its effect.
+    fn is_abandoned(&self, key: &str) -> bool {
+        let next = self.output(key, &["--on-failure", "release"], "echo $TENURE_TOOK_OVER; exit 1");
+        assert_eq!(code(&next), 1, "{next:?}");
+        next.stdout.starts_with(b"{")
     }
 
     /// How often the scripts have run. Each run adds a line to the file `runs`.
@@ -68,6 +82,20 @@ impl Bench {
             text.strip_suffix('\n')?.parse().ok()
         })
     }
+}
+
+/// The command, behind a program that execs its further arguments.
+fn behind(program: &[&str], command: &Command) -> Command {
+    let mut outer = Command::new(program[0]);
+    outer.args(&program[1..]).arg(command.get_program()).args(command.get_args());
+    outer.current_dir(command.get_current_dir().unwrap()).stdin(Stdio::null());
+    for (name, value) in command.get_envs() {
+        match value {
+            Some(value) => outer.env(name, value),
+            None => outer.env_remove(name),
+        };
+    }
+    outer
 }
 
 fn code(output: &Output) -> i32 {
@@ -135,7 +163,9 @@ fn a_failure_is_released_unless_it_is_to_be_recorded() {
     assert_eq!(bench.runs(), 3);
 
     assert_eq!(code(&bench.output("signal", &[], "kill -KILL $$")), 128 + 9);
-    assert_eq!(code(&bench.output("signal", &[], "exit 0")), 0, "it was released");
+    assert!(bench.is_abandoned("signal"));
+    assert_eq!(code(&bench.output("high", &[], "exit 255")), 255);
+    assert!(!bench.is_abandoned("high"), "no signal has this number");
 
     // A command that cannot be started is never recorded.
     let script = bench.path("bad-interpreter");
@@ -153,7 +183,11 @@ fn a_failure_is_released_unless_it_is_to_be_recorded() {
         assert!(stderr.starts_with(&format!("tenure: {command}: ")) && stderr.lines().count() == 1);
         assert!(output.stdout.is_empty());
     }
-    assert_eq!(code(&bench.output("start", &[], "exit 0")), 0, "it was released");
+    assert!(!bench.is_abandoned("start"));
+    // The kernel refuses this one only after the watcher has started.
+    assert_eq!(code(&bench.output("start", &["--on-failure", "abandon"], "exit 5")), 5);
+    assert_eq!(code(&bench.run_command("start", &[], &[script]).output().unwrap()), 126);
+    assert!(bench.is_abandoned("start"));
 }
 
 #[test]
@@ -231,11 +265,10 @@ fn recorded_output_is_printed_as_it_was() {
 /// Does to the line what crontab(5) says: five fields are the time, and a percent sign without a
 /// backslash ends the command.
 #[test]
-fn the_crontab_line_of_the_readme_works() {
+fn the_crontab_line_of_the_manual_works() {
     let bench = Bench::start();
-    let readme = concat!(env!("CARGO_MANIFEST_DIR"), "/../README.md");
-    let readme = std::fs::read_to_string(readme).unwrap();
-    let line = readme.lines().find_map(|line| line.trim().strip_prefix("0 3 * * *")).unwrap();
+    let page = include_str!("../../docs/use/run.md");
+    let line = page.lines().find_map(|line| line.trim().strip_prefix("0 3 * * *")).unwrap();
     let mut command = String::new();
     for part in line.trim().split('%') {
         let escaped = part.strip_suffix('\\');
@@ -334,22 +367,21 @@ fn signals_are_passed_on_to_the_command() {
         bench.number(&file);
         run.signal(signal);
         assert_eq!(run.ends_within(SOON).code(), Some(expected), "{name}");
+        assert_eq!(bench.is_abandoned("k"), !name.starts_with("USR"), "{name}");
     }
-    assert_eq!(code(&bench.output("k", &[], "exit 0")), 0, "released each time");
+
+    // A command that is stopped has to continue for that.
+    let mut run = Process::start(&mut bench.run("k", &[], "echo $$ > stopped; kill -STOP $$"));
+    let pid = bench.number("stopped");
+    eventually("it stops", SOON, || process::is_stopped(pid).then_some(()));
+    run.signal(Signal::TERM);
+    assert_eq!(run.ends_within(SOON).code(), Some(128 + 15));
 
     // A signal that is ignored at the start stays ignored, as under nohup(1).
     let script = "echo $$ > pid; until [ -e go ] || [ ! -e pid ]; do sleep 0.05; done; echo done";
     let run = bench.run("nohup", &[], script);
-    let mut nohup = Command::new("sh");
-    nohup.args(["-c", "trap '' HUP; exec \"$@\"", "sh"]).arg(run.get_program());
-    nohup.args(run.get_args()).current_dir(bench.directory.path()).stdout(Stdio::piped());
-    for (name, value) in run.get_envs() {
-        match value {
-            Some(value) => nohup.env(name, value),
-            None => nohup.env_remove(name),
-        };
-    }
-    let mut run = Process::start(&mut nohup);
+    let mut nohup = behind(&["sh", "-c", "trap '' HUP; exec \"$@\"", "sh"], &run);
+    let mut run = Process::start(nohup.stdout(Stdio::piped()));
     bench.number("pid");
     run.signal(Signal::HUP);
     File::create(bench.path("go")).unwrap();
@@ -599,15 +631,29 @@ fn a_signal_after_the_end_of_the_command_does_not_cost_its_result() {
 #[test]
 fn what_is_no_run_or_no_request_is_told_apart() {
     let bench = Bench::start();
-    let tenure = |arguments: &[&str]| {
-        let mut command = process::tenure(arguments);
-        command.env("TENURE_ENDPOINTS", bench.endpoints()).output().unwrap()
+    let tenure = |arguments: &[&str]| bench.tenure(arguments);
+    let complete = |key: &str, flags: &[&str]| {
+        let acquired = tenure(&["acquire", "test", key, "-o", "json"]);
+        let acquired: serde_json::Value = serde_json::from_slice(&acquired.stdout).unwrap();
+        let token = acquired["token"].to_string();
+        let completed = tenure(&[&["complete", "test", key, "--token", &token], flags].concat());
+        assert_eq!(code(&completed), 0);
     };
-    let acquired = tenure(&["acquire", "test", "foreign", "-o", "json"]);
-    let acquired: serde_json::Value = serde_json::from_slice(&acquired.stdout).unwrap();
-    let token = acquired["token"].to_string();
-    let completed = tenure(&["complete", "test", "foreign", "--token", &token, "--text", "x"]);
-    assert_eq!(code(&completed), 0);
+    complete("settled", &[]);
+    for done in [
+        bench.output("settled", &[], "echo ran >> runs"),
+        tenure(&["output", "test", "settled"]),
+        tenure(&["output", "test", "settled", "--exit-code"]),
+    ] {
+        assert_eq!((code(&done), done.stdout.len(), done.stderr.len()), (0, 0, 0), "{done:?}");
+    }
+    complete("marked", &["--text", "", "--type", "application/vnd.tenure.no-result"]);
+    for marked in
+        [bench.output("marked", &[], "echo ran >> runs"), tenure(&["output", "test", "marked"])]
+    {
+        assert!(code(&marked) == 1 && text(&marked.stderr).contains("not kept"), "{marked:?}");
+    }
+    complete("foreign", &["--text", "x"]);
     let foreign = bench.output("foreign", &[], "echo ran >> runs");
     assert_eq!((code(&foreign), foreign.stdout.len()), (1, 0));
     assert!(text(&foreign.stderr).contains("not by `tenure run`"));
@@ -625,6 +671,7 @@ fn what_is_no_run_or_no_request_is_told_apart() {
         ("k", &["--lease", "10s", "--grace", "5s"]),
         ("k", &["--fingerprint", "xyz"]),
         ("k", &["--on-failure", "ignore"]),
+        ("k", &["--record-for", "0s"]),
     ] {
         assert_eq!(code(&bench.output(key, flags, "echo ran >> runs")), 2, "{flags:?}");
     }
@@ -662,7 +709,7 @@ fn a_timeout_ends_all_descendants_and_is_a_failure() {
     assert_eq!(code(&bench.output("k", &["--timeout", "2s"], script)), 124);
     assert!(!lives(bench.number("pid")));
     let flags = ["--timeout", "1ms", "--grace", "100ms", "--on-failure", "record"];
-    assert_eq!(code(&bench.output("k", &[], "true")), 4, "its lease has to run out");
+    assert!(bench.is_abandoned("k"));
     assert_eq!(code(&bench.output("l", &flags, "sleep 60")), 124);
     assert_eq!(code(&bench.output("l", &[], "true")), 124, "it was recorded");
 }
@@ -697,24 +744,6 @@ fn only_the_caller_that_has_run_the_command_notifies() {
     let posted = std::io::read_to_string(server.accept().unwrap().0).unwrap();
     assert!(posted.starts_with("POST /ping ") && posted.contains(r#""exit_code":0"#), "{posted}");
     assert!(server.accept().is_err());
-}
-
-#[test]
-fn a_command_that_was_cut_off_in_a_manual_scope_is_not_released() {
-    let bench = Bench::start();
-    let mut policy = tenure(&["steal", "policy", "test", "manual"]);
-    policy.env("TENURE_ENDPOINTS", &bench.cluster.nodes()[0].http);
-    eventually("the policy is set", SOON, || policy.output().ok().filter(|it| code(it) == 0));
-    assert_eq!(code(&bench.output("k", &[], "exit 1")), 1);
-    assert_eq!(code(&bench.output("k", &[], "kill -9 $$")), 137);
-    assert_eq!(code(&bench.output("k", &[], "true")), 4);
-    let script = "trap 'exit 1' TERM; echo $$ > pid; while [ -e pid ]; do sleep 0.01; done";
-    let mut handles = bench.run("l", &[], script).spawn().unwrap();
-    bench.number("pid");
-    rustix::process::kill_process(rustix::process::Pid::from_child(&handles), Signal::TERM)
-        .unwrap();
-    assert_eq!(handles.wait().unwrap().code(), Some(1));
-    assert_eq!(code(&bench.output("l", &[], "true")), 4);
 }
 
 #[test]

@@ -143,7 +143,8 @@ async fn play(args: &Args, effects: &Path) -> anyhow::Result<Ended> {
     ];
     let variables =
         exported.map(|(name, value)| (name.to_owned(), value.map(str::to_owned))).into();
-    let program = Program { command: args.command.clone(), variables, stdin: None };
+    let program =
+        Program { command: args.command.clone(), variables, stdin: None, shares_terminal: false };
     let child = Child::start(&program, FOR_EVER, Recording::new(0));
     let child = child.map_err(|error| Unusable(error.to_string()))?;
 
@@ -171,7 +172,7 @@ async fn play(args: &Args, effects: &Path) -> anyhow::Result<Ended> {
     };
     let Faults { front, cluster, child, entries, mut exchanges, lost_answers, .. } = faults;
     let has_succeeded = child.has_succeeded();
-    let (code, _) = child.result(false).await.map_err(|error| Unusable(error.to_string()))?;
+    let code = child.result(false).await.map_err(|error| Unusable(error.to_string()))?.code;
     // What it has left in the background is no failure of a service.
     let code = code.or(has_succeeded.then_some(0));
     match code {

@@ -123,8 +123,8 @@ enum Command {
     /// If the lease is lost or heartbeats fail, CMD and all processes that it has started are
     /// stopped (SIGTERM, then SIGKILL) before another caller can run it. The exit code is then 11.
     /// They are killed if this process is killed, or is stopped for too long. INT, TERM, HUP, QUIT,
-    /// USR1, USR2 and Ctrl-Z are passed on to CMD. CMD runs in its own process group, so it cannot
-    /// read from a terminal. It counts as ended when it has exited and its output is closed.
+    /// USR1, USR2 and Ctrl-Z are passed on to CMD. It can use the terminal, as under flock. It counts
+    /// as ended when it has exited and its output is closed.
     /// A second process, `tenure watch`, does the killing. If that one is killed, descendants of CMD
     /// may live on; the lease then runs out, and the next holder is told.
     #[command(after_help = "Examples:

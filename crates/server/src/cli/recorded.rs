@@ -52,19 +52,22 @@ impl Args {
 
     fn print(&self, payload: Option<&Payload>) -> anyhow::Result<ExitCode> {
         match Run::read(payload) {
-            Ok(run) => {
+            Err(error @ (ReadError::NotKept(_) | ReadError::Damaged)) => fail(&error),
+            // Another program has completed the record, and its result has no exit code.
+            Err(error @ ReadError::Foreign) if self.exit_code => fail(&error),
+            Ok(run) if payload.is_some_and(Run::is_in) => {
                 run.replay()?;
                 Ok(if self.exit_code { exit(run.code) } else { ExitCode::SUCCESS })
             }
-            // Another program has completed the record, and its result has no exit code.
-            Err(ReadError::Foreign) if !self.exit_code => {
+            Ok(_) | Err(ReadError::Foreign) => {
                 output::write(payload.map_or(&[][..], Payload::body))?;
                 Ok(ExitCode::SUCCESS)
             }
-            Err(error) => {
-                say(format_args!("tenure: {error}"));
-                Ok(ExitCode::FAILURE)
-            }
         }
     }
+}
+
+fn fail(error: &ReadError) -> anyhow::Result<ExitCode> {
+    say(format_args!("tenure: {error}"));
+    Ok(ExitCode::FAILURE)
 }

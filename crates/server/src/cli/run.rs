@@ -5,12 +5,14 @@ use std::ffi::OsString;
 use std::fs::File;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
+use std::sync::Arc;
 use std::time::{Duration, UNIX_EPOCH};
 
 use rustix::process::getuid;
 use rustix::system::uname;
 use tenure_api::Code;
 use tenure_api::defaults::WAIT_MAX_MS;
+use tenure_client::defaults::RECORD_WITHIN_MS;
 use tenure_network::clock::{Clock as _, RealClock};
 use tenure_state_machine::limits::{HOLDER_CHARS, LEASE_DEFAULT_MS, TTL_DEFAULT_MS};
 use tenure_state_machine::{Fingerprint, Invalid, Name};
@@ -19,6 +21,7 @@ use super::connect::Connect;
 use super::durations::Millis;
 use super::output::{exit, say};
 use super::url::Url;
+use crate::run::group::has_terminal;
 use crate::run::launch::Program;
 use crate::run::{Job, OUTPUT_MAX, OnFailure, margin};
 
@@ -61,10 +64,10 @@ pub(crate) struct Args {
     #[arg(long, value_name = "PERIOD")]
     every: Option<Millis>,
     /// Stop the command unless its first process has succeeded by then; the exit code is 124, and
-    /// the record is not released
+    /// the record is abandoned
     #[arg(long, value_name = "DURATION")]
     timeout: Option<Millis>,
-    /// The command reads this file [default: the standard input of this process, unless a terminal]
+    /// The command reads this file [default: the standard input of this process]
     #[arg(long, value_name = "FILE")]
     stdin: Option<PathBuf>,
     /// Variables for the command: lines of NAME=VALUE, taken as they are, and comments after #
@@ -78,8 +81,12 @@ pub(crate) struct Args {
     #[arg(long, value_name = "HEX")]
     fingerprint: Option<String>,
     /// What happens to the record after a failure (an exit code other than 0, or a signal)
-    #[arg(long, value_enum, default_value_t)]
-    on_failure: OnFailure,
+    /// [default: release; abandon after a signal or a takeover, and in a manual scope]
+    #[arg(long, value_enum)]
+    on_failure: Option<OnFailure>,
+    /// How long to try to store the result while the cluster does not answer, at most 24h
+    #[arg(long, value_name = "DURATION", default_value_t = Millis(RECORD_WITHIN_MS))]
+    record_for: Millis,
     /// Print nothing if an earlier run is replayed, and only exit as it did: for machines whose cron
     /// would mail the same output again
     #[arg(long)]
@@ -139,11 +146,14 @@ impl Args {
         if self.max_output > OUTPUT_MAX {
             return Err(Invalid::argument("max-output", format!("must be at most {OUTPUT_MAX}")));
         }
+        if !(1..=WAIT_MAX_MS).contains(&self.record_for.0) {
+            return Err(Invalid::argument("record-for", "must be 1ms to 24h"));
+        }
         let (key, ttl) = self.key_and_ttl(RealClock::default().unix_ms())?;
         let waits = self.lock_only && !self.no_wait;
         let wait = self.wait.unwrap_or(Millis(if waits { WAIT_MAX_MS } else { 0 }));
         let open = |file| File::open(file).map_err(|error| unreadable("stdin", file, &error));
-        let stdin = self.stdin.as_deref().map(open).transpose()?;
+        let stdin = self.stdin.as_deref().map(open).transpose()?.map(Arc::new);
         let variables = self.env_file.as_deref().map(variables).transpose()?.unwrap_or_default();
         let client = self.connect.client()?;
         let mut request = client
@@ -157,8 +167,14 @@ impl Args {
             request = request.fingerprint(Fingerprint::new(fingerprint)?);
         }
         Ok(Job {
+            client,
             request,
-            program: Program { command: self.command, variables, stdin },
+            program: Program {
+                command: self.command,
+                variables,
+                stdin,
+                shares_terminal: has_terminal(),
+            },
             timeout: self.timeout.map(Millis::duration).filter(|timeout| !timeout.is_zero()),
             is_lock: self.lock_only,
             notify: self.notify_url,
@@ -167,6 +183,7 @@ impl Args {
             key,
             grace,
             on_failure: self.on_failure,
+            record_for: self.record_for.duration(),
             replays_output: !self.quiet_replay,
             max_output: self.max_output,
         })

@@ -8,13 +8,15 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
-use rustix::process::{Pid, Signal, getpid, kill_process, kill_process_group};
+use rustix::process::{Pid, Signal, getpid, kill_process};
 use tokio::sync::watch;
 use tokio::time::{sleep, timeout};
 
 use super::exec;
+use super::group::Group;
 use super::launch::{self, Launched, NotStarted, Program};
 use super::recording::{Recording, Stream, write_all};
+use super::signals::Received;
 use super::watcher::{HAS_KILLED, Watcher};
 
 /// Size of one read from an output, in bytes.
@@ -26,8 +28,8 @@ const KILLED_WITHIN: Duration = Duration::from_secs(1);
 /// How often this is checked.
 const LOOK: Duration = Duration::from_millis(1);
 
-/// A running command, in its own process group. It has ended when its process has exited and no
-/// process holds its outputs open.
+/// A running command. It has ended when its process has exited and no process holds its outputs
+/// open.
 #[derive(Debug)]
 pub(crate) struct Child {
     command: Vec<OsString>,
@@ -35,13 +37,27 @@ pub(crate) struct Child {
     /// The process of the watcher. It is reaped last, when no more signals are sent to the group.
     /// Until then, the group's number cannot be given to other processes.
     process: Process,
-    group: Pid,
+    group: Group,
     /// Whether [`Child::suspend`] has stopped the command.
     is_suspended: bool,
+    was_interrupted: bool,
     outputs: [Arc<PipeReader>; 2],
     kept: Arc<Mutex<Kept>>,
     /// How many parts of the command have ended.
     ended: watch::Receiver<usize>,
+}
+
+/// How a command has ended.
+#[derive(Debug)]
+pub(crate) struct Finished {
+    /// The exit code: 128 + n if signal n has ended the command. `None` if the command was killed
+    /// by its watcher or together with it.
+    pub(crate) code: Option<u8>,
+    /// Whether it was told to end. It may have handled that, and exited with any code.
+    pub(crate) was_interrupted: bool,
+    /// Whether the watcher has ended in order. If not, processes that it had to kill may still run.
+    pub(crate) has_stopped: bool,
+    pub(crate) recording: Recording,
 }
 
 #[derive(Debug)]
@@ -61,21 +77,21 @@ impl Child {
         allowed: Duration,
         recording: Recording,
     ) -> Result<Self, NotStarted> {
-        let Launched { process, watcher, stdout, stderr, mark } = launch::launch(program, allowed)?;
+        let Launched { process, group, watcher, stdout, stderr, mark } =
+            launch::launch(program, allowed)?;
         let kept = Arc::new(Mutex::new(Kept { recording, code: None, failure: None }));
         let (ends, ended) = watch::channel(0);
-        let group = Pid::from_child(&process);
         let watcher = Arc::new(watcher);
         let (stdout, stderr) = (Arc::new(stdout), Arc::new(stderr));
         let outputs = [Arc::clone(&stdout), Arc::clone(&stderr)];
 
-        let (keep, awaited) = (Arc::clone(&kept), Arc::clone(&watcher));
+        let (keep, awaited, rest) = (Arc::clone(&kept), Arc::clone(&watcher), group.clone());
         part(&ends, move || {
             let code = awaited.code();
             keep.lock().code = code;
             if code.is_none() {
                 // If the watcher itself was killed, the rest of the group may still run.
-                let _ = kill_process_group(group, Signal::KILL);
+                rest.signal(Signal::KILL);
             }
         });
         let keep = Arc::clone(&kept);
@@ -84,7 +100,7 @@ impl Child {
                 keep.lock().recording.push(Stream::Out, chunk);
                 true
             };
-            pass_on(&*stdout, io::stdout(), keep);
+            relay(&*stdout, io::stdout(), keep);
         });
         let keep = Arc::clone(&kept);
         part(&ends, move || {
@@ -97,10 +113,20 @@ impl Child {
                 kept.recording.push(Stream::Err, chunk);
                 true
             };
-            pass_on(&*stderr, io::stderr(), keep);
+            relay(&*stderr, io::stderr(), keep);
         });
         let command = program.command.clone();
-        Ok(Self { command, watcher, process, group, is_suspended: false, outputs, kept, ended })
+        Ok(Self {
+            command,
+            watcher,
+            process,
+            group,
+            is_suspended: false,
+            was_interrupted: false,
+            outputs,
+            kept,
+            ended,
+        })
     }
 
     /// Waits until the command has ended. May be called again.
@@ -120,11 +146,25 @@ impl Child {
             && pipes.iter().all(|pipe| pipe.revents().contains(PollFlags::HUP))
     }
 
-    /// Sends a signal to the whole process group.
+    /// Sends a signal to the command, and to its descendants in its process group.
     pub(crate) fn signal(&self, signal: Signal) {
-        // The group may be gone. Its number is still reserved, because the watcher is not reaped
-        // yet.
-        let _ = kill_process_group(self.group, signal);
+        self.group.signal(signal);
+    }
+
+    /// Passes on a signal to this process, unless the terminal has sent it to the command, too.
+    pub(super) fn pass_on(&mut self, received: Received) {
+        self.was_interrupted |= received.is_end();
+        if !(received.is_typed && matches!(self.group, Group::Shared { .. })) {
+            self.signal(received.signal);
+        }
+        if received.is_end() {
+            // A stopped process handles signals only when it continues.
+            self.resume();
+        }
+    }
+
+    fn wake_watcher(&self) {
+        let _ = kill_process(Pid::from_child(&self.process), Signal::CONT);
     }
 
     /// Allows the command to run for `left` from now on. The watcher keeps to this limit even if
@@ -138,7 +178,7 @@ impl Child {
     pub(crate) fn pause(&mut self) {
         self.is_suspended = true;
         self.signal(Signal::STOP);
-        let _ = kill_process(self.group, Signal::CONT);
+        self.wake_watcher();
     }
 
     /// Stops the command and then this process, as a shell expects from a job.
@@ -167,10 +207,22 @@ impl Child {
         self.leave().await;
     }
 
-    /// Stops the command, and returns its output so far.
-    pub(crate) async fn cut_off(mut self, grace: Duration) -> Recording {
+    /// Stops the command, which then counts as ended with `code`.
+    pub(crate) async fn cut_off(mut self, grace: Duration, code: u8) -> Finished {
+        self.was_interrupted = true;
         self.stop(grace).await;
-        std::mem::replace(&mut self.kept.lock().recording, Recording::new(0))
+        self.finished(Some(code))
+    }
+
+    fn finished(mut self, code: Option<u8>) -> Finished {
+        let recording = std::mem::replace(&mut self.kept.lock().recording, Recording::new(0));
+        let has_stopped = self.watcher_code().is_some();
+        Finished { code, was_interrupted: self.was_interrupted, has_stopped, recording }
+    }
+
+    /// The exit code of the watcher. `None` if it still runs, or was killed.
+    fn watcher_code(&mut self) -> Option<i32> {
+        self.process.try_wait().ok().flatten()?.code()
     }
 
     /// Waits for a short time until the watcher has ended. It may not end at all if it has a child
@@ -184,16 +236,11 @@ impl Child {
         let _ = timeout(KILLED_WITHIN, gone).await;
     }
 
-    /// The exit code and the output of a command that has ended, or the reason why it could not be
-    /// started. The code is 128 + n if signal n has ended the command. It is `None` if the command
-    /// was killed by its watcher or together with it.
+    /// How the command has ended, or the reason why it could not be started.
     ///
     /// If the command has failed and `failure_runs_again`, all its descendants are killed. They
     /// would act beside the next holder.
-    pub(crate) async fn result(
-        mut self,
-        failure_runs_again: bool,
-    ) -> Result<(Option<u8>, Recording), NotStarted> {
+    pub(crate) async fn result(mut self, failure_runs_again: bool) -> Result<Finished, NotStarted> {
         let has_failed = !self.has_succeeded();
         if has_failed && failure_runs_again {
             self.watcher.end();
@@ -201,19 +248,15 @@ impl Child {
             self.watcher.dismiss();
         }
         // The command may have stopped its whole group, which includes the watcher.
-        let _ = kill_process(self.group, Signal::CONT);
+        self.wake_watcher();
         self.leave().await;
-        let watcher_code = self.process.try_wait().ok().flatten().and_then(|status| status.code());
-        let mut kept = self.kept.lock();
-        if !has_failed && watcher_code == Some(i32::from(HAS_KILLED)) {
-            // The first process has succeeded, but the work of its descendants was cut off.
-            kept.code = None;
-        }
-        if let Some(report) = kept.failure.take() {
+        if let Some(report) = self.kept.lock().failure.take() {
             return Err(launch::reported(&self.command, &report));
         }
-        let recording = std::mem::replace(&mut kept.recording, Recording::new(0));
-        Ok((kept.code, recording))
+        // The first process may have succeeded, while the work of its descendants was cut off.
+        let is_whole = has_failed || self.watcher_code() != Some(i32::from(HAS_KILLED));
+        let code = self.kept.lock().code.filter(|_| is_whole);
+        Ok(self.finished(code))
     }
 }
 
@@ -228,7 +271,7 @@ fn part(ends: &watch::Sender<usize>, work: impl FnOnce() + Send + 'static) {
 
 /// Passes on the output until its end, unless `keep` returns false. When the reader has gone, the
 /// output is still recorded.
-fn pass_on(mut from: impl Read, mut to: impl io::Write, keep: impl Fn(&[u8]) -> bool) {
+fn relay(mut from: impl Read, mut to: impl io::Write, keep: impl Fn(&[u8]) -> bool) {
     let (mut chunk, mut is_read) = (vec![0; CHUNK], true);
     loop {
         match from.read(&mut chunk) {

@@ -1,4 +1,4 @@
-//! Starts the command as a child of a [`watcher`](super::watcher), in the watcher's process group.
+//! Starts the command as a child of a [`watcher`](super::watcher).
 //!
 //! The watcher starts the command through [`exec`](super::exec).
 
@@ -11,11 +11,14 @@ use std::os::unix::ffi::OsStrExt as _;
 use std::os::unix::process::CommandExt as _;
 use std::path::Path;
 use std::process::{Child, Command, Stdio};
+use std::sync::Arc;
 use std::time::Duration;
 
 use rustix::fs::{Access, access};
+use rustix::process::Pid;
 
 use super::exec::SELF;
+use super::group::Group;
 use super::watcher::Watcher;
 
 /// Why a command was not started.
@@ -42,21 +45,24 @@ impl NotStarted {
 }
 
 /// What is started.
-#[derive(Debug)]
+#[derive(Debug, Clone)]
 pub(crate) struct Program {
     /// The command and its arguments.
     pub(crate) command: Vec<OsString>,
     /// Its environment variables, beside the inherited ones. Those without a value are removed.
     pub(crate) variables: BTreeMap<String, Option<String>>,
     /// Its standard input, if that is not the one of this process.
-    pub(crate) stdin: Option<File>,
+    pub(crate) stdin: Option<Arc<File>>,
+    /// Whether it stays in the process group of this process, so that it can use the terminal.
+    pub(crate) shares_terminal: bool,
 }
 
 /// A command that is about to be started.
 #[derive(Debug)]
-pub(crate) struct Launched {
-    /// The watcher's process, which leads the command's group.
+pub(super) struct Launched {
+    /// The watcher's process.
     pub(crate) process: Child,
+    pub(crate) group: Group,
     pub(crate) watcher: Watcher,
     pub(crate) stdout: PipeReader,
     pub(crate) stderr: PipeReader,
@@ -71,7 +77,7 @@ pub(crate) fn name(command: &[OsString]) -> String {
 
 /// Starts a command, with its output in pipes. It is killed after `allowed`, unless it is allowed
 /// more time.
-pub(crate) fn launch(program: &Program, allowed: Duration) -> Result<Launched, NotStarted> {
+pub(super) fn launch(program: &Program, allowed: Duration) -> Result<Launched, NotStarted> {
     let Program { command, variables, .. } = program;
     let path = variables.get("PATH").cloned().flatten().map(Into::into);
     find(command.first().map_or(OsStr::new(""), OsString::as_os_str), path)?;
@@ -82,11 +88,10 @@ pub(crate) fn launch(program: &Program, allowed: Duration) -> Result<Launched, N
 fn start_watcher(program: &Program, allowed: Duration) -> io::Result<Launched> {
     let mark = format!("{:032x}", rand::random::<u128>());
     let (watcher, line) = Watcher::new()?;
-    // The command is not in the terminal's foreground group, so a read from the terminal would stop
-    // it for ever.
     let stdin: OwnedFd = if let Some(file) = &program.stdin {
         file.try_clone()?.into()
-    } else if io::stdin().is_terminal() {
+    } else if io::stdin().is_terminal() && !program.shares_terminal {
+        // Outside of the terminal's foreground group, a read would stop the command for ever.
         File::open("/dev/null")?.into()
     } else {
         io::stdin().as_fd().try_clone_to_owned()?
@@ -101,16 +106,20 @@ fn start_watcher(program: &Program, allowed: Duration) -> io::Result<Launched> {
             None => watch.env_remove(name),
         };
     }
+    let shared = program.shares_terminal.then(Group::shared).transpose()?;
+    if shared.is_none() {
+        watch.process_group(0);
+    }
     let process = watch
         .arg0("tenure")
         .args(["watch", "--mark", &mark, "--"])
         .args(&program.command)
         .stdin(line)
         .stdout(Stdio::null())
-        .process_group(0)
         .spawn()?;
     watcher.start([stdin.as_fd(), output.as_fd(), errors.as_fd()])?;
-    Ok(Launched { process, watcher, stdout, stderr, mark })
+    let group = shared.unwrap_or(Group::Own(Pid::from_child(&process)));
+    Ok(Launched { process, group, watcher, stdout, stderr, mark })
 }
 
 /// Searches for a command as execvp(3) does, to give a clear error before anything is started.

@@ -1,10 +1,11 @@
 //! `tenure run` runs a command once, no matter how often it is started. Every duplicate gets the
 //! output and the exit code of this run.
 //!
-//! `launch` starts the command in its own process group, as a child of a `watcher`. The watcher
-//! ends the command if this process dies or is stopped for too long. `exec` makes the kernel end it
-//! with the watcher. `child` passes the output on and records it. `recording` stores the recording in
-//! a payload. `signals` receives the signals that are passed on. This file connects these parts.
+//! `launch` starts the command as a child of a `watcher`. The watcher ends the command if this
+//! process dies or is stopped for too long. `exec` makes the kernel end it with the watcher. `child`
+//! passes the output on and records it. `recording` stores the recording in a payload. `signals`
+//! receives the signals that are passed on, and `group` sends them. `failure` says what the end of
+//! the command means for its record. This file connects these parts.
 
 use std::process::ExitCode;
 use std::sync::Arc;
@@ -14,9 +15,9 @@ use rustix::process::Signal;
 use serde_json::json;
 use tenure_api::Code;
 use tenure_client::{
-    CompleteError, Lease, LeaseError, LeaseRequest, Leased, Lost, Payload, TookOver,
+    Cause, Client, CompleteError, Lease, LeaseError, LeaseRequest, Leased, Lost, Payload, TookOver,
 };
-use tokio::time::{Instant, interval, sleep, timeout};
+use tokio::time::{Instant, interval, timeout};
 
 use crate::cli::output::{exit, say};
 use crate::cli::reply::{Story, report};
@@ -24,18 +25,24 @@ use crate::cli::url::Url;
 
 pub(crate) mod child;
 pub(crate) mod exec;
+mod failure;
+pub(crate) mod group;
 pub(crate) mod launch;
 pub(crate) mod recording;
 mod signals;
 pub(crate) mod watcher;
 
-use child::Child;
+use child::{Child, Finished};
+use failure::End;
 use launch::{NotStarted, Program};
 use recording::Recording;
-use signals::{JOB_CONTROL, PASSED_ON, Signals};
+use signals::{JOB_CONTROL, PASSED_ON, Received, Signals};
 
+pub(crate) use failure::OnFailure;
 pub(crate) use recording::{OUTPUT_MAX, ReadError, Run};
 
+/// Exit code if the record has a result that cannot be handed over.
+const FAILED: u8 = 1;
 /// Exit code if the command was stopped because its lease was lost.
 const STOPPED: u8 = 11;
 /// Exit code if the command was stopped by `--timeout`, as with timeout(1).
@@ -44,17 +51,14 @@ const TIMED_OUT: u8 = 124;
 const LOOKS: u32 = 10;
 /// How long the threads that follow a command get to notice that it has ended.
 const CATCH_UP: Duration = Duration::from_millis(250);
-/// How long to try to record the result of a command.
-const RECORD_WITHIN: Duration = Duration::from_secs(5 * 60);
 /// How long the tries go on after a signal. An election fits, and so does this into the ten seconds
 /// that containers get to stop.
 const LAST_TRIES: Duration = Duration::from_secs(8);
-/// The pause between two tries.
-const PAUSE: Duration = Duration::from_millis(500);
 
 /// A command, and how to run it.
 #[derive(Debug)]
 pub(crate) struct Job {
+    pub(crate) client: Client,
     /// The request for the lease. Its margin is that of [`margin`].
     pub(crate) request: LeaseRequest,
     pub(crate) program: Program,
@@ -72,25 +76,22 @@ pub(crate) struct Job {
     pub(crate) key: String,
     /// The time between SIGTERM and SIGKILL when the lease is lost.
     pub(crate) grace: Duration,
-    /// What happens after a failure.
-    pub(crate) on_failure: OnFailure,
+    /// What happens after a failure, if the user has chosen.
+    pub(crate) on_failure: Option<OnFailure>,
+    /// How long to try to record the result of the command.
+    pub(crate) record_for: Duration,
     /// Whether the output of an earlier run is written again.
     pub(crate) replays_output: bool,
     /// Most bytes of output that are recorded.
     pub(crate) max_output: usize,
 }
 
-/// What to do with the record after a failure: an exit code other than 0, or a signal.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Default, clap::ValueEnum)]
-pub(crate) enum OnFailure {
-    /// Release it: the next caller runs the command again at once
-    #[default]
-    Release,
-    /// Leave it until its lease runs out: the next caller runs the command again, and is told in
-    /// TENURE_TOOK_OVER that an earlier run may have had its effect
-    Keep,
-    /// Store the failure as the result
-    Record,
+/// An exit code, and how it came about.
+#[derive(Debug)]
+enum Settled {
+    Exit(u8),
+    /// A signal came while the record was being acquired.
+    Interrupted(u8),
 }
 
 /// How much earlier than the end of its lease a command must stop: the time between SIGTERM and
@@ -101,88 +102,122 @@ pub(crate) fn margin(lease: Duration, grace: Duration) -> Duration {
 
 impl Job {
     /// Runs the command or replays an earlier run. Returns the exit code.
-    pub(crate) async fn run(mut self) -> anyhow::Result<ExitCode> {
+    pub(crate) async fn run(self) -> anyhow::Result<ExitCode> {
         let mut signals = Signals::listen(&PASSED_ON)?;
+        let code = self.settle(&mut signals).await;
+        // An acquire that was cut off may be granted all the same. The client then gives it back.
+        if matches!(code, Ok(Settled::Interrupted(_)) | Err(_)) {
+            let closed = timeout(LAST_TRIES, self.client.close());
+            tokio::select! { _ = closed => {}, () = signals.end() => {} }
+        }
+        let (Settled::Exit(code) | Settled::Interrupted(code)) = code?;
+        if code == killed_by(Signal::INT) {
+            signals.die_of_ctrl_c();
+        }
+        Ok(exit(code))
+    }
+
+    async fn settle(&self, signals: &mut Signals) -> anyhow::Result<Settled> {
         let leased = tokio::select! {
             leased = self.request.clone().acquire() => leased,
-            signal = signals.next() => return Ok(exit(killed_by(signal))),
+            received = signals.next() => return Ok(Settled::Interrupted(killed_by(received.signal))),
         };
-        match leased {
+        Ok(Settled::Exit(match leased {
             Ok(Leased::Held(lease)) => {
                 let (token, started) = (lease.token().get(), Instant::now());
                 let code = self.act(lease, signals).await?;
                 self.notify(token, code, started.elapsed()).await;
-                Ok(exit(code))
+                code
             }
-            Ok(Leased::Replay(_)) if self.is_lock => {
-                say("tenure: this key has a stored result, so it is no lock: choose another key");
-                Ok(ExitCode::FAILURE)
+            Ok(Leased::Replay(replay)) => self.replay(replay.payload.as_deref())?,
+            Err(error) => refused(&error),
+        }))
+    }
+
+    /// Hands over the result of an earlier run. Returns the exit code.
+    fn replay(&self, payload: Option<&Payload>) -> anyhow::Result<u8> {
+        if self.is_lock {
+            say("tenure: this key has a stored result, so it is no lock: choose another key");
+            return Ok(FAILED);
+        }
+        match Run::read(payload) {
+            Ok(run) => {
+                if self.replays_output {
+                    run.replay()?;
+                }
+                Ok(run.code)
             }
-            Ok(Leased::Replay(replay)) => match Run::read(replay.payload.as_deref()) {
-                Ok(run) => {
-                    if self.replays_output {
-                        run.replay()?;
-                    }
-                    Ok(exit(run.code))
-                }
-                Err(error) => {
-                    say(format_args!("tenure: {error}"));
-                    Ok(ExitCode::FAILURE)
-                }
-            },
-            Err(error) => Ok(exit(refused(&error))),
+            Err(error) => {
+                say(format_args!("tenure: {error}"));
+                Ok(FAILED)
+            }
         }
     }
 
     /// Runs the command under the lease. Returns the exit code.
-    async fn act(&mut self, mut lease: Lease, mut signals: Signals) -> anyhow::Result<u8> {
+    async fn act(&self, mut lease: Lease, signals: &mut Signals) -> anyhow::Result<u8> {
+        lease.end_on_drop(Cause::NotBegun);
+        // A terminal stops and continues the whole process group by itself.
+        let mut jobs =
+            Signals::listen(if self.program.shares_terminal { &[] } else { &JOB_CONTROL })?;
+        if let Some(received) = signals.pending() {
+            end(lease, Cause::NotBegun).await;
+            return Ok(killed_by(received.signal));
+        }
         let exported = [
             ("TENURE_TOKEN", Some(lease.token().to_string())),
             ("TENURE_SCOPE", Some(self.scope.clone())),
             ("TENURE_KEY", Some(self.key.clone())),
             ("TENURE_TOOK_OVER", lease.may_have_run().then(|| json_of(lease.took_over()))),
         ];
-        self.program.variables.extend(exported.map(|(name, value)| (name.to_owned(), value)));
-        let mut jobs = Signals::listen(&JOB_CONTROL)?;
+        let mut program = self.program.clone();
+        program.variables.extend(exported.map(|(name, value)| (name.to_owned(), value)));
         let allowed = lease.left().saturating_add(self.grace);
-        let mut child = match Child::start(&self.program, allowed, Recording::new(self.max_output))
-        {
+        let mut child = match Child::start(&program, allowed, Recording::new(self.max_output)) {
             Ok(child) => child,
             Err(error) => return Ok(not_started(lease, &error).await),
         };
+        lease.end_on_drop(Cause::Unsure);
+        // The command did not exist yet when these were typed.
+        while let Some(received) = signals.pending() {
+            child.pass_on(Received { is_typed: false, ..received });
+        }
         let limit = self.timeout.unwrap_or(Duration::MAX);
-        let supervised = self.supervise(&mut child, &lease, &mut signals, &mut jobs);
-        let mut ended = timeout(limit, supervised).await;
+        let mut ended =
+            timeout(limit, self.supervise(&mut child, &lease, signals, &mut jobs)).await;
         if ended.is_err() && child.has_succeeded() {
             // A slow reader of the output must not turn a success into a failure, which runs again.
-            ended = Ok(self.supervise(&mut child, &lease, &mut signals, &mut jobs).await);
+            ended = Ok(self.supervise(&mut child, &lease, signals, &mut jobs).await);
         }
-        let (code, recording) = match ended {
-            Ok(Ok(())) => match child.result(self.on_failure != OnFailure::Record).await {
-                Ok(result) => result,
+        let mut finished = match ended {
+            Ok(Ok(())) => match child.result(self.on_failure != Some(OnFailure::Record)).await {
+                Ok(finished) => finished,
                 Err(error) => return Ok(not_started(lease, &error).await),
             },
             Ok(Err(lost)) => {
-                // A part of the command has run, so the next holder must wait until the lease ends.
-                lease.expire_on_drop();
                 child.stop(self.grace).await;
                 self.say_stopped(&lost);
                 return Ok(STOPPED);
             }
             Err(_) => {
-                let recording = child.cut_off(self.grace).await;
+                let finished = child.cut_off(self.grace, TIMED_OUT).await;
                 self.say_stopped(&"--timeout has passed");
-                self.never_release();
-                (Some(TIMED_OUT), recording)
+                finished
             }
         };
-        self.conclude(lease, code, recording, signals).await
+        if finished.code != Some(0) {
+            // A signal to the whole group may end the command before this process has looked.
+            while let Some(received) = signals.pending() {
+                finished.was_interrupted |= received.is_end();
+            }
+        }
+        self.conclude(lease, finished, signals).await
     }
 
     /// Passes signals on and keeps the watcher's limit ahead, until the command ends or the lease is
     /// lost.
     async fn supervise(
-        &mut self,
+        &self,
         child: &mut Child,
         lease: &Lease,
         signals: &mut Signals,
@@ -205,14 +240,8 @@ impl Job {
                     }
                     return ended.map_err(|_| lost);
                 }
-                signal = signals.next() => {
-                    // The command may handle the signal, and exit with any code.
-                    if lease.is_manual() {
-                        self.never_release();
-                    }
-                    child.signal(signal);
-                }
-                signal = jobs.next() => match signal {
+                received = signals.next() => child.pass_on(received),
+                received = jobs.next() => match received.signal {
                     Signal::TSTP => child.suspend(),
                     // If the lease was lost meanwhile, the command is ended and must not continue.
                     _ if !lease.is_lost() => child.resume(),
@@ -227,43 +256,54 @@ impl Job {
         }
     }
 
-    /// The command is interrupted, perhaps after its effect. The next holder must learn of that.
-    fn never_release(&mut self) {
-        if self.on_failure == OnFailure::Release {
-            self.on_failure = OnFailure::Keep;
-        }
-    }
-
-    /// Completes the record, releases it, or lets its lease run out. Returns the exit code.
+    /// Completes the record, or ends its lease without a result. Returns the exit code.
     async fn conclude(
         &self,
-        mut lease: Lease,
-        code: Option<u8>,
-        recording: Recording,
-        mut signals: Signals,
+        lease: Lease,
+        finished: Finished,
+        signals: &mut Signals,
     ) -> anyhow::Result<u8> {
+        let Finished { code, was_interrupted, has_stopped, recording } = finished;
         if let (None, Some(lost)) = (code, lease.why_lost()) {
-            lease.expire_on_drop();
             self.say_stopped(&lost);
             return Ok(STOPPED);
         }
-        // Without its watcher, a descendant in another process group may still act.
-        let has_ended = code.is_some();
         let code = code.unwrap_or(killed_by(Signal::KILL));
-        let releases = if code == 0 { self.is_lock } else { self.on_failure == OnFailure::Release };
-        let was_cut_off = code > 128 || (code != 0 && lease.is_lost());
-        if has_ended && releases && !(was_cut_off && lease.is_manual()) {
-            give_up(lease).await;
-            return Ok(code);
-        }
-        lease.expire_on_drop();
-        if code != 0 && self.on_failure != OnFailure::Record {
+        let ended = End { code, was_interrupted, has_stopped };
+        if let Some(cause) = ended.cause(self.on_failure, self.is_lock) {
+            end(lease, cause).await;
             return Ok(code);
         }
         let payload = Arc::new(recording.into_payload(code)?);
-        match record(&lease, &payload, code, &mut signals).await {
+        match self.record(&lease, payload, code, signals).await {
             Ok(()) => Ok(code),
             Err(error) => Ok(not_recorded(code, &error)),
+        }
+    }
+
+    /// Records the result, also through an outage: without a record the command would run again.
+    /// Gives up [`LAST_TRIES`] after a signal that asks this process to end, or at a second one.
+    async fn record(
+        &self,
+        lease: &Lease,
+        payload: Arc<Payload>,
+        code: u8,
+        signals: &mut Signals,
+    ) -> Result<(), NotRecorded> {
+        let delayed = |error: &CompleteError| {
+            let (limit, story) = (humantime::format_duration(self.record_for), Story(error));
+            say(format_args!(
+                "tenure: it ran and exited with {code}, but recording that fails; trying again for \
+                 up to {limit}, or until Ctrl-C: {story}"
+            ));
+        };
+        let interrupted = async {
+            signals.end().await;
+            let _ = timeout(LAST_TRIES, signals.end()).await;
+        };
+        tokio::select! {
+            recorded = lease.record(Some(payload), self.record_for, delayed) => Ok(recorded.map(drop)?),
+            () = interrupted => Err(NotRecorded::Interrupted),
         }
     }
 
@@ -298,14 +338,14 @@ fn killed_by(signal: Signal) -> u8 {
 }
 
 async fn not_started(lease: Lease, error: &NotStarted) -> u8 {
-    give_up(lease).await;
+    end(lease, Cause::NotBegun).await;
     say(format_args!("tenure: {error}"));
     error.code()
 }
 
-async fn give_up(lease: Lease) {
-    if let Err(error) = lease.release().await {
-        say(format_args!("tenure: not released, so it expires: {}", Story(&error)));
+async fn end(lease: Lease, cause: Cause) {
+    if let Err(error) = lease.end(cause).await {
+        say(format_args!("tenure: the lease could not be ended, so it expires: {}", Story(&error)));
     }
 }
 
@@ -316,56 +356,6 @@ enum NotRecorded {
     Failed(#[from] CompleteError),
     #[error("it was asked to end before the cluster had answered")]
     Interrupted,
-}
-
-/// Records the result. Tries again while the cluster does not accept it, because without a record
-/// the command would run again. Heartbeats keep the lease meanwhile. Gives up if the lease is lost,
-/// after [`RECORD_WITHIN`], or [`LAST_TRIES`] after a signal that asks this process to end. A
-/// second signal ends it at once.
-async fn record(
-    lease: &Lease,
-    payload: &Arc<Payload>,
-    code: u8,
-    signals: &mut Signals,
-) -> Result<(), NotRecorded> {
-    let until = Instant::now() + RECORD_WITHIN;
-    let complete = async {
-        let mut error = match lease.complete(Some(Arc::clone(payload))).await {
-            Ok(_) => return Ok(()),
-            Err(error) => error,
-        };
-        say_not_recorded_yet(code, &error);
-        while let CompleteError::Call(_) = error {
-            let left = until.saturating_duration_since(Instant::now());
-            if left.is_zero() {
-                break;
-            }
-            sleep(PAUSE.min(left)).await;
-            match lease.complete_within(Some(Arc::clone(payload)), left).await {
-                Ok(_) => return Ok(()),
-                Err(last) => error = last,
-            }
-        }
-        Err(error.into())
-    };
-    let interrupted = async {
-        signals.end().await;
-        let _ = timeout(LAST_TRIES, signals.end()).await;
-    };
-    tokio::select! {
-        recorded = complete => recorded,
-        () = interrupted => Err(NotRecorded::Interrupted),
-    }
-}
-
-fn say_not_recorded_yet(code: u8, error: &CompleteError) {
-    if let CompleteError::Call(_) = error {
-        let (minutes, story) = (RECORD_WITHIN.as_secs() / 60, Story(error));
-        say(format_args!(
-            "tenure: it ran and exited with {code}, but recording that fails; trying again for up to \
-             {minutes} minutes, or until Ctrl-C: {story}"
-        ));
-    }
 }
 
 fn not_recorded(code: u8, error: &NotRecorded) -> u8 {
@@ -385,7 +375,7 @@ fn refused(error: &LeaseError) -> u8 {
             let is_unknown = exit == Code::OutcomeUnknown.row().exit;
             return if is_unknown { Code::NoLeader.row().exit } else { exit };
         }
-        LeaseError::InProgress { retry_after_ms: 0, token, .. } => {
+        LeaseError::InProgress { token, .. } if error.is_expired() => {
             say(format_args!(
                 "tenure: the lease of token {token} has expired, and in this scope only an operator \
                  may end it: see `tenure steal --help`"

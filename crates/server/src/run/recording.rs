@@ -11,6 +11,7 @@ use std::collections::{BTreeMap, VecDeque};
 use std::io::{self, Write};
 
 use anyhow::Context as _;
+use tenure_client::NotKept;
 use tenure_state_machine::limits::BODY_BYTES;
 use tenure_state_machine::{Invalid, Payload};
 
@@ -161,15 +162,30 @@ pub(crate) struct Run {
 pub(crate) enum ReadError {
     #[error("the record is complete, but not by `tenure run`")]
     Foreign,
+    #[error("the record is complete, but not by `tenure run`, and its result was not kept: {0}")]
+    NotKept(String),
     #[error("the record is complete, and what `tenure run` kept in it is damaged")]
     Damaged,
 }
 
 impl Run {
+    /// A record without a result, as an operator completes it, is a success without output.
     pub(crate) fn read(payload: Option<&Payload>) -> Result<Self, ReadError> {
-        let payload = payload.filter(|payload| payload.kind() == Some(KIND));
-        let payload = payload.ok_or(ReadError::Foreign)?;
+        let Some(payload) = payload.filter(|payload| !is_no_result(payload)) else {
+            return Ok(Self { code: 0, chunks: Vec::new(), gap: None });
+        };
+        if let Some(mark) = NotKept::of(payload) {
+            return Err(ReadError::NotKept(mark.reason().escape_debug().to_string()));
+        }
+        if !Self::is_in(payload) {
+            return Err(ReadError::Foreign);
+        }
         Self::parse(payload).ok_or(ReadError::Damaged)
+    }
+
+    /// Whether `tenure run` has written a payload.
+    pub(crate) fn is_in(payload: &Payload) -> bool {
+        payload.kind() == Some(KIND)
     }
 
     fn parse(payload: &Payload) -> Option<Self> {
@@ -211,6 +227,12 @@ impl Run {
         }
         write_chunks(end)
     }
+}
+
+/// Whether a payload is empty, or is what a client stores for an action that returns nothing.
+fn is_no_result(payload: &Payload) -> bool {
+    let is_null = payload.kind() == Some("application/json") && payload.body() == b"null";
+    is_null || *payload == Payload::default()
 }
 
 fn write_chunks(chunks: &[(Stream, Vec<u8>)]) -> anyhow::Result<()> {
@@ -301,7 +323,12 @@ mod tests {
             let attributes = BTreeMap::from([(EXIT_CODE.to_owned(), code.to_owned())]);
             Payload::new(kind.map(str::to_owned), body.to_vec(), attributes).unwrap()
         };
-        assert!(matches!(Run::read(None), Err(ReadError::Foreign)));
+        let null = payload(Some("application/json"), b"null", "3");
+        for nothing in [None, Some(&Payload::default()), Some(&null)] {
+            assert_eq!(Run::read(nothing).unwrap(), Run { code: 0, chunks: Vec::new(), gap: None });
+        }
+        let mark = NotKept::new("too_large", "it has 2 MiB").mark();
+        assert!(matches!(Run::read(Some(&mark)), Err(ReadError::NotKept(_))));
         let foreign = payload(Some("text/plain"), b"", "0");
         assert!(matches!(Run::read(Some(&foreign)), Err(ReadError::Foreign)));
         for (body, code) in [

@@ -1,9 +1,11 @@
 //! The watcher is a process between `tenure run` and its command. It ends the command when
 //! `tenure run` cannot.
 //!
-//! It is another process of this binary. It leads the command's process group, so the number of the
-//! group stays reserved. It also adopts the orphans among its descendants, so no process that the
-//! command starts can escape from it. `tenure run` and the watcher share two things. The *line* is
+//! It is another process of this binary. If the command has a process group of its own, the watcher
+//! leads it, so the number of the group stays reserved. It adopts the orphans among its descendants,
+//! so no process that the command starts can escape from it.
+//!
+//! `tenure run` and the watcher share two things. The *line* is
 //! a socket. It closes when `tenure run` ends, even by SIGKILL. The *note* is a file with the time
 //! until which the command may run. `tenure run` renews it, but not while it is stopped. When the
 //! line closes or the time is over, the watcher kills all its descendants.
@@ -25,13 +27,14 @@ use rustix::net::{
     SendAncillaryMessage, SendFlags, recvmsg, sendmsg,
 };
 use rustix::process::{
-    Pid, Signal, WaitOptions, WaitStatus, getpid, kill_process, set_child_subreaper, wait,
+    Pid, Signal, WaitOptions, WaitStatus, getpid, kill_process, set_child_subreaper, setsid, wait,
 };
 use tenure_client::{BootTime as _, RealBootTime};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::signal::unix::{SignalKind, signal};
 
 use super::exec::{report, start_command};
+use super::group::children;
 use super::signals::{PASSED_ON, Signals};
 
 /// The exit code of a watcher that has killed a process.
@@ -53,7 +56,8 @@ impl Watcher {
         Ok((Self { line, note }, far.into()))
     }
 
-    /// Tells the watcher to start the command with these standard streams.
+    /// Tells the watcher to start the command with these standard streams, and waits until it has:
+    /// a signal that is passed on earlier would reach nobody.
     pub(crate) fn start(&self, streams: [BorrowedFd<'_>; 3]) -> io::Result<()> {
         let [stdin, stdout, stderr] = streams;
         let files = [stdin, stdout, stderr, self.note.as_fd()];
@@ -61,6 +65,8 @@ impl Watcher {
         let mut control = SendAncillaryBuffer::new(&mut space);
         control.push(SendAncillaryMessage::ScmRights(&files));
         sendmsg(&self.line, &[IoSlice::new(&[0])], &mut control, SendFlags::NOSIGNAL)?;
+        // If the watcher has died, the command may have begun all the same. `code` tells.
+        let _ = (&self.line).read_exact(&mut [0]);
         Ok(())
     }
 
@@ -117,6 +123,10 @@ pub(crate) async fn watch(job: Watch) -> anyhow::Result<ExitCode> {
         }
     };
     drop(stderr);
+    // The watcher leaves a group that it does not lead, so that Ctrl-Z does not stop it. From
+    // another session it also leaves the kernel's view of orphaned groups as it is.
+    let _ = setsid();
+    let _ = (&line).write_all(&[0]);
     line.set_nonblocking(true)?;
     let mut line = tokio::net::UnixStream::from_std(line)?;
     loop {
@@ -199,19 +209,4 @@ fn end_all() {
             return;
         }
     }
-}
-
-fn children() -> Vec<Pid> {
-    let this = getpid().as_raw_nonzero().to_string();
-    let processes = std::fs::read_dir("/proc").into_iter().flatten().flatten();
-    let child = |entry: std::fs::DirEntry| {
-        let pid: i32 = entry.file_name().to_str()?.parse().ok()?;
-        let stat = std::fs::read(entry.path().join("stat")).ok()?;
-        // The kernel cuts a name after 15 bytes, even inside a character.
-        let stat = String::from_utf8_lossy(&stat);
-        // The process name in front may contain any characters: proc_pid_stat(5).
-        let parent = stat.rsplit_once(')')?.1.split_ascii_whitespace().nth(1)?;
-        (parent == this).then(|| Pid::from_raw(pid)).flatten()
-    };
-    processes.filter_map(child).collect()
 }

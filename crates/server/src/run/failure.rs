@@ -1,0 +1,49 @@
+//! What the end of a command means for its record. The client decides how the lease then ends.
+
+use tenure_client::{Cause, OnError};
+
+/// What to do with the record after a failure: an exit code other than 0, or a signal.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, clap::ValueEnum)]
+pub(crate) enum OnFailure {
+    /// Delete it, also after a takeover and in a manual scope: the command had no effect. After a
+    /// signal or --timeout it is abandoned
+    Release,
+    /// End its lease at once and leave it: the next caller is told in TENURE_TOOK_OVER that an
+    /// earlier run may have had its effect; in a manual scope it waits for an operator
+    Abandon,
+    /// As abandon, but its lease has to run out first
+    Keep,
+    /// Store the failure as the result
+    Record,
+}
+
+/// What is known of a command that was started.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct End {
+    pub(super) code: u8,
+    /// Whether it was told to end: by a signal to this process, or by `--timeout`.
+    pub(super) was_interrupted: bool,
+    /// Whether it is certain that none of its processes goes on after a failure.
+    pub(super) has_stopped: bool,
+}
+
+impl End {
+    /// Why the lease ends without a result. `None` if the run is recorded.
+    pub(super) fn cause(self, on_failure: Option<OnFailure>, is_lock: bool) -> Option<Cause> {
+        if self.code == 0 {
+            return is_lock.then_some(Cause::Released);
+        }
+        // Shells report signal n, of 64, as 128 + n. So this covers the commands of a script.
+        let was_cut_off = self.was_interrupted || matches!(self.code, 129..=192);
+        Some(match on_failure {
+            Some(OnFailure::Record) => return None,
+            Some(OnFailure::Keep) => Cause::Unsure,
+            _ if !self.has_stopped => Cause::Unsure,
+            _ if was_cut_off => Cause::CutOff,
+            Some(OnFailure::Release) => Cause::Chosen(OnError::Release),
+            Some(OnFailure::Abandon) => Cause::Chosen(OnError::Abandon),
+            None if is_lock => Cause::Released,
+            None => Cause::Failed,
+        })
+    }
+}
