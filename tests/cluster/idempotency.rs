@@ -14,6 +14,7 @@ use axum::middleware::{Next, from_fn};
 use axum::response::{IntoResponse, Response};
 use axum::routing::{any, post};
 use axum::{Extension, Router};
+use base64::prelude::{BASE64_STANDARD, Engine as _};
 use bytes::Bytes;
 use futures_util::StreamExt;
 use futures_util::future::join_all;
@@ -23,8 +24,8 @@ use hyper::body::Frame;
 use hyper::client::conn::http1;
 use hyper_util::rt::TokioIo;
 use parking_lot::Mutex;
-use serde_json::Value;
-use tenure_client::{Client, LeaseHandle, Leased, ManualBootTime};
+use serde_json::{Value, json};
+use tenure_client::{Client, LeaseHandle, Leased, ManualBootTime, Payload};
 use tenure_idempotency::{IdempotencyBuilder, IdempotencyLayer};
 use tenure_tests::{Answered, Cluster, End, Http, LIMIT, eventually, within};
 use tokio::net::{TcpListener, TcpStream};
@@ -33,6 +34,7 @@ use tokio::task::AbortHandle;
 use tracing::{Instrument as _, Span, info_span};
 use tracing_subscriber::util::SubscriberInitExt as _;
 
+const TABLE: &str = include_str!("../../crates/idempotency/tests/cases.json");
 const KEY: (&str, &str) = ("idempotency-key", "\"k\"");
 const ADA: (&str, &str) = ("x-account", "ada");
 
@@ -360,46 +362,6 @@ async fn a_handler_outlives_the_crash_of_the_leader() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_request_without_a_proper_key_or_principal_runs_nothing() {
-    let cluster = Cluster::start(3).await;
-    let handler = Handler::default();
-    let service = Service::start(cluster.client(), handler.pays()).await;
-    let post = async |headers: &[(&str, &str)]| {
-        service.http.ask(Method::POST, "/payments", headers, "500".into()).await.unwrap()
-    };
-    problem(&post(&[ADA]).await, 400, "key_missing", "refused");
-    let long = format!("\"{}\"", "x".repeat(256));
-    for key in ["a b", "a, b", "\"open", "\"a\", \"b\"", "\"\"", "\"  \"", &long] {
-        let malformed = post(&[ADA, ("idempotency-key", key)]).await;
-        problem(&malformed, 400, "key_malformed", "refused");
-    }
-    problem(&post(&[ADA, KEY, KEY]).await, 400, "key_malformed", "refused");
-    problem(&post(&[KEY]).await, 403, "no_principal", "refused");
-    assert_eq!(handler.begun(), 0);
-
-    let longest = format!("\"{}\"", "x".repeat(255));
-    assert_eq!(post(&[ADA, ("idempotency-key", &longest)]).await.status, 201);
-}
-
-#[tokio::test(flavor = "multi_thread")]
-async fn a_key_is_the_same_with_and_without_quotes_unless_the_layer_is_strict() {
-    let cluster = Cluster::start(3).await;
-    let handler = Handler::default();
-    let service = Service::start(cluster.client(), handler.pays()).await;
-    let alone = [("idempotency-key", "k"), ADA];
-    let post = async |service: &Service, headers: &[(&str, &str)]| {
-        service.http.ask(Method::POST, "/payments", headers, "500".into()).await.unwrap()
-    };
-    assert!(!is_replayed(&post(&service, &alone).await));
-    assert!(is_replayed(&post(&service, &[KEY, ADA]).await));
-    let strict =
-        Service::start_with(cluster.client(), handler.pays(), IdempotencyBuilder::strict).await;
-    problem(&post(&strict, &alone).await, 400, "key_malformed", "refused");
-    assert!(is_replayed(&post(&strict, &[KEY, ADA]).await));
-    assert_eq!(handler.begun(), 1);
-}
-
-#[tokio::test(flavor = "multi_thread")]
 async fn a_key_of_another_principal_is_another_record() {
     let cluster = Cluster::start(3).await;
     let handler = Handler::default();
@@ -650,20 +612,26 @@ async fn a_handler_has_its_token_and_a_foreign_record_is_no_response() {
     let (view, _) = client.get(&name, consistency).await.unwrap();
     assert_eq!(view.unwrap().token.get(), token);
 
-    let foreign = service.layer.name_of("ada", "foreign").unwrap();
-    let leased = client.lease(foreign.scope(), foreign.key()).acquire().await.unwrap();
-    let Leased::Held(lease) = leased else { panic!("{leased:?}") };
-    lease.complete(None).await.unwrap();
-    let headers = [("idempotency-key", "\"foreign\""), ADA];
-    let answer = service.http.ask(Method::POST, "/payments", &headers, "500".into()).await;
-    problem(&answer.unwrap(), 500, "record_unreadable", "refused");
+    let table: Value = serde_json::from_str(TABLE).unwrap();
+    let done = json!({ "problem": table["problems"]["done_without_result"] });
+    let unreadable =
+        json!({ "problem": { "status": 500, "code": "record_unreadable", "outcome": "refused" } });
+    let foreign = Payload::new(None, b"x".to_vec(), [].into()).unwrap();
+    for (key, payload, expected) in [("done", None, done), ("foreign", Some(foreign), unreadable)] {
+        let name = service.layer.name_of("ada", key).unwrap();
+        let leased = client.lease(name.scope(), name.key()).acquire().await.unwrap();
+        let Leased::Held(lease) = leased else { panic!("{leased:?}") };
+        lease.complete(payload.map(Arc::new)).await.unwrap();
+        let headers = [("idempotency-key", key), ADA];
+        let answer = service.http.ask(Method::POST, "/payments", &headers, "500".into()).await;
+        check_answer(&answer.unwrap(), &expected);
+    }
 }
 
 /// The middleware of other languages is tested with the same table.
 #[tokio::test(flavor = "multi_thread")]
 async fn the_layer_answers_as_the_table_for_all_languages_says() {
-    let table = include_str!("../../crates/idempotency/tests/cases.json");
-    let table: Value = serde_json::from_str(table).unwrap();
+    let table: Value = serde_json::from_str(TABLE).unwrap();
     let cluster = Cluster::start(3).await;
     for case in table["cases"].as_array().unwrap() {
         let name = case["name"].as_str().unwrap();
@@ -700,7 +668,7 @@ fn set(mut builder: IdempotencyBuilder, case: &Value) -> IdempotencyBuilder {
     builder
 }
 
-/// The header fields of an answer in the table.
+/// The header fields of a request or an answer in the table.
 fn fields(answer: &Value) -> Vec<(&str, &str)> {
     let fields = answer["headers"].as_array().into_iter().flatten();
     fields.map(|field| (field[0].as_str().unwrap(), field[1].as_str().unwrap())).collect()
@@ -712,7 +680,14 @@ fn response_of(answer: &Value) -> Response {
     for (name, value) in fields(answer) {
         response = response.header(name, value);
     }
-    response.body(Body::from(answer["body"].as_str().unwrap().to_owned())).unwrap()
+    response.body(Body::from(body_of(answer))).unwrap()
+}
+
+fn body_of(answer: &Value) -> Vec<u8> {
+    match answer["body_base64"].as_str() {
+        Some(encoded) => BASE64_STANDARD.decode(encoded).unwrap(),
+        None => answer["body"].as_str().unwrap().into(),
+    }
 }
 
 /// Sends a request of the table. Each case has accounts of its own.
@@ -722,11 +697,15 @@ async fn ask_as(service: &Service, case: &str, request: &Value) -> Answered {
     let keys: Vec<&str> = request.get("keys").map_or(vec!["\"k\""], |keys| {
         keys.as_array().unwrap().iter().map(|key| key.as_str().unwrap()).collect()
     });
-    let account = format!("{case} {}", text("account", "ada"));
+    let mut account = text("account", "ada");
+    if !account.is_empty() {
+        account = format!("{case} {account}");
+    }
     let mut headers: Vec<_> = keys.into_iter().map(|key| ("idempotency-key", key)).collect();
     if request.get("account") != Some(&Value::Null) {
         headers.push(("x-account", &account));
     }
+    headers.extend(fields(request));
     let (method, path) = (text("method", "POST").parse().unwrap(), text("path", "/payments"));
     service.http.ask(method, &path, &headers, text("body", "500")).await.unwrap()
 }
@@ -743,7 +722,7 @@ fn check_answer(answered: &Answered, expected: &Value) {
         return;
     }
     assert_eq!(u64::from(answered.status), expected["status"], "{answered:?}");
-    assert_eq!(answered.text, expected["body"].as_str().unwrap());
+    assert_eq!(answered.text, String::from_utf8_lossy(&body_of(expected)));
     assert_eq!(is_replayed(answered), expected["replayed"]);
     for (name, value) in fields(expected) {
         assert_eq!(answered.headers[name], value, "{answered:?}");

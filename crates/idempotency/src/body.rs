@@ -6,6 +6,7 @@ use std::pin::Pin;
 use std::task::{Context, Poll};
 
 use bytes::Bytes;
+use http::HeaderMap;
 use http_body::{Body, Frame, SizeHint};
 use http_body_util::{BodyExt as _, LengthLimitError, Limited};
 
@@ -14,18 +15,19 @@ use http_body_util::{BodyExt as _, LengthLimitError, Limited};
 #[derive(Debug)]
 pub struct ReplyBody<B> {
     chunks: VecDeque<Bytes>,
+    trailers: Option<HeaderMap>,
     rest: Option<Pin<Box<B>>>,
 }
 
 impl<B> ReplyBody<B> {
     /// A body of these bytes.
     pub(crate) fn whole(bytes: Bytes) -> Self {
-        Self { chunks: [bytes].into(), rest: None }
+        Self { chunks: [bytes].into(), trailers: None, rest: None }
     }
 
     /// A handler's body, unchanged.
     pub(crate) fn through(body: B) -> Self {
-        Self { chunks: VecDeque::new(), rest: Some(Box::pin(body)) }
+        Self { chunks: VecDeque::new(), trailers: None, rest: Some(Box::pin(body)) }
     }
 }
 
@@ -42,12 +44,14 @@ impl<B: Body<Data = Bytes>> Body for ReplyBody<B> {
         }
         match &mut self.rest {
             Some(rest) => rest.as_mut().poll_frame(context),
-            None => Poll::Ready(None),
+            None => Poll::Ready(self.trailers.take().map(|fields| Ok(Frame::trailers(fields)))),
         }
     }
 
     fn is_end_stream(&self) -> bool {
-        self.chunks.is_empty() && self.rest.as_ref().is_none_or(|rest| rest.is_end_stream())
+        self.chunks.is_empty()
+            && self.trailers.is_none()
+            && self.rest.as_ref().is_none_or(|rest| rest.is_end_stream())
     }
 
     fn size_hint(&self) -> SizeHint {
@@ -56,7 +60,8 @@ impl<B: Body<Data = Bytes>> Body for ReplyBody<B> {
             self.rest.as_ref().map_or_else(|| SizeHint::with_exact(0), |rest| rest.size_hint());
         let mut hint = SizeHint::new();
         hint.set_lower(there.saturating_add(rest.lower()));
-        if let Some(upper) = rest.upper() {
+        // For an exact size, servers send Content-Length, which leaves no place for trailers.
+        if let Some(upper) = rest.upper().filter(|_| self.trailers.is_none()) {
             hint.set_upper(there.saturating_add(upper));
         }
         hint
@@ -90,8 +95,8 @@ where
 
 /// The result of reading a response's body.
 pub(crate) enum Gathered<B> {
-    /// The whole body, once to store and once to send. Trailers are dropped.
-    Whole(Vec<u8>, ReplyBody<B>),
+    /// The whole body, once to store, and once to send with its trailers.
+    Whole(Bytes, ReplyBody<B>),
     /// The body is over the limit. This one has the part that was read, and the rest.
     Over(ReplyBody<B>),
     /// The body ended with an error.
@@ -105,19 +110,26 @@ pub(crate) async fn gather<B: Body<Data = Bytes>>(body: B, limit: usize) -> Gath
         return Gathered::Over(ReplyBody::through(body));
     }
     let mut body = Box::pin(body);
-    let (mut chunks, mut size) = (VecDeque::new(), 0_usize);
+    let (mut chunks, mut size, mut trailers) = (VecDeque::new(), 0_usize, None);
     while let Some(frame) = poll_fn(|context| body.as_mut().poll_frame(context)).await {
         let Ok(frame) = frame else { return Gathered::Broken };
-        let Ok(chunk) = frame.into_data() else { continue };
+        let chunk = match frame.into_data() {
+            Ok(chunk) => chunk,
+            Err(frame) => {
+                trailers = frame.into_trailers().ok();
+                break;
+            }
+        };
         size = size.saturating_add(chunk.len());
         chunks.push_back(chunk);
         if size > limit {
-            return Gathered::Over(ReplyBody { chunks, rest: Some(body) });
+            return Gathered::Over(ReplyBody { chunks, trailers, rest: Some(body) });
         }
     }
     let mut bytes = Vec::with_capacity(size);
     chunks.iter().for_each(|chunk| bytes.extend_from_slice(chunk));
-    Gathered::Whole(bytes, ReplyBody { chunks, rest: None })
+    let bytes = Bytes::from(bytes);
+    Gathered::Whole(bytes.clone(), ReplyBody { trailers, ..ReplyBody::whole(bytes) })
 }
 
 #[cfg(test)]
@@ -145,9 +157,19 @@ mod tests {
         let Gathered::Whole(bytes, body) = gather(in_chunks(&["ab", "", "cd"]), 4).await else {
             panic!("it fits")
         };
-        assert_eq!(bytes, b"abcd");
+        assert_eq!(bytes, "abcd");
         assert_eq!(body.size_hint().exact(), Some(4));
         assert_eq!(text(body).await.unwrap(), "abcd");
+    }
+
+    #[tokio::test]
+    async fn trailers_are_sent_on() {
+        let fields = HeaderMap::from_iter([(http::header::ETAG, "\"1\"".parse().unwrap())]);
+        let frames = [Frame::data(Bytes::from_static(b"ab")), Frame::trailers(fields.clone())];
+        let body = StreamBody::new(stream::iter(frames.map(Ok::<_, std::io::Error>)));
+        let Gathered::Whole(_, body) = gather(body, 4).await else { panic!("it fits") };
+        assert_eq!(body.size_hint().exact(), None);
+        assert_eq!(body.collect().await.unwrap().trailers(), Some(&fields));
     }
 
     #[tokio::test]

@@ -1,21 +1,68 @@
-//! The fingerprint of a request: a hash of its method, path, query and body, as received.
+//! The fingerprint of a request: a hash of its method, path, query and body.
+//!
+//! Records hold these hashes, so they must never change. Otherwise a retry after an upgrade would
+//! look like another request.
 
+use http::header::CONTENT_TYPE;
 use http::request::Parts;
+use memchr::memmem;
 use sha2::{Digest, Sha256};
 use tenure_client::Fingerprint;
 use tenure_state_machine::Invalid;
 
-/// The hash of a request. It must never change. Otherwise a retry after an upgrade would look like
-/// another request.
+/// The hash of a request's meaning: the boundary of a multipart body is no part of it.
 pub(crate) fn of(parts: &Parts, body: &[u8]) -> Result<Fingerprint, Invalid> {
+    let Some(boundary) = boundary(parts) else { return of_bytes(parts, body) };
+    let delimiter = [b"--", boundary].concat();
+    let (mut pieces, mut start) = (Vec::with_capacity(body.len()), 0);
+    for end in memmem::find_iter(body, &delimiter).chain([body.len()]) {
+        let piece = body.get(start..end).unwrap_or_default();
+        pieces.extend_from_slice(&length(piece));
+        pieces.extend_from_slice(piece);
+        start = end + delimiter.len();
+    }
+    of_request(parts, &[&pieces, b"multipart"])
+}
+
+/// The hash of a request as it was received. Earlier versions stored it for every request.
+pub(crate) fn of_bytes(parts: &Parts, body: &[u8]) -> Result<Fingerprint, Invalid> {
+    of_request(parts, &[body])
+}
+
+fn of_request(parts: &Parts, rest: &[&[u8]]) -> Result<Fingerprint, Invalid> {
     let target = parts.uri.path_and_query().map_or("", |target| target.as_str());
     let mut hash = Sha256::new();
-    // Each part follows its length, so that different requests never give the same bytes.
-    for part in [parts.method.as_str().as_bytes(), target.as_bytes(), body] {
-        hash.update((part.len() as u64).to_be_bytes());
+    for part in [parts.method.as_str().as_bytes(), target.as_bytes()].iter().chain(rest) {
+        hash.update(length(part));
         hash.update(part);
     }
     Fingerprint::new(hex(&hash.finalize()))
+}
+
+/// Each part follows its length, so that different requests never give the same bytes.
+fn length(part: &[u8]) -> [u8; 8] {
+    (part.len() as u64).to_be_bytes()
+}
+
+/// The hash of what a user's function has made of a request.
+pub(crate) fn of_identity(identity: &[u8]) -> Result<Fingerprint, Invalid> {
+    Fingerprint::new(hex(&Sha256::digest(identity)))
+}
+
+/// The boundary of a multipart request.
+pub(crate) fn boundary(parts: &Parts) -> Option<&[u8]> {
+    let field = parts.headers.get(CONTENT_TYPE)?.as_bytes();
+    let mut items = field.split(|byte| *byte == b';').map(<[u8]>::trim_ascii);
+    after(items.next()?, b"multipart/")?;
+    let value = items.find_map(|item| after(item, b"boundary="))?;
+    let unquoted = value.strip_prefix(b"\"").and_then(|rest| rest.strip_suffix(b"\""));
+    Some(unquoted.unwrap_or(value)).filter(|boundary| !boundary.is_empty())
+}
+
+/// What follows a prefix, in any case.
+fn after<'a>(text: &'a [u8], prefix: &[u8]) -> Option<&'a [u8]> {
+    let (first, rest) = text.split_at_checked(prefix.len())?;
+    first.eq_ignore_ascii_case(prefix).then_some(rest)
 }
 
 /// The hash of a principal, which is part of a scope.
@@ -55,8 +102,16 @@ mod tests {
     }
 
     #[test]
-    fn it_is_the_same_in_every_version() {
-        let of_old = "72b9f873";
-        assert_eq!(&print("POST", "/payments", "{\"amount\":5}")[..8], of_old);
+    fn it_is_the_same_in_every_version_and_language() {
+        assert_eq!(&print("POST", "/payments", "{\"amount\":5}")[..8], "72b9f873");
+        let table: serde_json::Value =
+            serde_json::from_str(include_str!("../tests/cases.json")).unwrap();
+        for vector in table["fingerprints"].as_array().unwrap() {
+            let text = |name: &str| vector[name].as_str().unwrap();
+            let request = Request::post("/payments").header(CONTENT_TYPE, text("content_type"));
+            let (parts, body) = request.body(text("body").as_bytes()).unwrap().into_parts();
+            assert_eq!(of(&parts, body).unwrap().as_str(), text("fingerprint"), "{vector}");
+            assert_eq!(of_bytes(&parts, body).unwrap().as_str(), text("raw"), "{vector}");
+        }
     }
 }

@@ -21,7 +21,8 @@ impl IdempotencyLayer {
     /// records' scopes. It has 1 to 63 characters and no ':'. Services that share a cluster need
     /// different names. `principal` gives the sender of a request. It must use what an earlier
     /// authentication has left in the request, usually an extension, and not what every client can
-    /// write. Each principal has its own keys. A request without a principal is refused.
+    /// write. Each principal has its own keys. A request without a principal, or with an
+    /// empty one, is refused.
     pub fn builder(
         client: Client,
         service: impl Into<String>,
@@ -47,11 +48,12 @@ impl IdempotencyLayer {
     /// # Dropping
     /// Handlers may run again.
     pub async fn drain(&self) {
-        let Settings { running, running_limit, .. } = &*self.settings;
+        let Settings { client, running, running_limit, .. } = &*self.settings;
         // This request for permits comes before all later ones.
         let all = running.acquire_many(*running_limit).await;
         running.close();
         drop(all);
+        client.close().await;
     }
 }
 

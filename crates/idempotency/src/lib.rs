@@ -49,7 +49,8 @@
 //! So a client never gets the response of another principal, even if it guesses the key. The hash
 //! keeps the names of people out of scopes, which are logged. It also allows long names, and names
 //! with colons. The fingerprint is the SHA-256 of the method, the path with its query, and the
-//! body, byte for byte as received.
+//! body. The boundary of a multipart body is no part of it. [`IdempotencyBuilder::fingerprint`]
+//! replaces it.
 //!
 //! # Invariants
 //!
@@ -60,19 +61,22 @@
 //!   record.
 //! - **I3** Once a handler has answered with a status that is stored, its record is never released.
 //!   The response is recorded before it is sent. If this takes longer than the client's timeout,
-//!   the response is sent with `Idempotency-Recorded: false`. The layer then keeps the lease and
-//!   tries to record the response for five more minutes. If this fails, or if another request has
+//!   the response is sent with `Idempotency-Recorded: false`. The client then keeps the lease and
+//!   goes on trying, for five minutes by default. If this fails, or if another request has
 //!   stolen the record, the request may run again, or already has.
-//! - **I4** Some responses are not stored: those with status 408, 421, 425, 429 or 5xx, which ask
-//!   the client to retry. After such a response, an error of the service or a panic of the handler,
-//!   the record is released. Then the response, error or panic is passed on.
+//! - **I4** Some responses ask for the request again, and are not stored. After 307, 308, 401, 407,
+//!   421 and 425 the lease ends as if the handler had never begun. After 408, 429, 5xx, an error of
+//!   the service or a panic of the handler, it ends as after a failed action. The client decides
+//!   what that means (`tenure_client::Lease::ending`): no trace of an earlier holder is lost. Then
+//!   the response, error or panic is passed on.
 //! - **I5** A replay has the status, the stored header fields and the body of the first response,
-//!   byte for byte. When the ttl of the record has passed, the key counts as new.
+//!   byte for byte, but decoded if the retry does not accept its compression. When the ttl of the record has passed, the key counts as new.
 //! - **I6** If the lease is lost, the handler's future is dropped before another request can steal
 //!   the record, and the answer is 503.
 //! - **I7** A handler runs in its own task, within the span of its request. If the client
 //!   disconnects, the handler goes on, and its response is recorded for the retry. If the client
-//!   disconnects before the handler has started, the request leaves the queue and nothing runs.
+//!   disconnects before the handler has started, nothing runs, and a lease that it was granted
+//!   ends as one whose action never began.
 //! - **I8** Each request holds at most [`IdempotencyBuilder::request_limit`] bytes of its body and
 //!   [`IdempotencyBuilder::response_limit`] bytes of its response in memory. The response is held
 //!   twice while it is recorded. At most [`IdempotencyBuilder::running_limit`] requests are past
@@ -85,29 +89,8 @@
 //! `detail`, `code`, `retryable` and `outcome`. The outcome is `refused` if no handler ran for this
 //! request, and `unknown` if one ran, even in part.
 //!
-//! | status | code | when | outcome | what a client does |
-//! |---|---|---|---|---|
-//! | the handler's | | the handler ran, and its response is recorded | | |
-//! | the handler's 408, 421, 425, 429 or 5xx | | the handler ran, and the record is released | | retry, if the response says so: the handler runs again |
-//! | the handler's, with `Idempotency-Recorded: false` | | the handler ran, but its response could not be recorded in time | | nothing: a retry may run the handler again |
-//! | the first response, with `Idempotent-Replayed: true` | | an earlier request with this key ran | | |
-//! | 400 | `key_missing` | no key, but one is required | refused | send one |
-//! | 400 | `key_malformed` | the key has more than 255 characters, or characters that need double quotes, or there are several keys | refused | put the key in double quotes |
-//! | 400 | `body_broken` | the request's body broke off | refused | retry |
-//! | 403 | `no_principal` | the request has no principal | refused | authenticate |
-//! | 409, `Retry-After` | `in_progress` | the first request with this key is still running | refused | retry |
-//! | 409 | `response_not_kept` | the request ran, but its response was too large to store; `response_status` is its status | refused | get the result in another way, for example with a GET |
-//! | 413 | `body_too_large` | the body is over the limit | refused | send less |
-//! | 422 | `key_reused` | the key was used with another method, path, query or body | refused | use a new key |
-//! | 500 | `record_unreadable` | the record was not written by this layer, or by a later version of it | refused | |
-//! | 500 | `response_broken` | the handler answered, but its response body ended with an error or a panic; duplicates get `response_not_kept` | unknown | |
-//! | 500 | `internal` | a defect of the layer; the log has the details | refused | |
-//! | 503, `Retry-After` | `store_unreachable` | the store did not answer before a handler could run | refused | retry |
-//! | 503, `Retry-After` | `too_many_running` | too many handlers are running | refused | retry |
-//! | 503, `Retry-After` | `shutting_down` | the service is shutting down | refused | retry |
-//! | 503, `Retry-After` | `lease_lost` | the lease was lost while the handler ran | unknown | retry |
-//!
-//! `tests/cases.json` has these answers as a table of requests, with which the middleware of other
+//! [`IdempotencyBuilder::refusal`] gives them another body. `docs/use/middleware.md` has the table
+//! of all answers. `tests/cases.json` has them as requests, with which the middleware of other
 //! languages is tested, too.
 //!
 //! `Retry-After` is in whole seconds. It is what is left of the holder's lease, but at most
@@ -122,6 +105,8 @@
 //! the server sets for each message. It does not store Set-Cookie either. Hours later, a replay
 //! could bring back a session that has ended, and a cookie is a secret that should not stay in the
 //! store for a day. [`IdempotencyBuilder::unstored_headers`] changes this last rule.
+//! [`IdempotencyBuilder::stores_if`] decides from the whole response whether it is stored, and
+//! [`IdempotencyBuilder::strip`] changes the stored copy.
 //!
 //! A response over the limit (1 MiB of body, or 15 KiB of header fields) is streamed to the client
 //! unchanged. Its record is completed with a mark instead of the response, so the request does not
@@ -138,17 +123,17 @@
 //! - If a process dies after the effect, but before the record is completed, the request runs again
 //!   when the lease has expired. If an effect must never come twice, the handler has to close this
 //!   gap, in one of the three ways that `tenure_client` describes. It finds the record's name and
-//!   `may_have_run()` in the `LeaseHandle`. A release (I4) forgets that a handler may have run. So a
-//!   handler that looks first must not fail with a status that releases the record
-//!   ([`IdempotencyBuilder::stores`]).
+//!   `may_have_run()` in the `LeaseHandle`. A handler that fails and cannot tell whether it had its
+//!   effect calls `keep()` there, so that the next one is told.
 //! - A response that is stored is read to its end before it is sent. Do not use this layer for
 //!   event streams and downloads.
-//! - Trailers, response extensions and protocol upgrades (1xx) are not stored.
+//! - Trailers, response extensions and protocol upgrades (1xx) are not stored. The trailers of a
+//!   request do not reach its handler.
 //! - The header fields of a request are not part of its fingerprint. Neither is the path prefix
 //!   that `Router::nest` removes before the layer sees the path. Put the layer outside of the nest,
 //!   or give each nested router its own layer with its own service name.
-//! - Layers outside of this one see replays, so authentication, rate limits and compression belong
-//!   there. Layers inside see only first requests.
+//! - Layers outside of this one see replays, so authentication, rate limits, CORS, request ids and
+//!   compression belong there. Layers inside see only first requests.
 //! - A handler whose client has disconnected runs at most as long as the runtime. Call
 //!   [`IdempotencyLayer::drain`] before the runtime ends.
 //! - Requests that wait ([`IdempotencyBuilder::wait`]) count as running.
@@ -156,6 +141,7 @@
 //!   a credential for the scopes of the service can.
 
 mod body;
+mod coding;
 mod fingerprint;
 mod key;
 mod layer;
@@ -163,11 +149,13 @@ mod problem;
 mod run;
 mod service;
 mod settings;
+mod status;
 mod stored;
 
 pub use body::ReplyBody;
 pub use key::IDEMPOTENCY_KEY;
 pub use layer::IdempotencyLayer;
+pub use problem::{Outcome, Refusal};
 pub use run::IDEMPOTENCY_RECORDED;
 pub use service::{IDEMPOTENT_REPLAYED, Idempotent};
 pub use settings::{IdempotencyBuilder, REQUEST_BYTES, RETRY_AFTER, RUNNING};

@@ -2,13 +2,14 @@
 
 use std::borrow::Cow;
 
-use bytes::Bytes;
 use http::header::{CONTENT_TYPE, RETRY_AFTER};
 use http::{HeaderValue, Response, StatusCode};
 use serde::Serialize;
 
 use crate::body::ReplyBody;
+use crate::coding::Coding;
 use crate::key::Malformed;
+use crate::settings::{Settings, guarded};
 
 /// Why the layer answers a request itself.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -23,8 +24,12 @@ pub(crate) enum Problem {
     NoPrincipal,
     /// An earlier request with this key is still running.
     InProgress { retry_after_s: u64 },
-    /// An earlier request ran, but its response was too large to store.
-    NotKept { response_status: u16 },
+    /// The holder of an earlier request is gone, and in this scope only an operator may go on.
+    Expired { retry_after_s: u64 },
+    /// An earlier request ran, but the record does not have its response.
+    NotKept { response_status: Option<u16> },
+    /// The stored response has a coding that the request does not accept, and cannot be decoded.
+    CodingNotAccepted(Coding),
     /// The request's body is over the limit.
     BodyTooLarge { limit: usize },
     /// The key was used for another request.
@@ -48,7 +53,7 @@ pub(crate) enum Problem {
 /// What the answer means for this one request.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "snake_case")]
-enum Outcome {
+pub enum Outcome {
     /// No handler ran for the request, and none will.
     Refused,
     /// A handler ran for the request, to its end or in part.
@@ -74,8 +79,10 @@ impl Problem {
             Self::KeyMalformed(_)         => (StatusCode::BAD_REQUEST, "key_malformed", "Idempotency-Key is malformed", NEVER, Refused),
             Self::BodyBroken              => (StatusCode::BAD_REQUEST, "body_broken", "The request's body broke off", AGAIN, Refused),
             Self::NoPrincipal             => (StatusCode::FORBIDDEN, "no_principal", "The request is nobody's", NEVER, Refused),
-            Self::InProgress { .. }       => (StatusCode::CONFLICT, "in_progress", "A request is outstanding for this Idempotency-Key", AGAIN, Refused),
+            Self::InProgress { .. } |
+            Self::Expired { .. }          => (StatusCode::CONFLICT, "in_progress", "A request is outstanding for this Idempotency-Key", AGAIN, Refused),
             Self::NotKept { .. }          => (StatusCode::CONFLICT, "response_not_kept", "Run before, and the response was not kept", NEVER, Refused),
+            Self::CodingNotAccepted(_)    => (StatusCode::NOT_ACCEPTABLE, "coding_not_accepted", "Run before, and the response is in another content coding", NEVER, Refused),
             Self::BodyTooLarge { .. }     => (StatusCode::PAYLOAD_TOO_LARGE, "body_too_large", "The request's body is over the limit", NEVER, Refused),
             Self::KeyReused               => (StatusCode::UNPROCESSABLE_ENTITY, "key_reused", "Idempotency-Key is already used", NEVER, Refused),
             Self::Unreadable              => (StatusCode::INTERNAL_SERVER_ERROR, "record_unreadable", "The record holds no response", NEVER, Refused),
@@ -100,7 +107,20 @@ impl Problem {
             Self::InProgress { .. } => {
                 "it is being run: send it again with the same key for its response"
             }
-            Self::NotKept { response_status } => {
+            Self::Expired { .. } => {
+                "it may have run, and is not run again until an operator of the service has settled it"
+            }
+            Self::CodingNotAccepted(coding) => {
+                let coding = coding.name();
+                return format!(
+                    "it is not run again: send it again with Accept-Encoding: {coding}"
+                )
+                .into();
+            }
+            Self::NotKept { response_status: None } => {
+                "it is done and is not run again: read what it made by other means"
+            }
+            Self::NotKept { response_status: Some(response_status) } => {
                 return format!("it was answered with {response_status} and is not run again: read what it made by other means").into();
             }
             Self::BodyTooLarge { limit } => {
@@ -128,6 +148,7 @@ impl Problem {
     fn retry_after_s(&self) -> Option<u64> {
         match self {
             Self::InProgress { retry_after_s }
+            | Self::Expired { retry_after_s }
             | Self::StoreUnreachable { retry_after_s }
             | Self::TooManyRunning { retry_after_s }
             | Self::ShuttingDown { retry_after_s }
@@ -138,6 +159,7 @@ impl Problem {
             | Self::NoPrincipal
             | Self::NotKept { .. }
             | Self::BodyTooLarge { .. }
+            | Self::CodingNotAccepted(_)
             | Self::KeyReused
             | Self::Unreadable
             | Self::ResponseBroken
@@ -146,14 +168,9 @@ impl Problem {
     }
 
     /// The problem as a response.
-    pub(crate) fn response<B>(&self) -> Response<ReplyBody<B>> {
+    pub(crate) fn response<B>(&self, settings: &Settings) -> Response<ReplyBody<B>> {
         let Row { status, code, title, retryable, outcome } = self.row();
-        let response_status = if let Self::NotKept { response_status } = self {
-            Some(*response_status)
-        } else {
-            None
-        };
-        let document = Document {
+        let refusal = Refusal {
             r#type: format!("urn:tenure:problem:{code}"),
             title,
             status: status.as_u16(),
@@ -161,13 +178,22 @@ impl Problem {
             code,
             retryable,
             outcome,
-            response_status,
+            response_status: if let Self::NotKept { response_status } = self {
+                *response_status
+            } else {
+                None
+            },
+            expired: matches!(self, Self::Expired { .. }),
         };
-        let body = serde_json::to_vec(&document).map(Bytes::from).unwrap_or_default();
+        let shaped = settings.refusal.as_ref().and_then(|shape| guarded(|| shape(&refusal)));
+        let (kind, body) = shaped.unwrap_or_else(|| {
+            let body = serde_json::to_vec(&refusal).unwrap_or_default();
+            (HeaderValue::from_static("application/problem+json"), body.into())
+        });
         let mut response = Response::new(ReplyBody::whole(body));
         *response.status_mut() = status;
         let headers = response.headers_mut();
-        headers.insert(CONTENT_TYPE, HeaderValue::from_static("application/problem+json"));
+        headers.insert(CONTENT_TYPE, kind);
         if let Some(retry_after_s) = self.retry_after_s() {
             headers.insert(RETRY_AFTER, HeaderValue::from(retry_after_s));
         }
@@ -175,15 +201,28 @@ impl Problem {
     }
 }
 
-#[derive(Serialize)]
-struct Document {
+/// An answer of the layer itself. It serializes as an RFC 9457 problem.
+/// [`IdempotencyBuilder::refusal`](crate::IdempotencyBuilder::refusal) gives it another body.
+#[derive(Debug, Clone, Serialize)]
+#[non_exhaustive]
+pub struct Refusal {
     r#type: String,
-    title: &'static str,
-    status: u16,
-    detail: Cow<'static, str>,
-    code: &'static str,
-    retryable: bool,
-    outcome: Outcome,
+    /// What went wrong, for people.
+    pub title: &'static str,
+    /// The status of the response.
+    pub status: u16,
+    /// What to do, for people.
+    pub detail: Cow<'static, str>,
+    /// What went wrong, for programs: `in_progress`, `key_reused` and so on.
+    pub code: &'static str,
+    /// Whether the same request may succeed later.
+    pub retryable: bool,
+    /// Whether a handler ran for this request.
+    pub outcome: Outcome,
+    /// With `response_not_kept`: the status of the first response, if it is known.
     #[serde(skip_serializing_if = "Option::is_none")]
-    response_status: Option<u16>,
+    pub response_status: Option<u16>,
+    /// With `in_progress`: whether the record waits for an operator.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub expired: bool,
 }

@@ -8,33 +8,30 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures_util::FutureExt as _;
 use http::header::{HeaderName, HeaderValue};
+use http::response::Parts;
 use http::{Request, Response};
 use http_body::Body;
-use tenure_client::defaults::RECORD_WITHIN_MS;
-use tenure_client::{CompleteError, Ended, Lease, Payload};
+use tenure_client::{Cause, Ended, Lease, Payload};
 use tokio::sync::{OwnedSemaphorePermit, oneshot};
 use tower_service::Service;
-use tracing::{Instrument as _, warn};
+use tracing::{Instrument as _, debug, warn};
 
 use crate::body::{Gathered, ReplyBody, gather};
 use crate::problem::Problem;
-use crate::settings::Settings;
+use crate::settings::{Settings, guarded};
+use crate::status;
 use crate::stored::{self, NotKept};
 
 /// The response header field that is `false` if a response could not be recorded in time. Its
 /// request may then run again.
 pub const IDEMPOTENCY_RECORDED: HeaderName = HeaderName::from_static("idempotency-recorded");
 
-/// How long the layer tries to record a response. If it takes longer than the client's timeout, the
-/// response is sent meanwhile.
-const RECORD_WITHIN: Duration = Duration::from_millis(RECORD_WITHIN_MS);
-
 /// The result of a handler.
 enum Returned<R, E> {
     /// A response that is recorded, with its payload.
     Kept(Response<ReplyBody<R>>, Option<Arc<Payload>>),
-    /// A response or an error after which the record is released.
-    Released(Result<Response<ReplyBody<R>>, E>),
+    /// A response or an error after which the request may run again.
+    Unstored(Result<Response<ReplyBody<R>>, E>),
 }
 
 /// The message to the request's own future.
@@ -58,10 +55,10 @@ where
     R::Error: Send,
 {
     let (answer, answered) = oneshot::channel();
-    let retry_after_s = settings.retry_after_s(Duration::MAX);
+    let shared = Arc::clone(&settings);
     let handling = async move {
         let _permit = permit;
-        conclude(&settings, service, request, lease, answer).await;
+        conclude(&shared, service, request, lease, answer).await;
     };
     // The handler's log lines belong to the request, as without this layer.
     tokio::spawn(handling.in_current_span());
@@ -69,7 +66,7 @@ where
         Ok(Ok(answer)) => answer,
         Ok(Err(panic)) => resume_unwind(panic),
         // The runtime has ended, and with it the handler's task.
-        Err(_) => Ok(Problem::LeaseLost { retry_after_s }.response()),
+        Err(_) => Ok(stopped(&settings)),
     }
 }
 
@@ -83,46 +80,54 @@ async fn conclude<S, B, R>(
     S: Service<Request<B>, Response = Response<R>>,
     R: Body<Data = Bytes>,
 {
+    if answer.is_closed() {
+        return end(lease, Cause::NotBegun).await;
+    }
+    // The runtime may end while the handler runs.
+    lease.end_on_drop(Cause::CutOff);
     // The request's future may be gone. Then the answer is dropped.
-    match Box::pin(act(settings, service, request, &mut lease)).await {
+    match Box::pin(act(settings, service, request, &lease)).await {
         Ended::Returned(Returned::Kept(response, payload)) => {
-            record(&lease, payload, |recorded| {
-                let _ = answer.send(Ok(Ok(marked(response, recorded))));
-            })
-            .await;
+            // If the cluster does not answer in time, the client goes on behind the response.
+            let recorded = lease.complete(payload).await.inspect_err(|error| {
+                warn!(record = %lease.name(), token = %lease.token(), %error, "run, and not recorded");
+            });
+            let _ = answer.send(Ok(Ok(marked(response, recorded.is_ok()))));
         }
-        Ended::Returned(Returned::Released(returned)) => {
-            give_up(lease).await;
+        Ended::Returned(Returned::Unstored(returned)) => {
+            let status = returned.as_ref().ok().map(Response::status);
+            end(lease, status.map_or(Cause::Failed, status::cause)).await;
             let _ = answer.send(Ok(returned));
         }
         Ended::Panicked(panic) => {
-            give_up(lease).await;
+            end(lease, Cause::Failed).await;
             let _ = answer.send(Err(panic));
         }
         Ended::Lost(lost) => {
             warn!(record = %lease.name(), token = %lease.token(), %lost, "a handler was stopped");
-            let retry_after_s = settings.retry_after_s(Duration::MAX);
-            let _ = answer.send(Ok(Ok(Problem::LeaseLost { retry_after_s }.response())));
+            let _ = answer.send(Ok(Ok(stopped(settings))));
         }
     }
 }
 
-/// A handler that has failed may have had its effect. In a manual scope an operator decides that.
-async fn give_up(mut lease: Lease) {
-    if lease.is_manual() {
-        lease.expire_on_drop();
-    } else {
-        lease.give_up().await;
+fn stopped<R>(settings: &Settings) -> Response<ReplyBody<R>> {
+    Problem::LeaseLost { retry_after_s: settings.retry_after_s(Duration::MAX) }.response(settings)
+}
+
+async fn end(lease: Lease, cause: Cause) {
+    let (name, token) = (lease.name().clone(), lease.token());
+    if let Err(error) = lease.end(cause).await {
+        debug!(record = %name, %token, %error, "the lease is not ended; it expires");
     }
 }
 
-/// Runs the handler until its response is there, or until the lease is lost. The response's body is
-/// read up to its limit. If the lease is lost, the handler is dropped.
+/// Runs the handler until its response is there, or until the lease is lost. If the lease is lost,
+/// the handler is dropped.
 async fn act<S, B, R>(
     settings: &Settings,
     mut service: S,
     mut request: Request<B>,
-    lease: &mut Lease,
+    lease: &Lease,
 ) -> Ended<Returned<R, S::Error>>
 where
     S: Service<Request<B>, Response = Response<R>>,
@@ -132,52 +137,57 @@ where
     request.extensions_mut().insert(handle.clone());
     let handled = async {
         let response = match service.call(request).await {
-            Ok(response) if (settings.stores)(response.status()) => response,
-            returned => {
-                return Returned::Released(
-                    returned.map(|response| response.map(ReplyBody::through)),
-                );
-            }
+            Ok(response) => response,
+            Err(error) => return Returned::Unstored(Err(error)),
         };
-        // The handler has run. From here on, its request must not run again at once.
-        lease.expire_on_drop();
-        let (head, body) = response.into_parts();
-        let gathered = AssertUnwindSafe(gather(body, settings.response_limit)).catch_unwind();
-        match gathered.await.unwrap_or(Gathered::Broken) {
-            Gathered::Whole(bytes, body) => {
-                let payload = stored::write(&head, bytes, &settings.left_out);
-                Returned::Kept(Response::from_parts(head, body), payload)
-            }
-            Gathered::Over(body) => {
-                let payload = stored::mark(head.status, NotKept::BodyTooLarge);
-                Returned::Kept(Response::from_parts(head, body), payload)
-            }
-            Gathered::Broken => {
-                let payload = stored::mark(head.status, NotKept::BodyBroken);
-                Returned::Kept(Problem::ResponseBroken.response(), payload)
-            }
-        }
+        judge(settings, response).await
     };
     handle.run(handled).await
 }
 
-/// Records a response. Calls `notify` when this is done, or takes longer than the client's timeout.
-async fn record(lease: &Lease, payload: Option<Arc<Payload>>, notify: impl FnOnce(bool)) {
-    let mut notify = Some(notify);
-    let (name, token) = (lease.name(), lease.token());
-    let delayed = |error: &CompleteError| {
-        warn!(record = %name, %token, %error, "run, and not recorded so far");
-        if let Some(notify) = notify.take() {
-            notify(false);
+/// Decides what is stored of a response. For that, its body is read up to the limit.
+async fn judge<R: Body<Data = Bytes>, E>(
+    settings: &Settings,
+    response: Response<R>,
+) -> Returned<R, E> {
+    let (head, body) = response.into_parts();
+    let mark = |why| stored::mark(head.status, why);
+    // `None` if the user's function has panicked.
+    let by_status = guarded(|| (settings.stores)(head.status));
+    if by_status == Some(false) && settings.stores_if.is_none() {
+        return Returned::Unstored(Ok(Response::from_parts(head, ReplyBody::through(body))));
+    }
+    let gathered = AssertUnwindSafe(gather(body, settings.response_limit)).catch_unwind();
+    let (whole, body) = match gathered.await.unwrap_or(Gathered::Broken) {
+        Gathered::Whole(bytes, body) => (Some(Response::from_parts(head.clone(), bytes)), body),
+        Gathered::Over(body) => (None, body),
+        Gathered::Broken => {
+            let response = Problem::ResponseBroken.response(settings);
+            return Returned::Kept(response, mark(NotKept::BodyBroken));
         }
     };
-    let recorded = lease.record(payload, RECORD_WITHIN, delayed).await;
-    if let Err(error) = &recorded {
-        warn!(record = %name, %token, %error, "run, and never recorded: it may run again");
+    let stores = match (&settings.stores_if, &whole) {
+        (Some(stores), Some(whole)) => guarded(|| stores(whole)),
+        _ => by_status,
+    };
+    let payload = match (stores, whole) {
+        (Some(false), _) => return Returned::Unstored(Ok(Response::from_parts(head, body))),
+        (None, _) => mark(NotKept::HookFailed),
+        (Some(true), None) => mark(NotKept::BodyTooLarge),
+        (Some(true), Some(whole)) => match stripped(settings, whole) {
+            Some((head, bytes)) => stored::write(&head, bytes.into(), &settings.left_out),
+            None => mark(NotKept::HookFailed),
+        },
+    };
+    Returned::Kept(Response::from_parts(head, body), payload)
+}
+
+/// `None` if the user's function has panicked: what it should have removed must not be stored.
+fn stripped(settings: &Settings, mut response: Response<Bytes>) -> Option<(Parts, Bytes)> {
+    if let Some(strip) = &settings.strip {
+        guarded(|| strip(&mut response))?;
     }
-    if let Some(notify) = notify {
-        notify(recorded.is_ok());
-    }
+    Some(response.into_parts())
 }
 
 fn marked<R>(mut response: Response<ReplyBody<R>>, recorded: bool) -> Response<ReplyBody<R>> {

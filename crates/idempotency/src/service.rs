@@ -9,14 +9,15 @@ use std::time::Duration;
 use bytes::Bytes;
 use http::header::{HeaderName, HeaderValue};
 use http::request::Parts;
-use http::{Request, Response};
+use http::{HeaderMap, Request, Response};
 use http_body::Body;
-use tenure_client::{LeaseError, Leased, Name, Payload, TraceParent};
+use tenure_client::{Cause, LeaseError, Leased, Name, Payload, TraceParent};
 use tokio::sync::{OwnedSemaphorePermit, TryAcquireError};
 use tower_service::Service;
 use tracing::{debug, error};
 
 use crate::body::{self, ReplyBody, Unread};
+use crate::coding::Coding;
 use crate::fingerprint;
 use crate::key;
 use crate::problem::Problem;
@@ -74,14 +75,14 @@ where
                         run(settings, ready, request, lease, permit).await
                     }
                     Ok(Admitted::Replay(response)) => Ok(response.map(ReplyBody::whole)),
-                    Err(problem) => Ok(problem.response()),
+                    Err(problem) => Ok(problem.response(&settings)),
                 }
             }),
             Ok(None) => {
                 let answered = ready.call(Request::from_parts(parts, body));
                 Box::pin(async move { Ok(answered.await?.map(ReplyBody::through)) })
             }
-            Err(problem) => Box::pin(async move { Ok(problem.response()) }),
+            Err(problem) => Box::pin(async move { Ok(problem.response(&settings)) }),
         }
     }
 }
@@ -95,7 +96,8 @@ fn covered(settings: &Settings, parts: &Parts) -> Result<Option<Name>, Problem> 
     else {
         return if settings.is_required { Err(Problem::KeyMissing) } else { Ok(None) };
     };
-    let principal = (settings.principal)(parts).ok_or(Problem::NoPrincipal)?;
+    let principal = (settings.principal)(parts).filter(|principal| !principal.is_empty());
+    let principal = principal.ok_or(Problem::NoPrincipal)?;
     let name = settings.name(&principal, &key).map_err(|invalid| internal(&invalid))?;
     Ok(Some(name))
 }
@@ -124,7 +126,11 @@ where
         Unread::TooLarge => Problem::BodyTooLarge { limit },
         Unread::Broken => Problem::BodyBroken,
     })?;
-    let fingerprint = fingerprint::of(parts, &body).map_err(|invalid| internal(&invalid))?;
+    let fingerprint = match &settings.identity {
+        Some(identity) => fingerprint::of_identity(&identity(parts, &body)),
+        None => fingerprint::of(parts, &body),
+    };
+    let fingerprint = fingerprint.map_err(|invalid| internal(&invalid))?;
     let retry_after_s = settings.retry_after_s(Duration::MAX);
     let permit =
         Arc::clone(&settings.running).try_acquire_owned().map_err(|error| match error {
@@ -134,36 +140,63 @@ where
     let parent = parts.headers.get(TraceParent::HEADER);
     let client =
         settings.client.in_trace(parent.and_then(|value| TraceParent::read(value.as_bytes())));
-    let asked = client.lease(name.scope(), name.key()).fingerprint(fingerprint);
+    let asked = client.lease(name.scope(), name.key());
     let asked = asked.lease(settings.lease).ttl(settings.ttl).wait(settings.wait);
-    match Box::pin(asked.acquire()).await {
-        Ok(Leased::Held(lease)) => Ok(Admitted::Run(lease, permit, body)),
-        Ok(Leased::Replay(replay)) => replayed(&name, replay.payload.as_deref()),
-        Err(error) => Err(refused(settings, &name, error)),
+    let mut leased = Box::pin(asked.clone().fingerprint(fingerprint).acquire()).await;
+    // An instance of an earlier version, or with other settings, has hashed the same bytes.
+    if let Err(LeaseError::FingerprintMismatch { stored, .. }) = &leased
+        && fingerprint::of_bytes(parts, &body).is_ok_and(|of_bytes| of_bytes == *stored)
+    {
+        leased = Box::pin(asked.fingerprint(stored.clone()).acquire()).await;
+    }
+    match leased {
+        Ok(Leased::Held(mut lease)) => {
+            lease.end_on_drop(Cause::NotBegun);
+            Ok(Admitted::Run(lease, permit, body))
+        }
+        Ok(Leased::Replay(replay)) => {
+            replayed(&name, replay.payload.as_deref(), &parts.headers).await.map(Admitted::Replay)
+        }
+        Err(error) => Err(refused(settings, &name, parts, error)),
     }
 }
 
-fn replayed(name: &Name, payload: Option<&Payload>) -> Result<Admitted, Problem> {
-    match payload.and_then(stored::read) {
-        Some(Stored::Response(response)) => {
-            let mut response = response.map(Bytes::from);
-            let replayed = HeaderValue::from_static("true");
-            response.headers_mut().insert(IDEMPOTENT_REPLAYED, replayed);
-            Ok(Admitted::Replay(response))
+/// The stored response, for a request with these header fields.
+async fn replayed(
+    name: &Name,
+    payload: Option<&Payload>,
+    request: &HeaderMap,
+) -> Result<Response<Bytes>, Problem> {
+    let mut response = match stored::read(payload) {
+        Some(Stored::Response(response)) => response.map(Bytes::from),
+        Some(Stored::NotKept(status)) => {
+            return Err(Problem::NotKept { response_status: status.map(u16::from) });
         }
-        Some(Stored::NotKept(status)) => Err(Problem::NotKept { response_status: status.as_u16() }),
         None => {
             error!(record = %name, "the record holds no response that this version reads");
-            Err(Problem::Unreadable)
+            return Err(Problem::Unreadable);
         }
-    }
+    };
+    response.headers_mut().insert(IDEMPOTENT_REPLAYED, HeaderValue::from_static("true"));
+    let Some(coding) = Coding::unaccepted(&response, request) else { return Ok(response) };
+    let decoded = tokio::task::spawn_blocking(move || coding.decode(response)).await;
+    decoded.unwrap_or_else(|error| Err(error.into())).map_err(|error| {
+        debug!(record = %name, %error, "the stored response cannot be decoded");
+        Problem::CodingNotAccepted(coding)
+    })
 }
 
-fn refused(settings: &Settings, name: &Name, error: LeaseError) -> Problem {
+fn refused(settings: &Settings, name: &Name, parts: &Parts, error: LeaseError) -> Problem {
     let retry_after_s = settings.retry_after_s(Duration::MAX);
+    // The record of a multipart request may hold the hash of its bytes. Only the refusal for a
+    // complete record names it.
+    let is_multipart = fingerprint::boundary(parts).is_some();
     match error {
-        LeaseError::FingerprintMismatch { .. }
-        | LeaseError::InProgress { fingerprint_differs: true, .. } => Problem::KeyReused,
+        LeaseError::FingerprintMismatch { .. } => Problem::KeyReused,
+        LeaseError::InProgress { fingerprint_differs: true, .. } if !is_multipart => {
+            Problem::KeyReused
+        }
+        LeaseError::InProgress { .. } if error.is_expired() => Problem::Expired { retry_after_s },
         LeaseError::InProgress { retry_after_ms, .. } => {
             let left = Duration::from_millis(retry_after_ms);
             Problem::InProgress { retry_after_s: settings.retry_after_s(left) }

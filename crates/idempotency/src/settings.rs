@@ -1,19 +1,24 @@
 //! The settings of a layer, and their checks.
 
 use std::fmt;
+use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
 use std::time::Duration;
 
-use http::header::{HeaderName, SET_COOKIE};
+use bytes::Bytes;
+use http::header::{HeaderName, HeaderValue, SET_COOKIE};
 use http::request::Parts;
-use http::{Method, StatusCode};
+use http::{Method, Response, StatusCode};
 use tenure_client::defaults::{LEASE_MS, TTL_MS, WAIT_MAX_MS, WAIT_MS};
 use tenure_client::{Client, Name};
 use tenure_state_machine::limits::BODY_BYTES;
 use tenure_state_machine::{Invalid, command};
 use tokio::sync::Semaphore;
+use tracing::error;
 
 use crate::fingerprint;
+use crate::problem::Refusal;
+use crate::status;
 
 /// Default for the largest body of a covered request, in bytes. It is the same as for a response.
 pub const REQUEST_BYTES: usize = BODY_BYTES;
@@ -27,6 +32,16 @@ pub const RETRY_AFTER: Duration = Duration::from_secs(1);
 
 pub(crate) type Principal = dyn Fn(&Parts) -> Option<String> + Send + Sync;
 pub(crate) type Stores = dyn Fn(StatusCode) -> bool + Send + Sync;
+pub(crate) type StoresIf = dyn Fn(&Response<Bytes>) -> bool + Send + Sync;
+pub(crate) type Strip = dyn Fn(&mut Response<Bytes>) + Send + Sync;
+pub(crate) type Identity = dyn Fn(&Parts, &[u8]) -> Vec<u8> + Send + Sync;
+pub(crate) type Shape = dyn Fn(&Refusal) -> (HeaderValue, Bytes) + Send + Sync;
+
+/// Calls a user's function where its panic must not decide what happens. `None` if it panics.
+pub(crate) fn guarded<T>(hook: impl FnOnce() -> T) -> Option<T> {
+    let returned = catch_unwind(AssertUnwindSafe(hook));
+    returned.inspect_err(|_| error!("a function of the layer's settings has panicked")).ok()
+}
 
 /// Settings of an [`IdempotencyLayer`](crate::IdempotencyLayer). Each method names its default.
 #[derive(Debug)]
@@ -38,6 +53,10 @@ pub(crate) struct Settings {
     service: String,
     pub(crate) principal: Box<Principal>,
     pub(crate) stores: Box<Stores>,
+    pub(crate) stores_if: Option<Box<StoresIf>>,
+    pub(crate) strip: Option<Box<Strip>>,
+    pub(crate) identity: Option<Box<Identity>>,
+    pub(crate) refusal: Option<Box<Shape>>,
     pub(crate) methods: Vec<Method>,
     pub(crate) is_required: bool,
     pub(crate) is_strict: bool,
@@ -80,7 +99,11 @@ impl IdempotencyBuilder {
             client,
             service,
             principal,
-            stores: Box::new(is_last_word),
+            stores: Box::new(status::is_final),
+            stores_if: None,
+            strip: None,
+            identity: None,
+            refusal: None,
             methods: vec![Method::POST, Method::PATCH],
             is_required: true,
             is_strict: false,
@@ -117,14 +140,59 @@ impl IdempotencyBuilder {
         self
     }
 
-    /// Decides which statuses are stored and replayed. The default is all except 408, 421, 425, 429
-    /// and 5xx, which ask the client to retry. A response with another status is sent unchanged and
-    /// its record is released, so the next request with the key runs.
+    /// Decides which statuses are stored and replayed. The default is all except 307, 308, 401, 407,
+    /// 408, 421, 425, 429 and 5xx, which ask for the request again. A response that is not stored is
+    /// sent unchanged and its lease ends, so the next request with the key runs.
     ///
     /// Store every status that can follow an effect that must not come twice. A 5xx can follow a
     /// part of the effect. So can a 408 from a timeout layer inside of this one.
     pub fn stores(mut self, stores: impl Fn(StatusCode) -> bool + Send + Sync + 'static) -> Self {
         self.0.stores = Box::new(stores);
+        self
+    }
+
+    /// Decides from status, header fields and body whether a response is stored. It replaces
+    /// [`stores`](Self::stores), except for a body over the limit. With it, the layer reads the body
+    /// of every response before it sends it.
+    ///
+    /// If this function, `stores` or [`strip`](Self::strip) panics, the response is sent but not
+    /// stored, and its request does not run again.
+    pub fn stores_if(
+        mut self,
+        stores: impl Fn(&Response<Bytes>) -> bool + Send + Sync + 'static,
+    ) -> Self {
+        self.0.stores_if = Some(Box::new(stores));
+        self
+    }
+
+    /// Changes the copy of a response that is stored, for example to remove a secret. The first
+    /// request gets the response unchanged.
+    pub fn strip(mut self, strip: impl Fn(&mut Response<Bytes>) + Send + Sync + 'static) -> Self {
+        self.0.strip = Some(Box::new(strip));
+        self
+    }
+
+    /// Says what makes two requests with one key the same request, from head and body. The record
+    /// holds the SHA-256 of what the function returns. This replaces method, path, query and body,
+    /// so include those that matter. A panic is passed on, and nothing runs.
+    pub fn fingerprint<T: Into<Vec<u8>>>(
+        mut self,
+        identity: impl Fn(&Parts, &[u8]) -> T + Send + Sync + 'static,
+    ) -> Self {
+        self.0.identity = Some(Box::new(move |parts, body| identity(parts, body).into()));
+        self
+    }
+
+    /// Gives the layer's own answers another content type and body. Their status and `Retry-After`
+    /// stay. By default, and if the function panics, they are RFC 9457 problems.
+    pub fn refusal<T: Into<Bytes>>(
+        mut self,
+        shape: impl Fn(&Refusal) -> (HeaderValue, T) + Send + Sync + 'static,
+    ) -> Self {
+        self.0.refusal = Some(Box::new(move |refusal| {
+            let (kind, body) = shape(refusal);
+            (kind, body.into())
+        }));
         self
     }
 
@@ -210,13 +278,6 @@ impl IdempotencyBuilder {
         settings.running = Arc::new(Semaphore::new(permits));
         Ok(settings)
     }
-}
-
-/// Whether a status is final for its request. Any other status, if it were stored, would be the
-/// answer to all retries.
-fn is_last_word(status: StatusCode) -> bool {
-    let asks_again = matches!(status.as_u16(), 408 | 421 | 425 | 429);
-    !asks_again && !status.is_server_error() && !status.is_informational()
 }
 
 fn whole_millis(field: &'static str, duration: Duration) -> Result<u64, Invalid> {

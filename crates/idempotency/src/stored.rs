@@ -48,6 +48,7 @@ pub(crate) enum NotKept {
     BodyTooLarge,
     FieldsTooLarge,
     BodyBroken,
+    HookFailed,
 }
 
 impl NotKept {
@@ -56,6 +57,7 @@ impl NotKept {
             Self::BodyTooLarge => "body-too-large",
             Self::FieldsTooLarge => "fields-too-large",
             Self::BodyBroken => "body-broken",
+            Self::HookFailed => "hook-failed",
         }
     }
 }
@@ -65,8 +67,8 @@ impl NotKept {
 pub(crate) enum Stored {
     /// Its response.
     Response(Response<Vec<u8>>),
-    /// Only its status.
-    NotKept(StatusCode),
+    /// Only its status, or nothing: for example, an operator has completed the record.
+    NotKept(Option<StatusCode>),
 }
 
 /// The payload for a response, without the fields named in `left_out`. `None` if no valid payload
@@ -130,8 +132,12 @@ fn fields(headers: &HeaderMap, has_kind: bool, left_out: &[HeaderName]) -> Optio
     Some(lines)
 }
 
-/// The response in a payload. `None` if [`write`] or [`mark`] cannot have made the payload.
-pub(crate) fn read(payload: &Payload) -> Option<Stored> {
+/// The response in a payload. `None` if it has a result that [`write`] or [`mark`] cannot have made.
+pub(crate) fn read(payload: Option<&Payload>) -> Option<Stored> {
+    let has_result = |payload: &&Payload| {
+        **payload != Payload::default() && tenure_client::NotKept::of(payload).is_none()
+    };
+    let Some(payload) = payload.filter(has_result) else { return Some(Stored::NotKept(None)) };
     let attributes = payload.attributes();
     let known =
         attributes.keys().all(|name| [FORM, STATUS, FIELDS, NOT_KEPT].contains(&name.as_str()));
@@ -140,7 +146,7 @@ pub(crate) fn read(payload: &Payload) -> Option<Stored> {
     }
     let status = StatusCode::from_bytes(attributes.get(STATUS)?.as_bytes()).ok()?;
     if attributes.contains_key(NOT_KEPT) {
-        return Some(Stored::NotKept(status));
+        return Some(Stored::NotKept(Some(status)));
     }
     let mut response = Response::new(payload.body().to_vec());
     *response.status_mut() = status;
@@ -173,9 +179,9 @@ mod tests {
     }
 
     fn round(head: &Parts, body: &[u8]) -> Response<Vec<u8>> {
-        match read(&write(head, body.to_vec(), &[SET_COOKIE]).unwrap()).unwrap() {
+        match read(write(head, body.to_vec(), &[SET_COOKIE]).as_deref()).unwrap() {
             Stored::Response(response) => response,
-            Stored::NotKept(status) => panic!("{status} is not kept"),
+            Stored::NotKept(status) => panic!("{status:?} is not kept"),
         }
     }
 
@@ -250,8 +256,8 @@ mod tests {
         let too_large = write(&self::head(201, &[]), body, &[]).unwrap();
         assert_eq!(too_large.attributes()[NOT_KEPT], "body-too-large");
         for payload in [too_many, too_large] {
-            let read = read(&payload);
-            assert!(matches!(read, Some(Stored::NotKept(StatusCode::CREATED))), "{read:?}");
+            let read = read(Some(&payload));
+            assert!(matches!(read, Some(Stored::NotKept(Some(StatusCode::CREATED)))), "{read:?}");
         }
     }
 
@@ -265,7 +271,7 @@ mod tests {
                 Some(value) => attributes.insert(name.to_owned(), value.to_owned()),
                 None => attributes.remove(name),
             };
-            read(&Payload::new(None, Vec::new(), attributes).unwrap())
+            read(Some(&Payload::new(None, Vec::new(), attributes).unwrap()))
         };
         assert!(read_with("status", Some("404")).is_some());
         for (name, value) in [
@@ -283,6 +289,13 @@ mod tests {
         ] {
             assert!(read_with(name, value).is_none(), "{name}: {value:?}");
         }
-        assert!(read(&Payload::default()).is_none());
+    }
+
+    #[test]
+    fn a_record_without_a_result_is_done() {
+        let mark = tenure_client::NotKept::new("too_large", "it has 2 MiB").mark();
+        for payload in [None, Some(&Payload::default()), Some(&*mark)] {
+            assert!(matches!(read(payload), Some(Stored::NotKept(None))), "{payload:?}");
+        }
     }
 }
