@@ -10,6 +10,7 @@ use parking_lot::Mutex;
 use serde::Deserialize;
 use serde_json::{Value, json};
 use tenure_client::Client;
+use tenure_idempotency::IdempotencyLayer;
 use tokio::sync::oneshot;
 use tokio::task::AbortHandle;
 
@@ -52,6 +53,8 @@ impl Line {
 pub(crate) struct Driver {
     pub(crate) is_blocking: bool,
     pub(crate) clients: Mutex<HashMap<String, Client>>,
+    /// The layers that are served, each with the name of its client.
+    pub(crate) layers: Mutex<Vec<(String, IdempotencyLayer)>>,
     calls: Mutex<HashMap<u64, AbortHandle>>,
     gates: Mutex<HashMap<u64, oneshot::Sender<Line>>>,
     last_gate: AtomicU64,

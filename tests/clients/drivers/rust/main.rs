@@ -5,6 +5,7 @@
 mod action;
 mod driver;
 mod outcome;
+mod serve;
 mod steps;
 mod values;
 

@@ -16,6 +16,7 @@ use tokio::sync::oneshot;
 use crate::action::{self, Thrown};
 use crate::driver::{Driver, Line};
 use crate::outcome::{self, plain, with};
+use crate::serve;
 use crate::values::{Type, with_type};
 
 type Performed = anyhow::Result<Value>;
@@ -41,12 +42,14 @@ pub(crate) fn perform(driver: Arc<Driver>, step: Line) -> BoxFuture<'static, Per
 async fn perform_async(driver: &Arc<Driver>, step: &Line) -> Performed {
     match step.need("do")? {
         "close" => {
+            serve::drain(driver, step).await;
             if let Some(client) = driver.take(step) {
                 client.close().await;
             }
             Ok(plain("ok"))
         }
         "once" => with_type!(step, T => once::<T>(driver, step).boxed().await),
+        "serve" => serve::serve(driver, step).await,
         "lease" => lease(driver, step).boxed().await,
         "once_many" => once_many(driver, step).boxed().await,
         _ => Ok(plain("unsupported")),
