@@ -199,12 +199,12 @@ class Play:
         expect({"outcome": "ok"}, self.inbox.outcome("close"))
 
     def do_sockets(self, expected: Fields) -> None:
-        """How many sockets the driver has while it takes up the calls that were started."""
+        """How many sockets the client has while it takes up the calls that were started."""
         client = self.caller()
         assert isinstance(client, Client)
         client.perform({"do": "fingerprint", "portable": True, "value": "null"})
         for _ in polls(0.5):
-            expect(expected, client.driver.sockets())
+            expect(expected, client.sockets())
 
     def do_load(self, fields: Fields) -> None:
         load.Load(self.cluster, self.inbox, self.caller(), self.caller("other"), fields).run()

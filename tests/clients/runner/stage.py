@@ -36,6 +36,9 @@ class Stage:
             cluster.stop()
 
     def cluster(self, kind: str) -> Cluster:
+        # Idle nodes cost time, too, and few scenarios need three.
+        if "three nodes" in self._clusters:
+            self._clusters.pop("three nodes").stop()
         if kind not in self._clusters:
             binary = os.environ["TENURE_RELEASED_BIN"] if kind == "released" else self.binary
             self._clusters[kind] = Cluster(binary, 3 if kind == "three nodes" else 1)

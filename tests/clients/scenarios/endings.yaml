@@ -219,9 +219,9 @@
   wrappers: [once, lease, once_many, middleware, run]
   serve: {lease_ms: 1500}
   steps:
-    - fault: {op: extend, do: {answer: no_leader}, lasts: true}
     - start: {lease_ms: 1500}
     - began
+    - fault: {op: extend, do: {answer: no_leader}, lasts: true}
     - stays: {is: held, ms: 1600}
     - open: {then: throw}
     - ended: {outcome: {any: [lost, failed]}}
