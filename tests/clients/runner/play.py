@@ -313,9 +313,10 @@ class Play:
 
     def extended_within(self, seconds: float | None) -> bool:
         name = self.name({})
-        self.cluster.advance(1)
         before = self.record(name)
         expect({"is": "held"}, before)
+        # A heartbeat shows only if the cluster's time has moved since the last one.
+        self.cluster.advance(1)
         until = before["lease_until_ms"]
         return any(self.record(name).get("lease_until_ms") != until for _ in polls(seconds))
 
