@@ -1,6 +1,6 @@
 //! A data directory of format 1, written by the first build with that format, must open for ever.
 //!
-//! `TENURE_WRITE_FIXTURE=<new directory> cargo test --profile checked -p tenure-storage --test
+//! `TENURE_WRITE_FIXTURE=<new directory> cargo test --profile quick -p tenure-storage --test
 //! fixture` writes another one. Never replace `fixtures/v1`: a build that cannot read it cannot
 //! read the data of users. A new format gets its own directory beside it.
 
