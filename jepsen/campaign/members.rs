@@ -117,7 +117,7 @@ pub(crate) fn churn(fleet: &mut Fleet, rng: &mut StdRng) -> io::Result<Installat
     }
 }
 
-/// Replaces a node that has lost its data, as the README requires. The node is removed, and a new
+/// Replaces a node that has lost its data, as the manual requires. The node is removed, and a new
 /// one joins with an empty disk and a new id.
 pub(crate) fn replace(fleet: &mut Fleet, victim: u64) -> io::Result<u64> {
     let replaced = remove_member(fleet, victim).and_then(|()| {

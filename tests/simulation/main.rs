@@ -25,7 +25,7 @@
 //! invariants are listed at the head of `invariants`.
 //!
 //! At the end, all faults are healed. Within a time limit, all nodes must reach the same log index,
-//! and every key must be readable. Then both checkers of `tenure-checkers` judge the clients'
+//! and every key must be readable. Then the checkers of `tenure-checkers` judge the clients'
 //! history.
 //!
 //! One run in 32 has a minute without load after the faults. In this minute no connection

@@ -73,8 +73,7 @@
 //!
 //! # Results
 //!
-//! They are in `docs/reference/performance.md`: Tenure beside other stores, and each optimization that
-//! was tried, kept or not.
+//! They are in `docs/reference/performance.md`.
 //!
 //! # Caveats
 //!

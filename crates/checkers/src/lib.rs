@@ -15,7 +15,8 @@
 //!   its own model of a record (`model`). From `at` it uses only the cluster time, because that
 //!   decides what has expired.
 //!
-//! A third one, [`local_replay`], judges the results that other nodes hand out by themselves.
+//! [`local_replay`] judges the results that other nodes hand out by themselves, [`hang_ups`] the
+//! grants to waiters that have gone, and [`effects`] what a sink has accepted.
 //!
 //! # Rules
 //!

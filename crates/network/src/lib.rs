@@ -2,10 +2,11 @@
 //! requests into log entries and reads. No other crate opens a socket for the server.
 //!
 //! A node listens on two ports. The HTTP port takes JSON from people and from other languages. The
-//! RPC port takes binary frames from Rust clients and from other nodes. A client may ask any node,
-//! but only the leader answers: commands go through the log, reads through a read index. Every
-//! answer is judged at the cluster clock. That clock moves only by the stamps in log entries, and
-//! only a leader that is *anchored* (T1) can stamp an entry.
+//! RPC port takes binary frames from Rust clients and from other nodes. A client may ask any node.
+//! That node answers listings, and duplicates of completed records (`local_replay`), by itself. The
+//! leader decides the rest: commands through the log, reads through a read index. Every answer is
+//! judged at the cluster clock. That clock moves only by the stamps in log entries, and only a
+//! leader that is *anchored* (T1) can stamp an entry.
 //!
 //! # The path of a request
 //!

@@ -34,7 +34,7 @@
 //! runs out unused. The caller may then get the result of the next holder from this node. Other callers
 //! see the same as after an unknown outcome and a retry.
 //!
-//! `docs/operate/regions.md` has the proof, what it assumes, and what breaks it. The simulator knows the
+//! `docs/internals/local-replay.md` has the proof, and what breaks it. The simulator knows the
 //! true time, and compares the bounds of all nodes with all leaders at every step.
 //!
 //! A node asks for ticks only while it gets requests for COMPLETE records. A tick is a small log

@@ -50,7 +50,7 @@ const RUN: &str = "/run/tenure";
 const SERVICE: &str = "/etc/tenure/tenure.toml";
 /// Most connections on each port, unless the settings say otherwise.
 pub(crate) const MAX_CONNECTIONS: usize = 11_600;
-/// Free disk space below which acquires and completes are refused, unless the settings say otherwise.
+/// Free disk space below which the state may not grow, unless the settings say otherwise.
 pub(crate) const MIN_FREE_DISK_BYTES: u64 = 256 * MIB;
 const MIB: u64 = 1024 * 1024;
 /// The file name of the socket for operators.
@@ -119,7 +119,7 @@ pub(crate) struct Config {
     pub(crate) worker_threads: usize,
     /// Allowed host names for HTTP, besides IP addresses and localhost. The node's own is included.
     pub(crate) hosts: Vec<String>,
-    /// Free disk space, in bytes, below which acquires and completes are refused.
+    /// Free disk space, in bytes, below which the state may not grow.
     pub(crate) min_free_disk_bytes: u64,
     /// The node's certificate. None means that nothing is encrypted, and that clients need no
     /// credential.

@@ -22,7 +22,7 @@ use crate::config::{self, ADMIN_SOCKET, first_node};
 use crate::pki::{Authority, DAY};
 use crate::shell::quoted;
 
-/// Names of the files. docs/operate/security.md shows them in commands.
+/// Names of the files. The pages in docs/operate show them in commands.
 pub(crate) const CA: &str = "ca.crt";
 pub(crate) const CA_KEY: &str = "ca.key";
 const CREDENTIAL: &str = "admin.credential";

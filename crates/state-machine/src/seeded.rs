@@ -5,7 +5,7 @@
 //! [`seeded`] is called where the mistake would be. In every other build it is the constant `false`.
 //! Patch files would keep the bugs out of the source, but each would need a build of its own.
 
-/// A bug. The numbers are those of the matrix in `jepsen/README.md`.
+/// A bug. The numbers are those in `docs/internals/seeded-bugs.md`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum SeededBug {

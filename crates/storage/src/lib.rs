@@ -1,4 +1,4 @@
-//! The storage of a node: its Raft log and its state on disk. No other crate uses RocksDB or files.
+//! The storage of a node: its Raft log and its state on disk. No other crate calls RocksDB.
 //!
 //! A node has two databases. The *log* has a write-ahead log of its own and is synced: one sync
 //! covers many appends, and no entry is acknowledged before its sync. The *state* has no

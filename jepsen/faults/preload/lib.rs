@@ -2,7 +2,8 @@
 //!
 //! It replaces functions of the C library: writes and syncs ([`disk`]) and the wall clock
 //! ([`clock`]). Control files select the faults. Nothing here allocates memory, because the
-//! allocator itself may call these functions.
+//! allocator itself may call these functions. libfaketime is no substitute: under it, a node hangs
+//! before its first log line.
 
 pub mod clock;
 pub mod disk;

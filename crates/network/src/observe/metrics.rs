@@ -269,7 +269,7 @@ impl GaugeValues {
             (
                 "disk_min_free_bytes",
                 self.min_free_disk,
-                "With less free space, a leader refuses acquires",
+                "With less free space, a leader refuses acquires, extends and completes",
             ),
             (
                 "clock_ms",

@@ -30,7 +30,7 @@ enum Action {
     #[command(after_help = "Example:
   tenure cert ca --replaces cluster/ca.crt --out cluster/ca-2")]
     Ca(Ca),
-    /// Show what stands in the certificates of a file
+    /// Show the details of the certificates in a file
     Show {
         /// The file, in PEM
         file: PathBuf,

@@ -125,7 +125,8 @@ pub(super) struct Settings {
     /// the node's own name are always allowed
     #[arg(long, env = "TENURE_HOSTS", value_name = "NAME,..", value_delimiter = ',')]
     pub(super) hosts: Vec<String>,
-    /// Free disk space below which acquires and completes are refused [default: 256]
+    /// Free disk space below which a leader refuses acquires, heartbeats, completes and new
+    /// credentials [default: 256]
     #[arg(long, env = "TENURE_MIN_FREE_DISK_MB", value_name = "MB")]
     #[serde(alias = "min-free-disk-mb")]
     pub(super) min_free_disk_mb: Option<u64>,
