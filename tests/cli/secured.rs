@@ -1,4 +1,4 @@
-//! A secured cluster, made by the commands of README.md, docs/operate/security.md and docs/operate/runbook.md.
+//! A secured cluster, made by the commands of the pages in docs/operate.
 //! `curl` and `openssl` are the outside witnesses.
 //!
 //! The commands run as they are written. Each machine that they name is a directory: `ssh` runs a
@@ -166,11 +166,9 @@ impl Machines {
         (status != 0).then(|| (status, serde_json::from_str(body).unwrap_or_default()))
     }
 
-    /// Starts the cluster of README.md.
+    /// Starts the manual's example cluster.
     fn start(&self) {
-        let readme = document("README.md");
-        let blocks = blocks(&readme, "## A cluster");
-        self.run(&format!("{}\n", blocks[0]));
+        self.run(&format!("{}\n", example_cluster()[0]));
         eventually("the first admin sees a leader", SOON, || {
             let (status, body) = self.curl(1, "/v1/cluster", ADMIN)?;
             (status == 200 && body["leader"].is_object()).then_some(())
@@ -181,8 +179,9 @@ impl Machines {
 /// What the first admin's requests carry.
 const ADMIN: &str = r#"-H "Authorization: Bearer $(cat cluster/admin.credential)""#;
 
-fn document(path: &str) -> String {
-    fs::read_to_string(Path::new(env!("CARGO_MANIFEST_DIR")).join("..").join(path)).unwrap()
+fn document(page: &str) -> String {
+    let pages = Path::new(env!("CARGO_MANIFEST_DIR")).join("../docs/operate");
+    fs::read_to_string(pages.join(page)).unwrap()
 }
 
 /// The indented blocks below a heading, up to the next heading of its level.
@@ -206,8 +205,7 @@ fn blocks(document: &str, heading: &str) -> Vec<String> {
 fn three_commands_make_a_secured_cluster_and_outside_witnesses_agree() {
     let machines = Machines::new();
     machines.start();
-    let readme = document("README.md");
-    let printed = machines.run(&blocks(&readme, "## A cluster")[1]);
+    let printed = machines.run(&example_cluster()[1]);
     assert!(printed.contains("leader") && printed.contains("acquired"), "{printed}");
 
     // Without a credential only the probes answer.
@@ -226,9 +224,14 @@ fn three_commands_make_a_secured_cluster_and_outside_witnesses_agree() {
     }
 }
 
-/// The lines of README.md that say how a client reaches the cluster.
+/// The commands that start the example cluster, and those that use it.
+fn example_cluster() -> Vec<String> {
+    blocks(&document("deploy.md"), "## A secured cluster")
+}
+
+/// The lines that say how a client reaches the example cluster.
 fn access() -> String {
-    blocks(&document("README.md"), "## A cluster")[1].split_inclusive('\n').take(2).collect()
+    example_cluster()[1].split_inclusive('\n').take(2).collect()
 }
 
 /// The folder of the node that leads, from the view of the operator's machine.
@@ -301,7 +304,7 @@ fn dev_starts_a_secured_cluster_and_says_what_clients_need() {
 fn a_node_joins_a_secured_cluster_with_its_certificate() {
     let machines = Machines::new();
     machines.start();
-    machines.run(&blocks(&document("docs/operate/security.md"), "## Add a node")[0]);
+    machines.run(&blocks(&document("members.md"), "## Add a node")[0]);
     eventually("the node is a learner", SOON, || {
         let (_, status) = machines.curl(1, "/v1/cluster", ADMIN)?;
         let mut members = status["members"].as_array()?.iter();
@@ -320,7 +323,7 @@ fn an_open_cluster_is_secured_with_its_records() {
     }
     let endpoints = "export TENURE_ENDPOINTS=10.0.0.1:7701,10.0.0.2:7701\n";
     machines.run(&format!("{endpoints}tenure run --scope mail --key order-1 -- echo sent"));
-    let document = document("docs/operate/security.md");
+    let document = document("security.md");
     let steps = blocks(&document, "## Secure an open cluster");
     machines.run(&format!("{endpoints}{}", steps[0]));
     for n in 1..=3 {
@@ -364,7 +367,7 @@ fn a_credential_is_replaced_while_the_old_one_still_counts() {
     });
     machines.run("cp cluster/admin.credential old");
     let access = access();
-    let replace = &blocks(&document("docs/operate/security.md"), "## Replace a credential")[0];
+    let replace = &blocks(&document("security.md"), "## Replace a credential")[0];
     machines.run(&format!("{access}{replace}! cmp -s old cluster/admin.credential"));
     for credential in ["old", "cluster/admin.credential"] {
         let login = format!(r#"-H "Authorization: Bearer $(cat {credential})""#);
@@ -407,7 +410,7 @@ fn a_restore_revokes_a_credential_and_prints_a_new_admin() {
 fn certificates_and_the_ca_are_replaced_without_a_failed_request() {
     let machines = Machines::new();
     machines.start();
-    let document = document("docs/operate/security.md");
+    let document = document("certificates.md");
     let old = fs::read(machines.path("own/cluster/ca.crt")).unwrap();
     let is_done = AtomicBool::new(false);
     std::thread::scope(|scope| {
@@ -526,7 +529,7 @@ expire() {
 fn a_result_outlives_every_page_of_the_runbook() {
     let machines = Machines::new();
     machines.start();
-    let (runbook, access) = (document("docs/operate/runbook.md"), access());
+    let (runbook, access) = (document("runbook.md"), access());
     assert_eq!(runbook.matches("\n## ").count(), SYMPTOMS.len());
     let send = format!("{access}tenure run --scope mail --key order-1 -- echo sent");
     machines.run(&send);
