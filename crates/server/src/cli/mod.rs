@@ -20,6 +20,8 @@ mod quota;
 mod recorded;
 mod records;
 mod recover;
+#[cfg(test)]
+mod reference;
 mod replace;
 pub(crate) mod reply;
 mod restore;
