@@ -66,7 +66,7 @@ fn cluster() -> String {
     rows! {
         "quotas" => "{}", limits::QUOTAS;
         "rate of a quota" => "{} records a second", limits::QUOTA_PER_SECOND;
-        "steal policies" => "{}", limits::MANUAL_SCOPES;
+        "steal policies" => "{}, including exceptions", limits::POLICIES;
         "credentials" => "{}, with {} in all; and {} more for admins that never expire",
             limits::CREDENTIALS, size(limits::CREDENTIALS_BYTES), limits::CREDENTIALS_OF_ADMINS;
         "id of a credential" => "{} characters", limits::CREDENTIAL_ID_CHARS;
