@@ -32,10 +32,13 @@ fn flags(command: &str, wanted: impl Fn(&Arg) -> bool) -> String {
 
 #[test]
 fn the_page_of_settings_has_those_of_the_code() {
-    let node =
-        flags("server", |flag| !["help", "version", "output"].contains(&flag.get_id().as_str()));
+    let is_common = |flag: &Arg| ["help", "version", "output"].contains(&flag.get_id().as_str());
+    let node = flags("server", |flag| !is_common(flag));
     let client = flags("acquire", |flag| {
         flag.get_id() == "output" || matches!(flag.get_help_heading(), Some("Cluster" | "Access"))
+    });
+    let run = flags("run", |flag| {
+        !flag.is_positional() && flag.get_help_heading().is_none() && !is_common(flag)
     });
     let page = format!(
         "# Settings
@@ -56,12 +59,16 @@ Commands that talk to a cluster take these. Operators' commands, like `tenure cl
 and a longer deadline. `tenure COMMAND --help` has the flags of each.
 
 {client}
+## tenure run
+
+[`tenure run`](../use/run.md) also takes these.
+
+{run}
 ## Clients
 
-The settings of [`tenure run`](../use/run.md), the [middleware](../use/middleware.md), and the clients for
-[Rust](../use/rust.md), [Python](../../clients/python/README.md) and
-[TypeScript](../../clients/typescript/README.md) are on their pages. They share
-[their defaults](limits.md#clients).
+The settings of the [middleware](../use/middleware.md) and of the clients for [Rust](../use/rust.md),
+[Python](../../clients/python/README.md) and [TypeScript](../../clients/typescript/README.md) are on their
+pages. They share [their defaults](limits.md#clients).
 "
     );
     check_page("settings", &page);
