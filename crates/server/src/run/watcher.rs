@@ -5,10 +5,10 @@
 //! leads it, so the number of the group stays reserved. It adopts the orphans among its descendants,
 //! so no process that the command starts can escape from it.
 //!
-//! `tenure run` and the watcher share two things. The *line* is
-//! a socket. It closes when `tenure run` ends, even by SIGKILL. The *note* is a file with the time
-//! until which the command may run. `tenure run` renews it, but not while it is stopped. When the
-//! line closes or the time is over, the watcher kills all its descendants.
+//! `tenure run` and the watcher share two things. The *line* is a socket. It closes when
+//! `tenure run` ends, even by SIGKILL. The *note* is a file with the time until which the command
+//! may run. `tenure run` renews it, but not while it is stopped. When the line closes or the time is
+//! over, the watcher kills all its descendants.
 
 use std::ffi::OsString;
 use std::fs::File;
@@ -108,8 +108,9 @@ pub(crate) struct Watch {
 
 /// Starts the command. Returns when the watcher is dismissed, or has killed all its descendants.
 pub(crate) async fn watch(job: Watch) -> anyhow::Result<ExitCode> {
-    // Signals to the group are for the command. They must not end the watcher.
-    let _unharmed = Signals::listen(&PASSED_ON)?;
+    // Signals to the group are for the command. They must not end or stop the watcher.
+    let stops = [Signal::TSTP, Signal::TTIN, Signal::TTOU];
+    let _unharmed = Signals::listen(&[&PASSED_ON[..], &stops].concat())?;
     set_child_subreaper(Some(getpid()))?;
     let mut deaths = signal(SignalKind::child())?;
     let line = UnixStream::from(io::stdin().as_fd().try_clone_to_owned()?);
@@ -123,8 +124,8 @@ pub(crate) async fn watch(job: Watch) -> anyhow::Result<ExitCode> {
         }
     };
     drop(stderr);
-    // The watcher leaves a group that it does not lead, so that Ctrl-Z does not stop it. From
-    // another session it also leaves the kernel's view of orphaned groups as it is.
+    // The watcher leaves a group that it does not lead, so that a kill of the job spares it. A
+    // parent in the same session would make Ctrl-Z stop a job that no shell can continue.
     let _ = setsid();
     let _ = (&line).write_all(&[0]);
     line.set_nonblocking(true)?;
