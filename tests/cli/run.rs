@@ -562,13 +562,14 @@ fn a_command_whose_cluster_is_silent_is_stopped_before_its_lease_ends() {
 
 /// Lets a command end while all nodes are stopped. Returns when `tenure run` has reported that it
 /// tries again to record the result.
-fn ends_without_cluster(bench: &mut Bench, key: &str) -> Process {
+fn ends_without_cluster(bench: &mut Bench, key: &str, flags: &[&str]) -> Process {
     let script = format!(
         "echo ran >> runs; echo $$ > {key}; until [ -e go-{key} ] || [ ! -e {key} ]; do sleep 0.05; done; \
          echo done"
     );
     let stderr = File::create(bench.path("stderr")).unwrap();
-    let mut run = bench.run(key, &["--lease", "60s", "--deadline", "1s"], &script);
+    let mut run =
+        bench.run(key, &[&["--lease", "60s", "--deadline", "1s"], flags].concat(), &script);
     let run = Process::start(run.stdout(Stdio::piped()).stderr(stderr));
     bench.number(key);
     for id in 1..=3 {
@@ -585,12 +586,15 @@ fn ends_without_cluster(bench: &mut Bench, key: &str) -> Process {
 #[test]
 fn a_result_is_recorded_once_the_cluster_is_back_or_the_exit_code_says_that_it_is_not() {
     let mut bench = Bench::start();
-    for (key, is_ended) in [("back", false), ("ended", true)] {
-        let mut run = ends_without_cluster(&mut bench, key);
-        if is_ended {
+    for (key, limit) in [("back", "5m"), ("signalled", "5m"), ("late", "2s")] {
+        let mut run = ends_without_cluster(&mut bench, key, &["--record-for", limit]);
+        let is_ended = key != "back";
+        if key == "signalled" {
             run.signal(Signal::USR1);
             run.signal(Signal::TERM);
             run.signal(Signal::INT);
+        }
+        if is_ended {
             assert_eq!(run.ends_within(SOON).code(), Some(9));
         }
         for id in 1..=3 {
@@ -612,14 +616,14 @@ fn a_result_is_recorded_once_the_cluster_is_back_or_the_exit_code_says_that_it_i
             "{stderr}"
         );
     }
-    assert_eq!(bench.runs(), 2);
+    assert_eq!(bench.runs(), 3);
     bench.cluster.assert_sound();
 }
 
 #[test]
 fn a_signal_after_the_end_of_the_command_does_not_cost_its_result() {
     let mut bench = Bench::start();
-    let mut run = ends_without_cluster(&mut bench, "k");
+    let mut run = ends_without_cluster(&mut bench, "k", &[]);
     run.signal(Signal::TERM);
     for id in 1..=3 {
         bench.cluster.resume(id);

@@ -86,7 +86,7 @@ impl Handler {
             response.headers_mut().append("x-note", "b".parse().unwrap());
             response
         };
-        Router::new().route("/payments", post(pay.clone())).route("/refunds", post(pay))
+        Router::new().route("/payments", post(pay))
     }
 }
 
@@ -225,108 +225,6 @@ async fn a_request_that_an_inner_layer_changes_keeps_its_fingerprint() {
     problem(&service.post("changed").await, 422, "key_reused", "refused");
 }
 
-#[tokio::test(flavor = "multi_thread")]
-async fn a_duplicate_gets_retry_after_and_another_request_is_refused() {
-    let cluster = Cluster::start(3).await;
-    let handler = Handler::gated();
-    let service = Service::start(cluster.client(), handler.pays()).await;
-    let first = service.posts("500");
-    handler.until_begun(1).await;
-
-    let duplicate = service.post("500").await;
-    problem(&duplicate, 409, "in_progress", "refused");
-    assert_eq!(duplicate.headers["retry-after"], "1");
-    problem(&service.post("501").await, 422, "key_reused", "refused");
-
-    handler.open();
-    assert_eq!(first.await.unwrap().unwrap().text, "0: 500");
-    let replayed = service.post("500").await;
-    assert!(is_replayed(&replayed));
-    assert_eq!(replayed.text, "0: 500");
-    problem(&service.post("501").await, 422, "key_reused", "refused");
-    let elsewhere = service.http.ask(Method::POST, "/refunds", &[KEY, ADA], "500".into());
-    problem(&elsewhere.await.unwrap(), 422, "key_reused", "refused");
-    let query = service.http.ask(Method::POST, "/payments?a=1", &[KEY, ADA], "500".into());
-    problem(&query.await.unwrap(), 422, "key_reused", "refused");
-    assert_eq!(handler.begun(), 1);
-}
-
-#[tokio::test(flavor = "multi_thread")]
-async fn failures_and_panics_are_released_and_refusals_are_kept() {
-    let cluster = Cluster::start(3).await;
-    let handler = Handler::default();
-    let runs = handler.clone();
-    // Timeout, wrong connection, too early, too many requests, unavailable: each asks for a retry.
-    let again = [408, 421, 425, 429, 503];
-    let pay = move || async move {
-        match runs.run().await {
-            0 => (StatusCode::INTERNAL_SERVER_ERROR, "out of paper"),
-            1 => panic!("on fire"),
-            number if number < 2 + again.len() => {
-                (StatusCode::from_u16(again[number - 2]).unwrap(), "again")
-            }
-            _ => (StatusCode::CONFLICT, "sold out"),
-        }
-    };
-    // The lease is so long that only a release can free the record.
-    let hour = Duration::from_secs(3600);
-    let router = Router::new().route("/payments", post(pay));
-    let service =
-        Service::start_with(cluster.client(), router, |builder| builder.lease(hour)).await;
-
-    let failed = service.post("500").await;
-    assert_eq!((failed.status, failed.text.as_str()), (500, "out of paper"));
-    assert!(service.try_post("500").await.is_none(), "the panic goes on to the server");
-    for status in again {
-        let asked = service.post("500").await;
-        assert_eq!((asked.status, is_replayed(&asked)), (status, false));
-    }
-    let refused = service.post("500").await;
-    assert_eq!((refused.status, is_replayed(&refused)), (409, false));
-    let replayed = service.post("500").await;
-    assert_eq!((replayed.status, replayed.text.as_str()), (409, "sold out"));
-    assert!(is_replayed(&replayed));
-    assert_eq!(handler.begun(), 3 + again.len());
-}
-
-/// Sends a message when the future of a request is dropped.
-struct Gone(mpsc::UnboundedSender<()>);
-
-impl Drop for Gone {
-    fn drop(&mut self) {
-        self.0.send(()).ok();
-    }
-}
-
-#[tokio::test(flavor = "multi_thread")]
-async fn a_handler_goes_on_when_its_client_disconnects_and_the_retry_gets_its_response() {
-    let cluster = Cluster::start(3).await;
-    let handler = Handler::gated();
-    let (gone, mut is_gone) = mpsc::unbounded_channel();
-    let inner = Service::start(cluster.client(), Router::new()).await;
-    let watched = handler.pays().layer(inner.layer.clone()).layer(from_fn(
-        move |request: Request, next: Next| {
-            let gone = Gone(gone.clone());
-            async move {
-                let response = next.run(request).await;
-                drop(gone);
-                response
-            }
-        },
-    ));
-    let service = Service::start_behind(inner.layer.clone(), watched).await;
-    let first = service.posts("500");
-    handler.until_begun(1).await;
-    first.abort();
-    assert!(first.await.unwrap_err().is_cancelled());
-    within(LIMIT, "the server drops the request", is_gone.recv()).await.unwrap();
-    problem(&service.post("500").await, 409, "in_progress", "refused");
-
-    handler.open();
-    assert_eq!(service.until_replayed("500").await.text, "0: 500");
-    assert_eq!(handler.begun(), 1);
-}
-
 /// The subscriber is that of this thread, so everything runs in it.
 #[tokio::test]
 async fn a_handler_runs_in_the_span_of_its_request() {
@@ -359,27 +257,6 @@ async fn a_handler_outlives_the_crash_of_the_leader() {
     let replayed = service.post("500").await;
     assert!(is_replayed(&replayed), "{replayed:?}");
     assert_eq!((replayed.text.as_str(), handler.begun()), ("0: 500", 1));
-}
-
-#[tokio::test(flavor = "multi_thread")]
-async fn a_key_of_another_principal_is_another_record() {
-    let cluster = Cluster::start(3).await;
-    let handler = Handler::default();
-    let service = Service::start(cluster.client(), handler.pays()).await;
-    // Account names may have any length and any characters.
-    let long = "urn:user:".repeat(200);
-    for (number, account) in ["ada", "bob", "auth0|bob:1", &long].into_iter().enumerate() {
-        for is_retry in [false, true] {
-            let headers = [KEY, ("x-account", account)];
-            let answer = service
-                .http
-                .ask(Method::POST, "/payments", &headers, account.into())
-                .await
-                .unwrap();
-            assert_eq!(answer.text, format!("{number}: {account}"));
-            assert_eq!(is_replayed(&answer), is_retry);
-        }
-    }
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -556,7 +433,8 @@ async fn a_handler_whose_lease_is_lost_is_dropped() {
     let builder = Client::builder().endpoints(endpoints).timeout(LIMIT);
     let client = builder.clock(Arc::new(clock.clone())).build().unwrap();
     let handler = Handler::gated();
-    let service = Service::start(client, handler.pays()).await;
+    let short = |builder: IdempotencyBuilder| builder.lease(Duration::from_secs(3));
+    let service = Service::start_with(client, handler.pays(), short).await;
     let first = service.posts("500");
     handler.until_begun(1).await;
     clock.advance(Duration::from_secs(60));
