@@ -312,3 +312,13 @@ async fn calls_of_one_client_share_one_acquire_in_the_log() {
     let mark = cluster.leader_caller().await.acquire(acquire("mark"), 0).await.unwrap();
     assert_eq!(mark.at.index, before + 3, "an acquire, a complete, and the mark");
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_client_of_another_cluster_is_told_what_to_do() {
+    let cluster = Cluster::start(1).await;
+    let builder = Client::builder().endpoints([cluster.address(1).rpc]).cluster_id("earlier");
+    let client = builder.timeout(ms(1000)).build().unwrap();
+    let refused = client.lease("test", "k").acquire().await.unwrap_err();
+    let story = format!("{:#}", anyhow::Error::from(refused));
+    assert!(story.contains("make a new client") && story.contains("belongs to cluster"), "{story}");
+}

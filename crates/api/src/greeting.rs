@@ -27,6 +27,8 @@ pub const GREETING_BYTES: usize = 4096;
 /// The reason with which a secured node refuses a greeting in plain text. Clients compare it, because
 /// no retry can help them.
 pub const SPEAKS_TLS: &str = "this node speaks only TLS: give the CA of its cluster";
+/// How the reason begins with which a node refuses a hello for another cluster.
+pub const OTHER_CLUSTER: &str = "this node belongs to cluster";
 
 /// The protocol version that came with a cluster version, and so has its commands.
 #[must_use]

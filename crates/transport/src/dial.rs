@@ -11,10 +11,6 @@ use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt};
 
 use crate::wire::{Broken, Frames};
 
-/// What to do about a node of another cluster.
-const IF_REPLACED: &str = "check the address; if the cluster was replaced on purpose, as by a restart \
-    of `tenure dev`, make a new client or restart the program";
-
 /// The time limits for the steps of a dial.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct DialTimeouts {
@@ -91,7 +87,7 @@ pub enum DialError {
         found: Versions,
     },
     /// The node belongs to another cluster, which has other records and tokens.
-    #[error("{address} belongs to cluster {found}, not {wanted}: {IF_REPLACED}")]
+    #[error("{address} belongs to cluster {found}, not {wanted}")]
     Cluster {
         /// The address dialled.
         address: String,
@@ -102,10 +98,7 @@ pub enum DialError {
     },
     /// The node belongs to a cluster of the same name that is not the one from before: an earlier
     /// one, which a restore has replaced, or one that began by itself.
-    #[error(
-        "{address} is of incarnation {found} of the cluster, and {wanted} is known already: \
-         {IF_REPLACED}"
-    )]
+    #[error("{address} is of incarnation {found} of the cluster, and {wanted} is known already")]
     Incarnation {
         /// The address dialled.
         address: String,

@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use tenure_api::Refusal;
 use tenure_api::frame::Decided;
+use tenure_api::greeting::OTHER_CLUSTER;
 
 use tenure_transport::{ConnectionError, DialError};
 
@@ -52,7 +53,7 @@ pub enum Obstacle {
     #[error("no connection before the deadline")]
     NoConnection,
     /// No endpoint could be dialled.
-    #[error("no endpoint answers")]
+    #[error("{}", undialled(.0))]
     Dial(#[source] Arc<DialError>),
     /// The connection failed, or was full.
     #[error("the call had no answer")]
@@ -63,6 +64,16 @@ pub enum Obstacle {
     /// The node's reply does not belong to the request.
     #[error("the node's answer is not one to this request")]
     WrongAnswer,
+}
+
+fn undialled(error: &DialError) -> &'static str {
+    let is_other = matches!(error, DialError::Cluster { .. } | DialError::Incarnation { .. })
+        || matches!(error, DialError::Refused { reason, .. } if reason.starts_with(OTHER_CLUSTER));
+    if !is_other {
+        return "no endpoint answers";
+    }
+    "no endpoint answers for this client's cluster (check the address; after a restart of `tenure \
+     dev`, make a new client or restart the program, or keep the cluster with `--data-dir`)"
 }
 
 impl Obstacle {

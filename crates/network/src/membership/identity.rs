@@ -101,7 +101,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use parking_lot::Mutex;
-use tenure_api::greeting::{Build, Hello, Role, Welcome};
+use tenure_api::greeting::{Build, Hello, OTHER_CLUSTER, Role, Welcome};
 use tenure_state_machine::seeded::{SeededBug, seeded};
 use tenure_state_machine::{
     ClusterVersion, Command, Founding, Incarnation, NameKey, Reached, Versions,
@@ -237,7 +237,7 @@ impl Identity {
             return Welcome::OtherProtocols { protocols, build: self.build.clone() };
         };
         if hello.cluster_id.as_ref().is_some_and(|wanted| *wanted != self.cluster_id) {
-            return refused(format!("this node belongs to cluster {}", self.cluster_id));
+            return refused(format!("{OTHER_CLUSTER} {}", self.cluster_id));
         }
         let (mut known, mut committed) = (None, None);
         if let Role::Peer { node_id, called, founding, seen } = hello.role {
