@@ -37,6 +37,10 @@ impl<T: Serialize + DeserializeOwned> Form<T> for Codec {
             return T::deserialize(serde_json::Value::Null).map_err(|_| None);
         };
         let body = body(Some(payload))?;
+        // Any bytes of the right length are bincode of some value.
+        if *self == Self::Bincode && payload.kind() == Some(Self::Json.kind()) {
+            return Err(Some(CodecError::NotBincode));
+        }
         let value = self.decode(body).map_err(Some)?;
         if *self == Self::Json {
             exact::check_read(body, &value).map_err(|error| Some(error.into()))?;
@@ -87,5 +91,17 @@ fn payload(kind: &str, body: Vec<u8>) -> Result<Option<Arc<Payload>>, Unwritten>
         Err(Invalid::PayloadTooLarge { limit, size }) => Err(Unwritten::TooLarge { limit, size }),
         // This cannot happen: the type is valid, and there are no attributes.
         Err(Invalid::Argument { .. }) => Err(Unwritten::TooLarge { limit: 0, size }),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn json_is_not_read_as_bincode() {
+        let Ok(json) = Codec::Json.write(&12_345_678_u64) else { panic!("it is a number") };
+        let read: Result<u64, _> = Codec::Bincode.read(json.as_deref());
+        assert!(matches!(read, Err(Some(CodecError::NotBincode))), "{read:?}");
     }
 }

@@ -35,6 +35,9 @@ pub enum CodecError {
     /// The bytes are not bincode of this type.
     #[error("as bincode")]
     Decode(#[from] codec::DecodeError),
+    /// The result is JSON, and the caller reads bincode.
+    #[error("it is JSON, not bincode")]
+    NotBincode,
 }
 
 impl Codec {
