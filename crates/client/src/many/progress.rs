@@ -13,7 +13,7 @@ use serde::de::DeserializeOwned;
 use tenure_state_machine::limits::BATCH_COMMANDS;
 use tenure_state_machine::{Acquire, Answer, Command, Fingerprint, Name};
 use tokio::runtime::Handle;
-use tokio::sync::oneshot;
+use tokio::sync::{Semaphore, oneshot};
 
 use crate::call::client::Client;
 use crate::call::error::{CallError, Obstacle};
@@ -33,6 +33,10 @@ use crate::once::queue::SharedResult;
 use crate::once::request::{LeaseError, LeaseRequest, Leased};
 use crate::once::run::{Done, replayed, write};
 use crate::value::codec::Codec;
+
+/// Most completes in flight. The time limit of each begins when it has its turn, so one action may
+/// serve more items than the cluster can record within that limit.
+const COMPLETES: usize = 2048;
 
 /// The lease of a new item. A drop ends it as one whose action has not begun.
 pub(crate) struct Claim {
@@ -55,6 +59,7 @@ pub(crate) struct Progress<I, T, E, P> {
     sent: Vec<Sent<T>>,
     /// Why no node answers. Later items then fail at once, and do not each wait for a deadline.
     outage: Option<Obstacle>,
+    window: Arc<Semaphore>,
     runtime: Handle,
 }
 
@@ -98,6 +103,7 @@ where
             slots,
             sent: Vec::new(),
             outage: None,
+            window: Arc::new(Semaphore::new(COMPLETES)),
             runtime,
         }
     }
@@ -235,7 +241,16 @@ where
                 (Some(NotKept::new("wrong_count", &reason).mark()), None)
             };
             let complete = claim.lease.complete(payload.clone());
-            let answer = self.spawn(async { complete.await.map(drop) });
+            let window = Arc::clone(&self.window);
+            let answer = self.spawn(async move {
+                let _turn = window.acquire().await;
+                let completed = complete.await.map(drop);
+                // In an outage, the others do not wait for one time limit after the other.
+                if let Err(CompleteError::Call(_)) = completed {
+                    window.close();
+                }
+                completed
+            });
             self.sent.push(Sent::Complete { claim, value, payload, answer });
         }
     }

@@ -2,17 +2,20 @@
 
 use std::convert::Infallible;
 use std::panic::AssertUnwindSafe;
+use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::FutureExt as _;
 use tenure_api::Refusal;
 use tenure_api::frame::{Ask, Decided, Reply};
-use tenure_client::{CallError, Done, LeaseError, ManualBootTime, OnceError};
+use tenure_client::{CallError, Client, Done, LeaseError, ManualBootTime, OnceError};
 use tenure_state_machine::Command;
 use tenure_state_machine::limits::{BATCH_COMMANDS, BODY_BYTES};
+use tenure_transport::Memory;
+use tokio::time::sleep;
 
 use crate::endings::{Explosive, completed};
-use crate::lease::{assert_silent, client, soon};
+use crate::lease::{SECOND, assert_silent, client, soon};
 use crate::node::{AT, PlayedNode, acquired, attempt};
 use crate::once::{json, replay};
 
@@ -96,4 +99,27 @@ async fn an_action_that_has_returned_for_several_items_completes_them_all() {
         soon(client.close()).await;
         assert_silent(&mut node, &client).await;
     }
+}
+
+/// The node records 1000 results a second, and a call may take 10 s.
+#[tokio::test(start_paused = true)]
+async fn one_action_may_serve_more_items_than_are_recorded_in_the_time_of_a_call() {
+    const ITEMS: usize = 100 * BATCH_COMMANDS;
+    let net = Memory::default();
+    let mut node = PlayedNode::within(&net, "node");
+    let client = Client::builder().endpoints(["node"]).dialler(Arc::new(net)).build().unwrap();
+    let many = client.once_many("mail", 0..ITEMS, |id| *id).lease(3600 * SECOND);
+    let run = many.run_together(async |_| Ok::<_, Infallible>(vec![(); ITEMS]));
+    let play = async {
+        for _ in 0..100 {
+            grant_all(&mut node).await;
+        }
+        for _ in 0..ITEMS / 10 {
+            sleep(Duration::from_millis(10)).await;
+            for _ in 0..10 {
+                completed(&mut node).await;
+            }
+        }
+    };
+    assert_eq!(tokio::join!(run, play).0.commit, ITEMS);
 }
