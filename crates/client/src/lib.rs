@@ -168,6 +168,8 @@
 //! - A connection can have about 4000 requests in flight ([`tenure_api::frame::IN_FLIGHT`]), long
 //!   waits included. For more requests, the client dials another connection, up to eight. Then
 //!   calls queue, within their deadlines. Waits beyond about 16 000 poll.
+//! - Of the calls of [`Client::once`] and [`Client::lease`] that do not wait, 1024 acquire at a time.
+//!   The others queue, and their time limit starts again with each answer of the cluster.
 //! - A lease cannot stop an action. An action that blocks its thread, or whose process is stopped,
 //!   goes on after its lease is lost. [`LeaseHandle::is_lost`] reads the clock itself, so an action
 //!   can check it at any time. But only a sink that compares fencing tokens keeps late writes out.

@@ -1,6 +1,7 @@
 //! Actions that run once: the request for a lease, the run, and the result as a payload.
 
 pub(crate) mod acquire;
+pub(crate) mod admission;
 pub(crate) mod error;
 pub(crate) mod form;
 pub(crate) mod not_kept;

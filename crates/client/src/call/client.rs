@@ -26,6 +26,7 @@ use crate::events::Events;
 use crate::lease::background::Background;
 use crate::lease::boottime::{BootTime, RealBootTime};
 use crate::lease::heartbeat::Keeper;
+use crate::once::admission::Admission;
 use crate::once::queue::Queues;
 use tenure_transport::{Dialler, Tcp};
 
@@ -66,6 +67,7 @@ pub(crate) struct Shared {
     pub(crate) clock: Arc<dyn BootTime>,
     pub(crate) time: Arc<ClusterTime>,
     pub(crate) keeper: Arc<Keeper>,
+    pub(crate) admission: Admission,
     pub(crate) queues: Arc<Queues>,
     pub(crate) events: Events,
 }
@@ -143,6 +145,7 @@ impl Client {
             clock,
             time,
             keeper,
+            admission: Admission::default(),
             queues: Arc::default(),
             events,
         };
@@ -185,6 +188,10 @@ impl Client {
     /// The same client, whose calls are not sent again once `has_left` is set.
     pub(crate) fn until(&self, has_left: &Arc<AtomicBool>) -> Self {
         Self { has_left: Some(Arc::clone(has_left)), ..self.clone() }
+    }
+
+    pub(crate) fn has_left(&self) -> bool {
+        self.has_left.as_ref().is_some_and(|left| left.load(Ordering::Relaxed))
     }
 
     /// Runs one command. An acquire waits for its record up to `wait`, but at most a day, even if
@@ -440,8 +447,7 @@ impl Client {
             };
             let pause = asked_pause.max(pauses.next().unwrap_or(self.shared.retry.pause_max));
             let over = obstacle.is_lasting() || Instant::now() + pause.min(CALL_MAX) >= deadline;
-            let has_left = self.has_left.as_ref().is_some_and(|left| left.load(Ordering::Relaxed));
-            if over || has_left || (unsettled && repeat == Repeat::Nameless) {
+            if over || self.has_left() || (unsettled && repeat == Repeat::Nameless) {
                 return Err(if unsettled {
                     CallError::Unknown { seen: None, last: Some(obstacle) }
                 } else {

@@ -8,11 +8,12 @@ use std::time::Duration;
 
 use tenure_state_machine::policy::NEVER_MS;
 use tenure_state_machine::{Acquire, Name};
+use tenure_transport::{ConnectionError, NotSent};
 use tokio::runtime::Handle;
 use tokio::time::Instant;
 
 use crate::call::client::Client;
-use crate::call::error::CallError;
+use crate::call::error::{CallError, Obstacle};
 use crate::call::operations::AcquireOutcome;
 use crate::events::Event;
 use crate::lease::ending::Cause;
@@ -26,6 +27,25 @@ const FRESH_PART: u32 = 10;
 
 /// Sends an acquire. Returns its outcome, and the time before its send.
 pub(crate) async fn ask(
+    client: Client,
+    acquire: Acquire,
+    wait: Duration,
+) -> Result<(AcquireOutcome, Duration), CallError> {
+    let admission = &client.shared.admission;
+    let (_place, timeout) = if wait.is_zero() {
+        let entered = admission.enter(client.timeout()).await.filter(|_| !client.has_left());
+        let last = Obstacle::Connection(ConnectionError::NotSent(NotSent::Full));
+        let (place, left) = entered.ok_or(CallError::Unavailable { last })?;
+        (Some(place), left)
+    } else {
+        (None, client.timeout())
+    };
+    let answer = send(client.with_timeout(timeout), acquire, wait).await?;
+    admission.answered();
+    Ok(answer)
+}
+
+async fn send(
     client: Client,
     mut acquire: Acquire,
     wait: Duration,

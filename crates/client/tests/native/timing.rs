@@ -245,3 +245,25 @@ async fn waits_beyond_their_pool_poll() {
     }
     assert!(matches!(polling.await.unwrap(), Ok((AcquireOutcome::Acquired { .. }, _))));
 }
+
+/// The node answers 1000 acquires a second, until it stops. A call may take 10 s.
+#[tokio::test(start_paused = true)]
+async fn a_burst_of_calls_queues_for_as_long_as_the_cluster_answers() {
+    const ANSWERED: usize = 12_000;
+    let net = Memory::default();
+    let mut node = PlayedNode::within(&net, "node");
+    let client = Client::builder().endpoints(["node"]).dialler(Arc::new(net)).build().unwrap();
+    let call = |id| tokio::spawn(client.lease_for("mail", id).acquire());
+    let calls: Vec<_> = (0..ANSWERED + 4000).map(call).collect();
+    for _ in 0..ANSWERED / 10 {
+        sleep(Duration::from_millis(10)).await;
+        for _ in 0..10 {
+            let (request, line) = node.request().await;
+            line.answer(&request, crate::once::replay(None));
+        }
+    }
+    let stopped = Instant::now();
+    let ended = join_all(calls).await;
+    assert_eq!(ended.iter().filter(|ended| matches!(ended, Ok(Ok(_)))).count(), ANSWERED);
+    assert!(stopped.elapsed() < 11 * SECOND, "{:?}", stopped.elapsed());
+}
