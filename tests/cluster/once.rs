@@ -10,7 +10,7 @@ use tenure_api::ViewState;
 use tenure_client::{
     Client, CompleteError, Done, LeaseError, Leased, Lost, ManualBootTime, OnceError, Retry,
 };
-use tenure_state_machine::{Acquire, Answer, Payload};
+use tenure_state_machine::{Acquire, Answer};
 use tenure_tests::{
     Caller, Cluster, End, LIMIT, Options, acquire, eventually, name, release, token_of,
 };
