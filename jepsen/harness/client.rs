@@ -101,6 +101,7 @@ fn exchange_one(connection: &mut Connection, request: &Request) -> io::Result<Ou
         Op::Acquire { .. }
         | Op::Complete { .. }
         | Op::Release { .. }
+        | Op::Abandon { .. }
         | Op::Extend { .. }
         | Op::Wait { .. } => {
             let (path, body) = (format!("/v1/{}", request.op.name()), body_of(request).to_string());
@@ -119,9 +120,12 @@ fn body_of(request: &Request) -> Value {
         Op::Complete { token, .. } => {
             json!({ "token": token, "payload": { "text": request.payload() } })
         }
-        Op::Release { .. } | Op::Extend { .. } | Op::Wait { .. } | Op::Get | Op::List => {
-            request.op.request()
-        }
+        Op::Release { .. }
+        | Op::Abandon { .. }
+        | Op::Extend { .. }
+        | Op::Wait { .. }
+        | Op::Get
+        | Op::List => request.op.request(),
     };
     if let Op::Complete { ttl_ms: Some(ttl_ms), .. } = &request.op {
         body["ttl_ms"] = (*ttl_ms).into();

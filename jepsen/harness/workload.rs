@@ -87,6 +87,7 @@ impl Workload {
                 ("completions", 5),
                 ("replays", 5),
                 ("releases", 5),
+                ("abandons", 2),
                 ("extensions", 5),
                 ("late writes refused", 10),
                 ("reads", 50),
@@ -426,8 +427,9 @@ impl Worker {
             if is_anothers && !has_tried {
                 has_tried = true;
                 let mark = self.process.mark();
-                let late = match self.rng.random_range(0..3) {
+                let late = match self.rng.random_range(0..4) {
                     0 => Op::Release { token },
+                    3 => Op::Abandon { token },
                     1 => Op::Extend { token, lease_ms: LONG_MS },
                     _ => Op::Complete { token, mark, ttl_ms: None },
                 };

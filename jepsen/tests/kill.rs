@@ -398,9 +398,9 @@ fn a_rolling_upgrade_with_a_step_back_gives_no_wrong_answer() {
     run.install(second, new[&second].clone());
     shows("`tenure cluster finalize` raises it to");
     assert_eq!(version(), before);
-    // A request of version 4. It changes no record, so the history stays complete.
-    let policy = json!({ "scope": "unused", "steal": "manual" });
-    if before.as_u64() < Some(4) {
+    // A request of version 5. It changes no record, so the history stays complete.
+    let policy = json!({ "scope_prefix": "unused", "steal": "manual" });
+    if before.as_u64() < Some(5) {
         eventually("a new request is refused", READY_WITHIN, || {
             let answer = http::post(&node, "/v1/policies", &policy);
             (answer.body()["code"] == "version_not_finalized").then_some(())

@@ -49,6 +49,15 @@ fn the_binary_has_no_seeded_bugs() {
 }
 
 #[test]
+fn a_steal_policy_names_a_scope_or_a_prefix() {
+    let cluster = Cluster::start();
+    assert_eq!(run(&cluster, &["steal", "policy", "--prefix", "shop.", "manual"]).0, 0);
+    assert_eq!(run(&cluster, &["steal", "policy", "shop.mail", "auto"]).0, 0);
+    let listed = json!({ "manual": [], "manual_prefixes": ["shop."], "auto": ["shop.mail"] });
+    assert_eq!(run(&cluster, &["steal", "policies"]), (0, listed));
+}
+
+#[test]
 fn record_commands_print_the_body_and_exit_by_the_outcome() {
     let mut cluster = Cluster::start();
     let run = |arguments: &[&str]| run(&cluster, arguments);
@@ -135,6 +144,9 @@ fn record_commands_print_the_body_and_exit_by_the_outcome() {
     let (code, short) = run(&["acquire", "mail", "short", "--lease", "2ms"]);
     assert_eq!(code, 0);
     assert_eq!(run(&["wait", "mail", "short"]).0, 5);
+    let (code, left) = run(&["abandon", "mail", "short", "--token", &short["token"].to_string()]);
+    assert_eq!((code, &left["outcome"]), (0, &json!("abandoned")));
+    assert_eq!(run(&["abandon", "mail", "none", "--token", "1"]).0, 5);
     assert_eq!(run(&["release", "mail", "short", "--token", &short["token"].to_string()]).0, 0);
     let (code, page) = run(&["list", "mail", "--prefix", "order", "--page-size", "7"]);
     assert_eq!((code, &page["records"][0]["key"]), (0, &json!("order-1")));

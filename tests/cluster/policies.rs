@@ -1,10 +1,11 @@
-//! Steal policies and commands on several records, in whole clusters.
+//! Steal policies, abandons and commands on several records, in whole clusters.
 
 use futures_util::future::join_all;
 use serde_json::json;
+use tenure_client::AcquireAllOutcome;
 use tenure_network::AuditOutcome;
 use tenure_state_machine::{Acquire, All, Answer, Command, Transition};
-use tenure_tests::{Cluster, acquire, name, token_of};
+use tenure_tests::{Cluster, abandon, acquire, name, token_of};
 
 #[tokio::test]
 async fn a_waiter_gets_an_expired_lease_of_a_manual_scope_only_from_an_operator() {
@@ -50,4 +51,59 @@ async fn of_callers_whose_records_overlap_in_a_ring_exactly_one_gets_its_own() {
     assert_eq!(answers.filter(|it| matches!(it, Answer::AcquiredAll { .. })).count(), 1);
     let held = cluster.http(cluster.leader().await).get("/v1/records").await.unwrap().json();
     assert_eq!(held["records"].as_array().unwrap().len(), 2);
+}
+
+#[tokio::test]
+async fn an_abandon_wakes_the_first_waiter_and_tells_it_of_the_holder() {
+    let cluster = Cluster::start(3).await;
+    let (leader, follower) = (cluster.leader().await, cluster.followers().await[0]);
+    let holder = cluster.caller(follower).await;
+    let token = token_of(&holder.acquire(acquire("k"), 0).await.unwrap());
+    let mut waiters = Vec::new();
+    for count in 1..=2 {
+        let caller = cluster.caller(leader).await;
+        waiters.push(tokio::spawn(async move { caller.acquire(acquire("k"), 20_000).await }));
+        cluster.waiters(leader, count).await;
+    }
+    assert_eq!(holder.command(abandon("k", token)).await.unwrap().answer, Answer::Abandoned);
+    let granted = waiters.remove(0).await.unwrap().unwrap().answer;
+    let Answer::Acquired { took_over: Some(before), .. } = granted else { panic!("{granted:?}") };
+    assert_eq!(before.token, token);
+    cluster.waiters(leader, 1).await;
+    assert!(!waiters[0].is_finished());
+}
+
+#[tokio::test]
+async fn a_prefix_and_its_exception_outlast_a_power_cut_and_so_does_their_end() {
+    let mut cluster = Cluster::start(3).await;
+    let set = async |cluster: &Cluster, policy| {
+        assert_eq!(cluster.http(1).post("/v1/policies", policy).await.unwrap().status, 200);
+    };
+    let after_restart = async |cluster: &mut Cluster| {
+        cluster.settled().await;
+        for id in [1, 2, 3] {
+            cluster.http(id).post("/v1/cluster/snapshot", json!({})).await.unwrap();
+        }
+        cluster.power_cut_all().await;
+        cluster.restart_all().await;
+        cluster.http(cluster.leader().await).get("/v1/policies").await.unwrap().json()
+    };
+    set(&cluster, json!({"scope": "pay", "steal": "manual"})).await;
+    set(&cluster, json!({"scope_prefix": "te", "steal": "manual"})).await;
+    set(&cluster, json!({"scope": "tent", "steal": "auto"})).await;
+    let all = json!({"manual": ["pay"], "manual_prefixes": ["te"], "auto": ["tent"]});
+    assert_eq!(after_restart(&mut cluster).await, all);
+
+    let client = cluster.client();
+    let (granted, _) = client.acquire_all(acquire("a"), [name("b")]).await.unwrap();
+    assert!(matches!(granted, AcquireAllOutcome::Acquired { manual: true, .. }), "{granted:?}");
+    let one = All { names: vec![name("c")], first: Transition::Acquire(acquire("c")) };
+    let plain = client.command(Command::All(Box::new(one)), std::time::Duration::ZERO).await;
+    assert!(matches!(plain.unwrap().answer, Answer::AcquiredAll { .. }));
+    let names = json!({"names": [{"scope": "test", "key": "d"}]});
+    let forwarded = cluster.http(cluster.followers().await[0]).post("/v1/acquire_all", names).await;
+    assert_eq!(forwarded.unwrap().json()["manual"], true);
+
+    set(&cluster, json!({"scope_prefix": "te", "steal": "auto"})).await;
+    assert_eq!(after_restart(&mut cluster).await, json!({"manual": ["pay"]}));
 }

@@ -5,11 +5,12 @@ use std::path::Path;
 use std::time::Duration;
 
 use tenure_api::Refusal;
-use tenure_api::frame::Change;
-use tenure_state_machine::{Answer, ClusterVersion, Command, Erase, Versions};
+use tenure_api::frame::{Ask, Change};
+use tenure_client::{AbandonOutcome, CallError};
+use tenure_state_machine::{Answer, ClusterVersion, Command, Erase, Release, Versions};
 use tenure_storage::{Disk, OpenError, open_as};
 use tenure_tests::{
-    Caller, Cluster, LIMIT, NoAnswer, Options, acquire, complete, token_of, within,
+    Caller, Cluster, LIMIT, NoAnswer, Options, abandon, acquire, complete, name, token_of, within,
 };
 
 const OLD: ClusterVersion = ClusterVersion::FIRST;
@@ -175,4 +176,33 @@ async fn a_build_that_is_too_new_does_not_keep_the_others_from_starting() {
         cluster.restart(id).await;
     }
     cluster.leader_among(&[1, 2]).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_abandon_is_refused_by_any_mix_of_builds_and_breaks_no_connection() {
+    let before = ClusterVersion(4);
+    let mut cluster = Cluster::start_with(Options { max_version: before, ..old() }).await;
+    let client = cluster.client();
+    let long = tenure_state_machine::Acquire { lease_ms: 600_000, ..acquire("k") };
+    let token = token_of(&cluster.leader_caller().await.acquire(long, 0).await.unwrap());
+    let held = Release { name: name("k"), token, not_after_ms: None };
+    let refusal =
+        Refusal::VersionNotFinalized { needed: ClusterVersion(5), cluster_version: before };
+    for id in [1, 2, 3] {
+        let refused = client.abandon(held.clone()).await;
+        assert!(matches!(&refused, Err(CallError::Refused(why)) if *why == refusal), "{refused:?}");
+        let refused = client.batch(vec![abandon("k", token)]).await;
+        assert!(matches!(&refused, Err(CallError::Refused(why)) if *why == refusal), "{refused:?}");
+        cluster.shutdown(id).await;
+        cluster.install(id, NEW).await;
+        cluster.restart(id).await;
+        cluster.settled().await;
+        // The first new node forwards to an old leader.
+        let caller = cluster.caller(id).await;
+        let refused = caller.ask(Ask::Batch(vec![abandon("k", token)])).await;
+        assert!(matches!(&refused, Err(NoAnswer::Refused(why)) if *why == refusal), "{refused:?}");
+        assert!(caller.get(&held.name).await.unwrap().0.is_some());
+    }
+    finalize(&cluster).await.unwrap();
+    assert_eq!(client.abandon(held).await.unwrap().0, AbandonOutcome::Abandoned);
 }

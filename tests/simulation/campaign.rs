@@ -15,7 +15,8 @@ use crate::Defect;
 const PROGRESS: Duration = Duration::from_secs(10);
 /// Minimum counts for each 100 seeds, summed over all runs. Below them the campaign has tested too
 /// little.
-const FLOORS: [(&str, u64); 38] = [
+const FLOORS: [(&str, u64); 39] = [
+    ("abandons", 300),
     ("actions of the client", 500),
     ("blackout", 5),
     ("bounds", 100),

@@ -27,8 +27,9 @@ use tenure_checkers::history::{Event, Op, Outcome};
 use tenure_checkers::load::{self, Generator, KeyLimits, Mix, Process, Request, SCOPE};
 use tenure_client::new_acquire;
 use tenure_state_machine::access::ScopePattern;
+use tenure_state_machine::policy::{SetPolicy, Steal};
 use tenure_state_machine::quota::{QuotaChange, QuotaLimits};
-use tenure_state_machine::{Answer, Command, Complete, Name};
+use tenure_state_machine::{Answer, Command, Complete, Name, Release};
 use tenure_transport::{Connection, ConnectionError, DialTimeouts};
 use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
@@ -282,9 +283,10 @@ async fn operate(shared: Arc<Shared>) {
 }
 
 impl Shared {
-    /// Does what only newer builds know: sets a quota, completes a record, and erases its scope. None of
-    /// these commands may get into the log before the cluster's version is raised. The invariants
-    /// compare what becomes of the records on all nodes, and so the quota's counter, too.
+    /// Does what only newer builds know: sets a quota and a policy, completes or abandons a record,
+    /// and erases its scope. No command that is too new may get into the log before the cluster's
+    /// version is raised. The invariants compare what becomes of the records on all nodes, and so
+    /// the quota's counter and the policies, too.
     async fn erase(&self, rng: &mut StdRng) {
         let node = *self.nodes.lock().choose(rng).expect("there are nodes");
         let Some(connection) = self.dial(node).await else { return };
@@ -300,6 +302,8 @@ impl Shared {
             _ => QuotaChange::Remove(ScopePattern::Prefix(ERASED.to_owned())),
         };
         command(Command::Quota(change)).await;
+        let steal = if rng.random() { Steal::Manual } else { Steal::Auto };
+        command(Command::PrefixPolicy(SetPolicy { scope: "era".to_owned(), steal })).await;
         let name = Name::new(ERASED, &rng.random_range(0..6).to_string()).expect("it is a name");
         let acquired = command(Command::Acquire(new_acquire(name.clone()))).await;
         if let Some(Reply::Answer(Decided { answer: Answer::Acquired { token, .. }, .. })) =
@@ -307,7 +311,10 @@ impl Shared {
         {
             let (ttl_ms, payload, not_after_ms) = (None, None, None);
             let complete = Complete { name: name.clone(), token, ttl_ms, payload, not_after_ms };
-            command(Command::Complete(complete)).await;
+            let abandon = Release { name: name.clone(), token, not_after_ms };
+            let abandons = rng.random_ratio(1, 4);
+            command(if abandons { Command::Abandon(abandon) } else { Command::Complete(complete) })
+                .await;
         }
         let what = match rng.random_range(0..3) {
             0 => EraseWhat::Record(name),

@@ -8,7 +8,8 @@
 //! - **X5** From any committed stamp on, cluster time moves no faster than the fastest clock. This
 //!   holds for the current time of every leader that can still commit, too.
 //! - **X6** The log id in every answer is that of a committed entry.
-//! - **X7** No lease is stolen before it has run out in real time, measured by the fastest clock.
+//! - **X7** No lease is stolen before it has run out in real time, measured by the fastest clock,
+//!   unless it was abandoned.
 //!
 //! X8 and X9 are in `holders`.
 //!
@@ -414,8 +415,13 @@ fn stolen_early(events: &[Event], fastest: f64) -> Vec<String> {
     for event in events {
         let Outcome::Answered(body) = &event.outcome else { continue };
         let Some(stolen) = body["took_over"]["token"].as_u64() else { continue };
+        let abandons = |other: &Event| {
+            let may_have = other.outcome.is_unknown()
+                || other.outcome.body().is_some_and(|body| body["outcome"] == "abandoned");
+            other.op == Op::Abandon { token: stolen } && may_have && other.started < event.ended
+        };
         for (from, until) in leases.get(&stolen).into_iter().flatten() {
-            if *until > event.ended {
+            if *until > event.ended && !events.iter().any(abandons) {
                 found.push(format!("X7: held from {from} to {until}, stolen by {event:?}"));
             }
         }

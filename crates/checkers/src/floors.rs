@@ -63,6 +63,7 @@ pub fn seen(events: &[Event]) -> Seen {
             }
             Some("replay" | "already_complete") => seen.count("replays", 1),
             Some("released") => seen.count("releases", 1),
+            Some("abandoned") => seen.count("abandons", 1),
             Some("extended") => seen.count("extensions", 1),
             _ => {}
         }

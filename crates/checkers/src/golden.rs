@@ -450,3 +450,22 @@ fn a_key_with_too_many_unknown_requests_is_undecided() {
     let judgement = judge(&events);
     assert_eq!((judgement.violations.len(), judgement.undecided.len()), (0, 2));
 }
+
+#[test]
+fn only_an_abandon_lets_a_lease_be_stolen_early_and_then_it_cannot_be_extended() {
+    let abandoned = answer(2, Some(0), json!({ "outcome": "abandoned" }));
+    let mut events = vec![
+        event((0, 1), acquire("a"), granted(1, 1, None)),
+        event((2, 3), Op::Abandon { token: 1 }, abandoned.clone()),
+        event((4, 5), extend(1), lease_lost("stolen", 1, 3)),
+        event((6, 7), acquire_as("b", "a"), granted(2, 4, Some((1, "a", 1)))),
+    ];
+    passes(&events);
+    events[1].outcome = unknown();
+    passes(&events);
+    events[1].outcome = abandoned;
+    events[2].outcome = extended(1, 3);
+    both_find(&events, Kind::WrongAnswer);
+    events.drain(1..3);
+    both_find(&events, Kind::EarlySteal);
+}

@@ -49,6 +49,11 @@ pub enum Op {
         /// The holder's token.
         token: u64,
     },
+    /// Ends the lease, and keeps the record.
+    Abandon {
+        /// The holder's token.
+        token: u64,
+    },
     /// Extends the lease: a heartbeat.
     Extend {
         /// The holder's token.
@@ -76,6 +81,7 @@ impl Op {
             Self::Acquire { .. } => "acquire",
             Self::Complete { .. } => "complete",
             Self::Release { .. } => "release",
+            Self::Abandon { .. } => "abandon",
             Self::Extend { .. } => "extend",
             Self::Get => "get",
             Self::Wait { .. } => "wait",
@@ -91,6 +97,7 @@ impl Op {
             Self::Acquire { .. }
             | Self::Complete { .. }
             | Self::Release { .. }
+            | Self::Abandon { .. }
             | Self::Extend { .. } => false,
         }
     }
@@ -101,6 +108,7 @@ impl Op {
         match self {
             Self::Acquire { mark, .. } | Self::Complete { mark, .. } => Some(mark),
             Self::Release { .. }
+            | Self::Abandon { .. }
             | Self::Extend { .. }
             | Self::Get
             | Self::Wait { .. }
@@ -112,9 +120,10 @@ impl Op {
     #[must_use]
     pub fn token(&self) -> Option<u64> {
         match self {
-            Self::Complete { token, .. } | Self::Release { token } | Self::Extend { token, .. } => {
-                Some(*token)
-            }
+            Self::Complete { token, .. }
+            | Self::Release { token }
+            | Self::Abandon { token }
+            | Self::Extend { token, .. } => Some(*token),
             Self::Acquire { .. } | Self::Get | Self::Wait { .. } | Self::List => None,
         }
     }
@@ -129,7 +138,7 @@ impl Op {
             Self::Complete { token, mark, ttl_ms } => {
                 json!({ "token": token, "mark": mark, "ttl_ms": ttl_ms })
             }
-            Self::Release { token } => json!({ "token": token }),
+            Self::Release { token } | Self::Abandon { token } => json!({ "token": token }),
             Self::Extend { token, lease_ms } => json!({ "token": token, "lease_ms": lease_ms }),
             Self::Wait { timeout_ms } => json!({ "timeout_ms": timeout_ms }),
             Self::Get | Self::List => json!({}),
@@ -152,6 +161,7 @@ impl Op {
                 ttl_ms: number("ttl_ms"),
             },
             "release" => Self::Release { token: number("token")? },
+            "abandon" => Self::Abandon { token: number("token")? },
             "extend" => Self::Extend { token: number("token")?, lease_ms: number("lease_ms")? },
             "get" => Self::Get,
             "wait" => Self::Wait { timeout_ms: number("timeout_ms")? },
@@ -412,6 +422,9 @@ pub fn command_of(op: &Op, name: Name) -> Option<Command> {
         }
         Op::Release { token: held } => {
             Command::Release(Release { name, token: token(held), not_after_ms: None })
+        }
+        Op::Abandon { token: held } => {
+            Command::Abandon(Release { name, token: token(held), not_after_ms: None })
         }
         Op::Extend { token: held, lease_ms } => Command::Extend(Extend {
             name,

@@ -21,7 +21,7 @@ pub enum Kind {
     LostComplete,
     /// An acknowledged grant is gone before its lease and ttl have passed.
     LostGrant,
-    /// A complete, release or extend was accepted though its token did not hold the record.
+    /// A complete, release, abandon or extend was accepted though its token did not hold the record.
     LateWrite,
     /// A request was refused, but took effect.
     RefusedCommitted,
@@ -117,7 +117,7 @@ pub(super) fn classify(events: &[&Event], wrong: &Event, possible: &[RecordState
         });
         shows && event.started > wrong.ended
     });
-    let is_write = ["completed", "extended", "released"].contains(&label(body));
+    let is_write = ["completed", "extended", "released", "abandoned"].contains(&label(body));
     if label(body) == "acquired" && body["resumed"] == false {
         let given = answers_before()
             .filter(|body| body["outcome"] == "acquired")

@@ -32,6 +32,7 @@ pub struct Mix {
     acquire: u32,
     complete: u32,
     release: u32,
+    abandon: u32,
     extend: u32,
     get: u32,
     wait: u32,
@@ -47,6 +48,7 @@ impl Mix {
         acquire: 45,
         complete: 5,
         release: 5,
+        abandon: 4,
         extend: 9,
         get: 19,
         wait: 3,
@@ -75,6 +77,7 @@ impl Mix {
             (Kind::Acquire, self.acquire),
             (Kind::Complete, self.complete),
             (Kind::Release, self.release),
+            (Kind::Abandon, self.abandon),
             (Kind::Extend, self.extend),
             (Kind::Get, self.get),
             (Kind::Wait, self.wait),
@@ -96,6 +99,7 @@ enum Kind {
     Acquire,
     Complete,
     Release,
+    Abandon,
     Extend,
     Get,
     Wait,
@@ -225,6 +229,7 @@ impl Request {
             Op::Acquire { .. }
             | Op::Complete { .. }
             | Op::Release { .. }
+            | Op::Abandon { .. }
             | Op::Extend { .. }
             | Op::Get
             | Op::Wait { .. } => without_padding(body),
@@ -308,6 +313,7 @@ impl Generator {
                 Op::Complete { token, mark: process.mark(), ttl_ms }
             }
             (Kind::Release, Some(token)) => Op::Release { token },
+            (Kind::Abandon, Some(token)) => Op::Abandon { token },
             (Kind::Extend, Some(token)) => {
                 Op::Extend { token, lease_ms: rng.random_range(mix.lease_ms.clone()) }
             }
@@ -401,7 +407,7 @@ mod tests {
                 generator.learn(&request, &outcome(&request, number));
             }
         }
-        let all = ["acquire", "complete", "extend", "get", "list", "release", "wait"];
+        let all = ["abandon", "acquire", "complete", "extend", "get", "list", "release", "wait"];
         assert!(names.into_iter().eq(all));
         assert!(batches > 100, "{batches}");
         assert!((BODY_BYTES / 2..=BODY_BYTES).contains(&largest), "{largest}");

@@ -5,12 +5,15 @@
 //! is an [`Interval`] of possible values, and answers narrow it. A wide interval may allow an
 //! impossible answer, but the model never rejects a possible one.
 //!
-//! Rules R1 to R8 are those of `tenure-state-machine`.
+//! Rules R1 to R15 are those of `tenure-state-machine`.
 
 use serde_json::Value;
 
 use crate::history::Op;
 use crate::log::payload_text;
+
+/// An abandoned record is kept at least this long (R15).
+const DAY_MS: u64 = 24 * 60 * 60 * 1000;
 
 /// An unknown number between `lo` and `hi`, both inclusive.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
@@ -68,6 +71,7 @@ pub(super) enum Record {
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub(super) struct InProgress {
     pub(super) token: Interval,
+    /// Empty after an abandon: no request has that one.
     attempt: String,
     holder: String,
     acquired: Interval,
@@ -170,8 +174,19 @@ impl Model {
                 ("lease_lost", _) => self.lease_lost(*token, false, body),
                 _ => None,
             },
+            Op::Abandon { token } => match (label(body), &self.record) {
+                ("abandoned", Record::InProgress(held)) => {
+                    Some(self.with(Record::InProgress(held.abandon(*token, now)?)))
+                }
+                ("lease_lost", _) => self.lease_lost(*token, false, body),
+                _ => None,
+            },
             Op::Extend { token, lease_ms } => match (label(body), &self.record) {
-                ("extended", Record::InProgress(held)) => {
+                // Every token is refused, its own too.
+                ("lease_lost", Record::InProgress(held)) if held.is_abandoned() => {
+                    self.lease_lost(0, false, body)
+                }
+                ("extended", Record::InProgress(held)) if !held.is_abandoned() => {
                     let token = held.token.narrowed_to(&(*token).into())?;
                     let lease = held.lease.or_later(now.after(*lease_ms));
                     let lease = lease.narrowed_to(&body["lease_until_ms"])?;
@@ -310,14 +325,18 @@ impl Model {
                 mine(held, *token)?;
                 Some(self.with(Record::Absent))
             }
+            (Op::Abandon { token }, Record::InProgress(held)) => {
+                let is_first = !held.is_abandoned();
+                Some(self.with(Record::InProgress(held.abandon(*token, now).filter(|_| is_first)?)))
+            }
             (Op::Extend { token, lease_ms }, Record::InProgress(held)) => {
-                let token = mine(held, *token)?;
+                let token = mine(held, *token).filter(|_| !held.is_abandoned())?;
                 let lease = held.lease.or_later(now.after(*lease_ms));
                 Some(self.with(Record::InProgress(InProgress { token, lease, ..held.clone() })))
             }
             (Op::Acquire { .. } | Op::Get | Op::Wait { .. } | Op::List, _)
             | (
-                Op::Complete { .. } | Op::Release { .. } | Op::Extend { .. },
+                Op::Complete { .. } | Op::Release { .. } | Op::Abandon { .. } | Op::Extend { .. },
                 Record::Absent | Record::Complete(_),
             ) => None,
         }
@@ -342,6 +361,20 @@ impl InProgress {
             ttl: now.after(*ttl_ms),
             keep_ms: *ttl_ms,
         })
+    }
+
+    fn is_abandoned(&self) -> bool {
+        self.attempt.is_empty()
+    }
+
+    /// Rule R15.
+    fn abandon(&self, token: u64, now: Interval) -> Option<Self> {
+        let token = self.token.narrowed_to(&token.into())?;
+        let ttl = match self.is_abandoned() {
+            true => self.ttl,
+            false => self.ttl.or_later(now.after(self.keep_ms.max(DAY_MS))),
+        };
+        Some(Self { token, attempt: String::new(), lease: self.acquired, ttl, ..self.clone() })
     }
 
     /// The same attempt acquires again: rule R8.

@@ -62,7 +62,7 @@ impl Run {
         let token =
             *self.tokens[self.tokens.len().saturating_sub(4)..].choose(&mut self.rng).unwrap();
         let lease_ms = self.rng.random_range(2..60);
-        match self.rng.random_range(0..12) {
+        match self.rng.random_range(0..13) {
             0..4 => {
                 let attempt = match self.rng.random_range(0..4) {
                     0 => self.attempts.iter().rev().take(3).choose(&mut self.rng).unwrap().clone(),
@@ -77,6 +77,7 @@ impl Run {
             7 => Op::Extend { token, lease_ms },
             8 => Op::Wait { timeout_ms: lease_ms },
             9 => Op::List,
+            10 => Op::Abandon { token },
             _ => Op::Get,
         }
     }

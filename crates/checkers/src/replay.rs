@@ -28,7 +28,7 @@ use std::collections::BTreeSet;
 use serde_json::Value;
 use tenure_api::frame::{Decided, Waited};
 use tenure_api::{Listed, Response, View};
-use tenure_state_machine::limits::TOKEN_MAX;
+use tenure_state_machine::limits::{TOKEN_MAX, TTL_DEFAULT_MS};
 use tenure_state_machine::{
     At, Attempt, Command, Counters, Entry, MemoryStore, Name, Record, State, Store as _, apply,
     time, visible,
@@ -260,6 +260,7 @@ pub(super) fn read(op: &Op, name: &Name, record: Option<&Record>, at: At) -> Val
         | Op::Acquire { .. }
         | Op::Complete { .. }
         | Op::Release { .. }
+        | Op::Abandon { .. }
         | Op::Extend { .. } => body_of(&Response::record(view.as_ref(), at)),
     }
 }
@@ -335,6 +336,7 @@ impl<'a> Replay<'a> {
                 Op::Acquire { lease_ms, ttl_ms, .. } => BTreeSet::from([0, *lease_ms, *ttl_ms]),
                 Op::Complete { ttl_ms, .. } => ttl_ms.iter().copied().chain([0]).collect(),
                 Op::Extend { lease_ms, .. } => BTreeSet::from([*lease_ms]),
+                Op::Abandon { .. } => BTreeSet::from([TTL_DEFAULT_MS]),
                 Op::Release { .. } | Op::Get | Op::Wait { .. } | Op::List => BTreeSet::new(),
             };
             let tokens = tokens(&event.op, &answers);

@@ -25,6 +25,7 @@ pub(crate) fn body(bytes: &[u8]) -> bool {
     take(body::acquire(bytes, fresh).map(|(acquire, wait)| (Command::Acquire(acquire), wait)));
     take(body::complete(bytes).map(|complete| (Command::Complete(complete), 0)));
     take(body::release(bytes).map(|release| (Command::Release(release), 0)));
+    take(body::policy(bytes).map(|policy| (policy, 0)));
     take(body::extend(bytes).map(|extend| (Command::Extend(extend), 0)));
     take(body::purge(bytes).map(|purge| (Command::Purge(purge), 0)));
     let (principal, _) = Principal::draw(CredentialId::draw(7), &[7; 32]);
