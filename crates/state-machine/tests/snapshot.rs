@@ -167,7 +167,7 @@ fn the_clusters_version_comes_back_and_one_that_is_not_known_is_an_error() {
 #[test]
 fn another_version_is_an_error_that_says_so() {
     let (bytes, chunks) = written();
-    for version in [0, 7, 255] {
+    for version in [0, 8, 255] {
         let mut bytes = bytes.clone();
         bytes[4] = version;
         let refused = snapshot::restore(&bytes).unwrap_err();
