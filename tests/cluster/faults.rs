@@ -44,6 +44,9 @@ impl Way {
             }
             "complete" => single(Command::Complete(body::complete(text.as_bytes()).unwrap())),
             "release" => single(Command::Release(body::release(text.as_bytes()).unwrap())),
+            "batch" => Ask::Batch(
+                body::batch(text.as_bytes(), new_attempt).unwrap().into_iter().flatten().collect(),
+            ),
             other => panic!("{other}"),
         };
         let caller = Caller::dial(&cluster.endpoints()[0], None, None).await.unwrap();
@@ -336,5 +339,33 @@ async fn no_other_node_joins_and_no_other_node_has_these_calls() {
     for call in ["clock", "faults", "leader"] {
         let answer = product.http(1).post(&format!("/v1/test/{call}"), json!({})).await.unwrap();
         assert_eq!((answer.status, &answer.json()["code"]), (404, &json!("not_found")));
+    }
+}
+
+#[tokio::test]
+async fn in_a_batch_a_fault_concerns_only_the_commands_that_meet_it() {
+    for way in WAYS {
+        let cluster = TestCluster::start().await;
+        let mut commands = Vec::new();
+        for (key, op) in [
+            ("a", "complete"),
+            ("b", "complete"),
+            ("c", "abandon"),
+            ("d", "complete"),
+            ("e", "release"),
+        ] {
+            let token = way.acquired(&cluster, key).await;
+            commands.push(json!({ op: {"scope": "s", "key": key, "token": token} }));
+        }
+        cluster.fault(Fault::steal().key("b"));
+        cluster.fault(Fault::answer(Code::LeaseLost).on(Operation::Abandon));
+        cluster.fault(Fault::answer(Code::OutcomeUnknown).key("d"));
+        cluster.fault(Fault::answer(Code::Overloaded).on(Operation::Release));
+        let answer = way.send(&cluster, "batch", json!({"commands": commands})).await.unwrap();
+        let statuses =
+            answer["results"].as_array().unwrap().iter().map(|one| one["status"].clone());
+        assert_eq!(Vec::from_iter(statuses), [200, 412, 412, 504, 429]);
+        assert_eq!(state(&cluster, "d").await, "complete");
+        assert_eq!(state(&cluster, "e").await, "in_progress");
     }
 }

@@ -3,6 +3,9 @@
 //! A fault concerns requests of clients, whether they come as JSON or as frames. It is decided in
 //! one place, [`Faults::meet`], before the request reaches a node. A request that a node forwards
 //! for its client is not asked about again.
+//!
+//! Each command of a batch counts as a request, because clients gather calls into batches. A fault of
+//! the connection takes the whole batch along. Any other concerns only the commands that meet it.
 
 mod injected;
 pub(crate) mod json;
@@ -50,6 +53,12 @@ pub(crate) enum Effect {
     Delay(Duration),
     RepeatAfter(Duration),
     Steal,
+}
+
+impl Effect {
+    pub(crate) fn is_of_connection(self) -> bool {
+        matches!(self, Self::LoseRequest | Self::LoseAnswer | Self::Delay(_))
+    }
 }
 
 /// Which requests meet a fault. What is none matches everything.
@@ -175,9 +184,11 @@ impl Armed {
     }
 }
 
-/// What a request meets, and the record that it concerns.
+/// What a request or a command of a batch meets, and the record that it concerns.
 #[derive(Debug, Clone)]
 pub(crate) struct Met {
+    /// The position in the batch, or 0.
+    pub(crate) place: usize,
     pub(crate) effect: Effect,
     pub(crate) name: Option<Name>,
 }
@@ -212,31 +223,33 @@ impl Faults {
         self.0.lock().armed.clone()
     }
 
-    /// The fault that this request meets. A request meets one at most: the first that matches and
+    /// The faults that this request meets. A command meets one at most: the first that matches and
     /// is not used up. It counts for every fault that it matches. `holder_of` gives the holder of a
     /// record.
-    pub(crate) fn meet(
-        &self,
-        ask: &Ask,
-        holder_of: impl Fn(&Name) -> Option<Holder>,
-    ) -> Option<Met> {
-        let mut state = self.0.lock();
+    pub(crate) fn meet(&self, ask: &Ask, holder_of: impl Fn(&Name) -> Option<Holder>) -> Vec<Met> {
+        let (mut state, mut met) = (self.0.lock(), Vec::<Met>::new());
         if state.armed.is_empty() {
-            return None;
+            return met;
         }
         let seen = seen_in(ask);
-        let mut met = None;
         for armed in &mut state.armed {
-            let matches = |seen: &&Seen<'_>| armed.fault.on.matches(seen, &holder_of);
-            let Some(its) = seen.iter().find(matches) else { continue };
-            if met.is_some() && armed.matched >= armed.fault.skip {
-                // It waits for the next request.
-                continue;
-            }
-            let before = armed.fired();
-            armed.matched = armed.matched.saturating_add(1);
-            if armed.fired() > before {
-                met = Some(Met { effect: armed.fault.effect, name: its.name.cloned() });
+            let effect = armed.fault.effect;
+            let excludes =
+                |other: &Met| other.effect.is_of_connection() || effect.is_of_connection();
+            let is_excluded = met.iter().any(excludes);
+            for (place, its) in seen.iter().enumerate() {
+                let is_taken = is_excluded || met.iter().any(|other| other.place == place);
+                // If the command is taken, the fault waits for the next one.
+                if is_taken && armed.matched >= armed.fault.skip
+                    || !armed.fault.on.matches(its, &holder_of)
+                {
+                    continue;
+                }
+                let before = armed.fired();
+                armed.matched = armed.matched.saturating_add(1);
+                if armed.fired() > before {
+                    met.push(Met { place, effect, name: its.name.cloned() });
+                }
             }
         }
         met
@@ -287,7 +300,7 @@ mod tests {
 
     fn meets(faults: &Faults, ask: &Ask) -> Option<Effect> {
         let held = |name: &Name| (name.key() == "mine").then(|| Holder::new("me").unwrap());
-        faults.meet(ask, held).map(|met| met.effect)
+        faults.meet(ask, held).pop().map(|met| met.effect)
     }
 
     #[test]
@@ -322,6 +335,17 @@ mod tests {
         let batch = Ask::Batch(vec![release("yours"), release("mine")]);
         let met =
             faults.meet(&batch, |name| (name.key() == "mine").then(|| Holder::new("me").unwrap()));
-        assert_eq!(met.unwrap().name, Some(name("mine")));
+        assert_eq!((met.len(), met[0].place, &met[0].name), (1, 1, &Some(name("mine"))));
+    }
+
+    #[test]
+    fn each_command_of_a_batch_counts_and_a_fault_of_the_connection_shares_it_with_no_other() {
+        let faults = Faults::default();
+        faults.arm(Fault::steal().skip(1).times(1));
+        faults.arm(Fault::lose_answer().times(3));
+        faults.arm(Fault::answer(Code::Overloaded).key("c").times(2));
+        let batch = Ask::Batch(["a", "b", "c"].map(release).into());
+        let next = || Vec::from_iter(faults.meet(&batch, |_| None).iter().map(|met| met.place));
+        assert_eq!([next(), next(), next(), next()], [&[1, 2][..], &[0, 1, 2], &[2], &[]]);
     }
 }

@@ -8,11 +8,12 @@ mod frames;
 pub(crate) mod http;
 mod record;
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use tenure_api::Refusal;
 use tenure_api::frame::{Ask, Consistency, Reply};
+use tenure_api::{Code, Refusal};
 use tenure_client::{new_acquire, new_attempt};
 use tenure_network::clock::Clock;
 use tenure_state_machine::{Acquire, Command, Holder, Name, Release};
@@ -58,12 +59,12 @@ impl Ports {
         self.log.as_ref().map(|log| std::mem::take(&mut *log.lock())).unwrap_or_default()
     }
 
-    fn talk(&self, ask: &Ask, met: Option<&Met>) -> Option<Talk> {
+    fn talk(&self, ask: &Ask, met: &[Met]) -> Option<Talk> {
         self.log.as_ref().map(|log| Talk::begin(log, ask, met))
     }
 
     /// What a request meets instead of going straight to its node.
-    fn meet(&self, ask: &Ask) -> Option<Met> {
+    fn meet(&self, ask: &Ask) -> Vec<Met> {
         self.faults.meet(ask, |name| self.nodes.holder(name))
     }
 
@@ -73,7 +74,7 @@ impl Ports {
     async fn pass<A>(
         self: Arc<Self>,
         ask: Ask,
-        met: Met,
+        met: Vec<Met>,
         carry: impl Future<Output = Option<A>>,
         encode: impl FnOnce(Injected) -> A,
     ) -> Option<A> {
@@ -81,39 +82,80 @@ impl Ports {
             let _waiting = self.pending.request(&ask);
             carry.await
         };
-        match met.effect {
-            Effect::LoseRequest => None,
-            Effect::LoseAnswer => {
-                carry.await;
-                None
-            }
-            Effect::Answer { code, commits } => {
-                if commits {
-                    carry.await;
+        let mut answers = BTreeMap::new();
+        for Met { place, effect, name } in met {
+            match effect {
+                Effect::LoseRequest => return None,
+                Effect::LoseAnswer => return carry.await.and(None),
+                Effect::Delay(by) => {
+                    let _late = self.later(by).arrive(&ask).await;
+                    return carry.await;
                 }
-                Some(encode(injected_reply(code, &ask, self.nodes.at())?))
-            }
-            Effect::Delay(by) => {
-                let _late = self.later(by).arrive(&ask).await;
-                carry.await
-            }
-            Effect::RepeatAfter(time) => {
-                let (ports, ask, later) = (Arc::clone(&self), ask.clone(), self.later(time));
-                tokio::spawn(async move {
-                    let _late = later.arrive(&ask).await;
-                    let _waiting = ports.pending.request(&ask);
-                    // Nothing hears the answer of a duplicate.
-                    drop(ports.nodes.ask(ask).await);
-                });
-                carry.await
-            }
-            Effect::Steal => {
-                if let Some(name) = &met.name {
-                    self.steal(name).await.ok()?;
+                Effect::Answer { code, commits } => drop(answers.insert(place, (code, commits))),
+                Effect::RepeatAfter(time) => self.repeat(part(&ask, place)?, time),
+                Effect::Steal => {
+                    if let Some(name) = &name {
+                        self.steal(name).await.ok()?;
+                    }
                 }
-                carry.await
             }
         }
+        let Some(&(code, commits)) = answers.values().next() else { return carry.await };
+        let whole = injected_reply(code, &ask, self.nodes.at());
+        if let Ask::Batch(commands) = &ask {
+            let same = answers.values().filter(|answer| **answer == (code, commits));
+            if whole.is_none() || same.count() < commands.len() {
+                return self.answer_some(commands, &answers).await.map(encode);
+            }
+        }
+        if commits {
+            carry.await;
+        }
+        Some(encode(injected_reply(code, &ask, self.nodes.at())?))
+    }
+
+    /// Runs a batch in which some places get the code of a fault. Those are carried out only if their
+    /// fault says so.
+    async fn answer_some(
+        &self,
+        commands: &[Command],
+        answers: &BTreeMap<usize, (Code, bool)>,
+    ) -> Option<Injected> {
+        let runs = |place| answers.get(&place).is_none_or(|(_, commits)| *commits);
+        let run = commands.iter().enumerate().filter(|(place, _)| runs(*place));
+        let run: Vec<Command> = run.map(|(_, command)| command.clone()).collect();
+        let mut decided = match run.is_empty() {
+            true => Vec::new().into_iter(),
+            false => {
+                // The nodes are asked several times, so a refusal would not be certain.
+                let Ok(Reply::Batch(decided)) = self.nodes.ask(Ask::Batch(run)).await else {
+                    return None;
+                };
+                decided.into_iter()
+            }
+        };
+        let results = commands.iter().enumerate().map(|(place, command)| {
+            let own = if runs(place) { decided.next() } else { None };
+            let Some((code, _)) = answers.get(&place) else { return own };
+            let alone = Ask::Command { command: command.clone(), wait_ms: 0 };
+            match injected_reply(*code, &alone, self.nodes.at())? {
+                Ok(Reply::Answer(decided)) => Some(Ok(decided)),
+                Ok(_) => None,
+                Err(refusal) => Some(Err(refusal)),
+            }
+        });
+        Some(Ok(Reply::Batch(results.collect::<Option<_>>()?)))
+    }
+
+    /// Carries a request out once more, after `time`.
+    fn repeat(self: &Arc<Self>, ask: Ask, time: Duration) {
+        let (ports, later) = (Arc::clone(self), self.later(time));
+        tokio::spawn(async move {
+            let _late = later.arrive(&ask).await;
+            let _waiting = ports.pending.request(&ask);
+            // Nothing hears the answer of a duplicate.
+            drop(ports.nodes.ask(ask).await);
+        });
     }
 
     fn later(&self, by: Duration) -> Later {
@@ -145,6 +187,12 @@ impl Ports {
         let commands = released.into_iter().chain([acquired]).collect();
         self.nodes.ask(Ask::Batch(commands)).await.map(drop)
     }
+}
+
+/// The command at this place of a batch, or the whole of another request.
+fn part(ask: &Ask, place: usize) -> Option<Ask> {
+    let Ask::Batch(commands) = ask else { return Some(ask.clone()) };
+    Some(Ask::Command { command: commands.get(place)?.clone(), wait_ms: 0 })
 }
 
 /// The arrival of a late request.

@@ -30,18 +30,9 @@ pub(crate) fn injected_reply(code: Code, ask: &Ask, at: At) -> Option<Result<Rep
     if let (Code::Absent, Ask::Get { .. }) = (code, ask) {
         return Some(Ok(Reply::Record { view: None, at }));
     }
-    let decide = |command: &Command| {
-        let answer = decided(code, command.token().or(Token::new(1).ok())?)?;
-        may_answer(code, command).then_some(Decided { answer, at })
-    };
-    match ask {
-        Ask::Command { command, .. } => decide(command).map(|decided| Ok(Reply::Answer(decided))),
-        Ask::Batch(commands) => {
-            let all: Option<Vec<_>> = commands.iter().map(|c| decide(c).map(Ok)).collect();
-            all.map(|all| Ok(Reply::Batch(all)))
-        }
-        _ => None,
-    }
+    let Ask::Command { command, .. } = ask else { return None };
+    let answer = decided(code, command.token().or(Token::new(1).ok())?)?;
+    may_answer(code, command).then_some(Ok(Reply::Answer(Decided { answer, at })))
 }
 
 /// Whether a fault may have this code, and if it can only concern some operations, whether it names

@@ -120,15 +120,15 @@ impl Connection {
                 .await;
         }
         let met = self.ports.meet(&ask);
-        if let Some(talk) = self.ports.talk(&ask, met.as_ref()) {
+        if let Some(talk) = self.ports.talk(&ask, &met) {
             self.talks.insert(id, talk);
         }
-        let Some(met) = met else {
+        if met.is_empty() {
             if let Some(waiting) = self.ports.pending.request(&ask) {
                 self.waiting.insert(id, waiting);
             }
             return write(&mut self.node, &frame).await;
-        };
+        }
         let pass = self.pass.clone();
         let carry = async move {
             let (answer, answered) = oneshot::channel();

@@ -18,7 +18,7 @@ use hyper_util::rt::TokioIo;
 use percent_encoding::percent_decode_str;
 use tenure_api::body::{self, HTTP_BODY_BYTES};
 use tenure_api::erase::EraseRequest;
-use tenure_api::frame::{Ask, Change, Consistency};
+use tenure_api::frame::{Ask, Change, Consistency, Reply};
 use tenure_api::{Refusal, Response as ApiResponse, query};
 use tenure_client::new_attempt;
 use tenure_state_machine::{Command, Name};
@@ -108,24 +108,29 @@ impl Port {
             head.headers.remove(HOST);
         }
         let ask = read(&head, &body);
-        let carry = self.carry(head, body);
+        let carry = self.carry(head, body.clone());
         let Some(ask) = ask else { return carry.await };
         if let Some(refusal) = change_refused(&ask) {
             return Some(to_http(ApiResponse::refused(&refusal)));
         }
         let met = self.ports.meet(&ask);
-        let talk = self.ports.talk(&ask, met.as_ref());
-        let answer = if let Some(met) = met {
+        let talk = self.ports.talk(&ask, &met);
+        let answer = if met.is_empty() {
+            let _waiting = self.ports.pending.request(&ask);
+            carry.await?
+        } else {
             let is_erase = matches!(ask, Ask::Erase(_));
             let encode = move |injected| match injected {
+                Ok(reply @ Reply::Batch(_)) => {
+                    let commands = body::batch(&body, new_attempt).unwrap_or_default();
+                    let invalid = commands.into_iter().map(Result::err).collect();
+                    to_http(ApiResponse::partial_batch(invalid, reply))
+                }
                 Ok(reply) => to_http(ApiResponse::reply(&reply, "")),
                 Err(refusal) if is_erase => to_http(ApiResponse::refused_erase(&refusal)),
                 Err(refusal) => to_http(ApiResponse::refused(&refusal)),
             };
             Arc::clone(&self.ports).pass(ask, met, carry, encode).await?
-        } else {
-            let _waiting = self.ports.pending.request(&ask);
-            carry.await?
         };
         if let Some(talk) = talk {
             talk.heard(answer.body());

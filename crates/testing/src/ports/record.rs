@@ -73,9 +73,11 @@ pub(crate) struct Talk {
 }
 
 impl Talk {
-    pub(crate) fn begin(log: &Log, ask: &Ask, met: Option<&Met>) -> Self {
-        let (from, fault) = (Instant::now(), met.map(|met| name(met.effect)));
-        let exchanges = seen_in(ask).into_iter().filter_map(|seen| {
+    pub(crate) fn begin(log: &Log, ask: &Ask, met: &[Met]) -> Self {
+        let from = Instant::now();
+        let exchanges = seen_in(ask).into_iter().enumerate().filter_map(|(place, seen)| {
+            let its = met.iter().find(|met| met.place == place || met.effect.is_of_connection());
+            let fault = its.map(|met| name(met.effect));
             let name = seen.name?;
             Some(Exchange {
                 operation: seen.operation,
