@@ -271,7 +271,7 @@ fn answers_for_complete_stolen_and_absent_records_have_all_members() {
     let batch = batch.body();
     assert_members(&batch, &["results"]);
     let results = batch["results"].as_array().unwrap();
-    for (slot, (result, status)) in results.iter().zip([200, 412]).enumerate() {
+    for (result, (status, slot)) in results.iter().zip([(200, None), (412, Some(0))]) {
         assert_members(result, &["status", "body"]);
         assert_eq!(
             (&result["status"], &result["body"]["at"]["slot"]),

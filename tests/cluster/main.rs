@@ -11,6 +11,7 @@
     reason = "a test says by a panic that it failed, and its seed on stderr"
 )]
 
+mod batches;
 mod blocking;
 mod credentials;
 mod durability;

@@ -65,8 +65,16 @@ async fn waiters_on_all_connections_do_not_lock_out_probes_and_the_operator() {
     // The holder has no open connection. Its heartbeat must still get through, or it loses its
     // lease.
     let beat = json!({ "scope": "s", "key": "k", "token": held["token"], "lease_ms": 60_000 });
-    let extended = http.post("/v1/extend", beat).await.unwrap();
+    let extended = http.post("/v1/extend", beat.clone()).await.unwrap();
     assert_eq!(extended.status, 200, "{}", extended.json());
+    let (other, late) =
+        (json!({ "scope": "s", "key": "l" }), json!({ "scope": "s", "key": "l", "token": 1 }));
+    assert_eq!(http.post("/v1/abandon", late.clone()).await.unwrap().status, 412);
+    for (second, status) in [(json!({ "abandon": late }), 200), (json!({ "acquire": other }), 429)]
+    {
+        let batch = json!({ "commands": [{ "extend": beat }, second] });
+        assert_eq!(http.post("/v1/batch", batch).await.unwrap().status, status);
+    }
     for path in ["/livez", "/readyz", "/metrics", "/v1/cluster", "/v1/credentials"] {
         let answer = tokio::time::timeout(Duration::from_secs(5), http.get(path)).await;
         assert_eq!(answer.unwrap().unwrap().status, 200, "{path}");

@@ -57,6 +57,11 @@ async fn a_follower_that_is_cut_off_answers_duplicates_and_nothing_else() {
     let again = by_follower.acquire(acquire("k"), 0).await.unwrap();
     assert!(matches!(&again.answer, Answer::Replay(replay) if replay.token == token), "{again:?}");
     assert!(is_local(again.at), "{again:?}");
+    let batch = by_follower.ask(Ask::Batch(vec![Command::Acquire(acquire("k"))])).await.unwrap();
+    assert!(
+        matches!(&batch, Reply::Batch(all) if is_local(all[0].as_ref().unwrap().at)),
+        "{batch:?}"
+    );
     let other = Acquire { fingerprint: fingerprint("bbbbbbbbbbbbbbbb"), ..acquire("k") };
     let other = by_follower.acquire(other, 0).await.unwrap();
     assert!(matches!(other.answer, Answer::FingerprintMismatch { .. }), "{other:?}");

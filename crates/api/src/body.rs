@@ -192,11 +192,12 @@ pub fn batch(
     let mut fields = Fields::read(body)?;
     let items = fields.list("commands")?.ok_or_else(|| fields.missing("commands"))?;
     fields.finish()?;
-    let commands: Vec<_> = items
-        .into_iter()
-        .enumerate()
-        .map(|(place, item)| batched(format!("commands.{place}"), item, &mut fresh_attempt))
-        .collect();
+    // Paths are made only for refusals: an invalid command is read again, with its path.
+    let read = |(place, item)| {
+        batched(String::new(), item, &mut fresh_attempt)
+            .or_else(|_| batched(format!("commands.{place}"), item, &mut fresh_attempt))
+    };
+    let commands: Vec<_> = items.into_iter().enumerate().map(read).collect();
     check_batch(commands.len(), commands.iter().flatten())?;
     Ok(commands)
 }

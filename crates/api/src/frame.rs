@@ -124,8 +124,8 @@ pub enum Ask {
         /// At most `WAIT_MAX_MS`.
         wait_ms: u64,
     },
-    /// Independent commands, which are proposed in one log entry. A purge, an erase or a change of
-    /// a credential is not allowed.
+    /// Independent commands. Those on one record take effect in their order. A purge, an erase or a
+    /// change of a credential is not allowed.
     Batch(Vec<Command>),
     /// Reads a record.
     Get {
@@ -431,28 +431,48 @@ pub enum Known {
         /// At which log index and cluster time it was read.
         at: At,
     },
+    /// For [`Ask::Batch`]: each result, and whether the node knew it by itself. Protocol 6.
+    Batch(Vec<(Result<Decided, Refusal>, bool)>),
 }
 
 impl From<Known> for Reply {
     fn from(known: Known) -> Self {
-        match known {
+        let reply = match known {
             Known::Answer(decided) => Self::Answer(decided),
             Known::Record { view, at } => Self::Record { view: Some(view), at },
             Known::Waited { replay, at } => Self::Waited { waited: Waited::Complete(replay), at },
-        }
+            Known::Batch(results) => {
+                let marked = results.into_iter().map(|(mut result, is_local)| {
+                    if let (Ok(decided), true) = (&mut result, is_local) {
+                        decided.at.via = Some(Via::Local);
+                    }
+                    result
+                });
+                return Self::Batch(marked.collect());
+            }
+        };
+        reply.via(Via::Local)
     }
 }
 
 impl Reply {
-    /// The answer as a client of this protocol version knows it.
+    /// The answer as a frame of this protocol version has it.
     #[must_use]
+    #[expect(clippy::wildcard_enum_match_arm, reason = "all others are the same in every version")]
     pub fn in_protocol(self, protocol: u16) -> Self {
-        if protocol < 6
-            && let Self::Answer(Decided { answer, at }) = self
-        {
-            return Self::Answer(Decided { answer: answer.without_policy(), at });
+        let is_local = |result: &Result<Decided, Refusal>| {
+            result.as_ref().is_ok_and(|decided| decided.at.via == Some(Via::Local))
+        };
+        match self {
+            Self::Answer(Decided { answer, at }) if protocol < 6 => {
+                Self::Answer(Decided { answer: answer.without_policy(), at })
+            }
+            Self::Batch(results) if protocol >= 6 && results.iter().any(is_local) => {
+                let marks: Vec<bool> = results.iter().map(is_local).collect();
+                Self::Local(Known::Batch(results.into_iter().zip(marks).collect()))
+            }
+            reply => reply,
         }
-        self
     }
 
     /// For a frame: marks an answer that this node knew by itself.
@@ -478,13 +498,16 @@ impl Reply {
         }
     }
 
-    /// Shows in each `at` of the answer which node knew it.
+    /// Shows in each `at` of the answer which node knew it. In a batch, a local replay says so already.
     #[must_use]
     pub fn via(mut self, via: Via) -> Self {
         match &mut self {
             Self::Answer(decided) => decided.at.via = Some(via),
             Self::Batch(results) => {
-                results.iter_mut().flatten().for_each(|decided| decided.at.via = Some(via));
+                results
+                    .iter_mut()
+                    .flatten()
+                    .for_each(|decided| _ = decided.at.via.get_or_insert(via));
             }
             Self::Record { at, .. }
             | Self::Waited { at, .. }
@@ -505,7 +528,7 @@ impl ServerFrame {
     #[must_use]
     pub fn opened(self) -> Self {
         let Ok(Reply::Local(known)) = self.reply else { return self };
-        Self { reply: Ok(Reply::from(known).via(Via::Local)), ..self }
+        Self { reply: Ok(known.into()), ..self }
     }
 }
 

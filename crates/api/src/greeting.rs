@@ -20,7 +20,8 @@ pub const MAGIC: [u8; 8] = *b"tenure\r\n";
 /// Version 4 has credentials and listings over all scopes. What is new in it is sent only to nodes
 /// that speak it ([`Ask::protocol`](crate::frame::Ask::protocol)).
 /// Version 5 has traces, reports for the history, and the commands of cluster version 4.
-/// Version 6 has the commands of cluster version 5, and tells that a grant of several records is manual.
+/// Version 6 has the commands of cluster version 5. It tells that a grant of several records is manual,
+/// and which answers in a batch are local replays.
 pub const PROTOCOLS: Versions = Versions { min: 3, max: 6 };
 /// Largest greeting, in bytes.
 pub const GREETING_BYTES: usize = 4096;

@@ -204,8 +204,9 @@ impl<'a> Fields<'a> {
 
     /// The dotted path of a field.
     pub(crate) fn path_of(&self, name: &str) -> String {
-        let name: String = name.chars().take(SHOWN_CHARS).collect();
-        if self.path.is_empty() { name } else { format!("{}.{name}", self.path) }
+        let end = name.char_indices().nth(SHOWN_CHARS).map_or(name.len(), |(end, _)| end);
+        let (name, _) = name.split_at(end);
+        if self.path.is_empty() { name.to_owned() } else { format!("{}.{name}", self.path) }
     }
 }
 

@@ -20,6 +20,9 @@ use crate::shape::{
 };
 use crate::view::{Listed, View, ViewState};
 
+/// Bytes of a usual answer in a batch.
+const BATCHED_BYTES: usize = 256;
+
 /// An HTTP response, without the headers that only the node can set.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Response {
@@ -180,20 +183,38 @@ impl Response {
     /// The response to a batch. It contains the response of each command, in order.
     #[must_use]
     pub fn batch(results: &[Result<Decided, Refusal>]) -> Self {
-        let mut body = b"{\"results\":[".to_vec();
+        #[derive(Serialize)]
+        #[serde(untagged)]
+        enum One<'a> {
+            Answer { status: u16, body: Outcome<'a> },
+            Problem { status: u16, body: Problem<'a> },
+        }
+        let mut body = Vec::with_capacity(BATCHED_BYTES * results.len());
+        body.extend_from_slice(b"{\"results\":[");
         for (place, result) in results.iter().enumerate() {
-            let response = result.as_ref().map_or_else(Self::refused, Self::decided);
+            let one = match result.as_ref().map_err(Problem::refused).and_then(outcome_of) {
+                Ok(body) => One::Answer { status: 200, body },
+                Err(body) => One::Problem { status: body.code.row().status, body },
+            };
             if place > 0 {
                 body.push(b',');
             }
-            body.extend_from_slice(
-                format!("{{\"status\":{},\"body\":", response.status).as_bytes(),
-            );
-            body.extend_from_slice(&response.body);
-            body.push(b'}');
+            // This cannot fail: see `write`.
+            drop(serde_json::to_writer(&mut body, &one));
         }
         body.extend_from_slice(b"]}");
         Self::json(200, Content::Json, body)
+    }
+
+    /// The response to a batch of which only the valid commands have run. `invalid` has an item for
+    /// each command of the request.
+    #[must_use]
+    pub fn partial_batch(invalid: Vec<Option<Refusal>>, reply: Reply) -> Self {
+        let Reply::Batch(decided) = reply else { return Self::refused(&Refusal::OutcomeUnknown) };
+        let mut decided = decided.into_iter();
+        let mut next = || decided.next().unwrap_or(Err(Refusal::OutcomeUnknown));
+        let results = invalid.into_iter().map(|invalid| invalid.map_or_else(&mut next, Err));
+        Self::batch(&results.collect::<Vec<_>>())
     }
 
     /// The response to a request that came in a frame. `scope` is the scope of a listing.

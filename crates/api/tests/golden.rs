@@ -28,7 +28,7 @@ use tenure_state_machine::quota::{QuotaChange, QuotaDone, QuotaExceeded, QuotaLi
 use tenure_state_machine::{
     Acquire, Answer, At, Attempt, Blocker, ClusterVersion, Command, Complete, Completion, Erase,
     Extend, Fingerprint, Holder, LeaseLost, Name, Payload, Purge, Release, Replay, Token, TookOver,
-    Versions, codec,
+    Versions, Via, codec,
 };
 
 fn compare(path: &str, text: &str) {
@@ -603,6 +603,8 @@ fn frames_keep_the_bytes_of_their_protocol_version() {
         Reply::Waited { waited: waits().remove(0), at: READ },
     ];
     replies.extend(known.map(|reply| Ok(reply.known_locally())));
+    let local = Decided { answer: Answer::TooLate, at: At { via: Some(Via::Local), ..READ } };
+    replies.push(Ok(Reply::Batch(vec![Ok(local), Err(Refusal::NoLeader)]).in_protocol(6)));
     for reply in replies {
         let word = format!("{reply:?}");
         let frame = ServerFrame { id: 3, leader: Some(leader()), reply };

@@ -15,6 +15,7 @@
 //!   was proposed. So it is safe to send the request to another node.
 
 pub(crate) mod authorize;
+mod batch;
 pub(crate) mod cluster_time;
 pub(crate) mod erase;
 pub(crate) mod first_admin;
@@ -59,7 +60,7 @@ use crate::request::weight;
 /// ever.
 const STALE_LEASE_MS: u64 = 100;
 /// Most payload bytes in the answer to one batch.
-const BATCH_REPLAY_BYTES: usize = 8 * 1024 * 1024;
+pub(crate) const BATCH_REPLAY_BYTES: usize = 8 * 1024 * 1024;
 
 /// Everything that a leader needs to answer requests. Each node has one, and uses it while it
 /// leads.
@@ -284,45 +285,6 @@ impl LeaderService {
         let (access, applied) = self.state.access_at();
         let credentials = ListedCredential::all(&access, applied.clock_ms);
         Ok(Reply::Credentials { credentials, at: read_at(applied) })
-    }
-
-    async fn batch(
-        &self,
-        commands: &[Command],
-        deadline: Instant,
-        authority: Authority,
-    ) -> Outcome<Reply> {
-        let mut allowed = self.authorize_all(commands, authority).map_err(Undecided::Refused)?;
-        for (command, allowed) in commands.iter().zip(&mut allowed) {
-            if allowed.is_ok()
-                && let Err(refused) = self.check_rates(command)
-            {
-                *allowed = Err(refused.refusal());
-            }
-        }
-        let proposed = commands.iter().zip(&allowed).filter(|(_, allowed)| allowed.is_ok());
-        let proposed: Vec<Command> = proposed.map(|(command, _)| command.clone()).collect();
-        self.check_may_propose(&proposed)?;
-        let decided = match proposed.is_empty() {
-            true => Vec::new(),
-            false => self.proposer.propose(proposed, deadline).await?,
-        };
-        let mut decided = decided.into_iter();
-        let mut left = BATCH_REPLAY_BYTES;
-        let results = allowed.into_iter().map(|allowed| {
-            allowed?;
-            // Each proposed command has one decision.
-            let decided = within_quota(decided.next().ok_or(Refusal::OutcomeUnknown)?)?;
-            let size = weight::replayed(&decided.answer);
-            if size > left {
-                let limit = u64::try_from(BATCH_REPLAY_BYTES).unwrap_or(u64::MAX);
-                let size = u64::try_from(size).unwrap_or(u64::MAX);
-                return Err(Refusal::PayloadTooLarge { limit, size });
-            }
-            left -= size;
-            Ok(decided)
-        });
-        Ok(Reply::Batch(results.collect()))
     }
 
     /// Estimates how much memory the payloads in the answer will take, in bytes, from the records

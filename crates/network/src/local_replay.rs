@@ -30,6 +30,9 @@
 //! that up to a fifth longer. All other answers are linearizable: nothing that this node has missed
 //! can change the record before `expires`.
 //!
+//! In a batch this holds for each acquire that is the first command on its record. The other commands
+//! are forwarded as a smaller batch.
+//!
 //! An acquire that waits is forwarded too. If the leader grants it and this answer is lost, the lease
 //! runs out unused. The caller may then get the result of the next holder from this node. Other callers
 //! see the same as after an unknown outcome and a retry.
@@ -44,4 +47,4 @@ mod answer;
 pub(crate) mod bound;
 pub(crate) mod ticks;
 
-pub(crate) use answer::{answer, wait};
+pub(crate) use answer::{answer, batch, wait};

@@ -244,7 +244,7 @@ impl Client {
         settle(&command, decided, delivered.unsettled)
     }
 
-    /// Runs 1 to 128 independent commands in one log entry, in their order. Each has its own
+    /// Runs 1 to 128 independent commands, those on one record in their order. Each has its own
     /// outcome. A batch with a purge or an erase is refused.
     ///
     /// # Errors

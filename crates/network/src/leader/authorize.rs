@@ -144,7 +144,8 @@ pub(crate) fn need(ask: &Ask) -> Option<Need<'_>> {
     })
 }
 
-fn need_of(command: &Command) -> Need<'_> {
+/// What a caller must be allowed to do for a command.
+pub(crate) fn need_of(command: &Command) -> Need<'_> {
     match command {
         Command::Acquire(_)
         | Command::Complete(_)

@@ -80,7 +80,7 @@ async fn serve(
         let origin = Origin::of(request.headers(), from, app);
         let login = Login::new(&app.logins, from, origin.authority);
         let is_proven = login.as_ref().is_none_or(Login::is_proven);
-        let begun = begin(place, request.uri().path(), is_proven);
+        let begun = begin(place, &mut request, is_proven);
         place.check_operator(|| login.as_ref().is_none_or(Login::operates));
         request.extensions_mut().insert(origin);
         let router = &router;
@@ -113,9 +113,10 @@ async fn serve(
 /// need none, because they are answered at once.
 fn begin(
     place: &Place,
-    path: &str,
+    request: &mut hyper::Request<hyper::body::Incoming>,
     is_proven: bool,
 ) -> Result<Option<OwnedSemaphorePermit>, Refusal> {
+    let path = request.uri().path();
     let role = match path {
         "/livez" | "/readyz" => return Ok(None),
         path if path.starts_with("/console") => return Ok(None),
@@ -129,6 +130,9 @@ fn begin(
         .contains(&path.trim_end_matches("_all"));
     match place.take(role, is_proven) {
         Err(_) if holds => {}
+        Err(refusal) if path == "/v1/batch" => {
+            drop(request.extensions_mut().insert(routes::NoPlace(refusal)))
+        }
         taken => taken?,
     }
     Ok(place.requests().try_acquire_owned().ok())

@@ -26,7 +26,7 @@ use hyper::body::{Body as _, Frame};
 use percent_encoding::percent_decode_str;
 use tenure_api::body::{self, HTTP_BODY_BYTES};
 use tenure_api::erase::EraseRequest;
-use tenure_api::frame::{Ask, Decided, Reply};
+use tenure_api::frame::{Ask, Reply};
 use tenure_api::{Refusal, Response, query};
 use tenure_state_machine::access::{ClusterVerb, Need, Verb};
 use tenure_state_machine::{Attempt, ClusterVersion, Command, Name, Via};
@@ -53,6 +53,11 @@ const NO_BUDGET: Duration = Duration::from_secs(24 * 60 * 60);
 const NAME_KEY_SINCE: ClusterVersion = ClusterVersion(3);
 
 type Shared = State<Arc<App>>;
+
+/// Noted with a batch whose connection has got no place. It is refused so, unless it comes from
+/// holders (C3).
+#[derive(Clone)]
+pub(super) struct NoPlace(pub(super) Refusal);
 
 /// An encoded answer, and the memory that it takes until it is written.
 struct EncodedResponse {
@@ -322,10 +327,19 @@ async fn log_name(State(app): Shared, origin: Origin, body: Body) -> AxumRespons
     answer(answered.await)
 }
 
-async fn batch(State(app): Shared, origin: Origin, body: Body) -> AxumResponse {
+/// Only its body tells whether a batch comes from holders. Until it is read, it counts as theirs.
+async fn batch(State(app): Shared, origin: Origin, request: Request) -> AxumResponse {
     let answered = async {
-        let parsed = body::batch(&read(&app, body, Priority::Other).await?, fresh_attempt)?;
-        let valid: Vec<Command> = parsed.iter().flatten().cloned().collect();
+        let (mut head, body) = request.into_parts();
+        let parsed = body::batch(&read(&app, body, Priority::Holder).await?, fresh_attempt)?;
+        let mut valid = Vec::with_capacity(parsed.len());
+        let sort = |command: Result<_, _>| command.map(|command| valid.push(command)).err();
+        let invalid: Vec<Option<Refusal>> = parsed.into_iter().map(sort).collect();
+        if let Some(NoPlace(refusal)) = head.extensions.remove()
+            && weight::priority_of(&valid) == Priority::Other
+        {
+            return Err(refusal);
+        }
         let answered = if valid.is_empty() {
             let deadline = Instant::now() + app.config.request_timeout;
             let allowed = app.router.authorize(None, origin.authority, deadline).await;
@@ -335,23 +349,9 @@ async fn batch(State(app): Shared, origin: Origin, body: Body) -> AxumResponse {
         } else {
             app.router.ask(Ask::Batch(valid), NO_BUDGET, origin).await?
         };
-        encode(&app, answered, |reply| batched(parsed, reply)).await
+        encode(&app, answered, |reply| Response::partial_batch(invalid, reply)).await
     };
     answer(answered.await)
-}
-
-/// Puts the refusals of invalid commands and the answers of the others in the order of the request.
-fn batched(parsed: Vec<Result<Command, Refusal>>, reply: Reply) -> Response {
-    let Reply::Batch(decided) = reply else { return Response::refused(&Refusal::OutcomeUnknown) };
-    let mut decided = decided.into_iter();
-    let results: Vec<Result<Decided, Refusal>> = parsed
-        .into_iter()
-        .map(|command| {
-            command?;
-            decided.next().unwrap_or(Err(Refusal::OutcomeUnknown))
-        })
-        .collect();
-    Response::batch(&results)
 }
 
 /// The pairs of a query string, percent-decoded. [`check_encoding`] has shown that they are UTF-8.

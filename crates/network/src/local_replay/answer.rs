@@ -1,9 +1,13 @@
 //! Answers duplicates: L6 and L7 of [`super`].
 
+use std::collections::HashSet;
+use std::sync::Arc;
+
 use tenure_api::View;
 use tenure_api::frame::{Ask, Consistency, Decided, Reply, Waited};
+use tenure_state_machine::access::Need;
 use tenure_state_machine::{
-    AcquireVerdict, Command, Name, Record, Replay, State, judge_acquire, time,
+    Acquire, AcquireVerdict, At, Command, Name, Record, Replay, State, Via, judge_acquire, time,
 };
 use tenure_storage::Applied;
 use tokio::time::sleep;
@@ -14,14 +18,56 @@ use crate::local_replay::bound::Bound;
 use crate::local_replay::ticks::INTERVAL;
 use crate::request::admitted::Admitted;
 
-/// The answer to a duplicate, if this node knows it. Each request that it could answer with a newer
-/// bound also asks for a tick.
+/// The answer to a duplicate, if this node knows it.
 pub(crate) fn answer(leader: &LeaderService, bound: &Bound, admitted: &Admitted) -> Option<Reply> {
-    let name = name_of(&admitted.ask).filter(|_| !bound.fresh().is_zero())?;
+    let Admitted { ask, origin, .. } = admitted;
+    let need = authorize::need(ask)?;
+    reply(ask, &completed(leader, bound, name_of(ask)?, &need, origin.authority)?)
+}
+
+/// For each command of a batch, its answer if this node knows it.
+pub(crate) fn batch(
+    leader: &LeaderService,
+    bound: &Bound,
+    commands: &[Command],
+    authority: Authority,
+) -> Vec<Option<Decided>> {
+    let mut named = HashSet::with_capacity(commands.len());
+    let known = commands.iter().map(|command| {
+        let (true, Command::Acquire(acquire)) = (named.insert(command.name()), command) else {
+            return None;
+        };
+        let need = authorize::need_of(command);
+        let Decided { answer, at } =
+            decide(acquire, &completed(leader, bound, &acquire.name, &need, authority)?)?;
+        Some(Decided { answer, at: At { via: Some(Via::Local), ..at } })
+    });
+    known.collect()
+}
+
+/// A COMPLETE record that no leader has seen expire.
+struct Completed {
+    record: Arc<Record>,
+    applied: Applied,
+    /// The bound.
+    latest_ms: u64,
+}
+
+/// The record, if this node may answer by it. If it could with a newer bound, it also asks for a tick.
+fn completed(
+    leader: &LeaderService,
+    bound: &Bound,
+    name: &Name,
+    need: &Need<'_>,
+    authority: Authority,
+) -> Option<Completed> {
+    if bound.fresh().is_zero() {
+        return None;
+    }
     let latest_ms = bound.latest_ms();
     // K4: before the record is read.
     let clock_ms = latest_ms.unwrap_or_else(|| leader.state.applied().clock_ms);
-    if !is_allowed(leader, admitted, clock_ms) {
+    if !is_allowed(leader, need, authority, clock_ms) {
         return None;
     }
     // A read error stops the node by itself.
@@ -29,10 +75,8 @@ pub(crate) fn answer(leader: &LeaderService, bound: &Bound, admitted: &Admitted)
     let record = record?;
     let State::Complete { expires_ms, .. } = &record.state else { return None };
     bound.want();
-    if time::has_passed(*expires_ms, latest_ms?) {
-        return None;
-    }
-    reply(&admitted.ask, &record, applied, latest_ms?)
+    let latest_ms = latest_ms.filter(|latest_ms| !time::has_passed(*expires_ms, *latest_ms))?;
+    Some(Completed { record, applied, latest_ms })
 }
 
 /// Returns when this node knows the answer to a request that waits.
@@ -57,26 +101,34 @@ pub(crate) async fn wait(leader: &LeaderService, bound: &Bound, admitted: &Admit
 }
 
 /// L7. A credential that expires before the bound may have expired.
-fn is_allowed(leader: &LeaderService, admitted: &Admitted, clock_ms: u64) -> bool {
-    let Authority::Client(principal) = admitted.origin.authority else { return true };
+fn is_allowed(
+    leader: &LeaderService,
+    need: &Need<'_>,
+    authority: Authority,
+    clock_ms: u64,
+) -> bool {
+    let Authority::Client(principal) = authority else { return true };
     let access = leader.state.access();
-    let grants = access.grants(principal.as_ref(), clock_ms);
-    let need = authorize::need(&admitted.ask);
-    grants.is_some_and(|grants| authorize::check(Some(grants), need.as_ref()).is_ok())
+    access.grants(principal.as_ref(), clock_ms).is_some_and(|grants| grants.allow(need))
 }
 
-/// The answer that the leader would give, from a COMPLETE record.
-fn reply(ask: &Ask, record: &Record, applied: Applied, latest_ms: u64) -> Option<Reply> {
-    let at = read_at(applied);
+/// The answer that the leader would give to an acquire.
+fn decide(acquire: &Acquire, known: &Completed) -> Option<Decided> {
+    if time::is_too_late(acquire.not_after_ms, known.latest_ms) {
+        return None;
+    }
+    match judge_acquire(Some(&known.record), known.applied.clock_ms, acquire) {
+        AcquireVerdict::Settled(answer) => Some(Decided { answer, at: read_at(known.applied) }),
+        AcquireVerdict::Grant(_) | AcquireVerdict::Resume => None,
+    }
+}
+
+/// The same for any request.
+fn reply(ask: &Ask, known: &Completed) -> Option<Reply> {
+    let (record, at) = (&*known.record, read_at(known.applied));
     match ask {
         Ask::Command { command: Command::Acquire(acquire), .. } => {
-            if time::is_too_late(acquire.not_after_ms, latest_ms) {
-                return None;
-            }
-            match judge_acquire(Some(record), applied.clock_ms, acquire) {
-                AcquireVerdict::Settled(answer) => Some(Reply::Answer(Decided { answer, at })),
-                AcquireVerdict::Grant(_) | AcquireVerdict::Resume => None,
-            }
+            decide(acquire, known).map(Reply::Answer)
         }
         Ask::Get { .. } => Some(Reply::Record { view: Some(View::from(record)), at }),
         Ask::Wait { .. } => {

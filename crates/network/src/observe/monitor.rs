@@ -68,7 +68,9 @@ impl Monitor {
         let (Ask::Batch(commands), Ok(Reply::Batch(results))) = (ask, reply) else {
             return self.ended(end, origin, stopwatch, [(end.operation, end.outcome)]);
         };
-        let at = results.iter().flatten().map(|decided| decided.at).next();
+        // Its entry, if it has one.
+        let at =
+            results.iter().flatten().map(|decided| decided.at).min_by_key(|at| at.slot.is_none());
         let outcomes =
             results.iter().map(|result| result.as_ref().map_or_else(refusal_name, answer_name));
         self.ended(

@@ -18,7 +18,7 @@ use tokio::time::{Instant, sleep, timeout_at};
 use tokio_util::sync::CancellationToken;
 
 use crate::leader::authorize::{self, Authority};
-use crate::leader::{Deadlines, LeaderService, erase};
+use crate::leader::{BATCH_REPLAY_BYTES, Deadlines, LeaderService, erase};
 use crate::local_replay;
 use crate::local_replay::bound::Bound;
 use crate::membership::changes::Members;
@@ -239,6 +239,13 @@ impl Router {
             self.authorize_here(admitted).await?;
             return Ok((stale::get(&self.leader.state, name)?, self.via(Via::Local)));
         }
+        if let Ask::Batch(commands) = ask {
+            let (mut reply, via) = Box::pin(self.answer_batch(admitted, commands)).await?;
+            if let Reply::Batch(results) = &mut reply {
+                limit_replays(results);
+            }
+            return Ok((reply, via));
+        }
         if self.may_replay(&admitted.origin) {
             if let Some(reply) = local_replay::answer(&self.leader, &self.bound, admitted) {
                 return Ok((reply, Via::Local));
@@ -248,6 +255,41 @@ impl Router {
             }
         }
         Ok((self.answer_as_leader(admitted).await?, self.via(Via::Forwarded)))
+    }
+
+    /// Answers the duplicates that this node knows by its bound, and asks the leader for the rest.
+    async fn answer_batch(
+        &self,
+        admitted: &Admitted,
+        commands: &[Command],
+    ) -> Result<(Reply, Via), Refusal> {
+        let origin = &admitted.origin;
+        let known = match self.may_replay(origin) {
+            true => local_replay::batch(&self.leader, &self.bound, commands, origin.authority),
+            false => Vec::new(),
+        };
+        if known.iter().all(Option::is_none) {
+            return Ok((self.answer_as_leader(admitted).await?, self.via(Via::Forwarded)));
+        }
+        if known.iter().all(Option::is_some) {
+            return Ok((Reply::Batch(known.into_iter().flatten().map(Ok).collect()), Via::Local));
+        }
+        let rest = commands.iter().zip(&known).filter(|(_, known)| known.is_none());
+        let rest = Admitted {
+            ask: Ask::Batch(rest.map(|(command, _)| command.clone()).collect()),
+            stopwatch: Stopwatch::since(Instant::now()),
+            // The whole batch holds the reservation.
+            reservation: Reservation::default(),
+            ..*admitted
+        };
+        // Every other reply would be a defect of the leader.
+        let Reply::Batch(decided) = self.answer_as_leader(&rest).await? else {
+            return Err(Refusal::OutcomeUnknown);
+        };
+        let mut decided = decided.into_iter();
+        let mut next = || decided.next().unwrap_or(Err(Refusal::OutcomeUnknown));
+        let results = known.into_iter().map(|known| known.map_or_else(&mut next, Ok));
+        Ok((Reply::Batch(results.collect()), self.via(Via::Forwarded)))
     }
 
     /// The request waits at the leader, and this node watches the record, too. If it knows the result
@@ -472,6 +514,21 @@ async fn pause(roles: &mut watch::Receiver<Roles>, deadline: Instant) -> bool {
 /// Whether the answer was decided by a log entry.
 fn is_logged(reply: &Reply) -> bool {
     matches!(reply, Reply::Answer(decided) if decided.at.slot.is_some())
+}
+
+/// Replaces the replays that do not fit into [`BATCH_REPLAY_BYTES`] by refusals.
+fn limit_replays(results: &mut [Result<Decided, Refusal>]) {
+    let mut left = BATCH_REPLAY_BYTES;
+    for result in results {
+        let size = result.as_ref().map_or(0, |decided| weight::replayed(&decided.answer));
+        if size <= left {
+            left -= size;
+        } else {
+            let [limit, size] =
+                [BATCH_REPLAY_BYTES, size].map(|bytes| u64::try_from(bytes).unwrap_or(u64::MAX));
+            *result = Err(Refusal::PayloadTooLarge { limit, size });
+        }
+    }
 }
 
 /// Replaces each answer in a batch that has a payload by a refusal.

@@ -1,0 +1,118 @@
+//! Decides the commands of a batch: duplicates by a read, like single ones, and the others in one log
+//! entry.
+//!
+//! - **Q4** The commands on one record take effect in their order. So only the first one may be read,
+//!   and it is read before the others are proposed.
+//!
+//! Otherwise the entry goes first and stands for the read index (Q2), so a batch takes one round trip.
+//! If a record changes meanwhile and its acquire is no duplicate after all, that takes another entry.
+
+use std::collections::HashSet;
+
+use tenure_api::Refusal;
+use tenure_api::frame::{Decided, Reply};
+use tenure_state_machine::Command;
+use tokio::time::Instant;
+
+use super::authorize::Authority;
+use super::{LeaderService, Outcome, within_quota};
+use crate::request::undecided::Undecided;
+
+/// The result of each command. None while it is open.
+type Results = [Option<Result<Decided, Refusal>>];
+
+impl LeaderService {
+    pub(super) async fn batch(
+        &self,
+        commands: &[Command],
+        deadline: Instant,
+        authority: Authority,
+    ) -> Outcome<Reply> {
+        let allowed = self.authorize_all(commands, authority).map_err(Undecided::Refused)?;
+        let mut results: Vec<_> =
+            allowed.into_iter().map(|allowed| allowed.err().map(Err)).collect();
+        let (mut is_read, mut must_read_first) = (vec![false; commands.len()], false);
+        let (mut named, mut read) = (HashSet::with_capacity(commands.len()), HashSet::new());
+        for ((command, result), is_read) in commands.iter().zip(&mut results).zip(&mut is_read) {
+            if result.is_some() {
+                continue;
+            }
+            let is_first = named.insert(command.name());
+            *is_read = is_first && self.read_may_answer(command)?;
+            if *is_read {
+                read.insert(command.name());
+            } else {
+                must_read_first |= !is_first && read.contains(&command.name());
+                *result = self.check_rates(command).err().map(|refused| Err(refused.refusal()));
+            }
+        }
+        let has_entry = !must_read_first
+            && self.propose_open(commands, &mut results, is_read.iter().copied(), deadline).await?;
+        let rest = async {
+            if !read.is_empty() {
+                if !has_entry {
+                    self.read_index(deadline).await?;
+                }
+                self.read_open(commands, &mut results, &is_read, deadline).await?;
+            }
+            self.propose_open(commands, &mut results, std::iter::repeat(false), deadline).await
+        };
+        let open = match rest.await {
+            Ok(_) => Refusal::OutcomeUnknown,
+            // Some commands have taken effect, so the batch cannot fail as a whole.
+            Err(undecided) if has_entry => undecided.refusal(),
+            Err(undecided) => return Err(undecided),
+        };
+        let results = results.into_iter().map(|result| result.unwrap_or_else(|| Err(open.clone())));
+        Ok(Reply::Batch(results.collect()))
+    }
+
+    /// Proposes the open commands that are not left out, in one entry. False if there are none.
+    async fn propose_open(
+        &self,
+        commands: &[Command],
+        results: &mut Results,
+        left_out: impl Iterator<Item = bool>,
+        deadline: Instant,
+    ) -> Outcome<bool> {
+        let open = commands.iter().zip(results).zip(left_out);
+        let open = open.filter(|((_, result), is_left_out)| result.is_none() && !is_left_out);
+        let (proposed, results): (Vec<_>, Vec<_>) =
+            open.map(|((command, result), _)| (command.clone(), result)).unzip();
+        if proposed.is_empty() {
+            return Ok(false);
+        }
+        self.check_may_propose(&proposed)?;
+        let decided = self.proposer.propose(proposed, deadline).await?;
+        for (result, decided) in results.into_iter().zip(decided) {
+            *result = Some(within_quota(decided));
+        }
+        Ok(true)
+    }
+
+    /// Answers the duplicates, after a read index or an entry (Q2). Those that are none any more stay
+    /// open. One tick at most makes the clock recent enough for all of them (Q1).
+    async fn read_open(
+        &self,
+        commands: &[Command],
+        results: &mut Results,
+        is_read: &[bool],
+        deadline: Instant,
+    ) -> Outcome<()> {
+        let mut has_ticked = false;
+        for ((command, result), _) in
+            commands.iter().zip(results).zip(is_read).filter(|(_, is)| **is)
+        {
+            let Command::Acquire(acquire) = command else { continue };
+            let seen = match self.read_if_current(&acquire.name)? {
+                Some(seen) => seen,
+                None if std::mem::replace(&mut has_ticked, true) => {
+                    self.state.read(&acquire.name)?
+                }
+                None => self.read_current(&acquire.name, deadline).await?,
+            };
+            *result = self.answer_without_log(acquire, &seen)?.map(Ok);
+        }
+        Ok(())
+    }
+}
