@@ -60,7 +60,7 @@ fn vary(command: Command, oracle: &Oracle, rng: &mut impl Rng) -> Command {
             };
         }
         (..4, Command::Release(release)) => return Command::HandOver(release),
-        (..7, Command::Release(release)) => return Command::Abandon(release),
+        (..8, Command::Release(release)) => return Command::Abandon(release),
         (15.., Command::Release(release)) => Transition::Abandon(release),
         (8.., Command::Acquire(acquire)) => Transition::Acquire(acquire),
         (8.., Command::Complete(complete)) => Transition::Complete(complete),
