@@ -103,8 +103,8 @@ impl Ports {
         let Some(&(code, commits)) = answers.values().next() else { return carry.await };
         let whole = injected_reply(code, &ask, self.nodes.at());
         if let Ask::Batch(commands) = &ask {
-            let same = answers.values().filter(|answer| **answer == (code, commits));
-            if whole.is_none() || same.count() < commands.len() {
+            let same = answers.values().filter(|answer| **answer == (code, commits)).count();
+            if whole.is_none() || same < commands.len() {
                 return self.answer_some(commands, &answers).await.map(encode);
             }
         }
@@ -121,9 +121,13 @@ impl Ports {
         commands: &[Command],
         answers: &BTreeMap<usize, (Code, bool)>,
     ) -> Option<Injected> {
-        let runs = |place| answers.get(&place).is_none_or(|(_, commits)| *commits);
-        let run = commands.iter().enumerate().filter(|(place, _)| runs(*place));
-        let run: Vec<Command> = run.map(|(_, command)| command.clone()).collect();
+        let runs = |place: usize| answers.get(&place).is_none_or(|(_, commits)| *commits);
+        let run: Vec<Command> = commands
+            .iter()
+            .enumerate()
+            .filter(|(place, _)| runs(*place))
+            .map(|(_, it)| it.clone())
+            .collect();
         let mut decided = match run.is_empty() {
             true => Vec::new().into_iter(),
             false => {

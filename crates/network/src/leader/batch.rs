@@ -75,16 +75,19 @@ impl LeaderService {
         left_out: impl Iterator<Item = bool>,
         deadline: Instant,
     ) -> Outcome<bool> {
-        let open = commands.iter().zip(results).zip(left_out);
-        let open = open.filter(|((_, result), is_left_out)| result.is_none() && !is_left_out);
-        let (proposed, results): (Vec<_>, Vec<_>) =
-            open.map(|((command, result), _)| (command.clone(), result)).unzip();
+        let (mut proposed, mut open) = (Vec::new(), Vec::new());
+        for ((command, result), is_left_out) in commands.iter().zip(results).zip(left_out) {
+            if result.is_none() && !is_left_out {
+                proposed.push(command.clone());
+                open.push(result);
+            }
+        }
         if proposed.is_empty() {
             return Ok(false);
         }
         self.check_may_propose(&proposed)?;
         let decided = self.proposer.propose(proposed, deadline).await?;
-        for (result, decided) in results.into_iter().zip(decided) {
+        for (result, decided) in open.into_iter().zip(decided) {
             *result = Some(within_quota(decided));
         }
         Ok(true)
@@ -100,10 +103,8 @@ impl LeaderService {
         deadline: Instant,
     ) -> Outcome<()> {
         let mut has_ticked = false;
-        for ((command, result), _) in
-            commands.iter().zip(results).zip(is_read).filter(|(_, is)| **is)
-        {
-            let Command::Acquire(acquire) = command else { continue };
+        for ((command, result), is_read) in commands.iter().zip(results).zip(is_read) {
+            let (Command::Acquire(acquire), true) = (command, *is_read) else { continue };
             let seen = match self.read_if_current(&acquire.name)? {
                 Some(seen) => seen,
                 None if std::mem::replace(&mut has_ticked, true) => {
