@@ -36,6 +36,8 @@ def test_the_snippets_run(dev, page):
     cluster = dev(f"--nodes={nodes}", PYTHONPATH=str(ROOT / "clients/python/src"))
     ports = {"6": "http", "7": "rpc"}
     text = ADDRESS.sub(lambda found: cluster.nodes[int(found[2])][ports[found[1]]], text)
+    # A command that is shown to fail must not pass by succeeding.
+    text = text.replace("|| test $? =", "&& exit 1 || test $? =")
     scripts = {}
     for language, code in BLOCK.findall(text):
         scripts[language] = scripts.get(language, "") + code
