@@ -115,6 +115,11 @@ class OnceMany(Client):
 class Powertools(Client):
     _keys: ClassVar[dict[tuple[Driver, str], str]] = {}
 
+    def start(self, call: str, options: Fields) -> None:
+        # The first call loads Powertools, for which only the probe has the patience.
+        self.name(KEY)
+        super().start(call, options)
+
     def step(self, options: Fields) -> Fields:
         step = {"function": "f", **super().step(options)}
         event = {"id": step.pop("key"), "amount": step.pop("amount", 1)}
@@ -125,7 +130,7 @@ class Powertools(Client):
         scope of its own shows it."""
         if (self.driver, key) not in self._keys:
             scope = f"{self.scope}-probe-{key}"
-            self.start("probe", {"scope": scope, "key": key})
+            super().start("probe", {"scope": scope, "key": key})
             self.open(self.inbox.take("probe", START_UP), {})
             expect({"outcome": "ran"}, self.inbox.take("probe").fields)
             [record] = self.cluster.records(scope)
