@@ -15,7 +15,7 @@ import { RedisServer, connect } from "./redis.js";
 
 const ROUNDS = 3;
 const MESSAGES = 10_000;
-const SERIAL_MESSAGES = 2000;
+const SERIAL_MESSAGES = 1500;
 const AT_ONCE = 256;
 /** The messages of one `onceMany`: what a poll of Kafka gives at most, by default. */
 const POLL = 500;

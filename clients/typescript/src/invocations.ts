@@ -65,7 +65,9 @@ export class Invocations<State> {
     const near = (context.getStore() ?? []).filter(
       (one): one is Invocation<State> => this.#own.has(one) && one.data === data,
     );
-    const holders = open.filter(({ phase }) => phase === "holding");
+    const holders = (near.length > 0 ? near.slice(0, 1) : open).filter(
+      ({ phase }) => phase === "holding",
+    );
     const found =
       near.find((one) => isDuplicate(one) || mayEnd(one)) ??
       open.find(isDuplicate) ??

@@ -44,8 +44,18 @@ export function processName(): string {
   return id === undefined ? host : `${host}:${String(id)}`;
 }
 
+let atExit: Set<() => void> | undefined;
+
 /** Calls `run` when the process has nothing more to do. Returns a function that cancels this. */
 export function beforeExit(run: () => void): () => void {
-  globals.process?.once?.("beforeExit", run);
-  return () => globals.process?.off?.("beforeExit", run);
+  if (atExit === undefined) {
+    atExit = new Set();
+    globals.process?.on?.("beforeExit", () => {
+      atExit?.forEach((one) => {
+        one();
+      });
+    });
+  }
+  atExit.add(run);
+  return () => atExit?.delete(run);
 }

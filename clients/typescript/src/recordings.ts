@@ -7,28 +7,21 @@ import { within } from "./timers.js";
 export interface Recording {
   readonly done: Promise<unknown>;
   /** Skips a delay that only serves the caller: it will not come back. */
-  hurry?(): void;
+  readonly hurry?: () => void;
   /** Gives up. */
-  stop?(): void;
+  readonly stop?: () => void;
 }
 
 export class Recordings {
   readonly #running = new Map<Recording, number | undefined>();
-  #unwatch: (() => void) | undefined;
 
   /** Makes {@link finish} wait for a recording. `token` is that of its lease. */
   add(recording: Recording, token?: number): void {
     this.#running.set(recording, token);
-    this.#unwatch ??= beforeExit(() => {
-      this.#unwatch = undefined;
-      this.#running.forEach((_, one) => one.hurry?.());
-    });
+    const unwatch = recording.hurry && beforeExit(recording.hurry);
     const remove = () => {
       this.#running.delete(recording);
-      if (this.#running.size === 0) {
-        this.#unwatch?.();
-        this.#unwatch = undefined;
-      }
+      unwatch?.();
     };
     recording.done.then(remove, remove);
   }

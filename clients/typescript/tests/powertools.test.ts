@@ -18,7 +18,7 @@ import type { Context } from "aws-lambda";
 import { NoResult, newAttempt } from "../src/index.js";
 import { TenurePersistenceLayer } from "../src/powertools.js";
 import { startTestCluster } from "../src/testing.js";
-import { latch } from "./conditions.js";
+import { latch, until } from "./conditions.js";
 
 interface Order {
   readonly id: string;
@@ -218,4 +218,26 @@ test("a response that is not JSON is not made again", async () => {
   const pay = handler(() => new Map());
   await assert.rejects(pay(order, context()), IdempotencyPersistenceLayerError);
   await assert.rejects(pay(order, context()), NoResult);
+});
+
+test("a late invocation under Middy leaves its successor alone", async () => {
+  const order = { id: newAttempt() };
+  const gates = [latch(), latch()];
+  let runs = 0;
+  const run = async () => {
+    const number = (runs += 1);
+    await gates[number - 1]?.opened;
+    return number;
+  };
+  const pay = middy<Order, number>(run).use(makeHandlerIdempotent(onOneStore().options("late")));
+  const late = pay(order, context());
+  await until(() => runs === 1);
+  await cluster.advance(31_000);
+  const next = pay(order, context());
+  await until(() => runs === 2);
+  gates[0]?.open();
+  await assert.rejects(late, IdempotencyPersistenceLayerError);
+  await assert.rejects(pay({ ...order }, context()), IdempotencyAlreadyInProgressError);
+  gates[1]?.open();
+  assert.deepEqual([await next, await pay(order, context())], [2, 2]);
 });

@@ -76,3 +76,10 @@ test("a process ends although it has not stopped its test cluster, nor ended a l
     console.log((await own.client().lease("s", "k")).key);`;
   assert.equal(await run(program), "k");
 });
+
+test("many clients that record at once cause no warning", async () => {
+  const program = `const large = "x".repeat(2 << 20);
+    await Promise.allSettled(Array.from({ length: 12 }, (_, key) =>
+      new Client("${cluster.endpoints.join()}").once("clients", key, () => large)));`;
+  assert.equal(await run(program), "");
+});

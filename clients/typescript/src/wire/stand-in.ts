@@ -86,8 +86,8 @@ class Thread {
   constructor(warn: (error: unknown) => void) {
     const { Worker } = process.getBuiltinModule("node:worker_threads");
     const workerData: Setup = { slot: SLOT, overduePart: OVERDUE_PART, offset: this.#offset };
-    // esbuild wraps functions in `__name`. The program's preloads are not for this thread.
-    const source = `const __name = (given) => given; (${standIn.toString()})()`;
+    const source = `(${standIn.toString()})()`;
+    // The program's preloads are not for this thread.
     this.#worker = new Worker(source, { eval: true, execArgv: [], env: {}, workerData });
     this.#worker.on("error", warn).unref();
   }
