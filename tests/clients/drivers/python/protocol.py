@@ -98,12 +98,14 @@ def in_a_child(run: Callable[[], Fields]) -> Fields:
     if child == 0:
         try:
             os.write(writing, json.dumps(run()).encode())
+        except Exception as error:  # noqa: BLE001 - it is reported
+            os.write(writing, json.dumps(failure_of(error, {})).encode())
         finally:
             os._exit(0)
-    os.close(writing)
-    with open(reading, "rb") as pipe:
-        outcome: Fields = json.loads(pipe.read() or '{"outcome":"error"}')
+    outcome: Fields = json.loads(os.read(reading, 65536))
     os.waitpid(child, 0)
+    os.close(reading)
+    os.close(writing)
     return outcome
 
 
