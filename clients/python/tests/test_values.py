@@ -1,12 +1,10 @@
 """Tests of the default codec: a replay equals its result, or the result is refused."""
 
-# Python 3.9 evaluates these annotations.
-# ruff: noqa: UP045
-
 from __future__ import annotations
 
 import enum
 import json
+from collections import Counter
 from dataclasses import dataclass, field
 from datetime import date, datetime, time, timezone
 from decimal import Decimal
@@ -35,6 +33,10 @@ class Point(NamedTuple):
 
 class Line(TypedDict):
     price: Decimal
+
+
+class Named(TypedDict):
+    name: str
 
 
 class Model(pydantic.BaseModel):
@@ -130,12 +132,28 @@ def test_other_readers_get_ordinary_json() -> None:
 
 def test_an_annotation_names_the_type() -> None:
     async def typed(unresolved: Missing) -> list[Small]: ...  # type: ignore[name-defined,empty-body]  # noqa: F821
+    def loose() -> Union[Named, Counter[str], Literal[1]]: ...  # type: ignore[empty-body]
     def plain() -> dict[str, int]: ...  # type: ignore[empty-body]
     def unresolved() -> Missing: ...  # type: ignore[name-defined]  # noqa: F821
 
     codecs: Any = annotated(typed), annotated(typed, for_each=True)
     assert [codec._returns for codec in codecs] == [list[Small], Small]
+    assert annotated(loose) is None, "records of such a function were never checked"
     assert annotated(plain) is annotated(unresolved) is annotated(int) is None
+
+
+def test_an_annotation_may_name_a_local_class() -> None:
+    for _ in range(2):
+
+        @dataclass
+        class Local:
+            id: UUID
+
+        def action() -> Local:
+            return Local(ID)
+
+        codec: Any = annotated(action)
+        assert codec.decode(codec.encode(action())) == Local(ID)
 
 
 @pytest.mark.parametrize("key", [True, 1.0, b"k", None])

@@ -3,6 +3,8 @@
 from __future__ import annotations
 
 import contextlib
+import functools
+import inspect
 import json
 import math
 from typing import Any, Callable, Protocol
@@ -87,35 +89,36 @@ def _finite(text: str) -> float:
 
 
 _DECODER = json.JSONDecoder(parse_float=_finite, parse_constant=_finite)
-_BY_ANNOTATION: dict[tuple[object, int], tuple[object, Json | None]] = {}
+_ANNOTATED: dict[tuple[object, ...], Json | None] = {}
 
 
 def annotated(action: Callable[..., Any], *, for_each: bool = False) -> Json | None:
     """The codec for the annotated return type of an action, if that needs one. With ``for_each``,
     the action returns a list of results."""
-    code = getattr(action, "__code__", None)
-    if code is not None and code.co_name == "<lambda>":
-        return None
-    # A function that is defined anew for each call has the same code, and mostly the same type.
-    named = _annotation(action)
-    known = _BY_ANNOTATION.get((code, for_each))
-    if code is not None and known is not None and known[0] == named:
-        return known[1]
-    kind = typed.return_type(action)
-    if for_each:
-        kind = next(iter(getattr(kind, "__args__", ())), Any)
-    codec = None if typed.is_plain(kind) else Json(kind)
-    if code is not None and not hasattr(action, "__wrapped__"):
-        _BY_ANNOTATION[code, for_each] = named, codec
-    return codec
-
-
-def _annotation(action: Callable[..., Any]) -> object:
+    while isinstance(action, functools.partial):
+        action = action.func
     try:
-        return getattr(action, "__annotations__", {}).get("return")
-    except NameError:
+        named = action.__annotations__.get("return")
+    except (AttributeError, NameError):
         # From Python 3.14 on, annotations are evaluated here.
         return None
+    if named is None or named == "None":
+        return None
+    # A function may be defined anew for each call. What a name means depends on its module.
+    function: Any = inspect.unwrap(action) if hasattr(action, "__wrapped__") else action
+    own = getattr(getattr(function, "__code__", None), "co_freevars", ())
+    is_local = isinstance(named, str) and any(name in named for name in own)
+    known = (named, id(getattr(function, "__globals__", None)), for_each)
+    with contextlib.suppress(KeyError, TypeError):
+        if not is_local:
+            return _ANNOTATED[known]
+    kind = typed.return_type(action)
+    kind = typed.item_type(kind) if for_each else kind
+    codec = Json(kind) if typed.needs_name(kind) else None
+    with contextlib.suppress(TypeError):
+        if not is_local and len(_ANNOTATED) < 1000:
+            _ANNOTATED[known] = codec
+    return codec
 
 
 def mark(error: BaseException) -> Payload:

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import base64
 import collections.abc
+import contextlib
 import dataclasses
 import enum
 import functools
@@ -15,39 +16,54 @@ import types
 import typing
 from datetime import date, datetime, time
 from decimal import Decimal
-from typing import Any, Callable, Literal, Union, get_args, get_origin
+from typing import Any, Callable, Literal, Union, cast, get_args, get_origin
 from uuid import UUID
 
 _NONE = type(None)
 _UNIONS = (Union, getattr(types, "UnionType", Union))
 _LISTS = (list, collections.abc.Sequence, collections.abc.Collection, collections.abc.Iterable)
 _SETS = (set, frozenset, collections.abc.Set)
+_NAMED = (*_SETS, tuple, enum.Enum, Decimal, UUID, date, time, bytes, bytearray)
 _DICTS = (dict, collections.abc.Mapping, collections.abc.MutableMapping)
 
 
 def return_type(action: Callable[..., Any]) -> Any:
     """The annotated return type of a function. Any if it has none, or if it cannot be resolved."""
-    while isinstance(action, functools.partial):
-        action = action.func
     try:
-        named = getattr(action, "__annotations__", {}).get("return", Any)
-        if named is Any:
-            return Any
         # The annotations of the arguments may name what only a type checker imports.
-        alone = types.SimpleNamespace(__annotations__={"return": named})
-        names = getattr(inspect.unwrap(action), "__globals__", {})
-        kind = typing.get_type_hints(alone, names)["return"]
+        alone = types.SimpleNamespace(__annotations__={"return": action.__annotations__["return"]})
+        function: Any = inspect.unwrap(action)
+        cells = zip(function.__code__.co_freevars, function.__closure__ or ())
+        named = {name: cell.cell_contents for name, cell in cells if name in str(alone)}
+        kind = typing.get_type_hints(alone, function.__globals__, named)["return"]
     except Exception:  # noqa: BLE001 - an annotation is any expression
         return Any
     is_awaited = get_origin(kind) in (collections.abc.Awaitable, collections.abc.Coroutine)
     return get_args(kind)[-1] if is_awaited and get_args(kind) else kind
 
 
-def is_plain(kind: Any) -> bool:
-    """Whether JSON holds the values of a type without its name."""
-    if get_origin(kind) in (*_UNIONS, *_LISTS, *_DICTS):
-        return all(map(is_plain, get_args(kind)))
-    return kind in (Any, object, None, _NONE, str, int, float, bool, list, dict)
+def item_type(kind: Any) -> Any:
+    """The type of the items of a list, which may be optional."""
+    if get_origin(kind) in _UNIONS:
+        kind = next(one for one in get_args(kind) if one is not _NONE)
+    return next(iter(get_args(kind)), Any)
+
+
+def needs_name(kind: Any, seen: tuple[Any, ...] = ()) -> bool:
+    """Whether a type has values that only its name brings back from JSON."""
+    origin: Any = get_origin(kind) or kind
+    inner = get_args(kind)
+    if kind in seen or origin is Literal:
+        return origin is Literal and any(isinstance(one, (enum.Enum, bytes)) for one in inner)
+    if hasattr(origin, "__supertype__") or type(origin).__name__ == "TypeAliasType":
+        inner += (getattr(origin, "__supertype__", None) or origin.__value__,)
+    elif isinstance(origin, type):
+        if issubclass(origin, _NAMED) or dataclasses.is_dataclass(origin) or _is_model(origin):
+            return True
+        if hasattr(origin, "__total__"):
+            with contextlib.suppress(NameError):
+                inner += tuple(_hints(cast("Any", origin)).values())
+    return any(needs_name(one, (*seen, kind)) for one in inner)
 
 
 def dump(value: Any) -> Any:
@@ -122,6 +138,9 @@ def _instance(kind: Any, arguments: tuple[Any, ...], data: Any) -> Any:
         return kind(*_each([hints.get(name, Any) for name in kind._fields], data))
     if issubclass(kind, dict) and hasattr(kind, "__total__"):
         return {key: load(hints.get(key, Any), item) for key, item in _of(dict, data).items()}
+    if type(data) in kind.__mro__:
+        # Such as an OrderedDict, which equals its dict.
+        return data
     raise TypeError(f"{kind.__name__} has no form in JSON: give a codec")
 
 
@@ -181,7 +200,7 @@ def _iso(text: str) -> str:
 
 
 @functools.lru_cache(maxsize=256)
-def _hints(kind: type) -> dict[str, Any]:
+def _hints(kind: Any) -> dict[str, Any]:
     names = {**vars(sys.modules[kind.__module__]), kind.__name__: kind}
     return typing.get_type_hints(kind, localns=names)
 
