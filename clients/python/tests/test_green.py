@@ -89,7 +89,7 @@ def block():
     ctypes.CDLL(None).usleep(2_500_000)
     return tenure.current_lease().lost.is_set()
 
-others = [threading.Thread(target=client.once, args=("green", n, int)) for n in range(30)]
+others = [threading.Thread(target=client.once, args=("green", str(n), int)) for n in range(30)]
 for other in others:
     other.start()
 for other in others:

@@ -10,6 +10,7 @@ import os
 import subprocess
 import sys
 import threading
+import time
 from collections.abc import Iterator
 from pathlib import Path
 from typing import Any
@@ -97,6 +98,28 @@ def test_threads_that_queue_share_a_batch_and_keep_their_deadlines(proxy: Proxy,
     assert batches(proxy) == [["acquire"] * 20]
 
 
+def test_time_in_a_queue_counts_only_against_an_own_timeout() -> None:
+    lanes = Lanes(Client("a:1")._cluster)
+    for queues in (False, True):
+        send = Send(Kind.ACQUIRE, Address("a", 1), "POST", "/", b"{}", 4, time.monotonic() - 50)
+        send.queues, send.queued_at = queues, send.queued_at - 60
+        lane = lanes.enter(send)
+        lane.expire(send)
+        assert (send.event is None) == queues
+    assert lane.take(send).until > time.monotonic() + 3
+
+
+def test_a_stall_of_the_event_loop_is_not_held_against_a_node(proxy: Proxy, key: str) -> None:
+    async def run() -> None:
+        async with AsyncClient(proxy.endpoint, follow_leader=False, timeout=2) as client:
+            calls = asyncio.gather(*(client.once(key, n, nothing) for n in range(3)))
+            await asyncio.sleep(0)
+            time.sleep(2.2)  # noqa: ASYNC251 - this is the stall
+            assert await calls == [Ran(None)] * 3
+
+    asyncio.run(run())
+
+
 def test_a_bad_command_fails_alone(store: Cluster, key: str) -> None:
     async def run() -> list[Any]:
         async with AsyncClient(store.endpoints) as client:
@@ -132,9 +155,9 @@ def test_a_slow_answer_holds_up_no_heartbeat(proxy: Proxy, key: str) -> None:
 def test_leases_share_their_heartbeats_and_one_thread(proxy: Proxy, key: str) -> None:
     def action(_: list[int]) -> None:
         wait_for(lambda: any(set(batch) == {"extend"} for batch in batches(proxy)), "heartbeats")
-        stacks = sys._current_frames().values()
-        assert sum(frame.f_code.co_filename.endswith("keeper.py") for frame in stacks) < 10
+        assert len(sys._current_frames()) < threads + 20, "most of them are the proxy's"
 
+    threads = len(sys._current_frames())
     with Client(proxy.endpoint, follow_leader=False) as client:
         outcomes: Outcomes[None] = client.once_many(
             key, range(200), int, action, together=True, lease=3
@@ -254,7 +277,7 @@ import asyncio, json, resource, sys, tenure
 resource.setrlimit(resource.RLIMIT_NOFILE, (256, 256))
 
 async def main():
-    async with tenure.AsyncClient(sys.argv[1], timeout=120) as client:
+    async with tenure.AsyncClient(sys.argv[1]) as client:
         calls = (client.once("burst", n, lambda: asyncio.sleep(0)) for n in range(20_000))
         ran = (await asyncio.gather(*calls)).count(tenure.Ran(None))
     print(json.dumps([ran, resource.getrusage(resource.RUSAGE_SELF).ru_maxrss]))

@@ -18,7 +18,8 @@ Invariants
 - **P2** After a send whose outcome is unknown, a call stays unknown until ``acquired``, ``replay``,
   ``completed``, ``already_complete``, ``extended``, ``released`` or ``abandoned`` settles it. If a
   release or an abandon is sent again, ``absent`` and ``stolen`` count as done.
-- **P3** One deadline covers all sends, dials and pauses of a call.
+- **P3** One deadline covers all sends, dials and pauses of a call. Unless the call has its own
+  ``timeout``, the time that it queues behind other calls of its client comes on top.
 - **P4** A send counts as *not sent* only if no byte of it was written to a socket.
 - **P5** A client belongs to one cluster: the configured one, or else the first that it reaches. If
   this cluster is restored from a backup, the client follows, and never goes back. It never sends a

@@ -6,7 +6,6 @@ import enum
 import json
 import random
 import time
-from dataclasses import dataclass
 from typing import Any, Callable, NamedTuple
 
 from tenure import greeting
@@ -57,25 +56,33 @@ class Limits(NamedTuple):
     timeout: float
     send_timeout: float
     wait: float = 0.0
+    queues: bool = False
+    """Whether time in a queue of this client comes on top, unless the node fails."""
 
 
-@dataclass
 class Request:
-    """A request. ``body`` makes the HTTP body from the number of seconds that this send may
-    wait."""
+    """A request whose body is the same for each send."""
 
-    method: str
-    path: str
-    body: Callable[[float], dict[str, Any] | None]
-    repeat: Repeat
-    goes_on: Callable[[dict[str, Any], bool], bool] | None = None
-    """Whether the call must go on after this answer. The second argument tells whether the call may
-    still wait after this send."""
-    near: bool = False
+    near = False
     """Whether a node that does not lead may know the answer."""
     op: str | None = None
     """The name of the command in a batch, if it may share one."""
     unwanted: Callable[[Send], None] | None = None
+
+    def __init__(self, method: str, path: str, body: dict[str, Any] | None, repeat: Repeat) -> None:
+        self.method = method
+        self.path = path
+        self.members = body
+        self.repeat = repeat
+
+    def body(self, wait: float) -> dict[str, Any] | None:
+        """The body of a send that may wait for this many seconds."""
+        return self.members
+
+    def goes_on(self, answer: dict[str, Any], waits: bool) -> bool:
+        """Whether the call must go on after this answer. ``waits`` tells whether it may still wait
+        after this send."""
+        return False
 
 
 class Reply(NamedTuple):
@@ -124,16 +131,17 @@ def deliver(request: Request, route: Route, limits: Limits) -> Call[Reply]:
             send = Send(kind, address, request.method, request.path, body, budget, deadline)
             if kind <= Kind.HOLDER and not is_alone:
                 send.op = request.op
-            send.trace, send.unwanted = trace, request.unwanted
+            send.trace, send.unwanted, send.queues = trace, request.unwanted, limits.queues
             event = yield send
+            # A busy client may get to an answer late.
+            lag = max(0.0, time.monotonic() - send.ended_at) if limits.queues else 0.0
+            deadline = send.deadline + lag
             if isinstance(event, Response):
                 route.heard(event.headers.get("x-tenure-leader"))
                 reply = event.document()
                 code = str(reply.get("code") or "")
                 is_answer = event.status == 200 or code in ANSWERS
-                if is_answer and not (
-                    request.goes_on and request.goes_on(reply, whole_wait > wait)
-                ):
+                if is_answer and not request.goes_on(reply, whole_wait > wait):
                     # A refusal alone is no reason: a region that is cut off answers duplicates.
                     if near is not None and near != address:
                         route.near.leave(near)
@@ -163,7 +171,7 @@ def deliver(request: Request, route: Route, limits: Limits) -> Call[Reply]:
             elif isinstance(event, Returned):
                 is_alone |= event is Returned.ALONE
                 first = address if was_near and event is not Returned.AGAIN else None
-                obstacle = obstacle or f"{address} is busy with other calls of this client"
+                obstacle = obstacle or f"{address} has not answered it"
                 if event is Returned.FULL:
                     parks, poll = False, min(poll * 2, POLL_MAX)
                     yield Pause(min(_jittered(poll), whole_wait))
@@ -182,9 +190,11 @@ def deliver(request: Request, route: Route, limits: Limits) -> Call[Reply]:
         if unsettled and request.repeat is Repeat.NAMELESS:
             break
         rest = max(rest, _jittered(pause))
-        if time.monotonic() + rest >= deadline:
+        due = time.monotonic() + rest
+        if due >= deadline:
             break
         yield Pause(rest)
+        deadline += max(0.0, time.monotonic() - due) if limits.queues else 0.0
         pause = min(pause * 2, PAUSE_MAX)
     obstacle = obstacle or "the deadline had passed before the first send"
     if unsettled:

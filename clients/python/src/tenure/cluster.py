@@ -77,7 +77,7 @@ class Cluster:
         waits = seconds(wait, "wait")
         if waits > WAIT_MAX:
             raise InvalidArgument(f"must be at most {WAIT_MAX:.0f} seconds", "wait")
-        return Limits(whole, self.send_timeout, waits)
+        return Limits(whole, self.send_timeout, waits, queues=timeout is None)
 
     def happened(self, what: Happened, scope: str, seconds: float = 0.0) -> None:
         """Passes an event to the observer. Its errors are only logged."""

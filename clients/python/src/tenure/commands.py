@@ -44,7 +44,7 @@ def milliseconds(duration: Duration, name: str) -> int:
     exact = seconds(duration, name) * 1000
     whole = round(exact)
     # For a duration of a year, a float is less precise than a millionth of a millisecond.
-    if not math.isclose(exact, whole, rel_tol=1e-15, abs_tol=1e-6):
+    if exact != whole and not math.isclose(exact, whole, rel_tol=1e-15, abs_tol=1e-6):
         raise InvalidArgument("must be a whole number of milliseconds", name)
     return whole
 

@@ -11,6 +11,7 @@ import math
 import os
 import time
 from dataclasses import replace
+from functools import partial
 from typing import TYPE_CHECKING, Callable, Union
 
 from tenure import clock, operations
@@ -31,7 +32,7 @@ from tenure.errors import (
     TenureError,
     Unavailable,
 )
-from tenure.steps import Call, Pause, T
+from tenure.steps import Call, Pause, Send, T
 
 if TYPE_CHECKING:
     from tenure.keeper import Keeper
@@ -61,32 +62,37 @@ def hold(
     If the caller leaves before it has the grant, the grant is given back, unless the program knows
     the attempt and so may resume it.
     """
-
-    def unwanted(grant: Acquired) -> None:
-        if not is_resumable:
-            Holding(keeper, command, grant, lease).leave(Cause.NOT_BEGUN)
-
+    unwanted = None if is_resumable else partial(_give_back_late, keeper, command, lease)
     ends = time.monotonic() + limits.wait + limits.timeout
     answer = yield from operations.acquire(keeper.cluster, command, limits, unwanted)
     if isinstance(answer, Replay):
         return answer
     if isinstance(answer, InProgress):
         raise in_progress(answer)
+    if limits.queues:
+        ends = time.monotonic() + limits.timeout
     # After a long wait, much of the lease may be over on this count.
     while clock.now() >= answer.sent_at + lease / HEARTBEATS:
         beat = Extend(command.scope, command.key, answer.token, lease)
         timeout = min(limits.timeout, ends - time.monotonic())
-        left = Limits(timeout, min(limits.send_timeout, lease / HEARTBEATS))
+        left = Limits(timeout, min(limits.send_timeout, lease / HEARTBEATS), 0.0, limits.queues)
         try:
             extended = yield from operations.extend(keeper.cluster, beat, left)
         except (Unavailable, OutcomeUnknown) as error:
             detail = "it was acquired, and no heartbeat was answered since"
             raise OutcomeUnknown(detail, seen=error, attempt=command.attempt) from error
         except GeneratorExit:
-            unwanted(answer)
+            if not is_resumable:
+                Holding(keeper, command, answer, lease).leave(Cause.NOT_BEGUN)
             raise
         answer = replace(answer, lease_until_ms=extended.lease_until_ms, sent_at=extended.sent_at)
     return Holding(keeper, command, answer, lease, on_error)
+
+
+def _give_back_late(keeper: Keeper, command: Acquire, lease: float, send: Send) -> None:
+    grant = operations.grant_in(send, keeper.cluster, command)
+    if grant is not None:
+        Holding(keeper, command, grant, lease).leave(Cause.NOT_BEGUN)
 
 
 class Holding:
@@ -150,7 +156,12 @@ class Holding:
         self, payload: Payload | None, limits: Limits, ttl: Duration | None = None
     ) -> Call[Completed]:
         """Sends a result. It is owed from this call on."""
-        return self._complete(self.owe(payload, ttl), limits, self.flag)
+        command = self.owed
+        if not (
+            isinstance(command, Complete) and command.payload is payload and command.ttl is ttl
+        ):
+            command = self.owe(payload, ttl)
+        return self._complete(command, limits, self.flag)
 
     def or_hand_over(self, call: Call[T]) -> Call[T]:
         """Runs a call, and then leaves to the keeper what is still owed."""
@@ -235,7 +246,8 @@ class Holding:
             self.hand_over()
 
     def _end(self, cause: Cause) -> Call[object] | None:
-        if self._has_ended or self.time.is_inherited():
+        is_settled = self.is_recorded and self.owed is None
+        if is_settled or self._has_ended or self.time.is_inherited():
             return None
         self._has_ended = True
         if self.cluster.observer is not None and self.time.was_lost():

@@ -28,7 +28,7 @@ from tenure.tasks.connections import Connections, resolve_future
 log = logging.getLogger("tenure")
 
 LINGER = 10.0
-"""For how many seconds the thread stays without a lease."""
+"""Most seconds between two looks at the leases. The thread ends if none has come meanwhile."""
 
 
 class Keeper:
@@ -67,7 +67,7 @@ class Keeper:
                 holding.due = 0.0
             if not owing and (shift.holdings or not shift.runs):
                 return
-            shift.stays_until = 0.0
+            shift.is_used = False
             shift.wake()
             yield Pause(pause)
             pause = min(2 * pause, 0.05)
@@ -78,7 +78,7 @@ class Keeper:
         for holding in shift.holdings.copy():
             holding.owed = None
             holding.stop()
-        shift.stays_until = 0.0
+        shift.is_used = False
         shift.wake()
 
 
@@ -107,7 +107,8 @@ class _Shift:
     def __init__(self, keeper: Keeper) -> None:
         self.holdings: dict[Holding, None] = {}
         self.runs = False
-        self.stays_until = 0.0
+        self.is_used = False
+        """Whether a lease has come since the thread last looked."""
         self._keeper = keeper
         self._lock = native.RLock()
         self._looks_at = math.inf
@@ -121,7 +122,7 @@ class _Shift:
         at = min(holding.time.next_beat, holding.due)
         with self._lock:
             self.holdings[holding] = None
-            self.stays_until = at + LINGER
+            self.is_used = True
             if not self.runs:
                 native.start_thread(self._run, ())
                 self.runs = True
@@ -158,8 +159,8 @@ class _Shift:
     async def _serve(self) -> None:
         loop, connections = asyncio.get_running_loop(), self._keeper.connect(self._keeper.cluster)
         try:
-            while self.holdings or clock.now() < self.stays_until:
-                self._woken, self._looks_at = loop.create_future(), math.inf
+            while self.holdings or self.is_used:
+                self._woken, self._looks_at, self.is_used = loop.create_future(), math.inf, False
                 at = self._look(connections)
                 self._looks_at = at = min(at, clock.now() + LINGER)
                 timer = loop.call_later(max(0.001, at - clock.now()), self._wake)

@@ -31,6 +31,8 @@ BATCH_BYTES = 512 * 1024
 ALIKE = 1.25
 """A bundle ends with its least patient send. So the patience of its sends differs by at most this
 factor from that of the first."""
+LATE = 1.0
+"""Seconds after its time limit at which a request no longer takes up room."""
 ANY_COMMAND = ("no_leader", "not_leader", "shutting_down", "overloaded")
 """Refusals of a batch that each of its commands would get alone, too."""
 
@@ -41,12 +43,16 @@ class Bundle:
     def __init__(self, lane: Lane, sends: list[Send], until: float) -> None:
         self.lane = lane
         self.sends = sends
+        self.began = time.monotonic()
         self.until = until
         self.address = sends[0].address
         self._is_batch = len(sends) > 1 and sends[0].op is not None
 
     def request(self, credential: str | None) -> bytes:
-        """The bytes to write."""
+        """The bytes to write. A lease counts from this moment."""
+        sent_at = clock.now()
+        for send in self.sends:
+            send.sent_at = sent_at
         first, host = self.sends[0], self.address.authority
         if first.kind is Kind.GREETING:
             return greeting.hello(credential)
@@ -80,9 +86,9 @@ class Bundle:
 
 def _part(whole: Response, status: int, body: dict[str, object]) -> Event:
     # Alone, a replay has room in its answer, and a refusal names the field as the caller knows it.
-    if status in (400, 413) and body.get("outcome") == "refused":
+    if body.get("outcome") == "refused" and status in (400, 413):
         return Returned.ALONE
-    return Response(status, whole.headers, b"", True, {**body})
+    return Response(status, whole.headers, b"", True, body)
 
 
 class Lane:
@@ -90,20 +96,28 @@ class Lane:
 
     def __init__(self, kind: Kind) -> None:
         self.kind = kind
-        self.room = ROOM[kind]
+        self.flying: set[Bundle] = set()
+        self._most = ROOM[kind]
         self.queue: dict[Send, None] = {}
         self.answered_at = 0.0
+        self.moved_at = 0.0
+        """Until this moment, the queue has not waited for a node that fails."""
+
+    @property
+    def room(self) -> int:
+        """How many more requests may be in flight."""
+        return self._most - len(self.flying)
 
     def take(self, first: Send) -> Bundle:
         """Takes a send from the queue, and all that can go with it. There must be room."""
         now = time.monotonic()
-        patience = least = min(first.budget, first.deadline - now)
+        patience = least = min(first.budget, _credit(first, now) - now)
         del self.queue[first]
         sends = [first]
         if self.queue and (first.op is not None or self.kind in (Kind.PROBE, Kind.GREETING)):
             size, passed = len(first.body or b""), 0
             for send in self.queue:
-                own = min(send.budget, send.deadline - now)
+                own = min(send.budget, _credit(send, now) - now)
                 is_alike = patience / ALIKE <= own <= patience * ALIKE
                 if is_alike and (send.op is None) == (first.op is None):
                     sends.append(send)
@@ -114,17 +128,30 @@ class Lane:
                     break
             for send in sends[1:]:
                 del self.queue[send]
-        sent_at = clock.now()
         for send in sends:
-            send.sent_at = sent_at
-        self.room -= 1
-        return Bundle(self, sends, now + least)
+            send.deadline = _credit(send, now)
+        bundle = Bundle(self, sends, now + least)
+        self.flying.add(bundle)
+        return bundle
 
     def expire(self, send: Send) -> None:
-        """Ends a send that has queued for all its budget. A node that answers is not at fault."""
+        """Ends a send that has queued for all its budget, unless it may go on: because its node
+        answers others, or because it shares the fate of the requests before it."""
+        now = time.monotonic()
+        # An interrupt at the wrong moment may have kept a thread from ending its request.
+        self.flying = {one for one in self.flying if one.until + LATE > now}
+        is_busy = self.moved_at > send.until - send.budget
+        if send.queues or (is_busy and send.deadline > now):
+            send.until = now + send.budget if send.queues else min(now + send.budget, send.deadline)
+            return
         del self.queue[send]
-        is_busy = self.answered_at > send.until - send.budget
-        send.event = Returned.AGAIN if is_busy else NoAnswer(False, "it answers no request")
+        why = "it is busy with other calls of this client" if is_busy else "it does not answer"
+        send.event = NoAnswer(False, why)
+
+
+def _credit(send: Send, until: float) -> float:
+    """The deadline of a send whose time in the queue does not count up to this moment."""
+    return send.deadline + max(0.0, until - send.queued_at) if send.queues else send.deadline
 
 
 class Lanes:
@@ -150,12 +177,13 @@ class Lanes:
 
     def land(self, bundle: Bundle, events: list[Event]) -> list[Send]:
         """Ends a request. Returns the sends that have ended with it."""
-        lane, first = bundle.lane, events[0]
-        lane.room += 1
+        lane, first, now = bundle.lane, events[0], time.monotonic()
+        lane.flying.discard(bundle)
         for send, event in zip(bundle.sends, events):
-            send.event = event
+            send.event, send.ended_at = event, now
         if not isinstance(first, NoAnswer):
-            lane.answered_at = time.monotonic()
+            lane.answered_at = lane.moved_at = now
+        if not isinstance(first, NoAnswer) or lane.answered_at > bundle.began:
             return bundle.sends
         # The queue would meet the same fate, one bundle after the other.
         queued = [send for send in lane.queue if send.address == bundle.address]
@@ -163,6 +191,7 @@ class Lanes:
             self._cluster.route.leave(bundle.address)
         for send in queued:
             del lane.queue[send]
+            send.deadline, send.ended_at = _credit(send, lane.moved_at), now
             send.event = Returned.AGAIN if first.sent else first
         return bundle.sends + queued
 

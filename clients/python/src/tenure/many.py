@@ -28,7 +28,7 @@ T = TypeVar("T")
 
 WINDOW = 1024
 """Most items that are held at a time, if each has its own action."""
-RECORD_AFTER = 0.05
+RECORD_AFTER = 0.1
 """Results are recorded together after the last action, or after this many seconds."""
 
 
@@ -48,7 +48,8 @@ class Busy:
 
 @dataclass(frozen=True)
 class Failed:
-    """The item is not done. ``error`` is that of its action, or one of :meth:`Client.once`."""
+    """The item must come again. ``error`` is that of its action, or one of :meth:`Client.once`.
+    After :class:`NotRecorded`, the action has run."""
 
     error: Exception
 
@@ -188,6 +189,9 @@ class Many:
 
     def conclude(self) -> Call[None]:
         """Records the results of a window, and ends its other leases."""
+        if not self._as_one:
+            for entry in self._held:
+                entry.holding.take_back()
         for at in range(0, len(self._held), WINDOW):
             yield from together(map(self._conclude, self._held[at : at + WINDOW]))
         self.close()
@@ -196,7 +200,6 @@ class Many:
         if entry.result is None:
             yield from entry.holding.end(entry.cause)
             return
-        entry.holding.take_back()
         try:
             yield from entry.result.record()
             entry.outcome = Ran(entry.result.value)

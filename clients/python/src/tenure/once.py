@@ -149,8 +149,11 @@ class Result:
     def _send(self) -> Call[None]:
         if self.is_too_large or self.holding.is_recorded:
             return
+        limits = self._options.limits
         try:
-            yield from self.holding.complete(self.payload, Limits(*self._options.limits[:2]))
+            yield from self.holding.complete(
+                self.payload, limits._replace(wait=0.0) if limits.wait else limits
+            )
         except TenureError as error:
             if self._failure is not None or not isinstance(
                 error, (PayloadTooLarge, InvalidArgument)

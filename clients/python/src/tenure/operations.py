@@ -74,42 +74,65 @@ SLACK = 1.0
 """How many seconds the ``not_after_ms`` of an acquire is after the deadline of its call."""
 
 
+class _Acquiring(Request):
+    """An acquire. It has a deadline in cluster time, so that a delayed send does not take the
+    record after the call has ended."""
+
+    near, op = True, "acquire"
+    members: dict[str, Any]
+
+    def __init__(self, cluster: Cluster, command: Acquire, limits: Limits) -> None:
+        body = command.body()
+        super().__init__("POST", "/v1/acquire", body, Repeat.NAMED)
+        if command.holder is None:
+            body["holder"] = cluster.holder
+        self._clock = cluster.clock
+        dies_ms = self._clock.after(limits.wait + limits.timeout + SLACK)
+        self._is_estimated = command.not_after_ms is None and dies_ms is not None
+        if self._is_estimated:
+            body["not_after_ms"] = dies_ms
+
+    def body(self, wait: float) -> dict[str, Any]:
+        return {**self.members, "wait_ms": int(wait * 1000)} if wait > 0 else self.members
+
+    def goes_on(self, answer: dict[str, Any], waits: bool) -> bool:
+        code = answer.get("code")
+        if code == "too_late" and self._is_estimated and self.members.pop("not_after_ms", None):
+            self._clock.forget()
+            return True
+        return waits and code == "in_progress"
+
+
+class _Waiting(Request):
+    near = True
+    members: dict[str, Any]
+
+    def body(self, wait: float) -> dict[str, Any]:
+        return {**self.members, "timeout_ms": int(wait * 1000)}
+
+    def goes_on(self, answer: dict[str, Any], waits: bool) -> bool:
+        return waits and answer.get("outcome") == "timeout"
+
+
+def grant_in(send: Send, cluster: Cluster, command: Acquire) -> Acquired | None:
+    """The grant in the answer to an acquire, if it is one."""
+    if isinstance(send.event, Response):
+        reply = Reply(send.event.status, send.event.document(), False, send.sent_at)
+        with contextlib.suppress(TenureError):
+            answer = settle(cluster, command, reply)
+            return answer if isinstance(answer, Acquired) else None
+    return None
+
+
 def acquire(
     cluster: Cluster,
     command: Acquire,
     limits: Limits,
-    unwanted: Callable[[Acquired], None] | None = None,
+    unwanted: Callable[[Send], None] | None = None,
 ) -> Call[AcquireOutcome]:
-    """Acquires a record. Each send has a deadline in cluster time, so that a delayed one does not
-    take the record after the call has ended. ``unwanted`` gets a grant whose caller has left."""
-    body = command.body()
-    if command.holder is None:
-        body["holder"] = cluster.holder
-    dies_ms = cluster.clock.after(limits.wait + limits.timeout + SLACK)
-    is_estimated = "not_after_ms" not in body and dies_ms is not None
-    if is_estimated:
-        body["not_after_ms"] = dies_ms
-
-    def with_wait(wait: float) -> dict[str, Any]:
-        return {**body, "wait_ms": int(wait * 1000)} if wait > 0 else body
-
-    def goes_on(answer: dict[str, Any], waits: bool) -> bool:
-        code = answer.get("code")
-        if code == "too_late" and is_estimated and body.pop("not_after_ms", None):
-            cluster.clock.forget()
-            return True
-        return code == "in_progress" and waits
-
-    def left(send: Send) -> None:
-        if unwanted is not None and isinstance(send.event, Response):
-            reply = Reply(send.event.status, send.event.document(), False, send.sent_at)
-            with contextlib.suppress(TenureError):
-                if isinstance(late := settle(cluster, command, reply), Acquired):
-                    unwanted(late)
-
-    request = Request(
-        "POST", "/v1/acquire", with_wait, Repeat.NAMED, goes_on, True, "acquire", left
-    )
+    """Acquires a record. ``unwanted`` gets a send that is answered after its caller has left."""
+    request = _Acquiring(cluster, command, limits)
+    request.unwanted = unwanted
     try:
         reply = yield from deliver(request, cluster.route, limits)
         answer = settle(cluster, command, reply)
@@ -129,36 +152,30 @@ def check_size(payload: Payload | None) -> None:
 def complete(cluster: Cluster, command: Complete, limits: Limits) -> Call[Completed]:
     """Completes a record."""
     check_size(command.payload)
-    answer = yield from _command(cluster, command, limits)
-    assert isinstance(answer, Completed)
-    return answer
+    return _command(cluster, command, limits)
 
 
 def release(cluster: Cluster, command: Release, limits: Limits) -> Call[Released]:
     """Releases a record without a result."""
-    answer = yield from _command(cluster, command, limits)
-    assert isinstance(answer, Released)
-    return answer
+    return _command(cluster, command, limits)
 
 
 def abandon(cluster: Cluster, command: Abandon, limits: Limits) -> Call[Abandoned]:
     """Ends a lease, and leaves its record."""
-    answer = yield from _command(cluster, command, limits)
-    assert isinstance(answer, Abandoned)
-    return answer
+    return _command(cluster, command, limits)
 
 
 def extend(cluster: Cluster, command: Extend, limits: Limits) -> Call[Extended]:
     """Extends a lease. This is the holder's heartbeat."""
-    answer = yield from _command(cluster, command, limits)
-    assert isinstance(answer, Extended)
-    return answer
+    return _command(cluster, command, limits)
 
 
-def _command(cluster: Cluster, command: Command, limits: Limits) -> Call[Answer]:
+def _command(cluster: Cluster, command: Command, limits: Limits) -> Call[Any]:
+    """Sends a holder's command. :func:`settle` takes only an answer of its own kind."""
     body = command.body()
     op = type(command).__name__.lower()
-    request = Request("POST", f"/v1/{op}", lambda _: body, Repeat.NAMED, op=op)
+    request = Request("POST", f"/v1/{op}", body, Repeat.NAMED)
+    request.op = op
     reply = yield from deliver(request, cluster.route, limits)
     return settle(cluster, command, reply)
 
@@ -174,7 +191,7 @@ def batch(
         for command in commands
     ]
     body = {"commands": [{type(one).__name__.lower(): one.body()} for one in commands]}
-    request = Request("POST", "/v1/batch", lambda _: body, Repeat.NAMED)
+    request = Request("POST", "/v1/batch", body, Repeat.NAMED)
     reply = yield from deliver(request, cluster.route, limits)
     results = reply.body.get("results")
     if not isinstance(results, list) or len(results) != len(commands):
@@ -207,21 +224,15 @@ def get(cluster: Cluster, scope: str, key: Key, stale: bool, limits: Limits) -> 
     """Reads a record."""
     path = f"/v1/scopes/{_segment(scope, 'scope')}/keys/{_segment(key_text(key), 'key')}"
     path += "?consistency=stale" if stale else ""
-    request = Request("GET", path, lambda _: None, Repeat.READ, near=True)
+    request = Request("GET", path, None, Repeat.READ)
+    request.near = True
     reply = yield from deliver(request, cluster.route, limits)
     return _read(reply, _record)
 
 
 def wait(cluster: Cluster, scope: str, key: Key, limits: Limits) -> Call[Waited]:
     """Waits until a record is COMPLETE, absent, or its lease has expired."""
-
-    def body(wait: float) -> dict[str, Any]:
-        return {"scope": scope, "key": key_text(key), "timeout_ms": int(wait * 1000)}
-
-    def goes_on(answer: dict[str, Any], waits: bool) -> bool:
-        return answer.get("outcome") == "timeout" and waits
-
-    request = Request("POST", "/v1/wait", body, Repeat.READ, goes_on, near=True)
+    request = _Waiting("POST", "/v1/wait", {"scope": scope, "key": key_text(key)}, Repeat.READ)
     reply = yield from deliver(request, cluster.route, limits)
     return _read(reply, _waited)
 
@@ -230,7 +241,7 @@ def purge(cluster: Cluster, limit: int | None, limits: Limits) -> Call[Purged]:
     """Deletes purgeable records. After an unknown outcome it is not sent again, because it has
     neither attempt nor token."""
     body = {} if limit is None else {"limit": limit}
-    request = Request("POST", "/v1/purge", lambda _: body, Repeat.NAMELESS)
+    request = Request("POST", "/v1/purge", body, Repeat.NAMELESS)
     reply = yield from deliver(request, cluster.route, limits)
     try:
         deleted, more = reply.body["deleted"], reply.body["more"]
@@ -247,14 +258,14 @@ def page(
     given = {name: value for name, value in query.items() if value is not None}
     # The node refuses what is not UTF-8, in its own words.
     path += "?" + urlencode(given, errors="surrogatepass", quote_via=quote)
-    request = Request("GET", path, lambda _: None, Repeat.READ)
+    request = Request("GET", path, None, Repeat.READ)
     reply = yield from deliver(request, cluster.route, limits)
     return _read(reply, _page)
 
 
 def status(cluster: Cluster, limits: Limits) -> Call[ClusterStatus]:
     """Asks one node what it knows of its cluster."""
-    request = Request("GET", "/v1/cluster", lambda _: None, Repeat.READ)
+    request = Request("GET", "/v1/cluster", None, Repeat.READ)
     reply = yield from deliver(request, cluster.route, limits)
     return _read(reply, _status)
 
@@ -266,7 +277,7 @@ def erase(cluster: Cluster, what: dict[str, Any], limits: Limits) -> Call[Erased
     a later run. The others may be, because their page token says when the erase began.
     """
     body = dict(what)
-    request = Request("POST", "/v1/erase", lambda _: body, Repeat.NAMELESS)
+    request = Request("POST", "/v1/erase", body, Repeat.NAMELESS)
     deleted = kept = 0
     while True:
         try:
@@ -284,7 +295,7 @@ def erase(cluster: Cluster, what: dict[str, Any], limits: Limits) -> Call[Erased
                 return Erased(deleted, kept, through, pending, _at(answer))
         except (KeyError, TypeError):
             raise OutcomeUnknown("the node's answer is not one to an erase") from None
-        request = replace(request, repeat=Repeat.NAMED)
+        request.repeat = Repeat.NAMED
 
 
 def settle(cluster: Cluster, command: Command, reply: Reply) -> Answer:

@@ -48,7 +48,7 @@ class Returned(enum.Enum):
     """A send that had no effect, through no fault of its node."""
 
     AGAIN = enum.auto()
-    """It has left its queue. Choose a node again."""
+    """A request before it has failed. Choose a node again."""
     ALONE = enum.auto()
     """It needs a request of its own."""
     FULL = enum.auto()
@@ -65,11 +65,14 @@ class Send:
     op: str | None = None
     """The name of the command in a batch, if it may be part of one."""
     trace: str | None = None
+    queues = False
+    """Whether ``deadline`` moves while the client itself holds this send up."""
     sent_at = 0.0
     """:func:`tenure.clock.now` before the first byte was written."""
     unwanted: Callable[[Send], None] | None = None
     """Called with the answered send if its caller has left."""
     event: Event | None = None
+    ended_at = math.inf
     wake: Callable[[], object] | None = None
     """Called when ``event`` is set."""
 
@@ -89,7 +92,8 @@ class Send:
         self.path = path
         self.body = body
         self.budget = budget
-        self.until = time.monotonic() + budget
+        self.queued_at = time.monotonic()
+        self.until = self.queued_at + budget
         """How long it may stay in a queue. The budget begins anew when it leaves the queue."""
         self.deadline = self.until if deadline is None else deadline
         """The end of its call."""

@@ -27,6 +27,8 @@ T = TypeVar("T")
 
 SWEEP = 0.005
 """Fewest seconds between two looks at all deadlines."""
+STALL = 0.1
+"""The event loop has stalled if it is this many seconds late."""
 
 
 class _Connection(asyncio.BufferedProtocol):
@@ -109,6 +111,17 @@ class _Request:
         """Its dial, or the question whether its node is alive."""
         self.until = bundle.until
         self.look_at = min(bundle.until, time.monotonic() + SILENCE_SECONDS)
+        self.excuses = 3
+        """How often a stall may delay it. On a loop that always lags, it must end, too."""
+
+    def delay(self, seconds: float) -> None:
+        """Moves its time limits, because the event loop was too busy to give the node a chance."""
+        bundle = self.bundle
+        for send in bundle.sends:
+            send.deadline += seconds if send.queues else 0.0
+        bundle.until = min(bundle.until + seconds, *(send.deadline for send in bundle.sends))
+        self.until = self.look_at = min(self.until + seconds, bundle.until)
+        bundle.lane.moved_at = time.monotonic()
 
 
 class Connections:
@@ -234,7 +247,7 @@ class Connections:
     def _dispatch(self, lane: Lane) -> None:
         while lane.queue and lane.room > 0:
             first = next(iter(lane.queue))
-            if first.deadline <= time.monotonic():
+            if not first.queues and first.deadline <= time.monotonic():
                 lane.expire(first)
                 wake([first])
                 continue
@@ -269,7 +282,7 @@ class Connections:
         if request.connection is not None:
             request.pool.give(request.connection, keeps=isinstance(event, Response) and event.keeps)
         if is_left:
-            bundle.lane.room += 1
+            bundle.lane.flying.discard(bundle)
         else:
             wake(self._lanes.land(bundle, bundle.split(event)))
         if self._left:
@@ -286,8 +299,12 @@ class Connections:
 
     def _sweep(self) -> None:
         """Ends what is overdue."""
-        self._timer, self._sweep_at, now = None, math.inf, time.monotonic()
+        now = time.monotonic()
+        late, self._timer, self._sweep_at = now - self._sweep_at, None, math.inf
         for request in list(self._requests.values()):
+            if request.until <= now and late > STALL and request.excuses:
+                request.excuses -= 1
+                request.delay(late + self._cluster.dial_timeout)
             if request.until <= now:
                 self._land(request, NoAnswer(request.connection is not None, "timed out"))
             elif request.look_at <= now:
@@ -299,7 +316,7 @@ class Connections:
             overdue = [send for send in lane.queue if send.until <= now]
             for send in overdue:
                 lane.expire(send)
-            wake(overdue)
+            wake([send for send in overdue if send.event is not None])
             times += [send.until for send in lane.queue]
         if times:
             self._watch(min(times))
@@ -311,6 +328,8 @@ class Connections:
     async def _dial(self, request: _Request) -> None:
         """Opens a connection, checks its node, and makes the request."""
         bundle, address = request.bundle, request.bundle.address
+        if (stalled := time.monotonic() - bundle.began) > STALL:
+            request.delay(stalled)
         request.until = min(bundle.until, time.monotonic() + self._cluster.dial_timeout)
         request.look_at = min(request.look_at, request.until)
         self._watch(min(self._sweep_at, request.look_at))

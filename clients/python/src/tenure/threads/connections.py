@@ -98,6 +98,25 @@ class _Connection:
         self._socket.settimeout(min(left, most))
 
 
+class _Bell:
+    """Wakes one sleeping thread or greenlet. ``threading.Event`` costs several times as much."""
+
+    def __init__(self) -> None:
+        self._lock = threading.Lock()
+        self._lock.acquire()
+        self._unrung = [True]
+
+    def ring(self) -> None:
+        try:
+            self._unrung.pop()
+        except IndexError:
+            return
+        self._lock.release()
+
+    def wait(self, seconds: float) -> None:
+        self._lock.acquire(timeout=max(0.0, seconds))
+
+
 class Connections:
     """Connections to a cluster, shared by threads, or by the greenlets of one thread."""
 
@@ -134,8 +153,8 @@ class Connections:
                     self._send([step])
                     event = step.event
                 elif isinstance(step, Pause):
-                    event, woken = None, threading.Event()
-                    step.wake = woken.set
+                    event, woken = None, _Bell()
+                    step.wake = woken.ring
                     if not step.is_over:
                         woken.wait(step.seconds)
                 else:
@@ -172,11 +191,12 @@ class Connections:
                 left = send.until - time.monotonic()
                 if send in lane.queue and left <= 0:
                     lane.expire(send)
-                elif send in lane.queue and lane.room > 0:
+                    left = send.until - time.monotonic()
+                if send in lane.queue and lane.room > 0:
                     bundle = lane.take(send)
                 elif send.event is None:
-                    woken = threading.Event()
-                    send.wake = woken.set
+                    woken = _Bell()
+                    send.wake = woken.ring
                     # In flight, it ends with its bundle. A carrier that is stuck must not hold it.
                     left = left if send in lane.queue else send.deadline - time.monotonic()
                     if left <= 0:
