@@ -7,9 +7,7 @@ use std::time::Duration;
 
 use futures_util::future::join_all;
 use tenure_api::ViewState;
-use tenure_client::{
-    Client, CompleteError, Done, LeaseError, Leased, Lost, ManualBootTime, OnceError, Retry,
-};
+use tenure_client::{Client, CompleteError, Done, Leased, Lost, ManualBootTime, OnceError, Retry};
 use tenure_state_machine::{Acquire, Answer};
 use tenure_tests::{
     Caller, Cluster, End, LIMIT, Options, acquire, eventually, name, release, token_of,
