@@ -1,9 +1,11 @@
 //! Batches: which of their commands go through the log, and in which order they take effect.
 
+use std::time::Duration;
+
 use serde_json::json;
 use tenure_api::frame::{Ask, Decided, Reply};
 use tenure_state_machine::{Acquire, Answer, Command, Token, Via};
-use tenure_tests::{Caller, Cluster, acquire, complete, eventually, release, token_of};
+use tenure_tests::{Caller, Cluster, Options, acquire, complete, eventually, release, token_of};
 
 fn asks(key: &str) -> Command {
     Command::Acquire(acquire(key))
@@ -69,7 +71,8 @@ async fn a_lease_that_ran_out_in_an_idle_cluster_is_taken_over_by_a_batch() {
 
 #[tokio::test]
 async fn a_follower_replays_what_it_knows_and_forwards_the_rest() {
-    let cluster = Cluster::start(3).await;
+    let options = Options::default().with(|config| config.local_replay = Duration::from_secs(120));
+    let cluster = Cluster::start_with(options).await;
     prepare(&cluster.leader_caller().await).await;
     let id = cluster.followers().await[0];
     let follower = cluster.caller(id).await;

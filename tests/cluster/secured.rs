@@ -621,7 +621,7 @@ async fn the_first_credential_works_before_the_cluster_knows_any_and_stays_when_
     }
     for node in cluster.ids() {
         cluster.shutdown(node).await;
-        cluster.install(node, ClusterVersion::NEWEST).await;
+        cluster.install(node, ClusterVersion(4)).await;
         cluster.restart(node).await;
     }
     cluster.change(Change::Finalize).await;
