@@ -184,5 +184,5 @@ async fn no_result_is_sent_on_the_connection_of_the_heartbeats() {
         // The first try is the caller's, and the second runs in the background.
         assert!(lease.complete(None).await.is_err());
     };
-    crate::lease::soon(async { tokio::join!(play, complete) }).await;
+    crate::lease::soon(Box::pin(async { tokio::join!(play, complete) })).await;
 }

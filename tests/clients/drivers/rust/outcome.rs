@@ -36,7 +36,6 @@ pub(crate) fn of_call(failed: &CallError) -> Value {
     error(outcome, failed)
 }
 
-#[expect(clippy::wildcard_enum_match_arm, reason = "the enum is open")]
 pub(crate) fn of_lease(failed: &LeaseError) -> Value {
     match failed {
         LeaseError::Invalid(_) => error("refused", failed),
@@ -50,7 +49,6 @@ pub(crate) fn of_lease(failed: &LeaseError) -> Value {
     }
 }
 
-#[expect(clippy::wildcard_enum_match_arm, reason = "the enum is open")]
 pub(crate) fn of_once<T: Type, E: Borrow<anyhow::Error>>(
     done: &Result<Done<T>, OnceError<T, E>>,
 ) -> Value {
