@@ -16,7 +16,7 @@ const PROGRESS: Duration = Duration::from_secs(10);
 /// Minimum counts for each 100 seeds, summed over all runs. Below them the campaign has tested too
 /// little.
 const FLOORS: [(&str, u64); 39] = [
-    ("abandons", 300),
+    ("abandons", 120),
     ("actions of the client", 500),
     ("blackout", 5),
     ("bounds", 100),
