@@ -125,7 +125,7 @@ const ONLY: [(&str, &[&str]); 10] = [
         ],
     ),
     ("axum", &["tenure-network", "tenure-tests"]),
-    ("anyhow", &["tenure", "tenure-bench", "tenure-rocksdb"]),
+    ("anyhow", &["tenure", "tenure-bench", "tenure-rocksdb", "tenure-tests"]),
     ("clap", &["tenure", "tenure-bench", "tenure-jepsen", "tenure-simulation"]),
     (
         "serde_json",
@@ -150,7 +150,8 @@ const ONLY: [(&str, &[&str]); 10] = [
 ];
 
 /// Terms under which we may ship what others wrote, and words that join them.
-const LICENCES: [&str; 15] = [
+const LICENCES: [&str; 16] = [
+    "0BSD",
     "AND",
     "Apache-2.0",
     "BSD-2-Clause",
