@@ -1,6 +1,7 @@
 """Installs a package of conda-forge into a folder: install.py SPEC FOLDER."""
 
 import asyncio
+import os
 import sys
 
 import rattler
@@ -13,3 +14,5 @@ async def install(spec: str, folder: str) -> None:
 
 
 asyncio.run(install(*sys.argv[1:]))
+# The threads of rattler can crash an interpreter that is shutting down.
+os._exit(0)
