@@ -41,6 +41,8 @@ const LINGER: Duration = Duration::from_secs(1);
 
 /// The oldest protocol version with [`Reply::Local`].
 const LOCAL: u16 = 4;
+/// The oldest one that marks the local answers in a batch.
+const LOCAL_IN_BATCH: u16 = 6;
 
 /// What the greeting has declared about a connection.
 #[derive(Debug)]
@@ -331,7 +333,13 @@ impl Client {
     /// K1: notes that a client has spoken as a node.
     fn forged(&self, connected: Connected, refusal: &Refusal) {
         let authority = connected.authority();
-        let origin = Origin { reach: Reach::Cluster, authority, from: Some(self.from), span: None };
+        let origin = Origin {
+            reach: Reach::Cluster,
+            authority,
+            from: Some(self.from),
+            span: None,
+            needs_leader: false,
+        };
         self.router.audit.denied(&origin, "forward", refusal);
         if let Some(login) = &self.login {
             login.failed();
@@ -350,7 +358,8 @@ impl Client {
         let Request { id, budget_ms, forwarded, ask } = request;
         let reach = if forwarded { Reach::Forwarded } else { Reach::Cluster };
         let span = self.router.monitor.sample(parent, forwarded);
-        let origin = Origin { reach, authority, from: Some(self.from), span };
+        let needs_leader = self.protocol < LOCAL_IN_BATCH && matches!(ask, Ask::Batch(_));
+        let origin = Origin { reach, authority, from: Some(self.from), span, needs_leader };
         let admitted = match self.router.admit(ask, Duration::from_millis(budget_ms), origin) {
             Ok(admitted) => admitted,
             Err(refusal) => {

@@ -101,7 +101,13 @@ async fn serve(
     let welcome = service.welcome(&hello, &is_peer).await;
     if let (Role::Peer { .. }, Err(_)) = (role, &is_peer) {
         let authority = Authority::Client(None);
-        let origin = Origin { reach: Reach::Cluster, authority, from: Some(from), span: None };
+        let origin = Origin {
+            reach: Reach::Cluster,
+            authority,
+            from: Some(from),
+            span: None,
+            needs_leader: false,
+        };
         service.router.audit.denied(&origin, "raft", &Refusal::Unauthenticated);
     }
     let mut bytes = Vec::new();

@@ -24,8 +24,13 @@ pub(crate) async fn catch_up(router: &Router, log: &LogStore) -> Result<(), Refu
     // COMPLETE one this node could answer by itself, from its old state.
     let name = Name::new("any", &uuid::Uuid::now_v7().to_string())?;
     let read = Ask::Get { name, consistency: Consistency::Linearizable };
-    let origin =
-        Origin { reach: Reach::Cluster, authority: Authority::Full, from: None, span: None };
+    let origin = Origin {
+        reach: Reach::Cluster,
+        authority: Authority::Full,
+        from: None,
+        span: None,
+        needs_leader: false,
+    };
     let committed = match router.ask(read, CATCH_UP, origin).await.map(|it| it.reply) {
         Ok(Reply::Record { at, .. }) => Some(at.index),
         Ok(_) | Err(_) => log.committed_index(),

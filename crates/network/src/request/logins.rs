@@ -122,6 +122,7 @@ impl Login {
             authority: self.authority,
             from: Some(self.from),
             span: None,
+            needs_leader: false,
         }
     }
 

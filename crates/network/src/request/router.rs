@@ -216,7 +216,9 @@ impl Router {
 
     /// Whether this node answers a duplicate by its bound, if it can (L6, L8).
     fn may_replay(&self, origin: &Origin) -> bool {
-        origin.reach == Reach::Cluster && (self.bound.quorum_is_far() || !self.serves())
+        origin.reach == Reach::Cluster
+            && !origin.needs_leader
+            && (self.bound.quorum_is_far() || !self.serves())
     }
 
     /// Which node knows an answer: this one, or the leader for which it asks.
@@ -354,7 +356,13 @@ impl Router {
         let asked = Admitted {
             ask: Ask::Grants,
             deadlines: Deadlines { wait: None, answer: deadline },
-            origin: Origin { reach: Reach::Cluster, authority, from: None, span: None },
+            origin: Origin {
+                reach: Reach::Cluster,
+                authority,
+                from: None,
+                span: None,
+                needs_leader: false,
+            },
             stopwatch: Stopwatch::since(Instant::now()),
             is_authorized: false,
             reservation: Reservation::default(),
