@@ -92,4 +92,7 @@ def test_run_passes_signals_on_as_the_first_process_of_a_container(dev):
     run = cluster.start(
         *container, "tenure", "run", "--scope=s", "--key=k", "--", "sh", "-c", script
     )
-    assert (run.wait(20), cluster.run("get", "s", "k").returncode) == (7, 3)
+    assert run.wait(20) == 7
+    # A signal has cut the command off, so its lease is abandoned.
+    record = cluster.json("get", "s", "k")
+    assert (record["state"], record["lease_left_ms"]) == ("in_progress", 0)

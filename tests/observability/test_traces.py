@@ -62,13 +62,15 @@ def test_a_trace_goes_from_the_caller_through_a_follower_to_the_log(dev, collect
         client.release("secret-scope", "secret-key", held.token)
         call, granted = waiter.result()
 
-    def children(node, parent):
+    def children(node, parent, count=1):
         def find():
-            return [it for at, it in collector.spans if (at, it.parent_span_id) == (node, parent)]
+            found = [it for at, it in collector.spans if (at, it.parent_span_id) == (node, parent)]
+            return found if len(found) >= count else []
 
         return wait_for(find, f"spans of node {node}")
 
-    [forwarded] = children(follower, call.context.span_id.to_bytes(8, "big"))
+    # The client tries without a wait first.
+    _, forwarded = children(follower, call.context.span_id.to_bytes(8, "big"), count=2)
     [decided] = children(leader, forwarded.span_id)
     stages = children(leader, decided.span_id)
     assert (
