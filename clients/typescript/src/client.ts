@@ -260,7 +260,7 @@ export class Client implements AsyncDisposable {
   }
 
   /**
-   * Runs independent commands in one log entry. Returns an answer or an error for each, in order.
+   * Runs independent commands in one request. Returns an answer or an error for each, in order.
    */
   async batch(
     commands: readonly Command[],

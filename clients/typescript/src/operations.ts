@@ -215,7 +215,7 @@ async function send(cluster: Cluster, command: Command, limits: Limits): Promise
   return { answer: settle(cluster, command, reply), sentAt: reply.sentAt };
 }
 
-/** Runs independent commands in one log entry. Returns an outcome for each, in order. */
+/** Runs independent commands in one request. Returns an outcome for each, in order. */
 export async function batch(
   cluster: Cluster,
   given: readonly Command[],

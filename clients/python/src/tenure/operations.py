@@ -183,7 +183,7 @@ def _command(cluster: Cluster, command: Command, limits: Limits) -> Call[Any]:
 def batch(
     cluster: Cluster, commands: Sequence[Command], limits: Limits
 ) -> Call[list[Answer | TenureError]]:
-    """Runs independent commands in one log entry. Returns an outcome for each, in order."""
+    """Runs independent commands in one request. Returns an outcome for each, in order."""
     commands = [
         replace(command, holder=cluster.holder)
         if isinstance(command, Acquire) and command.holder is None

@@ -266,7 +266,7 @@ class AsyncClient(Settings):
     async def batch(
         self, commands: Sequence[Command], *, timeout: Duration | None = None
     ) -> builtins.list[Answer | TenureError]:
-        """Runs independent commands in one log entry. Returns an answer or an error for each, in
+        """Runs independent commands in one request. Returns an answer or an error for each, in
         order."""
         call = operations.batch(self._cluster, commands, self._cluster.limits(timeout))
         return await self._connections().drive(call)
