@@ -74,6 +74,7 @@ mod exit;
 pub mod frame;
 pub mod greeting;
 pub mod history;
+pub mod input;
 mod json;
 mod parameters;
 mod problem;
