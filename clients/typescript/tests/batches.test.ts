@@ -5,6 +5,10 @@ import { test } from "node:test";
 
 import { type Client, OutcomeUnknown, Payload, Unavailable } from "../src/index.js";
 import { later, sleep } from "../src/timers.js";
+import { Http } from "../src/wire/http.js";
+import { Lane } from "../src/wire/lane.js";
+import { Route } from "../src/wire/route.js";
+import { overFetch } from "../src/wire/transport.js";
 import { latch, until } from "./conditions.js";
 import { ACQUIRED, COMPLETED, IN_PROGRESS, Node, REPLAY, respond } from "./scripted.js";
 
@@ -99,6 +103,23 @@ test("calls queue beyond their timeout while answers come, and not while none do
     assert.rejects(last, Unavailable),
     Promise.allSettled(calls),
   ]);
+});
+
+test("a node that is late with its first answer costs one call a retry, not a whole burst", async () => {
+  const node = new Node();
+  const { hello } = node;
+  node.hello = () => ((node.hello = hello), "never");
+  const route = new Route("a:1", { followLeader: true, tls: false });
+  const access = { credential: undefined, ca: undefined };
+  const http = new Http(route, { transport: overFetch(node.fetch), dialTimeoutMs: 300, ...access });
+  const lane = new Lane(route, http, 1);
+  const request = { method: "POST", path: "/v1/acquire", command: "acquire", encode: () => "{}" };
+  const limits = { budgetMs: 20_000, deadline: performance.now() + 20_000, lingers: false };
+  const sent = await Promise.all(
+    times(100, () => lane.send({ ...request, ...limits, to: undefined, signal: undefined })),
+  );
+  assert.equal(sent[0]?.event.kind, "failed");
+  assert.equal(sent.at(-1)?.event.kind, "answered");
 });
 
 test("neither large nor slow completes hold up heartbeats", async () => {

@@ -226,9 +226,15 @@ export class Lane {
     this.#isMeeting = true;
     const event = await this.#http.meet(address, budgetMs);
     this.#isMeeting = false;
+    // Silence may be that of this process, under load. One call goes on to the next node, and the
+    // others follow it from the queue: the retries of a whole burst would use up its deadlines.
+    const isOneEnough = to === undefined && event?.kind === "failed" && event.why === LATE.why;
     for (let first = this.#peek(); event && first && first.send.to === to; first = this.#peek()) {
       this.#leftMs(first);
       first.end().resolve({ event, address, sentAt: 0, of: "request" });
+      if (isOneEnough) {
+        break;
+      }
     }
     this.#schedule();
   }
