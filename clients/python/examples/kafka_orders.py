@@ -12,7 +12,7 @@ import time
 
 from confluent_kafka import Consumer, KafkaException, Message, TopicPartition
 
-from tenure import Client, Failed
+from tenure import Client, Failed, Ran
 
 DAY = 24 * 3600
 
@@ -45,7 +45,7 @@ def poll(consumer: Consumer, client: Client) -> bool:
             consumer.seek(TopicPartition(topic, partition, offset))
             all_done = False
         for outcome in outcomes:
-            if isinstance(outcome, Failed):
+            if isinstance(outcome, Failed) and not isinstance(outcome, Ran):
                 logging.warning("an order is not packed: %r", outcome.error)
     return all_done
 

@@ -25,12 +25,15 @@ from tenure import (
     Acquired,
     AsyncClient,
     Client,
+    Failed,
     InvalidArgument,
+    NotKept,
     Outcomes,
     OutcomeUnknown,
     Payload,
     Ran,
     Replayed,
+    ResultNotSerializable,
     Unavailable,
 )
 from tenure.lanes import ROOM, Lanes
@@ -331,7 +334,20 @@ def test_a_result_is_recorded_while_the_next_item_runs(store: Cluster, key: str)
 
 def test_one_action_with_too_few_results_does_not_run_again(store: Cluster, key: str) -> None:
     with store.client() as client:
-        for kind, committable in (("Failed", 0), ("NotKept", 2)):
+        for kind in ("Unrecorded", "NotKept"):
             outcomes = client.once_many(key, "ab", str, lambda _: [1], together=True)
             assert [type(outcome).__name__ for outcome in outcomes] == [kind] * 2
-            assert outcomes.committable == committable
+            assert outcomes.committable == 2
+
+
+def test_an_item_whose_result_is_not_kept_has_run_and_is_done(store: Cluster, key: str) -> None:
+    value = object()
+    with store.client() as client:
+        outcomes = client.once_many(key, "aa", str, lambda _: value)
+    first, twin = outcomes
+    assert isinstance(first, Ran)
+    assert first.value is value
+    assert isinstance(first, Failed)
+    assert isinstance(first.error, ResultNotSerializable)
+    assert isinstance(twin, NotKept)
+    assert outcomes.committable == 2

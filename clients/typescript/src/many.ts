@@ -13,6 +13,7 @@ import {
   type NotRecorded,
   OutcomeUnknown,
   ResultNotSerializable,
+  ResultTooLarge,
 } from "./errors.js";
 import { Lease } from "./lease.js";
 import { type OnceOptions, Run, isGenerator, perform } from "./run.js";
@@ -52,7 +53,7 @@ export type ItemOutcome<T> =
 export interface ManyOutcome<T> {
   /** One for each item, in order. */
   readonly outcomes: readonly ItemOutcome<T>[];
-  /** How many items from the start are done. A consumer commits its offset for these, and no more. */
+  /** How many items from the start have a complete record. A consumer commits these, and no more. */
   readonly committable: number;
 }
 
@@ -246,9 +247,15 @@ export class Many<Item, T> {
   async #conclude(): Promise<ManyOutcome<T>> {
     await Promise.all(this.#recordings);
     const outcomes = this.#outcomes.map((outcome) => outcome()) as ItemOutcome<T>[];
-    const open = outcomes.findIndex(({ outcome }) => outcome !== "ran" && outcome !== "replayed");
+    const open = outcomes.findIndex((outcome) => !isDone(outcome));
     return { outcomes, committable: open < 0 ? outcomes.length : open };
   }
+}
+
+/** Whether the item's record is complete, if only with a mark that its result is not kept. */
+function isDone<T>({ error, outcome }: ItemOutcome<T>): boolean {
+  const isMarked = error instanceof ResultTooLarge || error instanceof ResultNotSerializable;
+  return outcome === "replayed" || (outcome === "ran" && (error === undefined || isMarked));
 }
 
 function isBusy(error: unknown): error is AlreadyInProgress | OutcomeUnknown {

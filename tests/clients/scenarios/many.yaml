@@ -56,6 +56,19 @@
     - stored: {payload: {type: application/vnd.tenure.no-result, attributes: {error: too_large}}}
     - call: {ended: {commit: 1}}
 
+- name: no offset is committed past an item that ran and is not recorded yet
+  wrappers: [once_many]
+  client: {timeout_ms: 1000}
+  steps:
+    - stored: {key: done, payload: {type: application/json, text: '"done"'}}
+    - fault: {op: complete, do: {answer: no_leader}, lasts: true}
+    - start: {keys: [done, k]}
+    - actions: {k: return}
+    - ended: {commit: 1, items: [{outcome: replayed}, {outcome: not_recorded, value: '"k"'}]}
+    - heal
+    - record: complete
+    - call: {keys: [done, k], ended: {commit: 2, items: [{}, {outcome: replayed, value: '"k"'}]}}
+
 - name: one action serves all new items
   wrappers: [once_many]
   steps:

@@ -123,7 +123,7 @@ from tenure.errors import (
 )
 from tenure.fingerprints import fingerprint, portable_fingerprint
 from tenure.held import Held, current_lease, current_leases
-from tenure.many import Busy, Failed, NotKept, Outcomes
+from tenure.many import Busy, Failed, NotKept, Outcomes, Unrecorded
 from tenure.once import Outcome, Ran, Replayed
 from tenure.tasks.client import AsyncClient
 from tenure.tasks.lease import AsyncLease
@@ -198,6 +198,7 @@ __all__ = [
     "TookOver",
     "Unauthenticated",
     "Unavailable",
+    "Unrecorded",
     "Unsure",
     "Waited",
     "current_lease",

@@ -17,6 +17,8 @@ from tenure.errors import (
     NoResult,
     OutcomeUnknown,
     ResultNotKept,
+    ResultNotSerializable,
+    ResultTooLarge,
     TenureError,
 )
 from tenure.holding import Holding, hold, in_progress
@@ -48,10 +50,15 @@ class Busy:
 
 @dataclass(frozen=True)
 class Failed:
-    """The item must come again. ``error`` is that of its action, or one of :meth:`Client.once`.
-    After :class:`NotRecorded`, the action has run."""
+    """The item must come again. ``error`` is that of its action, or one of :meth:`Client.once`."""
 
     error: Exception
+
+
+@dataclass(frozen=True)
+class Unrecorded(Ran[T], Failed):
+    """The action ran here and returned ``value``, but duplicates may not get it: ``error`` is a
+    :class:`NotRecorded`. It is a :class:`Ran`, and a :class:`Failed` for those who log errors."""
 
 
 Results = Optional[Sequence[T]]
@@ -59,12 +66,19 @@ Results = Optional[Sequence[T]]
 ItemOutcome = Union[Ran[T], Replayed[T], NotKept, Busy, Failed]
 
 
+def _is_done(outcome: ItemOutcome[Any]) -> bool:
+    if isinstance(outcome, Unrecorded):
+        # A mark completes the record, and no further delivery would change that.
+        return isinstance(outcome.error, (ResultTooLarge, ResultNotSerializable))
+    return not isinstance(outcome, (Busy, Failed))
+
+
 class Outcomes(Sequence[ItemOutcome[T]], Generic[T]):
     """The outcome of each item, in order."""
 
     def __init__(self, outcomes: list[ItemOutcome[T]]) -> None:
         self._outcomes = outcomes
-        undone = (at for at, one in enumerate(outcomes) if isinstance(one, (Busy, Failed)))
+        undone = (at for at, one in enumerate(outcomes) if not _is_done(one))
         self.committable = next(undone, len(outcomes))
         """How many items from the start are done. A consumer may commit its offset past these."""
 
@@ -204,7 +218,7 @@ class Many:
             yield from entry.result.record()
             entry.outcome = Ran(entry.result.value)
         except TenureError as error:
-            entry.outcome = Failed(error)
+            entry.outcome = Unrecorded(value=entry.result.value, error=error)
         entry.payload = entry.result.payload
 
     def close(self) -> None:
@@ -223,6 +237,8 @@ class Many:
         stored, received = first.fingerprint, entry.fingerprint
         if stored and received and stored.lower() != received.lower():
             return Failed(FingerprintMismatch(stored, received))
+        if isinstance(first.outcome, Unrecorded) and not _is_done(first.outcome):
+            return Failed(first.outcome.error)
         is_done = isinstance(first.outcome, (Ran, Replayed))
         return self._replayed(first.payload) if is_done else first.outcome
 

@@ -110,6 +110,8 @@ def in_a_child(run: Callable[[], Fields]) -> Fields:
 
 
 def outcome_of(outcome: object, step: Fields) -> Fields:
+    if isinstance(outcome, tenure.Unrecorded):
+        return failure_of(outcome.error, step)
     if isinstance(outcome, (tenure.Ran, tenure.Replayed)):
         name = "ran" if isinstance(outcome, tenure.Ran) else "replayed"
         return {"outcome": name, "value": type_of(step).text(outcome.value)}
