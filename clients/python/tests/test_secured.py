@@ -202,3 +202,16 @@ def test_a_credential_alone_means_tls_and_no_repr_shows_it() -> None:
     assert client._cluster.tls.minimum_version == ssl.TLSVersion.TLSv1_2
     assert client._cluster.tls.check_hostname
     assert CREDENTIAL not in repr(client) + repr(client._cluster)
+
+
+@pytest.mark.parametrize("encoding", ["utf-8-sig", "utf-16"])
+def test_a_bundle_from_an_editor_keeps_all_its_certificates(
+    encoding: str, node: tuple[HttpPort, str], certificates: Path, tmp_path: Path
+) -> None:
+    own, other = ((certificates / f"{name}.crt").read_text() for name in ("node", "other"))
+    for bundle in (own + other, f"# Zürich\n{other.strip()}\ufeff{own}"):
+        (tmp_path / "ca").write_bytes(bundle.replace("\n", "\r").encode(encoding))
+        assert isinstance(acquire(Client, node[1], ca=tmp_path / "ca"), Acquired)
+    (tmp_path / "ca").write_bytes("".encode(encoding))
+    with pytest.raises(InvalidArgument, match="is no PEM file"):
+        Client(node[1], ca=tmp_path / "ca")

@@ -34,7 +34,7 @@ export const isNode =
 
 /** A variable of the environment. An empty one counts as missing. */
 export function variable(name: string): string | undefined {
-  return globals.process?.env?.[name] || undefined;
+  return globals.process?.env?.[name]?.trim() || undefined;
 }
 
 /** The name of this process, for people: its host and process id. */

@@ -4,6 +4,7 @@ import { Cluster, type Event, type Log, duration, harmless } from "./cluster.js"
 import type { Codec } from "./codec.js";
 import { DIAL_TIMEOUT_MS, RECORD_WITHIN_MS, SEND_TIMEOUT_MS, TIMEOUT_MS } from "./defaults.js";
 import { InvalidArgument } from "./errors.js";
+import * as input from "./input.js";
 import { builtin, isNode, processName, variable } from "./platform.js";
 import { Http } from "./wire/http.js";
 import { Near } from "./wire/near.js";
@@ -139,12 +140,13 @@ function findCredential(options: ClientOptions): string | undefined {
   const isGiven = options.credential !== undefined || options.credentialFile !== undefined;
   const text = isGiven ? options.credential : variable("TENURE_CREDENTIAL");
   const file = isGiven ? options.credentialFile : variable("TENURE_CREDENTIAL_FILE");
-  const found = text || (file && readFile(file, "credentialFile").trim());
+  const found = (text || (file && readFile(file, "credentialFile", input.text)))?.trim();
   if (!found) {
     return undefined;
   }
   if (!CREDENTIAL.test(found)) {
-    throw new InvalidArgument("must be one line of the form tnr_ID_SECRET", "credential");
+    const source = text ? "" : `, in ${String(file)}`;
+    throw new InvalidArgument(`must be one line of the form tnr_ID_SECRET${source}`, "credential");
   }
   return found;
 }
@@ -154,21 +156,22 @@ function findCertificates(options: ClientOptions): string | undefined {
   if (!ca) {
     return undefined;
   }
-  const text = ca.includes("-----BEGIN") ? ca : readFile(ca, "ca");
+  const isText = ca.includes("-----BEGIN");
+  const text = isText ? input.pem(ca) : readFile(ca, "ca", input.pem);
   if (!text.includes("-----BEGIN CERTIFICATE-----")) {
-    throw new InvalidArgument("is no PEM file of certificates", "ca");
+    throw new InvalidArgument(`${isText ? "it" : ca} is no PEM file of certificates`, "ca");
   }
   return text;
 }
 
-function readFile(path: string, field: string): string {
+function readFile(path: string, field: string, decode: (file: Uint8Array) => string): string {
   const fs = builtin("node:fs");
   if (fs === undefined) {
     throw new InvalidArgument("this runtime has no files: give the text", field);
   }
   try {
-    return fs.readFileSync(path, "utf8");
+    return decode(fs.readFileSync(path));
   } catch (error) {
-    throw new InvalidArgument(`cannot be read: ${(error as Error).message}`, field);
+    throw new InvalidArgument(`cannot be read: ${path}: ${(error as Error).message}`, field);
   }
 }

@@ -33,7 +33,10 @@ def key_text(key: Key) -> str:
 
 def seconds(duration: Duration, name: str) -> float:
     """Converts a duration to seconds. It must be finite and not negative."""
-    value = duration.total_seconds() if isinstance(duration, timedelta) else float(duration)
+    try:
+        value = duration.total_seconds() if isinstance(duration, timedelta) else float(duration)
+    except ValueError:
+        raise InvalidArgument("must be a number of seconds, or a timedelta", name) from None
     if not math.isfinite(value) or value < 0:
         raise InvalidArgument("must be a finite number of seconds, not negative", name)
     return value

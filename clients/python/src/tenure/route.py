@@ -5,16 +5,19 @@ Every node accepts requests and forwards them to the leader. So a wrong choice o
 
 from __future__ import annotations
 
+import ipaddress
+import re
 import time
 from collections.abc import Sequence
 from typing import NamedTuple
-from urllib.parse import urlsplit
 
 from tenure.errors import InvalidArgument
+from tenure.inputs import items, trim
 from tenure.near import Near
 
 HINT_REST = 1.0
 """For how many seconds a leader's address is not preferred after it has failed."""
+_PORT_MAX = 65535
 
 
 class Address(NamedTuple):
@@ -36,19 +39,44 @@ class Address(NamedTuple):
 
 def parse(endpoint: str, tls: bool = False) -> Address:
     """Reads ``host:port``, ``http://host:port`` or ``https://host``. ``tls`` is for the first."""
+
+    def wrong(cause: str) -> InvalidArgument:
+        shown = re.sub(".*@", "...@", endpoint)
+        form = "host:port, http://host:port or https://host:port"
+        return InvalidArgument(f"{shown!r} {cause}; it must be {form}", "endpoints")
+
+    scheme, has_scheme, rest = trim(endpoint).lower().rpartition("://")
+    rest = rest.rstrip("/")
+    if has_scheme and scheme not in ("http", "https"):
+        raise wrong("has another scheme")
+    if "@" in rest:
+        raise wrong("has a user name")
+    if re.search("[/?#]", rest):
+        raise wrong("has a path")
+    has_port = ":" in rest and not rest.endswith("]")
+    host, _, port = rest.rpartition(":") if has_port else (rest, "", "")
+    if cause := _fault_of(host):
+        raise wrong(cause)
+    if not has_port and not has_scheme:
+        raise wrong("has no port")
+    if has_port and not (re.fullmatch("0*[0-9]{1,5}", port) and int(port) <= _PORT_MAX):
+        raise wrong(f"has a port that is no number up to {_PORT_MAX}")
+    tls = scheme == "https" if has_scheme else tls
+    return Address(host.strip("[]"), int(port or (443 if tls else 80)), tls)
+
+
+def _fault_of(host: str) -> str | None:
+    if not host:
+        return "has no host"
+    if re.fullmatch(r"[\w.-]+", host):
+        return None
+    if re.fullmatch("[0-9a-f:]+", host):
+        return "needs brackets around an IPv6 address, as in [::1]:7601"
     try:
-        scheme = "https" if tls else "http"
-        url = urlsplit(endpoint if "://" in endpoint else f"{scheme}://{endpoint}")
-        port = url.port
+        ipaddress.IPv6Address(host[1:-1] if host[0] + host[-1] == "[]" else "")
     except ValueError:
-        raise InvalidArgument(f"{endpoint!r} is no host:port", "endpoints") from None
-    tls = url.scheme == "https"
-    has_more = url.path not in ("", "/") or url.query or url.fragment or url.username
-    if url.scheme not in ("http", "https") or not url.hostname or has_more:
-        raise InvalidArgument(f"{endpoint!r} is no host:port", "endpoints")
-    if port is None and "://" not in endpoint:
-        raise InvalidArgument(f"{endpoint!r} has no port", "endpoints")
-    return Address(url.hostname, port or (443 if tls else 80), tls)
+        return "has a host that is no name or IP address"
+    return None
 
 
 def _named(address: str, tls: bool) -> Address:
@@ -74,13 +102,12 @@ class Route:
         region: str | None = None,
     ) -> None:
         self.near: Near[Address] = Near(region)
-        if isinstance(endpoints, str):
-            endpoints = endpoints.split(",")
-        self._endpoints = [parse(endpoint.strip(), tls) for endpoint in endpoints]
+        given = items(endpoints if isinstance(endpoints, str) else ",".join(endpoints))
+        self._endpoints = [parse(endpoint, tls) for endpoint in given]
         if not self._endpoints:
             raise InvalidArgument("at least one is needed", "endpoints")
         # Behind a gateway, the leader's address is of no use.
-        self._follows = follow_leader and not any("https://" in known for known in endpoints)
+        self._follows = follow_leader and not any("https://" in known.lower() for known in given)
         self._tls = tls
         self._next = 0
         self._leader: Address | None = None

@@ -9,6 +9,7 @@ from collections.abc import Sequence
 from pathlib import Path
 from typing import Any, Callable, Union
 
+from tenure import inputs
 from tenure.clock import ClusterClock
 from tenure.cluster import Cluster, Observer
 from tenure.codec import Codec, Json, annotated
@@ -51,18 +52,18 @@ class Settings:
         tls: ssl.SSLContext | None = None,
         record_within: Duration = RECORD_WITHIN,
     ) -> None:
-        endpoints = endpoints or os.environ.get("TENURE_ENDPOINTS")
+        endpoints = endpoints or inputs.variable("TENURE_ENDPOINTS")
         if not endpoints:
             raise InvalidArgument("give some, or set TENURE_ENDPOINTS", "endpoints")
         secret = find_credential(credential, credential_file)
-        ca = (os.environ.get("TENURE_CA") if ca is None else ca) or None
+        ca = (inputs.variable("TENURE_CA") if ca is None else ca) or None
         is_secured = bool(tls or ca or secret)
         route = Route(
             endpoints,
             follow_leader=follow_leader,
             cluster_id=cluster_id,
             tls=is_secured,
-            region=region or os.environ.get("TENURE_REGION") or None,
+            region=region or inputs.variable("TENURE_REGION"),
         )
         if secret is not None and not route.is_encrypted():
             raise InvalidArgument(
@@ -127,24 +128,31 @@ class Settings:
 def find_credential(text: str | None, file: str | os.PathLike[str] | None) -> str | None:
     """The credential of a client, from its arguments or else from the environment."""
     if text is None and file is None:
-        text = os.environ.get("TENURE_CREDENTIAL")
-        file = None if text else os.environ.get("TENURE_CREDENTIAL_FILE")
+        text = inputs.variable("TENURE_CREDENTIAL")
+        file = None if text else inputs.variable("TENURE_CREDENTIAL_FILE")
+    source = ""
     if not text and file:
+        source = f", in {file}"
         try:
-            text = Path(file).read_text(encoding="utf-8").strip()
-        except (OSError, UnicodeDecodeError) as error:
-            raise InvalidArgument(f"cannot be read: {error}", "credential_file") from None
-    if not text:
-        return None
-    if not _CREDENTIAL.fullmatch(text):
-        raise InvalidArgument("must be one line of the form tnr_ID_SECRET", "credential")
-    return text
+            text = inputs.text(Path(file).read_bytes())
+        except (OSError, ValueError) as error:
+            raise InvalidArgument(f"cannot be read: {file}: {error}", "credential_file") from None
+    text = inputs.trim(text or "")
+    if text and not _CREDENTIAL.fullmatch(text):
+        raise InvalidArgument(f"must be one line of the form tnr_ID_SECRET{source}", "credential")
+    return text or None
 
 
 def trust(ca: str | os.PathLike[str] | None) -> ssl.SSLContext:
     """TLS that trusts only the certificates of a PEM file, or else those of the system."""
     try:
-        context = ssl.create_default_context(cafile=ca)
+        text = None if ca is None else inputs.pem(Path(ca).read_bytes())
+        if text and "-----BEGIN CERTIFICATE" in text and "-----BEGIN TRUSTED" not in text:
+            context = ssl.create_default_context(cadata=text)
+        else:
+            # OpenSSL reads its own "trusted" form only from a file. An empty text would mean the
+            # system's certificates.
+            context = ssl.create_default_context(cafile=ca)
     except OSError as error:
         raise InvalidArgument(f"{ca} is no PEM file of certificates: {error}", "ca") from None
     context.minimum_version = ssl.TLSVersion.TLSv1_2

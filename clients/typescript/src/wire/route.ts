@@ -5,6 +5,7 @@
  */
 
 import { InvalidArgument } from "../errors.js";
+import { items } from "../input.js";
 
 /** How long a leader's address is not preferred after it has failed. */
 const HINT_REST_MS = 1000;
@@ -14,23 +15,35 @@ export type Address = string;
 
 /** Reads `host:port`, `http://host:port` or `https://host`. `tls` is for the first. */
 export function parseEndpoint(endpoint: string, tls = false): Address {
-  const hasScheme = endpoint.includes("://");
-  const wrong = (why: string) => new InvalidArgument(`"${endpoint}" ${why}`, "endpoints");
-  let url: URL;
-  try {
-    url = new URL(hasScheme ? endpoint : `${tls ? "https" : "http"}://${endpoint}`);
-  } catch {
-    throw wrong("is no host:port");
+  const wrong = (cause: string) => {
+    const shown = JSON.stringify(endpoint.replace(/.*@/s, "...@"));
+    const form = "host:port, http://host:port or https://host:port";
+    return new InvalidArgument(`${shown} ${cause}; it must be ${form}`, "endpoints");
+  };
+  const [, scheme, rest = ""] = /^(?:(.*?):\/\/)?(.*?)\/*$/s.exec(endpoint.trim()) ?? [];
+  if (scheme !== undefined && !/^https?$/i.test(scheme)) {
+    throw wrong("has another scheme");
   }
-  const isOrigin = `${url.pathname}${url.search}${url.hash}${url.username}` === "/";
-  if (!["http:", "https:"].includes(url.protocol) || !isOrigin) {
-    throw wrong("is no host:port");
+  if (/[@/?#]/.test(rest)) {
+    throw wrong(rest.includes("@") ? "has a user name" : "has a path");
   }
-  // A URL drops its scheme's usual port.
-  if (!hasScheme && url.port === "" && !/:\d+$/.test(endpoint)) {
+  const [, host = rest, port] = /^(.*):([^:\]]*)$/s.exec(rest) ?? [];
+  if (host === "") {
+    throw wrong("has no host");
+  }
+  if (/^[\da-f]*:[\da-f:]*$/i.test(host)) {
+    throw wrong("needs brackets around an IPv6 address, as in [::1]:7601");
+  }
+  if (!/^(?:[\p{L}\p{N}._-]+|\[.*\])$/u.test(host) || !URL.canParse(`http://${host}`)) {
+    throw wrong("has a host that is no name or IP address");
+  }
+  if (port === undefined && scheme === undefined) {
     throw wrong("has no port");
   }
-  return url.origin;
+  if (port !== undefined && !(/^\d+$/.test(port) && Number(port) <= 65535)) {
+    throw wrong("has a port that is no number up to 65535");
+  }
+  return new URL(`${scheme ?? (tls ? "https" : "http")}://${rest}`).origin;
 }
 
 /** The host and port of an address, for a socket. */
@@ -68,13 +81,13 @@ export class Route {
   #incarnation: string | null | undefined;
 
   constructor(endpoints: string | readonly string[], settings: RouteSettings) {
-    const given = typeof endpoints === "string" ? endpoints.split(",") : endpoints;
-    this.#endpoints = given.map((endpoint) => parseEndpoint(endpoint.trim(), settings.tls));
+    const given = items(typeof endpoints === "string" ? endpoints : endpoints.join());
+    this.#endpoints = given.map((endpoint) => parseEndpoint(endpoint, settings.tls));
     if (this.#endpoints.length === 0) {
       throw new InvalidArgument("at least one is needed", "endpoints");
     }
     // Behind a gateway, the leader's address is of no use.
-    this.hasGateway = given.some((endpoint) => endpoint.includes("https://"));
+    this.hasGateway = given.some((endpoint) => /^https:\/\//i.test(endpoint));
     this.#follows = settings.followLeader && !this.hasGateway;
     this.#tls = settings.tls;
     this.#clusterId = settings.clusterId;
