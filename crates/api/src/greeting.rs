@@ -38,6 +38,7 @@ pub fn protocol_of(version: ClusterVersion) -> u16 {
         ..=2 => 3,
         3 => 4,
         4 => 5,
+        5 | 6 => 6,
         _ => PROTOCOLS.max,
     }
 }

@@ -16,7 +16,7 @@ use crate::command::{Acquire, Command, Complete, Entry, Erase, EraseMany, Extend
 use crate::limits::TTL_DEFAULT_MS;
 use crate::name::Name;
 use crate::name_key::NameKey;
-use crate::policy::{NEVER_MS, Policies};
+use crate::policy::{NEVER_MS, Policies, UNTIL_TAKEN_MS};
 use crate::quota::Quotas;
 use crate::record::{Record, State, visible};
 use crate::seeded::{self, SeededBug, seeded};
@@ -460,7 +460,11 @@ fn apply_hand_over<S: Store>(
         Held::Mine { record, ttl_ms } => {
             let token = counters.next_token();
             let Ok(attempt) = Attempt::new("handed over") else { unreachable!() };
-            let ttl_until_ms = trace_until_ms(clock_ms, ttl_ms);
+            let is_manual = record.is_kept() || counters.policies.is_manual(seen.name.scope());
+            let ttl_until_ms = match is_manual && counters.version >= ClusterVersion(6) {
+                true => UNTIL_TAKEN_MS,
+                false => trace_until_ms(clock_ms, ttl_ms),
+            };
             let state = State::InProgress {
                 attempt,
                 ttl_ms,

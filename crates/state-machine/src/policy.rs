@@ -7,6 +7,8 @@
 //! - **H4** An operator can *hand over* any record that is IN_PROGRESS. It gets a token that no caller
 //!   was given, and a lease that has expired. So its holder is refused, and the next acquire takes it
 //!   over and is told so. It cannot be resumed or extended, because that would hold it without H1.
+//!   In a manual scope it gets the ttl [`UNTIL_TAKEN_MS`], so that the next acquire is told however
+//!   late it comes.
 //! - **H5** A policy is that of one scope, or of all scopes with a prefix. The scope's own counts
 //!   first, and then that of the longest prefix. `auto` is kept only while it is an exception to a
 //!   manual prefix.
@@ -20,6 +22,9 @@ use crate::limits::POLICIES;
 
 /// A deadline that never comes. It is the largest number that every reader of JSON keeps exact.
 pub const NEVER_MS: u64 = (1 << 53) - 1;
+/// The ttl of a record that is handed over in a manual scope (H4). It never comes either, but an
+/// acquire may take the record over.
+pub const UNTIL_TAKEN_MS: u64 = NEVER_MS - 1;
 
 /// What happens to an expired lease.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]

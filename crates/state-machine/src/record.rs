@@ -5,7 +5,7 @@ use std::sync::Arc;
 use serde::{Deserialize, Serialize};
 
 use crate::payload::Payload;
-use crate::policy::NEVER_MS;
+use crate::policy::{NEVER_MS, UNTIL_TAKEN_MS};
 use crate::text::{Attempt, Fingerprint, Holder};
 use crate::time;
 use crate::token::Token;
@@ -72,6 +72,11 @@ impl Record {
     #[must_use]
     pub fn is_manual(&self) -> bool {
         matches!(self.state, State::InProgress { ttl_until_ms: NEVER_MS, .. })
+    }
+
+    /// Whether it is IN_PROGRESS, and is never purged (H1, H4).
+    pub(crate) fn is_kept(&self) -> bool {
+        matches!(self.state, State::InProgress { ttl_until_ms: UNTIL_TAKEN_MS.., .. })
     }
 
     /// Whether its lease was ended early, by an abandon (R15) or a hand-over (H4). Only then does a

@@ -12,6 +12,7 @@
 //! | 3 | [`Command::Access`](crate::Command::Access), [`Command::SkipTokens`](crate::Command::SkipTokens), [`Command::NameKey`](crate::Command::NameKey), [`Command::EraseMany`](crate::Command::EraseMany), [`Command::Quota`](crate::Command::Quota), [`Command::CountRecords`](crate::Command::CountRecords), [`Command::Place`](crate::Command::Place) |
 //! | 4 | [`Command::All`](crate::Command::All), [`Command::HandOver`](crate::Command::HandOver), [`Command::Policy`](crate::Command::Policy) |
 //! | 5 | [`Command::Abandon`](crate::Command::Abandon), also of several records, [`Command::PrefixPolicy`](crate::Command::PrefixPolicy) |
+//! | 6 | a hand-over in a manual scope is never purged |
 //!
 //! A new command, or a change of apply, needs a new version. Add a row to this table, and raise
 //! [`ClusterVersion::NEWEST`]. Then add a branch on the version to apply, or the new command to
@@ -30,7 +31,7 @@ impl ClusterVersion {
     /// The version of a cluster that was never raised.
     pub const FIRST: Self = Self(1);
     /// The newest version that this build knows. New clusters begin with it.
-    pub const NEWEST: Self = Self(5);
+    pub const NEWEST: Self = Self(6);
 }
 
 impl Default for ClusterVersion {

@@ -13,7 +13,7 @@ use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use serde::de::{Deserialize, Deserializer, MapAccess, Visitor};
 use serde_json::Value;
 use tenure_api::{Code, Content, Response};
-use tenure_state_machine::policy::NEVER_MS;
+use tenure_state_machine::policy::UNTIL_TAKEN_MS;
 use tokio::time::Instant;
 
 use super::durations::Rough;
@@ -197,7 +197,7 @@ fn add_relative(name: &str, text: &mut String, now_ms: u64) {
         .any(|end| name.ends_with(end));
     *text += &match text.parse().ok().filter(|_| is_moment) {
         None => return,
-        Some(NEVER_MS) => " (never)".to_owned(),
+        Some(UNTIL_TAKEN_MS..) => " (never)".to_owned(),
         Some(ms) if ms > now_ms => format!(" (in {})", Rough(ms - now_ms)),
         Some(ms) => format!(" ({} ago)", Rough(now_ms - ms)),
     };

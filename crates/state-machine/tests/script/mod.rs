@@ -16,7 +16,7 @@ use tenure_state_machine::access::{AccessChange, CredentialId, Grants, Principal
 use tenure_state_machine::policy::{SetPolicy, Steal};
 use tenure_state_machine::quota::{CountRecords, Counting, QuotaChange, QuotaLimits};
 use tenure_state_machine::{
-    Acquire, Answer, Attempt, Command, Complete, Counters, Entry, Erase, EraseMany, Extend,
+    Acquire, Answer, Attempt, ClusterVersion, Command, Complete, Counters, Entry, Erase, EraseMany, Extend,
     Fingerprint, Holder, Invalid, MemoryStore, Name, Payload, Purge, Release, Store, Token, apply,
     command, snapshot,
 };
@@ -90,6 +90,8 @@ enum Action {
         #[arg(key)]
         token: u64,
     },
+    /// Raises the cluster version: `version 6`
+    Version { to: u16 },
     /// `policy "mail" manual`, or `policy "mail*" auto` for a prefix
     Policy { scope: Text, steal: Text },
     /// `extend NAME token=1 lease=5s [not_after=1000]`
@@ -302,6 +304,7 @@ impl Machine {
             | Action::Release { .. }
             | Action::Abandon { .. }
             | Action::HandOver { .. }
+            | Action::Version { .. }
             | Action::Policy { .. }
             | Action::Extend { .. }
             | Action::Erase { .. }
@@ -361,6 +364,7 @@ fn command(action: &Action) -> Option<Result<Command, Invalid>> {
             held(name, *token, *not_after).map(Command::Abandon)
         }
         Action::HandOver { name, token } => held(name, *token, None).map(Command::HandOver),
+        Action::Version { to } => Ok(Command::SetVersion(ClusterVersion(*to))),
         Action::Policy { scope, steal } => {
             let steal = if steal.0 == "manual" { Steal::Manual } else { Steal::Auto };
             let command = match pattern(scope) {
