@@ -7,7 +7,7 @@ use hyper::Method;
 use serde_json::{Value, json};
 use tenure_api::Refusal;
 use tenure_api::frame::{Ask, Change, Reply};
-use tenure_state_machine::{Acquire, ClusterVersion, Command};
+use tenure_state_machine::{Acquire, ClusterVersion, Command, Name};
 use tenure_tests::{
     Cluster, Http, NoAnswer, Options, acquire, complete, eventually, extend, release, token_of,
 };
@@ -167,4 +167,64 @@ async fn a_rate_is_kept_before_the_log_and_not_for_heartbeats() {
     assert!(status == 200 || problem["limit"] == 1, "{problem}");
     let again = async || (acquire_over_http(&http, "b").await.0 == 200).then_some(());
     eventually("the rate recovers", again).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_rate_charges_a_record_once_and_no_duplicate() {
+    let cluster = Cluster::start(1).await;
+    let (http, caller) = (cluster.http(1), cluster.leader_caller().await);
+    set(&http, json!({"scope": "test", "per_second": 2})).await;
+    let answers = join_all((0..20).map(|_| caller.acquire(acquire("single"), 0))).await;
+    assert!(answers.iter().all(Result::is_ok), "{answers:?}");
+    let copies = (0..20).map(|_| Command::Acquire(acquire("batched"))).collect();
+    let Reply::Batch(results) = caller.ask(Ask::Batch(copies)).await.unwrap() else {
+        panic!("not a batch")
+    };
+    assert!(results.iter().all(Result::is_ok), "{results:?}");
+    // A group of which one record is held adds none.
+    let names = ["single", "free"].map(|key| json!({"scope": "test", "key": key}));
+    for _ in 0..5 {
+        let answer = http.post("/v1/acquire_all", json!({ "names": names })).await.unwrap();
+        assert_eq!(answer.json()["code"], "in_progress", "{}", answer.text);
+    }
+    set(&http, json!({"scope": "test", "per_second": 1000})).await;
+    let new = (0..100).map(|n| Command::Acquire(acquire(&n.to_string()))).collect();
+    let Reply::Batch(results) = caller.ask(Ask::Batch(new)).await.unwrap() else {
+        panic!("not a batch")
+    };
+    assert!(results.iter().all(Result::is_ok), "the raised rate holds at once: {results:?}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_record_that_is_released_is_charged_again() {
+    let cluster = Cluster::start(1).await;
+    let caller = cluster.leader_caller().await;
+    set(&cluster.http(1), json!({"scope": "test", "per_second": 1})).await;
+    eventually("the rate refuses it", async || {
+        let Ok(granted) = caller.acquire(acquire("k"), 0).await else { return Some(()) };
+        caller.command(release("k", token_of(&granted))).await.unwrap();
+        None
+    })
+    .await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_prefix_counts_its_scopes_of_every_length_and_reads_no_others() {
+    let cluster = Cluster::start(1).await;
+    let (http, caller) = (cluster.http(1), cluster.leader_caller().await);
+    // The first scope fills a step exactly. The key of `t` continues its scope to the prefix.
+    let own = [("te", 256), ("tea", 1), ("team-é", 43)];
+    for (scope, count) in own.into_iter().chain([("t", 1), ("abc", 2000), ("zzz", 1)]) {
+        let name = |n| Name::new(scope, &format!("e{n}")).unwrap();
+        let acquires = (0..count).map(|n| Acquire { name: name(n), ..acquire("k") });
+        let acquires: Vec<_> = acquires.map(Command::Acquire).collect();
+        for some in acquires.chunks(100) {
+            caller.ask(Ask::Batch(some.to_vec())).await.unwrap();
+        }
+    }
+    let before = cluster.node(1).status().last_index;
+    set(&http, json!({"scope_prefix": "te", "records": 1000})).await;
+    let entries = cluster.node(1).status().last_index - before;
+    assert_eq!(used(&http).await, 300);
+    assert!(entries <= 5, "{entries} entries for two steps");
 }

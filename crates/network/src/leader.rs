@@ -24,6 +24,7 @@ pub(crate) mod propose;
 pub(crate) mod purge;
 pub(crate) mod queue;
 pub(crate) mod quotas;
+pub(crate) mod rates;
 pub(crate) mod read_index;
 mod waiting;
 
@@ -43,13 +44,14 @@ use tenure_state_machine::{
     judge_acquire, time, visible,
 };
 use tenure_storage::{Applied, StateStore};
+use tokio::sync::Notify;
 use tokio::time::{Instant, timeout_at};
 
 use crate::leader::authorize::Authority;
 use crate::leader::cluster_time::{LeaderTime, Present};
 use crate::leader::propose::{FutureCaller, ProposalCaller, Proposer};
 use crate::leader::queue::Waiters;
-use crate::leader::quotas::Rates;
+use crate::leader::rates::{Charged, Rates};
 use crate::leader::read_index::{ReadIndex, ReadIndexCaller};
 use crate::observe::stages::Stopwatch;
 use crate::request::undecided::{Undecided, check_version, internal};
@@ -75,6 +77,8 @@ pub(crate) struct LeaderService {
     /// The operator's first credential, from the settings of this node (K6).
     pub(crate) first_admin: Option<Principal>,
     pub(crate) rates: Rates,
+    /// Notified when a quota is set, so that it begins to count.
+    pub(crate) quota_set: Notify,
 }
 
 /// Gets the result of one command.
@@ -196,7 +200,8 @@ impl LeaderService {
                 self.read_index.request(Box::new(AwaitingReadIndex { leader, command, caller }));
             }
             Ok(false) => match self.check_rates(&command) {
-                Ok(()) => self.propose(command, caller),
+                Ok(None) => self.propose(command, caller),
+                Ok(Some(charge)) => self.propose(command, Charged(caller, charge)),
                 Err(refused) => caller.answer(Err(refused), &command),
             },
             Err(error) => caller.answer(Err(error.into()), &command),
@@ -236,6 +241,9 @@ impl LeaderService {
                 let decided = FutureCaller::outcome(answer, ask).await?;
                 if let Answer::InProgress { .. } = decided.answer {
                     stopwatch.waits_until(deadlines.wait);
+                }
+                if let Command::Quota(_) = command {
+                    self.quota_set.notify_one();
                 }
                 let waited = self.after_wait(command, decided, deadlines, authority);
                 Ok(Reply::Answer(waited.await?))

@@ -27,7 +27,8 @@ use crate::leader::first_admin;
 use crate::leader::propose::Proposer;
 use crate::leader::purge;
 use crate::leader::queue::Waiters;
-use crate::leader::quotas::{self, Rates};
+use crate::leader::quotas;
+use crate::leader::rates::Rates;
 use crate::leader::read_index::ReadIndex;
 use crate::listeners::app::App;
 use crate::listeners::http;
@@ -199,6 +200,7 @@ impl Node {
                 disk_full: Arc::clone(&disk_full),
                 first_admin: security.first_admin(),
                 rates: Rates::default(),
+                quota_set: tokio::sync::Notify::new(),
             }),
             bound: Arc::clone(&bound),
             members: members.clone(),

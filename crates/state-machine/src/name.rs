@@ -39,11 +39,17 @@ impl Name {
     /// The first bytes of all stored names in `scope`. No other names begin with them.
     #[must_use]
     pub fn scope_prefix(scope: &str) -> Vec<u8> {
+        Self::stored_prefix(scope.len(), scope)
+    }
+
+    /// The first bytes of all stored names whose scopes have `length` bytes and begin with `text`.
+    #[must_use]
+    pub fn stored_prefix(length: usize, text: &str) -> Vec<u8> {
         // A valid scope has at most 4 * SCOPE_CHARS bytes, which fits.
-        let length = u16::try_from(scope.len()).unwrap_or(u16::MAX);
-        let mut stored = Vec::with_capacity(PREFIX + scope.len() + 32);
+        let length = u16::try_from(length).unwrap_or(u16::MAX);
+        let mut stored = Vec::with_capacity(PREFIX + text.len() + 32);
         stored.extend_from_slice(&length.to_be_bytes());
-        stored.extend_from_slice(scope.as_bytes());
+        stored.extend_from_slice(text.as_bytes());
         stored
     }
 

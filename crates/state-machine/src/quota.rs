@@ -11,20 +11,19 @@
 //! - **U3** Only an acquire that adds a record is refused. Whatever runs is never refused.
 //! - **U4** A record counts in every quota whose scopes include its own.
 
-use std::collections::BTreeMap;
+mod table;
+
 use std::fmt;
-use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
 use crate::access::ScopePattern;
 use crate::invalid::{Invalid, in_range};
-use crate::limits::{QUOTA_PER_SECOND, QUOTAS, TOKEN_MAX};
+use crate::limits::{QUOTA_PER_SECOND, TOKEN_MAX};
 use crate::name::Name;
 use crate::version::ClusterVersion;
 
-/// Counters that are copied together when one changes. All states of the last steps share the rest.
-const CHUNK: usize = 64;
+pub use table::Quotas;
 
 /// The limits of a quota. One is given at least.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
@@ -103,25 +102,6 @@ impl fmt::Display for QuotaExceeded {
     }
 }
 
-/// All quotas. A clone is cheap.
-#[derive(Debug, Clone, PartialEq, Eq, Default)]
-pub struct Quotas {
-    table: Arc<QuotaTable>,
-    used: QuotasUsed,
-}
-
-/// All quotas without their counters.
-#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
-#[serde(from = "Vec<Quota>", into = "Vec<Quota>")]
-pub struct QuotaTable {
-    /// Sorted by scope. The position of a quota is that of its counter.
-    quotas: Vec<Quota>,
-    exact: BTreeMap<String, usize>,
-    prefixes: BTreeMap<String, usize>,
-    /// The lengths of all prefixes, in bytes.
-    lengths: Vec<usize>,
-}
-
 /// A quota without its counter.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Quota {
@@ -132,11 +112,6 @@ pub struct Quota {
     /// None once it has counted all records.
     pub counting: Option<Counting>,
 }
-
-/// The counters of all quotas, in the order of the table.
-#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
-#[serde(from = "Vec<u64>", into = "Vec<u64>")]
-pub struct QuotasUsed(Arc<Vec<Arc<[u64; CHUNK]>>>);
 
 impl QuotaChange {
     /// The first cluster version with quotas.
@@ -172,194 +147,11 @@ impl QuotaChange {
     }
 }
 
-impl Quotas {
-    /// The quotas that were taken apart by [`Quotas::parts`].
-    #[must_use]
-    pub fn from_parts(table: QuotaTable, used: QuotasUsed) -> Self {
-        Self { table: Arc::new(table), used }
-    }
-
-    /// The table, which rarely changes, and the counters.
-    #[must_use]
-    pub fn parts(&self) -> (&Arc<QuotaTable>, &QuotasUsed) {
-        (&self.table, &self.used)
-    }
-
-    /// Whether there are no quotas.
-    #[must_use]
-    pub fn is_empty(&self) -> bool {
-        self.table.quotas.is_empty()
-    }
-
-    /// All quotas with their counters, sorted by scope.
-    pub fn iter(&self) -> impl Iterator<Item = (&Quota, u64)> {
-        self.table.quotas.iter().enumerate().map(move |(slot, quota)| (quota, self.used.get(slot)))
-    }
-
-    /// The quotas that include a scope.
-    pub fn of(&self, scope: &str) -> impl Iterator<Item = &Quota> {
-        self.table.slots(scope).filter_map(move |slot| self.table.quotas.get(slot))
-    }
-
-    /// The quota that another record in `scope` would exceed.
-    #[must_use]
-    pub fn exceeded(&self, scope: &str) -> Option<QuotaExceeded> {
-        self.table.slots(scope).find_map(|slot| {
-            let quota = self.table.quotas.get(slot)?;
-            let (limit, used) = (quota.limits.records?, self.used.get(slot));
-            (used >= limit).then(|| QuotaExceeded { scope: quota.scope.clone(), limit, used })
-        })
-    }
-
-    /// Whether a quota of `scope` has not counted all records yet.
-    pub(crate) fn is_counting(&self, scope: &str) -> bool {
-        self.of(scope).any(|quota| quota.counting.is_some())
-    }
-
-    /// Counts a change of a record. `before` and `after` are its tokens, and none where there is no
-    /// record.
-    pub(crate) fn changed(&mut self, name: &Name, before: Option<u64>, after: Option<u64>) {
-        if self.is_empty() {
-            return;
-        }
-        let table = Arc::clone(&self.table);
-        for slot in table.slots(name.scope()) {
-            let Some(quota) = table.quotas.get(slot) else { continue };
-            let counts = |token: Option<u64>| token.is_some_and(|token| quota.counts(name, token));
-            match (counts(before), counts(after)) {
-                (false, true) => self.used.change(slot, |used| used + 1),
-                (true, false) => self.used.change(slot, |used| used.saturating_sub(1)),
-                (false, false) | (true, true) => {}
-            }
-        }
-    }
-
-    /// Applies a change at a moment when `last_token` was the last token issued.
-    pub(crate) fn change(&mut self, change: &QuotaChange, last_token: u64) -> QuotaDone {
-        let mut quotas: Vec<(Quota, u64)> =
-            self.iter().map(|(quota, used)| (quota.clone(), used)).collect();
-        let place = quotas.binary_search_by(|(quota, _)| quota.scope.cmp(change.scope()));
-        let done = match (change, place) {
-            (QuotaChange::Set { limits, .. }, Ok(place)) => {
-                if let Some((quota, _)) = quotas.get_mut(place) {
-                    quota.limits = *limits;
-                }
-                QuotaDone::Set
-            }
-            (QuotaChange::Set { .. }, Err(_)) if quotas.len() >= QUOTAS => return QuotaDone::Full,
-            (QuotaChange::Set { scope, limits }, Err(place)) => {
-                let counting = Some(Counting { since: last_token, after: None });
-                quotas
-                    .insert(place, (Quota { scope: scope.clone(), limits: *limits, counting }, 0));
-                QuotaDone::Set
-            }
-            (QuotaChange::Remove(_), Ok(place)) => {
-                quotas.remove(place);
-                QuotaDone::Removed
-            }
-            (QuotaChange::Remove(_), Err(_)) => return QuotaDone::Absent,
-        };
-        let (quotas, used): (Vec<Quota>, Vec<u64>) = quotas.into_iter().unzip();
-        *self = Self::from_parts(quotas.into(), used.into());
-        done
-    }
-
-    /// Applies a step of counting. `tokens` are those of the named records, and none where there is
-    /// no record.
-    pub(crate) fn count(&mut self, step: &CountRecords, tokens: &[Option<u64>]) {
-        let quotas = &self.table.quotas;
-        let found = quotas.binary_search_by(|quota| quota.scope.cmp(&step.scope));
-        let Some((slot, quota)) = found.ok().and_then(|slot| Some((slot, quotas.get(slot)?)))
-        else {
-            return;
-        };
-        if quota.counting.as_ref() != Some(&step.counting) {
-            return;
-        }
-        let new = |(name, token): &(&Name, &Option<u64>)| {
-            quota.scope.has(name.scope()) && token.is_some_and(|token| !quota.counts(name, token))
-        };
-        let new = step.names.iter().zip(tokens).filter(new).count();
-        let new = u64::try_from(new).unwrap_or(u64::MAX);
-        self.used.change(slot, |used| used + new);
-        if let Some(quota) = Arc::make_mut(&mut self.table).quotas.get_mut(slot) {
-            let since = step.counting.since;
-            quota.counting = step.to.clone().map(|to| Counting { since, after: Some(to) });
-        }
-    }
-}
-
 impl Quota {
     /// U2: whether it has counted the record with this token, if there is one.
     fn counts(&self, name: &Name, token: u64) -> bool {
         self.counting.as_ref().is_none_or(|counting| {
             token > counting.since || counting.after.as_ref().is_some_and(|after| name <= after)
         })
-    }
-}
-
-impl QuotaTable {
-    /// The positions of the quotas that include a scope.
-    fn slots(&self, scope: &str) -> impl Iterator<Item = usize> {
-        let prefixes = self.lengths.iter().filter_map(move |length| scope.get(..*length));
-        let prefixes = prefixes.filter_map(move |prefix| self.prefixes.get(prefix));
-        self.exact.get(scope).into_iter().chain(prefixes).copied()
-    }
-}
-
-impl From<Vec<Quota>> for QuotaTable {
-    fn from(quotas: Vec<Quota>) -> Self {
-        let mut table = Self { quotas, ..Self::default() };
-        for (slot, quota) in table.quotas.iter().enumerate() {
-            match &quota.scope {
-                ScopePattern::Exact(scope) => table.exact.insert(scope.clone(), slot),
-                ScopePattern::Prefix(prefix) => {
-                    table.lengths.push(prefix.len());
-                    table.prefixes.insert(prefix.clone(), slot)
-                }
-            };
-        }
-        table.lengths.sort_unstable();
-        table.lengths.dedup();
-        table
-    }
-}
-
-impl From<QuotaTable> for Vec<Quota> {
-    fn from(table: QuotaTable) -> Self {
-        table.quotas
-    }
-}
-
-impl QuotasUsed {
-    fn get(&self, slot: usize) -> u64 {
-        let chunk = self.0.get(slot / CHUNK);
-        chunk.and_then(|chunk| chunk.get(slot % CHUNK)).copied().unwrap_or_default()
-    }
-
-    fn change(&mut self, slot: usize, change: impl FnOnce(u64) -> u64) {
-        let chunk = Arc::make_mut(&mut self.0).get_mut(slot / CHUNK);
-        if let Some(used) = chunk.and_then(|chunk| Arc::make_mut(chunk).get_mut(slot % CHUNK)) {
-            *used = change(*used);
-        }
-    }
-}
-
-impl From<Vec<u64>> for QuotasUsed {
-    fn from(used: Vec<u64>) -> Self {
-        let chunks = used.chunks(CHUNK).map(|some| {
-            let mut chunk = [0; CHUNK];
-            for (place, used) in chunk.iter_mut().zip(some) {
-                *place = *used;
-            }
-            Arc::new(chunk)
-        });
-        Self(Arc::new(chunks.collect()))
-    }
-}
-
-impl From<QuotasUsed> for Vec<u64> {
-    fn from(used: QuotasUsed) -> Self {
-        used.0.iter().flat_map(|chunk| chunk.iter().copied()).collect()
     }
 }

@@ -325,7 +325,7 @@ fn restore_quotas(quotas: Vec<(Quota, u64)>) -> Result<Quotas, RestoreError> {
         return Err(RestoreError::Order);
     }
     let (table, used): (Vec<Quota>, Vec<u64>) = quotas.into_iter().unzip();
-    Ok(Quotas::from_parts(table.into(), used.into()))
+    Ok(Quotas::from_parts(table, used))
 }
 
 fn chunk(bytes: &[u8]) -> Result<(&[u8], &[u8]), RestoreError> {

@@ -33,6 +33,8 @@ impl LeaderService {
             allowed.into_iter().map(|allowed| allowed.err().map(Err)).collect();
         let (mut is_read, mut must_read_first) = (vec![false; commands.len()], false);
         let (mut named, mut read) = (HashSet::with_capacity(commands.len()), HashSet::new());
+        // Kept until the batch is decided.
+        let mut charges = Vec::new();
         for ((command, result), is_read) in commands.iter().zip(&mut results).zip(&mut is_read) {
             if result.is_some() {
                 continue;
@@ -43,7 +45,10 @@ impl LeaderService {
                 read.insert(command.name());
             } else {
                 must_read_first |= !is_first && read.contains(&command.name());
-                *result = self.check_rates(command).err().map(|refused| Err(refused.refusal()));
+                match self.check_rates(command) {
+                    Ok(charge) => charges.extend(charge),
+                    Err(refused) => *result = Some(Err(refused.refusal())),
+                }
             }
         }
         let has_entry = !must_read_first

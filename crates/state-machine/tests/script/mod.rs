@@ -16,9 +16,9 @@ use tenure_state_machine::access::{AccessChange, CredentialId, Grants, Principal
 use tenure_state_machine::policy::{SetPolicy, Steal};
 use tenure_state_machine::quota::{CountRecords, Counting, QuotaChange, QuotaLimits};
 use tenure_state_machine::{
-    Acquire, Answer, Attempt, ClusterVersion, Command, Complete, Counters, Entry, Erase, EraseMany, Extend,
-    Fingerprint, Holder, Invalid, MemoryStore, Name, Payload, Purge, Release, Store, Token, apply,
-    command, snapshot,
+    Acquire, Answer, Attempt, ClusterVersion, Command, Complete, Counters, Entry, Erase, EraseMany,
+    Extend, Fingerprint, Holder, Invalid, MemoryStore, Name, Payload, Purge, Release, Store, Token,
+    apply, command, snapshot,
 };
 
 /// One line of a script.

@@ -122,10 +122,10 @@ impl Meta {
         let (table, used) = self.counters.quotas.parts();
         let (flushed_table, flushed_used) = flushed.counters.quotas.parts();
         if table != flushed_table {
-            put(batch, QUOTAS, table)?;
+            put(batch, QUOTAS, &table)?;
         }
         if used != flushed_used {
-            put(batch, QUOTAS_USED, used)?;
+            put(batch, QUOTAS_USED, &used)?;
         }
         let policies = &self.counters.policies;
         if *policies != flushed.counters.policies {

@@ -55,6 +55,5 @@ pub(super) async fn remove(
 /// Whether the quota counts, or is not known to this node yet.
 fn is_counting(app: &App, scope: &ScopePattern) -> bool {
     let (quotas, _) = app.router.leader.state.quotas_at();
-    let found = quotas.iter().find(|(quota, _)| quota.scope == *scope);
-    found.is_none_or(|(quota, _)| quota.counting.is_some())
+    quotas.get(scope).is_none_or(|quota| quota.counting.is_some())
 }
