@@ -166,6 +166,7 @@ impl Node {
         let dialler = PeerDialler {
             identity: Arc::clone(&own),
             time: Arc::clone(&time),
+            waiters: Arc::clone(&waiters),
             net: Arc::clone(&net),
             timeout: if config.profile == Profile::Lan { DIAL } else { DIAL_FAR },
             answer_within: config.election_max * ELECTIONS_TO_ANSWER,

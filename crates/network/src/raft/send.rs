@@ -5,6 +5,10 @@
 //! - **N2** An answer is never matched with the wrong request. Appends are answered in order, so
 //!   the answers to appends that openraft has given up are skipped. Any other connection is closed
 //!   if an answer is missing.
+//! - **N3** An append that only announces a commit is held back for a moment, and dropped if
+//!   another one follows, which announces the commit too. So a serial client costs four frames for
+//!   each command, not eight. Nothing is held back while a request waits for a record, because a
+//!   follower may be watching for it.
 
 use std::future::Future;
 use std::io;
@@ -31,6 +35,7 @@ use tokio::task::JoinHandle;
 use tokio::time::{Instant, sleep_until, timeout};
 
 use crate::leader::cluster_time::LeaderTime;
+use crate::leader::queue::Waiters;
 use crate::membership::identity::Identity;
 use crate::raft::messages::{self, PeerAnswer, PeerFrame, PeerMessage};
 use crate::raft::spares::Spares;
@@ -41,6 +46,8 @@ type StreamedResult = Result<StreamAppendResult<TypeConfig>, Failed>;
 
 /// Most bytes of appends that are collected for one write.
 const WRITE_BYTES: usize = 256 * 1024;
+/// Longest delay of a commit (N3). A serial client sends its next command within it.
+const HOLD_COMMIT: Duration = Duration::from_millis(2);
 /// Time for a peer to accept one chunk of a snapshot.
 const SNAPSHOT_STEP: Duration = Duration::from_secs(60);
 /// Time for a peer to install a snapshot that has fully arrived.
@@ -51,6 +58,7 @@ const SNAPSHOT_INSTALL: Duration = Duration::from_secs(10 * 60);
 pub(crate) struct PeerDialler {
     pub(crate) identity: Arc<Identity>,
     pub(crate) time: Arc<LeaderTime>,
+    pub(crate) waiters: Arc<Waiters>,
     pub(crate) net: Arc<dyn Dialler>,
     /// Time to open a connection and exchange greetings.
     pub(crate) timeout: Duration,
@@ -454,10 +462,11 @@ impl RaftNetworkV2<TypeConfig> for Peer {
                 dialler: &self.dialler,
                 target: self.target,
                 input: Some(input),
+                held: None,
                 given_up,
                 connection: &mut self.stream,
             };
-            appends.send(Some(first))?;
+            appends.send(first)?;
             let answers = stream::unfold(Some(appends), |appends| async move {
                 let mut appends = appends?;
                 let next = appends.next().await;
@@ -487,6 +496,8 @@ struct Appends<'s, S> {
     dialler: &'s PeerDialler,
     target: u64,
     input: Option<S>,
+    /// An append without entries, and when it is sent at the latest (N3).
+    held: Option<(Sent, Instant)>,
     /// Answers that arrive first. They belong to earlier streams, which were given up.
     given_up: usize,
     /// None after it has failed.
@@ -505,6 +516,7 @@ impl<S: Stream<Item = Sent> + Unpin> Appends<'_, S> {
                 return Ok(None);
             }
             let room = bytes.len() < WRITE_BYTES;
+            let held_until = self.held.as_ref().map(|(_, until)| *until);
             let next = async {
                 match &mut self.input {
                     Some(input) if room => input.next().await,
@@ -522,7 +534,10 @@ impl<S: Stream<Item = Sent> + Unpin> Appends<'_, S> {
                     self.given_up -= 1;
                     frame.map_err(|error| broken(io::Error::other(error)))?;
                 }
-                request = next => self.send(request)?,
+                request = next => self.take(request)?,
+                () = sleep_until(held_until.unwrap_or(*answer_due)), if held_until.is_some() => {
+                    self.send_held()?;
+                }
                 written = write.write(bytes), if !bytes.is_empty() => {
                     let written = written.map_err(broken)?;
                     bytes.drain(..written);
@@ -535,19 +550,35 @@ impl<S: Stream<Item = Sent> + Unpin> Appends<'_, S> {
         }
     }
 
-    fn send(&mut self, request: Option<Sent>) -> Result<(), Failed> {
-        match (request, &mut self.connection) {
-            (Some(request), Some(connection)) => {
-                connection
-                    .push(&self.dialler.frame(PeerMessage::Stream(request.into())))
-                    .map_err(broken)?;
-                if connection.unanswered == 0 {
-                    connection.answer_due = Instant::now() + self.dialler.answer_within;
-                }
-                connection.unanswered += 1;
-            }
-            (None, _) | (_, None) => self.input = None,
+    /// Takes the next append of the input. None is its end.
+    fn take(&mut self, request: Option<Sent>) -> Result<(), Failed> {
+        let Some(request) = request else {
+            self.input = None;
+            return self.send_held();
+        };
+        let replaced = self.held.take();
+        if !request.entries.is_empty() || self.dialler.waiters.count() > 0 {
+            return self.send(request);
         }
+        let until = replaced.map_or_else(|| Instant::now() + HOLD_COMMIT, |(_, until)| until);
+        self.held = Some((request, until));
+        Ok(())
+    }
+
+    fn send_held(&mut self) -> Result<(), Failed> {
+        self.held.take().map_or(Ok(()), |(request, _)| self.send(request))
+    }
+
+    fn send(&mut self, request: Sent) -> Result<(), Failed> {
+        let Some(connection) = self.connection else {
+            return Err(broken(io::ErrorKind::NotConnected.into()));
+        };
+        let frame = self.dialler.frame(PeerMessage::Stream(request.into()));
+        connection.push(&frame).map_err(broken)?;
+        if connection.unanswered == 0 {
+            connection.answer_due = Instant::now() + self.dialler.answer_within;
+        }
+        connection.unanswered += 1;
         Ok(())
     }
 
@@ -569,7 +600,9 @@ impl<S: Stream<Item = Sent> + Unpin> Appends<'_, S> {
 mod tests {
     use std::path::Path;
 
+    use openraft::entry::RaftEntry;
     use openraft::vote::leader_id_std::CommittedLeaderId;
+    use tenure_state_machine::Name;
     use tenure_storage::{Disk, LogId, SimulatedDisk};
     use tenure_transport::Tcp;
     use tokio::io::DuplexStream;
@@ -584,6 +617,7 @@ mod tests {
     fn peer() -> (Peer, DuplexStream) {
         let disk = Disk::simulated(&SimulatedDisk::default());
         let storage = tenure_storage::open(&disk, Path::new("node"), 1, Some("test")).unwrap();
+        let time = Arc::new(LeaderTime::new(Arc::new(ManualClock::default())));
         let dialler = PeerDialler {
             identity: Arc::new(Identity::new(
                 &storage,
@@ -592,7 +626,8 @@ mod tests {
                 Addresses::default(),
                 Site::default(),
             )),
-            time: Arc::new(LeaderTime::new(Arc::new(ManualClock::default()))),
+            waiters: Waiters::new(1, Arc::clone(&time)),
+            time,
             net: Arc::new(Tcp),
             timeout: Duration::from_secs(1),
             answer_within: Duration::from_secs(5),
@@ -657,5 +692,50 @@ mod tests {
         assert!(first.is_err(), "{first:?}");
         let second = beat(&mut peer).await;
         assert!(matches!(&second, Ok(Ok(Some(id))) if *id == log_id(1)), "{second:?}");
+    }
+
+    /// Streams an append after each pause in milliseconds, with an entry or without. Its commit is
+    /// its number. Returns the numbers that reach the peer, and when they do.
+    async fn arrivals(
+        mut peer: Peer,
+        there: DuplexStream,
+        input: &[(u64, bool)],
+    ) -> Vec<(u64, u128)> {
+        let input =
+            stream::iter((0..).zip(input.to_vec())).then(async |(number, (ms, has_entry))| {
+                let entries =
+                    has_entry.then(|| RaftEntry::new_blank(log_id(number))).into_iter().collect();
+                let empty = append(Duration::from_millis(ms)).await;
+                Sent { entries, leader_commit: Some(log_id(number)), ..empty }
+            });
+        let input = input.chain(stream::pending()).boxed();
+        let (began, mut arrived) = (Instant::now(), Vec::new());
+        let send = async { peer.stream_append(input, option()).await.unwrap().next().await };
+        let receive = async {
+            let mut frames = Frames::new(there);
+            while let Ok(frame) = timeout(Duration::from_secs(1), frames.next()).await {
+                let frame: PeerFrame = wire::decode(&frame.unwrap()).unwrap();
+                let PeerMessage::Stream(append) = frame.message else { panic!("{frame:?}") };
+                arrived.push((append.leader_commit.unwrap().index, began.elapsed().as_millis()));
+            }
+        };
+        tokio::select! {
+            ended = send => panic!("{ended:?}"),
+            () = receive => arrived,
+        }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_commit_goes_with_the_next_entry_or_alone_after_a_moment() {
+        let (peer, there) = peer();
+        let input = [(0, false), (10, false), (1, true), (9, false), (1, false)];
+        assert_eq!(arrivals(peer, there, &input).await, [(0, 0), (2, 11), (4, 22)]);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_commit_is_not_held_back_while_a_request_waits() {
+        let (peer, there) = peer();
+        let _waiter = peer.dialler.waiters.watch(&Name::new("s", "k").unwrap()).unwrap();
+        assert_eq!(arrivals(peer, there, &[(0, true), (10, false)]).await, [(0, 0), (1, 10)]);
     }
 }
