@@ -328,6 +328,8 @@ async fn a_client_asks_its_region_for_duplicates_and_the_leader_when_its_region_
 
     cluster.isolate(3);
     assert!(is_replayed_nearby().await, "a node that is cut off goes on");
+    let batch = client.batch(vec![Command::Acquire(acquire("k"))]).await.unwrap();
+    assert!(is_local(batch[0].as_ref().unwrap().at), "{batch:?}");
     cluster.links.cut(End::Client, End::Node(3));
     assert!(token_of(&run(Command::Acquire(acquire("new"))).await) > token);
     // This call has no time for a second timeout.

@@ -462,10 +462,10 @@ impl Client {
 
 /// Whether a node that does not lead may know the answer.
 fn may_be_duplicate(ask: &Ask) -> bool {
-    matches!(
-        ask,
-        Ask::Command { command: Command::Acquire(_), .. } | Ask::Get { .. } | Ask::Wait { .. }
-    )
+    let acquires = |command: &Command| matches!(command, Command::Acquire(_));
+    matches!(ask, Ask::Get { .. } | Ask::Wait { .. })
+        || matches!(ask, Ask::Command { command, .. } if acquires(command))
+        || matches!(ask, Ask::Batch(commands) if commands.iter().all(acquires))
 }
 
 /// Whether a reply only means that the wait of this one send is over.

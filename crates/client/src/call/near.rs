@@ -1,7 +1,7 @@
 //! The connection to the nearest node of the client's region.
 //!
-//! That node may know the result of a duplicate. So it gets the first send of each acquire, get and
-//! wait. Retries and all other requests go to the leader.
+//! That node may know the result of a duplicate. So it gets the first send of each acquire, batch
+//! of acquires, get and wait. Retries and all other requests go to the leader.
 
 use std::sync::Arc;
 use std::time::Duration;
