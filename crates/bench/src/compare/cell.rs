@@ -64,18 +64,19 @@ impl Cell {
 
     /// The median over the rounds in which the value is known. None if it is never known.
     pub(crate) fn median(&self, of: impl Fn(&Measured) -> Option<f64>) -> Option<f64> {
-        let mut values: Vec<f64> = self.rounds.iter().filter_map(of).collect();
-        values.sort_by(f64::total_cmp);
-        let middle = values.len() / 2;
-        let upper = values.get(middle).copied()?;
-        if values.len() % 2 == 1 {
-            return Some(upper);
-        }
-        let lower = values.get(middle.checked_sub(1)?).copied()?;
-        Some((lower + upper) / 2.0)
+        median(self.rounds.iter().filter_map(of))
     }
 
     pub(crate) fn ops_per_s(&self) -> Option<f64> {
         self.median(|measured| Some(measured.ops_per_s))
     }
+}
+
+/// None if there are no values.
+pub(crate) fn median(values: impl Iterator<Item = f64>) -> Option<f64> {
+    let mut values: Vec<f64> = values.collect();
+    values.sort_by(f64::total_cmp);
+    let lower = values.get(values.len().checked_sub(1)? / 2)?;
+    let upper = values.get(values.len() / 2)?;
+    Some((lower + upper) / 2.0)
 }

@@ -21,6 +21,7 @@ use cell::{Cell, Measured};
 use systems::{Peer, Programs};
 
 mod cell;
+mod consumer;
 mod plot;
 mod processes;
 mod systems;
@@ -52,6 +53,9 @@ struct Args {
     /// One round of 2 s each, unless other flags are given
     #[arg(long)]
     quick: bool,
+    /// Measure `once` and `once_many` of the Rust client beside Redis instead
+    #[arg(long, conflicts_with_all = ["systems", "workloads", "clients", "seconds", "payload"])]
+    consumer: bool,
     /// Bytes of each result
     #[arg(long, default_value_t = 256, value_parser = clap::value_parser!(u32).range(0..=1024 * 1024))]
     payload: u32,
@@ -155,6 +159,9 @@ async fn run(args: Args) -> anyhow::Result<()> {
     let device = Device::of(place.path());
     let plan = Plan { loads, window: Duration::from_secs(seconds), device };
     let programs = Programs { tenure: args.tenure.clone(), peers: args.peers.clone() };
+    if args.consumer {
+        return print(&format!("{}\n", consumer::measure(&programs, place.path(), rounds).await?));
+    }
 
     let bar = bar(u64::from(rounds) * (args.systems.len() * plan.loads.len()) as u64);
     let mut cells = Vec::new();

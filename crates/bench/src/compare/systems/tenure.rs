@@ -37,6 +37,18 @@ struct Node {
     pid: u32,
 }
 
+impl<const SECURE: bool> Tenure<SECURE> {
+    pub(crate) fn client(&self) -> anyhow::Result<Client> {
+        let endpoints: Vec<_> = self.ready.nodes.iter().map(|node| node.rpc.clone()).collect();
+        let mut config = Config::new(endpoints);
+        if let (Some(ca), Some(credential)) = (&self.ready.ca, &self.ready.credential_file) {
+            config.tls = Some(ClientTls::new(Some(fs::read(ca)?.as_slice()))?);
+            config.credential = Some(Secret(fs::read_to_string(credential)?.trim().to_owned()));
+        }
+        Ok(Client::new(config)?)
+    }
+}
+
 impl<const SECURE: bool> Peer for Tenure<SECURE> {
     type Driver = Native;
     /// The client opens its own connections.
@@ -74,15 +86,7 @@ impl<const SECURE: bool> Peer for Tenure<SECURE> {
         payload: &[u8],
     ) -> anyhow::Result<Vec<Arc<Native>>> {
         let payloads = Payloads::new(payload.len())?;
-        let endpoints: Vec<_> = self.ready.nodes.iter().map(|node| node.rpc.clone()).collect();
-        let mut config = Config::new(endpoints);
-        if let (Some(ca), Some(credential)) = (&self.ready.ca, &self.ready.credential_file) {
-            config.tls = Some(ClientTls::new(Some(fs::read(ca)?.as_slice()))?);
-            config.credential = Some(Secret(fs::read_to_string(credential)?.trim().to_owned()));
-        }
-        let connect = |_| -> anyhow::Result<Arc<Native>> {
-            Ok(Arc::new(Native::new(Client::new(config.clone())?, payloads.clone())))
-        };
+        let connect = |_| Ok(Arc::new(Native::new(self.client()?, payloads.clone())));
         (0..connections).map(connect).collect()
     }
 }
