@@ -1,5 +1,6 @@
 //! Tenure over HTTP in batches. Each call is one `POST /v1/batch` for several records.
 
+use std::hash::{BuildHasher as _, BuildHasherDefault, DefaultHasher};
 use std::sync::Arc;
 
 use anyhow::{Context as _, bail, ensure};
@@ -8,7 +9,6 @@ use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
 use hyper::Method;
 use serde::Deserialize;
-use serde_json::{Value, json};
 
 use crate::http::{self, Answer, COMPLETED, Connection, HttpNode};
 use crate::system::{Acquired, System};
@@ -31,7 +31,12 @@ impl Batch {
         Self { connection: Connection::new(node), payload: STANDARD.encode(payload).into() }
     }
 
-    async fn send(&self, commands: Vec<Value>) -> anyhow::Result<Vec<Answer>> {
+    /// Sends a batch of the commands `op` with these bodies.
+    async fn send(
+        &self,
+        op: &str,
+        bodies: impl Iterator<Item = String>,
+    ) -> anyhow::Result<Vec<Answer>> {
         #[derive(Deserialize)]
         struct Results {
             results: Vec<Item>,
@@ -40,8 +45,9 @@ impl Batch {
         struct Item {
             body: Answer,
         }
+        let commands: Vec<_> = bodies.map(|body| format!(r#"{{"{op}":{body}}}"#)).collect();
         let sent = commands.len();
-        let body = Bytes::from(serde_json::to_vec(&json!({"commands": commands}))?);
+        let body = Bytes::from(format!(r#"{{"commands":[{}]}}"#, commands.join(",")));
         let (status, answer) = self.connection.ask(Method::POST, "/v1/batch", body).await?;
         if status != 200 {
             bail!("a batch was answered {status}: {}", String::from_utf8_lossy(&answer));
@@ -52,9 +58,12 @@ impl Batch {
     }
 }
 
-/// The keys of the records in one batch.
+/// The keys of the records in one batch. They are as long and as scattered as fresh keys: neighbours
+/// in the database would be cheaper.
 fn keys(key: &str) -> impl Iterator<Item = String> {
-    (0..COMMANDS).map(move |number| format!("{key}-{number}"))
+    let hasher = BuildHasherDefault::<DefaultHasher>::new();
+    let rest = key.get(16..).unwrap_or_default();
+    (0..COMMANDS).map(move |number| format!("{:016x}{rest}", hasher.hash_one((key, number))))
 }
 
 impl System for Batch {
@@ -62,9 +71,9 @@ impl System for Batch {
     const WIDTH: u64 = COMMANDS as u64;
 
     async fn acquire(&self, key: &str) -> anyhow::Result<Acquired<Vec<u64>>> {
-        let commands = keys(key).map(|key| json!({"acquire": http::acquire(&key)})).collect();
+        let bodies = keys(key).map(|key| http::acquire(&key));
         let (mut tokens, mut replayed) = (Vec::new(), None);
-        for answer in self.send(commands).await? {
+        for answer in self.send("acquire", bodies).await? {
             match answer.acquired()? {
                 Acquired::Held(token) => tokens.push(token),
                 Acquired::Replayed(bytes) => replayed = Some(bytes),
@@ -78,17 +87,32 @@ impl System for Batch {
     }
 
     async fn complete(&self, key: &str, tokens: Vec<u64>) -> anyhow::Result<()> {
-        let commands = keys(key).zip(tokens);
-        let commands = commands
-            .map(|(key, token)| json!({"complete": http::complete(&key, token, &self.payload)}));
-        let answers = self.send(commands.collect()).await?;
+        let bodies =
+            keys(key).zip(tokens).map(|(key, token)| http::complete(&key, token, &self.payload));
+        let answers = self.send("complete", bodies).await?;
         answers.into_iter().try_for_each(|answer| answer.expect(&COMPLETED))
     }
 
     async fn extend(&self, key: &str, tokens: &mut Vec<u64>) -> anyhow::Result<()> {
-        let commands = keys(key).zip(tokens.iter());
-        let commands = commands.map(|(key, token)| json!({"extend": http::extend(&key, *token)}));
-        let answers = self.send(commands.collect()).await?;
+        let bodies = keys(key).zip(tokens.iter()).map(|(key, token)| http::extend(&key, *token));
+        let answers = self.send("extend", bodies).await?;
         answers.into_iter().try_for_each(|answer| answer.expect(&["extended"]))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::collections::HashSet;
+
+    use super::*;
+    use crate::system::fresh_key;
+
+    #[test]
+    fn the_keys_of_a_batch_are_scattered_and_the_same_for_each_command() {
+        let key = fresh_key();
+        assert!(keys(&key).eq(keys(&key)));
+        assert!(keys(&key).all(|own| own.len() == key.len()));
+        let starts: HashSet<_> = keys(&key).map(|own| own[..16].to_owned()).collect();
+        assert_eq!(starts.len(), COMMANDS);
     }
 }

@@ -104,7 +104,7 @@ impl Bench {
         let Settings { config, via, load, payloads, waiters, meters } = settings;
         let waiters = Waiters::start(&config, waiters).await;
         let waiters = waiters.context("the cluster does not answer")?;
-        let each = 0..load.clients;
+        let (each, warm_up) = (0..load.clients, WARM_UP.saturating_add(payloads.steady_after()));
         let running = match via {
             Via::Native => {
                 let native = Native::new(Client::new(config)?, payloads);
@@ -135,7 +135,7 @@ impl Bench {
                 Running::start(each.map(connect).collect(), load).await?
             }
         };
-        sleep(WARM_UP).await;
+        sleep(warm_up).await;
         Ok(Self { running, waiters, meters, windows: Vec::new() })
     }
 

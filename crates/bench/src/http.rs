@@ -14,7 +14,6 @@ use hyper::header::{AUTHORIZATION, CONTENT_TYPE, HOST};
 use hyper::{Method, Request, Response};
 use hyper_util::rt::TokioIo;
 use serde::Deserialize;
-use serde_json::{Value, json};
 use tenure_api::greeting::Secret;
 use tenure_client::ClientTls;
 use tenure_transport::{Dialler, Tcp};
@@ -216,17 +215,18 @@ impl Answer {
     }
 }
 
-/// The request bodies of the commands.
-pub(crate) fn acquire(key: &str) -> Value {
-    json!({"scope": SCOPE, "key": key, "lease_ms": LEASE_MS, "ttl_ms": TTL_MS})
+/// The request bodies of the commands. Keys and base64 need no escapes, and a JSON tree for each would
+/// take the CPU that the nodes share with this process.
+pub(crate) fn acquire(key: &str) -> String {
+    format!(r#"{{"scope":"{SCOPE}","key":{key:?},"lease_ms":{LEASE_MS},"ttl_ms":{TTL_MS}}}"#)
 }
 
-pub(crate) fn complete(key: &str, token: u64, body: &str) -> Value {
-    json!({"scope": SCOPE, "key": key, "token": token, "payload": {"body": body}})
+pub(crate) fn complete(key: &str, token: u64, body: &str) -> String {
+    format!(r#"{{"scope":"{SCOPE}","key":{key:?},"token":{token},"payload":{{"body":"{body}"}}}}"#)
 }
 
-pub(crate) fn extend(key: &str, token: u64) -> Value {
-    json!({"scope": SCOPE, "key": key, "token": token, "lease_ms": LEASE_MS})
+pub(crate) fn extend(key: &str, token: u64) -> String {
+    format!(r#"{{"scope":"{SCOPE}","key":{key:?},"token":{token},"lease_ms":{LEASE_MS}}}"#)
 }
 
 /// The outcomes of a successful complete.
@@ -247,9 +247,8 @@ impl Http {
         Self { connection: Connection::new(node), payload: STANDARD.encode(payload).into() }
     }
 
-    async fn post(&self, path: &str, body: &Value) -> anyhow::Result<Answer> {
-        let body = Bytes::from(serde_json::to_vec(body)?);
-        let (_, answer) = self.connection.ask(Method::POST, path, body).await?;
+    async fn post(&self, path: &str, body: String) -> anyhow::Result<Answer> {
+        let (_, answer) = self.connection.ask(Method::POST, path, body.into()).await?;
         serde_json::from_slice(&answer).context("the answer is not valid")
     }
 }
@@ -258,16 +257,16 @@ impl System for Http {
     type Held = u64;
 
     async fn acquire(&self, key: &str) -> anyhow::Result<Acquired<u64>> {
-        self.post("/v1/acquire", &acquire(key)).await?.acquired()
+        self.post("/v1/acquire", acquire(key)).await?.acquired()
     }
 
     async fn complete(&self, key: &str, token: u64) -> anyhow::Result<()> {
-        let answer = self.post("/v1/complete", &complete(key, token, &self.payload)).await?;
+        let answer = self.post("/v1/complete", complete(key, token, &self.payload)).await?;
         answer.expect(&COMPLETED)
     }
 
     async fn extend(&self, key: &str, token: &mut u64) -> anyhow::Result<()> {
-        self.post("/v1/extend", &extend(key, *token)).await?.expect(&["extended"])
+        self.post("/v1/extend", extend(key, *token)).await?.expect(&["extended"])
     }
 }
 

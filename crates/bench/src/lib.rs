@@ -34,6 +34,11 @@
 //! machine. So compare only ratios from one session, and medians over interleaved rounds. Look at
 //! `noise_cores` first. Ignore differences below 5 %.
 //!
+//! # The steady state
+//!
+//! Records live for a day, so a run never pays for their purge. With `--ttl`, the window opens when
+//! they expire as fast as they come.
+//!
 //! # Disturbances
 //!
 //! With `--during`, a quiet window comes first, and then one with a disturbance. The results have

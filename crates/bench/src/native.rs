@@ -7,7 +7,7 @@ use tenure_client::{AcquireOutcome, Client, CompleteOutcome, ExtendOutcome, new_
 use tenure_state_machine::{Acquire, Complete, Extend, Name, Token};
 
 use crate::payloads::Payloads;
-use crate::system::{Acquired, LEASE_MS, SCOPE, System, TTL_MS};
+use crate::system::{Acquired, LEASE_MS, SCOPE, System};
 
 /// Tenure over its native protocol. All clients of a load can share one, because it has many
 /// requests in flight on each connection.
@@ -30,7 +30,8 @@ impl System for Native {
 
     async fn acquire(&self, key: &str) -> anyhow::Result<Acquired<Token>> {
         let name = Name::new(SCOPE, key)?;
-        let acquire = Acquire { lease_ms: LEASE_MS, ttl_ms: TTL_MS, ..new_acquire(name) };
+        let ttl_ms = self.payloads.ttl().as_millis().try_into()?;
+        let acquire = Acquire { lease_ms: LEASE_MS, ttl_ms, ..new_acquire(name) };
         match self.client.acquire(acquire, Duration::ZERO).await? {
             (AcquireOutcome::Acquired { token, .. }, _) => Ok(Acquired::Held(token)),
             (AcquireOutcome::Replay(replay), _) => {

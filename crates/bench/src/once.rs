@@ -8,10 +8,9 @@ use tenure_client::{Client, CompleteError, Done, Lease, Leased};
 use tokio::time::timeout;
 
 use crate::payloads::Payloads;
-use crate::system::{Acquired, LEASE_MS, SCOPE, System, TTL_MS};
+use crate::system::{Acquired, LEASE_MS, SCOPE, System};
 
 const LEASE: Duration = Duration::from_millis(LEASE_MS);
-const TTL: Duration = Duration::from_millis(TTL_MS);
 /// How long a duplicate waits for the result of the first call.
 const WAIT: Duration = Duration::from_secs(60);
 /// How often a guard sends a heartbeat.
@@ -37,7 +36,7 @@ impl System for Once {
 
     async fn acquire(&self, key: &str) -> anyhow::Result<Acquired<()>> {
         let result = self.payloads.any();
-        let once = self.client.once(SCOPE, key).lease(LEASE).ttl(TTL).wait(WAIT);
+        let once = self.client.once(SCOPE, key).lease(LEASE).ttl(self.payloads.ttl()).wait(WAIT);
         match once.run_payload(async |_| Ok::<_, Infallible>(Some(result))).await? {
             Done::Ran(_) => Ok(Acquired::Held(())),
             Done::Replayed(payload) => {
@@ -72,7 +71,7 @@ impl System for Guards {
     type Held = Lease;
 
     async fn acquire(&self, key: &str) -> anyhow::Result<Acquired<Lease>> {
-        match self.client.lease(SCOPE, key).lease(LEASE).ttl(TTL).acquire().await? {
+        match self.client.lease(SCOPE, key).lease(LEASE).ttl(self.payloads.ttl()).acquire().await? {
             Leased::Held(lease) => Ok(Acquired::Held(lease)),
             Leased::Replay(replay) => {
                 Ok(Acquired::Replayed(replay.payload.map_or(0, |payload| payload.body().len())))

@@ -2,15 +2,20 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::time::Duration;
 
 use anyhow::Context as _;
 use rand::RngExt as _;
 use rand::seq::IndexedRandom as _;
 use tenure_state_machine::{Payload, limits};
 
+use crate::system::TTL_MS;
+
 /// Limits of the number of payloads and of their total size.
 const MOST: usize = 1024;
 const MOST_BYTES: usize = 1024 * 1024;
+/// How often a node purges by default.
+const PURGE_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Payloads of one size with random bytes. The set is large, and a block on disk rarely contains
 /// one twice. So no store gains anything by compression.
@@ -18,6 +23,7 @@ const MOST_BYTES: usize = 1024 * 1024;
 pub struct Payloads {
     first: Arc<Payload>,
     others: Arc<[Arc<Payload>]>,
+    ttl: Option<Duration>,
 }
 
 impl Payloads {
@@ -33,7 +39,23 @@ impl Payloads {
         let first = random().context("the payload is not valid")?;
         let others = (MOST_BYTES / bytes.max(1)).min(MOST);
         let others: Result<_, _> = (0..others).map(|_| random()).collect();
-        Ok(Self { first, others: others? })
+        Ok(Self { first, others: others?, ttl: None })
+    }
+
+    /// Over the native protocol, keeps each for `ttl` instead of a day. A load then warms up until
+    /// records expire as fast as they come.
+    #[must_use]
+    pub fn expiring(self, ttl: Option<Duration>) -> Self {
+        Self { ttl, ..self }
+    }
+
+    pub(crate) fn ttl(&self) -> Duration {
+        self.ttl.unwrap_or(Duration::from_millis(TTL_MS))
+    }
+
+    /// The time until the purge has run at its full rate.
+    pub(crate) fn steady_after(&self) -> Duration {
+        self.ttl.map_or(Duration::ZERO, |ttl| ttl.saturating_add(PURGE_INTERVAL))
     }
 
     /// A random payload.

@@ -15,6 +15,7 @@ use tenure_client::{Client, Config};
 use tokio::time::{Instant, sleep_until};
 
 use crate::cli::connect::Connect;
+use crate::cli::durations::Millis;
 use crate::cli::http;
 use crate::cli::output::{self, Format, say};
 use crate::dev::Stop;
@@ -109,6 +110,7 @@ impl During {
 #[command(after_help = "Examples:
   tenure bench --workload cycle --concurrency 256 --seconds 10 -o json
   tenure bench --dev --fill 1000000 --seconds 0
+  tenure bench --dev --ttl 10s --seconds 30
   tenure bench --dev --fill 200000 --during purge
   tenure bench --dev --fill 2000000 --seconds 60 --during join
   tenure bench --client once --workload heartbeat --concurrency 10000 --seconds 30
@@ -127,6 +129,9 @@ pub(crate) struct Args {
     /// Size of each result in bytes
     #[arg(long, default_value_t = 256)]
     payload: usize,
+    /// Keep results this long instead of a day, and measure once they expire as fast as they come
+    #[arg(long, value_name = "DURATION", conflicts_with = "during")]
+    ttl: Option<Millis>,
     /// Protocol of the clients; all but native need --http or --dev
     #[arg(long, value_enum, default_value = "native")]
     via: Protocol,
@@ -185,7 +190,7 @@ pub(crate) async fn run(args: Args, format: Format) -> anyhow::Result<ExitCode> 
 
 async fn measured(args: &Args) -> anyhow::Result<Results> {
     check(args)?;
-    let payloads = Payloads::new(args.payload)?;
+    let payloads = Payloads::new(args.payload)?.expiring(args.ttl.map(Millis::duration));
     let (workload, clients) = (args.workload.measured(), args.concurrency);
     let load = Load { workload, clients, payload: args.payload };
     let mut target = target(args).await?;
@@ -244,6 +249,8 @@ fn check(args: &Args) -> anyhow::Result<()> {
     let http = args.dev || !args.http.is_empty();
     ensure!(http || args.via == Protocol::Native, "this --via needs --http or --dev");
     ensure!(args.client == Caller::Raw || args.via == Protocol::Native, "--client once is native");
+    let is_cycle = matches!(args.workload, Workload::Cycle) && args.via == Protocol::Native;
+    ensure!(args.ttl.is_none() || is_cycle, "--ttl needs --workload cycle and --via native");
     let Some(during) = args.during else { return Ok(()) };
     ensure!(args.seconds > 0, "--during needs --seconds");
     match during {

@@ -65,6 +65,7 @@ fn a_bench_that_cannot_be_run_says_what_it_needs() {
     for (wrong, needs) in [
         (&["bench", "--seconds", "0"][..], "--fill"),
         (&["bench", "--during", "purge"], "--fill"),
+        (&["bench", "--ttl", "5s", "--workload", "duplicates"], "--workload cycle"),
         (&["bench", "--during", "snapshot"], "--http or --dev"),
         (&["bench", "--during", "restart"], "--dev"),
         (&["bench", "--during", "join"], "--dev"),
