@@ -31,7 +31,6 @@ mod waiting;
 use std::io;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::time::Duration;
 
 use tenure_api::credentials::ListedCredential;
 use tenure_api::frame::{Ask, Decided, Reply};
@@ -47,13 +46,14 @@ use tenure_storage::{Applied, StateStore};
 use tokio::sync::Notify;
 use tokio::time::{Instant, timeout_at};
 
-use crate::leader::authorize::Authority;
 use crate::leader::cluster_time::{LeaderTime, Present};
 use crate::leader::propose::{FutureCaller, ProposalCaller, Proposer};
 use crate::leader::queue::Waiters;
 use crate::leader::rates::{Charged, Rates};
 use crate::leader::read_index::{ReadIndex, ReadIndexCaller};
 use crate::observe::stages::Stopwatch;
+use crate::request::admitted::Deadlines;
+use crate::request::origin::Authority;
 use crate::request::undecided::{Undecided, check_version, internal};
 use crate::request::weight;
 
@@ -540,25 +540,4 @@ fn needs_tick(record: Option<&Record>, clock_ms: u64, present_ms: u64) -> bool {
 /// unknown.
 fn tick_failed(why: Undecided) -> Undecided {
     if why == Undecided::Unknown { Undecided::NotProposed } else { why }
-}
-
-/// The moments at which a request must end.
-#[derive(Debug, Clone, Copy)]
-pub(crate) struct Deadlines {
-    /// The end of its wait. None if it does not wait.
-    pub(crate) wait: Option<Instant>,
-    /// The latest moment for any answer.
-    pub(crate) answer: Instant,
-}
-
-impl Deadlines {
-    /// For a request that waits up to `wait_ms`. Its sender gives it `budget` in total. This node
-    /// gives it `limit` on top of the wait.
-    pub(crate) fn new(now: Instant, wait_ms: u64, budget: Duration, limit: Duration) -> Self {
-        let wait = Duration::from_millis(wait_ms);
-        Self {
-            wait: (wait_ms > 0).then(|| now + wait.min(budget)),
-            answer: now + (wait + limit).min(budget),
-        }
-    }
 }

@@ -14,14 +14,14 @@
 //!
 //! 1. **Decode.** `listeners` reads JSON (`routes`) or frames (`intake`). The other modules do not
 //!    know the format.
-//! 2. **Admit.** `request::router` checks the request, reserves memory for it, and sets its
+//! 2. **Admit.** `router` checks the request, reserves memory for it, and sets its
 //!    deadline.
 //! 3. **Route.** The router answers on this node if it leads. If not, it forwards the request to
 //!    the leader (`forward`). A request is forwarded at most once.
 //! 4. **Decide.** `leader` reads the record. If the command would change nothing, a read index is
 //!    enough to answer it. If not, `propose` puts all queued commands into one entry, stamps it
 //!    with the time of `cluster_time`, and gives it to openraft. openraft replicates it from
-//!    `raft::send` on the leader to `raft::receive` on the followers.
+//!    `raft::send` on the leader to `listeners::receive` on the followers.
 //! 5. **Answer.** Once the entry is committed and applied, the caller gets its answer. An HTTP
 //!    request waits in a future. A command from a frame waits in a table (`listeners::pending`) and
 //!    needs no task, if the router says that this node decides it at once.
@@ -43,20 +43,20 @@
 //! - **W1..W5** (`leader::queue`): no missed wake-up, order of arrival, no waiter left behind.
 //! - **E1..E3** (`leader::erase`): what an erase deletes, and how it goes on after an error.
 //! - **U1..U3** (`leader::rates`, `leader::quotas`): rates of new records, and the counting of existing ones.
-//! - **M1..M4** (`membership::addresses`): where members are reached when machines move.
-//! - **D1..D12** (`membership::identity`): which nodes may exchange Raft messages, and with which
+//! - **M1..M4** (`raft::addresses`): where members are reached when machines move.
+//! - **D1..D12** (`raft::identity`): which nodes may exchange Raft messages, and with which
 //!   disks.
 //! - **N1, N2** (`raft::send`): which votes and acknowledgements count.
 //! - **B1..B6** (`request::budget`): memory of requests and answers, and which are refused first.
 //! - **O1, O2** (`listeners::outbox`): answers that a client does not read, and their order.
-//! - **V1..V4** (`raft::receive`): which messages of another node are accepted, and when.
+//! - **V1..V4** (`listeners::receive`): which messages of another node are accepted, and when.
 //! - **C1..C8** (`listeners::places`): which connections a port keeps when it has too many.
-//! - **K1..K10** (`security`, `leader::authorize`, `leader::first_admin`, `request::logins`,
-//!   `listeners::intake`, `request::lost_admin`): which connections are encrypted, and what their
+//! - **K1..K10** (`security`, `leader::authorize`, `leader::first_admin`, `router::logins`,
+//!   `listeners::intake`, `router::lost_admin`): which connections are encrypted, and what their
 //!   callers may do.
 //! - **L1..L8** (`local_replay`): how late the present of any leader can be, as a follower knows it.
 //! - **G1..G5** (`regions`): where the leader is, and timing from measured round trips.
-//! - **A1..A3** (`upkeep::audit`): which requests the audit has, and what it never has.
+//! - **A1..A3** (`router::audit`): which requests the audit has, and what it never has.
 //! - **S1..S4** (`observe`): what metrics, traces and the history count, and what they never have.
 //! - **X1, X2** (`listeners::pending`): each request is answered once, and never proposed after
 //!   that.
@@ -95,8 +95,8 @@ mod observe;
 mod raft;
 mod regions;
 mod request;
+mod router;
 mod security;
-mod upkeep;
 
 pub use config::{Config, Profile};
 pub use error::StartError;
@@ -107,6 +107,6 @@ pub use observe::metrics::{Process, ProcessUsage};
 pub use observe::spans::{Exporter, Span, TracedRequest, Tracing};
 pub use observe::stages::Stage;
 pub use raft::messages;
-pub use request::lost_admin::LostAdmin;
+pub use router::audit::{AuditEvent, AuditLog, AuditOutcome};
+pub use router::lost_admin::LostAdmin;
 pub use security::Security;
-pub use upkeep::audit::{AuditEvent, AuditLog, AuditOutcome};

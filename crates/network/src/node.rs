@@ -1,6 +1,13 @@
 //! Puts the parts of a node together, and starts and stops them in the right order.
 
-mod admit;
+mod enter;
+mod joint;
+mod leaderless;
+mod log_size;
+mod moved;
+mod peers;
+mod silent;
+mod slow_disk;
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -31,35 +38,34 @@ use crate::leader::quotas;
 use crate::leader::rates::Rates;
 use crate::leader::read_index::ReadIndex;
 use crate::listeners::app::App;
+use crate::listeners::backups::Backups;
+use crate::listeners::history::Recorder;
 use crate::listeners::http;
+use crate::listeners::receive::PeerService;
 use crate::listeners::rpc;
 use crate::local_replay::bound::Bound;
 use crate::local_replay::ticks::Ticks;
-use crate::membership::addresses::Addresses;
 use crate::membership::changes::Members;
-use crate::membership::identity::Identity;
-use crate::observe::history::Recorder;
+use crate::node::peers::{keep_spares, recheck_members};
 use crate::observe::metrics::{Metrics, Process};
-use crate::observe::monitor::Monitor;
 use crate::observe::spans::Tracing;
-use crate::observe::vitals::Reporter;
-use crate::raft::receive::PeerService;
+use crate::raft::addresses::Addresses;
+use crate::raft::identity::Identity;
 use crate::raft::roles::{self, Follow, HeardLeader, Roles};
 use crate::raft::send::{Network, PeerDialler};
-use crate::regions::greeted::Site;
+use crate::raft::sites::Site;
+use crate::raft::vitals::Reporter;
 use crate::regions::probes::{Measured, Probes};
 use crate::regions::{prefer, timing};
 use crate::request::budget::Budget;
-use crate::request::forward::Forwarder;
-use crate::request::logins::Logins;
-use crate::request::lost_admin::LostAdmin;
-use crate::request::router::Router;
 use crate::request::usage::Usage;
+use crate::router::Router;
+use crate::router::audit::{Audit, AuditLog};
+use crate::router::forward::Forwarder;
+use crate::router::logins::Logins;
+use crate::router::lost_admin::LostAdmin;
+use crate::router::monitor::Monitor;
 use crate::security::Security;
-use crate::upkeep::audit::{Audit, AuditLog};
-use crate::upkeep::backups::Backups;
-use crate::upkeep::peers::{keep_spares, recheck_members};
-use crate::upkeep::{joint, leaderless, log_size, silent, slow_disk};
 use tenure_transport::Listener;
 
 /// Longest time for which a leader that stops still refuses requests after its transfer.

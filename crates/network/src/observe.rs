@@ -1,8 +1,8 @@
-//! What a node says of itself: metrics, traces, slow requests, and the history of its cluster.
+//! What a node says of itself: metrics, traces and slow requests.
 //!
-//! The [`monitor`] sees each answered request. It counts the request in the [`metrics`] and in a
-//! [`tally`]. For a slow or traced request it also finds the [`stages`] in which the time went. Each
-//! second, the [`history`] adds up the tallies of all members.
+//! `router::monitor` counts each answered request in the [`metrics`] and in a [`tally`]. For a slow or
+//! traced request it also finds the [`stages`] in which the time went. Each second,
+//! `listeners::history` adds up the tallies of all members.
 //!
 //! - **S1** Nothing here changes an answer or makes a request wait. All queues and rings are bounded.
 //! - **S2** No metric, span, sample or log line has a scope, a key, a holder or a payload.
@@ -10,12 +10,9 @@
 //!   has spans on both nodes.
 //! - **S4** A latency does not include the wait for a record: the caller has asked for that.
 
-pub(crate) mod history;
 pub(crate) mod metrics;
-pub(crate) mod monitor;
 pub(crate) mod names;
 pub(crate) mod record;
 pub(crate) mod spans;
 pub(crate) mod stages;
 pub(crate) mod tally;
-pub(crate) mod vitals;

@@ -1,7 +1,10 @@
-//! Raft between nodes: its messages, how they are sent and received, and which node leads.
+//! Raft between nodes: its messages, who may exchange them, how they are sent, and which node leads.
 
+pub(crate) mod addresses;
+pub(crate) mod identity;
 pub mod messages;
-pub(crate) mod receive;
 pub(crate) mod roles;
 pub(crate) mod send;
+pub(crate) mod sites;
 pub(crate) mod spares;
+pub(crate) mod vitals;

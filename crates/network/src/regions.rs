@@ -1,6 +1,6 @@
 //! A cluster over several regions: where the leader is, and timing from measured round trips.
 //!
-//! Each node says its region in its greetings ([`greeted`]). A node with a region, or with the profile
+//! Each node says its region in its greetings ([`crate::raft::sites`]). A node with a region, or with the profile
 //! `auto`, probes the other members once a second ([`probes`]). A probe measures the round trip, and
 //! brings the number of first attempts at the other node.
 //!
@@ -16,7 +16,6 @@
 //!
 //! How a follower answers duplicates is in [`crate::local_replay`].
 
-pub(crate) mod greeted;
 pub(crate) mod prefer;
 pub(crate) mod probes;
 pub(crate) mod timing;

@@ -1,15 +1,8 @@
-//! The path of every request, whatever its format: it is admitted, and sent to the node that
-//! answers it.
+//! What a request is, whatever its format: its origin, its deadlines, and the memory that it takes.
 
 pub(crate) mod admitted;
 pub(crate) mod budget;
-pub(crate) mod catch_up;
-pub(crate) mod forward;
-pub(crate) mod logins;
-pub(crate) mod lost_admin;
 pub(crate) mod origin;
-pub(crate) mod router;
-pub(crate) mod stale;
 pub(crate) mod undecided;
 pub(crate) mod usage;
 pub(crate) mod weight;

@@ -15,7 +15,7 @@ use tenure_state_machine::access::Principal;
 use tenure_transport::tls::{NodeTls, NotAccepted, NotAfter, turn_away};
 use tenure_transport::{Dialler, Socket};
 
-use crate::leader::authorize::Authority;
+use crate::request::origin::Authority;
 
 /// The answer to a request in plain text on a secured HTTP port.
 const SPEAKS_HTTPS: &str = "HTTP/1.1 400 Bad Request\r\nContent-Type: text/plain\r\n\

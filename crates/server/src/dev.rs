@@ -1,17 +1,24 @@
 //! `tenure dev`: runs a cluster on this machine until Ctrl-C.
 
+pub(crate) mod bench;
+pub(crate) mod chaos;
+pub(crate) mod cluster;
+pub(crate) mod demo;
+pub(crate) mod replay;
+pub(crate) mod sink;
+pub(crate) mod test;
+
 use std::path::PathBuf;
 use std::process::{ExitCode, ExitStatus};
 use std::time::Duration;
 
 use anyhow::Context as _;
 use serde::Serialize;
-use tokio::signal::unix::{Signal, SignalKind, signal};
 use tokio::time::sleep;
 
 use crate::cli::output::{self, Format, say};
-use crate::dev_cluster::{LocalCluster, LocalNode, LocalOptions, ending};
-use crate::dev_test;
+use crate::cli::stop::Stop;
+use crate::dev::cluster::{LocalCluster, LocalNode, LocalOptions, ending};
 use crate::init::{Folder, exports};
 
 /// The default base port. HTTP ports are base + id, RPC ports are base + 100 + id.
@@ -40,7 +47,7 @@ pub(crate) struct Args {
     #[arg(long, conflicts_with = "test")]
     secure: bool,
     #[command(flatten)]
-    test: dev_test::Flags,
+    test: test::Flags,
 }
 
 /// The line that `-o json` prints as soon as there is a leader.
@@ -56,35 +63,11 @@ struct Ready<'a> {
     nodes: &'a [LocalNode],
 }
 
-/// The signals that ask this process to stop.
-pub(crate) struct Stop {
-    interrupt: Signal,
-    terminate: Signal,
-}
-
-impl Stop {
-    pub(crate) fn new() -> anyhow::Result<Self> {
-        let listen = |kind| signal(kind).context("cannot listen for signals");
-        Ok(Self {
-            interrupt: listen(SignalKind::interrupt())?,
-            terminate: listen(SignalKind::terminate())?,
-        })
-    }
-
-    /// Waits for the next Ctrl-C or SIGTERM.
-    pub(crate) async fn asked(&mut self) {
-        tokio::select! {
-            _ = self.interrupt.recv() => {}
-            _ = self.terminate.recv() => {}
-        }
-    }
-}
-
 /// Runs the cluster until a signal asks to stop.
 pub(crate) async fn run(args: Args, format: Format) -> anyhow::Result<ExitCode> {
     let Args { nodes, data_dir, base_port, secure, test } = args;
     if let Some(mistake) = test.mistake(data_dir.is_some(), nodes) {
-        return Ok(dev_test::refuse(&mistake));
+        return Ok(test::refuse(&mistake));
     }
     if test.test {
         return test.run(nodes, base_port.unwrap_or(BASE_PORT), format).await;

@@ -27,8 +27,8 @@ use serde::Serialize;
 use serde_json::json;
 
 use crate::cli::output::{self, Format};
-use crate::config::{self, Config, MIN_FREE_DISK_BYTES};
-use crate::identify::known_as;
+use crate::node::config::{self, Config, MIN_FREE_DISK_BYTES};
+use crate::node::identify::known_as;
 
 /// How good a finding is.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize)]

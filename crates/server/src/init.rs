@@ -4,6 +4,8 @@
 //! certificate. All paths in it are relative, so it can be copied anywhere. Beside the folders lie the
 //! CA with its key, which belongs on no node, and the first admin credential.
 
+pub(crate) mod cert;
+
 use std::collections::BTreeSet;
 use std::fs::{self, OpenOptions};
 use std::io::Write as _;
@@ -18,9 +20,9 @@ use tenure_api::NodeAddress;
 use tenure_state_machine::access::{CredentialId, Principal};
 
 use crate::cli::output::{self, Format};
-use crate::config::{self, ADMIN_SOCKET, first_node};
+use crate::cli::shell::quoted;
+use crate::node::config::{self, ADMIN_SOCKET, first_node};
 use crate::pki::{Authority, DAY};
-use crate::shell::quoted;
 
 /// Names of the files. The pages in docs/operate show them in commands.
 pub(crate) const CA: &str = "ca.crt";

@@ -1,17 +1,15 @@
 //! The binary `tenure`: a node, the command line, and tools that start a whole cluster.
 //!
-//! - `cli`: the commands, their flags and their exit codes
-//! - `server`, `config`, `entrance`, `join`, `tls`: a node, its settings and its certificate
-//! - `log`, `audit`: the node's log, and the file with its audit
-//! - `otlp`, `process`: the node's traces, and its process
-//! - `notify`: tells the service manager that the node serves
-//! - `doctor`: checks a node's machine
-//! - `man`: writes the manual pages
-//! - `init`, `pki`: makes a secured cluster, and certificates
-//! - `dev_cluster`: a cluster of child processes, for `dev`, `demo` and `bench`
-//! - `run`: runs a command once
-//! - `bench`: runs the measurements of the crate tenure-bench
-//! - `replay`: runs the state machine without a cluster
+//! The modules form layers. Each uses only those before it (`tests/workspace.rs`):
+//!
+//! - `cli`: the commands that call a cluster, and the flags, HTTP client and output of all commands
+//! - `run`: `tenure run`, which runs a command once
+//! - `pki`: certificates, and a cluster's own CA
+//! - `node`: `tenure server`, with its settings, TLS, log, audit and traces
+//! - `init`: makes a secured cluster, and renews its certificates
+//! - `doctor`: checks a node and its machine
+//! - `dev`: clusters on one machine, for `dev`, `demo`, `chaos` and `bench`; and `replay`
+//! - `commands`: the list of all commands, and their exit codes
 
 use std::io::Write as _;
 use std::process::ExitCode;
@@ -23,36 +21,17 @@ use clap::error::ErrorKind;
 #[global_allocator]
 static ALLOCATOR: tikv_jemallocator::Jemalloc = tikv_jemallocator::Jemalloc;
 
-mod admin_socket;
-mod audit;
-mod bench;
-mod chaos;
 mod cli;
-mod config;
-mod demo;
+mod commands;
 mod dev;
-mod dev_cluster;
-mod dev_test;
 mod doctor;
-mod entrance;
-mod identify;
 mod init;
-mod join;
-mod log;
-mod man;
-mod notify;
-mod otlp;
+mod node;
 mod pki;
-mod process;
-mod replay;
 mod run;
-mod server;
-mod shell;
-mod sink;
-mod tls;
 
 fn main() -> ExitCode {
-    let cli = match cli::Cli::try_parse() {
+    let cli = match commands::Cli::try_parse() {
         Ok(cli) => cli,
         Err(error) => return refuse(&error),
     };

@@ -14,21 +14,11 @@
 
 use tenure_api::Refusal;
 use tenure_api::frame::{Ask, Change};
-use tenure_state_machine::access::{Access, ClusterVerb, Grants, Need, Principal, Verb};
+use tenure_state_machine::access::{Access, ClusterVerb, Grants, Need, Verb};
 use tenure_state_machine::{Command, Name};
 
 use crate::leader::LeaderService;
-
-/// On whose behalf a request is made.
-#[derive(Debug, Clone, Copy)]
-pub(crate) enum Authority {
-    /// Everything is allowed: a node asks for itself.
-    Full,
-    /// This node is open: everything is allowed but to change credentials (K10).
-    Open,
-    /// A client with this credential, or with none.
-    Client(Option<Principal>),
-}
+use crate::request::origin::Authority;
 
 impl LeaderService {
     /// Checks that the caller may do what it asks for. The commands of a batch are checked one by one

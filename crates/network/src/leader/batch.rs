@@ -14,8 +14,8 @@ use tenure_api::frame::{Decided, Reply};
 use tenure_state_machine::Command;
 use tokio::time::Instant;
 
-use super::authorize::Authority;
 use super::{LeaderService, Outcome, within_quota};
+use crate::request::origin::Authority;
 use crate::request::undecided::Undecided;
 
 /// The result of each command. None while it is open.

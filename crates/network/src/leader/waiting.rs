@@ -12,11 +12,12 @@ use tenure_state_machine::{
 };
 use tokio::time::{Instant, sleep};
 
-use super::authorize::Authority;
 use super::propose::FutureCaller;
 use super::queue::Place;
-use super::{Deadlines, LeaderService, Outcome, read_at};
+use super::{LeaderService, Outcome, read_at};
+use crate::request::admitted::Deadlines;
 use crate::request::budget::overloaded;
+use crate::request::origin::Authority;
 use crate::request::undecided::{PAUSE, Undecided};
 
 impl LeaderService {

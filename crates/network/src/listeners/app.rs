@@ -11,15 +11,15 @@ use tenure_storage::{LogStore, Raft, StateStore};
 
 use crate::config::Config;
 use crate::leader::cluster_time::LeaderTime;
+use crate::listeners::backups::Backups;
+use crate::listeners::history::Recorder;
 use crate::membership::changes::Members;
-use crate::observe::history::Recorder;
 use crate::observe::metrics::{GaugeValues, Metrics, Process};
-use crate::observe::vitals::Reporter;
-use crate::request::logins::Logins;
-use crate::request::router::Router;
+use crate::raft::vitals::Reporter;
 use crate::request::undecided::internal;
+use crate::router::Router;
+use crate::router::logins::Logins;
 use crate::security::Security;
-use crate::upkeep::backups::Backups;
 
 /// The parts of the node that the HTTP API and the metrics use.
 #[derive(Debug)]

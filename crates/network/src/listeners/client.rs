@@ -20,20 +20,19 @@ use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::JoinMap;
 
-use crate::leader::authorize::Authority;
-use crate::leader::{Caller, Deadlines};
+use crate::leader::Caller;
 use crate::listeners::intake::{self, Received};
 use crate::listeners::outbox::Outbox;
 use crate::listeners::pending::{Pending, PendingRequest, Resources};
 use crate::listeners::places::{MAX_REQUESTS, Place, Role};
 use crate::observe::names::command_name;
-use crate::request::admitted::Admitted;
+use crate::request::admitted::{Admitted, Deadlines};
 use crate::request::budget::{Priority, Reservation, Reservations, overloaded};
-use crate::request::logins::Login;
-use crate::request::origin::{Origin, Reach};
-use crate::request::router::{Answered, Router, with_seeded_error};
+use crate::request::origin::{Authority, Origin, Reach};
 use crate::request::undecided::Undecided;
 use crate::request::weight;
+use crate::router::logins::Login;
+use crate::router::{Answered, Router, with_seeded_error};
 use crate::security::Connected;
 
 /// Time for a client to close its side after its last answer was written.

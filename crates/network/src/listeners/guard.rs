@@ -16,12 +16,11 @@ use tenure_api::body::HTTP_BODY_BYTES;
 use tenure_api::{Refusal, Response, TraceParent};
 use tokio::time::timeout;
 
-use crate::leader::authorize::Authority;
 use crate::listeners::answers::send;
 use crate::listeners::app::App;
 use crate::listeners::intake::UNPROVEN;
-use crate::request::logins::Login;
-use crate::request::origin::{Origin, Reach};
+use crate::request::origin::{Authority, Origin, Reach};
+use crate::router::logins::Login;
 
 /// Largest body that is read before the caller's credential has counted, in bytes.
 const UNPROVEN_BYTES: u64 = UNPROVEN as u64;

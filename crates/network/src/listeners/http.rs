@@ -26,8 +26,8 @@ use crate::listeners::app::App;
 use crate::listeners::hangup::Incoming;
 use crate::listeners::places::{Place, Port, Role};
 use crate::listeners::{routes, socket};
-use crate::request::logins::Login;
 use crate::request::origin::Origin;
+use crate::router::logins::Login;
 
 /// Time for the handshake of TLS.
 const HANDSHAKE: Duration = Duration::from_secs(5);

@@ -19,8 +19,8 @@ use tenure_transport::wire::{self, Frames};
 use tokio::time::{Instant, timeout_at};
 
 use crate::request::budget::{GrowingReservation, Priority};
-use crate::request::logins::Login;
-use crate::request::router::Router;
+use crate::router::Router;
+use crate::router::logins::Login;
 
 /// Time for a whole frame to arrive after its first byte.
 const FRAME: Duration = Duration::from_secs(30);

@@ -183,8 +183,7 @@ mod tests {
     use tokio::time::advance;
 
     use super::*;
-    use crate::leader::authorize::Authority;
-    use crate::request::origin::Reach;
+    use crate::request::origin::{Authority, Reach};
 
     fn waiting(id: u64, ms: u64) -> PendingRequest {
         let permit = Arc::new(Semaphore::new(1)).try_acquire_owned().unwrap();

@@ -38,9 +38,9 @@ use crate::listeners::app::App;
 use crate::listeners::guard::guard;
 use crate::request::budget::{GrowingReservation, Priority, Reservations};
 use crate::request::origin::{Origin, Reach};
-use crate::request::router::Answered;
 use crate::request::undecided::Undecided;
 use crate::request::weight;
+use crate::router::Answered;
 
 /// Time for a body to arrive.
 const BODY: Duration = Duration::from_secs(30);

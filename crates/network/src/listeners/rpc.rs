@@ -15,16 +15,15 @@ use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
-use crate::leader::authorize::Authority;
 use crate::listeners::client::{self, Session};
 use crate::listeners::places::{self, Place, Places, Port};
+use crate::listeners::receive::{self, PeerService};
 use crate::listeners::socket;
 use crate::membership::copies;
-use crate::membership::identity::Identity;
-use crate::raft::receive::{self, PeerService};
-use crate::request::logins::{Login, Logins};
-use crate::request::origin::{Origin, Reach};
-use crate::request::router::Router;
+use crate::raft::identity::Identity;
+use crate::request::origin::{Authority, Origin, Reach};
+use crate::router::Router;
+use crate::router::logins::{Login, Logins};
 use crate::security::{IsPeer, Security};
 use tenure_transport::Listener;
 

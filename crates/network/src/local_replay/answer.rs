@@ -12,11 +12,11 @@ use tenure_state_machine::{
 use tenure_storage::Applied;
 use tokio::time::sleep;
 
-use crate::leader::authorize::{self, Authority};
-use crate::leader::{LeaderService, read_at};
+use crate::leader::{LeaderService, authorize, read_at};
 use crate::local_replay::bound::Bound;
 use crate::local_replay::ticks::INTERVAL;
 use crate::request::admitted::Admitted;
+use crate::request::origin::Authority;
 
 /// The answer to a duplicate, if this node knows it.
 pub(crate) fn answer(leader: &LeaderService, bound: &Bound, admitted: &Admitted) -> Option<Reply> {

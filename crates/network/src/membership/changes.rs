@@ -25,8 +25,8 @@ use tokio::time::{Instant, timeout, timeout_at};
 use crate::error::StartError;
 use crate::leader::propose::Proposer;
 use crate::leader::read_index::ReadIndex;
-use crate::membership::identity::raise_version;
 use crate::membership::{copies, enter};
+use crate::raft::identity::raise_version;
 use crate::raft::send::PeerDialler;
 use crate::request::undecided::{Undecided, check_version};
 

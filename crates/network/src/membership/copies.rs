@@ -1,4 +1,4 @@
-//! Finds two processes that run as the same node: D12 of [`super::identity`].
+//! Finds two processes that run as the same node: D12 of [`crate::raft::identity`].
 
 use std::time::Duration;
 

@@ -1,4 +1,4 @@
-//! The checks before a node takes part in Raft: D5, D6 and D7 of [`super::identity`].
+//! The checks before a node takes part in Raft: D5, D6 and D7 of [`crate::raft::identity`].
 
 use std::io;
 use std::time::Duration;

@@ -171,7 +171,7 @@ impl Metrics {
     }
 
     /// Counts a request. A refused one has no `via`.
-    pub(super) fn answered(&self, via: Option<Via>, is_slow: bool) {
+    pub(crate) fn answered(&self, via: Option<Via>, is_slow: bool) {
         if let Some(answers) = via.and_then(|via| self.answers.get(via as usize)) {
             answers.inc();
         }
@@ -181,7 +181,7 @@ impl Metrics {
     }
 
     /// Counts the outcome of a request, or of one command in a batch.
-    pub(super) fn count(
+    pub(crate) fn count(
         &self,
         operation: &'static str,
         outcome: &'static str,
@@ -203,7 +203,7 @@ impl Metrics {
     }
 
     /// All answers of this node so far.
-    pub(super) fn counts(&self) -> Counts {
+    pub(crate) fn counts(&self) -> Counts {
         self.tally.counts(self.slow.get())
     }
 

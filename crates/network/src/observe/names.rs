@@ -66,7 +66,7 @@ pub(crate) fn ask_name(ask: &Ask) -> &'static str {
     }
 }
 
-pub(super) fn reply_name(reply: &Reply) -> &'static str {
+pub(crate) fn reply_name(reply: &Reply) -> &'static str {
     match reply {
         Reply::Record { view: None, .. } => "absent",
         Reply::Record { view: Some(_), .. } => "found",
@@ -89,11 +89,11 @@ pub(super) fn reply_name(reply: &Reply) -> &'static str {
     }
 }
 
-pub(super) fn refusal_name(refusal: &Refusal) -> &'static str {
+pub(crate) fn refusal_name(refusal: &Refusal) -> &'static str {
     refusal.code().row().code
 }
 
-pub(super) fn answer_name(decided: &Decided) -> &'static str {
+pub(crate) fn answer_name(decided: &Decided) -> &'static str {
     match &decided.answer {
         Answer::Acquired { resumed: true, .. } => "resumed",
         Answer::Acquired { took_over: Some(_), .. } => "stolen",
@@ -138,7 +138,7 @@ pub(super) fn answer_name(decided: &Decided) -> &'static str {
     }
 }
 
-pub(super) fn class(outcome: &str) -> OutcomeClass {
+pub(crate) fn class(outcome: &str) -> OutcomeClass {
     match outcome {
         "acquired" => OutcomeClass::Acquired,
         "completed" => OutcomeClass::Completed,

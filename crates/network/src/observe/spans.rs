@@ -57,7 +57,7 @@ pub struct TracedRequest {
 
 impl Tracing {
     /// The span of a request, if it is sampled. For a forwarded one, the other node has decided that.
-    pub(super) fn sample(&self, parent: Option<TraceParent>, forwarded: bool) -> Option<Span> {
+    pub(crate) fn sample(&self, parent: Option<TraceParent>, forwarded: bool) -> Option<Span> {
         let trace_id = match parent {
             Some(parent) if parent.sampled => parent.trace_id,
             None if !forwarded && rand::random_ratio(1, self.one_in?.get()) => rand::random(),

@@ -9,7 +9,7 @@ use tokio::time::Instant;
 /// The moments that a request notes itself. Those of its log entry are looked up afterwards.
 #[derive(Debug, Clone)]
 pub(crate) struct Stopwatch {
-    pub(super) arrived: Instant,
+    pub(crate) arrived: Instant,
     admitted: Instant,
     /// When it began to wait for a record, and the latest end of that wait.
     wait: OnceLock<(Instant, Instant)>,
@@ -17,7 +17,7 @@ pub(crate) struct Stopwatch {
 
 /// How a request was decided.
 #[derive(Debug, Clone, Copy)]
-pub(super) enum Way {
+pub(crate) enum Way {
     /// By a log entry that this node has proposed.
     Entry(EntryTimes),
     /// In one stage with this name.
@@ -49,7 +49,7 @@ impl Stopwatch {
     }
 
     /// S4. Needs `way` only for a request that has waited.
-    pub(super) fn latency(&self, end: Instant, way: impl FnOnce() -> Way) -> Duration {
+    pub(crate) fn latency(&self, end: Instant, way: impl FnOnce() -> Way) -> Duration {
         let waited = self.waited(end, way).map_or(Duration::ZERO, |(from, to)| to - from);
         (end - self.arrived).saturating_sub(waited)
     }
@@ -60,7 +60,7 @@ impl Stopwatch {
         Some((from, proposed.unwrap_or(end).min(until).max(from)))
     }
 
-    pub(super) fn stages(&self, end: Instant, way: Way) -> Vec<Stage> {
+    pub(crate) fn stages(&self, end: Instant, way: Way) -> Vec<Stage> {
         let mut stages = Vec::new();
         // A stage whose end is not known is left out. The next one begins in its place.
         let mut stage = |name, from: Instant, to: Option<Instant>| {

@@ -30,14 +30,14 @@ impl Default for Tally {
 }
 
 impl Tally {
-    pub(super) fn add(&self, class: OutcomeClass, latency: Duration) {
+    pub(crate) fn add(&self, class: OutcomeClass, latency: Duration) {
         let buckets = self.0.get(class as usize);
         if let Some(count) = buckets.and_then(|buckets| buckets.get(usize::from(bucket(latency)))) {
             count.fetch_add(1, Ordering::Relaxed);
         }
     }
 
-    pub(super) fn counts(&self, slow: u64) -> Counts {
+    pub(crate) fn counts(&self, slow: u64) -> Counts {
         let all = OutcomeClass::ALL.into_iter().zip(&self.0).flat_map(|(class, buckets)| {
             let numbered = (0..BUCKETS).zip(buckets);
             numbered.map(move |(bucket, count)| ((class, bucket), count.load(Ordering::Relaxed)))
@@ -48,7 +48,7 @@ impl Tally {
 
 impl Counts {
     /// Adds what a node has counted between two readings.
-    pub(super) fn add_growth(&mut self, before: &Self, now: &Self) {
+    pub(crate) fn add_growth(&mut self, before: &Self, now: &Self) {
         self.slow = self.slow.saturating_add(now.slow.saturating_sub(before.slow));
         for (key, count) in &now.answers {
             let growth = count.saturating_sub(before.answers.get(key).copied().unwrap_or(0));
@@ -60,7 +60,7 @@ impl Counts {
     }
 
     /// The number and the latencies of each class that has answers.
-    pub(super) fn summary(&self) -> BTreeMap<OutcomeClass, Answers> {
+    pub(crate) fn summary(&self) -> BTreeMap<OutcomeClass, Answers> {
         let summary = |class| {
             let mut count = 0_u64;
             let buckets = self.answers.range((class, 0)..(class, BUCKETS));

@@ -12,7 +12,7 @@ use tenure_storage::Chunk;
 use tenure_storage::encoded::{self, Entry, LogId, SnapshotMeta};
 
 pub use crate::observe::tally::Counts;
-pub use crate::observe::vitals::Report;
+pub use crate::raft::vitals::Report;
 
 mod forms;
 

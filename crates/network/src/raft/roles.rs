@@ -11,8 +11,8 @@ use tokio::sync::watch;
 use crate::leader::cluster_time::LeaderTime;
 use crate::leader::propose::Proposer;
 use crate::leader::queue::Waiters;
-use crate::membership::identity::{self, Identity};
 use crate::observe::metrics::Metrics;
+use crate::raft::identity::{self, Identity};
 
 /// The leader, as far as this node knows.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]

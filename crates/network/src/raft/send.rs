@@ -36,7 +36,7 @@ use tokio::time::{Instant, sleep_until, timeout};
 
 use crate::leader::cluster_time::LeaderTime;
 use crate::leader::queue::Waiters;
-use crate::membership::identity::Identity;
+use crate::raft::identity::Identity;
 use crate::raft::messages::{self, PeerAnswer, PeerFrame, PeerMessage};
 use crate::raft::spares::Spares;
 
@@ -610,8 +610,8 @@ mod tests {
 
     use super::*;
     use crate::clock::ManualClock;
-    use crate::membership::addresses::Addresses;
-    use crate::regions::greeted::Site;
+    use crate::raft::addresses::Addresses;
+    use crate::raft::sites::Site;
 
     /// A peer with an open stream, and the other end of it. It cannot be dialled again.
     fn peer() -> (Peer, DuplexStream) {

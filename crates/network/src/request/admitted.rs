@@ -1,8 +1,10 @@
 //! A request between its admission and its answer.
 
-use tenure_api::frame::Ask;
+use std::time::Duration;
 
-use crate::leader::Deadlines;
+use tenure_api::frame::Ask;
+use tokio::time::Instant;
+
 use crate::observe::stages::Stopwatch;
 use crate::request::budget::Reservation;
 use crate::request::origin::Origin;
@@ -20,4 +22,25 @@ pub(crate) struct Admitted {
     pub(crate) reservation: Reservation,
     /// The command was already decided, but there was not enough memory for the answer.
     pub(crate) has_run: bool,
+}
+
+/// The moments at which a request must end.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct Deadlines {
+    /// The end of its wait. None if it does not wait.
+    pub(crate) wait: Option<Instant>,
+    /// The latest moment for any answer.
+    pub(crate) answer: Instant,
+}
+
+impl Deadlines {
+    /// For a request that waits up to `wait_ms`. Its sender gives it `budget` in total. This node
+    /// gives it `limit` on top of the wait.
+    pub(crate) fn new(now: Instant, wait_ms: u64, budget: Duration, limit: Duration) -> Self {
+        let wait = Duration::from_millis(wait_ms);
+        Self {
+            wait: (wait_ms > 0).then(|| now + wait.min(budget)),
+            answer: now + (wait + limit).min(budget),
+        }
+    }
 }

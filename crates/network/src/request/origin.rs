@@ -2,7 +2,8 @@
 
 use std::net::IpAddr;
 
-use crate::leader::authorize::Authority;
+use tenure_state_machine::access::Principal;
+
 use crate::observe::spans::Span;
 
 /// Where a request comes from.
@@ -27,4 +28,15 @@ pub(crate) enum Reach {
     ThisNode,
     /// Not again: another node has already forwarded it, and counts it in its metrics.
     Forwarded,
+}
+
+/// On whose behalf a request is made.
+#[derive(Debug, Clone, Copy)]
+pub(crate) enum Authority {
+    /// Everything is allowed: a node asks for itself.
+    Full,
+    /// This node is open: everything is allowed but to change credentials (K10).
+    Open,
+    /// A client with this credential, or with none.
+    Client(Option<Principal>),
 }

@@ -211,7 +211,7 @@ mod tests {
     use clap::Parser as _;
 
     use super::*;
-    use crate::cli::{Cli, Command};
+    use crate::commands::{Cli, Command};
 
     /// What a recovery of node 1 says about the risk, with three voters. Its last log id is 3-100.
     fn risk(flags: &str) -> anyhow::Result<Option<String>> {

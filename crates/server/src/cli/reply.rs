@@ -19,7 +19,7 @@ pub(crate) struct Named {
 }
 
 impl Named {
-    pub(super) fn name(&self) -> Result<Name, Invalid> {
+    pub(crate) fn name(&self) -> Result<Name, Invalid> {
         Name::new(&self.scope, &self.key)
     }
 }

@@ -18,7 +18,7 @@ use tokio::time::sleep;
 use super::http;
 use super::nodes::{self, Nodes};
 use super::output::{self, Format};
-use crate::dev::Stop;
+use crate::cli::stop::Stop;
 use screen::Seen;
 
 const HISTORY: &str = "/v1/cluster/history";
@@ -27,7 +27,7 @@ const EVERY: Duration = Duration::from_secs(1);
 const PATIENCE: Duration = Duration::from_secs(2);
 
 /// Shows the cluster until the user ends it. Without a terminal, prints it once.
-pub(super) async fn run(nodes: Nodes, format: Format) -> anyhow::Result<ExitCode> {
+pub(crate) async fn run(nodes: Nodes, format: Format) -> anyhow::Result<ExitCode> {
     let reached = std::cell::RefCell::new(None);
     let ask = async |client: &http::Client, address: &str, limit| {
         reached.replace(Some(Source { client: client.clone(), address: address.to_owned() }));

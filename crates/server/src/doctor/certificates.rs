@@ -1,7 +1,7 @@
 //! Whether the node's certificate fits its key and its CA, and when it expires.
 
 use super::Finding;
-use crate::config::Config;
+use crate::node::config::Config;
 
 const CHECK: &str = "certificate";
 
@@ -23,7 +23,7 @@ pub(super) fn examine(config: &Config) -> Vec<Finding> {
             return vec![Finding::problem(CHECK, format!("{error:#}"), advice)];
         }
     };
-    let judge = |end: &crate::tls::End<'_>| {
+    let judge = |end: &crate::node::tls::End<'_>| {
         let found = format!("the {} is valid until {}", end.what, end.until);
         let advice = format!("replace {}: see `{} --help`", end.file.display(), end.command);
         if end.is_over() {

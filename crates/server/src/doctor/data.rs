@@ -4,7 +4,7 @@ use tenure_api::NEXT_ID;
 use tenure_storage::{Disk, OpenError, Survey, survey};
 
 use super::Finding;
-use crate::config::{Config, Entrance};
+use crate::node::config::{Config, Entrance};
 
 const CHECK: &str = "data";
 

@@ -11,7 +11,7 @@ use tokio::task::JoinSet;
 
 use super::Finding;
 use crate::cli::access::{Access, Keys};
-use crate::config::{Config, Entrance};
+use crate::node::config::{Config, Entrance};
 
 const PORT: &str = "port";
 const PEER: &str = "peer";

@@ -9,8 +9,8 @@ use tenure_storage::Survey;
 use super::Finding;
 use crate::cli::access::Keys;
 use crate::cli::http;
-use crate::config::{Config, Entrance};
-use crate::join;
+use crate::node::config::{Config, Entrance};
+use crate::node::join;
 
 const CHECK: &str = "versions";
 

@@ -11,11 +11,10 @@ use tenure_state_machine::access::{ClusterVerb, Need};
 use tenure_state_machine::{Command, Release};
 
 use super::{NO_BUDGET, Shared, allow, answer, read};
-use crate::leader::authorize::Authority;
 use crate::listeners::app::App;
 use crate::request::budget::Priority;
-use crate::request::catch_up::catch_up;
-use crate::request::origin::Origin;
+use crate::request::origin::{Authority, Origin};
+use crate::router::catch_up::catch_up;
 
 pub(super) async fn force_release(State(app): Shared, origin: Origin, body: Body) -> AxumResponse {
     answer(force(app, origin, body, "force_release", Command::Release).await)

@@ -1,0 +1,156 @@
+//! Backups of the whole state, streamed to an operator.
+
+use std::io;
+use std::sync::Arc;
+use std::thread;
+use std::time::Duration;
+
+use bytes::Bytes;
+use futures_util::StreamExt as _;
+use futures_util::stream::{BoxStream, unfold};
+use openraft::RaftSnapshotBuilder as _;
+use tenure_api::Refusal;
+use tenure_storage::{LogStore, StateStore};
+use tokio::runtime::Handle;
+use tokio::sync::mpsc;
+use tokio::time::Instant;
+
+use crate::raft::identity::Identity;
+use crate::request::budget::overloaded;
+use crate::request::undecided::internal;
+use crate::router::Router;
+use crate::router::catch_up::catch_up;
+
+/// Parts of about 1 MiB that wait for a slow reader.
+const PARTS: usize = 2;
+/// A backup ends if its reader takes no part for this long. Until then it keeps its snapshot on
+/// disk. On Linux, TCP gives up sooner: after 10 s in which the reader takes no byte.
+const STALLED: Duration = Duration::from_secs(60);
+/// Added to the nice value of a backup's thread. On a busy core it then gets about a tenth of the time.
+const NICE: i32 = 10;
+/// The pause after a part on a busy node, as a multiple of the time that the part took.
+const PAUSE_FACTOR: u32 = 2;
+const PAUSE_MAX: Duration = Duration::from_millis(200);
+
+/// Writes backups of this node's state, one at a time.
+#[derive(Debug)]
+pub(crate) struct Backups {
+    router: Arc<Router>,
+    state: StateStore,
+    log: LogStore,
+    identity: Arc<Identity>,
+    /// Locked while a backup is written.
+    writing: Arc<tokio::sync::Mutex<()>>,
+}
+
+/// The parts of a backup. If the last one is an error, the backup is incomplete.
+type Parts = mpsc::Receiver<io::Result<Bytes>>;
+
+impl Backups {
+    pub(crate) fn new(router: &Arc<Router>, log: &LogStore, identity: &Arc<Identity>) -> Self {
+        let (state, log) = (router.leader.state.clone(), log.clone());
+        let (router, identity) = (Arc::clone(router), Arc::clone(identity));
+        Self { router, state, log, identity, writing: Arc::default() }
+    }
+
+    /// Starts a backup with everything that was acknowledged before the call. Apply goes on
+    /// meanwhile. It ends when the stream is dropped, or not read for [`STALLED`].
+    pub(crate) async fn write(&self) -> Result<BoxStream<'static, io::Result<Bytes>>, Refusal> {
+        let Ok(writing) = Arc::clone(&self.writing).try_lock_owned() else {
+            return Err(overloaded("this node writes another backup"));
+        };
+        catch_up(&self.router, &self.log).await?;
+        let built = self.state.clone().build_snapshot().await;
+        let snapshot = built.map_err(|error| internal(&error))?.snapshot;
+        let (sender, parts) = mpsc::channel(PARTS);
+        let (state, log, identity) =
+            (self.state.clone(), self.log.clone(), Arc::clone(&self.identity));
+        tokio::spawn(async move {
+            let to = sender.clone();
+            let written = state.blocking(move |state| {
+                let _writing = writing;
+                let runtime = Handle::current();
+                let cluster = (identity.cluster_id.as_str(), identity.node_id);
+                let mut send = paced_sink(state, &to, &runtime);
+                let clock_ms =
+                    at_low_priority(|| state.save_backup(&snapshot, cluster, &mut send))?;
+                log.set_backed_up_ms(clock_ms)
+            });
+            if let Err(error) = written.await {
+                tracing::warn!(%error, "a backup was not finished");
+                let _gone = sender.send(Err(error)).await;
+            }
+        });
+        let next = |mut parts: Parts| async move { Some((parts.recv().await?, parts)) };
+        Ok(unfold(parts, next).boxed())
+    }
+
+    /// The age of the data in the last backup that this node has written, in seconds. Infinite if
+    /// it has written none. `clock_ms` is the applied clock.
+    pub(crate) fn age_seconds(&self, clock_ms: u64) -> f64 {
+        // A read error stops the node by itself.
+        let Ok(Some(backed_up_ms)) = self.log.backed_up_ms() else { return f64::INFINITY };
+        let now_ms = self.router.leader.time.estimate_ms().unwrap_or_default().max(clock_ms);
+        Duration::from_millis(now_ms.saturating_sub(backed_up_ms)).as_secs_f64()
+    }
+}
+
+/// Sends each part to the reader, after a [`pause`]. Blocks.
+fn paced_sink(
+    state: &StateStore,
+    to: &mpsc::Sender<io::Result<Bytes>>,
+    runtime: &Handle,
+) -> impl FnMut(Vec<u8>) -> io::Result<()> {
+    let (mut since, mut index) = (Instant::now(), state.applied().index);
+    move |part| {
+        let entries = state.applied().index.saturating_sub(index);
+        thread::sleep(pause(since.elapsed(), entries));
+        let sent = runtime.block_on(to.send_timeout(Ok(part.into()), STALLED));
+        (since, index) = (Instant::now(), state.applied().index);
+        sent.map_err(|_| io::ErrorKind::BrokenPipe.into())
+    }
+}
+
+/// The pause after a part that `took` this long, while the node applied so many `entries`. A low
+/// priority alone does not protect requests: the backup also competes for the disk, and for the CPU
+/// quota of a virtual machine or a container. An idle node does not pause.
+fn pause(took: Duration, entries: u64) -> Duration {
+    if entries == 0 { Duration::ZERO } else { (took * PAUSE_FACTOR).min(PAUSE_MAX) }
+}
+
+/// Runs `work` on a thread that gives way to requests, and waits for it. The thread is a new one,
+/// because only root could raise the priority again.
+fn at_low_priority<T: Send>(work: impl FnOnce() -> io::Result<T> + Send) -> io::Result<T> {
+    thread::scope(|scope| {
+        let running =
+            thread::Builder::new().name("backup".to_owned()).spawn_scoped(scope, || {
+                // On Linux, each thread has its own value.
+                if let Err(error) = rustix::process::nice(NICE) {
+                    tracing::debug!(%error, "the backup keeps the priority of the node");
+                }
+                work()
+            })?;
+        running.join().map_err(|_| io::Error::other("the thread of the backup panicked"))?
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_busy_node_pauses_and_not_for_long() {
+        let ms = Duration::from_millis;
+        assert_eq!(pause(ms(20), 0), ms(0));
+        assert_eq!(pause(ms(20), 1), ms(40));
+        assert_eq!(pause(STALLED, 1), PAUSE_MAX);
+    }
+
+    #[test]
+    fn only_the_thread_of_the_backup_gets_a_lower_priority() {
+        let nice = || Ok(rustix::process::getpriority_process(None)?);
+        let before = nice().unwrap();
+        assert_eq!(at_low_priority(nice).unwrap(), (before + NICE).min(19));
+        assert_eq!(nice().unwrap(), before);
+    }
+}

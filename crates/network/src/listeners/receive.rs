@@ -1,0 +1,356 @@
+//! Handles the Raft messages that this node receives.
+//!
+//! - **V1** Before a node is *admitted*, it takes no part in Raft. It only answers whether it has
+//!   seen a voter. So a voter that has lost its disk finds this out before it can vote twice.
+//! - **V2** A candidate and a leader have both voted for themselves. So this node records that it
+//!   has seen the sender of their messages, before it answers them. Nodes whose answers it counts
+//!   are recorded too (N1).
+//! - **V3** A message of a leader carries a reading of its time, or none. It counts from the
+//!   moment when its frame was read from the socket, unless this node is in a later term. It does not
+//!   wait for Raft's answer: the entries stay in the log even if the connection ends before that (T6).
+//! - **V4** When a peer closes the connection or stops waiting, its messages are dropped.
+//!   Otherwise, while this node's disk hangs, it would keep every append that the leader sends
+//!   again. Only a snapshot that has fully arrived is installed to the end.
+
+use std::collections::VecDeque;
+use std::io;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
+
+use futures_util::{FutureExt, StreamExt, stream};
+use openraft::alias::SnapshotOf;
+use parking_lot::Mutex;
+use tenure_state_machine::Reached;
+use tenure_state_machine::seeded::{SeededBug, seeded};
+use tenure_storage::{Raft, Receiver, SnapshotMeta, StateStore, TypeConfig, Vote};
+use tenure_transport::wire::{self, Frames};
+use tenure_transport::{ReadHalf, WriteHalf};
+use tokio::io::AsyncWriteExt;
+use tokio::sync::{Semaphore, mpsc, watch};
+use tokio::time::{Instant, timeout};
+
+use crate::leader::cluster_time::{Heard, LeaderTime};
+use crate::leader::propose::Proposer;
+use crate::listeners::socket;
+use crate::raft::identity::Identity;
+use crate::raft::messages::{self, Append, PeerAnswer, PeerFrame, PeerMessage};
+use crate::raft::roles::HeardLeader;
+use crate::raft::vitals::Reporter;
+use crate::regions::probes::Measured;
+
+/// Appends of one stream that are read before Raft takes them.
+const READ_AHEAD: usize = 64;
+/// Bytes of appends in one stream that are read and not yet answered. Enough for 320 MiB a second
+/// if the leader is 50 ms away. A larger append is read only when no other is unanswered.
+const UNANSWERED_BYTES: usize = 16 * 1024 * 1024;
+/// Most bytes of answers that are collected for one write.
+const WRITE_BYTES: usize = 64 * 1024;
+
+/// Handles the messages of peers.
+#[derive(Debug, Clone)]
+pub(crate) struct PeerService {
+    pub(crate) raft: Raft,
+    pub(crate) state: StateStore,
+    pub(crate) time: Arc<LeaderTime>,
+    pub(crate) identity: Arc<Identity>,
+    pub(crate) proposer: Proposer,
+    pub(crate) measured: Arc<Measured>,
+    pub(crate) reporter: Arc<Reporter>,
+    pub(crate) disk_full: Arc<AtomicBool>,
+    /// How long a leader waits for the next answer of a stream.
+    pub(crate) answer_within: Duration,
+    pub(crate) heard: watch::Sender<HeardLeader>,
+}
+
+/// The leader's time in a message, and when the message arrived (V3).
+#[derive(Debug, Clone, Copy)]
+struct Reading {
+    /// The term in which the sender leads. None if it is not a message of a leader.
+    term: Option<u64>,
+    heard: Heard,
+    arrived: Duration,
+    /// The size of the frame.
+    bytes: usize,
+}
+
+/// Serves one connection from the node `from`. It carries either single calls or one stream of
+/// appends. `allowed` says whether that node may exchange Raft messages with this one.
+pub(crate) async fn serve(
+    mut frames: Frames<ReadHalf>,
+    mut write: WriteHalf,
+    service: &PeerService,
+    from: u64,
+    allowed: io::Result<()>,
+) -> io::Result<()> {
+    let mut receiving = None;
+    let mut bytes = Vec::new();
+    loop {
+        let (message, reading) = service.next(&mut frames).await?;
+        if let Some(term) = voted_in(&message).filter(|_| allowed.is_ok()) {
+            service.identity.seen.insert(from, Reached { term, index: 0 })?;
+        }
+        if let Some(term) = reading.term.filter(|_| allowed.is_ok()) {
+            service.identity.note_leader(term);
+        }
+        if let Err(reason) = service.check_allowed(&message, &allowed) {
+            push(&mut bytes, &PeerAnswer::Failed(reason))?;
+        } else if let PeerMessage::Stream(first) = message {
+            return serve_stream(frames, write, service, from, first, reading).await;
+        } else {
+            service.hear(from, reading);
+            let may_hang_up = !matches!(message, PeerMessage::SnapshotEnd { .. });
+            let answer = tokio::select! {
+                biased;
+                answer = service.handle(message, &mut receiving) => answer,
+                // V4.
+                more = frames.next(), if may_hang_up => {
+                    return Err(more.map_or_else(io::Error::other, |_| unexpected_frame()));
+                }
+            };
+            let answer = answer.unwrap_or_else(PeerAnswer::Failed);
+            service.answered(reading, &answer);
+            push(&mut bytes, &answer)?;
+        }
+        write.write_all(&bytes).await?;
+        bytes.clear();
+    }
+}
+
+/// V2: the latest term in which the sender is known to have voted. Zero if the message does not say
+/// the term. None if the message does not show that the sender has voted.
+fn voted_in(message: &PeerMessage) -> Option<u64> {
+    match message {
+        PeerMessage::PreVote(_)
+        | PeerMessage::HaveYouSeen { .. }
+        | PeerMessage::Tick
+        | PeerMessage::Probe
+        | PeerMessage::Report => None,
+        PeerMessage::Vote(request) => Some(request.vote.term),
+        PeerMessage::Append(_)
+        | PeerMessage::Stream(_)
+        | PeerMessage::Transfer(_)
+        | PeerMessage::SnapshotBegin
+        | PeerMessage::SnapshotChunk(_)
+        | PeerMessage::SnapshotEnd { .. } => Some(message.leads_in().unwrap_or(0)),
+    }
+}
+
+fn unexpected_frame() -> io::Error {
+    io::Error::new(io::ErrorKind::InvalidData, "a call came before the answer to the one before it")
+}
+
+fn push(bytes: &mut Vec<u8>, answer: &PeerAnswer) -> io::Result<()> {
+    wire::push(bytes, answer).map_err(io::Error::other)
+}
+
+impl PeerService {
+    async fn next(&self, frames: &mut Frames<ReadHalf>) -> io::Result<(PeerMessage, Reading)> {
+        let (frame, bytes) = socket::next::<PeerFrame>(frames).await?;
+        let arrived = self.time.monotonic();
+        let term = frame.message.leads_in();
+        let heard = Heard::of(frame.leader_now_ms, frame.message.has_stamps());
+        Ok((frame.message, Reading { term, heard, arrived, bytes }))
+    }
+
+    /// V1, D2 and D11: the error says why the message is not accepted.
+    fn check_allowed(&self, message: &PeerMessage, allowed: &io::Result<()>) -> Result<(), String> {
+        if matches!(message, PeerMessage::HaveYouSeen { .. })
+            || matches!(message, PeerMessage::Tick) && seeded(SeededBug::ForeignTickTaken)
+        {
+            return Ok(());
+        }
+        if !self.identity.is_admitted() {
+            return Err("the node is not admitted to Raft yet".to_owned());
+        }
+        if let PeerMessage::Vote(candidacy) | PeerMessage::PreVote(candidacy) = message {
+            self.identity.check_candidate(candidacy.last_log_id.map(Into::into)).map_err(text)?;
+        }
+        allowed.as_ref().copied().map_err(text)
+    }
+
+    /// Notes a leader and its time (V3), before Raft gets the message.
+    fn hear(&self, from: u64, reading: Reading) {
+        let Some(term) = reading.term else { return };
+        if term >= self.identity.term() && !seeded(SeededBug::ReadingTakenLate) {
+            self.time.observe(term, reading.heard, reading.arrived);
+        }
+        self.heard.send_if_modified(|heard| {
+            let is_later = heard.term < term;
+            if is_later {
+                *heard = HeardLeader { term, id: from };
+            }
+            is_later
+        });
+    }
+
+    /// Only an accepted message ends the leader's silence. So a node whose disk hangs is not ready.
+    fn answered(&self, reading: Reading, answer: &PeerAnswer) {
+        let Some(term) = reading.term.filter(|term| answer.accepts(*term)) else { return };
+        self.time.accepted(term, reading.arrived);
+        if seeded(SeededBug::ReadingTakenLate) {
+            self.time.observe(term, reading.heard, reading.arrived);
+        }
+    }
+
+    async fn handle(
+        &self,
+        message: PeerMessage,
+        receiving: &mut Option<Receiver>,
+    ) -> Result<PeerAnswer, String> {
+        Ok(match message {
+            PeerMessage::Append(request) | PeerMessage::Stream(request) => {
+                let request = request.try_into().map_err(text)?;
+                PeerAnswer::Append(self.raft.append_entries(request).await.map_err(text)?.into())
+            }
+            PeerMessage::Vote(request) => {
+                let request = request.try_into().map_err(text)?;
+                PeerAnswer::Vote(self.raft.vote(request).await.map_err(text)?.into())
+            }
+            PeerMessage::PreVote(request) => {
+                let request = request.try_into().map_err(text)?;
+                PeerAnswer::Vote(self.raft.pre_vote(request).await.map_err(text)?.into())
+            }
+            PeerMessage::Transfer(request) => {
+                let request = request.try_into().map_err(text)?;
+                let transferred = self.raft.handle_transfer_leader(request).await;
+                PeerAnswer::Transfer(messages::transferred(transferred.map_err(text)?))
+            }
+            PeerMessage::SnapshotBegin => {
+                *receiving = Some(self.state.receive_snapshot().map_err(text)?);
+                PeerAnswer::SnapshotGoOn
+            }
+            PeerMessage::SnapshotChunk(chunk) => {
+                let mut receiver = receiving.take().ok_or("no snapshot was begun")?;
+                let added = self.state.blocking(move |_| receiver.add(&chunk).map(|()| receiver));
+                *receiving = Some(added.await.map_err(text)?);
+                PeerAnswer::SnapshotGoOn
+            }
+            PeerMessage::SnapshotEnd { vote, meta } => {
+                let received = receiving.take().ok_or("no snapshot was begun")?;
+                let vote = vote.try_into().map_err(text)?;
+                self.install(received, vote, (*meta).try_into().map_err(text)?).await?
+            }
+            PeerMessage::HaveYouSeen { node_id } => {
+                PeerAnswer::Seen(self.identity.has_seen(node_id))
+            }
+            PeerMessage::Report => PeerAnswer::Reported(Box::new(self.reporter.report())),
+            PeerMessage::Probe => PeerAnswer::Probed {
+                first_attempts: self.measured.first_attempts(self.identity.node_id),
+                is_full: self.disk_full.load(Ordering::Relaxed),
+            },
+            PeerMessage::Tick => {
+                let ticked = self.proposer.tick(Instant::now() + self.answer_within).await;
+                ticked.map_err(|_| "this node cannot commit an entry now")?;
+                PeerAnswer::Ticked { index: self.state.applied().index }
+            }
+        })
+    }
+
+    async fn install(
+        &self,
+        received: Receiver,
+        vote: Vote,
+        meta: SnapshotMeta,
+    ) -> Result<PeerAnswer, String> {
+        let covers = meta.clone();
+        let finished = self.state.blocking(move |state| state.finish_received(received, &covers));
+        let snapshot = finished.await.map_err(text)?;
+        let snapshot = SnapshotOf::<TypeConfig, _> { meta, snapshot };
+        let installed = self.raft.install_full_snapshot(vote, snapshot).await;
+        Ok(PeerAnswer::Snapshot(installed.map_err(text)?.vote.into()))
+    }
+}
+
+fn text(error: impl std::fmt::Display) -> String {
+    error.to_string()
+}
+
+/// Gives appends to Raft as they arrive, and answers them in order.
+async fn serve_stream(
+    mut frames: Frames<ReadHalf>,
+    mut write: WriteHalf,
+    service: &PeerService,
+    from: u64,
+    first: Append,
+    reading: Reading,
+) -> io::Result<()> {
+    service.hear(from, reading);
+    // V4: appends that Raft takes while its disk hangs stay in its queue when this connection is
+    // gone.
+    timeout(service.answer_within, service.raft.is_initialized())
+        .await?
+        .map_err(io::Error::other)?;
+    // For each append without an answer, in order: its reading of the leader's time, and its permit
+    // for the bytes.
+    let unanswered = Arc::new(Mutex::new(VecDeque::new()));
+    let (requests, queue) = mpsc::channel(READ_AHEAD);
+    let reader = {
+        let (service, unanswered) = (service.clone(), Arc::clone(&unanswered));
+        let permits = Arc::new(Semaphore::new(UNANSWERED_BYTES));
+        async move {
+            let (mut request, mut reading) = (first, reading);
+            loop {
+                let append = request.try_into()?;
+                let taken = async {
+                    let bytes = u32::try_from(reading.bytes.min(UNANSWERED_BYTES));
+                    let bytes = bytes.map_err(io::Error::other)?;
+                    let permit = Arc::clone(&permits).acquire_many_owned(bytes).await;
+                    let next = (reading, permit.map_err(io::Error::other)?);
+                    unanswered.lock().push_back(next);
+                    Ok::<_, io::Error>(requests.send(append).await.is_ok())
+                };
+                // V4: if there was no answer for this long, the leader has given up this
+                // connection.
+                if !timeout(service.answer_within, taken).await?? {
+                    return Ok(());
+                }
+                let (message, next) = service.next(&mut frames).await?;
+                let PeerMessage::Stream(append) = message else {
+                    return Err(io::Error::other("a stream of appends carries nothing else"));
+                };
+                service.hear(from, next);
+                (request, reading) = (append, next);
+            }
+        }
+    };
+    let queue = stream::unfold(queue, |mut queue| async move {
+        queue.recv().await.map(|request| (request, queue))
+    });
+    let answers = async {
+        let mut results = std::pin::pin!(service.raft.stream_append(queue));
+        let mut bytes = Vec::new();
+        loop {
+            let next = match results.next().now_or_never() {
+                Some(next) if bytes.len() < WRITE_BYTES => next,
+                ready => {
+                    write.write_all(&bytes).await?;
+                    bytes.clear();
+                    match ready {
+                        Some(next) => next,
+                        None => results.next().await,
+                    }
+                }
+            };
+            let Some(result) = next else { break };
+            let answer =
+                PeerAnswer::Streamed(messages::streamed(result.map_err(io::Error::other)?));
+            let answered = unanswered.lock().pop_front();
+            if let Some((reading, _permit)) = answered {
+                service.answered(reading, &answer);
+            }
+            push(&mut bytes, &answer)?;
+        }
+        write.write_all(&bytes).await
+    };
+    tokio::pin!(reader);
+    tokio::pin!(answers);
+    tokio::select! {
+        ended = &mut answers => ended,
+        ended = &mut reader => match ended {
+            // Raft accepts no more appends. Its last answer says why.
+            Ok(()) => answers.await,
+            Err(gone) => Err(gone),
+        },
+    }
+}

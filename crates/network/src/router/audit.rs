@@ -1,0 +1,386 @@
+//! The audit: who was refused for lack of permission, and who has changed what the operator
+//! decides.
+//!
+//! - **A1** Each such request is one event, on the node that the client has asked. Other requests
+//!   are none: the metrics count them.
+//! - **A2** No event has a key, a payload or a secret. Records are named as
+//!   [`NameKey`](tenure_state_machine::NameKey) names them.
+//! - **A3** Any caller can cause refusals, and the audit is bounded. So refusals get [`BURST`]
+//!   events at once, and then one a second; the rest is counted. Otherwise they would push out the
+//!   changes. What was granted is never left out, nor is any request of an operator.
+
+use std::fmt;
+use std::net::IpAddr;
+use std::sync::Arc;
+use std::time::Duration;
+
+use parking_lot::Mutex;
+use serde::Serialize;
+use tenure_api::erase::EraseWhat;
+use tenure_api::frame::{Ask, Change, Reply};
+use tenure_api::{NEXT_ID, Refusal};
+use tenure_state_machine::access::ScopePattern;
+use tenure_state_machine::access::{ClusterVerb, Need, Principal};
+use tenure_state_machine::limits::SCOPE_CHARS;
+use tenure_state_machine::quota::QuotaDone;
+use tenure_state_machine::{Answer, Command, Name};
+use tenure_storage::StateStore;
+use tokio::time::Instant;
+
+use crate::leader::cluster_time::LeaderTime;
+use crate::observe::names::{ask_name, command_name};
+use crate::request::origin::{Authority, Origin, Reach};
+
+/// A3: most refusals that are noted at once.
+const BURST: u32 = 1000;
+/// A3: the time after which one more is noted.
+const EVERY: Duration = Duration::from_secs(1);
+/// Most characters of what an event concerns. A record's name in logs fits.
+const ON_CHARS: usize = SCOPE_CHARS + 32;
+
+/// Keeps the events of a node's audit.
+pub trait AuditLog: fmt::Debug + Send + Sync {
+    /// Takes an event. Called in the course of a request, so it must not block.
+    fn take(&self, event: &AuditEvent);
+}
+
+/// One event of the audit.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize)]
+pub struct AuditEvent {
+    /// The node's wall clock, in milliseconds since 1970.
+    pub unix_ms: u64,
+    /// The node that was asked.
+    pub node: u64,
+    /// The id of the caller's credential. None without a credential, for another node, and on an open
+    /// node.
+    pub who: Option<String>,
+    /// Whether the caller has only claimed `who`, as far as this node knows. Ids are public.
+    pub claimed: bool,
+    /// The address of the caller.
+    pub from: Option<IpAddr>,
+    /// The request, as the metrics name it.
+    pub what: &'static str,
+    /// What it concerns: the id of a node or of a credential, a scope, or a record's name in logs.
+    pub on: Option<String>,
+    /// What became of the request.
+    pub outcome: AuditOutcome,
+    /// The code of the refusal.
+    pub why: Option<&'static str>,
+    /// A change is in the log at this index, or before it.
+    pub index: Option<u64>,
+    /// How many refusals were left out since the event before, because there were too many.
+    pub left_out: u64,
+    /// Why an operator has ended a lease, in the operator's words.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub reason: Option<String>,
+}
+
+/// What became of a request.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
+#[serde(rename_all = "snake_case")]
+pub enum AuditOutcome {
+    /// It was allowed and done.
+    Granted,
+    /// Nothing was changed or shown.
+    Refused,
+    /// The change may still happen.
+    Unknown,
+}
+
+/// Makes the events of a node.
+#[derive(Debug)]
+pub(crate) struct Audit {
+    pub(crate) log: Option<Arc<dyn AuditLog>>,
+    pub(crate) node: u64,
+    pub(crate) state: StateStore,
+    pub(crate) time: Arc<LeaderTime>,
+    pub(crate) refusals: Mutex<Refusals>,
+}
+
+/// The rate of refusals in the audit (A3).
+#[derive(Debug, Default)]
+pub(crate) struct Refusals {
+    /// When the whole burst is free again.
+    free_at: Option<Instant>,
+    left_out: u64,
+}
+
+impl Refusals {
+    /// Returns how many events were left out before this one. None if it is left out, too.
+    fn pass(&mut self, is_limited: bool) -> Option<u64> {
+        if is_limited {
+            let now = Instant::now();
+            let free_at = self.free_at.unwrap_or(now).max(now) + EVERY;
+            if free_at > now + EVERY * BURST {
+                self.left_out += 1;
+                return None;
+            }
+            self.free_at = Some(free_at);
+        }
+        Some(std::mem::take(&mut self.left_out))
+    }
+}
+
+/// The end of a request: the log index of a change, or the refusal.
+type End<'a> = Result<Option<u64>, &'a Refusal>;
+
+/// The fields of an [`AuditEvent`] that say how the request has ended.
+#[derive(Clone, Copy)]
+struct Verdict {
+    outcome: AuditOutcome,
+    why: Option<&'static str>,
+    index: Option<u64>,
+}
+
+impl Verdict {
+    fn of(end: End<'_>) -> Self {
+        let outcome = match end {
+            Ok(_) => AuditOutcome::Granted,
+            Err(Refusal::OutcomeUnknown) => AuditOutcome::Unknown,
+            Err(_) => AuditOutcome::Refused,
+        };
+        let why = end.err().map(|refusal| refusal.code().row().code);
+        Self { outcome, why, index: end.ok().flatten() }
+    }
+
+    fn of_reply(reply: Result<&Reply, &Refusal>) -> Self {
+        match reply {
+            Ok(Reply::Answer(decided)) if is_refused(&decided.answer) => {
+                Self { outcome: AuditOutcome::Refused, why: None, index: None }
+            }
+            Ok(_) | Err(_) => Self::of(reply.map(index)),
+        }
+    }
+}
+
+impl Audit {
+    /// Notes an answered request, if it belongs into the audit (A1).
+    pub(crate) fn answered(&self, ask: &Ask, origin: &Origin, reply: Result<&Reply, &Refusal>) {
+        // A node hands over only for an operator, and notes that with its reason.
+        let is_forced = matches!(
+            (ask, origin.authority),
+            (Ask::Command { command: Command::HandOver(_), .. }, Authority::Full)
+        );
+        if self.log.is_none() || origin.reach == Reach::Forwarded || is_forced {
+            return;
+        }
+        if let (Ask::Batch(commands), Ok(Reply::Batch(results))) = (ask, reply) {
+            // One event for a batch: its commands come from one caller.
+            let refused = commands.iter().zip(results).find_map(|(command, result)| {
+                let refusal = result.as_ref().err().filter(|refusal| is_denied(refusal))?;
+                Some((command, refusal))
+            });
+            if let Some((command, refusal)) = refused {
+                self.note(origin, command_name(command), self.concerns(command), Err(refusal));
+            }
+            return;
+        }
+        if is_change(ask) || reply.is_err_and(is_denied) {
+            self.push(origin, ask_name(ask), self.on(ask), Verdict::of_reply(reply), None);
+        }
+    }
+
+    /// Notes a request that the caller may not send. Other refusals are not noted.
+    pub(crate) fn denied(&self, origin: &Origin, what: &'static str, refusal: &Refusal) {
+        if is_denied(refusal) {
+            self.note(origin, what, None, Err(refusal));
+        }
+    }
+
+    /// Notes the end of a request.
+    pub(crate) fn note(
+        &self,
+        origin: &Origin,
+        what: &'static str,
+        on: Option<String>,
+        end: End<'_>,
+    ) {
+        self.push(origin, what, on, Verdict::of(end), None);
+    }
+
+    /// Notes that an operator has ended a lease, or tried to. The node's log has it, too, so that the
+    /// reason is kept on a node without an audit.
+    pub(crate) fn forced(
+        &self,
+        origin: &Origin,
+        what: &'static str,
+        name: &Name,
+        reason: String,
+        reply: Result<&Reply, &Refusal>,
+    ) {
+        let (record, verdict) = (self.log_name(name), Verdict::of_reply(reply));
+        tracing::info!(record, outcome = ?verdict.outcome, reason, "{what}");
+        self.push(origin, what, Some(record), verdict, Some(reason));
+    }
+
+    fn push(
+        &self,
+        origin: &Origin,
+        what: &'static str,
+        on: Option<String>,
+        verdict: Verdict,
+        reason: Option<String>,
+    ) {
+        let Verdict { outcome, why, index } = verdict;
+        let Some(log) = &self.log else { return };
+        let (is_known, operates) = self.standing(origin.authority);
+        let is_granted = outcome == AuditOutcome::Granted;
+        let Some(left_out) = self.refusals.lock().pass(!is_granted && !operates) else { return };
+        // The text of a refused request may not have been checked.
+        let on = on.map(|on| on.chars().take(ON_CHARS).collect::<String>());
+        let who = match origin.authority {
+            Authority::Client(Some(Principal { id, .. })) => Some(id.to_string()),
+            Authority::Client(None) | Authority::Full | Authority::Open => None,
+        };
+        let (unix_ms, node, from) = (self.time.unix_ms(), self.node, origin.from);
+        let claimed = who.is_some() && !is_known && !is_granted;
+        log.take(&AuditEvent {
+            unix_ms,
+            node,
+            who,
+            claimed,
+            from,
+            what,
+            on,
+            outcome,
+            why,
+            index,
+            left_out,
+            reason,
+        });
+    }
+
+    /// Whether this node knows the caller's credential to be valid, and to be an operator's.
+    fn standing(&self, authority: Authority) -> (bool, bool) {
+        let Authority::Client(principal) = authority else { return (true, true) };
+        let clock_ms = self.time.estimate_ms().unwrap_or(0).max(self.state.applied().clock_ms);
+        let access = self.state.access();
+        let grants = access.grants(principal.as_ref(), clock_ms);
+        let operate = Need::Cluster(ClusterVerb::Operate);
+        (grants.is_some(), grants.is_some_and(|grants| grants.allow(&operate)))
+    }
+
+    fn on(&self, ask: &Ask) -> Option<String> {
+        match ask {
+            Ask::Command { command, .. } => self.concerns(command),
+            Ask::Get { name, .. } | Ask::Wait { name, .. } => Some(self.log_name(name)),
+            Ask::Erase(erase) => Some(self.erased(&erase.what)),
+            Ask::List(list) => Some(list.scope.clone()),
+            Ask::Change(Change::Add(node) | Change::Join(node)) if node.id == NEXT_ID => {
+                Some(node.rpc.clone())
+            }
+            Ask::Change(Change::Add(node) | Change::Join(node)) => Some(node.id.to_string()),
+            Ask::Change(
+                Change::Promote { id, .. } | Change::Remove { id } | Change::Transfer { to: id },
+            ) => Some(id.to_string()),
+            Ask::Change(Change::Prefer(prefer)) => Some(prefer.to_string()),
+            Ask::Change(Change::Finalize)
+            | Ask::Batch(_)
+            | Ask::Credentials
+            | Ask::Grants
+            | Ask::Quotas
+            | Ask::Records(_) => None,
+        }
+    }
+
+    /// A record's name in logs. For many records, `SCOPE/*`, or the name of a record whose key is the
+    /// prefix, and a star.
+    fn erased(&self, what: &EraseWhat) -> String {
+        match what {
+            EraseWhat::Record(name) => self.log_name(name),
+            EraseWhat::Keys { scope, prefix } => match Name::new(scope, prefix) {
+                Ok(name) => format!("{}*", self.log_name(&name)),
+                // It may not have been checked yet.
+                Err(_) => format!("{}/*", scope.chars().take(SCOPE_CHARS).collect::<String>()),
+            },
+        }
+    }
+
+    fn concerns(&self, command: &Command) -> Option<String> {
+        if let Command::Access(change) = command {
+            return Some(change.id().to_string());
+        }
+        if let Command::Quota(change) = command {
+            return Some(change.scope().to_string());
+        }
+        if let Command::Policy(policy) = command {
+            return Some(format!("{}: {:?}", policy.scope, policy.steal));
+        }
+        if let Command::PrefixPolicy(policy) = command {
+            return Some(format!(
+                "{}: {:?}",
+                ScopePattern::Prefix(policy.scope.clone()),
+                policy.steal
+            ));
+        }
+        command.names().first().map(|name| self.log_name(name))
+    }
+
+    fn log_name(&self, name: &Name) -> String {
+        self.state.name_key().map_or_else(|| name.to_string(), |key| key.log_name(name))
+    }
+}
+
+/// Whether the caller lacks a credential or a permission.
+fn is_denied(refusal: &Refusal) -> bool {
+    matches!(refusal, Refusal::Unauthenticated | Refusal::PermissionDenied { .. })
+}
+
+/// Whether an operator's change was refused by the log.
+fn is_refused(answer: &Answer) -> bool {
+    matches!(
+        answer,
+        Answer::Access(Err(_))
+            | Answer::Quota(QuotaDone::Absent | QuotaDone::Full)
+            | Answer::LeaseLost(_)
+            | Answer::TooLate
+            | Answer::Policy { is_set: false }
+    )
+}
+
+/// Whether a request is an operator's change.
+fn is_change(ask: &Ask) -> bool {
+    match ask {
+        Ask::Change(_) | Ask::Erase(_) => true,
+        Ask::Command { command, .. } => is_operators(command),
+        Ask::Batch(_)
+        | Ask::Get { .. }
+        | Ask::Wait { .. }
+        | Ask::List(_)
+        | Ask::Credentials
+        | Ask::Grants
+        | Ask::Quotas
+        | Ask::Records(_) => false,
+    }
+}
+
+/// Whether a command is an operator's change, and no part of a caller's work.
+pub(crate) fn is_operators(command: &Command) -> bool {
+    matches!(
+        command,
+        Command::Access(_)
+            | Command::Erase(_)
+            | Command::Purge(_)
+            | Command::Quota(_)
+            | Command::HandOver(_)
+            | Command::Policy(_)
+            | Command::PrefixPolicy(_)
+    )
+}
+
+fn index(reply: &Reply) -> Option<u64> {
+    match reply {
+        Reply::Answer(decided) => Some(decided.at.index),
+        Reply::Changed(status) => Some(status.committed_index),
+        Reply::Erased(erased) => Some(erased.at.index),
+        Reply::Batch(_)
+        | Reply::Record { .. }
+        | Reply::Waited { .. }
+        | Reply::List { .. }
+        | Reply::Credentials { .. }
+        | Reply::Grants(_)
+        | Reply::Records { .. }
+        | Reply::Quotas { .. }
+        | Reply::Local(_) => None,
+    }
+}

@@ -1,0 +1,131 @@
+//! Forwards requests to the leader, for clients that asked another node.
+
+use std::collections::HashMap;
+use std::io;
+use std::sync::Arc;
+use std::time::Duration;
+
+use parking_lot::Mutex;
+use tenure_api::NodeAddress;
+use tenure_api::frame::{Ask, Reply};
+use tenure_api::greeting::{Hello, Role};
+use tenure_state_machine::seeded::{SeededBug, seeded};
+use tenure_transport::{Connection, DialTimeouts, Dialler, Sender};
+use tokio::time::{Instant, timeout_at};
+
+use crate::raft::identity::{self, Identity};
+use crate::request::origin::{Authority, Origin};
+use crate::request::undecided::Undecided;
+
+/// Most connections to the leader. Each carries some thousand requests, including long waits.
+const CONNECTIONS: usize = 32;
+
+/// The connections to the leader. All forwarded requests share them.
+#[derive(Debug)]
+pub(crate) struct Forwarder {
+    identity: Arc<Identity>,
+    timeouts: DialTimeouts,
+    net: Arc<dyn Dialler>,
+    connections: Mutex<Vec<Arc<Connection>>>,
+    dials: Mutex<HashMap<String, Arc<Dial>>>,
+}
+
+/// Locked by the request that dials an address, so that the others wait and do not dial too. Holds
+/// the time of the last failure. It counts for all requests that were waiting at that time.
+type Dial = tokio::sync::Mutex<Option<Instant>>;
+
+impl Forwarder {
+    pub(crate) fn new(identity: Arc<Identity>, net: Arc<dyn Dialler>, timeout: Duration) -> Self {
+        Self {
+            identity,
+            timeouts: DialTimeouts { connect: timeout, hello: timeout },
+            net,
+            connections: Mutex::default(),
+            dials: Mutex::default(),
+        }
+    }
+
+    /// Sends `ask` to the leader, and waits for the answer until `deadline`.
+    pub(crate) async fn forward(
+        &self,
+        leader: &NodeAddress,
+        ask: Ask,
+        origin: &Origin,
+        deadline: Instant,
+    ) -> Result<Reply, Undecided> {
+        let connection = timeout_at(deadline, self.connection(leader)).await;
+        let Ok(Some(connection)) = connection else { return Err(Undecided::NotProposed) };
+        let budget = deadline.saturating_duration_since(Instant::now());
+        let sender = match origin.authority {
+            Authority::Full | Authority::Open => Sender::Forwarded,
+            Authority::Client(client) => Sender::ForwardedFor(client),
+        };
+        match connection.call_as(sender, origin.span.map(|span| span.own), ask, budget).await {
+            Ok(frame) => frame.reply.map_err(Undecided::from),
+            Err(error) if error.is_sent() => Err(Undecided::Unknown),
+            Err(_) => Err(Undecided::NotProposed),
+        }
+    }
+
+    /// A connection to the leader that is not full. If all are full and no more are allowed, the
+    /// last one.
+    fn current(&self, leader: &NodeAddress) -> Option<Arc<Connection>> {
+        let mut connections = self.connections.lock();
+        connections.retain(|open| {
+            open.address() == leader.rpc && open.node_id() == leader.id && !open.is_closed()
+        });
+        let roomy = connections.iter().find(|open| !open.is_full());
+        let last = connections.last().filter(|_| connections.len() >= CONNECTIONS);
+        roomy.or(last).cloned()
+    }
+
+    /// D1 and D2. A cluster that was begun anew at the leader's address has none of the records, and
+    /// would grant them again.
+    fn check(&self, leader: &NodeAddress, connection: &Connection) -> io::Result<()> {
+        identity::check_called(leader.id, connection.node_id())?;
+        let mine = self.identity.state.founding().map(|founding| founding.incarnation);
+        if mine.is_none()
+            || mine == connection.incarnation()
+            || seeded(SeededBug::ForeignLeaderAsked)
+        {
+            return Ok(());
+        }
+        Err(io::Error::other(format!("node {} is not of this node's incarnation", leader.id)))
+    }
+
+    async fn connection(&self, leader: &NodeAddress) -> Option<Arc<Connection>> {
+        if let Some(open) = self.current(leader) {
+            return Some(open);
+        }
+        let asked = Instant::now();
+        let dial = {
+            let mut dials = self.dials.lock();
+            Arc::clone(dials.entry(leader.rpc.clone()).or_default())
+        };
+        let mut failed = dial.lock().await;
+        if let Some(open) = self.current(leader) {
+            return Some(open);
+        }
+        if failed.is_some_and(|failed| failed >= asked) {
+            return None;
+        }
+        let hello = Hello::new(Some(self.identity.cluster_id.clone()), Role::Client);
+        let dialled = Connection::dial(&*self.net, &leader.rpc, hello, self.timeouts).await;
+        let dialled = dialled
+            .map_err(io::Error::other)
+            .and_then(|connection| self.check(leader, &connection).map(|()| connection));
+        match dialled {
+            Ok(connection) => {
+                let connection = Arc::new(connection);
+                let mut open = self.connections.lock();
+                open.push(Arc::clone(&connection));
+                Some(connection)
+            }
+            Err(error) => {
+                tracing::debug!(%error, "the leader could not be reached");
+                *failed = Some(Instant::now());
+                None
+            }
+        }
+    }
+}

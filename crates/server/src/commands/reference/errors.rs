@@ -1,0 +1,98 @@
+//! The page of errors and exit codes, from the table of problems and the command line's help.
+
+use tenure_api::{Code, Outcome};
+
+use super::{check_page, table};
+use crate::commands::EXIT_CODES;
+
+fn advice(code: Code) -> &'static str {
+    match code {
+        Code::InvalidArgument => "`field` names the value; see the [limits](limits.md)",
+        Code::Unauthenticated => {
+            "Send [a credential](../operate/security.md#give-a-client-a-credential) that has not expired or been revoked"
+        }
+        Code::Forbidden => {
+            "Add the host name to `--hosts`; pages of other origins are never served"
+        }
+        Code::PermissionDenied => "`verb` names what the credential lacks",
+        Code::Absent => "It was never acquired, or was released, erased or has expired",
+        Code::NotFound => "Check the path; an older build may lack the route",
+        Code::MethodNotAllowed => "The header `Allow` lists the methods",
+        Code::InProgress => {
+            "Wait, or come back after `retry_after_ms`. With `expired: true`, [an operator has to act](../use/recipes.md#never-twice-without-a-person)"
+        }
+        Code::TooLate => "Send it with a later `not_after_ms`",
+        Code::VersionNotFinalized => "[Finish the upgrade](../operate/upgrade.md)",
+        Code::LastAdmin => "Create another one first",
+        Code::CredentialsFull => "Revoke unused credentials, or rotate with a shorter overlap",
+        Code::PartlyComplete => "Read the record at `position`, or acquire the others without it",
+        Code::LeaseLost => "Stop the action. `reason` is `absent`, `stolen` or `completed`",
+        Code::PayloadTooLarge => "The lease stays: complete with a smaller result",
+        Code::NotLeader => "The request forbade forwarding; send it to `leader`",
+        Code::FingerprintMismatch => {
+            "Use a new key for [a different request](../use/values.md#fingerprints)"
+        }
+        Code::Overloaded => "Come back after `retry_after_ms`",
+        Code::QuotaExceeded => {
+            "Raise [the quota](../operate/quotas.md). A rate recovers after `retry_after_ms`"
+        }
+        Code::Internal => "Find `request_id` in the node's log, and report the bug",
+        Code::NoLeader => {
+            "If it outlasts an election, see [the runbook](../operate/runbook.md#there-is-no-leader)"
+        }
+        Code::ShuttingDown => "Ask another node",
+        Code::Restoring => "[The hold](../operate/backup.md#restore) ends after `retry_after_ms`",
+        Code::OutcomeUnknown => "Send the same attempt or token again",
+        Code::StorageFull => "See [the runbook](../operate/runbook.md#a-disk-is-almost-full)",
+    }
+}
+
+fn row(code: Code) -> [String; 6] {
+    let row = code.row();
+    let outcome = match row.outcome {
+        Outcome::Refused => "refused",
+        Outcome::Unknown => "**unknown**",
+    };
+    [
+        format!("`{}`", row.code),
+        row.status.to_string(),
+        outcome.to_owned(),
+        if row.retryable { "yes" } else { "no" }.to_owned(),
+        row.exit.to_string(),
+        format!("{}. {}.", row.title, advice(code)),
+    ]
+}
+
+#[test]
+fn the_page_of_errors_has_those_of_the_code() {
+    let head = ["code", "status", "outcome", "retryable", "exit code", "meaning, and what to do"];
+    let codes = table(head, Code::ALL.map(row));
+    let (exit_codes, _) = EXIT_CODES.split_once("\n\nTry it:").unwrap();
+    let page = format!(
+        "# Errors and exit codes
+
+## Errors
+
+An error is an RFC 9457 problem with `code`, `status`, `detail`, `outcome` and `retryable`.
+
+- `\"outcome\":\"refused\"`: this request changed nothing, and never will.
+- `\"outcome\":\"unknown\"`: it may have committed, or may still commit. The same holds if no answer arrives.
+  Sending the same attempt or token again is always safe, and the clients do it for you.
+
+{codes}
+The [middleware](../use/middleware.md) has its own answers. The clients for [Rust](../use/rust.md),
+[Python](../../clients/python/README.md) and [TypeScript](../../clients/typescript/README.md) list their
+error types.
+
+## Exit codes
+
+```text
+{exit_codes}
+```
+
+[`tenure chaos`](../use/testing.md#a-whole-service-under-faults) exits with its verdict. `tenure doctor`
+exits with 1 if it finds a problem.
+"
+    );
+    check_page("errors", &page);
+}

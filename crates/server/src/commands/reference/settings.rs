@@ -1,0 +1,75 @@
+//! The page of settings, from the flags and their help.
+
+use clap::{Arg, CommandFactory as _};
+
+use super::{check_page, table};
+use crate::commands::Cli;
+
+fn row(flag: &Arg) -> [String; 4] {
+    let help = flag.get_help().unwrap().to_string();
+    let (meaning, default) = match help.split_once(" [default: ") {
+        Some((meaning, default)) => (meaning, default.trim_end_matches(']').to_owned()),
+        None => {
+            let values = flag.get_default_values().iter().map(|value| value.to_string_lossy());
+            (&*help, values.collect())
+        }
+    };
+    let name = flag.get_long().unwrap();
+    let value = flag.get_value_names().filter(|_| flag.get_action().takes_values());
+    let value = value.map(|names| format!(" {}", names.join(" "))).unwrap_or_default();
+    let variable = flag.get_env().map(|name| format!("`{}`", name.display()));
+    [format!("`--{name}{value}`"), variable.unwrap_or_default(), default, meaning.to_owned()]
+}
+
+/// The table of a command's flags that `wanted` selects.
+fn flags(command: &str, wanted: impl Fn(&Arg) -> bool) -> String {
+    let mut tenure = Cli::command();
+    tenure.build();
+    let flags = tenure.find_subcommand(command).unwrap().get_arguments();
+    let flags = flags.filter(|flag| !flag.is_hide_set() && wanted(flag));
+    table(["flag", "variable", "default", "meaning"], flags.map(row))
+}
+
+#[test]
+fn the_page_of_settings_has_those_of_the_code() {
+    let is_common = |flag: &Arg| ["help", "version", "output"].contains(&flag.get_id().as_str());
+    let node = flags("server", |flag| !is_common(flag));
+    let client = flags("acquire", |flag| {
+        flag.get_id() == "output" || matches!(flag.get_help_heading(), Some("Cluster" | "Access"))
+    });
+    let run = flags("run", |flag| {
+        !flag.is_positional() && flag.get_help_heading().is_none() && !is_common(flag)
+    });
+    let page = format!(
+        "# Settings
+
+## A node
+
+`tenure server` and `tenure doctor` take these. A flag overrides a variable, and that overrides the TOML file
+of `--config`. The file's keys are the names of the flags, like `data_dir` or `data-dir`. `--id`, `--http`,
+`--rpc` and `--data-dir` are required.
+
+Relative paths in the file begin at its folder. If that is `/etc/NAME`, the data and the audit log go to
+`/var/lib/NAME`, and the socket to `/run/NAME`.
+
+{node}
+## The command line
+
+Commands that talk to a cluster take these. Operators' commands, like `tenure cluster`, have no `--region`,
+and a longer deadline. `tenure COMMAND --help` has the flags of each.
+
+{client}
+## tenure run
+
+[`tenure run`](../use/run.md) also takes these.
+
+{run}
+## Clients
+
+The settings of the [middleware](../use/middleware.md) and of the clients for [Rust](../use/rust.md),
+[Python](../../clients/python/README.md) and [TypeScript](../../clients/typescript/README.md) are on their
+pages. They share [their defaults](limits.md#clients).
+"
+    );
+    check_page("settings", &page);
+}

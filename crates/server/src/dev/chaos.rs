@@ -1,0 +1,276 @@
+//! `tenure chaos`: a whole service under faults, and a verdict on its effects.
+//!
+//! The nodes are processes of their own ([`LocalCluster`]). Before them stand ports ([`Front`]) in
+//! which answers get lost, requests come twice, and links between nodes are cut. The service runs
+//! as `tenure run` runs a command ([`Child`]), so nothing of it is left when this process ends.
+//!
+//! - `faults` draws them from the seed, and installs and heals them.
+//! - `sink` reads the effects while they are written, to know when each came.
+//! - `verdict` counts what happened, and tells the story of each finding. The rules are those of
+//!   `tenure_checkers::effects`.
+
+mod faults;
+mod sink;
+mod verdict;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::ffi::OsString;
+use std::net::SocketAddr;
+use std::path::{Path, PathBuf};
+use std::process::ExitCode;
+use std::time::Duration;
+
+use anyhow::Context as _;
+use tenure_checkers::effects::{Left, Name};
+use tenure_client::{Client, Consistency, ViewState};
+use tenure_testing::{Behind, Exchange, Front, Operation};
+use tokio::time::{Instant, timeout};
+
+use crate::cli::output::{self, Format, say};
+use crate::cli::stop::Stop;
+use crate::dev::cluster::{LocalCluster, LocalNode, LocalOptions, above, ending};
+use crate::run::child::Child;
+use crate::run::launch::Program;
+use crate::run::recording::Recording;
+use faults::{Fault, Faults};
+use sink::Sink;
+
+/// The exit codes, for the help.
+pub(crate) const EXIT_CODES: &str = "\
+Exit codes: 0 valid, 1 invalid, 2 not tested, or CMD or FILE cannot be used
+
+Example:
+  tenure chaos --seconds 30 --effects effects.jsonl -- ./worker --lease 2s";
+/// Exit code if there is no verdict.
+const NOT_TESTED: u8 = 2;
+/// Base ports to try.
+const BASE_PORTS: std::ops::Range<u16> = 20_000..32_000;
+/// Ports that one cluster takes, from its base port on: those of the nodes are this half above
+/// those that they tell others.
+const PORTS: u16 = 400;
+/// Time for the service to finish after the last fault. Then it is stopped.
+const FINISH: Duration = Duration::from_secs(60);
+/// Time between SIGTERM and SIGKILL.
+const GRACE: Duration = Duration::from_secs(5);
+/// Longer than any run.
+const FOR_EVER: Duration = Duration::from_secs(7 * 24 * 60 * 60);
+
+#[derive(Debug, clap::Args)]
+pub(crate) struct Args {
+    /// Seed of the schedule of faults [default: random, and printed]
+    #[arg(long)]
+    seed: Option<u64>,
+    /// Length of the phase with faults
+    #[arg(long, default_value_t = 60, value_parser = clap::value_parser!(u64).range(1..=86_400))]
+    seconds: u64,
+    /// Kinds of faults; one that is named twice comes twice as often
+    #[arg(long, value_enum, value_delimiter = ',', default_values_t = Fault::ALL)]
+    faults: Vec<Fault>,
+    /// The file that the sink of CMD writes; it must be empty or missing [default: a temporary one]
+    #[arg(long, value_name = "FILE")]
+    effects: Option<PathBuf>,
+    /// Fail if a record has several effects, too
+    #[arg(long)]
+    exactly_once: bool,
+    /// Where the timelines of findings are written
+    #[arg(long, value_name = "DIR", default_value = "chaos")]
+    report: PathBuf,
+    /// The service and its arguments
+    #[arg(last = true, required = true, value_name = "CMD")]
+    command: Vec<OsString>,
+}
+
+/// All that is there after a run.
+#[derive(Debug)]
+struct Ended {
+    seed: u64,
+    started: Instant,
+    faults: Vec<faults::Entry>,
+    lost_answers: u64,
+    /// Whether the service has ended by itself, with another exit code than 0.
+    has_failed: bool,
+    exchanges: Vec<Exchange>,
+    effects: Vec<sink::Written>,
+    left: BTreeMap<Name, Left>,
+}
+
+/// Runs the service under faults. Returns the exit code.
+pub(crate) async fn run(args: Args, format: Format) -> anyhow::Result<ExitCode> {
+    // Elsewhere an error exits with 1. Here that would say that the service is wrong.
+    Ok(Box::pin(play_and_tell(&args, format)).await.unwrap_or_else(|error| {
+        say(format_args!("tenure: {error:#}"));
+        output::exit(NOT_TESTED)
+    }))
+}
+
+async fn play_and_tell(args: &Args, format: Format) -> anyhow::Result<ExitCode> {
+    let mut stop = Stop::new()?;
+    let directory = tempfile::tempdir().context("cannot make a temporary directory")?;
+    let effects = args.effects.clone().unwrap_or_else(|| directory.path().join("effects.jsonl"));
+    // The service may change its directory.
+    let effects = std::path::absolute(effects).context("cannot find the file for the effects")?;
+    let ended = tokio::select! {
+        ended = play(args, &effects) => ended,
+        () = stop.asked() => Err(Unusable("stopped: nothing is known".to_owned()).into()),
+    };
+    verdict::report(args, format, &ended?)
+}
+
+/// The command or the file with the effects cannot be used.
+#[derive(Debug, thiserror::Error)]
+#[error("{0}")]
+struct Unusable(String);
+
+async fn play(args: &Args, effects: &Path) -> anyhow::Result<Ended> {
+    let sink = Sink::new(effects)?;
+    let seed = args.seed.unwrap_or_else(|| u64::from(rand::random::<u32>()));
+    say(format_args!("seed {seed}"));
+    let (front, mut cluster) = start().await?;
+    cluster.ready(|node, status| say(format_args!("node {} {}", node.id, ending(status)))).await?;
+
+    let list =
+        |of: fn(&LocalNode) -> &str| cluster.nodes().iter().map(of).collect::<Vec<_>>().join(",");
+    let (endpoints, http) = (list(|node| &node.rpc), list(|node| &node.http));
+    let effects_file = effects.display().to_string();
+    let exported = [
+        ("TENURE_ENDPOINTS", Some(endpoints.as_str())),
+        ("TENURE_HTTP", Some(http.as_str())),
+        ("TENURE_EFFECTS", Some(effects_file.as_str())),
+        // These are for another cluster. The nodes here have no certificates.
+        ("TENURE_CA", None),
+        ("TENURE_CREDENTIAL", None),
+        ("TENURE_CREDENTIAL_FILE", None),
+    ];
+    let variables =
+        exported.map(|(name, value)| (name.to_owned(), value.map(str::to_owned))).into();
+    let program =
+        Program { command: args.command.clone(), variables, stdin: None, shares_terminal: false };
+    let child = Child::start(&program, FOR_EVER, Recording::new(0));
+    let child = child.map_err(|error| Unusable(error.to_string()))?;
+
+    let started = Instant::now();
+    let mut faults = Faults::new(seed, &args.faults, started, front, cluster, child);
+    let follow = sink.follow(started);
+    tokio::pin!(follow);
+    let length = Duration::from_secs(args.seconds);
+    tokio::select! {
+        played = faults.play(length) => played?,
+        never = &mut follow => match never {},
+    }
+    let finishing = async {
+        let has_finished = timeout(FINISH, faults.child.ended()).await.is_ok();
+        if !has_finished {
+            say(format_args!("CMD has not finished within {FINISH:?}: it is stopped"));
+        }
+        // Also after its end: it may have left processes in the background.
+        faults.child.stop(GRACE).await;
+        has_finished
+    };
+    let has_finished = tokio::select! {
+        has_finished = finishing => has_finished,
+        never = &mut follow => match never {},
+    };
+    let Faults { front, cluster, child, entries, mut exchanges, lost_answers, .. } = faults;
+    let has_succeeded = child.has_succeeded();
+    let code = child.result(false).await.map_err(|error| Unusable(error.to_string()))?.code;
+    // What it has left in the background is no failure of a service.
+    let code = code.or(has_succeeded.then_some(0));
+    match code {
+        None => say("CMD was killed before it had finished"),
+        Some(0) => {}
+        Some(code) => say(format_args!("CMD has exited with {code}")),
+    }
+    let has_failed = has_finished && code != Some(0);
+    let effects = sink.read(started)?;
+    exchanges.extend(front.take_exchanges());
+    let left = left(&cluster, &exchanges, &effects).await?;
+    cluster.stop(std::future::pending()).await;
+    Ok(Ended { seed, started, faults: entries, lost_answers, has_failed, exchanges, effects, left })
+}
+
+/// Starts three nodes and the ports before them, on free ports.
+async fn start() -> anyhow::Result<(Front, LocalCluster)> {
+    let mut last = None;
+    for _ in 0..20 {
+        let base = rand::random_range(BASE_PORTS);
+        let address = |above: u16| SocketAddr::from(([127, 0, 0, 1], base + above));
+        let behind = (1..=3_u16).map(|id| Behind {
+            id: id.into(),
+            http: (address(id), address(PORTS / 2 + id)),
+            rpc: (address(100 + id), address(PORTS / 2 + 100 + id)),
+        });
+        match Front::open(&behind.collect::<Vec<_>>()).await {
+            Ok(front) => {
+                let options = LocalOptions {
+                    nodes: Some(3),
+                    data_dir: None,
+                    base_port: Some(base),
+                    default_port: base,
+                    secure: false,
+                    bind_above: PORTS / 2,
+                };
+                return Ok((front, LocalCluster::start(&options)?));
+            }
+            Err(error) => last = Some(error),
+        }
+    }
+    Err(last.context("no ports")?).context("no free ports were found")
+}
+
+/// What the cluster has in the end, for each record that was asked for or had an effect. For
+/// one that has expired, it is what the service has heard last.
+async fn left(
+    cluster: &LocalCluster,
+    exchanges: &[Exchange],
+    effects: &[sink::Written],
+) -> anyhow::Result<BTreeMap<Name, Left>> {
+    let asked = exchanges.iter().map(|one| (one.scope.clone(), one.key.clone()));
+    let written = effects.iter().map(|one| (one.effect.scope.clone(), one.effect.key.clone()));
+    let names: BTreeSet<Name> = asked.chain(written).collect();
+    // Past the ports, so that this is no part of the history.
+    let endpoints = cluster.nodes().iter().map(|node| above(&node.rpc, PORTS / 2));
+    let endpoints = endpoints.collect::<anyhow::Result<Vec<_>>>()?;
+    let client = Client::builder().endpoints(endpoints).timeout(FINISH).build()?;
+    let mut left = last_heard(exchanges);
+    for (scope, key) in names {
+        let Ok(name) = tenure_client::Name::new(&scope, &key) else { continue };
+        let (view, _) = client.get(&name, Consistency::Linearizable).await?;
+        let Some(view) = view else { continue };
+        let token = view.token.get();
+        let found = match view.state {
+            ViewState::InProgress { .. } => Left::InProgress { token },
+            ViewState::Complete { .. } => Left::Complete { token },
+        };
+        left.insert((scope, key), found);
+    }
+    Ok(left)
+}
+
+/// For each record, the last holder that has not released it.
+fn last_heard(exchanges: &[Exchange]) -> BTreeMap<Name, Left> {
+    let mut holders: BTreeMap<(Name, u64), Left> = BTreeMap::new();
+    for one in exchanges {
+        let heard = one.heard.as_ref();
+        let Some(token) = one.token.or(heard.and_then(|heard| heard.token)) else { continue };
+        let holder = ((one.scope.clone(), one.key.clone()), token);
+        let held = Left::InProgress { token };
+        match heard.map(|heard| heard.word.as_str()) {
+            Some("acquired") => {
+                holders.entry(holder).or_insert(held);
+            }
+            Some("completed" | "already_complete") if one.operation == Operation::Complete => {
+                holders.insert(holder, Left::Complete { token });
+            }
+            _ if one.operation == Operation::Release && holders.get(&holder) == Some(&held) => {
+                holders.remove(&holder);
+            }
+            _ => {}
+        }
+    }
+    let mut last = BTreeMap::new();
+    // In the order of their tokens, so the last holder stays.
+    for ((name, _), left) in holders {
+        last.insert(name, left);
+    }
+    last
+}

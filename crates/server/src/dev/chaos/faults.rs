@@ -1,0 +1,206 @@
+//! The faults of a run. All kinds have their turn before one is repeated, and after each there is a
+//! pause.
+
+use std::fmt;
+use std::ops::Range;
+use std::time::Duration;
+
+use anyhow::Context as _;
+use rand::rngs::StdRng;
+use rand::seq::{IndexedRandom as _, SliceRandom as _};
+use rand::{RngExt as _, SeedableRng as _};
+use rustix::process::{Pid, Signal, kill_process};
+use tenure_api::NodeRole;
+use tenure_testing::{Exchange, Fault as RequestFault, Front, Operation};
+use tokio::time::{Instant, sleep, timeout};
+
+use crate::cli::output::say;
+use crate::dev::cluster::LocalCluster;
+use crate::run::child::Child;
+
+/// How long a fault lasts, in milliseconds. Some are shorter than an election, most are longer.
+const HOLD_MS: Range<u64> = 700..4000;
+/// The pause between faults, in milliseconds.
+const QUIET_MS: Range<u64> = 300..1500;
+/// A pause of the service is longer than its lease by this factor.
+const BEYOND_LEASE: f64 = 1.3;
+/// The longest pause of the service.
+const PAUSE_MAX: Duration = Duration::from_secs(60);
+
+/// A kind of fault.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, clap::ValueEnum)]
+pub(super) enum Fault {
+    /// Kill a node, mostly the leader, and start it again
+    Kill,
+    /// Stop a node, mostly the leader, for a while
+    Pause,
+    /// Cut a node off from the others, mostly the leader
+    Partition,
+    /// Break connections after the request was carried out
+    LoseAnswer,
+    /// Carry requests out again later, like duplicates that were stuck in the network
+    Repeat,
+    /// Stop the service for longer than its lease
+    PauseApp,
+}
+
+impl Fault {
+    pub(super) const ALL: [Self; 6] =
+        [Self::Kill, Self::Pause, Self::Partition, Self::LoseAnswer, Self::Repeat, Self::PauseApp];
+}
+
+impl fmt::Display for Fault {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(match self {
+            Self::Kill => "kill",
+            Self::Pause => "pause",
+            Self::Partition => "partition",
+            Self::LoseAnswer => "lose-answer",
+            Self::Repeat => "repeat",
+            Self::PauseApp => "pause-app",
+        })
+    }
+}
+
+/// A fault that was there.
+#[derive(Debug, Clone)]
+pub(super) struct Entry {
+    pub(super) fault: Fault,
+    pub(super) what: String,
+    pub(super) from: Instant,
+    pub(super) until: Instant,
+}
+
+/// The cluster, the service, and all that is done to them.
+#[derive(Debug)]
+pub(super) struct Faults {
+    pub(super) front: Front,
+    pub(super) cluster: LocalCluster,
+    pub(super) child: Child,
+    pub(super) entries: Vec<Entry>,
+    pub(super) exchanges: Vec<Exchange>,
+    /// How many requests were carried out, and had no answer.
+    pub(super) lost_answers: u64,
+    kinds: Vec<Fault>,
+    rng: StdRng,
+    started: Instant,
+}
+
+impl Faults {
+    pub(super) fn new(
+        seed: u64,
+        kinds: &[Fault],
+        started: Instant,
+        front: Front,
+        cluster: LocalCluster,
+        child: Child,
+    ) -> Self {
+        let (entries, exchanges) = (Vec::new(), Vec::new());
+        let (rng, kinds) = (StdRng::seed_from_u64(seed), kinds.to_vec());
+        Self { front, cluster, child, entries, exchanges, lost_answers: 0, kinds, rng, started }
+    }
+
+    /// Installs and heals faults, until `length` has passed or the service has ended.
+    pub(super) async fn play(&mut self, length: Duration) -> anyhow::Result<()> {
+        let until = self.started + length;
+        let mut deck = Vec::new();
+        while Instant::now() < until {
+            let quiet = self.draw(QUIET_MS);
+            if timeout(quiet, self.child.ended()).await.is_ok() {
+                break;
+            }
+            if deck.is_empty() {
+                deck.clone_from(&self.kinds);
+                deck.shuffle(&mut self.rng);
+            }
+            let Some(fault) = deck.pop() else { continue };
+            let from = Instant::now();
+            let Some(what) = self.make(fault).await? else { continue };
+            let after = from.saturating_duration_since(self.started).as_secs_f64();
+            say(format_args!("{after:8.3} s  {fault}: {what}"));
+            self.entries.push(Entry { fault, what, from, until: Instant::now() });
+        }
+        Ok(())
+    }
+
+    fn draw(&mut self, milliseconds: Range<u64>) -> Duration {
+        Duration::from_millis(self.rng.random_range(milliseconds))
+    }
+
+    /// Makes a fault and heals it. Returns what it was, or none if there was nothing to do it to.
+    async fn make(&mut self, fault: Fault) -> anyhow::Result<Option<String>> {
+        let hold = self.draw(HOLD_MS);
+        Ok(Some(match fault {
+            Fault::Kill => {
+                let node = self.node(fault).await?;
+                self.cluster.kill(node)?;
+                sleep(hold).await;
+                self.cluster.spawn(node)?;
+                format!("node {node} for {hold:?}")
+            }
+            Fault::Pause => {
+                let node = self.node(fault).await?;
+                let pid = i32::try_from(self.cluster.node(node)?.pid).ok().and_then(Pid::from_raw);
+                let pid = pid.context("the node has no process")?;
+                kill_process(pid, Signal::STOP).context("cannot stop the node")?;
+                sleep(hold).await;
+                kill_process(pid, Signal::CONT).context("cannot let the node go on")?;
+                format!("node {node} for {hold:?}")
+            }
+            Fault::Partition => {
+                let node = self.node(fault).await?;
+                self.front.isolate(node);
+                sleep(hold).await;
+                self.front.heal();
+                format!("node {node} from the others for {hold:?}")
+            }
+            Fault::LoseAnswer => {
+                for asked in [Operation::Complete, Operation::Acquire, Operation::Extend] {
+                    self.front.fault(RequestFault::lose_answer().on(asked).times(2));
+                }
+                sleep(hold).await;
+                let fired = self.front.clear_faults();
+                self.lost_answers += fired;
+                format!("{fired} answers in {hold:?}")
+            }
+            Fault::Repeat => {
+                let after = self.draw(HOLD_MS);
+                for asked in [Operation::Acquire, Operation::Complete, Operation::Release] {
+                    self.front.fault(RequestFault::repeat_after(after).on(asked).times(5));
+                }
+                sleep(hold).await;
+                format!("{} requests after {after:?}", self.front.clear_faults())
+            }
+            Fault::PauseApp => {
+                self.exchanges.extend(self.front.take_exchanges());
+                let leases = self.exchanges.iter().filter_map(|exchange| exchange.lease_ms);
+                let Some(lease) = leases.max().map(Duration::from_millis) else { return Ok(None) };
+                let pause = lease.mul_f64(BEYOND_LEASE).min(PAUSE_MAX);
+                self.child.pause();
+                sleep(pause).await;
+                self.child.resume();
+                format!("CMD for {pause:?}, with a lease of {lease:?}")
+            }
+        }))
+    }
+
+    /// A node that runs: the leader for the first fault of a kind, and then two times in three.
+    async fn node(&mut self, fault: Fault) -> anyhow::Result<u64> {
+        let nodes: Vec<u64> = self.cluster.nodes().iter().map(|node| node.id).collect();
+        let drawn = nodes.choose(&mut self.rng).copied().context("there are no nodes")?;
+        let is_first = self.entries.iter().all(|entry| entry.fault != fault);
+        if self.rng.random_range(0..3) > 0 || is_first {
+            for node in self.cluster.nodes() {
+                if self
+                    .cluster
+                    .status(node)
+                    .await
+                    .is_some_and(|status| status.role == NodeRole::Leader)
+                {
+                    return Ok(node.id);
+                }
+            }
+        }
+        Ok(drawn)
+    }
+}

@@ -1,0 +1,230 @@
+//! `tenure cert`: signs, renews and shows certificates. It needs no cluster.
+
+use std::fs;
+use std::path::{Path, PathBuf};
+use std::process::ExitCode;
+
+use anyhow::Context as _;
+use serde::Serialize;
+use tenure_api::NodeAddress;
+
+use crate::cli::output::{self, Format};
+use crate::init::{self, CA, CA_DAYS, CA_KEY, NODE_DAYS, NewNode, days, write_new, write_secret};
+use crate::pki::{Authority, Certificate, DAY};
+
+#[derive(Debug, clap::Args)]
+pub(crate) struct Args {
+    #[command(subcommand)]
+    action: Action,
+}
+
+#[derive(Debug, clap::Subcommand)]
+enum Action {
+    /// Make the folder of one more node, or renew a node's certificate
+    #[command(after_help = "Examples:
+  tenure cert node --ca-key cluster/ca.key --node 4=10.0.0.4:7601,10.0.0.4:7701 \\
+    --join 10.0.0.1:7701 --out cluster/node-4        # then as with `tenure init`
+  tenure cert node --ca-key cluster/ca.key --renew node.crt      # the node's key stays")]
+    Node(Node),
+    /// Make a new CA for a cluster, to replace the one that it has
+    #[command(after_help = "Example:
+  tenure cert ca --replaces cluster/ca.crt --out cluster/ca-2")]
+    Ca(Ca),
+    /// Show the details of the certificates in a file
+    Show {
+        /// The file, in PEM
+        file: PathBuf,
+    },
+}
+
+#[derive(Debug, clap::Args)]
+struct Node {
+    /// The key of the CA, as `tenure init` wrote it
+    #[arg(long, value_name = "FILE")]
+    ca_key: PathBuf,
+    /// The certificate of the CA [default: ca.crt beside its key]
+    #[arg(long, value_name = "FILE")]
+    ca: Option<PathBuf>,
+    /// The node: an id that the cluster never had, and the addresses at which it listens and others
+    /// reach it
+    #[arg(
+        long,
+        value_name = "ID=HTTP,RPC",
+        value_parser = init::node,
+        requires = "join",
+        requires = "out",
+        required_unless_present = "renew"
+    )]
+    node: Option<NodeAddress>,
+    /// The address of a member, through which the node joins the cluster
+    #[arg(long, value_name = "HOST:PORT")]
+    join: Option<String>,
+    /// The folder to write; it must be empty, or not exist
+    #[arg(long, value_name = "DIR")]
+    out: Option<PathBuf>,
+    /// Host names by which clients also reach the node, like that of a load balancer
+    #[arg(long = "host", value_name = "NAME,..", value_delimiter = ',', value_parser = init::host_name)]
+    hosts: Vec<String>,
+    /// Sign this certificate again, with the same names and the same key, and replace it in its file
+    #[arg(long, value_name = "FILE", conflicts_with_all = ["node", "join", "out", "hosts"])]
+    renew: Option<PathBuf>,
+    /// The cluster's id [default: the one that the CA's certificate names]
+    #[arg(long, value_name = "ID")]
+    cluster_id: Option<String>,
+    /// How many days the certificate is valid
+    #[arg(long, value_name = "N", default_value_t = NODE_DAYS, value_parser = days())]
+    days: u32,
+}
+
+#[derive(Debug, clap::Args)]
+struct Ca {
+    /// The certificate of the cluster's CA
+    #[arg(long, value_name = "FILE")]
+    replaces: PathBuf,
+    /// The folder for the new CA's certificate and key; it must be empty, or not exist
+    #[arg(long, value_name = "DIR")]
+    out: PathBuf,
+    /// How many days the CA is valid
+    #[arg(long, value_name = "N", default_value_t = CA_DAYS, value_parser = days())]
+    days: u32,
+}
+
+impl Args {
+    pub(crate) fn run(self, format: Format) -> anyhow::Result<ExitCode> {
+        match self.action {
+            Action::Node(node) => node.run()?,
+            Action::Ca(ca) => ca.run()?,
+            Action::Show { file } => show(&file, format)?,
+        }
+        Ok(ExitCode::SUCCESS)
+    }
+}
+
+impl Node {
+    fn run(self) -> anyhow::Result<()> {
+        let authority = self.authority()?;
+        match (&self.renew, &self.node, &self.join, &self.out) {
+            (Some(file), ..) => self.renew(&authority, file),
+            (None, Some(node), Some(join), Some(out)) => self.make(&authority, node, join, out),
+            // The flags require each other.
+            _ => Ok(()),
+        }
+    }
+
+    fn authority(&self) -> anyhow::Result<Authority> {
+        let key = fs::read_to_string(&self.ca_key)
+            .with_context(|| format!("cannot read {}", self.ca_key.display()))?;
+        let ca = self.ca.clone().unwrap_or_else(|| self.ca_key.with_file_name(CA));
+        let read = read(&ca)?;
+        Authority::from_pem(&read, &key)
+            .with_context(|| format!("{} and {}", self.ca_key.display(), ca.display()))
+    }
+
+    fn make(
+        &self,
+        authority: &Authority,
+        node: &NodeAddress,
+        join: &str,
+        out: &Path,
+    ) -> anyhow::Result<()> {
+        let cluster_id = self.cluster_id.as_deref().or(authority.cluster_id());
+        let cluster_id = cluster_id.context(
+            "the CA's certificate names no cluster: give --cluster-id, as `tenure cluster status` \
+             shows it",
+        )?;
+        let enters = format!("# Any member. Ignored once the node has a log.\njoin = {join:?}\n");
+        let Self { hosts, days, .. } = self;
+        NewNode { node, cluster_id, hosts, days: *days, enters: &enters }.write(out, authority)?;
+        output::line(format_args!(
+            "Copy {} to {}, and start the node there:\n\n  tenure server --config {}\n\n\
+             It follows as a learner. `tenure cluster promote {}` gives it a vote.",
+            out.display(),
+            init::host(&node.http),
+            out.file_name().map_or(Path::new(""), Path::new).join(init::CONFIG).display(),
+            node.id,
+        ))
+    }
+
+    fn renew(&self, authority: &Authority, file: &Path) -> anyhow::Result<()> {
+        let old = Certificate::first(&read(file)?).with_context(|| file.display().to_string())?;
+        let new = authority
+            .renew(&old, DAY * self.days)
+            .with_context(|| format!("cannot renew {}", file.display()))?;
+        // A rename, so that a node that reads the file meanwhile sees the old or the new one.
+        let beside = file.with_extension("new");
+        write_new(&beside, &new)?;
+        fs::rename(&beside, file).with_context(|| format!("cannot replace {}", file.display()))?;
+        let new = Certificate::first(new.as_bytes())?;
+        output::line(format_args!(
+            "{} is valid until {}, for {}",
+            file.display(),
+            new.not_after,
+            new.valid_for().join(", ")
+        ))
+    }
+}
+
+impl Ca {
+    fn run(self) -> anyhow::Result<()> {
+        let old = Certificate::first(&read(&self.replaces)?)
+            .with_context(|| self.replaces.display().to_string())?;
+        let cluster_id = old.cluster_id().context("the old certificate names no cluster")?;
+        let authority = Authority::new(cluster_id, DAY * self.days)?;
+        let dir = init::empty(&self.out)?;
+        write_secret(&dir.join(CA_KEY), &authority.key())?;
+        write_new(&dir.join(CA), authority.pem())?;
+        output::line(format_args!("{}", dir.join(CA).display()))
+    }
+}
+
+fn read(file: &Path) -> anyhow::Result<Vec<u8>> {
+    fs::read(file).with_context(|| format!("cannot read {}", file.display()))
+}
+
+/// A certificate, as `-o json` prints it.
+#[derive(Debug, Serialize)]
+struct Shown {
+    subject: String,
+    issuer: String,
+    valid_for: Vec<String>,
+    cluster_id: Option<String>,
+    not_before: String,
+    not_after: String,
+    days_left: u64,
+    is_ca: bool,
+}
+
+fn show(file: &Path, format: Format) -> anyhow::Result<()> {
+    let certificates =
+        Certificate::all(&read(file)?).with_context(|| file.display().to_string())?;
+    let shown = certificates.into_iter().map(|certificate| Shown {
+        valid_for: certificate.valid_for(),
+        cluster_id: certificate.cluster_id().map(str::to_owned),
+        not_before: certificate.not_before.to_string(),
+        not_after: certificate.not_after.to_string(),
+        days_left: certificate.time_left().as_secs() / DAY.as_secs(),
+        is_ca: certificate.is_ca,
+        subject: certificate.subject,
+        issuer: certificate.issuer,
+    });
+    let shown: Vec<Shown> = shown.collect();
+    if format == Format::Json {
+        let certificates = serde_json::json!({ "certificates": shown });
+        return output::line(certificates);
+    }
+    for (place, certificate) in shown.into_iter().enumerate() {
+        if place > 0 {
+            output::line("")?;
+        }
+        output::line(output::pairs([
+            ("subject", certificate.subject),
+            ("issuer", certificate.issuer),
+            ("valid for", certificate.valid_for.join(", ")),
+            ("valid from", certificate.not_before),
+            ("valid until", certificate.not_after),
+            ("days left", certificate.days_left.to_string()),
+            ("signs others", if certificate.is_ca { "yes" } else { "no" }.to_owned()),
+        ]))?;
+    }
+    Ok(())
+}

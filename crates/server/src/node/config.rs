@@ -1,0 +1,465 @@
+//! The settings of a node. They come from flags, `TENURE_*` variables, a TOML file and defaults, in
+//! this order. The keys in the file are the names of the flags.
+
+mod settings;
+
+use std::collections::BTreeSet;
+use std::num::{NonZeroU32, NonZeroUsize};
+use std::path::PathBuf;
+use std::time::Duration;
+use tenure_state_machine::access::{CredentialId, Principal};
+use tenure_state_machine::restore::check_floor;
+use tenure_state_machine::{ClusterVersion, Versions};
+
+use anyhow::{Context as _, bail, ensure};
+use tenure_api::{NEXT_ID, NodeAddress};
+use tenure_network::Profile;
+use tenure_state_machine::placement::Region;
+
+use crate::cli::http;
+use crate::node::otlp::Collector;
+use crate::node::tls::TlsFiles;
+pub(crate) use settings::LogFormat;
+use settings::{GivenId, IdWord, Settings, read};
+
+/// Flags of `tenure server`.
+#[derive(Debug, clap::Args)]
+#[command(after_help = "Example, the first of three nodes:
+  tenure server --id 1 --http 127.0.0.1:7601 --rpc 127.0.0.1:7701 --data-dir ./1 \\
+    --bootstrap 1=127.0.0.1:7601,127.0.0.1:7701 \\
+    --bootstrap 2=127.0.0.1:7602,127.0.0.1:7702 \\
+    --bootstrap 3=127.0.0.1:7603,127.0.0.1:7703")]
+pub(crate) struct Args {
+    /// A TOML file with any of these settings; flags and variables override it
+    #[arg(long, env = "TENURE_CONFIG", value_name = "FILE")]
+    config: Option<PathBuf>,
+    #[command(flatten)]
+    settings: Settings,
+    /// Stop when standard input closes, for a parent process
+    #[arg(long, hide = true)]
+    exit_with_parent: bool,
+    /// Behave like an older build that knows cluster versions only up to this one, to test an
+    /// upgrade
+    #[arg(long, hide = true, value_name = "VERSION", value_parser = clap::value_parser!(u16).range(1..=i64::from(ClusterVersion::NEWEST.0)))]
+    pretend_version: Option<u16>,
+}
+
+/// The folder of the service's sockets. The package makes it.
+const RUN: &str = "/run/tenure";
+/// The configuration of the service, in packages.
+const SERVICE: &str = "/etc/tenure/tenure.toml";
+/// Most connections on each port, unless the settings say otherwise.
+pub(crate) const MAX_CONNECTIONS: usize = 11_600;
+/// Free disk space below which the state may not grow, unless the settings say otherwise.
+pub(crate) const MIN_FREE_DISK_BYTES: u64 = 256 * MIB;
+const MIB: u64 = 1024 * 1024;
+/// The file name of the socket for operators.
+pub(crate) const ADMIN_SOCKET: &str = "admin.sock";
+
+/// How a node without a log enters a cluster.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) enum Entrance {
+    /// As one of these first nodes. The list may lack this node, or have it at other addresses.
+    Bootstrap(Vec<NodeAddress>),
+    /// By asking this member to add it. The value is the member's HTTP address, host:port.
+    Join(String),
+    /// The same, with the RPC addresses of members.
+    Members(Vec<String>),
+    /// Not at all: the node must have a log.
+    None,
+}
+
+/// All settings of a node, checked.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) struct Config {
+    /// Id, and the addresses at which others reach the node. With [`NEXT_ID`] the node has the id of
+    /// its data directory, or gets one from its cluster.
+    pub(crate) node: NodeAddress,
+    /// Members that are not where the cluster's log says.
+    pub(crate) peers: Vec<NodeAddress>,
+    /// The address on which it listens for HTTP.
+    pub(crate) bind_http: String,
+    /// The address on which it listens for frames.
+    pub(crate) bind_rpc: String,
+    /// Directory for its log and state.
+    pub(crate) data_dir: PathBuf,
+    /// How it enters a cluster if it has no log.
+    pub(crate) entrance: Entrance,
+    /// All tokens of a cluster that this node begins are larger than this one.
+    pub(crate) token_floor: u64,
+    /// The cluster's id, if one is given.
+    pub(crate) cluster_id: Option<String>,
+    /// The node's region, if it has one.
+    pub(crate) region: Option<Region>,
+    /// Gives the defaults of the next three settings.
+    pub(crate) profile: Profile,
+    /// Interval of the leader's heartbeats.
+    pub(crate) heartbeat: Duration,
+    /// Shortest election timeout. It is longer than a heartbeat interval.
+    pub(crate) election_min: Duration,
+    /// Longest election timeout. It is longer than the shortest one.
+    pub(crate) election_max: Duration,
+    /// Number of log entries between two snapshots, at least 1.
+    pub(crate) snapshot_entries: u64,
+    /// How often the leader purges. Zero means never.
+    pub(crate) purge_interval: Duration,
+    /// Time limit for a request, not counting its wait.
+    pub(crate) request_timeout: Duration,
+    /// How long this node answers duplicates by itself. Zero means never.
+    pub(crate) local_replay: Duration,
+    /// Most requests that wait for a record at the same time.
+    pub(crate) max_waiters: usize,
+    /// Most connections on each port, at least 64.
+    pub(crate) max_connections: usize,
+    /// Most connections of clients from one address.
+    pub(crate) connections_per_address: Option<NonZeroUsize>,
+    /// Most requests of one credential in a second.
+    pub(crate) credential_rate: Option<NonZeroU32>,
+    /// Number of threads that serve requests, at most 1024. 0 means one for each processor.
+    pub(crate) worker_threads: usize,
+    /// Allowed host names for HTTP, besides IP addresses and localhost. The node's own is included.
+    pub(crate) hosts: Vec<String>,
+    /// Free disk space, in bytes, below which the state may not grow.
+    pub(crate) min_free_disk_bytes: u64,
+    /// The node's certificate. None means that nothing is encrypted, and that clients need no
+    /// credential.
+    pub(crate) tls: Option<TlsFiles>,
+    /// The first admin credential. Only with `tls`.
+    pub(crate) first_admin: Option<Principal>,
+    /// Whether metrics need no credential, whatever the address.
+    pub(crate) metrics_open: bool,
+    /// Whether addresses other than loopback are allowed without TLS.
+    pub(crate) insecure: bool,
+    /// The socket for operators on this machine. Only with `tls`.
+    pub(crate) admin_socket: Option<PathBuf>,
+    /// The file for the audit, if there is one.
+    pub(crate) audit_log: Option<PathBuf>,
+    /// A request with this latency is logged. Zero means never.
+    pub(crate) slow: Duration,
+    /// Where traces go, if there are any.
+    pub(crate) collector: Option<Collector>,
+    /// The sampling interval N: one in N requests without a trace begins one.
+    pub(crate) trace_one_in: Option<NonZeroU32>,
+    /// A filter of tracing-subscriber.
+    pub(crate) log_level: String,
+    /// How log lines look.
+    pub(crate) log_format: LogFormat,
+    /// Whether to stop when standard input closes.
+    pub(crate) exit_with_parent: bool,
+    /// The cluster versions that the node can run.
+    pub(crate) versions: Versions,
+}
+
+/// The configuration does not fit what the node finds on its disk.
+#[derive(Debug, thiserror::Error)]
+#[error("{0}")]
+pub(crate) struct Misconfigured(pub(crate) String);
+
+impl Args {
+    /// The same settings. If there are none at all, those of this machine's service. None if it has no
+    /// service, either.
+    pub(crate) fn or_service(self) -> Option<Self> {
+        if self.config.is_some() || self.settings != Settings::default() {
+            return Some(self);
+        }
+        let service = PathBuf::from(SERVICE);
+        service.exists().then_some(Self { config: Some(service), ..self })
+    }
+
+    /// Merges flags, variables and the file, if one is given, and checks the result.
+    pub(crate) fn resolve(self) -> anyhow::Result<Config> {
+        let file = self.config.as_deref().map(read).transpose()?.unwrap_or_default();
+        let mut config = self.settings.over(file).check(self.exit_with_parent)?;
+        if let (None, Some(tls)) = (&config.cluster_id, &config.tls) {
+            config.cluster_id = Some(tls.cluster_id()?);
+        }
+        let max = self.pretend_version.unwrap_or(config.versions.max);
+        Ok(Config { versions: Versions { max, ..config.versions }, ..config })
+    }
+}
+
+impl Settings {
+    fn check(self, exit_with_parent: bool) -> anyhow::Result<Config> {
+        let id = self.id.context("--id is needed")?;
+        ensure!(id != GivenId::Number(0), "--id must be 1 or more");
+        let http = address("--http", &self.http.context("--http is needed")?)?;
+        let rpc = address("--rpc", &self.rpc.context("--rpc is needed")?)?;
+        let mut hosts = self.hosts;
+        hosts.extend(http.rsplit_once(':').map(|(host, _)| host.to_owned()));
+        let bind = |flag, given: Option<String>, advertised: &String| {
+            given.map_or_else(|| Ok(advertised.clone()), |given| address(flag, &given))
+        };
+        let bind_http = bind("--bind-http", self.bind_http, &http)?;
+        let bind_rpc = bind("--bind-rpc", self.bind_rpc, &rpc)?;
+        let data_dir = self.data_dir.context("--data-dir is needed")?;
+        let entrance = match (self.bootstrap.is_empty(), self.join) {
+            (false, Some(_)) => bail!("--bootstrap and --join exclude each other"),
+            (false, None) => Entrance::Bootstrap(nodes("--bootstrap", &self.bootstrap)?),
+            (true, Some(url)) => Entrance::Join(address("--join", http::host_port(&url))?),
+            (true, None) => Entrance::None,
+        };
+        let id = match id {
+            GivenId::Number(id) => id,
+            GivenId::Word(IdWord::Auto) => listed(&entrance, &http, &rpc),
+        };
+        let node = NodeAddress { id, http, rpc };
+        let peers = nodes("--peer", &self.peer)?;
+        let token_floor = self.token_floor.unwrap_or(0);
+        check_floor(token_floor).context("token_floor")?;
+        let profile = self.profile.unwrap_or_default();
+        let [heartbeat_ms, election_min_ms, election_max_ms] = profile.timing_ms();
+        let heartbeat_ms = self.heartbeat_ms.unwrap_or(heartbeat_ms);
+        let election_min_ms = self.election_min_ms.unwrap_or(election_min_ms);
+        let election_max_ms = self.election_max_ms.unwrap_or(election_max_ms);
+        ensure!(heartbeat_ms > 0, "heartbeat_ms must be 1 or more");
+        ensure!(heartbeat_ms < election_min_ms, "heartbeat_ms must be less than election_min_ms");
+        ensure!(
+            election_min_ms < election_max_ms,
+            "election_min_ms must be less than election_max_ms"
+        );
+        let snapshot_entries = self.snapshot_entries.unwrap_or(50_000);
+        ensure!(snapshot_entries > 0, "snapshot_entries must be 1 or more");
+        let request_timeout_ms = self.request_timeout_ms.unwrap_or(3000);
+        ensure!(request_timeout_ms > 0, "request_timeout_ms must be 1 or more");
+        let max_connections = self.max_connections.unwrap_or(MAX_CONNECTIONS);
+        ensure!(max_connections >= 64, "max_connections must be 64 or more");
+        let worker_threads = self.worker_threads.unwrap_or(0);
+        ensure!(worker_threads <= 1024, "worker_threads must be 1024 or less");
+        let purge_interval_ms = self.purge_interval_ms.unwrap_or(1000);
+        let tls = match (self.tls_cert, self.tls_key, self.tls_ca) {
+            (Some(certificate), Some(key), Some(ca)) => {
+                Some(TlsFiles { certificate, key, ca, http_client_ca: self.http_client_ca })
+            }
+            (None, None, None) if self.http_client_ca.is_some() => {
+                bail!("http_client_ca needs tls_cert")
+            }
+            (None, None, None) => None,
+            _ => bail!("tls_cert, tls_key and tls_ca are needed together, or none of them"),
+        };
+        ensure!(tls.is_some() || self.first_admin.is_none(), "first_admin needs tls_cert");
+        ensure!(tls.is_none() || !self.insecure, "insecure and tls_cert exclude each other");
+        let collector = self.otlp_endpoint.map(|url| url.parse()).transpose()?;
+        let trace_one_in = self.trace_one_in.and_then(NonZeroU32::new);
+        ensure!(collector.is_some() || trace_one_in.is_none(), "trace_one_in needs otlp_endpoint");
+        let run = || Some(PathBuf::from(RUN)).filter(|run| run.is_dir());
+        let admin_socket = self.admin_socket.or_else(|| Some(run()?.join(ADMIN_SOCKET)));
+        let admin_socket = admin_socket.filter(|_| tls.is_some());
+        Ok(Config {
+            node,
+            peers,
+            bind_http,
+            bind_rpc,
+            data_dir,
+            entrance,
+            token_floor,
+            cluster_id: self.cluster_id,
+            region: self.region,
+            profile,
+            heartbeat: Duration::from_millis(heartbeat_ms),
+            election_min: Duration::from_millis(election_min_ms),
+            election_max: Duration::from_millis(election_max_ms),
+            snapshot_entries,
+            purge_interval: Duration::from_millis(purge_interval_ms),
+            request_timeout: Duration::from_millis(request_timeout_ms),
+            local_replay: Duration::from_millis(self.local_replay_ms.unwrap_or(10_000)),
+            max_waiters: self.max_waiters.unwrap_or(100_000),
+            max_connections,
+            connections_per_address: self.connections_per_address.and_then(NonZeroUsize::new),
+            credential_rate: self.credential_rate.and_then(NonZeroU32::new),
+            worker_threads,
+            hosts,
+            min_free_disk_bytes: self
+                .min_free_disk_mb
+                .map_or(MIN_FREE_DISK_BYTES, |least| least.saturating_mul(MIB)),
+            tls,
+            first_admin: self.first_admin.as_deref().map(first_admin).transpose()?,
+            metrics_open: self.metrics_open,
+            insecure: self.insecure,
+            admin_socket,
+            audit_log: self.audit_log,
+            slow: Duration::from_millis(self.slow_ms.unwrap_or(500)),
+            collector,
+            trace_one_in,
+            log_level: self.log_level.unwrap_or_else(|| "info".to_owned()),
+            log_format: self.log_format.unwrap_or_default(),
+            exit_with_parent,
+            versions: Versions::CLUSTER,
+        })
+    }
+}
+
+/// A first admin credential, as it stands in a configuration: ID:SHA256.
+pub(crate) fn first_admin_text(admin: &Principal) -> String {
+    let hash: String = admin.hash.iter().map(|byte| format!("{byte:02x}")).collect();
+    format!("{}:{hash}", admin.id)
+}
+
+fn first_admin(text: &str) -> anyhow::Result<Principal> {
+    let form = || "first_admin must be the id of a credential, a colon, and 64 hex digits";
+    let (id, hex) = text.split_once(':').with_context(form)?;
+    let id = CredentialId::new(id).with_context(form)?;
+    let mut hash = [0; 32];
+    ensure!(
+        hex.len() == 2 * hash.len() && hex.bytes().all(|digit| digit.is_ascii_hexdigit()),
+        form()
+    );
+    for (place, byte) in hash.iter_mut().enumerate() {
+        let digits = hex.get(2 * place..2 * place + 2).with_context(form)?;
+        *byte = u8::from_str_radix(digits, 16).with_context(form)?;
+    }
+    Ok(Principal { id, hash })
+}
+
+/// The id of a node that does not say it: the one that it has in the list of first nodes.
+fn listed(entrance: &Entrance, http: &str, rpc: &str) -> u64 {
+    let Entrance::Bootstrap(nodes) = entrance else { return NEXT_ID };
+    let this = nodes.iter().find(|node| node.http == http && node.rpc == rpc);
+    this.map_or(NEXT_ID, |node| node.id)
+}
+
+/// The list of a flag, sorted by id.
+fn nodes(flag: &str, texts: &[String]) -> anyhow::Result<Vec<NodeAddress>> {
+    let mut nodes = Vec::new();
+    let mut ids = BTreeSet::new();
+    for text in texts.iter().map(|text| text.trim()).filter(|text| !text.is_empty()) {
+        let node = first_node(text).with_context(|| format!("{flag} {text}"))?;
+        ensure!(ids.insert(node.id), "{flag} names node {} twice", node.id);
+        nodes.push(node);
+    }
+    nodes.sort_by_key(|node| node.id);
+    Ok(nodes)
+}
+
+/// Reads ID=HTTP,RPC.
+pub(crate) fn first_node(text: &str) -> anyhow::Result<NodeAddress> {
+    let parts = text.split_once('=').and_then(|(id, rest)| Some((id, rest.split_once(',')?)));
+    let (id, (http, rpc)) = parts.context("must be ID=HTTP,RPC")?;
+    let id: u64 = id.parse().context("the id must be a whole number")?;
+    ensure!(id > 0, "the id must be 1 or more");
+    Ok(NodeAddress { id, http: address("HTTP", http)?, rpc: address("RPC", rpc)? })
+}
+
+fn address(what: &str, text: &str) -> anyhow::Result<String> {
+    let port = text.rsplit_once(':').filter(|(host, _)| !host.is_empty()).map(|(_, port)| port);
+    let port: Option<u16> = port.and_then(|port| port.parse().ok());
+    ensure!(port.is_some(), "{what} must be host:port, not {text:?}");
+    Ok(text.to_owned())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn node(id: u64) -> NodeAddress {
+        let (http, rpc) = (format!("127.0.0.1:760{id}"), format!("127.0.0.1:770{id}"));
+        NodeAddress { id, http, rpc }
+    }
+
+    fn settings(toml: &str) -> Settings {
+        toml::from_str(toml).unwrap()
+    }
+
+    const LEAST: &str = "id = 1\nhttp = '127.0.0.1:7601'\nrpc = '127.0.0.1:7701'\ndata_dir = 'd'\n";
+
+    #[test]
+    fn flags_go_before_the_file_and_the_file_before_defaults() {
+        let file = settings(&format!("{LEAST}heartbeat_ms = 7\nelection-min-ms = 600\n"));
+        let flags = Settings { heartbeat_ms: Some(50), ..Settings::default() };
+        let config = flags.over(file).check(false).unwrap();
+        assert_eq!(config.heartbeat, Duration::from_millis(50));
+        assert_eq!(config.election_min, Duration::from_millis(600));
+        assert_eq!(config.election_max, Duration::from_millis(1000));
+        assert_eq!(config.purge_interval, Duration::from_millis(1000));
+        assert_eq!(config.hosts, ["127.0.0.1"]);
+        assert_eq!(config.min_free_disk_bytes, 256 * 1024 * 1024);
+        assert_eq!(config.node, node(1));
+        assert_eq!(config.entrance, Entrance::None);
+    }
+
+    #[test]
+    fn paths_in_the_file_are_relative_to_it_and_those_of_flags_are_not() {
+        let directory = tempfile::tempdir().unwrap();
+        let path = directory.path().join("tenure.toml");
+        let tls = "tls_cert = 'node.crt'\ntls_key = '/keys/node.key'\ntls_ca = 'ca.crt'\n";
+        std::fs::write(&path, format!("{LEAST}{tls}")).unwrap();
+        let flags = Settings { tls_ca: Some("b/ca.crt".into()), ..Settings::default() };
+        let config = flags.over(read(&path).unwrap()).check(false).unwrap();
+        assert_eq!(config.data_dir, directory.path().join("d"));
+        let expected = TlsFiles {
+            certificate: directory.path().join("node.crt"),
+            key: "/keys/node.key".into(),
+            ca: "b/ca.crt".into(),
+            http_client_ca: None,
+        };
+        assert_eq!(config.tls, Some(expected));
+    }
+
+    #[test]
+    fn an_entrance_flag_replaces_the_one_in_the_file() {
+        for scheme in ["", "http://", "https://"] {
+            let file = settings(&format!("{LEAST}join = '{scheme}127.0.0.1:7602/'\n"));
+            let config = Settings::default().over(file).check(false).unwrap();
+            assert_eq!(config.entrance, Entrance::Join("127.0.0.1:7602".to_owned()));
+        }
+
+        let file = settings(&format!("{LEAST}join = 'http://127.0.0.1:7602'\n"));
+        let bootstrap = vec!["1=127.0.0.1:7601,127.0.0.1:7701".to_owned()];
+        let flags = Settings { bootstrap, ..Settings::default() };
+        let config = flags.over(file).check(false).unwrap();
+        assert_eq!(config.entrance, Entrance::Bootstrap(vec![node(1)]));
+    }
+
+    #[test]
+    fn an_id_may_be_left_to_the_bootstrap_list_or_to_the_cluster() {
+        let auto = LEAST.replace("id = 1", "id = 'auto'");
+        let id = |more: &str| {
+            let config = settings(&format!("{auto}{more}")).check(false).unwrap();
+            (config.node.id, config.peers.len())
+        };
+        assert_eq!(id("join = 'http://127.0.0.1:7602'\n"), (NEXT_ID, 0));
+        assert_eq!(id("peer = ['2=a:1,b:2', '3=a:3,b:4']\n"), (NEXT_ID, 2));
+        let first = "'9=127.0.0.1:7609,127.0.0.1:7709'";
+        let own = "'7=127.0.0.1:7601,127.0.0.1:7701'";
+        assert_eq!(id(&format!("bootstrap = [{first}, {own}]\n")), (7, 0));
+        assert_eq!(id(&format!("bootstrap = [{first}]\n")), (NEXT_ID, 0));
+    }
+
+    #[test]
+    fn the_bootstrap_list_is_sorted() {
+        let list = |ids: &[u64]| -> Vec<String> {
+            let text = |node: NodeAddress| format!("{}={},{}", node.id, node.http, node.rpc);
+            ids.iter().map(|id| text(node(*id))).collect()
+        };
+        assert_eq!(nodes("--bootstrap", &list(&[3, 1, 2])).unwrap(), [node(1), node(2), node(3)]);
+        assert!(nodes("--bootstrap", &list(&[1, 1])).is_err());
+        for wrong in ["", "1", "1=a:1", "x=a:1,b:2", "0=a:1,b:2", "1=a,b:2", "1=a:1,b:99999"] {
+            assert!(first_node(wrong).is_err(), "{wrong}");
+        }
+    }
+
+    #[test]
+    fn invalid_settings_are_refused() {
+        for wrong in [
+            "heartbeat_ms = 0",
+            "heartbeat_ms = 500",
+            "election_min_ms = 1000",
+            "snapshot_entries = 0",
+            "request_timeout_ms = 0",
+            "worker_threads = 2000",
+            "max_connections = 10",
+            "tls_cert = 'a'",
+            "first_admin = 'a:b'",
+            "first_admin = 'a:b'\ntls_cert = 'a'\ntls_key = 'b'\ntls_ca = 'c'",
+            "insecure = true\ntls_cert = 'a'\ntls_key = 'b'\ntls_ca = 'c'",
+            "token_floor = 9007199254740991",
+            "bootstrap = ['1=127.0.0.1:7601,127.0.0.1:7701']\njoin = 'http://a:1'",
+        ] {
+            let settings = settings(&format!("{LEAST}{wrong}\n"));
+            assert!(settings.check(false).is_err(), "{wrong}");
+        }
+        for wrong in ["hartbeat_ms = 5", "id = -1", "id = 'one'", "log_format = 'xml'"] {
+            assert!(toml::from_str::<Settings>(wrong).is_err(), "{wrong}");
+        }
+        assert!(Settings::default().check(false).is_err());
+    }
+}

@@ -1,0 +1,252 @@
+//! `tenure run`: its flags.
+
+use std::collections::BTreeMap;
+use std::ffi::OsString;
+use std::fs::File;
+use std::path::{Path, PathBuf};
+use std::process::ExitCode;
+use std::sync::Arc;
+use std::time::{Duration, UNIX_EPOCH};
+
+use rustix::process::getuid;
+use rustix::system::uname;
+use tenure_api::Code;
+use tenure_api::defaults::WAIT_MAX_MS;
+use tenure_client::defaults::RECORD_WITHIN_MS;
+use tenure_network::clock::{Clock as _, RealClock};
+use tenure_state_machine::limits::{HOLDER_CHARS, LEASE_DEFAULT_MS, TTL_DEFAULT_MS};
+use tenure_state_machine::{Fingerprint, Invalid, Name};
+
+use crate::cli::connect::Connect;
+use crate::cli::durations::Millis;
+use crate::cli::output::{exit, say};
+use crate::cli::url::Url;
+use crate::run::group::has_terminal;
+use crate::run::launch::Program;
+use crate::run::{Job, OUTPUT_MAX, OnFailure, margin};
+
+/// The default grace period is never longer than this.
+const GRACE_DEFAULT: Duration = Duration::from_secs(5);
+/// The default limit of stored output, in bytes.
+const OUTPUT_DEFAULT: usize = 512 * 1024;
+
+#[derive(Debug, clap::Args)]
+pub(crate) struct Args {
+    /// The scope: 1 to 128 characters, no ':'
+    #[arg(long)]
+    scope: String,
+    /// The key: 1 to 255 characters
+    #[arg(long)]
+    key: String,
+    /// The name of the caller, for people (default: user@host:pid)
+    #[arg(long)]
+    holder: Option<String>,
+    /// How long others wait if this process dies, and how long an outage of the cluster may last
+    /// before the command is stopped, less the time to stop it; heartbeats extend the lease while the
+    /// command runs
+    #[arg(long, value_name = "DURATION", default_value_t = Millis(LEASE_DEFAULT_MS))]
+    lease: Millis,
+    /// How long the result is kept [default: 24h, or twice --every if that is longer]
+    #[arg(long, value_name = "DURATION")]
+    ttl: Option<Millis>,
+    /// How long to wait if another caller runs the command; if that one fails or dies meanwhile, this
+    /// one runs it [default: 0s, or 24h with --lock-only]
+    #[arg(short, long, value_name = "DURATION")]
+    wait: Option<Millis>,
+    /// Do not wait, also with --lock-only
+    #[arg(short, long, conflicts_with = "wait")]
+    no_wait: bool,
+    /// Store no result: each caller runs the command, but never two at the same time
+    #[arg(long, conflicts_with_all = ["every", "ttl", "on_failure", "fingerprint"])]
+    lock_only: bool,
+    /// Run once in each such period: its beginning is added to the key, as KEY@2026-12-01T03:00:00Z.
+    /// Periods count from 1970 in UTC, by the clock of this machine
+    #[arg(long, value_name = "PERIOD")]
+    every: Option<Millis>,
+    /// Stop the command unless its first process has succeeded by then; the exit code is 124, and
+    /// the record is abandoned
+    #[arg(long, value_name = "DURATION")]
+    timeout: Option<Millis>,
+    /// The command reads this file [default: the standard input of this process]
+    #[arg(long, value_name = "FILE")]
+    stdin: Option<PathBuf>,
+    /// Variables for the command: lines of NAME=VALUE, taken as they are, and comments after #
+    #[arg(long, value_name = "FILE")]
+    env_file: Option<PathBuf>,
+    /// After running the command, post {scope, key, token, exit_code, seconds} there, once; a
+    /// duplicate posts nothing
+    #[arg(long, value_name = "URL")]
+    notify_url: Option<Url>,
+    /// A hash of the request, 16 to 128 hex digits; the same key with another hash is refused
+    #[arg(long, value_name = "HEX")]
+    fingerprint: Option<String>,
+    /// What happens to the record after a failure (an exit code other than 0, or a signal)
+    /// [default: release; abandon after a signal or a takeover, and in a manual scope]
+    #[arg(long, value_enum)]
+    on_failure: Option<OnFailure>,
+    /// How long to try to store the result while the cluster does not answer, at most 24h
+    #[arg(long, value_name = "DURATION", default_value_t = Millis(RECORD_WITHIN_MS))]
+    record_for: Millis,
+    /// Print nothing if an earlier run is replayed, and only exit as it did: for machines whose cron
+    /// would mail the same output again
+    #[arg(long)]
+    quiet_replay: bool,
+    /// Most bytes of output to store for duplicates, at most 1 MiB less 5 bytes: of more, the
+    /// beginning and the end; all output is passed through
+    #[arg(long, value_name = "BYTES", default_value_t = OUTPUT_DEFAULT)]
+    max_output: usize,
+    /// Time from SIGTERM to SIGKILL when the lease is lost, at most two fifths of the lease
+    /// [default: a fifth of the lease, at most 5s]
+    #[arg(long, value_name = "DURATION")]
+    grace: Option<Millis>,
+    /// The command and its arguments
+    #[arg(last = true, required = true, value_name = "CMD")]
+    command: Vec<OsString>,
+    #[command(flatten)]
+    connect: Connect,
+}
+
+impl Args {
+    pub(crate) async fn run(self) -> anyhow::Result<ExitCode> {
+        match self.job() {
+            Ok(job) => Box::pin(job.run()).await,
+            Err(invalid) => {
+                say(format_args!("tenure: {invalid}"));
+                Ok(exit(Code::InvalidArgument.row().exit))
+            }
+        }
+    }
+
+    fn key_and_ttl(&self, unix_ms: u64) -> Result<(String, Millis), Invalid> {
+        let Some(Millis(period)) = self.every else {
+            return Ok((self.key.clone(), self.ttl.unwrap_or(Millis(TTL_DEFAULT_MS))));
+        };
+        if period == 0 || !period.is_multiple_of(1000) {
+            return Err(Invalid::argument("every", "must be whole seconds, 1s or more"));
+        }
+        let ttl = self.ttl.unwrap_or(Millis(TTL_DEFAULT_MS.max(period.saturating_mul(2))));
+        if ttl.0 < period {
+            return Err(Invalid::argument(
+                "ttl",
+                "must not be shorter than --every: it would run again",
+            ));
+        }
+        // The period would hide a key that is empty by mistake.
+        Name::new(&self.scope, &self.key)?;
+        let begin = UNIX_EPOCH + Duration::from_millis(unix_ms - unix_ms % period);
+        Ok((format!("{}@{}", self.key, humantime::format_rfc3339_seconds(begin)), ttl))
+    }
+
+    fn job(self) -> Result<Job, Invalid> {
+        let lease = self.lease.duration();
+        let grace = self.grace.map_or((lease / 5).min(GRACE_DEFAULT), Millis::duration);
+        if grace > lease / 5 * 2 {
+            return Err(Invalid::argument("grace", "must be at most two fifths of the lease"));
+        }
+        if self.max_output > OUTPUT_MAX {
+            return Err(Invalid::argument("max-output", format!("must be at most {OUTPUT_MAX}")));
+        }
+        if !(1..=WAIT_MAX_MS).contains(&self.record_for.0) {
+            return Err(Invalid::argument("record-for", "must be 1ms to 24h"));
+        }
+        let (key, ttl) = self.key_and_ttl(RealClock::default().unix_ms())?;
+        let waits = self.lock_only && !self.no_wait;
+        let wait = self.wait.unwrap_or(Millis(if waits { WAIT_MAX_MS } else { 0 }));
+        let open = |file| File::open(file).map_err(|error| unreadable("stdin", file, &error));
+        let stdin = self.stdin.as_deref().map(open).transpose()?.map(Arc::new);
+        let variables = self.env_file.as_deref().map(variables).transpose()?.unwrap_or_default();
+        let client = self.connect.client()?;
+        let mut request = client
+            .lease(&self.scope, &key)
+            .holder(self.holder.unwrap_or_else(this_process))
+            .lease(lease)
+            .ttl(ttl.duration())
+            .wait(wait.duration())
+            .margin(margin(lease, grace));
+        if let Some(fingerprint) = self.fingerprint {
+            request = request.fingerprint(Fingerprint::new(fingerprint)?);
+        }
+        Ok(Job {
+            client,
+            request,
+            program: Program {
+                command: self.command,
+                variables,
+                stdin,
+                shares_terminal: has_terminal(),
+            },
+            timeout: self.timeout.map(Millis::duration).filter(|timeout| !timeout.is_zero()),
+            is_lock: self.lock_only,
+            notify: self.notify_url,
+            lease,
+            scope: self.scope,
+            key,
+            grace,
+            on_failure: self.on_failure,
+            record_for: self.record_for.duration(),
+            replays_output: !self.quiet_replay,
+            max_output: self.max_output,
+        })
+    }
+}
+
+fn unreadable(flag: &'static str, file: &Path, error: &std::io::Error) -> Invalid {
+    Invalid::argument(flag, format!("cannot read {}: {error}", file.display()))
+}
+
+/// Reads the file of `--env-file`. An error does not show the line, which may have a secret.
+fn variables(file: &Path) -> Result<BTreeMap<String, Option<String>>, Invalid> {
+    let text =
+        std::fs::read_to_string(file).map_err(|error| unreadable("env-file", file, &error))?;
+    let lines = (1..).zip(text.trim_start_matches('\u{feff}').lines().map(str::trim_start));
+    let is_name = |name: &str| !name.is_empty() && !name.contains(char::is_whitespace);
+    let read = |(number, line): (u64, &str)| match line.split_once('=') {
+        Some((name, value)) if is_name(name) => Ok((name.to_owned(), Some(value.to_owned()))),
+        _ => Err(Invalid::argument("env-file", format!("line {number} must be NAME=VALUE"))),
+    };
+    lines.filter(|(_, line)| !line.is_empty() && !line.starts_with('#')).map(read).collect()
+}
+
+/// `user@host:pid`, so that people find the process that holds a record.
+fn this_process() -> String {
+    let user = user();
+    let host = uname().nodename().to_string_lossy().into_owned();
+    let end = format!(":{}", std::process::id());
+    let begin = format!("{user}@{host}").replace(char::is_control, "?");
+    begin.chars().take(HOLDER_CHARS - end.len()).collect::<String>() + &end
+}
+
+fn user() -> String {
+    // cron sets LOGNAME, and not always USER. A service or a container may have neither.
+    let named = ["LOGNAME", "USER"].iter().find_map(|name| std::env::var(name).ok());
+    let id = getuid().as_raw().to_string();
+    let listed = || user_of(&id, &std::fs::read_to_string("/etc/passwd").ok()?);
+    named.or_else(listed).unwrap_or(id)
+}
+
+/// The name of a user id in the text of `/etc/passwd`.
+fn user_of(id: &str, passwd: &str) -> Option<String> {
+    passwd.lines().find_map(|line| {
+        let mut fields = line.split(':');
+        let name = fields.next()?;
+        (fields.nth(1)? == id).then(|| name.to_owned())
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_user_without_a_name_in_the_environment_has_one_in_the_system() {
+        let passwd = "root:x:0:0:root:/root:/bin/bash\nbroken\nmail:x:8:8::/var/mail:/bin/false";
+        assert_eq!(user_of("8", passwd).as_deref(), Some("mail"));
+        assert_eq!(user_of("9", passwd), None);
+    }
+
+    #[test]
+    fn a_holder_names_its_process() {
+        let holder = this_process();
+        assert!(holder.contains('@') && holder.ends_with(&format!(":{}", std::process::id())));
+    }
+}

@@ -1,0 +1,73 @@
+//! `tenure output`: prints what a record holds, as it was.
+
+use std::process::ExitCode;
+
+use tenure_api::{Code, ViewState};
+use tenure_client::Consistency;
+use tenure_state_machine::Payload;
+
+use crate::cli::connect::Connect;
+use crate::cli::output::{self, exit, say};
+use crate::cli::reply::{Named, report};
+use crate::run::{ReadError, Run};
+
+#[derive(Debug, clap::Args)]
+pub(crate) struct Args {
+    #[command(flatten)]
+    name: Named,
+    /// Exit as the command did
+    #[arg(long)]
+    exit_code: bool,
+    #[command(flatten)]
+    connect: Connect,
+}
+
+impl Args {
+    /// Prints the recorded output. Returns the exit code.
+    pub(crate) async fn run(self) -> anyhow::Result<ExitCode> {
+        let (name, client) = match (self.name.name(), self.connect.client()) {
+            (Ok(name), Ok(client)) => (name, client),
+            (Err(invalid), _) | (_, Err(invalid)) => {
+                say(format_args!("tenure: {invalid}"));
+                return Ok(exit(Code::InvalidArgument.row().exit));
+            }
+        };
+        let view = match client.get(&name, Consistency::Linearizable).await {
+            Ok((view, _)) => view,
+            Err(error) => return Ok(exit(report(&error))),
+        };
+        match view.map(|view| (view.state, view.holder)) {
+            None => {
+                say("tenure: there is no such record");
+                Ok(exit(Code::Absent.row().exit))
+            }
+            Some((ViewState::InProgress { .. }, holder)) => {
+                let holder = holder.as_str();
+                say(format_args!("tenure: it is still in progress, by holder {holder:?}"));
+                Ok(exit(Code::InProgress.row().exit))
+            }
+            Some((ViewState::Complete { payload, .. }, _)) => self.print(payload.as_deref()),
+        }
+    }
+
+    fn print(&self, payload: Option<&Payload>) -> anyhow::Result<ExitCode> {
+        match Run::read(payload) {
+            Err(error @ (ReadError::NotKept(_) | ReadError::Damaged)) => fail(&error),
+            // Another program has completed the record, and its result has no exit code.
+            Err(error @ ReadError::Foreign) if self.exit_code => fail(&error),
+            Ok(run) if payload.is_some_and(Run::is_in) => {
+                run.replay()?;
+                Ok(if self.exit_code { exit(run.code) } else { ExitCode::SUCCESS })
+            }
+            Ok(_) | Err(ReadError::Foreign) => {
+                output::write(payload.map_or(&[][..], Payload::body))?;
+                Ok(ExitCode::SUCCESS)
+            }
+        }
+    }
+}
+
+fn fail(error: &ReadError) -> anyhow::Result<ExitCode> {
+    say(format_args!("tenure: {error}"));
+    Ok(ExitCode::FAILURE)
+}
