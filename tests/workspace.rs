@@ -1,4 +1,4 @@
-//! Checks the structure of the workspace: which crate may depend on which.
+//! Checks the structure of the workspace: which crate may depend on which, and which module.
 
 #![allow(
     clippy::unwrap_used,
@@ -108,6 +108,38 @@ const INNER: [(&str, &[&str]); 19] = [
             "tenure-transport",
         ],
     ),
+];
+
+/// The top-level modules of the two large crates, from the bottom up. Each may use those before it.
+const LAYERS: [(&str, &[&str]); 2] = [
+    (
+        "network",
+        &[
+            "clock",
+            "error",
+            "config",
+            "observe",
+            "request",
+            "security",
+            "leader",
+            "raft",
+            "membership",
+            "local_replay",
+            "regions",
+            "router",
+            "listeners",
+            "node",
+        ],
+    ),
+    ("server", &["cli", "run", "pki", "node", "init", "doctor", "dev", "commands"]),
+];
+
+/// The files that use a higher layer: which one, and why.
+const UPWARD: [(&str, &str, &str); 4] = [
+    ("network/src/config.rs", "listeners", "connection limits are defined beside their rules"),
+    ("network/src/leader/erase.rs", "membership", "an erase reports members that lag behind it"),
+    ("network/src/leader/cluster_time/walk.rs", "local_replay", "a model test of both clocks"),
+    ("network/src/leader/cluster_time/walk.rs", "raft", "that test sends the real messages"),
 ];
 
 /// External crates that only these crates of the workspace may depend on.
@@ -229,26 +261,63 @@ fn the_state_machine_is_pure() {
     }
 }
 
-/// The source files of these crates that contain one of the words. Paths begin at `crates/`.
-fn sources_with(crates: &[&str], words: &[&str]) -> BTreeSet<String> {
+/// The text of each source file of these crates. Paths begin at `crates/`.
+fn sources(crates: &[&str]) -> BTreeMap<String, String> {
     let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("../crates");
     let mut folders: Vec<PathBuf> = crates.iter().map(|name| root.join(name).join("src")).collect();
-    let mut found = BTreeSet::new();
+    let mut found = BTreeMap::new();
     while let Some(folder) = folders.pop() {
         for entry in std::fs::read_dir(&folder).unwrap() {
             let path = entry.unwrap().path();
             if path.is_dir() {
                 folders.push(path);
             } else if path.extension().is_some_and(|extension| extension == "rs") {
-                let source = std::fs::read_to_string(&path).unwrap();
-                if words.iter().any(|word| source.contains(word)) {
-                    let path = path.strip_prefix(&root).unwrap();
-                    found.insert(path.to_str().unwrap().to_owned());
-                }
+                let name = path.strip_prefix(&root).unwrap().to_str().unwrap();
+                found.insert(name.to_owned(), std::fs::read_to_string(&path).unwrap());
             }
         }
     }
     found
+}
+
+/// The source files of these crates that contain one of the words.
+fn sources_with(crates: &[&str], words: &[&str]) -> BTreeSet<String> {
+    let mut sources = sources(crates);
+    sources.retain(|_, source| words.iter().any(|word| source.contains(word)));
+    sources.into_keys().collect()
+}
+
+/// The top-level modules that a file names by `crate::`, outside of comments and of its tests.
+fn modules_used(source: &str) -> BTreeSet<String> {
+    let code = source.split("#[cfg(test)]\nmod tests {").next().unwrap();
+    let code: String = code.lines().filter(|line| !line.trim_start().starts_with("//")).collect();
+    let paths = code.split("crate::").skip(1).flat_map(|path| match path.strip_prefix('{') {
+        Some(list) => list.split(';').next().unwrap().split(',').collect(),
+        None => vec![path],
+    });
+    let first = |path: &str| {
+        path.trim_start().chars().take_while(|&c| c.is_alphanumeric() || c == '_').collect()
+    };
+    paths.map(first).collect()
+}
+
+#[test]
+fn modules_use_lower_layers_only() {
+    let mut upward = BTreeSet::new();
+    for (name, layers) in LAYERS {
+        let layer = |module: &str| layers.iter().position(|layer| *layer == module);
+        for (path, source) in sources(&[name]) {
+            let module = path.split(['/', '.']).nth(2).unwrap();
+            if ["lib", "main"].contains(&module) {
+                continue;
+            }
+            let own = layer(module).unwrap_or_else(|| panic!("{path} is in no layer"));
+            let above = modules_used(&source).into_iter().filter(|used| layer(used) > Some(own));
+            upward.extend(above.map(|used| (path.clone(), used)));
+        }
+    }
+    let allowed = UPWARD.map(|(path, used, _why)| (path.to_owned(), used.to_owned()));
+    assert_eq!(upward, allowed.into());
 }
 
 fn set<const N: usize>(files: [&str; N]) -> BTreeSet<String> {
