@@ -1,4 +1,4 @@
-//! Stale reads: they read this node's own state, and say at which log index.
+//! Listings and stale reads: they read this node's own state, and say at which log index.
 
 use std::io;
 
@@ -7,25 +7,67 @@ use tenure_api::{Listed, Refusal, View, ViewState};
 use tenure_state_machine::access::{Grants, Need, ScopePattern, Verb};
 use tenure_state_machine::{Name, Record, visible};
 use tenure_storage::{Applied, Page, StateStore};
+use tokio::time::Instant;
 
-use crate::leader::read_at;
+use crate::leader::{authorize, read_at};
+use crate::request::admitted::{Admitted, Deadlines};
+use crate::request::origin::Reach;
 use crate::request::undecided::internal;
+use crate::router::Router;
 
 /// Most records that one page reads, whether they match or not. After that the page is returned
 /// even if it is not full.
 const LOOKED_AT: usize = 10_000;
 
+async fn authorize(router: &Router, admitted: &Admitted) -> Result<(), Refusal> {
+    let Admitted { ask, deadlines, origin, .. } = admitted;
+    router.authorize(authorize::need(ask), origin.authority, deadlines.answer).await
+}
+
+/// Lists records of all scopes. While nothing happens in a cluster, its clock stands still, and
+/// no record gets older. Only the leader can move the clock. So it answers if there is one.
+/// Without it, an open node lists what it has. Callers see only the scopes that they may list.
+pub(super) async fn all_scopes(
+    router: &Router,
+    admitted: &Admitted,
+    records: &Records,
+) -> Result<Reply, Refusal> {
+    let Admitted { deadlines, origin, .. } = admitted;
+    let left = deadlines.answer.saturating_duration_since(Instant::now());
+    let soon = Deadlines { answer: deadlines.answer - left / 2, ..*deadlines };
+    if router.serves() {
+        router.leader.refresh_clock(soon.answer).await;
+    } else if origin.reach == Reach::Cluster
+        && let Some(leader) = router.other_leader()
+        && let Ok(reply) = router.forward(&leader, admitted, soon).await
+    {
+        return Ok(reply);
+    }
+    let grants = router.grants(origin.authority, deadlines.answer).await?;
+    self::records(&router.leader.state, records, grants).await
+}
+
 /// Reads one record.
-pub(crate) fn get(state: &StateStore, name: &Name) -> Result<Reply, Refusal> {
-    let (record, applied) = state.read(name).map_err(|error| internal(&error))?;
+pub(super) async fn get(
+    router: &Router,
+    admitted: &Admitted,
+    name: &Name,
+) -> Result<Reply, Refusal> {
+    authorize(router, admitted).await?;
+    let (record, applied) = router.leader.state.read(name).map_err(|error| internal(&error))?;
     let view = visible(record, applied.clock_ms).map(|record| View::from(&*record));
     Ok(Reply::Record { view, at: read_at(applied) })
 }
 
 /// Reads one page of the records in a scope.
-pub(crate) async fn list(state: &StateStore, list: &List) -> Result<Reply, Refusal> {
+pub(super) async fn list(
+    router: &Router,
+    admitted: &Admitted,
+    list: &List,
+) -> Result<Reply, Refusal> {
+    authorize(router, admitted).await?;
     let list = list.clone();
-    let read = state.blocking(move |state| {
+    let read = router.leader.state.blocking(move |state| {
         let stored = |key: &str| {
             let mut stored = Name::scope_prefix(&list.scope);
             stored.extend_from_slice(key.as_bytes());
@@ -45,7 +87,7 @@ pub(crate) async fn list(state: &StateStore, list: &List) -> Result<Reply, Refus
 
 /// Reads one page of the records in all scopes. With `grants`, shows nothing of the scopes that they
 /// do not allow to list, and passes over them.
-pub(crate) async fn records(
+async fn records(
     state: &StateStore,
     records: &Records,
     grants: Option<Grants>,

@@ -1,0 +1,90 @@
+//! The first step of a request: it is checked, and gets its memory and its deadlines.
+
+use std::time::Duration;
+
+use tenure_api::Refusal;
+use tenure_api::frame::Ask;
+use tenure_state_machine::access::{ClusterVerb, Need};
+use tokio::time::Instant;
+
+use crate::observe::stages::Stopwatch;
+use crate::request::admitted::{Admitted, Deadlines};
+use crate::request::budget::Priority;
+use crate::request::origin::{Authority, Origin, Reach};
+use crate::request::weight;
+use crate::router::Router;
+
+impl Router {
+    /// Admits a request; all requests enter here. Checks it, reserves memory for it, and sets its
+    /// deadlines. It has its own wait plus the limit of this node, but at most `budget`.
+    ///
+    /// # Errors
+    /// The refusal. Nothing was done.
+    pub(crate) fn admit(
+        &self,
+        ask: Ask,
+        budget: Duration,
+        origin: Origin,
+    ) -> Result<Admitted, Refusal> {
+        let (arrived, is_authorized) = (Instant::now(), self.serves());
+        let allowed = || match is_authorized {
+            true => self.leader.authorize(&ask, origin.authority),
+            // The leader decides.
+            false => Ok(()),
+        };
+        let reservation = allowed().and_then(|()| ask.check()).and_then(|()| {
+            self.check_rate(&ask, &origin)?;
+            self.budget.requests.try_take(weight::request(&ask), weight::priority(&ask))
+        });
+        let deadlines = Deadlines::new(arrived, wait_ms(&ask), budget, self.request_timeout);
+        let stopwatch = Stopwatch::since(arrived);
+        match reservation {
+            Ok(reservation) => {
+                let has_run = false;
+                Ok(Admitted {
+                    ask,
+                    deadlines,
+                    origin,
+                    stopwatch,
+                    is_authorized,
+                    reservation,
+                    has_run,
+                })
+            }
+            Err(refusal) => {
+                self.report(&ask, &origin, &stopwatch, Err(&refusal));
+                Err(refusal)
+            }
+        }
+    }
+
+    /// The node that the client has asked keeps its rate. Holders and operators have none.
+    fn check_rate(&self, ask: &Ask, origin: &Origin) -> Result<(), Refusal> {
+        let Authority::Client(Some(principal)) = &origin.authority else { return Ok(()) };
+        let is_limited = || {
+            let operates =
+                self.leader.check(Some(&Need::Cluster(ClusterVerb::Operate)), origin.authority);
+            matches!(operates, Err(Refusal::PermissionDenied { .. }))
+                && origin.reach != Reach::Forwarded
+                && weight::priority(ask) == Priority::Other
+        };
+        let count = if let Ask::Batch(commands) = ask { commands.len() } else { 1 };
+        self.usage.take(principal.id, count.try_into().unwrap_or(u32::MAX), is_limited)
+    }
+}
+
+fn wait_ms(ask: &Ask) -> u64 {
+    match ask {
+        Ask::Command { wait_ms, .. } => *wait_ms,
+        Ask::Wait { timeout_ms, .. } => *timeout_ms,
+        Ask::Batch(_)
+        | Ask::Get { .. }
+        | Ask::List(_)
+        | Ask::Change(_)
+        | Ask::Credentials
+        | Ask::Grants
+        | Ask::Records(_)
+        | Ask::Erase(_)
+        | Ask::Quotas => 0,
+    }
+}

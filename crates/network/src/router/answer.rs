@@ -1,0 +1,113 @@
+//! The last step of a request: its answer gets memory, and is counted, audited and encoded.
+
+use tenure_api::Refusal;
+use tenure_api::frame::{Ask, Decided, Reply};
+use tenure_state_machine::Via;
+
+use crate::leader::BATCH_REPLAY_BYTES;
+use crate::observe::stages::Stopwatch;
+use crate::request::admitted::Admitted;
+use crate::request::budget::{Reservation, overloaded};
+use crate::request::origin::Origin;
+use crate::request::weight;
+use crate::router::{Answered, Router, with_seeded_error};
+
+impl Router {
+    /// Answers an admitted request, with memory for its answer (B3 of the budget).
+    pub(crate) async fn run(&self, admitted: Admitted) -> Result<Answered, Refusal> {
+        let Admitted { ask, origin, .. } = &admitted;
+        let answered = self.answer_within_budget(&admitted).await.map_err(with_seeded_error);
+        let answer = answered.as_ref().map(|(reply, via, _)| (reply, *via));
+        self.report(ask, origin, &admitted.stopwatch, answer);
+        let (reply, via, reservation) = answered?;
+        Ok(Answered { reply, via, reservations: [admitted.reservation, reservation] })
+    }
+
+    async fn answer_within_budget(
+        &self,
+        admitted: &Admitted,
+    ) -> Result<(Reply, Via, Reservation), Refusal> {
+        let Admitted { ask, deadlines, origin, has_run, .. } = admitted;
+        let mut expected = self.leader.expected_answer_bytes(ask, origin.authority)?;
+        let mut has_run = *has_run;
+        loop {
+            // A command that was decided is never reported as refused.
+            let certain = |refusal| if has_run { Refusal::OutcomeUnknown } else { refusal };
+            let reservation = self.budget.answers.take(expected, deadlines.answer).await;
+            let mut reservation = reservation.map_err(certain)?;
+            let (mut reply, via) = self.route(admitted).await.map_err(certain)?;
+            if let Reply::Batch(results) = &mut reply {
+                limit_replays(results);
+            }
+            let weight = weight::reply(&reply);
+            if !self.budget.answers.fit(&mut reservation, weight) {
+                let Reply::Batch(results) = &mut reply else {
+                    expected = weight;
+                    has_run |= is_logged(&reply);
+                    continue;
+                };
+                drop_payloads(results);
+            }
+            return Ok((reply, via, reservation));
+        }
+    }
+
+    /// Counts an answer, and audits it.
+    pub(super) fn report(
+        &self,
+        ask: &Ask,
+        origin: &Origin,
+        stopwatch: &Stopwatch,
+        answer: Result<(&Reply, Via), &Refusal>,
+    ) {
+        self.monitor.answered(ask, origin, stopwatch, answer);
+        self.audit.answered(ask, origin, answer.map(|(reply, _)| reply));
+    }
+
+    /// Encodes an answer of this weight. A large one is encoded on another thread, so that it does
+    /// not delay other requests.
+    ///
+    /// # Errors
+    /// [`Refusal::OutcomeUnknown`] if the node stops before that.
+    pub(crate) async fn encode<T: Send + 'static>(
+        &self,
+        weight: usize,
+        encode: impl FnOnce() -> T + Send + 'static,
+    ) -> Result<T, Refusal> {
+        if weight < weight::LARGE {
+            return Ok(encode());
+        }
+        let _turn = self.budget.encoders.acquire().await;
+        let encoded = self.leader.state.blocking(move |_| Ok(encode())).await;
+        encoded.map_err(|_| Refusal::OutcomeUnknown)
+    }
+}
+
+/// Whether the answer was decided by a log entry.
+fn is_logged(reply: &Reply) -> bool {
+    matches!(reply, Reply::Answer(decided) if decided.at.slot.is_some())
+}
+
+/// Replaces the replays that do not fit into [`BATCH_REPLAY_BYTES`] by refusals.
+fn limit_replays(results: &mut [Result<Decided, Refusal>]) {
+    let mut left = BATCH_REPLAY_BYTES;
+    for result in results {
+        let size = result.as_ref().map_or(0, |decided| weight::replayed(&decided.answer));
+        if size <= left {
+            left -= size;
+        } else {
+            let [limit, size] =
+                [BATCH_REPLAY_BYTES, size].map(|bytes| u64::try_from(bytes).unwrap_or(u64::MAX));
+            *result = Err(Refusal::PayloadTooLarge { limit, size });
+        }
+    }
+}
+
+/// Replaces each answer in a batch that has a payload by a refusal.
+fn drop_payloads(results: &mut [Result<Decided, Refusal>]) {
+    for result in results {
+        if result.as_ref().is_ok_and(|decided| weight::answer(&decided.answer) > 0) {
+            *result = Err(overloaded("there is no room for the payload"));
+        }
+    }
+}

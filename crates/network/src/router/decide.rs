@@ -1,0 +1,39 @@
+//! The third step of a request: this node leads, and hands it to the part that decides it.
+
+use tenure_api::frame::{Ask, Reply};
+use tenure_state_machine::Command;
+
+use crate::leader::erase;
+use crate::request::admitted::Admitted;
+use crate::request::undecided::Undecided;
+use crate::router::Router;
+use crate::router::audit::is_operators;
+
+impl Router {
+    pub(super) async fn decide(&self, admitted: &Admitted) -> Result<Reply, Undecided> {
+        let Admitted { ask, deadlines, origin, .. } = admitted;
+        if let Ask::Change(change) = ask {
+            let allowed = self.leader.authorize(ask, origin.authority);
+            allowed.map_err(Undecided::Refused)?;
+            return Box::pin(self.members.change(change, deadlines.answer)).await;
+        }
+        if let Ask::Erase(request) = ask {
+            let allowed = self.leader.authorize(ask, origin.authority);
+            allowed.map_err(Undecided::Refused)?;
+            let erased = erase::run(&self.leader, &self.members, request, deadlines.answer);
+            return Box::pin(erased).await;
+        }
+        self.leader.answer(ask, *deadlines, origin.authority, &admitted.stopwatch).await
+    }
+
+    /// Whether all that [`Router::run`] would do with this request is to call
+    /// [`crate::leader::LeaderService::decide`]. A listener may then call that itself, and needs no task.
+    ///
+    /// That is so for a single command without a wait, on the leader. The exceptions are commands for
+    /// the audit, and acquires that the leader may answer by its bound (L8).
+    pub(crate) fn decides_at_once(&self, admitted: &Admitted) -> bool {
+        let Ask::Command { command, wait_ms: 0 } = &admitted.ask else { return false };
+        let may_replay = matches!(command, Command::Acquire(_)) && self.bound.quorum_is_far();
+        admitted.is_authorized && self.serves() && !may_replay && !is_operators(command)
+    }
+}

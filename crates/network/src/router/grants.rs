@@ -1,0 +1,70 @@
+//! Authorization of the answers that a node gives by itself. It asks the leader what the caller may
+//! do: a node that is cut off may not know that it was deposed, or that a credential was revoked.
+
+use tenure_api::Refusal;
+use tenure_api::frame::{Ask, Reply};
+use tenure_state_machine::access::{Grants, Need};
+use tokio::time::Instant;
+
+use crate::leader::authorize;
+use crate::observe::stages::Stopwatch;
+use crate::request::admitted::{Admitted, Deadlines};
+use crate::request::budget::Reservation;
+use crate::request::origin::{Authority, Origin, Reach};
+use crate::router::Router;
+use crate::router::logins::Login;
+
+impl Router {
+    /// Lets the leader decide whether the caller may do something on this node (K3).
+    pub(crate) async fn authorize(
+        &self,
+        need: Option<Need<'_>>,
+        authority: Authority,
+        deadline: Instant,
+    ) -> Result<(), Refusal> {
+        let grants = self.grants(authority, deadline).await?;
+        authorize::check(grants.as_ref(), need.as_ref())
+    }
+
+    /// K8: finds out whether a caller's credential counts, before the node takes much from it.
+    ///
+    /// # Errors
+    /// The refusal of the request.
+    pub(crate) async fn prove(&self, login: &Login) -> Result<(), Refusal> {
+        login.check()?;
+        let deadline = Instant::now() + self.request_timeout;
+        let origin = login.origin();
+        let allowed = self.authorize(None, origin.authority, deadline).await;
+        allowed.inspect_err(|refusal| self.audit.denied(&origin, "log_in", refusal))
+    }
+
+    /// What the leader allows the caller. None means everything.
+    pub(super) async fn grants(
+        &self,
+        authority: Authority,
+        deadline: Instant,
+    ) -> Result<Option<Grants>, Refusal> {
+        if let Authority::Full | Authority::Open = authority {
+            return Ok(None);
+        }
+        let asked = Admitted {
+            ask: Ask::Grants,
+            deadlines: Deadlines { wait: None, answer: deadline },
+            origin: Origin {
+                reach: Reach::Cluster,
+                authority,
+                from: None,
+                span: None,
+                needs_leader: false,
+            },
+            stopwatch: Stopwatch::since(Instant::now()),
+            is_authorized: false,
+            reservation: Reservation::default(),
+            has_run: false,
+        };
+        let reply = Box::pin(self.ask_leader(&asked)).await?;
+        // Every other reply would be a defect of the leader.
+        let Reply::Grants(grants) = reply else { return Err(Refusal::NoLeader) };
+        Ok(grants)
+    }
+}

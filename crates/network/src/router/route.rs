@@ -1,0 +1,216 @@
+//! The second step of a request: finds the node that answers it.
+//!
+//! This node answers listings, stale reads and the duplicates that it knows. The leader decides the
+//! rest. If that is another node, the request is forwarded once. If there is no leader, it is held
+//! until there is one, or until its deadline.
+
+use std::time::Duration;
+
+use tenure_api::frame::{Ask, Change, Consistency, Reply};
+use tenure_api::greeting::Build;
+use tenure_api::{NodeAddress, Refusal};
+use tenure_state_machine::access::AccessChange;
+use tenure_state_machine::placement::PlacementChange;
+use tenure_state_machine::quota::QuotaChange;
+use tenure_state_machine::seeded::{SeededBug, seeded};
+use tenure_state_machine::{ClusterVersion, Command, EraseMany, Via};
+use tokio::sync::watch;
+use tokio::time::{Instant, sleep, timeout_at};
+
+use crate::local_replay;
+use crate::raft::roles::Roles;
+use crate::request::admitted::{Admitted, Deadlines};
+use crate::request::origin::Reach;
+use crate::request::undecided::{PAUSE, Undecided};
+use crate::router::{Router, stale};
+
+/// Time for a replaced leader to return forwarded requests. After that it is assumed to hang.
+const HAND_BACK: Duration = Duration::from_secs(1);
+
+impl Router {
+    /// Returns the answer, and which node knew it. Rare paths are boxed. Otherwise every request's
+    /// future would be as large as the largest.
+    pub(super) async fn route(&self, admitted: &Admitted) -> Result<(Reply, Via), Refusal> {
+        let (reply, via) = match &admitted.ask {
+            Ask::List(list) => (stale::list(self, admitted, list).await?, Via::Local),
+            Ask::Get { name, consistency: Consistency::Stale } => {
+                (stale::get(self, admitted, name).await?, Via::Local)
+            }
+            Ask::Records(records) => {
+                (Box::pin(stale::all_scopes(self, admitted, records)).await?, Via::Forwarded)
+            }
+            Ask::Batch(commands) => return Box::pin(self.replay_batch(admitted, commands)).await,
+            _ => {
+                if self.may_replay(&admitted.origin) {
+                    if let Some(reply) = local_replay::answer(&self.leader, &self.bound, admitted) {
+                        return Ok((reply, Via::Local));
+                    }
+                    if admitted.deadlines.wait.is_some() && !self.serves() {
+                        return Box::pin(self.wait_on_follower(admitted)).await;
+                    }
+                }
+                (self.ask_leader(admitted).await?, Via::Forwarded)
+            }
+        };
+        Ok((reply, self.via(via)))
+    }
+
+    /// Which node knows an answer: this one, or the leader for which it asks.
+    pub(super) fn via(&self, else_by: Via) -> Via {
+        if self.serves() { Via::Leader } else { else_by }
+    }
+
+    /// Answers on this node if it leads, and else by the leader.
+    pub(super) async fn ask_leader(&self, admitted: &Admitted) -> Result<Reply, Refusal> {
+        if self.serves() {
+            match self.decide(admitted).await {
+                Ok(reply) => return Ok(reply),
+                Err(Undecided::NotProposed) => {}
+                Err(undecided) => return Err(undecided.refusal()),
+            }
+        }
+        Box::pin(self.retry_at_leader(admitted)).await
+    }
+
+    /// Sends the request to the current leader, and retries until the deadline.
+    async fn retry_at_leader(&self, admitted: &Admitted) -> Result<Reply, Refusal> {
+        let Admitted { ask, deadlines, origin, .. } = admitted;
+        let mut roles = self.roles.clone();
+        loop {
+            if self.stopping.is_cancelled() {
+                return Err(Refusal::ShuttingDown);
+            }
+            let now = roles.borrow_and_update().clone();
+            let asked = match now.other_leader {
+                _ if now.serves && self.is_stuck() => Err(Undecided::NotProposed),
+                _ if now.serves => self.decide(admitted).await,
+                other @ Some(_) if origin.reach != Reach::Cluster => {
+                    return Err(Refusal::NotLeader { leader: other });
+                }
+                Some(leader) => self.forward(&leader, admitted, *deadlines).await,
+                None => Err(Undecided::NotProposed),
+            };
+            match asked {
+                Ok(reply) => return Ok(reply),
+                Err(Undecided::NotProposed) => {}
+                // It is safe to repeat a read.
+                Err(Undecided::Unknown) if !is_write(ask) => {}
+                Err(Undecided::Unknown) if seeded(SeededBug::RetryAppliedTwice) => {}
+                Err(undecided) => return Err(undecided.refusal()),
+            }
+            if !pause(&mut roles, deadlines.answer).await {
+                return Err(Refusal::NoLeader);
+            }
+        }
+    }
+
+    pub(super) async fn forward(
+        &self,
+        leader: &NodeAddress,
+        admitted: &Admitted,
+        deadlines: Deadlines,
+    ) -> Result<Reply, Undecided> {
+        let Admitted { ask, origin, stopwatch, .. } = admitted;
+        // An older leader could not decode the command. But this node's cluster version may be out
+        // of date. So if the leader's build knows the command, the leader decides whether the
+        // cluster allows it.
+        let needed = needs(ask);
+        if let Err(refused) = self.leader.check_needs(needed) {
+            let knows = |build: Build| needed.0 <= build.max;
+            if !self.members.build_of(leader.id).is_some_and(knows) {
+                return Err(refused);
+            }
+        }
+        self.monitor.metrics.forwarded.inc();
+        // Only the leader knows whether the request has to wait.
+        stopwatch.waits_until(deadlines.wait);
+        let ask = with_remaining_wait(ask.clone(), deadlines.wait);
+        let mut deadline = deadlines.answer;
+        if seeded(SeededBug::RetryAppliedTwice) {
+            deadline = deadline.min(Instant::now() + 10 * PAUSE);
+        }
+        tokio::select! {
+            answered = self.forwarder.forward(leader, ask, origin, deadline) => answered,
+            // Only requests with a wait need this. All others end soon.
+            () = self.replaced(leader), if deadlines.wait.is_some() => Err(Undecided::Unknown),
+            () = self.stopping.cancelled(), if deadlines.wait.is_some() => Err(Undecided::Unknown),
+        }
+    }
+
+    /// Returns some time after another node has replaced `leader`.
+    async fn replaced(&self, leader: &NodeAddress) {
+        let leads_now = |roles: &Roles| {
+            roles.serves || roles.other_leader.as_ref().is_some_and(|other| other.id != leader.id)
+        };
+        if self.roles.clone().wait_for(leads_now).await.is_err() {
+            // This node stops, and all its requests end.
+            return std::future::pending().await;
+        }
+        sleep(HAND_BACK).await;
+    }
+}
+
+/// Waits for a change of the leader, or for a short time. Returns false if the deadline has passed.
+async fn pause(roles: &mut watch::Receiver<Roles>, deadline: Instant) -> bool {
+    let news = async {
+        let pause = sleep(PAUSE);
+        tokio::pin!(pause);
+        tokio::select! {
+            changed = roles.changed() => if changed.is_err() { pause.await },
+            () = &mut pause => {}
+        }
+    };
+    timeout_at(deadline, news).await.is_ok() && Instant::now() < deadline
+}
+
+/// The first cluster version whose builds can decode the request, as far as it has commands.
+fn needs(ask: &Ask) -> ClusterVersion {
+    match ask {
+        Ask::Command { command, .. } => command.needs(),
+        Ask::Batch(commands) => commands.iter().map(Command::needs).max().unwrap_or_default(),
+        Ask::Erase(_) => EraseMany::SINCE,
+        Ask::Credentials => AccessChange::SINCE,
+        Ask::Quotas => QuotaChange::SINCE,
+        Ask::Change(Change::Prefer(_)) => PlacementChange::SINCE,
+        Ask::Get { .. }
+        | Ask::Wait { .. }
+        | Ask::List(_)
+        | Ask::Change(_)
+        | Ask::Grants
+        | Ask::Records(_) => ClusterVersion::FIRST,
+    }
+}
+
+fn is_write(ask: &Ask) -> bool {
+    match ask {
+        Ask::Command { .. } | Ask::Batch(_) | Ask::Change(_) | Ask::Erase(_) => true,
+        Ask::Get { .. }
+        | Ask::Wait { .. }
+        | Ask::List(_)
+        | Ask::Credentials
+        | Ask::Grants
+        | Ask::Quotas
+        | Ask::Records(_) => false,
+    }
+}
+
+fn with_remaining_wait(mut ask: Ask, wait: Option<Instant>) -> Ask {
+    let left = wait.map_or(0, |wait| {
+        let left = wait.saturating_duration_since(Instant::now()).as_millis();
+        u64::try_from(left).unwrap_or(u64::MAX)
+    });
+    match &mut ask {
+        Ask::Command { wait_ms, .. } => *wait_ms = left,
+        Ask::Wait { timeout_ms, .. } => *timeout_ms = left,
+        Ask::Batch(_)
+        | Ask::Get { .. }
+        | Ask::List(_)
+        | Ask::Change(_)
+        | Ask::Credentials
+        | Ask::Grants
+        | Ask::Records(_)
+        | Ask::Erase(_)
+        | Ask::Quotas => {}
+    }
+    ask
+}
