@@ -1,0 +1,85 @@
+//! The choice between a real disk and a simulated one.
+
+use std::io;
+use std::path::Path;
+use std::sync::Arc;
+use std::time::Duration;
+
+use super::OpenError;
+use crate::data_dir::DirLock;
+use crate::disk;
+#[cfg(feature = "rocksdb")]
+use crate::rocks::RocksDisk;
+use crate::simulated::SimulatedDisk;
+use crate::work::Workers;
+
+/// The default number of files that are open at once.
+#[cfg(feature = "rocksdb")]
+const OPEN_FILES: usize = 1000;
+
+/// Where data directories are stored, and how work that waits for the disk runs.
+#[derive(Debug, Clone)]
+pub struct Disk {
+    pub(super) files: Arc<dyn disk::Disk>,
+    pub(super) workers: Workers,
+}
+
+impl Disk {
+    /// RocksDB on the machine's file system, with about 1000 files open at once.
+    #[cfg(feature = "rocksdb")]
+    #[must_use]
+    pub fn real() -> Self {
+        Self::real_with(OPEN_FILES)
+    }
+
+    /// Like [`Disk::real`], with about this many files open at once. The smallest useful number is
+    /// 80. Further files are closed, and opened again when they are read.
+    #[cfg(feature = "rocksdb")]
+    #[must_use]
+    pub fn real_with(open_files: usize) -> Self {
+        Self { files: Arc::new(RocksDisk::new(open_files)), workers: Workers::default() }
+    }
+
+    /// A disk in memory.
+    #[must_use]
+    pub fn simulated(disk: &SimulatedDisk) -> Self {
+        Self { files: Arc::new(disk.clone()), workers: Workers::default() }
+    }
+
+    /// A disk in memory, in simulated time. Whatever waits for the disk sleeps for as long as
+    /// `delay` returns. This work runs in tasks of the runtime in which a data directory is opened.
+    /// If the runtime ends, unfinished work is lost, as in a crash.
+    #[must_use]
+    pub fn simulated_in_time(
+        disk: &SimulatedDisk,
+        delay: impl Fn() -> Duration + Send + Sync + 'static,
+    ) -> Self {
+        Self { files: Arc::new(disk.clone()), workers: Workers::Tasks(Arc::new(delay)) }
+    }
+
+    #[cfg(test)]
+    pub(crate) fn of(files: Arc<dyn disk::Disk>) -> Self {
+        Self { files, workers: Workers::default() }
+    }
+
+    pub(crate) fn files(&self) -> Arc<dyn disk::Disk> {
+        Arc::clone(&self.files)
+    }
+
+    /// Locks a data directory for this process.
+    pub(crate) fn lock(&self, dir: &Path) -> Result<DirLock, OpenError> {
+        let lock = self.files.lock(dir).map_err(|source| {
+            let (busy, dir) = (source.kind() == io::ErrorKind::ResourceBusy, dir.to_owned());
+            if busy { OpenError::InUse { dir } } else { OpenError::Unusable { dir, source } }
+        });
+        Ok(DirLock(lock?.into()))
+    }
+
+    /// Free space in the file system of `dir`, in bytes.
+    ///
+    /// # Errors
+    /// If the file system returns an error.
+    pub fn free_bytes(&self, dir: &Path) -> io::Result<u64> {
+        self.files.free_bytes(dir)
+    }
+}
