@@ -11,7 +11,7 @@ use tenure_api::{Code, NodeAddress};
 use tenure_testing::TestCluster;
 
 use crate::cli::output::{self, Format, say};
-use crate::node::ends;
+use crate::node::signals::ends;
 
 /// Most nodes. Each has its own thread.
 const NODES_MAX: u64 = 9;

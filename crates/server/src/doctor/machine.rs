@@ -4,7 +4,7 @@ use rustix::process::{Resource, getrlimit};
 
 use super::Finding;
 use crate::node::config::{Config, MAX_CONNECTIONS};
-use crate::node::{connections, descriptors, descriptors_for};
+use crate::node::descriptors::{connections, descriptors, descriptors_for};
 
 const CLOCK: &str = "clock";
 const FILES: &str = "open files";

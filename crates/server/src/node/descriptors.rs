@@ -1,0 +1,39 @@
+//! How a node divides its file descriptors between its connections and its databases.
+
+use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
+
+/// File descriptors that are used if there is no limit.
+const DESCRIPTORS_MAX: usize = 1 << 20;
+/// Descriptors are divided into eighths: three for the connections of each port, one for the files
+/// of the databases, and one for the rest (connections to other nodes, logs, snapshots in
+/// transfer).
+const EIGHTHS: usize = 8;
+
+/// Raises the limit of file descriptors to its maximum, and returns it. The default is low only
+/// because of programs that use `select`.
+pub(super) fn raise_descriptors() -> usize {
+    let limit = getrlimit(Resource::Nofile);
+    // If this is not allowed, the old limit stays.
+    let _ = setrlimit(Resource::Nofile, Rlimit { current: limit.maximum, ..limit });
+    descriptors(getrlimit(Resource::Nofile).current)
+}
+
+/// The file descriptors that a limit allows. None means no limit.
+pub(crate) fn descriptors(limit: Option<u64>) -> usize {
+    limit.and_then(|most| usize::try_from(most).ok()).unwrap_or(DESCRIPTORS_MAX)
+}
+
+/// The connection limit of each port with `descriptors` file descriptors. It is at most `wanted`.
+pub(crate) fn connections(wanted: usize, descriptors: usize) -> usize {
+    wanted.min(descriptors / EIGHTHS * 3)
+}
+
+/// The number of file descriptors that `connections` connections on each port need.
+pub(crate) fn descriptors_for(connections: usize) -> usize {
+    connections.div_ceil(3) * EIGHTHS
+}
+
+/// The number of files that the databases may keep open.
+pub(super) fn open_files(descriptors: usize) -> usize {
+    descriptors / EIGHTHS
+}

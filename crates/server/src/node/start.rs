@@ -1,0 +1,115 @@
+//! Starts a node from its settings: opens its ports, its audit and its data directory.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use anyhow::Context as _;
+use tenure_network::clock::RealClock;
+use tenure_network::{AuditLog, Node, Places, Security, Setup, Tracing};
+use tenure_storage::Disk;
+use tenure_transport::Tcp;
+use tokio::net::TcpListener;
+
+use crate::node::audit::AuditFile;
+use crate::node::config::Config;
+use crate::node::data_dir::enter;
+use crate::node::descriptors::{connections, open_files, raise_descriptors};
+use crate::node::entrance::member;
+use crate::node::identify;
+use crate::node::notify::{READY, notify};
+use crate::node::process::ThisProcess;
+use crate::node::security::check_secured;
+
+/// Starts the node. If it has lost its disk, and another id was set aside for it, it starts with that.
+pub(super) async fn start(
+    config: &Config,
+    security: &Security,
+    process: &Arc<ThisProcess>,
+) -> anyhow::Result<Node> {
+    let refused = match start_as(config, security, process).await {
+        Err(error) if identify::may_be_replaced(&error) => error,
+        started => return started,
+    };
+    match identify::as_replacement(config, security).await? {
+        Some(config) => start_as(&config, security, process).await,
+        None => Err(refused),
+    }
+}
+
+async fn start_as(
+    config: &Config,
+    security: &Security,
+    process: &Arc<ThisProcess>,
+) -> anyhow::Result<Node> {
+    let descriptors = raise_descriptors();
+    let listen = |address: String| async move {
+        TcpListener::bind(&address).await.with_context(|| format!("cannot listen on {address}"))
+    };
+    let rpc = listen(config.bind_rpc.clone()).await?;
+    let http = listen(config.bind_http.clone()).await?;
+    let is_local = http.local_addr().is_ok_and(|address| address.ip().is_loopback());
+    let open_metrics = config.metrics_open || is_local;
+    let is_reached = !is_local || !rpc.local_addr().is_ok_and(|address| address.ip().is_loopback());
+    let insecure = config.insecure && is_reached;
+    let audit = match &config.audit_log {
+        Some(path) => {
+            let file = AuditFile::open(path)
+                .with_context(|| format!("cannot write the audit to {}", path.display()))?;
+            Some(Arc::new(file) as Arc<dyn AuditLog>)
+        }
+        None => None,
+    };
+    let disk = Disk::real_with(open_files(descriptors));
+    let (storage, admission) = enter(&disk, config, security).await?;
+    check_secured(config, &storage)?;
+    let exporter = config.collector.clone().map(|it| it.start(&storage.identity, process));
+    let setup = Setup {
+        storage,
+        disk: (disk, config.data_dir.clone()),
+        config: tenure_network::Config { open_metrics, insecure, ..network(config, descriptors) },
+        clock: Arc::new(RealClock::default()),
+        net: Arc::new(Tcp),
+        rpc: Box::new(rpc),
+        http: Some(Box::new(http)),
+        admission,
+        audit,
+        process: Some(Arc::clone(process) as Arc<_>),
+        tracing: exporter.map(|exporter| Tracing { exporter, one_in: config.trace_one_in }),
+        security: security.clone(),
+    };
+    // The ports are open. The node may wait for the other first ones from here on, which are perhaps
+    // started after this one.
+    notify(READY);
+    Ok(Node::start(setup).await?)
+}
+
+fn network(config: &Config, descriptors: usize) -> tenure_network::Config {
+    tenure_network::Config {
+        address: member(&config.node),
+        peers: config.peers.iter().map(|node| (node.id, member(node))).collect(),
+        region: config.region.clone(),
+        profile: config.profile,
+        heartbeat: config.heartbeat,
+        election_min: config.election_min,
+        election_max: config.election_max,
+        // Members without a leader call when they stand for election. `tenure dev` need not wait,
+        // because its nodes end together.
+        alone_after: if config.exit_with_parent { Duration::ZERO } else { config.election_max * 2 },
+        snapshot_entries: config.snapshot_entries,
+        purge_interval: config.purge_interval,
+        request_timeout: config.request_timeout,
+        local_replay: config.local_replay,
+        max_waiters: config.max_waiters,
+        credential_rate: config.credential_rate,
+        places: Places {
+            per_address: config.connections_per_address,
+            ..Places::within(connections(config.max_connections, descriptors))
+        },
+        min_free_disk: config.min_free_disk_bytes,
+        hosts: config.hosts.clone(),
+        token_floor: config.token_floor,
+        slow: config.slow,
+        history: true,
+        ..tenure_network::Config::default()
+    }
+}
