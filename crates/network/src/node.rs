@@ -1,86 +1,49 @@
-//! Puts the parts of a node together, and starts and stops them in the right order.
+//! Starts and stops the [`parts`] of a node and its [`tasks`] in the right order.
 
 mod enter;
 mod joint;
 mod leaderless;
 mod log_size;
 mod moved;
+mod parts;
 mod peers;
 mod silent;
 mod slow_disk;
+mod tasks;
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
 use openraft::async_runtime::WatchReceiver;
 use tenure_storage::{Disk, FailStop, Member, Raft, StateStore, Storage};
-use tenure_transport::Dialler;
+use tenure_transport::{Dialler, Listener};
 use tokio::sync::watch;
 use tokio::time::{sleep, timeout};
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
 use crate::clock::Clock;
-use crate::config::{Config, Profile};
+use crate::config::Config;
 use crate::error::StartError;
-use crate::leader::LeaderService;
-use crate::leader::cluster_time::LeaderTime;
-use crate::leader::first_admin;
-use crate::leader::propose::Proposer;
-use crate::leader::purge;
-use crate::leader::queue::Waiters;
-use crate::leader::quotas;
-use crate::leader::rates::Rates;
 use crate::leader::read_index::ReadIndex;
 use crate::listeners::app::App;
-use crate::listeners::backups::Backups;
-use crate::listeners::history::Recorder;
-use crate::listeners::http;
-use crate::listeners::receive::PeerService;
-use crate::listeners::rpc;
-use crate::local_replay::bound::Bound;
-use crate::local_replay::ticks::Ticks;
-use crate::membership::changes::Members;
-use crate::node::peers::{keep_spares, recheck_members};
-use crate::observe::metrics::{Metrics, Process};
+use crate::listeners::{http, rpc};
+use crate::node::parts::Core;
+use crate::observe::metrics::Process;
 use crate::observe::spans::Tracing;
-use crate::raft::addresses::Addresses;
-use crate::raft::identity::Identity;
-use crate::raft::roles::{self, Follow, HeardLeader, Roles};
-use crate::raft::send::{Network, PeerDialler};
-use crate::raft::sites::Site;
-use crate::raft::vitals::Reporter;
-use crate::regions::probes::{Measured, Probes};
-use crate::regions::{prefer, timing};
-use crate::request::budget::Budget;
-use crate::request::usage::Usage;
-use crate::router::Router;
-use crate::router::audit::{Audit, AuditLog};
-use crate::router::forward::Forwarder;
-use crate::router::logins::Logins;
+use crate::raft::roles::{self, HeardLeader, Roles};
+use crate::regions::probes::Measured;
+use crate::router::audit::AuditLog;
 use crate::router::lost_admin::LostAdmin;
-use crate::router::monitor::Monitor;
 use crate::security::Security;
-use tenure_transport::Listener;
 
 /// Longest time for which a leader that stops still refuses requests after its transfer.
 const AFTER_TRANSFER: Duration = Duration::from_secs(1);
 
-/// Timeout for a connection to a peer.
-const DIAL: Duration = Duration::from_secs(1);
-/// The same over long links. TCP, TLS, the greetings and a first question take a round trip each.
-const DIAL_FAR: Duration = Duration::from_secs(2);
-/// A peer that has not answered an append for this many election timeouts is dialled again.
-const ELECTIONS_TO_ANSWER: u32 = 5;
-/// Time between two checks of the free disk space.
-const DISK_CHECK: Duration = Duration::from_secs(1);
-/// Pause before a check is repeated.
-const RETRY: Duration = Duration::from_millis(100);
 /// Time for requests in flight to end when the node stops.
 const DRAIN: Duration = Duration::from_secs(10);
 
@@ -157,157 +120,38 @@ impl Node {
     async fn start_parts(setup: Setup) -> Result<Self, StartError> {
         let Setup { storage, disk, config, clock, security, rpc, http, .. } = setup;
         let Setup { net, admission, audit, process, tracing, .. } = setup;
-        let net = security.dialler(net);
-        let (address, addresses) = (config.address.clone(), Addresses::new(config.peers.clone()));
-        let site =
-            Site { region: config.region.clone(), profile: Some(config.profile.name().to_owned()) };
-        let own = Arc::new(Identity::new(&storage, disk.1.clone(), address, addresses, site));
-        let Storage { identity, log, state, fail, lock, .. } = storage;
-        let time = Arc::new(LeaderTime::new(Arc::clone(&clock)));
-        let bound = Arc::new(Bound::new(clock, config.local_replay));
-        let waiters = Waiters::new(config.max_waiters, Arc::clone(&time));
-        state.set_observer(Arc::clone(&waiters) as Arc<_>);
-        let metrics = Metrics::new(&log.counters(), &state.counters(), &own.build);
-        let metrics = Arc::new(metrics);
-        let dialler = PeerDialler {
-            identity: Arc::clone(&own),
-            time: Arc::clone(&time),
-            waiters: Arc::clone(&waiters),
-            net: Arc::clone(&net),
-            timeout: if config.profile == Profile::Lan { DIAL } else { DIAL_FAR },
-            answer_within: config.election_max * ELECTIONS_TO_ANSWER,
-            heartbeat_within: config.election_min,
-            spares: Arc::default(),
-        };
-        let raft = start_raft(&identity, &config, &dialler, &log, &state).await?;
+        let core = Core::start(&storage, disk, config, clock, security, net).await?;
+        let Storage { fail, lock, .. } = storage;
         let (roles_out, roles) = watch::channel(Roles::default());
-        let proposer =
-            Proposer::start(raft.clone(), Arc::clone(&time), Arc::clone(&metrics), log.times());
-        let disk_full = Arc::new(AtomicBool::new(false));
+        let (heard_out, heard) = watch::channel(HeardLeader::default());
         let (read_index, rounds) =
-            ReadIndex::new(raft.clone(), state.clone(), config.request_timeout);
-        let members = Members {
-            raft: raft.clone(),
-            state: state.clone(),
-            read_index: read_index.clone(),
-            proposer: proposer.clone(),
-            dialler: dialler.clone(),
-            silent: config.silent(),
-            election_timeout: config.election_max,
-            joining: Arc::default(),
-            leaving: Arc::default(),
-        };
-        let router = Arc::new(Router {
-            leader: Arc::new(LeaderService {
-                state: state.clone(),
-                read_index,
-                time: Arc::clone(&time),
-                proposer: proposer.clone(),
-                waiters: Arc::clone(&waiters),
-                disk_full: Arc::clone(&disk_full),
-                first_admin: security.first_admin(),
-                rates: Rates::default(),
-                quota_set: tokio::sync::Notify::new(),
-            }),
-            bound: Arc::clone(&bound),
-            members: members.clone(),
-            forwarder: Forwarder::new(Arc::clone(&own), net, DIAL),
-            roles,
-            monitor: Monitor {
-                metrics: Arc::clone(&metrics),
-                times: log.times(),
-                tracing,
-                slow: config.slow,
-                last_line: parking_lot::Mutex::default(),
-            },
-            audit: Audit {
-                log: audit,
-                node: identity.node_id,
-                state: state.clone(),
-                time: Arc::clone(&time),
-                refusals: parking_lot::Mutex::default(),
-            },
-            request_timeout: config.request_timeout,
-            stopping: CancellationToken::new(),
-            budget: Budget::new(config.memory),
-            usage: Arc::new(Usage::new(config.credential_rate)),
-        });
-        let logins = Arc::new(Logins::new(Arc::clone(&router.leader), Arc::clone(&router.usage)));
-        let shared = Arc::new(App {
-            router: Arc::clone(&router),
-            members,
-            metrics: Arc::clone(&metrics),
-            reporter: Arc::new(Reporter {
-                metrics: Arc::clone(&metrics),
-                waiters: Arc::clone(&waiters),
-                state: state.clone(),
-                log: log.clone(),
-                security: security.clone(),
-                disk: disk.clone(),
-                from_disk: parking_lot::Mutex::default(),
-            }),
-            recorder: Arc::new(Recorder::new(time.unix_ms())),
-            process,
-            searching: Arc::default(),
-            state: state.clone(),
-            raft: raft.clone(),
-            log: log.clone(),
-            time: Arc::clone(&time),
-            config: config.clone(),
-            security: security.clone(),
-            logins: Arc::clone(&logins),
-            recovered: AtomicBool::new(false),
-            hashing: Arc::default(),
-            backups: Backups::new(&router, &log, &own),
-        });
-        let (heard, heard_leader) = watch::channel(HeardLeader::default());
+            ReadIndex::new(core.raft.clone(), core.state.clone(), core.config.request_timeout);
+        let router = core.router(read_index, roles, audit, tracing);
+        let shared = core.app(&router, process);
         let measured = Arc::<Measured>::default();
-        let peers = PeerService {
-            measured: Arc::clone(&measured),
-            reporter: Arc::clone(&shared.reporter),
-            disk_full,
-            raft: raft.clone(),
-            state: state.clone(),
-            time: Arc::clone(&time),
-            identity: Arc::clone(&own),
-            proposer: proposer.clone(),
-            answer_within: dialler.answer_within,
-            heard,
-        };
-        let (drain, clients) = (CancellationToken::new(), TaskTracker::new());
-        let service = Arc::new(rpc::Service {
-            identity: own,
-            security,
-            logins,
-            places: config.places,
-            router,
-            peers,
-            drain: drain.clone(),
-            clients: clients.clone(),
-        });
         let node = Self {
-            raft: raft.clone(),
+            raft: core.raft.clone(),
             fail,
             shared: Arc::clone(&shared),
-            drain,
-            clients,
+            drain: CancellationToken::new(),
+            clients: TaskTracker::new(),
             cancel: CancellationToken::new(),
             tasks: TaskTracker::new(),
             _lock: lock,
         };
-        node.spawn(roles::follow(Follow {
-            raft: raft.clone(),
-            time: time.clone(),
-            waiters,
-            metrics,
-            roles: roles_out,
-            proposer: proposer.clone(),
-            identity: Arc::clone(&dialler.identity),
-            heard: heard_leader,
-            token_floor: config.token_floor,
-        }));
+        let service = Arc::new(rpc::Service {
+            identity: Arc::clone(&core.dialler.identity),
+            security: shared.security.clone(),
+            logins: Arc::clone(&shared.logins),
+            places: core.config.places,
+            router,
+            peers: core.peers(&shared, &measured, heard_out),
+            drain: node.drain.clone(),
+            clients: node.clients.clone(),
+        });
+        node.spawn(roles::follow(core.follow(roles_out, heard)));
         node.spawn(rounds.run());
-        node.spawn_upkeep(disk);
+        node.spawn_upkeep(core.disk.clone());
         node.spawn_for_regions(measured);
         node.tasks.spawn(rpc::listen(rpc, service, node.cancel.clone()));
         if let Some(http) = http {
@@ -316,7 +160,7 @@ impl Node {
         let entered = tokio::select! {
             biased;
             reason = node.fail.raised() => Err(StartError::Disk(reason)),
-            entered = node.enter(&dialler, admission) => entered,
+            entered = node.enter(&core.dialler, admission) => entered,
         };
         match entered {
             Ok(()) => Ok(node),
@@ -325,56 +169,6 @@ impl Node {
                 Err(error)
             }
         }
-    }
-
-    fn spawn_upkeep(&self, disk: (Disk, PathBuf)) {
-        let App { router, members, state, raft, log, time, config, .. } = &*self.shared;
-        let (leader, proposer) = (&router.leader, members.proposer.clone());
-        self.spawn(first_admin::run(Arc::clone(leader)));
-        self.spawn(quotas::count(Arc::clone(leader)));
-        self.spawn(purge::run(state.clone(), Arc::clone(time), proposer, config.purge_interval));
-        self.spawn(log_size::run(raft.clone(), log.clone(), Arc::clone(&leader.disk_full)));
-        self.spawn(watch_disk(disk, config.min_free_disk, Arc::clone(&leader.disk_full)));
-        self.spawn(slow_disk::run(log.clone(), members.clone(), config.clone()));
-        self.spawn(joint::run(members.clone()));
-        self.spawn(recover(Arc::clone(&self.shared)));
-        self.spawn(leaderless::run(Arc::clone(&self.shared)));
-        self.spawn(silent::run(Arc::clone(&self.shared)));
-        self.spawn(recheck_members(raft.clone(), members.dialler.clone()));
-    }
-
-    fn spawn_for_regions(&self, measured: Arc<Measured>) {
-        let App { router, members, metrics, state, raft, config, .. } = &*self.shared;
-        let (bound, dialler) = (Arc::clone(&router.bound), members.dialler.clone());
-        let ticks = Ticks {
-            state: state.clone(),
-            dialler: dialler.clone(),
-            proposer: members.proposer.clone(),
-            roles: router.roles.clone(),
-            bound: Arc::clone(&bound),
-        };
-        self.spawn(ticks.run());
-        self.spawn(prefer::run(members.clone(), Arc::clone(&measured)));
-        if config.profile != Profile::Lan {
-            self.spawn(keep_spares(raft.clone(), dialler.clone()));
-        }
-        if config.profile == Profile::Auto {
-            self.spawn(timing::run(raft.clone(), dialler.clone(), Arc::clone(&measured)));
-        }
-        if config.profile == Profile::Auto || config.region.is_some() {
-            let (metrics, heartbeat) = (Arc::clone(metrics), config.heartbeat);
-            self.spawn(Probes { dialler, metrics, measured, bound, heartbeat }.run());
-        }
-    }
-
-    fn spawn(&self, task: impl Future<Output = ()> + Send + 'static) {
-        let cancel = self.cancel.clone();
-        self.tasks.spawn(async move {
-            tokio::select! {
-                () = cancel.cancelled() => {}
-                () = task => {}
-            }
-        });
     }
 
     /// Makes admin credentials for users of this machine. Only for those who can read the node's
@@ -487,48 +281,5 @@ impl Node {
     #[must_use]
     pub fn state(&self) -> &StateStore {
         &self.shared.state
-    }
-}
-
-async fn start_raft(
-    identity: &tenure_storage::Identity,
-    config: &Config,
-    dialler: &PeerDialler,
-    log: &tenure_storage::LogStore,
-    state: &StateStore,
-) -> Result<Raft, StartError> {
-    let failed = |error: &dyn std::fmt::Display| StartError::Raft(error.to_string());
-    let raft = config.raft(&identity.cluster_id).validate().map_err(|error| failed(&error))?;
-    let network = Network(dialler.clone());
-    Raft::new(identity.node_id, Arc::new(raft), network, log.clone(), state.clone())
-        .await
-        .map_err(|error| failed(&error))
-}
-
-/// Marks the node as ready once it has applied everything that was committed before its start.
-async fn recover(shared: Arc<App>) {
-    loop {
-        let recovered = shared.raft.wait_for_recovery(Some(Duration::from_secs(1))).await;
-        if recovered.is_ok() {
-            shared.recovered.store(true, Ordering::Relaxed);
-            return;
-        }
-        sleep(RETRY).await;
-    }
-}
-
-async fn watch_disk(disk: (Disk, PathBuf), min_free: u64, full: Arc<AtomicBool>) {
-    let (disk, dir) = disk;
-    loop {
-        match disk.free_bytes(&dir) {
-            Ok(free) => {
-                let is_full = free < min_free;
-                if full.swap(is_full, Ordering::Relaxed) != is_full {
-                    tracing::warn!(free, min_free, is_full, "free disk space");
-                }
-            }
-            Err(error) => tracing::warn!(%error, "the free disk space could not be read"),
-        }
-        sleep(DISK_CHECK).await;
     }
 }

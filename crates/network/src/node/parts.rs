@@ -1,0 +1,269 @@
+//! Builds the parts of a node from its storage and its settings.
+
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
+use std::time::Duration;
+
+use tenure_storage::{Disk, LogStore, Raft, StateStore, Storage};
+use tenure_transport::Dialler;
+use tokio::sync::watch;
+use tokio_util::sync::CancellationToken;
+
+use crate::clock::Clock;
+use crate::config::{Config, Profile};
+use crate::error::StartError;
+use crate::leader::LeaderService;
+use crate::leader::cluster_time::LeaderTime;
+use crate::leader::propose::Proposer;
+use crate::leader::queue::Waiters;
+use crate::leader::rates::Rates;
+use crate::leader::read_index::ReadIndex;
+use crate::listeners::app::App;
+use crate::listeners::backups::Backups;
+use crate::listeners::history::Recorder;
+use crate::listeners::receive::PeerService;
+use crate::local_replay::bound::Bound;
+use crate::membership::changes::Members;
+use crate::observe::metrics::{Metrics, Process};
+use crate::observe::spans::Tracing;
+use crate::raft::addresses::Addresses;
+use crate::raft::identity::Identity;
+use crate::raft::roles::{Follow, HeardLeader, Roles};
+use crate::raft::send::{Network, PeerDialler};
+use crate::raft::sites::Site;
+use crate::raft::vitals::Reporter;
+use crate::regions::probes::Measured;
+use crate::request::budget::Budget;
+use crate::request::usage::Usage;
+use crate::router::Router;
+use crate::router::audit::{Audit, AuditLog};
+use crate::router::forward::Forwarder;
+use crate::router::logins::Logins;
+use crate::router::monitor::Monitor;
+use crate::security::Security;
+
+/// Timeout for a connection to a peer.
+const DIAL: Duration = Duration::from_secs(1);
+/// The same over long links. TCP, TLS, the greetings and a first question take a round trip each.
+const DIAL_FAR: Duration = Duration::from_secs(2);
+/// A peer that has not answered an append for this many election timeouts is dialled again.
+const ELECTIONS_TO_ANSWER: u32 = 5;
+
+/// Raft, and what all other parts share.
+pub(super) struct Core {
+    pub(super) config: Config,
+    security: Security,
+    pub(super) disk: (Disk, PathBuf),
+    log: LogStore,
+    pub(super) state: StateStore,
+    time: Arc<LeaderTime>,
+    bound: Arc<Bound>,
+    waiters: Arc<Waiters>,
+    metrics: Arc<Metrics>,
+    pub(super) dialler: PeerDialler,
+    pub(super) raft: Raft,
+    proposer: Proposer,
+    disk_full: Arc<AtomicBool>,
+}
+
+impl Core {
+    pub(super) async fn start(
+        storage: &Storage,
+        disk: (Disk, PathBuf),
+        config: Config,
+        clock: Arc<dyn Clock>,
+        security: Security,
+        net: Arc<dyn Dialler>,
+    ) -> Result<Self, StartError> {
+        let net = security.dialler(net);
+        let (address, addresses) = (config.address.clone(), Addresses::new(config.peers.clone()));
+        let site =
+            Site { region: config.region.clone(), profile: Some(config.profile.name().to_owned()) };
+        let own = Arc::new(Identity::new(storage, disk.1.clone(), address, addresses, site));
+        let (identity, log, state) =
+            (&storage.identity, storage.log.clone(), storage.state.clone());
+        let time = Arc::new(LeaderTime::new(Arc::clone(&clock)));
+        let bound = Arc::new(Bound::new(clock, config.local_replay));
+        let waiters = Waiters::new(config.max_waiters, Arc::clone(&time));
+        state.set_observer(Arc::clone(&waiters) as Arc<_>);
+        let metrics = Metrics::new(&log.counters(), &state.counters(), &own.build);
+        let metrics = Arc::new(metrics);
+        let dialler = PeerDialler {
+            identity: own,
+            time: Arc::clone(&time),
+            net,
+            timeout: if config.profile == Profile::Lan { DIAL } else { DIAL_FAR },
+            answer_within: config.election_max * ELECTIONS_TO_ANSWER,
+            heartbeat_within: config.election_min,
+            spares: Arc::default(),
+            waiters: Arc::clone(&waiters),
+        };
+        let raft = start_raft(identity, &config, &dialler, &log, &state).await?;
+        let proposer =
+            Proposer::start(raft.clone(), Arc::clone(&time), Arc::clone(&metrics), log.times());
+        let disk_full = Arc::new(AtomicBool::new(false));
+        Ok(Self {
+            config,
+            security,
+            disk,
+            log,
+            state,
+            time,
+            bound,
+            waiters,
+            metrics,
+            dialler,
+            raft,
+            proposer,
+            disk_full,
+        })
+    }
+
+    pub(super) fn router(
+        &self,
+        read_index: ReadIndex,
+        roles: watch::Receiver<Roles>,
+        audit: Option<Arc<dyn AuditLog>>,
+        tracing: Option<Tracing>,
+    ) -> Arc<Router> {
+        let Self { config, security, log, state, time, bound, waiters, .. } = self;
+        let Self { metrics, dialler, raft, proposer, disk_full, .. } = self;
+        let members = Members {
+            raft: raft.clone(),
+            state: state.clone(),
+            read_index: read_index.clone(),
+            proposer: proposer.clone(),
+            dialler: dialler.clone(),
+            silent: config.silent(),
+            election_timeout: config.election_max,
+            joining: Arc::default(),
+            leaving: Arc::default(),
+        };
+        Arc::new(Router {
+            leader: Arc::new(LeaderService {
+                state: state.clone(),
+                read_index,
+                time: Arc::clone(time),
+                proposer: proposer.clone(),
+                waiters: Arc::clone(waiters),
+                disk_full: Arc::clone(disk_full),
+                first_admin: security.first_admin(),
+                rates: Rates::default(),
+                quota_set: tokio::sync::Notify::new(),
+            }),
+            bound: Arc::clone(bound),
+            members,
+            forwarder: Forwarder::new(
+                Arc::clone(&dialler.identity),
+                Arc::clone(&dialler.net),
+                DIAL,
+            ),
+            roles,
+            monitor: Monitor {
+                metrics: Arc::clone(metrics),
+                times: log.times(),
+                tracing,
+                slow: config.slow,
+                last_line: parking_lot::Mutex::default(),
+            },
+            audit: Audit {
+                log: audit,
+                node: dialler.identity.node_id,
+                state: state.clone(),
+                time: Arc::clone(time),
+                refusals: parking_lot::Mutex::default(),
+            },
+            request_timeout: config.request_timeout,
+            stopping: CancellationToken::new(),
+            budget: Budget::new(config.memory),
+            usage: Arc::new(Usage::new(config.credential_rate)),
+        })
+    }
+
+    pub(super) fn app(&self, router: &Arc<Router>, process: Option<Arc<dyn Process>>) -> Arc<App> {
+        let Self { config, security, disk, log, state, time, .. } = self;
+        let Self { waiters, metrics, dialler, raft, .. } = self;
+        let logins = Arc::new(Logins::new(Arc::clone(&router.leader), Arc::clone(&router.usage)));
+        Arc::new(App {
+            router: Arc::clone(router),
+            members: router.members.clone(),
+            metrics: Arc::clone(metrics),
+            reporter: Arc::new(Reporter {
+                metrics: Arc::clone(metrics),
+                waiters: Arc::clone(waiters),
+                state: state.clone(),
+                log: log.clone(),
+                security: security.clone(),
+                disk: disk.clone(),
+                from_disk: parking_lot::Mutex::default(),
+            }),
+            recorder: Arc::new(Recorder::new(time.unix_ms())),
+            process,
+            searching: Arc::default(),
+            state: state.clone(),
+            raft: raft.clone(),
+            log: log.clone(),
+            time: Arc::clone(time),
+            config: config.clone(),
+            security: security.clone(),
+            logins,
+            recovered: AtomicBool::new(false),
+            hashing: Arc::default(),
+            backups: Backups::new(router, log, &dialler.identity),
+        })
+    }
+
+    pub(super) fn peers(
+        &self,
+        app: &App,
+        measured: &Arc<Measured>,
+        heard: watch::Sender<HeardLeader>,
+    ) -> PeerService {
+        PeerService {
+            measured: Arc::clone(measured),
+            reporter: Arc::clone(&app.reporter),
+            disk_full: Arc::clone(&self.disk_full),
+            raft: self.raft.clone(),
+            state: self.state.clone(),
+            time: Arc::clone(&self.time),
+            identity: Arc::clone(&self.dialler.identity),
+            proposer: self.proposer.clone(),
+            answer_within: self.dialler.answer_within,
+            heard,
+        }
+    }
+
+    pub(super) fn follow(
+        &self,
+        roles: watch::Sender<Roles>,
+        heard: watch::Receiver<HeardLeader>,
+    ) -> Follow {
+        Follow {
+            raft: self.raft.clone(),
+            time: Arc::clone(&self.time),
+            waiters: Arc::clone(&self.waiters),
+            metrics: Arc::clone(&self.metrics),
+            roles,
+            proposer: self.proposer.clone(),
+            identity: Arc::clone(&self.dialler.identity),
+            heard,
+            token_floor: self.config.token_floor,
+        }
+    }
+}
+
+async fn start_raft(
+    identity: &tenure_storage::Identity,
+    config: &Config,
+    dialler: &PeerDialler,
+    log: &LogStore,
+    state: &StateStore,
+) -> Result<Raft, StartError> {
+    let failed = |error: &dyn std::fmt::Display| StartError::Raft(error.to_string());
+    let raft = config.raft(&identity.cluster_id).validate().map_err(|error| failed(&error))?;
+    let network = Network(dialler.clone());
+    Raft::new(identity.node_id, Arc::new(raft), network, log.clone(), state.clone())
+        .await
+        .map_err(|error| failed(&error))
+}
