@@ -117,6 +117,7 @@ const LAYERS: [(&str, &[&str]); 2] = [
         &[
             "clock",
             "error",
+            "participation",
             "config",
             "observe",
             "request",

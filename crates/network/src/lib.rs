@@ -92,6 +92,7 @@ mod local_replay;
 mod membership;
 mod node;
 mod observe;
+mod participation;
 mod raft;
 mod regions;
 mod request;

@@ -26,6 +26,7 @@ use crate::error::StartError;
 use crate::leader::propose::Proposer;
 use crate::leader::read_index::ReadIndex;
 use crate::membership::{copies, enter};
+use crate::participation::{Decision, Facts, Joiner};
 use crate::raft::identity::raise_version;
 use crate::raft::send::PeerDialler;
 use crate::request::undecided::{Undecided, check_version};
@@ -200,36 +201,29 @@ impl Members {
             return self.add_learner(&NodeAddress { id, ..node.clone() }, deadline).await;
         }
         let known = status.members.iter().find(|member| member.id == node.id);
-        if known.is_some_and(|known| !is_at(known, node)) {
-            return Err(invalid("id", "is a member already, under other addresses: use a new id"));
+        let identity = &self.dialler.identity;
+        let mut joiner = Joiner {
+            id: node.id,
+            is_member: known.is_some(),
+            is_elsewhere: known.is_some_and(|known| !is_at(known, node)),
+            is_voter: self.raft.voter_ids().any(|id| id == node.id),
+            is_seen: identity.has_seen(node.id),
+            is_seen_by_others: None,
+        };
+        if let Decision::AskMembers = identity.decide(Facts::Join(joiner)) {
+            let others =
+                status.members.iter().filter(|other| ![node.id, status.id].contains(&other.id));
+            let others = others.map(|other| (other.id, other.rpc.as_str()));
+            let asked = timeout_at(deadline, enter::is_seen(&self.dialler, others, node.id)).await;
+            let silent =
+                format!("not all members have answered whether they know node {}", node.id);
+            joiner.is_seen_by_others = Some(asked.map_err(|_| retry_later(silent))?);
         }
-        let is_member = known.is_some();
-        let is_voter = self.raft.voter_ids().any(|id| id == node.id);
-        // A learner that has never answered may have been added a moment ago by an earlier try of
-        // this join.
-        let is_known = is_member && (is_voter || self.dialler.identity.has_seen(node.id));
-        if !is_member {
+        if let Decision::Refuse(why) = identity.decide(Facts::Join(joiner)) {
+            return Err(invalid("id", &why.to_string()));
+        }
+        if !joiner.is_member {
             self.add_learner(node, deadline).await?;
-        }
-        if !is_known || seeded(SeededBug::JoinUnasked) {
-            return Ok(());
-        }
-        let others =
-            status.members.iter().filter(|other| ![node.id, status.id].contains(&other.id));
-        let others = others.map(|other| (other.id, other.rpc.as_str()));
-        let asked = enter::is_seen(&self.dialler, others, node.id);
-        let is_seen = self.dialler.identity.has_seen(node.id)
-            || match timeout_at(deadline, asked).await {
-                Ok(is_seen) => is_seen,
-                Err(_) => {
-                    let id = node.id;
-                    return Err(retry_later(format!(
-                        "not all members have answered whether they know node {id}"
-                    )));
-                }
-            };
-        if is_seen {
-            return Err(invalid("id", &StartError::LostItsData { id: node.id }.to_string()));
         }
         Ok(())
     }

@@ -15,6 +15,7 @@ use crate::listeners::app::App;
 use crate::membership::{copies, enter};
 use crate::node::moved;
 use crate::node::peers::others;
+use crate::participation::{Decision, Facts};
 use crate::raft::send::PeerDialler;
 
 impl Node {
@@ -29,15 +30,16 @@ impl Node {
             // D12 comes first. D7 would call a copy out of date, and advise to remove the member.
             copies::check_runs_once(&self.raft, dialler).await?;
             self.greet(dialler).await;
-            // D11. Nothing is committed without the only voter, so this disk is an older copy.
-            let id = dialler.identity.node_id;
-            if self.raft.voter_ids().eq([id]) && dialler.identity.is_known_behind() {
-                return Err(StartError::LostItsData { id });
-            }
+            let identity = &dialler.identity;
+            let is_only_voter = self.raft.voter_ids().eq([identity.node_id]);
+            check(
+                dialler,
+                Facts::Restart { is_only_voter, is_known_behind: identity.is_known_behind() },
+            )?;
             let app = Arc::clone(&self.shared);
             self.spawn(async move { moved::run(&app).await });
         } else {
-            self.admit(dialler, &admission).await?;
+            self.enter_empty(dialler, &admission).await?;
         }
         dialler.identity.admit();
         self.raft.runtime_config().elect(true);
@@ -57,41 +59,51 @@ impl Node {
         drop(timeout(self.shared.config.election_max, greeted).await);
     }
 
-    /// D5 and D6.
-    async fn admit(&self, dialler: &PeerDialler, admission: &Admission) -> Result<(), StartError> {
-        let id = dialler.identity.node_id;
+    /// A node without a log gets leave from the leader (D6), or from the other first nodes (D5).
+    async fn enter_empty(
+        &self,
+        dialler: &PeerDialler,
+        admission: &Admission,
+    ) -> Result<(), StartError> {
         match admission {
-            Admission::None => Err(StartError::NoEntrance { id }),
+            Admission::None => check(dialler, Facts::Empty),
             Admission::Join(members) => {
-                let Member { http, rpc } = self.shared.config.address.clone();
+                let (id, Member { http, rpc }) =
+                    (dialler.identity.node_id, self.shared.config.address.clone());
                 enter::join(dialler, members, &NodeAddress { id, http, rpc }).await
             }
-            Admission::Bootstrap(members) if members.keys().all(|first| *first == id) => {
-                let outgrown = dialler.identity.has_outgrown(members);
-                match timeout(self.shared.config.alone_after, outgrown).await {
-                    Ok(()) => Err(StartError::NotAlone { id }),
-                    Err(_) => Ok(()),
-                }
+            Admission::Bootstrap(first) => {
+                check(dialler, self.ask_first_nodes(dialler, first).await)
             }
-            Admission::Bootstrap(members) => {
-                let others = members.iter().filter(|(other, _)| **other != id);
-                let others = others.map(|(other, member)| (*other, member.rpc.as_str()));
-                // Another empty node may have given up already, and never answers. The members
-                // still get the time to say that this node was one of them.
-                let successor = &dialler.identity.met_successor;
-                let is_late = successor.cancelled().then(|()| sleep(dialler.timeout * 2));
-                let was_here = tokio::select! {
-                    biased;
-                    is_seen = enter::is_seen(dialler, others, id) => is_seen,
-                    () = dialler.identity.has_outgrown(members) => true,
-                    () = is_late => false,
-                };
-                if was_here {
-                    return Err(StartError::LostItsData { id });
-                }
-                let began_again = successor.is_cancelled();
-                if began_again { Err(StartError::BeganAgain { id }) } else { Ok(()) }
+        }
+    }
+
+    async fn ask_first_nodes(
+        &self,
+        dialler: &PeerDialler,
+        first: &BTreeMap<u64, Member>,
+    ) -> Facts<'static> {
+        let (identity, id) = (&dialler.identity, dialler.identity.node_id);
+        let is_alone = first.keys().all(|first| *first == id);
+        let was_member = if is_alone {
+            timeout(self.shared.config.alone_after, identity.has_outgrown(first)).await.is_ok()
+        } else {
+            let others = first.iter().filter(|(other, _)| **other != id);
+            let others = others.map(|(other, member)| (*other, member.rpc.as_str()));
+            // Another empty node may have given up already, and never answers. The members still get
+            // the time to say that this node was one of them.
+            let is_late = identity.met_successor.cancelled().then(|()| sleep(dialler.timeout * 2));
+            tokio::select! {
+                biased;
+                is_seen = enter::is_seen(dialler, others, id) => is_seen,
+                () = identity.has_outgrown(first) => true,
+                () = is_late => false,
             }
+        };
+        Facts::Bootstrap {
+            is_alone,
+            was_member,
+            met_successor: identity.met_successor.is_cancelled(),
         }
     }
 
@@ -107,4 +119,8 @@ impl Node {
             Err(error) => Err(StartError::Raft(error.to_string())),
         }
     }
+}
+
+fn check(dialler: &PeerDialler, facts: Facts<'_>) -> Result<(), StartError> {
+    if let Decision::Stop(why) = dialler.identity.decide(facts) { Err(why) } else { Ok(()) }
 }

@@ -3,7 +3,7 @@
 //! Every connection between nodes begins with a greeting. Each side says its node id, its cluster
 //! id, and the *incarnation* of its log. The first leader of a new cluster draws the incarnation at
 //! random. It tells apart two clusters with the same id. The greeting decides what the connection
-//! may be used for.
+//! may be used for. [`crate::participation`] has these rules as one pure function.
 //!
 //! - **D1** A node talks only to the node that it has called. An address can lead to another node,
 //!   for example by an old DNS name or a wrong proxy rule. The votes and acknowledgements of that
@@ -111,8 +111,8 @@ use tokio::sync::{Notify, watch};
 use tokio::time::{Instant, sleep};
 use tokio_util::sync::CancellationToken;
 
-use crate::error::StartError;
 use crate::leader::propose::Proposer;
+use crate::participation::{self, Decision, Facts, Objection, Own};
 use crate::raft::addresses::Addresses;
 use crate::raft::sites::{Site, Sites};
 
@@ -120,8 +120,6 @@ use crate::raft::sites::{Site, Sites};
 const LIMIT: Duration = Duration::from_secs(10);
 /// The first protocol in which a greeting can say that a node was removed.
 const REMOVED_SINCE: u16 = 4;
-/// Most that the newest cluster versions of two builds may differ (D10).
-const VERSIONS_APART: u16 = 2;
 /// Pause before the incarnation is proposed again after a refusal.
 const PAUSE: Duration = Duration::from_millis(25);
 
@@ -251,24 +249,27 @@ impl Identity {
                 return refused(error.to_string());
             }
             self.builds.lock().insert(node_id, hello.build.clone());
-            // A node of another incarnation learns this node's identity. Its claims about this
-            // node are ignored.
-            if self.check_incarnation(node_id, founding).is_ok() {
-                // An empty node is told what to do when it wants to join (D5, D6).
-                let may_know = founding.is_some() && protocol >= REMOVED_SINCE;
-                if may_know && self.state.removed_members().contains(&node_id) {
-                    let reason = format!("node {node_id} was removed from the cluster");
-                    return Welcome::Removed { reason };
+            // An empty node is told what to do when it wants to join (D5, D6).
+            let may_know = founding.is_some() && protocol >= REMOVED_SINCE;
+            let was_removed = may_know && self.state.removed_members().contains(&node_id);
+            match self.decide(Facts::Caller { id: node_id, founding, seen, was_removed }) {
+                Decision::Refuse(why @ Objection::Removed { .. }) => {
+                    return Welcome::Removed { reason: why.to_string() };
                 }
-                self.addresses.hear(node_id, hello.rpc.as_deref());
-                if self.is_behind(seen) {
+                Decision::Refuse(why @ Objection::LostItsData { .. }) => {
+                    self.addresses.hear(node_id, hello.rpc.as_deref());
                     // Any caller can claim this. So this node dials the members itself to check it.
                     self.recheck.notify_one();
                     self.is_reported_behind.store(true, Ordering::Release);
-                    return Welcome::LostItsData { reason: self.lost_its_data() };
+                    return Welcome::LostItsData { reason: why.to_string() };
                 }
-                known = self.seen.reached(node_id);
-                committed = self.log.committed().map(position);
+                Decision::Proceed => {
+                    self.addresses.hear(node_id, hello.rpc.as_deref());
+                    known = self.seen.reached(node_id);
+                    committed = self.log.committed().map(position);
+                }
+                // A node of another incarnation learns this node's identity, and nothing else.
+                Decision::Refuse(_) | Decision::AskMembers | Decision::Stop(_) => {}
             }
         }
         Welcome::Accepted {
@@ -307,12 +308,14 @@ impl Identity {
                 check_called(called, node_id)?;
                 self.builds.lock().insert(node_id, build.clone());
                 let founding = founding.filter(|_| !seeded(SeededBug::ForeignTickTaken));
-                self.check_not_replaced(node_id, founding)?;
-                self.check_incarnation(node_id, founding).inspect_err(|_| {
-                    let foreign = founding.map(|theirs| (called, theirs.incarnation));
-                    self.foreign.lock().extend(foreign);
-                })?;
-                self.check_not_behind(seen).map_err(io::Error::other)?;
+                if founding.is_some_and(|theirs| theirs.incarnation.generation > 1) {
+                    self.met_successor.cancel();
+                }
+                let decision = self.decide(Facts::Called { id: node_id, founding, seen });
+                if let Decision::Refuse(Objection::Foreign { theirs, .. }) = &decision {
+                    self.foreign.lock().insert(called, *theirs);
+                }
+                self.enforce(decision)?;
                 self.check_version(version)?;
                 self.check_called_build(node_id, &build)?;
                 if founding.is_some() && founding == self.state.founding() {
@@ -356,14 +359,8 @@ impl Identity {
     /// D2, D10: whether this node accepts Raft messages from the node that has opened a connection. The
     /// error says why not.
     pub(crate) fn check_peer(&self, node_id: u64, founding: Option<Founding>) -> io::Result<()> {
-        self.check_incarnation(node_id, founding)?;
-        self.build_of(node_id).map_or(Ok(()), |build| self.check_build(node_id, &build))?;
-        if founding.is_none() && self.state.founding().is_some() {
-            return Err(io::Error::other(
-                "this node has an incarnation, and the other has none yet",
-            ));
-        }
-        Ok(())
+        let build = self.build_of(node_id);
+        self.enforce(self.decide(Facts::Sender { id: node_id, founding, build: build.as_ref() }))
     }
 
     /// D11: a committed entry that this node knows of and does not have.
@@ -392,28 +389,6 @@ impl Identity {
             return Ok(());
         }
         Err(io::Error::other("the candidate lacks a committed entry"))
-    }
-
-    /// D7: stops this node if the node that it has called has seen it further ahead than its log is
-    /// now.
-    fn check_not_behind(&self, seen: Option<Reached>) -> Result<(), String> {
-        if !self.is_behind(seen) {
-            return Ok(());
-        }
-        let reason = self.lost_its_data();
-        self.fail.raise(&reason);
-        Err(reason)
-    }
-
-    /// Whether this node's log is behind what another node has seen of it. An empty disk does not
-    /// count here (see D5).
-    fn is_behind(&self, seen: Option<Reached>) -> bool {
-        let is_behind = self.log.reached().is_some_and(|reached| Some(reached) < seen);
-        is_behind && !seeded(SeededBug::OldCopyTaken)
-    }
-
-    fn lost_its_data(&self) -> String {
-        StartError::LostItsData { id: self.node_id }.to_string()
     }
 
     /// Asks for all members to be dialled again.
@@ -462,45 +437,38 @@ impl Identity {
         self.state.founding().or_else(|| self.state.proposed_founding().ok().flatten())
     }
 
-    /// D2: an error if the log of the other node has another incarnation.
-    fn check_incarnation(&self, node_id: u64, theirs: Option<Founding>) -> io::Result<()> {
-        // The order matters: the incarnation is read after the index, so it includes all entries up
-        // to there.
-        let applied = self.state.applied().index;
-        let mine = self.state.founding();
-        let is_foreign = |theirs: &Founding| match mine {
-            _ if seeded(SeededBug::ForeignDiskTaken) => false,
-            Some(mine) => mine.incarnation != theirs.incarnation,
-            None => applied >= theirs.index,
+    /// Decides by the present state of this node. Another incarnation is a reason to dial all members.
+    pub(crate) fn decide(&self, facts: Facts<'_>) -> Decision {
+        let own = Own {
+            id: self.node_id,
+            cluster_id: &self.cluster_id,
+            dir: &self.dir,
+            build: &self.build,
+            // The order matters: the incarnation is read after the index, so it includes all entries
+            // up to there.
+            applied: self.state.applied().index,
+            incarnation: self.state.founding().map(|founding| founding.incarnation),
+            reached: self.log.reached(),
+            has_entries: self.log.last().is_some(),
+            is_active: self.is_admitted(),
         };
-        let Some(theirs) = theirs.filter(is_foreign) else {
-            return Ok(());
-        };
-        self.recheck.notify_one();
-        let mine = mine.map_or("none".to_owned(), |mine| mine.incarnation.to_string());
-        let theirs = theirs.incarnation;
-        Err(io::Error::other(format!(
-            "node {node_id} is of incarnation {theirs}, and this node of {mine}"
-        )))
+        let decision = participation::decide(&own, facts);
+        if let Decision::Refuse(Objection::Foreign { .. }) = decision {
+            self.recheck.notify_one();
+        }
+        decision
     }
 
-    /// D8: stops this node if the member that it has called is of a later generation.
-    fn check_not_replaced(&self, node_id: u64, theirs: Option<Founding>) -> io::Result<()> {
-        if theirs.is_some_and(|theirs| theirs.incarnation.generation > 1) {
-            self.met_successor.cancel();
+    /// Stops this node if it must. The error says why the connection cannot be used.
+    fn enforce(&self, decision: Decision) -> io::Result<()> {
+        match decision {
+            Decision::Proceed | Decision::AskMembers => Ok(()),
+            Decision::Refuse(why) => Err(io::Error::other(why)),
+            Decision::Stop(why) => {
+                self.fail.raise(&why);
+                Err(io::Error::other(why))
+            }
         }
-        let (Some(mine), Some(theirs)) = (self.state.founding(), theirs) else { return Ok(()) };
-        let (mine, theirs) = (mine.incarnation, theirs.incarnation);
-        if theirs.generation <= mine.generation {
-            return Ok(());
-        }
-        let (dir, cluster) = (self.dir.display(), &self.cluster_id);
-        let reason = format!(
-            "cluster {cluster} was restored: node {node_id} is of incarnation {theirs}, and {dir} of \
-             {mine}, from before. Join with an empty --data-dir, and keep this one aside"
-        );
-        self.fail.raise(&reason);
-        Err(io::Error::other(reason))
     }
 
     /// Stops this node if its build does not know the cluster version.
@@ -510,26 +478,11 @@ impl Identity {
 
     /// D10 for a member that this node has called. It may stop this node.
     pub(crate) fn check_called_build(&self, node_id: u64, build: &Build) -> io::Result<()> {
-        self.check_build(node_id, build).inspect_err(|reason| {
-            let is_newcomer = self.build.max > build.max || self.log.last().is_none();
-            if self.is_admitted() || !is_newcomer {
-                tracing::error!("{reason}")
-            } else {
-                self.fail.raise(reason)
-            }
-        })
-    }
-
-    fn check_build(&self, node_id: u64, theirs: &Build) -> io::Result<()> {
-        let mine = &self.build;
-        if mine.max.abs_diff(theirs.max) <= VERSIONS_APART {
-            return Ok(());
+        let decision = self.decide(Facts::CalledBuild { id: node_id, build });
+        if let Decision::Refuse(why) = &decision {
+            tracing::error!("{why}");
         }
-        Err(io::Error::other(format!(
-            "node {node_id} runs build {} with cluster version {}, and this node build {} with {}: \
-             they are too far apart, upgrade all nodes to a version between them first",
-            theirs.build, theirs.max, mine.build, mine.max
-        )))
+        self.enforce(decision)
     }
 
     /// The build of a node. None if this node has had no contact with it.
@@ -562,16 +515,9 @@ impl Identity {
 
     /// D4: stops this node if a majority of its voters has answered with another incarnation.
     pub(crate) fn stop_if_foreign(&self) {
-        let (Some(mine), Some(theirs)) = (self.state.founding(), self.foreign_majority()) else {
-            return;
-        };
-        let (id, dir, cluster) = (self.node_id, self.dir.display(), &self.cluster_id);
-        let mine = mine.incarnation;
-        self.fail.raise(format_args!(
-            "{dir} is from incarnation {mine} of cluster {cluster}, but the other nodes are of \
-             incarnation {theirs}: give node {id} the --data-dir that it had there, or remove it \
-             and join with a new id and an empty one"
-        ));
+        drop(
+            self.enforce(self.decide(Facts::Voters { foreign_majority: self.foreign_majority() })),
+        );
     }
 }
 
