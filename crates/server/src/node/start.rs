@@ -1,7 +1,6 @@
 //! Starts a node from its settings: opens its ports, its audit and its data directory.
 
 use std::sync::Arc;
-use std::time::Duration;
 
 use anyhow::Context as _;
 use tenure_network::clock::RealClock;
@@ -92,9 +91,8 @@ fn network(config: &Config, descriptors: usize) -> tenure_network::Config {
         heartbeat: config.heartbeat,
         election_min: config.election_min,
         election_max: config.election_max,
-        // Members without a leader call when they stand for election. `tenure dev` need not wait,
-        // because its nodes end together.
-        alone_after: if config.exit_with_parent { Duration::ZERO } else { config.election_max * 2 },
+        // Members without a leader call when they stand for election.
+        alone_after: config.election_max * 2,
         snapshot_entries: config.snapshot_entries,
         purge_interval: config.purge_interval,
         request_timeout: config.request_timeout,
@@ -111,5 +109,26 @@ fn network(config: &Config, descriptors: usize) -> tenure_network::Config {
         slow: config.slow,
         history: true,
         ..tenure_network::Config::default()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use clap::Parser as _;
+
+    use super::*;
+    use crate::commands::{Cli, Command};
+
+    #[test]
+    fn a_node_with_a_parent_waits_for_its_members_like_any_other() {
+        for parent in ["", "--exit-with-parent"] {
+            let line = format!(
+                "tenure server --id 1 --http 127.0.0.1:1 --rpc 127.0.0.1:2 --data-dir d {parent}"
+            );
+            let Command::Server(args) = Cli::parse_from(line.split_whitespace()).command else {
+                panic!()
+            };
+            assert_eq!(network(&args.resolve().unwrap(), 1024).alone_after.as_secs(), 2);
+        }
     }
 }
