@@ -325,12 +325,23 @@ fn set<const N: usize>(files: [&str; N]) -> BTreeSet<String> {
     files.into_iter().map(str::to_owned).collect()
 }
 
-/// `seeded.rs` is only compiled into builds that look for seeded bugs.
 #[test]
 fn the_state_machine_depends_on_nothing_but_its_input() {
     let outside = ["std::time", "std::env", "std::fs", "std::net", "std::thread", "rand::"];
-    let found = sources_with(&["state-machine"], &outside);
-    assert_eq!(found, set(["state-machine/src/seeded.rs"]));
+    assert_eq!(sources_with(&["state-machine"], &outside), set([]));
+}
+
+#[test]
+fn the_patch_with_the_seeded_bugs_applies() {
+    let checked = Command::new("git")
+        .args(["apply", "--check", "jepsen/bugs/seeded.patch"])
+        .current_dir(Path::new(env!("CARGO_MANIFEST_DIR")).join(".."))
+        // Within another repository, git would skip the files of the patch.
+        .env("GIT_DIR", "/dev/null")
+        .output()
+        .expect("git runs");
+    let errors = String::from_utf8_lossy(&checked.stderr);
+    assert!(checked.status.success(), "{errors}run `jepsen/bugs/patch refresh`");
 }
 
 #[test]

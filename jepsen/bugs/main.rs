@@ -52,13 +52,13 @@ struct Arguments {
     /// Number of tries at the same time
     #[arg(long, default_value_t = 1, value_parser = clap::value_parser!(u8).range(1..=16))]
     jobs: u8,
-    /// The binary with the feature `seeded-bugs`
+    /// The binary with the seeded bugs
     #[arg(long)]
     seeded: PathBuf,
-    /// The binary without it
+    /// The binary without them
     #[arg(long)]
     unseeded: PathBuf,
-    /// Cargo's JSON messages about the tests that were built with the feature
+    /// Cargo's JSON messages about the tests that were built with the bugs
     #[arg(long)]
     tests: PathBuf,
     /// Directory for the results

@@ -16,7 +16,7 @@ pub(crate) enum Ring {
 /// A seeded bug.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Bug {
-    /// Its number in `crates/state-machine/src/seeded.rs`.
+    /// Its number in `seeded.patch`.
     pub(crate) number: u8,
     /// Its name in `TENURE_SEEDED_BUG`.
     pub(crate) name: &'static str,

@@ -37,7 +37,6 @@ use tenure_api::frame::{Ask, Decided, Reply};
 use tenure_api::quotas::ListedQuota;
 use tenure_api::{Refusal, View};
 use tenure_state_machine::access::{AccessChange, Need, Principal, Verb};
-use tenure_state_machine::seeded::{SeededBug, seeded};
 use tenure_state_machine::{
     Acquire, AcquireVerdict, Answer, At, ClusterVersion, Command, Name, Record, State, Transition,
     judge_acquire, time, visible,
@@ -254,11 +253,8 @@ impl LeaderService {
                 Box::pin(self.batch(commands, deadlines.answer, authority)).await
             }
             Ask::Get { name, .. } => {
-                let (record, applied) = if seeded(SeededBug::GetWithoutReadIndex) {
-                    self.state.read(name)?
-                } else {
-                    Box::pin(self.read_linearizable(name, deadlines.answer)).await?
-                };
+                let (record, applied) =
+                    Box::pin(self.read_linearizable(name, deadlines.answer)).await?;
                 let view = visible(record, applied.clock_ms).map(|record| View::from(&*record));
                 Ok(Reply::Record { view, at: read_at(applied) })
             }
@@ -406,7 +402,7 @@ impl LeaderService {
 
     /// Refuses a request that is newer than the cluster version.
     pub(crate) fn check_needs(&self, needed: ClusterVersion) -> Outcome<()> {
-        if needed == ClusterVersion::FIRST || seeded(SeededBug::VersionNotAsked) {
+        if needed == ClusterVersion::FIRST {
             return Ok(());
         }
         check_version(needed, self.state.version())

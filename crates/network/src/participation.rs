@@ -6,7 +6,6 @@
 use std::path::Path;
 
 use tenure_api::greeting::Build;
-use tenure_state_machine::seeded::{SeededBug, seeded};
 use tenure_state_machine::{Founding, Incarnation, Reached};
 
 use crate::error::StartError;
@@ -134,7 +133,6 @@ pub(crate) fn decide(own: &Own<'_>, facts: Facts<'_>) -> Decision {
 
         Facts::Join(Joiner { is_elsewhere: true, .. }) => Refuse(Objection::IdTaken),
         Facts::Join(Joiner { is_member: false, .. }) => Proceed,
-        Facts::Join(_) if seeded(SeededBug::JoinUnasked) => Proceed,
         // D6: a member that comes without a log has lost it, if anybody has counted on it.
         Facts::Join(
             Joiner { id, is_seen: true, .. } | Joiner { id, is_seen_by_others: Some(true), .. },
@@ -184,7 +182,6 @@ impl Own<'_> {
     fn foreign(&self, id: u64, theirs: Option<Founding>) -> Option<Objection> {
         let Founding { incarnation: theirs, index } = theirs?;
         let is_foreign = match self.incarnation {
-            _ if seeded(SeededBug::ForeignDiskTaken) => false,
             Some(mine) => mine != theirs,
             None => self.applied >= index,
         };
@@ -205,7 +202,7 @@ impl Own<'_> {
 
     /// D7: this node's log is behind what another node has seen of it. D5 judges an empty disk.
     fn is_behind(&self, seen: Option<Reached>) -> bool {
-        self.reached.is_some_and(|reached| Some(reached) < seen) && !seeded(SeededBug::OldCopyTaken)
+        self.reached.is_some_and(|reached| Some(reached) < seen)
     }
 
     /// D8: the cluster was restored without this node.

@@ -24,7 +24,6 @@ use std::time::Duration;
 use tenure_api::frame::{Ask, Reply};
 use tenure_api::{NodeAddress, Refusal};
 use tenure_state_machine::Via;
-use tenure_state_machine::seeded::{SeededBug, seeded};
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
@@ -90,10 +89,4 @@ impl Router {
     fn is_stuck(&self) -> bool {
         self.leader.proposer.is_stuck()
     }
-}
-
-/// Seeded bug 15: reports an unknown outcome as refused. Otherwise it changes nothing.
-pub(crate) fn with_seeded_error(refusal: Refusal) -> Refusal {
-    let seeded = refusal == Refusal::OutcomeUnknown && seeded(SeededBug::UnknownSaidRefused);
-    if seeded { Refusal::NoLeader } else { refusal }
 }

@@ -29,7 +29,7 @@ use crate::run::{self, recorded};
 /// A caller acquires a record named by scope and key, runs its action under the lease, and
 /// completes the record with the result. Every duplicate gets this result and runs nothing.
 #[derive(Debug, Parser)]
-#[command(name = "tenure", version = VERSION, propagate_version = true, after_long_help = EXIT_CODES)]
+#[command(name = "tenure", version, propagate_version = true, after_long_help = EXIT_CODES)]
 pub(crate) struct Cli {
     /// Output format: a table, or the HTTP body as one line of JSON
     #[arg(short, long, global = true, env = "TENURE_OUTPUT", value_enum, default_value_t)]
@@ -37,13 +37,6 @@ pub(crate) struct Cli {
     #[command(subcommand)]
     pub(crate) command: Command,
 }
-
-/// The version of the build. It shows whether the build can have seeded bugs.
-const VERSION: &str = if tenure_state_machine::seeded::BUILT_IN {
-    concat!(env!("CARGO_PKG_VERSION"), " with seeded bugs: for tests alone")
-} else {
-    env!("CARGO_PKG_VERSION")
-};
 
 const EXIT_CODES: &str = "\
 Exit codes:

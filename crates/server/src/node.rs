@@ -33,7 +33,6 @@ use std::time::Duration;
 use anyhow::{Context as _, bail};
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use tenure_network::{Node, Security};
-use tenure_state_machine::seeded;
 use tokio::sync::mpsc;
 use tokio::task::JoinHandle;
 use tracing_subscriber::EnvFilter;
@@ -95,7 +94,6 @@ pub(crate) fn run(args: Args) -> anyhow::Result<ExitCode> {
 }
 
 fn run_node(config: Config, security: Security, process: &Arc<ThisProcess>) -> anyhow::Result<()> {
-    warn_of_seeded_bug()?;
     if config.tls.is_some() {
         // A core dump would have the node's key, and the credentials of its callers.
         let none = Rlimit { current: Some(0), ..getrlimit(Resource::Core) };
@@ -124,14 +122,6 @@ fn trace(filter: EnvFilter, format: LogFormat, log: &Arc<Log>) {
         LogFormat::Text => lines.with_ansi(false).init(),
         LogFormat::Json => lines.json().init(),
     }
-}
-
-/// Warns at the start if the node has a seeded bug.
-fn warn_of_seeded_bug() -> anyhow::Result<()> {
-    if let Some(bug) = seeded::planted()? {
-        tracing::warn!(bug, "THIS NODE HAS A SEEDED BUG: it is wrong on purpose, for tests alone");
-    }
-    Ok(())
 }
 
 async fn serve(

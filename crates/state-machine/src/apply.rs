@@ -19,7 +19,6 @@ use crate::name_key::NameKey;
 use crate::policy::{NEVER_MS, Policies, UNTIL_TAKEN_MS};
 use crate::quota::Quotas;
 use crate::record::{Record, State, visible};
-use crate::seeded::{self, SeededBug, seeded};
 use crate::store::Store;
 use crate::text::{Attempt, Fingerprint};
 use crate::time;
@@ -82,12 +81,6 @@ pub fn apply<S: Store>(
 
 /// I3: a stamp moves the clock forward or not at all.
 fn clock_after(clock_ms: u64, stamp_ms: u64) -> u64 {
-    if seeded(SeededBug::ApplyReadsClock) {
-        return clock_ms.max(seeded::own_clock_ms());
-    }
-    if seeded(SeededBug::StampNotClamped) {
-        return stamp_ms;
-    }
     clock_ms.max(stamp_ms)
 }
 
@@ -238,10 +231,7 @@ fn apply_acquire<S: Store>(
             {
                 return Ok(Answer::QuotaExceeded(exceeded));
             }
-            let mut token = counters.next_token();
-            if seeded(SeededBug::TokenPerRecord) {
-                token = Token::after(old.map_or(0, |old| old.token.get()));
-            }
+            let token = counters.next_token();
             let (lease_until_ms, ttl_until_ms) =
                 grant(counters, store, (&acquire.name, old), acquire, token)?;
             Ok(Answer::Acquired { token, lease_until_ms, ttl_until_ms, resumed: false, took_over })
@@ -331,9 +321,7 @@ fn held(record: Option<&Record>, clock_ms: u64, token: Token) -> Held<'_> {
     let Some(record) = visible(record, clock_ms) else { return Held::Lost(LeaseLost::Absent) };
     let current_token = record.token;
     match &record.state {
-        State::InProgress { ttl_ms, .. }
-            if current_token == token || seeded(SeededBug::TokenNotChecked) =>
-        {
+        State::InProgress { ttl_ms, .. } if current_token == token => {
             Held::Mine { record, ttl_ms: *ttl_ms }
         }
         State::InProgress { .. } => Held::Lost(LeaseLost::Stolen { current_token }),
@@ -408,9 +396,7 @@ fn apply_extend<S: Store>(
         Held::Mine { record, .. } => {
             let renewed = renew(record, clock_ms, extend.lease_ms);
             let Some((new, lease_until_ms, _)) = renewed else { unreachable!() };
-            if !seeded(SeededBug::StealIgnoresExtend) {
-                store.replace(&extend.name, old.as_deref(), Some(new))?;
-            }
+            store.replace(&extend.name, old.as_deref(), Some(new))?;
             Ok(Answer::Extended { token: extend.token, lease_until_ms })
         }
     }

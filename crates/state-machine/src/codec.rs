@@ -10,8 +10,6 @@ use bincode::Options;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
-use crate::seeded::{SeededBug, seeded};
-
 /// Largest encoding, in bytes. An entry with one command at all its limits fits.
 pub const ENCODED_BYTES: u64 = 16 * 1024 * 1024;
 
@@ -136,7 +134,7 @@ pub fn check_seal(known: u8, bytes: &[u8]) -> Result<&[u8], DecodeError> {
     }
     let stored = u32::from_le_bytes([a, b, c, d]);
     let computed = crc32c::crc32c(body);
-    if computed != stored && !seeded(SeededBug::DamageServed) {
+    if computed != stored {
         return Err(DecodeError::Checksum { computed, stored });
     }
     Ok(body)

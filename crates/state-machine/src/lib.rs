@@ -120,7 +120,6 @@ pub mod policy;
 pub mod quota;
 mod record;
 pub mod restore;
-pub mod seeded;
 pub mod snapshot;
 mod store;
 mod text;

@@ -23,7 +23,6 @@ use openraft::entry::RaftEntry;
 use openraft::storage::{IOFlushed, LogState, RaftLogStorage};
 use openraft::{EntryPayload, OptionalSend, RaftLogReader};
 use parking_lot::{Mutex, RwLock};
-use tenure_state_machine::seeded::{SeededBug, seeded};
 use tenure_state_machine::{ClusterVersion, Founding, Reached, Versions};
 use tokio::sync::{oneshot, watch};
 use tokio::time::Instant;
@@ -452,11 +451,6 @@ impl RaftLogStorage<TypeConfig> for LogStore {
     async fn save_vote(&mut self, vote: &Vote) -> io::Result<()> {
         let mut batch = Batch::default();
         batch.put(Family::Meta, VOTE, stored::seal(&encoded::Vote::from(*vote))?);
-        if seeded(SeededBug::VoteNotFsynced) {
-            self.shared.memory.write().vote = Some(*vote);
-            let written = self.shared.db.write(batch, Durability::Buffered);
-            return self.shared.fail.guard("the log could not be written", written);
-        }
         let change = |memory: &mut Memory| {
             memory.vote = Some(*vote);
             Ok(batch)

@@ -14,8 +14,6 @@ use rocksdb::{
 use rustix::fs::OFlags;
 use tenure_rocksdb as _;
 
-use tenure_state_machine::seeded::{SeededBug, seeded};
-
 use crate::data_dir::LOCK;
 use crate::disk::{Batch, Change, Database, Disk, Durability, Family, Layout, Visit};
 
@@ -70,9 +68,6 @@ impl RocksDisk {
                 // The default mode stops at a flipped bit, and silently drops the acknowledged
                 // entries after it.
                 options.set_wal_recovery_mode(DBRecoveryMode::TolerateCorruptedTailRecords);
-                if seeded(SeededBug::HoleSkipped) {
-                    options.set_wal_recovery_mode(DBRecoveryMode::SkipAnyCorruptedRecord);
-                }
                 options.set_max_total_wal_size(WAL_BYTES);
             }
             // Flushes all families together. Otherwise records and deadline index could be of
@@ -265,25 +260,17 @@ impl Rocks {
     }
 
     fn iterator(&self, family: Family) -> io::Result<DBRawIterator<'_>> {
-        let mut options = ReadOptions::default();
-        options.set_verify_checksums(!seeded(SeededBug::DamageServed));
-        Ok(self.db.raw_iterator_cf_opt(self.handle(family)?, options))
+        Ok(self.db.raw_iterator_cf(self.handle(family)?))
     }
 }
 
 impl Database for Rocks {
     fn get(&self, family: Family, key: &[u8]) -> io::Result<Option<Vec<u8>>> {
-        if seeded(SeededBug::DamageServed) {
-            let mut options = ReadOptions::default();
-            options.set_verify_checksums(false);
-            return self.db.get_cf_opt(self.handle(family)?, key, &options).map_err(error);
-        }
         self.db.get_cf(self.handle(family)?, key).map_err(error)
     }
 
     fn get_all(&self, family: Family, keys: &[&[u8]]) -> io::Result<Vec<Option<Vec<u8>>>> {
-        let mut options = ReadOptions::default();
-        options.set_verify_checksums(!seeded(SeededBug::DamageServed));
+        let options = ReadOptions::default();
         let keys = keys.iter().copied();
         let values = self.db.batched_multi_get_cf_opt(self.handle(family)?, keys, false, &options);
         let values = values.into_iter().map(|value| match value {

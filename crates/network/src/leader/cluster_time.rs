@@ -36,7 +36,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use parking_lot::Mutex;
-use tenure_state_machine::seeded::{SeededBug, seeded};
 use tenure_storage::Applied;
 
 use crate::clock::Clock;
@@ -81,8 +80,8 @@ impl Reading {
     /// T5: whether the reading may still be used on a node that has applied this much.
     fn is_valid_at(&self, applied: Applied) -> bool {
         match self.term {
-            BOOTSTRAP => applied.clock_ms == 0 || seeded(SeededBug::BirthTimeKept),
-            term => term >= applied.earlier_term || seeded(SeededBug::OldTimeKept),
+            BOOTSTRAP => applied.clock_ms == 0,
+            term => term >= applied.earlier_term,
         }
     }
 }
@@ -201,10 +200,7 @@ impl LeaderTime {
         state.estimate.take_if(|estimate| !estimate.is_valid_at(applied));
         let estimate = state.estimate.map_or(0, |estimate| estimate.ms_at(now));
         // T5: a stamp is never zero. So a cluster clock at zero means that there was no stamp yet.
-        let mut ms = estimate.max(clock_ms).max(1);
-        if seeded(SeededBug::StampNotClamped) {
-            ms = self.clock.unix_ms();
-        }
+        let ms = estimate.max(clock_ms).max(1);
         state.anchor = Some(Reading { term, ms, at: now });
     }
 
@@ -237,8 +233,7 @@ impl LeaderTime {
 
     /// T5: the reading for a message that this node sends as leader of `term`.
     pub(crate) fn reading(&self, term: u64) -> Option<u64> {
-        let is_its = |present: &Present| present.term == term || seeded(SeededBug::OtherTermsTime);
-        self.present().filter(is_its).map(|present| present.ms)
+        self.present().filter(|present| present.term == term).map(|present| present.ms)
     }
 
     /// Returns once the leader's time has reached `ms`. Never returns if this node is not anchored.

@@ -10,9 +10,7 @@ use std::time::Duration;
 
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
-use openraft::async_runtime::WatchReceiver;
-use openraft::{Instant as _, ReadPolicy};
-use tenure_state_machine::seeded::{SeededBug, seeded};
+use openraft::ReadPolicy;
 use tenure_storage::{Raft, StateStore};
 use tokio::sync::{mpsc, oneshot};
 use tokio::task::consume_budget;
@@ -122,9 +120,6 @@ async fn round(
     callers: Vec<Box<dyn ReadIndexCaller>>,
 ) {
     let confirmed = async {
-        if seeded(SeededBug::ReadOnClockLease) && holds_clock_lease(raft, limit) {
-            return Some(());
-        }
         let linearizer = raft.get_read_linearizer(ReadPolicy::ReadIndex).await.ok()?;
         let index = linearizer.read_log_id().index();
         state.watch_applied().wait_for(|applied| applied.index >= index).await.ok()?;
@@ -136,11 +131,4 @@ async fn round(
         // Each caller may read its record now. Other tasks get their turn in between.
         consume_budget().await;
     }
-}
-
-/// Seeded bug 2: a lease on the clock. A majority has answered within `limit`, but an election can
-/// be faster than that.
-fn holds_clock_lease(raft: &Raft, limit: Duration) -> bool {
-    let acked = raft.metrics().borrow_watched().last_quorum_acked;
-    acked.is_some_and(|acked| acked.elapsed() < limit)
 }

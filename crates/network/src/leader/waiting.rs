@@ -6,7 +6,6 @@ use std::sync::Arc;
 
 use tenure_api::frame::{Decided, Phase, Waited};
 use tenure_state_machine::access::{Need, Verb};
-use tenure_state_machine::seeded::{SeededBug, seeded};
 use tenure_state_machine::{
     Acquire, Answer, At, Command, Name, Record, Replay, State, Token, time, visible,
 };
@@ -32,11 +31,6 @@ impl LeaderService {
     ) -> Outcome<Decided> {
         let refused = matches!(decided.answer, Answer::InProgress { .. });
         match (command, deadlines.wait) {
-            (Command::Acquire(acquire), Some(wait))
-                if refused && seeded(SeededBug::DeadWaiterGranted) =>
-            {
-                self.wait_without_caller(acquire.clone(), wait, deadlines.answer, authority).await
-            }
             (Command::Acquire(acquire), Some(wait)) if refused => {
                 Box::pin(self.wait_to_acquire(acquire, wait, deadlines.answer, authority)).await
             }
@@ -89,11 +83,7 @@ impl LeaderService {
                         Ok(Decided { answer: Answer::InProgress { .. }, .. }) if !over => {}
                         // W5: no majority answers this leader, for example because its process was
                         // paused.
-                        Err(Undecided::NotProposed)
-                            if !over
-                                && self.present().is_ok()
-                                && !seeded(SeededBug::TurnLostInPause) =>
-                        {
+                        Err(Undecided::NotProposed) if !over && self.present().is_ok() => {
                             sleep(PAUSE).await;
                             continue;
                         }
@@ -105,21 +95,6 @@ impl LeaderService {
             let may_steal = place.is_front() && !seen.0.as_deref().is_some_and(Record::is_manual);
             self.wait_for_change(&place, may_steal, seen.0.as_deref(), wait).await;
         }
-    }
-
-    /// Seeded bug 21: the acquire goes on after its caller has gone.
-    async fn wait_without_caller(
-        self: &Arc<Self>,
-        acquire: Acquire,
-        wait: Instant,
-        deadline: Instant,
-        authority: Authority,
-    ) -> Outcome<Decided> {
-        let leader = Arc::clone(self);
-        let waits =
-            async move { leader.wait_to_acquire(&acquire, wait, deadline, authority).await };
-        let waited = tokio::spawn(waits).await;
-        waited.unwrap_or(Err(Undecided::Unknown))
     }
 
     /// Observes a record until it is COMPLETE, absent, or its lease has run out.

@@ -32,7 +32,7 @@ use crate::request::origin::{Authority, Origin, Reach};
 use crate::request::undecided::Undecided;
 use crate::request::weight;
 use crate::router::logins::Login;
-use crate::router::{Answered, Router, with_seeded_error};
+use crate::router::{Answered, Router};
 use crate::security::Connected;
 
 /// Time for a client to close its side after its last answer was written.
@@ -399,7 +399,6 @@ impl Client {
     }
 
     fn finish(self: &Arc<Self>, waiting: PendingRequest, decided: Result<Decided, Refusal>) {
-        let decided = decided.map_err(with_seeded_error);
         let PendingRequest { operation, origin, stopwatch, .. } = &waiting;
         self.router.monitor.decided(operation, origin, stopwatch, decided.as_ref());
         self.push(waiting.id, decided.map(Reply::Answer), waiting.resources);

@@ -14,7 +14,6 @@ use hyper::service::{Service as _, service_fn};
 use hyper_util::rt::{TokioIo, TokioTimer};
 use hyper_util::service::TowerToHyperService;
 use tenure_api::{Refusal, Response};
-use tenure_state_machine::seeded::{SeededBug, seeded};
 use tenure_transport::{Listener, Socket};
 use tokio::sync::OwnedSemaphorePermit;
 use tokio::task::JoinSet;
@@ -105,7 +104,7 @@ async fn serve(
         biased;
         served = served => served,
         // The request in flight is dropped. If it was waiting, it leaves its queue.
-        () = incoming.ended(), if !seeded(SeededBug::HangUpUnseen) => Ok(()),
+        () = incoming.ended() => Ok(()),
     }
 }
 

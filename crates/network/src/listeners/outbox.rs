@@ -10,7 +10,6 @@ use std::collections::VecDeque;
 use std::io;
 
 use parking_lot::Mutex;
-use tenure_state_machine::seeded::{SeededBug, seeded};
 use tokio::io::{AsyncWrite, AsyncWriteExt};
 use tokio::sync::Notify;
 use tokio::task::yield_now;
@@ -66,8 +65,7 @@ impl<H> Outbox<H> {
 
     /// Adds a large answer.
     pub(crate) fn add_large(&self, bytes: Vec<u8>, held: H) {
-        let held = if seeded(SeededBug::UnreadAnswersFree) { Vec::new() } else { vec![held] };
-        self.queue.lock().large.push_back(Answers { bytes, held });
+        self.queue.lock().large.push_back(Answers { bytes, held: vec![held] });
         self.more.notify_one();
     }
 

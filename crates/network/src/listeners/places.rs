@@ -39,7 +39,6 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use tenure_api::Refusal;
 use tenure_api::frame::IN_FLIGHT;
-use tenure_state_machine::seeded::{SeededBug, seeded};
 use tenure_transport::Socket;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
@@ -225,8 +224,7 @@ impl Connections {
             } else {
                 role_group.idle(|connection| !connection.is_proven())
             };
-            let idle = first.or_else(|| role_group.idle(|_| true));
-            let idle = idle.filter(|_| !seeded(SeededBug::IdleKeepPlaces))?;
+            let idle = first.or_else(|| role_group.idle(|_| true))?;
             role_group.evict(idle);
         }
         role_group.connections.insert(number, Arc::clone(connection));

@@ -22,7 +22,6 @@ use futures_util::{FutureExt, StreamExt, stream};
 use openraft::alias::SnapshotOf;
 use parking_lot::Mutex;
 use tenure_state_machine::Reached;
-use tenure_state_machine::seeded::{SeededBug, seeded};
 use tenure_storage::{Raft, Receiver, SnapshotMeta, StateStore, TypeConfig, Vote};
 use tenure_transport::wire::{self, Frames};
 use tenure_transport::{ReadHalf, WriteHalf};
@@ -155,9 +154,7 @@ impl PeerService {
 
     /// V1, D2 and D11: the error says why the message is not accepted.
     fn check_allowed(&self, message: &PeerMessage, allowed: &io::Result<()>) -> Result<(), String> {
-        if matches!(message, PeerMessage::HaveYouSeen { .. })
-            || matches!(message, PeerMessage::Tick) && seeded(SeededBug::ForeignTickTaken)
-        {
+        if matches!(message, PeerMessage::HaveYouSeen { .. }) {
             return Ok(());
         }
         if !self.identity.is_admitted() {
@@ -172,7 +169,7 @@ impl PeerService {
     /// Notes a leader and its time (V3), before Raft gets the message.
     fn hear(&self, from: u64, reading: Reading) {
         let Some(term) = reading.term else { return };
-        if term >= self.identity.term() && !seeded(SeededBug::ReadingTakenLate) {
+        if term >= self.identity.term() {
             self.time.observe(term, reading.heard, reading.arrived);
         }
         self.heard.send_if_modified(|heard| {
@@ -188,9 +185,6 @@ impl PeerService {
     fn answered(&self, reading: Reading, answer: &PeerAnswer) {
         let Some(term) = reading.term.filter(|term| answer.accepts(*term)) else { return };
         self.time.accepted(term, reading.arrived);
-        if seeded(SeededBug::ReadingTakenLate) {
-            self.time.observe(term, reading.heard, reading.arrived);
-        }
     }
 
     async fn handle(

@@ -5,7 +5,6 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use parking_lot::Mutex;
-use tenure_state_machine::seeded::{SeededBug, seeded};
 use tokio::sync::Notify;
 
 use crate::clock::Clock;
@@ -75,13 +74,12 @@ impl Bound {
 
     /// L2: the time of this node. Note it before you ask for a tick.
     pub(crate) fn now(&self) -> Duration {
-        if seeded(SeededBug::BoundStopsInSuspend) { self.clock.now() } else { self.clock.boot() }
+        self.clock.boot()
     }
 
     /// L1: this node has applied a tick that it asked for after `asked`, and its cluster clock is at
     /// `clock_ms`.
     pub(crate) fn learn(&self, asked: Duration, clock_ms: u64) {
-        let asked = if seeded(SeededBug::TickNotedLate) { self.now() } else { asked };
         let mut tick = self.tick.lock();
         if tick.is_none_or(|newest| newest.asked < asked) {
             *tick = Some(Tick { asked, clock_ms });
@@ -95,11 +93,9 @@ impl Bound {
         if elapsed >= self.fresh {
             return None;
         }
-        let most =
-            if seeded(SeededBug::ClocksTrusted) { elapsed } else { elapsed + elapsed / PART };
+        let most = elapsed + elapsed / PART;
         let most_ms = u64::try_from(most.as_millis()).unwrap_or(u64::MAX);
-        let margin_ms = if seeded(SeededBug::BoundWithoutMargin) { 0 } else { MARGIN_MS };
-        Some(clock_ms.saturating_add(most_ms).saturating_add(1 + margin_ms))
+        Some(clock_ms.saturating_add(most_ms).saturating_add(1 + MARGIN_MS))
     }
 }
 

@@ -4,7 +4,6 @@ use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
-use tenure_state_machine::seeded::{SeededBug, seeded};
 use tenure_storage::{Applied, StateStore};
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep, timeout};
@@ -86,8 +85,7 @@ impl Ticks {
             return Err(io::Error::other("the leader answered something else"));
         };
         // L3.
-        let is_there =
-            |applied: &Applied| applied.index >= index || seeded(SeededBug::TickNotApplied);
+        let is_there = |applied: &Applied| applied.index >= index;
         let mut applied = self.state.watch_applied();
         let applied = applied.wait_for(is_there).await;
         let clock_ms = applied.map_err(io::Error::other)?.clock_ms;

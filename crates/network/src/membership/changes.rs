@@ -15,7 +15,6 @@ use tenure_api::{
 };
 use tenure_state_machine::limits::TOKEN_MAX;
 use tenure_state_machine::placement::{PlacementChange, Preference, Region};
-use tenure_state_machine::seeded::{SeededBug, seeded};
 use tenure_state_machine::{ClusterVersion, Command};
 use tenure_storage::{LogId, Member, Raft, StateStore, TypeConfig};
 use tenure_transport::Connection;
@@ -101,7 +100,7 @@ impl Members {
 
     async fn add_learner(&self, node: &NodeAddress, deadline: Instant) -> Result<(), Undecided> {
         let was_removed = self.state.removed_members().contains(&node.id);
-        if was_removed && !seeded(SeededBug::WipedNodeRejoins) {
+        if was_removed {
             return Err(invalid("id", "was a member before and was removed: use a new id"));
         }
         let added = self.raft.add_learner(node.id, member(node), false);
@@ -231,7 +230,7 @@ impl Members {
     async fn promote(&self, id: u64, now: bool, deadline: Instant) -> Result<(), Undecided> {
         self.check_member(id)?;
         let is_voter = self.raft.voter_ids().any(|voter| voter == id);
-        if !is_voter && !seeded(SeededBug::EmptyLearnerVotes) {
+        if !is_voter {
             let behind = if now { u64::MAX } else { BEHIND_TO_VOTE };
             self.wait_until_caught_up("id", id, behind, deadline).await?;
         }
@@ -354,7 +353,7 @@ impl Members {
         let builds: Vec<(u64, Build)> = builds.collect();
         let newest = builds.iter().map(|(_, build)| build.max).max().unwrap_or_default();
         let older = builds.iter().find(|(_, build)| build.max < newest);
-        if let Some((id, build)) = older.filter(|_| !seeded(SeededBug::VersionRaisedEarly)) {
+        if let Some((id, build)) = older {
             let (name, known) = (&build.build, build.versions());
             return Err(Undecided::Refused(Refusal::InvalidArgument {
                 field: None,

@@ -102,7 +102,6 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 use tenure_api::greeting::{Build, Hello, OTHER_CLUSTER, Role, Welcome};
-use tenure_state_machine::seeded::{SeededBug, seeded};
 use tenure_state_machine::{
     ClusterVersion, Command, Founding, Incarnation, NameKey, Reached, Versions,
 };
@@ -307,7 +306,6 @@ impl Identity {
             } => {
                 check_called(called, node_id)?;
                 self.builds.lock().insert(node_id, build.clone());
-                let founding = founding.filter(|_| !seeded(SeededBug::ForeignTickTaken));
                 if founding.is_some_and(|theirs| theirs.incarnation.generation > 1) {
                     self.met_successor.cancel();
                 }
@@ -366,8 +364,7 @@ impl Identity {
     /// D11: a committed entry that this node knows of and does not have.
     pub(crate) fn lacking(&self) -> Option<Reached> {
         let committed = *self.committed.lock();
-        let is_lacking = committed > self.log.last().map(position);
-        committed.filter(|_| is_lacking && !seeded(SeededBug::OldLeaderCopyVotes))
+        committed.filter(|_| committed > self.log.last().map(position))
     }
 
     /// D11: another node leads in this term. A node that is the only voter would have voted in it.
@@ -408,18 +405,15 @@ impl Identity {
     pub(crate) fn has_seen(&self, id: u64) -> bool {
         let members = self.state.membership();
         let have_changed = members.log_id().is_some_and(|id| id.index > 0);
-        let is_seen = self.seen.reached(id).is_some()
-            || have_changed && members.voter_ids().any(|voter| voter == id);
-        is_seen && !seeded(SeededBug::WipedNodeRejoins)
+        self.seen.reached(id).is_some()
+            || have_changed && members.voter_ids().any(|voter| voter == id)
     }
 
     /// D5: returns when a call shows that the cluster has other members than the `first` ones.
     pub(crate) async fn has_outgrown(&self, first: &BTreeMap<u64, Member>) {
         let mut calls = self.last_call.subscribe();
-        let shows_it = |call: &Option<[u64; 2]>| {
-            let is_later = call.iter().flatten().any(|id| !first.contains_key(id));
-            is_later && !seeded(SeededBug::WipedNodeRejoins)
-        };
+        let shows_it =
+            |call: &Option<[u64; 2]>| call.iter().flatten().any(|id| !first.contains_key(id));
         // The sender lives as long as this identity.
         drop(calls.wait_for(shows_it).await);
     }
@@ -536,7 +530,7 @@ fn other_protocols(called: u64, protocols: Versions, build: &Build, own: Version
 
 /// D1: an error if the node that answers is not the one that was called.
 pub(crate) fn check_called(called: u64, greets: u64) -> io::Result<()> {
-    if greets == called || seeded(SeededBug::AddressCountsTwice) {
+    if greets == called {
         return Ok(());
     }
     Err(io::Error::other(format!("node {called} was called, and node {greets} greets")))

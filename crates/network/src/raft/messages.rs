@@ -7,7 +7,6 @@
 //! decoders can be fuzzed.
 
 use serde::{Deserialize, Serialize};
-use tenure_state_machine::seeded::{SeededBug, seeded};
 use tenure_storage::Chunk;
 use tenure_storage::encoded::{self, Entry, LogId, SnapshotMeta};
 
@@ -194,7 +193,6 @@ impl PeerMessage {
     pub(crate) fn leads_in(&self) -> Option<u64> {
         match self {
             Self::Append(request) | Self::Stream(request) => Some(request.vote.term),
-            Self::SnapshotEnd { .. } if seeded(SeededBug::SnapshotNotHeard) => None,
             Self::SnapshotEnd { vote, .. } => Some(vote.term),
             Self::Vote(_)
             | Self::PreVote(_)

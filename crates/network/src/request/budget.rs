@@ -25,7 +25,6 @@
 use std::sync::Arc;
 
 use tenure_api::Refusal;
-use tenure_state_machine::seeded::{SeededBug, seeded};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::time::{Instant, timeout_at};
 
@@ -71,7 +70,7 @@ pub(crate) enum Priority {
 
 impl Priority {
     fn is_holders(self) -> bool {
-        self == Self::Holder && !seeded(SeededBug::HoldersRefusedFirst)
+        self == Self::Holder
     }
 }
 

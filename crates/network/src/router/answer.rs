@@ -10,13 +10,13 @@ use crate::request::admitted::Admitted;
 use crate::request::budget::{Reservation, overloaded};
 use crate::request::origin::Origin;
 use crate::request::weight;
-use crate::router::{Answered, Router, with_seeded_error};
+use crate::router::{Answered, Router};
 
 impl Router {
     /// Answers an admitted request, with memory for its answer (B3 of the budget).
     pub(crate) async fn run(&self, admitted: Admitted) -> Result<Answered, Refusal> {
         let Admitted { ask, origin, .. } = &admitted;
-        let answered = self.answer_within_budget(&admitted).await.map_err(with_seeded_error);
+        let answered = self.answer_within_budget(&admitted).await;
         let answer = answered.as_ref().map(|(reply, via, _)| (reply, *via));
         self.report(ask, origin, &admitted.stopwatch, answer);
         let (reply, via, reservation) = answered?;

@@ -9,7 +9,6 @@ use parking_lot::Mutex;
 use tenure_api::NodeAddress;
 use tenure_api::frame::{Ask, Reply};
 use tenure_api::greeting::{Hello, Role};
-use tenure_state_machine::seeded::{SeededBug, seeded};
 use tenure_transport::{Connection, DialTimeouts, Dialler, Sender};
 use tokio::time::{Instant, timeout_at};
 
@@ -84,10 +83,7 @@ impl Forwarder {
     fn check(&self, leader: &NodeAddress, connection: &Connection) -> io::Result<()> {
         identity::check_called(leader.id, connection.node_id())?;
         let mine = self.identity.state.founding().map(|founding| founding.incarnation);
-        if mine.is_none()
-            || mine == connection.incarnation()
-            || seeded(SeededBug::ForeignLeaderAsked)
-        {
+        if mine.is_none() || mine == connection.incarnation() {
             return Ok(());
         }
         Err(io::Error::other(format!("node {} is not of this node's incarnation", leader.id)))

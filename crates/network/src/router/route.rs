@@ -12,7 +12,6 @@ use tenure_api::{NodeAddress, Refusal};
 use tenure_state_machine::access::AccessChange;
 use tenure_state_machine::placement::PlacementChange;
 use tenure_state_machine::quota::QuotaChange;
-use tenure_state_machine::seeded::{SeededBug, seeded};
 use tenure_state_machine::{ClusterVersion, Command, EraseMany, Via};
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep, timeout_at};
@@ -95,7 +94,6 @@ impl Router {
                 Err(Undecided::NotProposed) => {}
                 // It is safe to repeat a read.
                 Err(Undecided::Unknown) if !is_write(ask) => {}
-                Err(Undecided::Unknown) if seeded(SeededBug::RetryAppliedTwice) => {}
                 Err(undecided) => return Err(undecided.refusal()),
             }
             if !pause(&mut roles, deadlines.answer).await {
@@ -125,12 +123,8 @@ impl Router {
         // Only the leader knows whether the request has to wait.
         stopwatch.waits_until(deadlines.wait);
         let ask = with_remaining_wait(ask.clone(), deadlines.wait);
-        let mut deadline = deadlines.answer;
-        if seeded(SeededBug::RetryAppliedTwice) {
-            deadline = deadline.min(Instant::now() + 10 * PAUSE);
-        }
         tokio::select! {
-            answered = self.forwarder.forward(leader, ask, origin, deadline) => answered,
+            answered = self.forwarder.forward(leader, ask, origin, deadlines.answer) => answered,
             // Only requests with a wait need this. All others end soon.
             () = self.replaced(leader), if deadlines.wait.is_some() => Err(Undecided::Unknown),
             () = self.stopping.cancelled(), if deadlines.wait.is_some() => Err(Undecided::Unknown),

@@ -9,7 +9,6 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 use tenure_state_machine::ClusterVersion;
 use tenure_state_machine::codec::{self, DecodeError};
-use tenure_state_machine::seeded::{SeededBug, seeded};
 
 use crate::disk::{Database, Family};
 use crate::encoded;
@@ -116,7 +115,7 @@ fn scan(db: &dyn Database, first: u64, visit: Visit<'_>) -> io::Result<()> {
     let mut failed = None;
     db.scan(Family::Logs, &key(first), &mut |key, value| {
         let index = key.try_into().map_or(u64::MAX, u64::from_be_bytes);
-        let visited = if index == next || seeded(SeededBug::HoleSkipped) {
+        let visited = if index == next {
             next = index + 1;
             visit(index, value)
         } else {

@@ -5,7 +5,6 @@ use std::ops::ControlFlow;
 use std::sync::Arc;
 
 use openraft::storage::IOFlushed;
-use tenure_state_machine::seeded::{SeededBug, seeded};
 use tokio::sync::oneshot;
 use tokio::time::Instant;
 
@@ -79,10 +78,9 @@ impl Work for GroupCommit {
             add_committed(shared, last, &mut batch)?;
             let bytes = batch.bytes;
             *shared.writing.lock() = Some(Instant::now());
-            shared.counters.time(entries, bytes, || shared.db.write(batch, durability()))
+            shared.counters.time(entries, bytes, || shared.db.write(batch, Durability::Synced))
         });
         *shared.writing.lock() = None;
-        let written = if seeded(SeededBug::FsyncErrorIgnored) { Ok(()) } else { written };
         let written = shared.fail.guard("the log could not be written", written);
         finish(shared, group, &written);
         if written.is_ok() { ControlFlow::Continue(()) } else { ControlFlow::Break(()) }
@@ -97,14 +95,6 @@ impl Work for GroupCommit {
             drop(shared.fail.guard("the log could not be written", written));
         }
     }
-}
-
-/// L2: a group is synced before it is reported.
-fn durability() -> Durability {
-    if seeded(SeededBug::AcknowledgedBeforeFsync) {
-        return Durability::Buffered;
-    }
-    Durability::Synced
 }
 
 /// Adds the committed id to a batch. It needs no sync of its own: if it is lost, a restarted node

@@ -22,8 +22,6 @@ use std::fs::{self, File, OpenOptions};
 use std::io::{self, Read, Seek, SeekFrom};
 use std::path::{Path, PathBuf};
 
-use tenure_state_machine::seeded::{SeededBug, seeded};
-
 use crate::disk::Disk as _;
 
 use super::RocksDisk;
@@ -135,7 +133,7 @@ fn unsynced_from(file: &mut (impl Read + Seek), is_log: bool) -> io::Result<Opti
     let at = usize::try_from(whole.broken - start).map_err(io::Error::other)?;
     let last = whole.sequence.filter(|_| is_log);
     let is_last = || !(at + 1..tail.len()).any(|at| is_record(&tail, at, last));
-    let is_unsynced = has_unwritten_sector(&tail, at) || seeded(SeededBug::TailCutBlindly);
+    let is_unsynced = has_unwritten_sector(&tail, at);
     Ok((is_unsynced && is_last()).then_some(whole.end))
 }
 

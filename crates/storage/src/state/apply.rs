@@ -5,10 +5,9 @@ use std::io;
 use openraft::EntryPayload;
 use openraft::storage::{ApplyResponder, EntryResponder};
 use parking_lot::MutexGuard;
-use tenure_state_machine::seeded::{SeededBug, seeded};
 use tenure_state_machine::{Answers, Command, Name, apply};
 
-use crate::disk::{Batch, Durability, Family};
+use crate::disk::{Durability, Family};
 use crate::observe::Changes;
 use crate::types::{Applied, LogEntry, StoredMembership, TypeConfig, founding};
 
@@ -135,25 +134,11 @@ impl Shared {
         let mut batch = memtables::batch(&immutable, &meta)?;
         meta.write_tables(flushed, &mut batch)?;
         drop(immutable);
-        if seeded(SeededBug::HalfBatchApplied) {
-            let half = batch.changes.split_off(batch.changes.len() / 2);
-            reader.db().write(std::mem::take(&mut batch), Durability::Buffered)?;
-            batch.changes = half;
-        }
         reader.db().write(batch, Durability::Buffered)?;
         *flushed = meta;
         let old = self.live.write().tree.finish_flush();
         drop(old);
         Ok(())
-    }
-
-    /// Seeded bug 9: writes the meta without the records, so that the database claims to be up to
-    /// date.
-    pub(super) fn claim_flushed(&self) -> io::Result<()> {
-        let live = self.live.read();
-        let mut batch = Batch::default();
-        live.meta.write(&mut batch)?;
-        live.tree.reader().db().write(batch, Durability::Buffered)
     }
 
     /// Publishes the applied position and notifies the observer, if one is set (A4).

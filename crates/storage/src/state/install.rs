@@ -4,8 +4,6 @@ use std::io;
 use std::path::Path;
 use std::sync::Arc;
 
-use tenure_state_machine::seeded::{SeededBug, seeded};
-
 use crate::disk::{Disk, UNFINISHED};
 use crate::types::SnapshotMeta;
 
@@ -23,27 +21,13 @@ impl Shared {
     pub(super) fn build(&self) -> io::Result<Arc<Snapshot>> {
         self.fail.check()?;
         let scratch = self.snapshots.scratch()?;
-        if seeded(SeededBug::SnapshotOmitsLastKeys) {
-            self.claim_flushed()?;
-        } else {
-            drop(self.flush()?);
-        }
+        drop(self.flush()?);
         let reader = self.live.read().tree.reader();
         reader.db().checkpoint(&scratch)?;
         let snapshot = self.snapshots.finish(scratch)?;
         self.set_current(&snapshot);
         self.counters.snapshots_built.inc();
         Ok(snapshot)
-    }
-
-    /// Seeds the bugs about installed snapshots.
-    fn seed_installed(&self, meta: &mut Meta) {
-        if seeded(SeededBug::TokenNotInSnapshot) {
-            meta.counters.last_token = 0;
-        }
-        if seeded(SeededBug::MembershipNotInSnapshot) {
-            meta.membership = Arc::clone(&self.live.read().meta.membership);
-        }
     }
 
     fn set_current(&self, snapshot: &Arc<Snapshot>) {
@@ -82,8 +66,7 @@ impl Shared {
         self.disk.remove(&scratch)?;
         self.disk.copy_checkpoint(snapshot.dir(), &scratch)?;
         self.disk.rename(&scratch, &self.dir.join(number.to_string()))?;
-        let mut live = Live::load(Tree::open(&self.disk, &self.dir, number)?)?;
-        self.seed_installed(&mut live.meta);
+        let live = Live::load(Tree::open(&self.disk, &self.dir, number)?)?;
         let applied = live.meta.applied();
         let old = {
             let mut flushed = self.flushed.lock();

@@ -14,7 +14,6 @@ use std::path::Path;
 use std::sync::Arc;
 
 use parking_lot::Mutex;
-use tenure_state_machine::seeded::{SeededBug, seeded};
 use tenure_state_machine::{Name, Record};
 
 use crate::disk::{Database, Directory, Disk, Family, Layout};
@@ -150,10 +149,7 @@ impl Tree {
 
     /// Whether the record has an unflushed change, so that its key in the index may be stale.
     fn has_unflushed_change(&self, name: &Name) -> bool {
-        let unflushed = self.memtables.unflushed(&name.into());
-        unflushed.is_some_and(|unflushed| {
-            unflushed.now.is_none() || !seeded(SeededBug::PurgeByStaleIndex)
-        })
+        self.memtables.unflushed(&name.into()).is_some()
     }
 
     /// Adds the changes of a step. Returns the size of the active memtable in bytes.
@@ -176,7 +172,7 @@ impl Tree {
         let lower_bound = self.lower_bound.get_mut();
         let first = first_ms.to_be_bytes();
         let is_before = first.as_slice() < lower_bound.as_slice();
-        if is_before && !seeded(SeededBug::DeadlineJumped) {
+        if is_before {
             *lower_bound = first.to_vec();
         }
         old
@@ -184,9 +180,6 @@ impl Tree {
 
     /// Call this when the next tree has replaced this one (A6).
     pub(super) fn retire(&self) {
-        if seeded(SeededBug::FilesGoUnderReader) {
-            drop(self.files.dir.remove());
-        }
         self.files.dir.retire();
     }
 

@@ -5,7 +5,6 @@ use std::collections::BTreeSet;
 use std::io;
 use std::sync::Arc;
 
-use tenure_state_machine::seeded::{SeededBug, seeded};
 use tenure_state_machine::{Name, Record, Store};
 
 use super::key::{Key, NameMap};
@@ -142,7 +141,6 @@ impl Store for Txn<'_> {
         };
         let agrees =
             known.is_none_or(|now| now.is_some_and(|now| now.deadline_ms() == deadline_ms));
-        let agrees = agrees || seeded(SeededBug::PurgeByStaleIndex);
         assert!(agrees, "I10: the deadline index holds {name}, which is not purgeable");
         self.change(name, Some(deadline_ms), None);
         Ok(())
