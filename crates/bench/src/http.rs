@@ -7,15 +7,11 @@ use anyhow::{Context as _, bail, ensure};
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
-use http_body_util::{BodyExt as _, Full, Limited};
-use hyper::body::Incoming;
-use hyper::client::conn::http1::{SendRequest, handshake};
-use hyper::header::{AUTHORIZATION, CONTENT_TYPE, HOST};
-use hyper::{Method, Request, Response};
-use hyper_util::rt::TokioIo;
+use hyper::{Method, Response};
 use serde::Deserialize;
 use tenure_api::greeting::Secret;
 use tenure_client::ClientTls;
+use tenure_transport::http;
 use tenure_transport::{Dialler, Tcp};
 use tokio::sync::Mutex;
 use tokio::time::timeout;
@@ -44,7 +40,7 @@ pub struct HttpNode {
 pub struct Connection {
     node: HttpNode,
     limit: Duration,
-    sender: Mutex<Option<SendRequest<Full<Bytes>>>>,
+    sender: Mutex<Option<http::Connection>>,
 }
 
 impl Connection {
@@ -87,58 +83,44 @@ impl Connection {
         let response = timeout(self.limit, response).await??;
         ensure!(response.status() == 200, "{path} was answered {}", response.status());
         let mut body = response.into_body();
-        while let Some(frame) = timeout(self.limit, body.frame()).await? {
-            frame.context("the body broke off")?;
-        }
+        while timeout(self.limit, body.part()).await?.context("the body broke off")?.is_some() {}
         Ok(())
     }
 
     async fn exchange(
         &self,
-        sender: &mut Option<SendRequest<Full<Bytes>>>,
+        sender: &mut Option<http::Connection>,
         method: Method,
         path: &str,
         body: Bytes,
     ) -> anyhow::Result<(u16, Bytes)> {
         let response = self.send(sender, method, path, body).await?;
         let status = response.status().as_u16();
-        let body = Limited::new(response.into_body(), BODY_BYTES).collect().await;
-        let body = body.map_err(|error| anyhow::anyhow!(error)).context("the body broke off")?;
-        Ok((status, body.to_bytes()))
+        Ok((status, response.into_body().whole(BODY_BYTES).await.context("the body broke off")?))
     }
 
     async fn send(
         &self,
-        sender: &mut Option<SendRequest<Full<Bytes>>>,
+        sender: &mut Option<http::Connection>,
         method: Method,
         path: &str,
         body: Bytes,
-    ) -> anyhow::Result<Response<Incoming>> {
+    ) -> anyhow::Result<Response<http::Body>> {
         let sender = match sender {
             Some(sender) if !sender.is_closed() => sender,
             _ => sender.insert(self.dial().await?),
         };
-        let mut request = Request::builder()
-            .method(method)
-            .uri(path)
-            .header(HOST, &self.node.address)
-            .header(CONTENT_TYPE, "application/json");
-        if let Some(credential) = &self.node.credential {
-            request = request.header(AUTHORIZATION, format!("Bearer {}", credential.0));
-        }
-        Ok(sender.send_request(request.body(Full::new(body))?).await?)
+        Ok(sender.send(method, path, &[("content-type", "application/json")], body).await?)
     }
 
-    async fn dial(&self) -> anyhow::Result<SendRequest<Full<Bytes>>> {
+    async fn dial(&self) -> anyhow::Result<http::Connection> {
         let net: &dyn Dialler = match &self.node.tls {
             Some(tls) => tls,
             None => &Tcp,
         };
         let socket = net.dial(&self.node.address).await.context("cannot connect")?;
-        let (sender, connection) = handshake(TokioIo::new(socket)).await?;
-        // If the connection ends, the next request fails.
-        tokio::spawn(connection);
-        Ok(sender)
+        let credential = self.node.credential.as_ref().map(|secret| secret.0.as_str());
+        Ok(http::Connection::over(socket, &self.node.address, credential).await?)
     }
 }
 
@@ -303,8 +285,8 @@ mod tests {
                 assert_eq!((status, &*answer), (200, &b"{}"[..]));
                 if number == 1 {
                     // Waits until the client has seen that the node closed the connection.
-                    let sender = &mut *node.sender.lock().await;
-                    while sender.as_mut().unwrap().ready().await.is_ok() {
+                    let sender = &*node.sender.lock().await;
+                    while !sender.as_ref().unwrap().is_closed() {
                         tokio::task::yield_now().await;
                     }
                 }

@@ -35,6 +35,8 @@ mod calls;
 mod connection;
 mod dial;
 mod error;
+#[cfg(feature = "http")]
+pub mod http;
 mod memory;
 mod net;
 mod tcp;

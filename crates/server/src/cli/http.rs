@@ -7,11 +7,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use http_body_util::{BodyExt as _, Full, Limited};
-use hyper::header::{AUTHORIZATION, CONNECTION, CONTENT_TYPE, HOST, HeaderValue};
-use hyper::{Method, Request, StatusCode};
-use hyper_util::rt::TokioIo;
-use tenure_transport::{Dialler, Socket, Tcp};
+use hyper::{Method, StatusCode};
+use tenure_api::greeting::Secret;
+use tenure_transport::http::{self, Connection};
+use tenure_transport::{Dialler, Tcp};
 use tokio::time::timeout;
 
 use super::access::Keys;
@@ -72,6 +71,14 @@ pub(crate) enum HttpError {
 }
 
 impl HttpError {
+    fn of(address: &str, error: http::Error) -> Self {
+        let address = address.to_owned();
+        match error {
+            http::Error::Http(source) => Self::Http { address, source },
+            http::Error::Message(source) => Self::Body { address, source },
+        }
+    }
+
     /// Whether a node may have done what was asked.
     pub(super) fn may_have_had_effect(&self) -> bool {
         match self {
@@ -109,7 +116,7 @@ pub(crate) fn host_port(address: &str) -> &str {
 #[derive(Debug, Clone)]
 pub(crate) struct Client {
     net: Arc<dyn Dialler>,
-    credential: Option<HeaderValue>,
+    credential: Option<Secret>,
 }
 
 impl Default for Client {
@@ -126,21 +133,17 @@ impl Client {
             Some(tls) => Arc::new(tls),
             None => Arc::new(Tcp),
         };
-        let credential = keys.credential.and_then(|credential| {
-            let mut value = HeaderValue::try_from(format!("Bearer {}", credential.0)).ok()?;
-            // It is not shown by Debug then.
-            value.set_sensitive(true);
-            Some(value)
-        });
-        Self { net, credential }
+        Self { net, credential: keys.credential }
     }
 
     /// Connects to a node within `limit`, at most [`CONNECT`].
-    async fn connect(&self, address: &str, limit: Duration) -> Result<TokioIo<Socket>, HttpError> {
+    async fn connect(&self, address: &str, limit: Duration) -> Result<Connection, HttpError> {
         let dialled = timeout(limit.min(CONNECT), self.net.dial(address)).await;
         let socket = dialled.unwrap_or_else(|late| Err(late.into()));
         let failed = |source| HttpError::Connect { address: address.to_owned(), source };
-        socket.map(TokioIo::new).map_err(failed)
+        let credential = self.credential.as_ref().map(|secret| secret.0.as_str());
+        let connection = Connection::over(socket.map_err(failed)?, address, credential).await;
+        connection.map_err(|error| HttpError::of(address, error))
     }
 
     /// Sends a request to the node at `address` (host:port). `limit` is for the answer.
@@ -165,40 +168,21 @@ impl Client {
         address: &str,
         method: Method,
         path: &str,
-        body: (&str, Bytes),
+        (media_type, body): (&str, Bytes),
         limit: Duration,
     ) -> Result<Answer, HttpError> {
         let address = host_port(address);
-        let socket = self.connect(address, limit).await?;
-        match timeout(limit, self.exchange(address, socket, method, path, body)).await {
-            Ok(answer) => check(address, answer?),
+        let mut connection = self.connect(address, limit).await?;
+        let exchange = async {
+            let headers = [("connection", "close"), ("content-type", media_type)];
+            let (head, body) = connection.send(method, path, &headers, body).await?.into_parts();
+            let body = body.whole(BODY_BYTES).await?;
+            Ok::<_, http::Error>(Answer { status: head.status.as_u16(), body })
+        };
+        match timeout(limit, exchange).await {
+            Ok(answer) => check(address, answer.map_err(|error| HttpError::of(address, error))?),
             Err(_) => Err(HttpError::Timeout { address: address.to_owned(), limit }),
         }
-    }
-
-    async fn exchange(
-        &self,
-        address: &str,
-        socket: TokioIo<Socket>,
-        method: Method,
-        path: &str,
-        (media_type, body): (&str, Bytes),
-    ) -> Result<Answer, HttpError> {
-        let mut request = Request::builder()
-            .method(method)
-            .uri(path)
-            .header(HOST, address)
-            .header(CONNECTION, "close")
-            .header(CONTENT_TYPE, media_type);
-        if let Some(credential) = &self.credential {
-            request = request.header(AUTHORIZATION, credential);
-        }
-        let body = Full::new(body);
-        let request = request.body(body).map_err(|source| HttpError::Body {
-            address: address.to_owned(),
-            source: source.into(),
-        })?;
-        send(address, socket, request).await
     }
 
     /// Gets `path` from the node at `address` (host:port), and gives each part of the body to `take`
@@ -215,35 +199,17 @@ impl Client {
         take: &mut dyn FnMut(&[u8]) -> std::io::Result<()>,
     ) -> Result<Option<Answer>, HttpError> {
         let address = host_port(address);
-        let http = |source| HttpError::Http { address: address.to_owned(), source };
+        let failed = |error| HttpError::of(address, error);
         let late = |_| HttpError::Timeout { address: address.to_owned(), limit: silence };
-        let body = |source: Box<dyn std::error::Error + Send + Sync>| HttpError::Body {
-            address: address.to_owned(),
-            source,
-        };
-        let socket = self.connect(address, silence).await?;
-        let (mut sender, connection) =
-            hyper::client::conn::http1::handshake(socket).await.map_err(http)?;
-        // It ends with the request, because `sender` is dropped then.
-        tokio::spawn(connection);
-        let mut request = Request::builder().uri(path).header(HOST, address);
-        if let Some(credential) = &self.credential {
-            request = request.header(AUTHORIZATION, credential);
+        let mut connection = self.connect(address, silence).await?;
+        let sent = timeout(silence, connection.send(Method::GET, path, &[], Bytes::new())).await;
+        let (head, mut body) = sent.map_err(late)?.map_err(failed)?.into_parts();
+        if head.status != StatusCode::OK {
+            let whole = timeout(silence, body.whole(BODY_BYTES)).await.map_err(late)?;
+            return Ok(Some(Answer { status: head.status.as_u16(), body: whole.map_err(failed)? }));
         }
-        let request = request.body(Full::new(Bytes::new())).map_err(|error| body(error.into()))?;
-        let sent = timeout(silence, sender.send_request(request)).await.map_err(late)?;
-        let response = sent.map_err(http)?;
-        let status = response.status();
-        let mut parts = response.into_body();
-        if status != StatusCode::OK {
-            let whole = timeout(silence, Limited::new(parts, BODY_BYTES).collect()).await;
-            let bytes = whole.map_err(late)?.map_err(body)?.to_bytes();
-            return Ok(Some(Answer { status: status.as_u16(), body: bytes }));
-        }
-        while let Some(part) = timeout(silence, parts.frame()).await.map_err(late)? {
-            if let Ok(data) = part.map_err(|error| body(error.into()))?.into_data() {
-                take(&data).map_err(|error| body(error.into()))?;
-            }
+        while let Some(part) = timeout(silence, body.part()).await.map_err(late)?.map_err(failed)? {
+            take(&part).map_err(|error| failed(http::Error::Message(error.into())))?;
         }
         Ok(None)
     }
@@ -259,32 +225,6 @@ fn check(address: &str, answer: Answer) -> Result<Answer, HttpError> {
     let message = text.lines().next().unwrap_or_default().chars().filter(|c| !c.is_control());
     let message = message.take(MESSAGE_CHARS).collect();
     Err(HttpError::Foreign { address: address.to_owned(), status: *status, message })
-}
-
-async fn send(
-    address: &str,
-    socket: TokioIo<Socket>,
-    request: Request<Full<Bytes>>,
-) -> Result<Answer, HttpError> {
-    let http = |source| HttpError::Http { address: address.to_owned(), source };
-    let (mut sender, connection) =
-        hyper::client::conn::http1::handshake(socket).await.map_err(http)?;
-    let exchange = async {
-        let response = sender.send_request(request).await.map_err(http)?;
-        let status = response.status().as_u16();
-        let body = Limited::new(response.into_body(), BODY_BYTES)
-            .collect()
-            .await
-            .map_err(|source| HttpError::Body { address: address.to_owned(), source })?
-            .to_bytes();
-        Ok(Answer { status, body })
-    };
-    tokio::pin!(exchange);
-    tokio::select! {
-        answer = &mut exchange => answer,
-        // The connection may end first. The answer can still be read then.
-        _ = connection => exchange.await,
-    }
 }
 
 #[cfg(test)]

@@ -3,12 +3,9 @@
 use std::net::SocketAddr;
 
 use bytes::Bytes;
-use http_body_util::{BodyExt, Full};
-use hyper::client::conn::http1;
-use hyper::header::{AUTHORIZATION, HOST};
-use hyper::{HeaderMap, Method, Request};
-use hyper_util::rt::TokioIo;
+use hyper::{HeaderMap, Method};
 use serde_json::Value;
+use tenure_transport::http::Connection;
 use tenure_transport::{Dialler, Tcp};
 
 use super::secured::Access;
@@ -82,28 +79,11 @@ impl Http {
             Some(access) => access.tls.dial(&address).await.ok()?,
             None => Tcp.dial(&address).await.ok()?,
         };
-        let (mut sender, connection) = http1::handshake(TokioIo::new(socket)).await.ok()?;
-        let mut request = Request::builder().method(method).uri(path).header(HOST, address);
-        if let Some(credential) = self.access.as_ref().and_then(|access| access.credential.as_ref())
-        {
-            request = request.header(AUTHORIZATION, format!("Bearer {credential}"));
-        }
-        for (name, value) in headers {
-            request = request.header(*name, *value);
-        }
-        let request = request.body(Full::new(Bytes::from(body))).unwrap();
-        let answer = async {
-            let response = sender.send_request(request).await.ok()?;
-            let (head, body) = response.into_parts();
-            let body = body.collect().await.ok()?.to_bytes();
-            let text = String::from_utf8_lossy(&body).into_owned();
-            Some(Answered { status: head.status.as_u16(), headers: head.headers, text })
-        };
-        // Both run in one task, so dropping the request closes the connection.
-        tokio::pin!(answer);
-        tokio::select! {
-            answer = &mut answer => answer,
-            _ = connection => answer.await,
-        }
+        let credential = self.access.as_ref().and_then(|access| access.credential.as_deref());
+        let mut connection = Connection::over(socket, &address, credential).await.ok()?;
+        let response = connection.send(method, path, headers, Bytes::from(body)).await.ok()?;
+        let (head, body) = response.into_parts();
+        let text = String::from_utf8_lossy(&body.whole(usize::MAX).await.ok()?).into_owned();
+        Some(Answered { status: head.status.as_u16(), headers: head.headers, text })
     }
 }
