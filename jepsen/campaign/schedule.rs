@@ -1,13 +1,11 @@
-//! The schedule of faults, drawn from the seed. All kinds have their turn before one is repeated.
-//! Sometimes two are active together. After each fault there is a pause.
+//! Installs and heals the faults of a [`Schedule`], and logs them. Sometimes two are active together.
 
 use std::time::Duration;
 
 use rand::rngs::StdRng;
-use rand::seq::SliceRandom as _;
-use rand::{RngExt as _, SeedableRng as _};
 use serde_json::{Value, json};
 use tenure_checkers::history::History;
+use tenure_checkers::schedule::Schedule;
 use tokio::time::Instant;
 
 use crate::fleet::Fleet;
@@ -71,33 +69,22 @@ pub(crate) fn run(
     length: Duration,
 ) -> Log {
     let mut log = Log::default();
-    let mut rng = StdRng::seed_from_u64(seed);
-    let mut deck: Vec<Nemesis> = Vec::new();
+    let mut schedule = Schedule::new(seed, nemeses, HOLD_MS, QUIET_MS);
     let started = Instant::now();
     while started.elapsed() < length {
-        pause(&mut rng, QUIET_MS, length.saturating_sub(started.elapsed()));
+        std::thread::sleep(schedule.quiet().min(length.saturating_sub(started.elapsed())));
         look(fleet, &mut log);
-        if nemeses.is_empty() || started.elapsed() >= length {
-            continue;
+        if started.elapsed() >= length {
+            break;
         }
-        if deck.is_empty() {
-            deck = nemeses.to_vec();
-            deck.shuffle(&mut rng);
-        }
-        let Some(first) = deck.pop() else { continue };
-        let second = deck
-            .last()
-            .copied()
-            .filter(|second| may_overlap(first, *second) && rng.random_range(0..10) < 3);
-        if second.is_some() {
-            deck.pop();
-        }
+        let Some(first) = schedule.draw() else { continue };
+        let second = schedule.draw_overlap(|second| may_overlap(first, second));
         let mut active = Vec::new();
         for nemesis in [Some(first), second].into_iter().flatten() {
-            active.extend(install(nemesis, fleet, history, &mut rng, &mut log));
+            active.extend(install(nemesis, fleet, history, &mut schedule.rng, &mut log));
         }
         if !active.is_empty() {
-            pause(&mut rng, HOLD_MS, length);
+            std::thread::sleep(schedule.hold().min(length));
         }
         look(fleet, &mut log);
         while let Some(Active { entry, heal }) = active.pop() {
@@ -108,10 +95,6 @@ pub(crate) fn run(
         }
     }
     log
-}
-
-fn pause(rng: &mut StdRng, range: std::ops::Range<u64>, most: Duration) {
-    std::thread::sleep(Duration::from_millis(rng.random_range(range)).min(most));
 }
 
 fn look(fleet: &mut Fleet, log: &mut Log) {

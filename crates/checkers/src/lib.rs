@@ -2,7 +2,7 @@
 //!
 //! The input is a [`history`]: all requests, their answers, and when they started and ended. The
 //! result is a [`Judgement`]. Nothing here starts a cluster or talks to one. The requests of a
-//! random load are drawn by [`load`].
+//! random load are drawn by [`load`], and the faults of a run by [`schedule`].
 //!
 //! Two checkers judge the answers of leaders. They share only the history, so that a defect of one
 //! shows in the other:
@@ -61,6 +61,7 @@ mod padding;
 #[cfg(test)]
 mod random;
 pub mod replay;
+pub mod schedule;
 pub mod search;
 pub mod timeline;
 

@@ -1,16 +1,15 @@
-//! The faults of a run. All kinds have their turn before one is repeated, and after each there is a
-//! pause.
+//! The faults of a run: how each is made and healed.
 
 use std::fmt;
 use std::ops::Range;
 use std::time::Duration;
 
 use anyhow::Context as _;
-use rand::rngs::StdRng;
-use rand::seq::{IndexedRandom as _, SliceRandom as _};
-use rand::{RngExt as _, SeedableRng as _};
+use rand::RngExt as _;
+use rand::seq::IndexedRandom as _;
 use rustix::process::{Pid, Signal, kill_process};
 use tenure_api::NodeRole;
+use tenure_checkers::schedule::Schedule;
 use tenure_testing::{Exchange, Fault as RequestFault, Front, Operation};
 use tokio::time::{Instant, sleep, timeout};
 
@@ -81,8 +80,7 @@ pub(super) struct Faults {
     pub(super) exchanges: Vec<Exchange>,
     /// How many requests were carried out, and had no answer.
     pub(super) lost_answers: u64,
-    kinds: Vec<Fault>,
-    rng: StdRng,
+    schedule: Schedule<Fault>,
     started: Instant,
 }
 
@@ -96,24 +94,19 @@ impl Faults {
         child: Child,
     ) -> Self {
         let (entries, exchanges) = (Vec::new(), Vec::new());
-        let (rng, kinds) = (StdRng::seed_from_u64(seed), kinds.to_vec());
-        Self { front, cluster, child, entries, exchanges, lost_answers: 0, kinds, rng, started }
+        let schedule = Schedule::new(seed, kinds, HOLD_MS, QUIET_MS);
+        Self { front, cluster, child, entries, exchanges, lost_answers: 0, schedule, started }
     }
 
     /// Installs and heals faults, until `length` has passed or the service has ended.
     pub(super) async fn play(&mut self, length: Duration) -> anyhow::Result<()> {
         let until = self.started + length;
-        let mut deck = Vec::new();
         while Instant::now() < until {
-            let quiet = self.draw(QUIET_MS);
+            let quiet = self.schedule.quiet();
             if timeout(quiet, self.child.ended()).await.is_ok() {
                 break;
             }
-            if deck.is_empty() {
-                deck.clone_from(&self.kinds);
-                deck.shuffle(&mut self.rng);
-            }
-            let Some(fault) = deck.pop() else { continue };
+            let Some(fault) = self.schedule.draw() else { continue };
             let from = Instant::now();
             let Some(what) = self.make(fault).await? else { continue };
             let after = from.saturating_duration_since(self.started).as_secs_f64();
@@ -123,13 +116,9 @@ impl Faults {
         Ok(())
     }
 
-    fn draw(&mut self, milliseconds: Range<u64>) -> Duration {
-        Duration::from_millis(self.rng.random_range(milliseconds))
-    }
-
     /// Makes a fault and heals it. Returns what it was, or none if there was nothing to do it to.
     async fn make(&mut self, fault: Fault) -> anyhow::Result<Option<String>> {
-        let hold = self.draw(HOLD_MS);
+        let hold = self.schedule.hold();
         Ok(Some(match fault {
             Fault::Kill => {
                 let node = self.node(fault).await?;
@@ -164,7 +153,7 @@ impl Faults {
                 format!("{fired} answers in {hold:?}")
             }
             Fault::Repeat => {
-                let after = self.draw(HOLD_MS);
+                let after = self.schedule.hold();
                 for asked in [Operation::Acquire, Operation::Complete, Operation::Release] {
                     self.front.fault(RequestFault::repeat_after(after).on(asked).times(5));
                 }
@@ -187,9 +176,9 @@ impl Faults {
     /// A node that runs: the leader for the first fault of a kind, and then two times in three.
     async fn node(&mut self, fault: Fault) -> anyhow::Result<u64> {
         let nodes: Vec<u64> = self.cluster.nodes().iter().map(|node| node.id).collect();
-        let drawn = nodes.choose(&mut self.rng).copied().context("there are no nodes")?;
+        let drawn = nodes.choose(&mut self.schedule.rng).copied().context("there are no nodes")?;
         let is_first = self.entries.iter().all(|entry| entry.fault != fault);
-        if self.rng.random_range(0..3) > 0 || is_first {
+        if self.schedule.rng.random_range(0..3) > 0 || is_first {
             for node in self.cluster.nodes() {
                 if self
                     .cluster
