@@ -7,7 +7,6 @@
     clippy::indexing_slicing,
     clippy::panic,
     clippy::print_stderr,
-    clippy::wildcard_enum_match_arm,
     reason = "a test says by a panic that it failed, and its seed on stderr"
 )]
 

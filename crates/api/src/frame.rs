@@ -458,7 +458,6 @@ impl From<Known> for Reply {
 impl Reply {
     /// The answer as a frame of this protocol version has it.
     #[must_use]
-    #[expect(clippy::wildcard_enum_match_arm, reason = "all others are the same in every version")]
     pub fn in_protocol(self, protocol: u16) -> Self {
         let is_local = |result: &Result<Decided, Refusal>| {
             result.as_ref().is_ok_and(|decided| decided.at.via == Some(Via::Local))

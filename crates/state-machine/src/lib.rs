@@ -104,6 +104,9 @@
 //!   log.
 //! - Scopes have no settings but quotas and steal policies.
 
+// A command that is added must be thought of in every rule.
+#![warn(clippy::wildcard_enum_match_arm)]
+
 pub mod access;
 mod answer;
 mod apply;

@@ -264,7 +264,6 @@ impl Client {
         let command = Command::All(Box::new(All { names, first: Transition::Acquire(acquire) }));
         let Decided { answer, at } = self.decide(command, Duration::ZERO).await?;
         let manual = matches!(answer, Answer::AcquiredAllManual { .. });
-        #[expect(clippy::wildcard_enum_match_arm, reason = "no other answer settles this command")]
         let outcome = match answer.without_policy() {
             Answer::AcquiredAll { token, lease_until_ms, resumed, took_over } => {
                 AcquireAllOutcome::Acquired { token, lease_until_ms, resumed, took_over, manual }
@@ -363,7 +362,6 @@ impl Client {
     /// As [`Client::command`].
     pub async fn abandon(&self, held: Release) -> Result<(AbandonOutcome, At), CallError> {
         let Decided { answer, at } = self.command(Command::Abandon(held), Duration::ZERO).await?;
-        #[expect(clippy::wildcard_enum_match_arm, reason = "no other answer settles this command")]
         let outcome = match answer {
             Answer::Abandoned => AbandonOutcome::Abandoned,
             Answer::LeaseLost(lost) => AbandonOutcome::LeaseLost(lost),

@@ -12,6 +12,9 @@
 //!   one that would count once the cluster is secured. So clients of an open node cannot change
 //!   credentials.
 
+// A request that is added must not get the permissions of another by default.
+#![warn(clippy::wildcard_enum_match_arm)]
+
 use tenure_api::Refusal;
 use tenure_api::frame::{Ask, Change};
 use tenure_state_machine::access::{Access, ClusterVerb, Grants, Need, Verb};

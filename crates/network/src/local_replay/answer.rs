@@ -143,15 +143,7 @@ fn reply(ask: &Ask, known: &Completed) -> Option<Reply> {
             });
             Some(Reply::Waited { waited, at })
         }
-        Ask::Command { .. }
-        | Ask::Batch(_)
-        | Ask::List(_)
-        | Ask::Change(_)
-        | Ask::Credentials
-        | Ask::Grants
-        | Ask::Records(_)
-        | Ask::Erase(_)
-        | Ask::Quotas => None,
+        _ => None,
     }
 }
 
@@ -162,15 +154,6 @@ fn name_of(ask: &Ask) -> Option<&Name> {
         Ask::Get { name, consistency: Consistency::Linearizable } | Ask::Wait { name, .. } => {
             Some(name)
         }
-        Ask::Command { .. }
-        | Ask::Get { .. }
-        | Ask::Batch(_)
-        | Ask::List(_)
-        | Ask::Change(_)
-        | Ask::Credentials
-        | Ask::Grants
-        | Ask::Records(_)
-        | Ask::Erase(_)
-        | Ask::Quotas => None,
+        _ => None,
     }
 }

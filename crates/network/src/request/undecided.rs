@@ -7,6 +7,9 @@
 //! ([`crate::membership::changes`]). Only [`Undecided::refusal`] turns it into an answer to the
 //! client.
 
+// An outcome that is added must not count as refused by default.
+#![warn(clippy::wildcard_enum_match_arm)]
+
 use std::io;
 use std::time::Duration;
 

@@ -1,5 +1,8 @@
 //! Estimates how much memory requests and answers take, and gives their priority.
 
+// A request that is added must not be free of the memory budget by default.
+#![warn(clippy::wildcard_enum_match_arm)]
+
 use tenure_api::ViewState;
 use tenure_api::frame::{Ask, Reply, Waited};
 use tenure_state_machine::{Answer, Command, Payload, Record, Replay, State};

@@ -77,14 +77,6 @@ fn wait_ms(ask: &Ask) -> u64 {
     match ask {
         Ask::Command { wait_ms, .. } => *wait_ms,
         Ask::Wait { timeout_ms, .. } => *timeout_ms,
-        Ask::Batch(_)
-        | Ask::Get { .. }
-        | Ask::List(_)
-        | Ask::Change(_)
-        | Ask::Credentials
-        | Ask::Grants
-        | Ask::Records(_)
-        | Ask::Erase(_)
-        | Ask::Quotas => 0,
+        _ => 0,
     }
 }

@@ -9,6 +9,9 @@
 //!   events at once, and then one a second; the rest is counted. Otherwise they would push out the
 //!   changes. What was granted is never left out, nor is any request of an operator.
 
+// A command that is added must not miss the audit by default.
+#![warn(clippy::wildcard_enum_match_arm)]
+
 use std::fmt;
 use std::net::IpAddr;
 use std::sync::Arc;

@@ -158,6 +158,7 @@ async fn pause(roles: &mut watch::Receiver<Roles>, deadline: Instant) -> bool {
 }
 
 /// The first cluster version whose builds can decode the request, as far as it has commands.
+#[warn(clippy::wildcard_enum_match_arm, reason = "an older leader cannot decode a later request")]
 fn needs(ask: &Ask) -> ClusterVersion {
     match ask {
         Ask::Command { command, .. } => command.needs(),
@@ -175,6 +176,7 @@ fn needs(ask: &Ask) -> ClusterVersion {
     }
 }
 
+#[warn(clippy::wildcard_enum_match_arm, reason = "a write must never be sent twice")]
 fn is_write(ask: &Ask) -> bool {
     match ask {
         Ask::Command { .. } | Ask::Batch(_) | Ask::Change(_) | Ask::Erase(_) => true,
@@ -196,15 +198,7 @@ fn with_remaining_wait(mut ask: Ask, wait: Option<Instant>) -> Ask {
     match &mut ask {
         Ask::Command { wait_ms, .. } => *wait_ms = left,
         Ask::Wait { timeout_ms, .. } => *timeout_ms = left,
-        Ask::Batch(_)
-        | Ask::Get { .. }
-        | Ask::List(_)
-        | Ask::Change(_)
-        | Ask::Credentials
-        | Ask::Grants
-        | Ask::Records(_)
-        | Ask::Erase(_)
-        | Ask::Quotas => {}
+        _ => {}
     }
     ask
 }

@@ -3,8 +3,6 @@
 //! For a command on several records, a copy of the oracle takes the commands one by one. The copy is
 //! kept if none of them was refused.
 
-#![allow(clippy::wildcard_enum_match_arm, reason = "all other commands stay as they are")]
-
 use std::collections::BTreeSet;
 
 use rand::rngs::Xoshiro256PlusPlus;

@@ -1,10 +1,5 @@
 //! The answers that a fault can give instead of a node.
 
-#![expect(
-    clippy::wildcard_enum_match_arm,
-    reason = "a code that is not listed here is refused when the fault is armed"
-)]
-
 use tenure_api::frame::{Ask, Decided, Reply};
 use tenure_api::{Code, Refusal};
 use tenure_state_machine::access::ScopePattern;

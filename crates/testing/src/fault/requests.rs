@@ -1,10 +1,5 @@
 //! What a pattern can see of a request.
 
-#![expect(
-    clippy::wildcard_enum_match_arm,
-    reason = "a request that is not listed here concerns no record, and meets no fault"
-)]
-
 use tenure_api::Refusal;
 use tenure_api::erase::EraseWhat;
 use tenure_api::frame::{Ask, Change};
