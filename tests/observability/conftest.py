@@ -2,14 +2,13 @@
 
 import json
 import os
-import signal
 import subprocess
 from contextlib import ExitStack
 from pathlib import Path
 
 import pytest
 
-from cluster import find_binary, free_base, wait_for
+from cluster import Cluster, find_binary, wait_for
 from tenure import Client
 
 ROOT = Path(__file__).parents[2]
@@ -20,15 +19,13 @@ class Dev:
 
     def __init__(self, stack, folder, flags, settings):
         self.stack, self.folder = stack, folder
-        self.env = {**os.environ, "PATH": f"{Path(find_binary()).parent}:{os.environ['PATH']}"}
-        self.env |= settings
-        place = ["--base-port", str(free_base()), "--data-dir", folder / "data"]
-        dev = self.start("tenure", "dev", "-o", "json", *place, *flags, stdout=subprocess.PIPE)
-        ready = json.loads(dev.stdout.readline())
-        self.nodes = {node["id"]: node for node in ready["nodes"]}
+        cluster = stack.enter_context(Cluster(find_binary(), folder, *flags, **settings))
+        self.nodes, self.kill, self.restart = cluster.nodes, cluster.kill, cluster.spawn
+        self.env = {**cluster.env, "PATH": f"{Path(find_binary()).parent}:{os.environ['PATH']}"}
+        ready = cluster.ready
         self.access = {name: ready[name] for name in ("ca", "credential_file") if name in ready}
         self.env |= {f"TENURE_{name.upper()}": file for name, file in self.access.items()}
-        self.env["TENURE_ENDPOINTS"] = ",".join(node["http"] for node in ready["nodes"])
+        self.env["TENURE_ENDPOINTS"] = ",".join(cluster.endpoints)
         self.client = self.client_of(*self.nodes)
         wait_for(lambda: self.run("list").returncode == 0, "the cluster answers")
 
@@ -60,12 +57,6 @@ class Dev:
 
     def url(self, node):
         return f"{'https' if self.access else 'http'}://{self.nodes[node]['http']}"
-
-    def kill(self, node):
-        os.kill(self.nodes[node]["pid"], signal.SIGKILL)
-
-    def restart(self, node):
-        self.nodes[node]["pid"] = self.start(*self.nodes[node]["command"]).pid
 
     def logs(self):
         return "".join(log.read_text() for log in (self.folder / "data").glob("*.log"))

@@ -63,24 +63,26 @@ def is_free(port: int) -> bool:
 
 
 class Cluster:
-    """A cluster that runs as long as its ``with`` block. Nodes are counted from 1."""
+    """A cluster that runs as long as its ``with`` block. Nodes are counted from 1. ``flags`` are
+    those of `tenure dev`, and ``settings`` the variables of its nodes."""
 
-    def __init__(self, binary: str, folder: Path) -> None:
+    def __init__(self, binary: str, folder: Path, *flags: str, **settings: str) -> None:
         self.binary = binary
         self.folder = folder
+        self.flags = flags
+        self.env = {**os.environ, **settings}
         self.restarted: dict[int, subprocess.Popen[bytes]] = {}
 
     def __enter__(self) -> Cluster:
         command = [self.binary, "dev", "-o", "json", "--base-port", str(free_base())]
-        command += ["--data-dir", str(self.folder / "data")]
+        command += ["--data-dir", str(self.folder / "data"), *self.flags]
         self.log = (self.folder / "dev.log").open("wb")
-        self.dev = subprocess.Popen(command, stdout=subprocess.PIPE, stderr=self.log)
+        self.dev = subprocess.Popen(command, stdout=subprocess.PIPE, stderr=self.log, env=self.env)
         assert self.dev.stdout is not None
         line = self.dev.stdout.readline()
         assert line, (self.folder / "dev.log").read_text()
-        self.nodes: dict[int, dict[str, Any]] = {
-            node["id"]: node for node in json.loads(line)["nodes"]
-        }
+        self.ready = json.loads(line)
+        self.nodes: dict[int, dict[str, Any]] = {node["id"]: node for node in self.ready["nodes"]}
         self.endpoints = [node["http"] for node in self.nodes.values()]
         return self
 
@@ -137,13 +139,18 @@ class Cluster:
         else:
             os.kill(self.nodes[node]["pid"], signal.SIGKILL)
 
-    def restart(self, node: int) -> None:
-        """Starts a killed node with its command from the ready line, and waits until it is
-        ready."""
+    def spawn(self, node: int) -> None:
+        """Starts a killed node with its command from the ready line."""
         is_down = "the killed node's port is free"
         wait_for(lambda: is_free(int(self.endpoint(node).rsplit(":", 1)[1])), is_down)
         command = self.nodes[node]["command"]
-        self.restarted[node] = subprocess.Popen(command, stdout=self.log, stderr=self.log)
+        self.restarted[node] = subprocess.Popen(
+            command, stdout=self.log, stderr=self.log, env=self.env
+        )
+
+    def restart(self, node: int) -> None:
+        """Starts a killed node, and waits until it is ready."""
+        self.spawn(node)
         url = f"http://{self.endpoint(node)}/readyz"
 
         def is_ready() -> bool:
