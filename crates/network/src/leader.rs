@@ -462,10 +462,15 @@ impl LeaderService {
     /// Commits a tick if the applied clock is too old to show leases and ages with it. Without an
     /// answer until `deadline`, the clock stays as it is.
     pub(crate) async fn refresh_clock(&self, deadline: Instant) {
-        let Some(present) = self.time.present() else { return };
-        if present.ms.saturating_sub(self.state.applied().clock_ms) > STALE_LEASE_MS {
+        if self.time.present().is_some() && self.clock_is_old() {
             let _ = self.proposer.tick(deadline).await;
         }
+    }
+
+    /// Whether the applied clock is too old to show leases and ages with it. A follower knows this, too.
+    pub(crate) fn clock_is_old(&self) -> bool {
+        let clock_ms = self.state.applied().clock_ms;
+        self.time.estimate_ms().is_none_or(|ms| ms.saturating_sub(clock_ms) > STALE_LEASE_MS)
     }
 
     /// Reads the applied record. None if the answer depends on a tick (Q1).

@@ -1,23 +1,26 @@
 //! Listings and stale reads: they read this node's own state, and say at which log index.
 
 use std::io;
+use std::time::Duration;
 
-use tenure_api::frame::{List, Phase, Records, Reply};
+use tenure_api::frame::{Ask, List, Phase, Records, Reply};
 use tenure_api::{Listed, Refusal, View, ViewState};
 use tenure_state_machine::access::{Grants, Need, ScopePattern, Verb};
 use tenure_state_machine::{Name, Record, visible};
 use tenure_storage::{Applied, Page, StateStore};
-use tokio::time::Instant;
+use tokio::time::{Instant, timeout_at};
 
 use crate::leader::{authorize, read_at};
 use crate::request::admitted::{Admitted, Deadlines};
-use crate::request::origin::Reach;
+use crate::request::origin::{Authority, Origin, Reach};
 use crate::request::undecided::internal;
 use crate::router::Router;
 
 /// Most records that one page reads, whether they match or not. After that the page is returned
 /// even if it is not full.
 const LOOKED_AT: usize = 10_000;
+/// Longest time that a listing waits for a current clock.
+const REFRESH: Duration = Duration::from_secs(1);
 
 async fn authorize(router: &Router, admitted: &Admitted) -> Result<(), Refusal> {
     let Admitted { ask, deadlines, origin, .. } = admitted;
@@ -59,6 +62,27 @@ pub(super) async fn get(
     Ok(Reply::Record { view, at: read_at(applied) })
 }
 
+/// Brings this node's clock up to date, if there is a leader. In an idle cluster it stands still, and
+/// a lease that is over would look whole.
+async fn refresh_clock(router: &Router, admitted: &Admitted) {
+    let left = admitted.deadlines.answer.saturating_duration_since(Instant::now());
+    let soon = Instant::now() + REFRESH.min(left / 2);
+    if router.serves() {
+        return router.leader.refresh_clock(soon).await;
+    }
+    let Some(leader) = router.other_leader().filter(|_| router.leader.clock_is_old()) else {
+        return;
+    };
+    // The leader moves the clock for this, and says at which index.
+    let first = Records { state: None, older_than_ms: 0, page_size: 1, after: None };
+    let origin = Origin { authority: Authority::Full, ..admitted.origin };
+    let listed = router.forwarder.forward(&leader, Ask::Records(first), &origin, soon).await;
+    if let Ok(Reply::Records { at, .. }) = listed {
+        let mut applied = router.leader.state.watch_applied();
+        let _ = timeout_at(soon, applied.wait_for(|applied| applied.index >= at.index)).await;
+    }
+}
+
 /// Reads one page of the records in a scope.
 pub(super) async fn list(
     router: &Router,
@@ -66,6 +90,7 @@ pub(super) async fn list(
     list: &List,
 ) -> Result<Reply, Refusal> {
     authorize(router, admitted).await?;
+    Box::pin(refresh_clock(router, admitted)).await;
     let list = list.clone();
     let read = router.leader.state.blocking(move |state| {
         let stored = |key: &str| {

@@ -2,9 +2,10 @@
 
 use std::process::ExitCode;
 
-use tenure_api::frame::{Records, Reply};
-use tenure_api::query;
+use tenure_api::frame::{self, PAGE_MAX, Records, Reply};
+use tenure_api::{Listed, query};
 use tenure_client::Client;
+use tenure_state_machine::Name;
 
 use super::connect::Connect;
 use super::durations::Millis;
@@ -18,8 +19,8 @@ pub(crate) struct List {
     /// Only keys of the scope with this prefix
     #[arg(long, requires = "scope", default_value = "", hide_default_value = true)]
     prefix: String,
-    /// Only records that were acquired at least this long ago, in all scopes
-    #[arg(long, value_name = "DURATION", conflicts_with = "scope")]
+    /// Only records that were acquired at least this long ago
+    #[arg(long, value_name = "DURATION")]
     older_than: Option<Millis>,
     /// Only records in this state: in_progress or complete
     #[arg(long, default_value = "", hide_default_value = true)]
@@ -78,15 +79,16 @@ impl List {
             ("page_size", page_size.as_str()),
             ("page_token", token),
         ];
+        let older_than_ms = self.older_than.map_or(0, |age| age.0);
         let Some(scope) = &self.scope else {
-            let older_than = self.older_than.map_or(0, |age| age.0).to_string();
-            let parameters = parameters.into_iter().chain([("older_than_ms", older_than.as_str())]);
-            return all_scopes(client, query::records(parameters)?).await;
+            return all_scopes(client, Records { older_than_ms, ..query::records(parameters)? })
+                .await;
         };
         let parameters = parameters.into_iter().chain([("prefix", self.prefix.as_str())]);
-        let page = query::list(scope, parameters)?;
-        let (records, next, at) = client.list(page).await?;
-        Ok(Reply::List { records, next, at })
+        match (query::list(scope, parameters)?, older_than_ms) {
+            (page, 0) => one_scope(client, page).await,
+            (page, _) => older_in_scope(client, page, older_than_ms).await,
+        }
     }
 }
 
@@ -95,11 +97,71 @@ async fn all_scopes(client: &Client, mut page: Records) -> Result<Reply, Failure
     let mut found = Vec::new();
     loop {
         let (records, next, at) = client.records(page.clone()).await?;
-        page.page_size = page.page_size.saturating_sub(u32::try_from(records.len()).unwrap_or(0));
+        page.page_size = room(page.page_size, &records);
         page.after.clone_from(&next);
         found.extend(records);
         if next.is_none() || page.page_size == 0 {
             return Ok(Reply::Records { records: found, next, at });
         }
     }
+}
+
+/// The same for one scope.
+async fn one_scope(client: &Client, mut page: frame::List) -> Result<Reply, Failure> {
+    let mut found = Vec::new();
+    loop {
+        let (records, next, at) = client.list(page.clone()).await?;
+        page.page_size = room(page.page_size, &records);
+        page.after.clone_from(&next);
+        found.extend(records);
+        if next.is_none() || page.page_size == 0 {
+            return Ok(Reply::List { records: found, next, at });
+        }
+    }
+}
+
+/// Only the listing of all scopes can select by age. So this reads the scope's part of that.
+async fn older_in_scope(
+    client: &Client,
+    list: frame::List,
+    older_than_ms: u64,
+) -> Result<Reply, Failure> {
+    // That listing would pass over a scope that the caller may not list, and not say so.
+    client.list(frame::List { state: None, page_size: 1, ..list.clone() }).await?;
+    let frame::List { scope, prefix, state, page_size, after } = list;
+    let range = [&*Name::scope_prefix(&scope), prefix.as_bytes()].concat();
+    let is_inside = |name: &Name| name.as_stored().starts_with(&range);
+    let after = after.map(|key| Name::new(&scope, &key)).transpose()?.max(before(&scope, &prefix));
+    let (mut page, mut found) =
+        (Records { state, older_than_ms, page_size: PAGE_MAX, after }, vec![]);
+    loop {
+        let (records, next, at) = client.records(page.clone()).await?;
+        for (name, view) in records.into_iter().filter(|(name, _)| is_inside(name)) {
+            if room(page_size, &found) == 0 {
+                let next = found.last().map(|last: &Listed| last.key.clone());
+                return Ok(Reply::List { records: found, next, at });
+            }
+            found.push(Listed { key: name.key().to_owned(), view });
+        }
+        page.after = next.filter(|next| is_inside(next) || next.as_stored() < &*range);
+        if page.after.is_none() {
+            return Ok(Reply::List { records: found, next: None, at });
+        }
+    }
+}
+
+/// A name that sorts shortly before all keys of the scope with this prefix, if there is a simple one.
+fn before(scope: &str, prefix: &str) -> Option<Name> {
+    let lower = |text: &str| {
+        let mut text = text.to_owned();
+        let last = char::from_u32(u32::from(text.pop()?).checked_sub(1)?)?;
+        Some(format!("{text}{last}"))
+    };
+    let in_scope = || Name::new(scope, &format!("{}{}", lower(prefix)?, char::MAX)).ok();
+    in_scope().or_else(|| Name::new(&lower(scope)?, &char::MAX.to_string()).ok())
+}
+
+/// How many more records fit into a page.
+fn room<T>(page_size: u32, records: &[T]) -> u32 {
+    page_size.saturating_sub(u32::try_from(records.len()).unwrap_or(u32::MAX))
 }
