@@ -355,6 +355,8 @@ pub(crate) fn exports<'a>(folder: Option<&Folder>, nodes: impl Iterator<Item = &
     if let Some(folder) = folder {
         let (ca, credential) = (folder.ca(), folder.credential());
         for (name, file) in [("TENURE_CA", ca), ("TENURE_CREDENTIAL_FILE", credential)] {
+            // The shell may be in another folder.
+            let file = std::path::absolute(&file).unwrap_or(file);
             line.push_str(&format!(" {name}={}", quoted(&file.display().to_string())));
         }
     }

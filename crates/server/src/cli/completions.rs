@@ -33,7 +33,8 @@ impl Args {
         written.with_context(|| format!("cannot write {}", file.display()))?;
         say(format_args!("{} is written; new shells use it", file.display()));
         if shell == Shell::Zsh {
-            say(format_args!("if .zshrc has this before compinit: fpath+={}", folder.display()));
+            let folder = crate::cli::shell::quoted(&folder.display().to_string());
+            say(format_args!("if .zshrc has this before compinit: fpath+={folder}"));
         }
         Ok(ExitCode::SUCCESS)
     }

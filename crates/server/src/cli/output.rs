@@ -103,17 +103,27 @@ pub(crate) fn response(format: Format, response: &Response) -> anyhow::Result<()
 }
 
 /// What to do about a problem, where its detail does not say it.
-fn next_step(problem: &str) -> Option<&'static str> {
+fn next_step(problem: &str) -> Option<String> {
     let problem: Value = serde_json::from_str(problem).ok()?;
+    let command = crate::cli::shell::command;
     Some(match problem.get("code")?.as_str()? {
-        "in_progress" if problem.get("expired").is_some() => "See `tenure steal --help`.",
-        "in_progress" => "With --wait 30s, this waits for the result or for its turn.",
-        "lease_lost" => "Stop the action. `tenure get` shows what became of the record.",
-        "fingerprint_mismatch" => "The key was used for another request: choose a new key.",
-        "no_leader" => "Check --endpoints. `tenure cluster status` shows which nodes are silent.",
-        "unauthenticated" => "Set TENURE_CREDENTIAL_FILE to a file with a valid credential.",
-        "permission_denied" => "An admin can make another one: `tenure credential create --help`.",
-        "quota_exceeded" => "`tenure quota list` shows the limits.",
+        "in_progress" if problem.get("expired").is_some() => "See `tenure steal --help`.".into(),
+        "in_progress" => "With --wait 30s, this waits for the result or for its turn.".into(),
+        "fingerprint_mismatch" => "The key was used for another request: choose a new key.".into(),
+        "no_leader" => {
+            format!(
+                "Check --endpoints. `{}` shows which nodes are silent.",
+                command("cluster status")
+            )
+        }
+        "version_not_finalized" => format!("`{}` shows the builds.", command("cluster status")),
+        "unauthenticated" => "Set TENURE_CREDENTIAL_FILE to a file with a valid credential.".into(),
+        "permission_denied" => {
+            "An admin can make another one: `tenure credential create --help`.".into()
+        }
+        "quota_exceeded" => {
+            format!("An operator sees the limits with `{}`.", command("quota list"))
+        }
         _ => return None,
     })
 }

@@ -20,6 +20,7 @@ use super::erase::{Erase, Forget};
 use super::list::List;
 use super::output::{Format, say};
 use super::reply::{Failure, Named, print};
+use crate::cli::shell::{self, quoted};
 
 #[derive(Debug, clap::Subcommand)]
 pub(crate) enum Command {
@@ -201,6 +202,19 @@ pub(crate) struct Purge {
 impl Command {
     /// Runs the command and prints the answer. Returns the exit code.
     pub(crate) async fn run(self, format: Format) -> anyhow::Result<ExitCode> {
+        let held = match &self {
+            Self::Complete(Complete { name, .. })
+            | Self::Release(Release { name, .. })
+            | Self::Abandon(Release { name, .. })
+            | Self::Extend(Extend { name, .. }) => name.name().ok(),
+            Self::Erase(_)
+            | Self::Acquire(_)
+            | Self::Get(_)
+            | Self::Wait(_)
+            | Self::Purge(_)
+            | Self::Forget(_)
+            | Self::List(_) => None,
+        };
         let reply = match self {
             Self::Erase(args) => match args.run(format).await {
                 Ok(exit) => return exit,
@@ -217,7 +231,20 @@ impl Command {
             Self::Forget(args) => args.run().await,
             Self::List(args) => return args.run(format).await,
         };
-        print(format, reply, "")
+        let is_lost = matches!(
+            reply,
+            Ok(Reply::Answer(Decided { answer: machine::Answer::LeaseLost(_), .. }))
+        );
+        let code = print(format, reply, "")?;
+        if let Some(name) = held.filter(|_| is_lost && format == Format::Table) {
+            // After `--`, because a key may begin with a dash.
+            let (get, [scope, key]) =
+                (shell::command("get"), [name.scope(), name.key()].map(quoted));
+            say(format_args!(
+                "\nStop the action. `{get} -- {scope} {key}` shows what became of it."
+            ));
+        }
+        Ok(code)
     }
 }
 

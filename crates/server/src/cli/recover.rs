@@ -153,7 +153,7 @@ impl Recovery {
         let begin = beginning.of(id, member);
         let (begun, kept) = recover(&Disk::real(), &dir, &begin).await?;
         say(format_args!("The old data directory is kept as {}.", kept.display()));
-        report(format, &dir, &begin, &begun, None)?;
+        report(format, &dir, &begin, &begun, &survey.members, None)?;
         Ok(ExitCode::SUCCESS)
     }
 

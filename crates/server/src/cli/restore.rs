@@ -1,5 +1,6 @@
 //! `tenure restore`: makes the first node of a new cluster from a backup, offline.
 
+use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
@@ -8,13 +9,14 @@ use tenure_network::clock::{Clock as _, RealClock};
 use tenure_state_machine::access::{AccessChange, CredentialId, CredentialText, Grants, Principal};
 use tenure_state_machine::limits::LEASE_MAX_MS;
 use tenure_state_machine::restore::check_floor;
-use tenure_storage::backup::{Begin, Begun, restore};
+use tenure_storage::backup::{Begin, Begun, MemberSaved, restore};
 use tenure_storage::{Disk, Member};
 
 use super::backup;
 use super::durations::Millis;
 use super::http;
 use super::output::{self, Format, say};
+use crate::cli::shell::quoted;
 
 #[derive(Debug, clap::Args)]
 #[command(after_help = "Example:
@@ -95,6 +97,7 @@ impl Args {
     pub(crate) fn run(self, format: Format) -> anyhow::Result<ExitCode> {
         let Self { file, data_dir, id, http, rpc, revoke, beginning } = self;
         let backup = backup::open(&file)?;
+        let old = backup.header().members.clone();
         let mut begin = beginning.of(id, Member { http, rpc });
         let mut credential = None;
         // The old admin credentials may be lost with the cluster. An open one has none.
@@ -108,7 +111,7 @@ impl Args {
         // After it, so that there always is an admin.
         begin.access.extend(revoke.into_iter().map(AccessChange::Revoke));
         let begun = restore(&Disk::real(), &data_dir, backup, &begin)?;
-        report(format, &data_dir, &begin, &begun, credential.as_ref())?;
+        report(format, &data_dir, &begin, &begun, &old, credential.as_ref())?;
         Ok(ExitCode::SUCCESS)
     }
 }
@@ -119,6 +122,7 @@ pub(super) fn report(
     dir: &Path,
     begin: &Begin,
     begun: &Begun,
+    old: &[MemberSaved],
     credential: Option<&CredentialText>,
 ) -> anyhow::Result<()> {
     let valid = begun.access.credentials(begun.clock_ms);
@@ -137,25 +141,48 @@ pub(super) fn report(
         summary.insert("admin_credential".to_owned(), credential.as_str().into());
     }
     output::object(format, &summary.to_string())?;
-    let (id, Member { http, rpc }) = (begin.node_id, &begin.member);
-    if !begun.access.is_empty() {
-        // Without a certificate, the node would ask no client for a credential.
-        say(format_args!(
-            "The cluster is secured. Start the node with its certificate, and let the others join with \
-             empty data directories:\n  \
-             tenure server --config node-{id}/tenure.toml --data-dir {}\n  \
-             tenure server --config node-N/tenure.toml --join https://{http}\n  \
-             tenure cluster promote N",
-            dir.display()
-        ));
-        return Ok(());
-    }
-    say(format_args!(
-        "Start it, and let the others join with empty data directories:\n  \
-         tenure server --id {id} --http {http} --rpc {rpc} --data-dir {}\n  \
-         tenure server --id N --http .. --rpc .. --data-dir EMPTY --join http://{http}\n  \
-         tenure cluster promote N --http http://{http}",
-        dir.display()
-    ));
+    say(next_steps(dir, begin, old, !begun.access.is_empty()));
     Ok(())
+}
+
+/// The commands that start this node, and bring the `old` members back as new ones.
+fn next_steps(dir: &Path, begin: &Begin, old: &[MemberSaved], is_secured: bool) -> String {
+    let (id, Member { http, rpc }) = (begin.node_id, &begin.member);
+    let dir = dir.components().as_path().display().to_string();
+    let server = |id: u64, http: &str, rpc: &str| {
+        if is_secured {
+            // Without a certificate, the node would ask no client for a credential.
+            return format!("tenure server --config node-{id}/tenure.toml");
+        }
+        let is_local = |address: &str| match address.parse::<SocketAddr>() {
+            Ok(address) => address.ip().is_loopback(),
+            Err(_) => address.starts_with("localhost:"),
+        };
+        let open = if is_local(http) && is_local(rpc) { "" } else { " --insecure" };
+        format!("tenure server --id {id} --http {} --rpc {}{open}", quoted(http), quoted(rpc))
+    };
+    let mut steps = format!(
+        "Start it{}:\n  {} --data-dir {}",
+        if is_secured { " with its certificate, because the cluster is secured" } else { "" },
+        server(id, http, rpc),
+        quoted(&dir),
+    );
+    // The RPC port knows a node by its certificate, where the HTTP port would ask for a credential.
+    let this = quoted(if is_secured { rpc } else { http });
+    for other in old.iter().filter(|it| it.id != id && it.http != *http && it.rpc != *rpc) {
+        let empty = match is_secured {
+            true => String::new(),
+            false => format!(" --data-dir {}", quoted(&format!("{dir}-node-{}", other.id))),
+        };
+        let (id, server) = (other.id, server(other.id, &other.http, &other.rpc));
+        steps += &format!(
+            "\nLet node {id} join, on its machine and with an empty data directory:\n  \
+             {server}{empty} --join {this}"
+        );
+        if other.votes {
+            steps +=
+                &format!("\nOnce it has joined:\n  tenure cluster promote {id} --endpoints {this}");
+        }
+    }
+    steps
 }

@@ -9,6 +9,7 @@ use serde::Serialize;
 use tenure_api::NodeAddress;
 
 use crate::cli::output::{self, Format};
+use crate::cli::shell::quoted;
 use crate::init::{self, CA, CA_DAYS, CA_KEY, NODE_DAYS, NewNode, days, write_new, write_secret};
 use crate::pki::{Authority, Certificate, DAY};
 
@@ -135,13 +136,16 @@ impl Node {
         let enters = format!("# Any member. Ignored once the node has a log.\njoin = {join:?}\n");
         let Self { hosts, days, .. } = self;
         NewNode { node, cluster_id, hosts, days: *days, enters: &enters }.write(out, authority)?;
+        let config = out.file_name().map_or(Path::new(""), Path::new).join(init::CONFIG);
         output::line(format_args!(
             "Copy {} to {}, and start the node there:\n\n  tenure server --config {}\n\n\
-             It follows as a learner. `tenure cluster promote {}` gives it a vote.",
+             It follows as a learner. With an operator's credential, this gives it a vote:\n\n  \
+             tenure cluster promote {} --endpoints {}",
             out.display(),
             init::host(&node.http),
-            out.file_name().map_or(Path::new(""), Path::new).join(init::CONFIG).display(),
+            quoted(&config.display().to_string()),
             node.id,
+            quoted(join),
         ))
     }
 
