@@ -341,6 +341,10 @@ fn the_answers_about_credentials_match_the_description() {
     let made = check("POST", credentials, credentials, &json!({ "role": "reader" }), 200);
     check("POST", credentials, credentials, &json!({ "role": "root" }), 400);
     check("GET", credentials, credentials, &Value::Null, 200);
+    check("GET", "/v1/grants", "/v1/grants", &Value::Null, 200);
+    let reader = format!("Authorization: Bearer {}", made["credential"].as_str().unwrap());
+    assert_eq!(curl("GET", "/v1/grants", &reader, &Value::Null).1["cluster"], json!(["observe"]));
+    assert_eq!(curl("GET", "/v1/grants", "Accept: */*", &Value::Null).0, 401);
     let one = format!("{credentials}/{}", made["id"].as_str().unwrap());
     let (rotate, revoke) = ("/v1/credentials/{id}/rotate", "/v1/credentials/{id}");
     check("POST", &format!("{one}/rotate"), rotate, &json!({ "overlap_ms": 1000 }), 200);

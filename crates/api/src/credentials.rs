@@ -151,7 +151,7 @@ pub(crate) struct CredentialLine<'a> {
 }
 
 #[derive(Debug, Serialize)]
-struct GrantsBody<'a> {
+pub(crate) struct GrantsBody<'a> {
     scopes: Vec<ScopeBody<'a>>,
     cluster: &'a BTreeSet<ClusterVerb>,
 }
@@ -180,15 +180,20 @@ impl<'a> From<&'a ScopePattern> for PatternBody<'a> {
     }
 }
 
-impl<'a> From<&'a ListedCredential> for CredentialLine<'a> {
-    fn from(credential: &'a ListedCredential) -> Self {
+impl<'a> From<&'a Grants> for GrantsBody<'a> {
+    fn from(Grants { scopes, cluster }: &'a Grants) -> Self {
         let scope =
             |grant: &'a ScopeGrant| ScopeBody { scope: (&grant.scope).into(), verbs: &grant.verbs };
-        let Grants { scopes, cluster } = &credential.grants;
+        Self { scopes: scopes.iter().map(scope).collect(), cluster }
+    }
+}
+
+impl<'a> From<&'a ListedCredential> for CredentialLine<'a> {
+    fn from(credential: &'a ListedCredential) -> Self {
         Self {
             id: credential.id.as_str(),
             name: &credential.name,
-            grants: GrantsBody { scopes: scopes.iter().map(scope).collect(), cluster },
+            grants: (&credential.grants).into(),
             last_used_ms: credential.last_used_ms,
             created_ms: credential.created_ms,
             expires_ms: credential.expires_ms,

@@ -4,6 +4,7 @@
 //! values is built.
 
 use serde::Serialize;
+use tenure_state_machine::access::Grants;
 use tenure_state_machine::access::{CredentialId, CredentialText};
 use tenure_state_machine::placement::{Placement, Preference};
 use tenure_state_machine::policy::{Policies, Steal};
@@ -245,6 +246,12 @@ impl Response {
     #[must_use]
     pub fn cluster(status: ClusterStatus, placement: &Placement, insecure: bool) -> Self {
         Self::ok(&ClusterReport::new(status, placement, insecure))
+    }
+
+    /// The response to `GET /v1/grants`. None means that everything is allowed.
+    #[must_use]
+    pub fn grants(grants: Option<Grants>) -> Self {
+        Self::ok(&crate::credentials::GrantsBody::from(&grants.unwrap_or_else(Grants::admin)))
     }
 
     /// The response to `POST /v1/cluster/prefer`.

@@ -111,6 +111,7 @@ pub(crate) fn router(app: Arc<App>) -> Router {
         .route("/v1/credentials", get(credentials::list).post(credentials::create))
         .route("/v1/credentials/{id}", axum::routing::delete(credentials::revoke))
         .route("/v1/credentials/{id}/rotate", post(credentials::rotate))
+        .route("/v1/grants", get(credentials::grants))
         .route("/v1/quotas", get(quotas::list).post(quotas::set).delete(quotas::remove))
         .route("/v1/backup", get(cluster::backup))
         .route("/livez", get(livez))

@@ -31,6 +31,13 @@ pub(super) async fn list(State(app): Shared, origin: Origin) -> AxumResponse {
     answer(answered.await)
 }
 
+/// The caller's own grants. It needs no leader, so the console also opens without one.
+pub(super) async fn grants(State(app): Shared, origin: Origin) -> AxumResponse {
+    let grants = app.router.leader.grants(origin.authority);
+    let audit = |refusal: &Refusal| app.router.audit.denied(&origin, "grants", refusal);
+    answer(grants.inspect_err(audit).map(Response::grants))
+}
+
 pub(super) async fn create(State(app): Shared, origin: Origin, body: Body) -> AxumResponse {
     let answered = async {
         let body = read(&app, body, Priority::Other).await?;
