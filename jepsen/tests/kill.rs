@@ -396,7 +396,7 @@ fn a_rolling_upgrade_with_a_step_back_gives_no_wrong_answer() {
     };
     shows("once all members know");
     run.install(second, new[&second].clone());
-    shows("`tenure cluster finalize` raises it to");
+    shows(&format!("`tenure cluster finalize --endpoints {node}` raises it to"));
     assert_eq!(version(), before);
     // A request of version 5. It changes no record, so the history stays complete.
     let policy = json!({ "scope_prefix": "unused", "steal": "manual" });

@@ -405,9 +405,7 @@ fn every_node_shows_the_cluster_status_and_the_same_state_hash() {
                 );
                 assert_eq!(member["role"], if known.id == leader { "leader" } else { "voter" });
                 assert_eq!(member["matched_index"].is_u64(), leads, "{status}");
-                // A follower hears its leader only.
-                let is_heard = leads || [node.id, leader].contains(&known.id);
-                assert_eq!(member["silent_ms"].is_u64(), is_heard, "{status}");
+                assert!(member["silent_ms"].is_u64(), "{status}");
             }
             assert_eq!(http::get(&node.http, "/livez").unwrap().status, 200);
             assert_eq!(http::get(&node.http, "/readyz").unwrap().status, 200);

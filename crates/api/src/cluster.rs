@@ -135,8 +135,8 @@ pub struct Member {
     pub role: MemberRole,
     /// The last log index that is replicated to it. Only the leader knows this.
     pub matched_index: Option<u64>,
-    /// For how long the answering node has heard nothing of it, in milliseconds. 0 for itself. A
-    /// follower hears the leader only; none where the node cannot know.
+    /// For how long the answering node has heard nothing of it, in milliseconds. 0 for itself, and
+    /// none where the node cannot know.
     pub silent_ms: Option<u64>,
     /// Its build. None if the answering node has not connected to it.
     pub version: Option<Build>,

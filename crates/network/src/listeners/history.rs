@@ -44,6 +44,9 @@ pub(crate) struct Recorder {
 struct Recorded {
     samples: VecDeque<Sample>,
     members: BTreeMap<u64, Vitals>,
+    /// When each member has last reported, or else when it was first asked. Members whose builds
+    /// send no reports are missing.
+    heard: BTreeMap<u64, Instant>,
     /// The answers for the next sample.
     growth: Counts,
 }
@@ -59,6 +62,12 @@ impl Recorder {
         let first = samples.partition_point(|sample| sample.unix_ms <= after_ms);
         let samples = samples.range(first..).cloned().collect();
         History { unix_ms: self.unix_ms(), members: members.clone(), samples }
+    }
+
+    /// For how long a member has sent no report, in milliseconds. None if this node cannot know.
+    pub(crate) fn silent_ms(&self, id: u64) -> Option<u64> {
+        let silence = self.recorded.lock().heard.get(&id)?.elapsed();
+        Some(u64::try_from(silence.as_millis()).unwrap_or(u64::MAX))
     }
 
     fn unix_ms(&self) -> u64 {
@@ -89,6 +98,7 @@ impl Recorder {
             let is_member = |id: &u64| membership.membership().get_node(id).is_some();
             followed.abort_matching(|id| !is_member(id));
             self.recorded.lock().members.retain(|id, _| is_member(id));
+            self.recorded.lock().heard.retain(|id, _| is_member(id));
             for (id, member) in membership.nodes() {
                 if *id != this && !followed.contains_key(id) {
                     followed.spawn(
@@ -118,7 +128,7 @@ impl Recorder {
 
     /// Fills a sample with what the members have reported, and keeps it.
     fn push(&self, sample: Sample) {
-        let Recorded { samples, members, growth } = &mut *self.recorded.lock();
+        let Recorded { samples, members, growth, .. } = &mut *self.recorded.lock();
         let leader = sample.leader.and_then(|id| members.get(&id));
         let Vitals { waiters, purge_backlog, .. } = leader.copied().unwrap_or_default();
         let growth = std::mem::take(growth);
@@ -132,12 +142,14 @@ impl Recorder {
     fn note(&self, id: u64, before: &mut Counts, report: Report) {
         let mut recorded = self.recorded.lock();
         recorded.members.insert(id, report.vitals);
+        recorded.heard.insert(id, Instant::now());
         recorded.growth.add_growth(before, &report.counts);
         *before = report.counts;
     }
 
     /// Asks a member for reports until its connection fails.
     async fn follow(self: Arc<Self>, dialler: PeerDialler, id: u64, address: String) {
+        self.recorded.lock().heard.entry(id).or_insert_with(Instant::now);
         let asked = self.ask_each_second(&dialler, id, &address).await;
         let has_reported = self.recorded.lock().members.remove(&id).is_some();
         if let Err(error) = asked {
@@ -157,6 +169,7 @@ impl Recorder {
     ) -> io::Result<()> {
         let mut connection = dialler.dial(id, address).await?;
         if connection.protocol < PROTOCOL {
+            self.recorded.lock().heard.remove(&id);
             connection.ended().await;
             return Ok(());
         }

@@ -1,11 +1,13 @@
 //! `tenure cluster`: changes and shows the cluster, over HTTP.
 
-use std::collections::BTreeSet;
+mod health;
+mod status;
+
 use std::process::ExitCode;
 use std::time::Duration;
 
 use hyper::Method;
-use tenure_api::{ClusterReport, ClusterStatus, Code, MemberRole, PlacedMember, SILENT_MS};
+use tenure_api::{ClusterReport, Code};
 use tenure_state_machine::placement::Region;
 use tokio::time::sleep;
 
@@ -13,11 +15,11 @@ use super::http::{self, Answer, HttpError};
 use super::nodes::{self, Nodes};
 use super::output::{self, Format, Progress};
 use super::replace::{AGAIN, MEMBERS, replace};
-use super::terminal::warning;
 
 #[derive(Debug, clap::Args)]
 #[command(after_help = "Examples:
   tenure cluster status --endpoints 127.0.0.1:7601
+  tenure cluster health                                  # exits with 0 if a majority answers
   tenure cluster add 4 127.0.0.1:7604 127.0.0.1:7704     # it follows as a learner
   tenure cluster promote 4                               # now it votes
   tenure cluster transfer 2                              # now node 2 leads
@@ -40,6 +42,11 @@ enum Action {
         #[arg(long)]
         watch: bool,
     },
+    /// Check that a majority of the voters follows a leader, for scripts
+    ///
+    /// Exits with 0 if the cluster can decide requests, also while a minority is silent. Otherwise it
+    /// exits as for no_leader, and says which nodes are silent.
+    Health,
     /// Add a running node as a learner
     Add {
         /// Its id; it was never used before in this cluster
@@ -129,7 +136,7 @@ impl Action {
                 let body = serde_json::json!({ "http": http, "rpc": rpc });
                 (Method::POST, format!("{members}/{id}/address"), Some(body.to_string()))
             }
-            Self::Status { .. } | Self::Replace { .. } => {
+            Self::Status { .. } | Self::Health | Self::Replace { .. } => {
                 (Method::GET, "/v1/cluster".to_owned(), None)
             }
             Self::Add { id, http, rpc } => {
@@ -183,7 +190,7 @@ impl Action {
 
     fn changes(&self) -> bool {
         match self {
-            Self::Status { .. } => false,
+            Self::Status { .. } | Self::Health => false,
             Self::Add { .. }
             | Self::Address { .. }
             | Self::Replace { .. }
@@ -200,6 +207,9 @@ impl Action {
 impl Args {
     /// Runs the action and prints the answer. Returns the exit code.
     pub(crate) async fn run(self, format: Format) -> anyhow::Result<ExitCode> {
+        if let Action::Health = self.action {
+            return health::run(&self.nodes, format).await;
+        }
         if let Action::Status { watch: true } = self.action {
             return output::watch(format, async || self.once(format).await).await;
         }
@@ -220,191 +230,9 @@ impl Args {
 fn print(format: Format, answer: &Answer) -> anyhow::Result<ExitCode> {
     match serde_json::from_slice::<ClusterReport>(&answer.body) {
         Ok(status) if format == Format::Table => {
-            output::line(status_table(&status))?;
+            output::line(status::table(&status))?;
             Ok(ExitCode::SUCCESS)
         }
         Ok(_) | Err(_) => nodes::print(format, answer),
-    }
-}
-
-/// The cluster's version, and what `finalize` would change.
-fn version(status: &ClusterStatus<PlacedMember>) -> String {
-    let now = status.cluster_version;
-    let newest = |member: &PlacedMember| member.version.as_ref().map(|version| version.max);
-    let known: Option<Vec<u16>> = status.members.iter().map(newest).collect();
-    let (Some(oldest), Some(newest)) = (
-        known.as_ref().and_then(|known| known.iter().min()),
-        known.as_ref().and_then(|known| known.iter().max()),
-    ) else {
-        return now.to_string();
-    };
-    if *newest <= now.0 {
-        now.to_string()
-    } else if oldest == newest {
-        format!("{now}; `tenure cluster finalize` raises it to {newest}")
-    } else {
-        format!("{now}; once all members know {newest}, `tenure cluster finalize` raises it")
-    }
-}
-
-fn status_table(report: &ClusterReport) -> String {
-    let status = &report.status;
-    let leader = status.leader.as_ref().map_or("none".to_owned(), |leader| leader.id.to_string());
-    let snapshot = status.snapshot_index.map_or("none".to_owned(), |index| index.to_string());
-    let facts = output::pairs([
-        ("cluster", status.cluster_id.clone()),
-        ("incarnation", status.incarnation.clone().unwrap_or_else(|| "none yet".to_owned())),
-        ("answered by node", status.id.to_string()),
-        ("leader", leader),
-        ("term", status.term.to_string()),
-        ("last index", status.last_index.to_string()),
-        ("committed index", status.committed_index.to_string()),
-        ("applied index", status.applied_index.to_string()),
-        ("snapshot index", snapshot),
-        ("clock ms", status.clock_ms.to_string()),
-        ("cluster version", version(status)),
-    ]);
-    let mut members = output::table();
-    members.set_header(["id", "role", "http", "rpc", "matched index", "silent", "build"]);
-    for member in &status.members {
-        let role = match member.role {
-            MemberRole::Leader => "leader",
-            MemberRole::Voter => "voter",
-            MemberRole::Learner => "learner",
-        };
-        members.add_row([
-            member.id.to_string(),
-            role.to_owned(),
-            member.http.clone(),
-            member.rpc.clone(),
-            member.matched_index.map_or("-".to_owned(), |index| index.to_string()),
-            member.silent_ms.map_or("-".to_owned(), seconds),
-            member.version.as_ref().map_or("-".to_owned(), |version| version.build.clone()),
-        ]);
-    }
-    let warnings: String =
-        warnings(status).into_iter().map(|line| format!("\n{}", warning(line))).collect();
-    let regions: String = regions(report).into_iter().map(|line| format!("\n{line}")).collect();
-    format!("{facts}\n\n{members}{regions}{warnings}")
-}
-
-/// The nodes of each region, what its loss would do, and where the leader should be.
-fn regions(report: &ClusterReport) -> Vec<String> {
-    let members = &report.status.members;
-    let voters = || members.iter().filter(|member| member.role != MemberRole::Learner);
-    let regions: BTreeSet<&Region> = members.iter().flat_map(|member| &member.region).collect();
-    let lines = regions.into_iter().map(|region| {
-        let is_there = |member: &&PlacedMember| member.region.as_ref() == Some(region);
-        let ids: Vec<String> =
-            members.iter().filter(is_there).map(|node| node.id.to_string()).collect();
-        let left = voters().filter(|voter| !is_there(voter) && !is_silent(voter)).count();
-        let (ids, all) = (ids.join(", "), voters().count());
-        let effect = if left > all / 2 { "is survived" } else { "stops all writes" };
-        format!("region {region} (node {ids}): its loss {effect}, with {left} of {all} voters left")
-    });
-    let prefer = report.prefer.iter().map(|prefer| format!("preferred for the leader: {prefer}"));
-    lines.chain(prefer).collect()
-}
-
-fn is_silent(member: &&PlacedMember) -> bool {
-    member.silent_ms.is_some_and(|ms| ms >= SILENT_MS)
-}
-
-/// What an operator should look into.
-fn warnings(status: &ClusterStatus<PlacedMember>) -> Vec<String> {
-    let silent = status.members.iter().filter(is_silent);
-    let mut warnings: Vec<String> = silent
-        .clone()
-        .map(|member| {
-            let time = seconds(member.silent_ms.unwrap_or_default());
-            format!("node {} has been silent for {time}", member.id)
-        })
-        .collect();
-    let votes = |member: &&PlacedMember| member.role != MemberRole::Learner;
-    let (silent, voters) =
-        (silent.filter(votes).count(), status.members.iter().filter(votes).count());
-    if status.leader.is_none() {
-        warnings.push("this node hears no leader: requests through it wait".to_owned());
-    } else if 2 * silent >= voters {
-        warnings.push(
-            "no majority of the voters answers: nothing can be acquired or completed".to_owned(),
-        );
-    }
-    warnings
-}
-
-fn seconds(ms: u64) -> String {
-    format!("{}.{} s", ms / 1000, ms % 1000 / 100)
-}
-
-#[cfg(test)]
-mod tests {
-    use tenure_api::greeting::Build;
-    use tenure_api::{Member, NodeAddress, NodeRole};
-    use tenure_state_machine::ClusterVersion;
-    use tenure_state_machine::placement::{Placement, Preference};
-
-    use super::*;
-
-    /// The status as the leader, node 1, sees it: how long each other voter has been silent.
-    fn report(silent_ms: [u64; 2], placement: &Placement) -> ClusterReport {
-        let address = |id: u64| NodeAddress { id, http: format!("h:{id}"), rpc: format!("r:{id}") };
-        let member = |id: u64, silent_ms| {
-            let NodeAddress { id, http, rpc } = address(id);
-            let role = if id == 1 { MemberRole::Leader } else { MemberRole::Voter };
-            let (matched_index, silent_ms) = (Some(7), Some(silent_ms));
-            Member { id, http, rpc, role, matched_index, silent_ms, version: Some(Build::this()) }
-        };
-        let status = ClusterStatus {
-            cluster_id: "c".to_owned(),
-            incarnation: None,
-            id: 1,
-            role: NodeRole::Leader,
-            leader: Some(address(1)),
-            term: 1,
-            members: vec![member(1, 0), member(2, silent_ms[0]), member(3, silent_ms[1])],
-            last_index: 7,
-            committed_index: 7,
-            applied_index: 7,
-            snapshot_index: None,
-            clock_ms: 1,
-            cluster_version: ClusterVersion::NEWEST,
-            version: Build::this(),
-        };
-        ClusterReport::new(status, placement, false)
-    }
-
-    fn status(silent_ms: [u64; 2]) -> ClusterStatus<PlacedMember> {
-        report(silent_ms, &Placement::default()).status
-    }
-
-    #[test]
-    fn the_status_says_what_the_loss_of_each_region_would_do() {
-        let names = (1..).zip(["eu", "eu", "us"].map(|name| name.parse().unwrap()));
-        let placement =
-            Placement { regions: names.collect(), prefer: Preference::Auto, moved_ms: None };
-        let sent = serde_json::to_vec(&report([90, 90], &placement)).unwrap();
-        assert_eq!(
-            regions(&serde_json::from_slice(&sent).unwrap()),
-            [
-                "region eu (node 1, 2): its loss stops all writes, with 1 of 3 voters left",
-                "region us (node 3): its loss is survived, with 2 of 3 voters left",
-                "preferred for the leader: auto",
-            ]
-        );
-        assert!(regions(&report([9000, 90], &placement))[1].contains("stops all writes"));
-    }
-
-    #[test]
-    fn the_status_says_what_to_look_into() {
-        assert_eq!(warnings(&status([90, 90])), Vec::<String>::new());
-        assert_eq!(warnings(&status([90, 12_345])), ["node 3 has been silent for 12.3 s"]);
-        let stuck = warnings(&status([3000, 4000]));
-        assert_eq!(stuck.len(), 3, "{stuck:?}");
-        assert!(stuck[2].starts_with("no majority of the voters answers"), "{stuck:?}");
-        let lost = ClusterStatus { leader: None, ..status([90, 90]) };
-        assert_eq!(warnings(&lost), ["this node hears no leader: requests through it wait"]);
-        let table = status_table(&report([90, 12_345], &Placement::default()));
-        assert!(table.contains("12.3 s") && table.ends_with("silent for 12.3 s"), "{table}");
     }
 }

@@ -4,6 +4,8 @@ use std::process::ExitCode;
 use std::time::Duration;
 
 use anyhow::Context as _;
+use futures_util::StreamExt as _;
+use futures_util::stream::FuturesUnordered;
 use hyper::Method;
 use tenure_api::greeting::{Hello, Role};
 use tenure_api::{Code, Content, Response};
@@ -17,6 +19,8 @@ use super::output::{self, Format, say};
 /// The nodes that are asked by default: those of `tenure dev`.
 pub(super) const ENDPOINTS: &str =
     "http://127.0.0.1:7601,http://127.0.0.1:7602,http://127.0.0.1:7603";
+/// After this time without an answer, the next node is asked, too.
+const PATIENCE: Duration = Duration::from_secs(1);
 
 /// The flags that say how to reach a cluster over HTTP.
 #[derive(Debug, clap::Args)]
@@ -61,8 +65,8 @@ impl Nodes {
         self.ask(method != Method::GET, ask).await
     }
 
-    /// Calls `ask` with a client, the address of each node and the time limit, until one can be
-    /// connected. `changes` tells whether the request may have had an effect if its answer is lost.
+    /// Calls `ask` with a client, the address of the first node that answers, and the time limit.
+    /// `changes` tells whether the request may have had an effect if its answer is lost.
     ///
     /// # Errors
     /// The exit code, if there is no answer. The reason is printed.
@@ -71,41 +75,100 @@ impl Nodes {
         changes: bool,
         ask: impl AsyncFn(&http::Client, &str, Duration) -> Result<Answer, HttpError>,
     ) -> Result<Answer, ExitCode> {
-        let keys = self.access.keys(&self.endpoints).map_err(|invalid| {
+        let keys = self.keys()?;
+        let (client, limit) = (http::Client::new(keys.clone()), self.deadline.duration());
+        let fail = |error: HttpError, code: Code| {
+            say(format_args!("tenure: {:#}", anyhow::Error::from(error)));
+            output::exit(code.row().exit)
+        };
+        let address = match self.responsive(&client).await {
+            Ok(address) => address,
+            Err(Some(error)) => return Err(fail(error, Code::NoLeader)),
+            Err(None) => return Err(output::exit(Code::NoLeader.row().exit)),
+        };
+        let answer = match ask(&client, address, limit).await {
+            // It may be an RPC port. Then the request had no effect there.
+            Err(error @ HttpError::Http { .. }) => match http_address(&keys, address).await {
+                Ok(http) => ask(&client, &http, limit).await,
+                Err(dial) if matches!(dial.downcast_ref(), Some(DialError::Protocol { .. })) => {
+                    say(format_args!("tenure: {dial}"));
+                    return Err(ExitCode::FAILURE);
+                }
+                Err(_) => Err(error),
+            },
+            answer => answer,
+        };
+        answer.map_err(|error| match changes && error.may_have_had_effect() {
+            true => fail(error, Code::OutcomeUnknown),
+            false => fail(error, Code::NoLeader),
+        })
+    }
+
+    /// Gets `path` from one node after the other, until `read` accepts an answer. Each node has at most
+    /// `limit`.
+    ///
+    /// # Errors
+    /// The exit code, if the CA or the credential cannot be read. The reason is printed.
+    pub(super) async fn find<T>(
+        &self,
+        path: &str,
+        limit: Duration,
+        read: impl Fn(&Answer) -> Option<T>,
+    ) -> Result<Option<T>, ExitCode> {
+        let (keys, limit) = (self.keys()?, limit.min(self.deadline.duration()));
+        let client = http::Client::new(keys.clone());
+        let get = async |address: &str| {
+            let mut answer = client.request(address, Method::GET, path, None, limit).await;
+            if let Err(HttpError::Http { .. }) = answer {
+                let http = http_address(&keys, address).await.map_err(drop)?;
+                answer = client.request(&http, Method::GET, path, None, limit).await;
+            }
+            answer.ok().and_then(|answer| read(&answer)).ok_or(())
+        };
+        Ok(first_success(self.endpoints.iter().map(|address| get(address))).await.ok())
+    }
+
+    fn keys(&self) -> Result<Keys, ExitCode> {
+        self.access.keys(&self.endpoints).map_err(|invalid| {
             say(format_args!("tenure: {invalid}"));
             output::exit(Code::InvalidArgument.row().exit)
-        })?;
-        let (client, limit) = (http::Client::new(keys.clone()), self.deadline.duration());
-        let mut failed = Code::NoLeader;
-        for address in &self.endpoints {
-            let answer = match ask(&client, address, limit).await {
-                // It may be an RPC port. Then the request had no effect there.
-                Err(error @ HttpError::Http { .. }) => match http_address(&keys, address).await {
-                    Ok(http) => ask(&client, &http, limit).await,
-                    Err(dial)
-                        if matches!(dial.downcast_ref(), Some(DialError::Protocol { .. })) =>
-                    {
-                        say(format_args!("tenure: {dial}"));
-                        return Err(ExitCode::FAILURE);
-                    }
-                    Err(_) => Err(error),
-                },
-                answer => answer,
-            };
-            match answer {
-                Ok(answer) => return Ok(answer),
-                // Nothing was sent. Only the reason of the last node is printed.
-                Err(HttpError::Connect { .. }) if Some(address) != self.endpoints.last() => {}
-                Err(error) => {
-                    if changes && error.may_have_had_effect() {
-                        failed = Code::OutcomeUnknown;
-                    }
-                    say(format_args!("tenure: {:#}", anyhow::Error::from(error)));
-                    break;
-                }
-            }
+        })
+    }
+
+    /// The first endpoint that answers at all. A frozen node still accepts connections, and a change
+    /// that was sent to it could not be sent to another.
+    async fn responsive(&self, client: &http::Client) -> Result<&str, Option<HttpError>> {
+        let endpoints = &self.endpoints;
+        if let [only] = endpoints.as_slice() {
+            return Ok(only);
         }
-        Err(output::exit(failed.row().exit))
+        let limit = self.deadline.duration();
+        let probes = endpoints.iter().map(|address| async move {
+            match client.request(address, Method::GET, "/livez", None, limit).await {
+                Err(error @ (HttpError::Connect { .. } | HttpError::Timeout { .. })) => Err(error),
+                Ok(_) | Err(_) => Ok(address.as_str()),
+            }
+        });
+        first_success(probes).await
+    }
+}
+
+/// The first result of the attempts, or else the last error. The next one begins as soon as one has
+/// failed, or after [`PATIENCE`]; the earlier ones go on.
+async fn first_success<T, E>(
+    mut attempts: impl ExactSizeIterator<Item = impl Future<Output = Result<T, E>>>,
+) -> Result<T, Option<E>> {
+    let (mut running, mut failed) = (FuturesUnordered::new(), None);
+    loop {
+        running.extend(attempts.next());
+        tokio::select! {
+            ended = running.next() => match ended {
+                Some(Ok(found)) => return Ok(found),
+                Some(Err(error)) => failed = Some(error),
+                None => return Err(failed),
+            },
+            () = tokio::time::sleep(PATIENCE), if attempts.len() > 0 => {}
+        }
     }
 }
 

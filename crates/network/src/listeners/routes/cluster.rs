@@ -1,12 +1,14 @@
 //! The routes that show and change the cluster itself.
 
+use std::time::Duration;
+
 use axum::body::Body;
 use axum::extract::{Path, RawQuery, State};
 use axum::http::header::{CONTENT_TYPE, X_CONTENT_TYPE_OPTIONS};
 use axum::http::{HeaderName, HeaderValue, StatusCode};
 use axum::response::{IntoResponse as _, Response as AxumResponse};
-use tenure_api::frame::{Ask, Change};
-use tenure_api::{Refusal, Response, body, query};
+use tenure_api::frame::{Ask, Change, Consistency};
+use tenure_api::{Refusal, Response, SILENT_MS, body, query};
 use tenure_state_machine::access::{ClusterVerb, Need};
 
 use super::{NO_BUDGET, Shared, allow, answer, ask, borrowed, invalid, observe, pairs, read};
@@ -17,10 +19,31 @@ use crate::request::origin::Origin;
 /// The header with this node's RPC address.
 const RPC: HeaderName = HeaderName::from_static("x-tenure-rpc");
 
-pub(super) async fn status(State(app): Shared, origin: Origin) -> AxumResponse {
-    let status =
-        || Response::cluster(app.members.status(), &app.state.placement(), app.config.insecure);
-    let mut response = answer(observe(&app, origin).map(|()| status()));
+/// Time for a majority to confirm the leader. An election fits into it.
+const CONFIRM: Duration = Duration::from_millis(SILENT_MS);
+
+pub(super) async fn status(
+    State(app): Shared,
+    origin: Origin,
+    RawQuery(query): RawQuery,
+) -> AxumResponse {
+    let answered = async {
+        observe(&app, origin)?;
+        // This route has always ignored parameters that it does not know.
+        let mut pairs = pairs(query.as_deref());
+        pairs.retain(|(name, _)| name == "consistency");
+        if !pairs.is_empty() && query::consistency(borrowed(&pairs))? == Consistency::Linearizable {
+            // The smallest request that needs a read index.
+            app.router.ask(Ask::Grants, CONFIRM, origin).await?;
+        }
+        let mut status = app.members.status();
+        // In Raft a follower hears only its leader. But it asks all members for their reports.
+        for member in &mut status.members {
+            member.silent_ms = member.silent_ms.or_else(|| app.recorder.silent_ms(member.id));
+        }
+        Ok(Response::cluster(status, &app.state.placement(), app.config.insecure))
+    };
+    let mut response = answer(answered.await);
     // A worker may not see the cluster, but has to find the port for native clients.
     if response.status() == StatusCode::FORBIDDEN
         && let Ok(rpc) = HeaderValue::from_str(&app.config.address.rpc)

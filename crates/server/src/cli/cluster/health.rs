@@ -1,0 +1,65 @@
+//! `tenure cluster health`: whether the cluster can decide requests now.
+
+use std::process::ExitCode;
+use std::time::Duration;
+
+use hyper::Method;
+use serde_json::json;
+use tenure_api::{ClusterReport, Code};
+
+use super::status;
+use crate::cli::http::Answer;
+use crate::cli::nodes::{self, Nodes};
+use crate::cli::output::{self, Format};
+use crate::cli::terminal::warning;
+
+/// Time for a node to answer. One without a majority says so sooner.
+const LIMIT: Duration = Duration::from_secs(5);
+
+/// One node with a majority is enough: the first endpoint may be cut off from the others.
+pub(super) async fn run(nodes: &Nodes, format: Format) -> anyhow::Result<ExitCode> {
+    let confirmed = nodes.find("/v1/cluster?consistency=linearizable", LIMIT, |answer| {
+        // Earlier builds ignore the parameter.
+        read(answer).filter(|report| {
+            let (answering, all) = status::voters(&report.status);
+            report.status.leader.is_some() && answering > all / 2
+        })
+    });
+    match confirmed.await {
+        Ok(Some(report)) => return print(format, &report, true),
+        Ok(None) => {}
+        Err(code) => return Ok(code),
+    }
+    match nodes.request(Method::GET, "/v1/cluster", None).await {
+        Ok(answer) => match read(&answer) {
+            Some(report) => print(format, &report, false),
+            None if answer.status >= 400 => nodes::print(format, &answer),
+            None => anyhow::bail!("the answer is no status of a cluster"),
+        },
+        Err(code) => Ok(code),
+    }
+}
+
+fn read(answer: &Answer) -> Option<ClusterReport> {
+    serde_json::from_slice(&answer.body).ok().filter(|_| answer.status == 200)
+}
+
+fn print(format: Format, report: &ClusterReport, is_healthy: bool) -> anyhow::Result<ExitCode> {
+    let status = &report.status;
+    let leader = status.leader.as_ref().map(|leader| leader.id).filter(|_| is_healthy);
+    let (answering, all) = status::voters(status);
+    if format == Format::Json {
+        let silent = status.members.iter().filter(status::is_silent).map(|member| member.id);
+        let silent = Vec::from_iter(silent);
+        output::line(
+            json!({ "healthy": is_healthy, "leader": leader, "voters": all, "silent": silent }),
+        )?;
+    } else {
+        output::line(match leader {
+            Some(id) => format!("healthy: node {id} leads, and {answering} of {all} voters answer"),
+            None => format!("unhealthy: no majority of the {all} voters confirms a leader"),
+        })?;
+        status::warnings(status).into_iter().try_for_each(|line| output::line(warning(line)))?;
+    }
+    Ok(if is_healthy { ExitCode::SUCCESS } else { output::exit(Code::NoLeader.row().exit) })
+}
