@@ -21,4 +21,5 @@ mod restore;
 mod run;
 mod secured;
 mod service;
+mod status;
 mod upkeep;
