@@ -7,8 +7,11 @@ use std::time::Duration;
 use rustix::process::Signal;
 use serde_json::Value;
 use tenure_jepsen::cluster::{Cluster, Ports};
+use tenure_jepsen::eventually;
 use tenure_jepsen::http::get;
 use tenure_jepsen::process::{Process, output, tenure};
+
+use crate::status::pasted;
 
 /// Time limit for a process to start, or to end.
 const STARTS: Duration = Duration::from_secs(30);
@@ -103,6 +106,58 @@ fn the_doctor_looks_at_a_node_that_runs_and_at_one_that_has_stopped() {
     let of_other = flags.iter().map(|flag| if flag == "1" { "2".to_owned() } else { flag.clone() });
     let (_, findings) = doctor(&of_other.collect::<Vec<_>>());
     assert_found(&findings, "data", "problem", "belongs to node 1, not to node 2");
+}
+
+/// What the doctor advises for a check.
+fn advice(flags: &[String], check: &str) -> String {
+    let found = tenure(&["doctor", "-o", "json"]).args(flags).output().unwrap();
+    let found: Value = serde_json::from_slice(&found.stdout).unwrap();
+    let mut findings = found["findings"].as_array().unwrap().iter();
+    let finding = findings.find(|finding| finding["check"] == check).unwrap();
+    finding["do"].as_str().unwrap_or_default().to_owned()
+}
+
+#[test]
+fn the_doctor_knows_a_lost_disk_and_its_advice_works_when_it_is_pasted() {
+    let mut cluster = Cluster::start();
+    let node = cluster.node(cluster.follower()).clone();
+    let flags = &node.command[2..];
+    cluster.kill(node.id);
+    std::fs::remove_dir_all(&node.data_dir).unwrap();
+    std::fs::create_dir_all(std::path::Path::new(&node.data_dir).join("lost+found")).unwrap();
+    assert_found(&doctor(flags).1, "data", "problem", "it has lost its disk");
+    // The start is refused, and leaves files behind.
+    let mut refused = Process::start(tenure(&["server"]).args(flags));
+    assert_eq!(refused.ends_within(STARTS).code(), Some(1));
+    assert_found(&doctor(flags).1, "data", "problem", "it has lost its disk");
+
+    eventually("the leader misses it", STARTS, || {
+        let status = get(&cluster.node(cluster.leader()).http, "/v1/cluster").ok()?.body();
+        let mut members = status["members"].as_array()?.iter();
+        members.any(|member| member["silent_ms"].as_u64() > Some(3000)).then_some(())
+    });
+    let mut replacing =
+        Process::start(&mut pasted(advice(flags, "data").split('`').nth(1).unwrap()));
+    eventually("a new id is set aside", STARTS, || advice(flags, "data").is_empty().then_some(()));
+    cluster.restart(node.id);
+    assert_eq!(replacing.ends_within(STARTS).code(), Some(0));
+}
+
+#[test]
+fn the_doctor_knows_a_removed_node_and_a_cluster_without_a_leader() {
+    let mut cluster = Cluster::start();
+    let (leader, removed) = (cluster.leader(), cluster.follower());
+    let flags = |cluster: &Cluster, id| cluster.node(id).command[2..].to_vec();
+    cluster.kill(removed);
+    let remove = ["cluster", "remove", &removed.to_string(), "--endpoints", &cluster.endpoints()];
+    eventually("it is removed", STARTS, || output(&remove).status.success().then_some(()));
+    assert_found(&doctor(&flags(&cluster, removed)).1, "data", "problem", "has removed it");
+
+    cluster.kill(6 - leader - removed);
+    let flags = flags(&cluster, leader);
+    eventually("the doctor misses the leader", STARTS, || {
+        advice(&flags, "leader").contains("Delete no data directory").then_some(())
+    });
 }
 
 #[test]

@@ -13,6 +13,7 @@
 //! - A node that is stopped has its whole log read. With ten million entries this takes a while.
 
 mod certificates;
+mod cluster;
 mod data;
 mod disk;
 mod machine;
@@ -25,6 +26,7 @@ use std::process::ExitCode;
 use anyhow::Context as _;
 use serde::Serialize;
 use serde_json::json;
+use tenure_storage::{Disk, OpenError, survey};
 
 use crate::cli::output::{self, Format};
 use crate::node::config::{self, Config, MIN_FREE_DISK_BYTES};
@@ -107,20 +109,31 @@ async fn examine_node(config: &Config) -> Vec<Finding> {
             return findings;
         }
     };
+    let surveyed = survey(&Disk::real(), &config.data_dir);
+    let (stored, is_in_use) =
+        (surveyed.as_ref().ok(), matches!(surveyed, Err(OpenError::InUse { .. })));
+    let greeted = ports::greet(&keys, &config.node.rpc, config.cluster_id.clone()).await;
     // With `--id auto`, and after `cluster replace`, a node has a larger id than its settings.
-    let is_own =
-        |id: &u64| *id == config.node.id || *id > config.node.id && data::is_in_use(config);
-    let running = ports::answering(config, &keys).await.filter(is_own);
-    let runs = running.is_some();
+    let is_own = |id: u64| id == config.node.id || id > config.node.id && is_in_use;
+    let own = greeted.as_ref().ok().filter(|connection| is_own(connection.node_id()));
+    if is_in_use && let Err(error) = &greeted {
+        let (why, _) = cluster::explain(error, &config.node.rpc);
+        let advice = "correct what else is found here, a certificate for example, and read the \
+                      node's log. If the node hangs or has other settings, restart it with its data";
+        findings.push(Finding::problem(
+            "node",
+            format!("it runs, but does not answer: {why}"),
+            advice,
+        ));
+    }
+    let runs = own.is_some() || is_in_use && greeted.is_err();
     findings.extend(ports::own(config, runs).await);
-    let (data, stored) = data::examine(config, runs);
-    findings.push(data);
-    let status = versions::status(config, &keys, runs).await;
-    findings.push(versions::examine(config, status.as_ref(), stored.as_ref()));
-    let id = running.or(stored.as_ref().map(|stored| stored.identity.node_id));
+    let id = own.map(|own| own.node_id()).or(stored.map(|stored| stored.identity.node_id));
     let known = known_as(config, id.unwrap_or(config.node.id));
-    let peers = ports::Peers::of(&known, status, stored);
-    findings.extend(peers.examine(&keys).await);
+    let cluster = cluster::Cluster::find(&known, &keys, own, stored).await;
+    findings.push(data::examine(config, runs, &surveyed, &cluster));
+    findings.push(versions::examine(config, &cluster, stored));
+    findings.extend(cluster.examine(config).await);
     findings
 }
 
@@ -148,6 +161,8 @@ fn settings(args: config::Args) -> (Option<Config>, Finding) {
 
 fn table(findings: &[Finding]) -> String {
     let mut table = output::table();
+    // A command that is broken into lines could not be pasted.
+    table.set_content_arrangement(comfy_table::ContentArrangement::Disabled);
     for Finding { check, verdict, found, advice } in findings {
         let verdict = match verdict {
             Verdict::Ok => "ok",

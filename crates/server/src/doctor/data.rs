@@ -1,54 +1,110 @@
-//! Whether the data directory is this node's, and whole.
+//! Whether the data directory is this node's, whole, and still a part of its cluster.
 
-use tenure_api::NEXT_ID;
-use tenure_storage::{Disk, OpenError, Survey, survey};
+use std::io::ErrorKind;
+
+use tenure_api::{Member, MemberRole, NEXT_ID};
+use tenure_storage::{OpenError, Survey};
 
 use super::Finding;
+use super::cluster::Cluster;
 use crate::node::config::{Config, Entrance};
 
 const CHECK: &str = "data";
 
 /// What the data directory holds can be read only while no node runs on it.
-pub(super) fn examine(config: &Config, runs: bool) -> (Finding, Option<Survey>) {
+pub(super) fn examine(
+    config: &Config,
+    runs: bool,
+    surveyed: &Result<Survey, OpenError>,
+    cluster: &Cluster,
+) -> Finding {
     let dir = config.data_dir.display();
-    if runs {
-        return (Finding::ok(CHECK, format!("the node uses {dir}")), None);
+    let (error, kind) = match surveyed {
+        _ if runs => return Finding::ok(CHECK, format!("the node uses {dir}")),
+        Ok(survey) => return judge(config, survey, cluster),
+        Err(error @ OpenError::Unusable { source, .. }) => (error, source.kind()),
+        Err(error) => return Finding::problem(CHECK, error.to_string(), "delete nothing before"),
+    };
+    if kind == ErrorKind::NotFound && !config.data_dir.join("state").exists() {
+        return empty(config, cluster);
     }
-    let is_empty =
-        std::fs::read_dir(&config.data_dir).map_or(true, |mut held| held.next().is_none());
-    if is_empty {
-        return (new_node(config), None);
-    }
-    match survey(&Disk::real(), &config.data_dir) {
-        Ok(survey) => (judge(config, &survey), Some(survey)),
-        Err(error) => {
-            let advice = "run this as the user of the node. If the directory is damaged, remove the \
-                          node, and let a new one join: see `tenure cluster --help`";
-            (Finding::problem(CHECK, format!("{:#}", anyhow::Error::from(error)), advice), None)
-        }
-    }
+    let advice = if kind == ErrorKind::PermissionDenied {
+        "run this as the user of the node, and let that own the directory".to_owned()
+    } else {
+        let replace = replace(config, config.node.id, cluster);
+        format!("keep the directory. If it is damaged, rename it. Then {replace}")
+    };
+    Finding::problem(CHECK, error.to_string(), advice)
 }
 
-/// Whether a node runs on the data directory.
-pub(super) fn is_in_use(config: &Config) -> bool {
-    matches!(survey(&Disk::real(), &config.data_dir), Err(OpenError::InUse { .. }))
+/// How a member without its data comes back.
+fn replace(config: &Config, id: u64, cluster: &Cluster) -> String {
+    if !cluster.has_leader {
+        return "start the other voters, because a replacement needs their majority. If their disks \
+                are lost, too, see `tenure recover --help` and `tenure restore --help`"
+            .to_owned();
+    }
+    let replace = cluster.command(config, &format!("cluster replace {id}"));
+    format!("run `{replace}`, and start the node with the settings that it has")
 }
 
-fn new_node(config: &Config) -> Finding {
+/// How a node that is no member becomes one.
+fn join(config: &Config, cluster: &Cluster) -> String {
+    let member = cluster.join(config).unwrap_or("MEMBER");
+    format!("start it with `--id auto --join {member}` instead of its id and --bootstrap")
+}
+
+/// The node has never had a part in a cluster, as far as its disk says. The others may know better.
+fn empty(config: &Config, cluster: &Cluster) -> Finding {
     let dir = config.data_dir.display();
-    match config.entrance {
-        Entrance::None => Finding::problem(
+    let lost = |id: u64| {
+        Finding::problem(
+            CHECK,
+            format!(
+                "{dir} is empty, but node {id} is a member of its cluster: it has lost its disk"
+            ),
+            format!(
+                "if the data is elsewhere or not mounted, correct that. Otherwise {}",
+                replace(config, id, cluster)
+            ),
+        )
+    };
+    let new = |what: &str| Finding::ok(CHECK, format!("{dir} is empty: {what}"));
+    let is_first = matches!(config.entrance, Entrance::Bootstrap(_));
+    let members = cluster.status.as_ref().map(|status| &status.members);
+    let is_here = |member: &&Member| member.rpc == config.node.rpc;
+    match (members.map(|members| members.iter().rfind(is_here)), cluster.generation) {
+        _ if config.entrance == Entrance::None => Finding::problem(
             CHECK,
             format!("{dir} is empty, and the settings name no cluster"),
-            "give --bootstrap for one of the first nodes, or --join for a further one",
+            "if the node has had data, name or mount that. Otherwise give --join for a running \
+             cluster, or --bootstrap for one that never ran",
         ),
-        Entrance::Bootstrap(_) | Entrance::Join(_) | Entrance::Members(_) => {
-            Finding::ok(CHECK, format!("{dir} is empty: the node will be a new one"))
+        (_, None) if is_first => {
+            new("no other node has data or answers, so a new cluster will begin")
         }
+        (_, None) => new("the node will ask to join"),
+        (Some(Some(it)), _) if it.role != MemberRole::Learner || it.matched_index > Some(0) => {
+            lost(it.id)
+        }
+        (Some(Some(it)), _) => new(&format!("the cluster waits for it as node {}", it.id)),
+        (Some(None), _) if is_first => Finding::problem(
+            CHECK,
+            format!("{dir} is empty, and the cluster goes on without this node"),
+            join(config, cluster),
+        ),
+        (Some(None), _) => new("the node will be a new one"),
+        // A cluster begins only with all its first nodes.
+        (None, Some(1)) if is_first => lost(config.node.id),
+        (None, Some(_)) => Finding::warning(
+            CHECK,
+            format!("{dir} is empty, and the cluster runs: this node is new, or has lost its disk"),
+            "to find out which, set TENURE_CREDENTIAL_FILE and run this again",
+        ),
     }
 }
 
-fn judge(config: &Config, survey: &Survey) -> Finding {
+fn judge(config: &Config, survey: &Survey, cluster: &Cluster) -> Finding {
     let (dir, wanted) = (config.data_dir.display(), config.node.id);
     let (id, cluster_id) = (survey.identity.node_id, &survey.identity.cluster_id);
     let advice = "name the node's own --data-dir";
@@ -60,6 +116,25 @@ fn judge(config: &Config, survey: &Survey) -> Finding {
         let found = format!("{dir} belongs to cluster {cluster_id}, not to {wanted}");
         return Finding::problem(CHECK, found, advice);
     }
-    let last = survey.last.map_or(0, |last| last.index);
-    Finding::ok(CHECK, format!("{dir} has node {id}, up to log index {last}"))
+    // A start that was refused leaves a directory without a log.
+    let Some(last) = survey.last else { return empty(config, cluster) };
+    let generation = survey.incarnation.map_or(1, |it| u64::from(it.generation));
+    let is_removed = cluster.status.as_ref().is_some_and(|status| {
+        status.applied_index >= last.index && status.members.iter().all(|member| member.id != id)
+    });
+    let gone = if survey.incarnation.is_some() && cluster.generation > Some(generation) {
+        "was restored or recovered without it"
+    } else if is_removed {
+        "has removed it"
+    } else {
+        return Finding::ok(CHECK, format!("{dir} has node {id}, up to log index {}", last.index));
+    };
+    Finding::problem(
+        CHECK,
+        format!("{dir} has node {id}, but the cluster {gone}"),
+        format!(
+            "do not start it with this data. Rename the directory, and {}",
+            join(config, cluster)
+        ),
+    )
 }

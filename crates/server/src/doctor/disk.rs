@@ -1,7 +1,7 @@
 //! Whether the disk keeps data, is fast enough, and has space.
 
 use std::fs;
-use std::io::{self, Write as _};
+use std::io::{self, ErrorKind, Write as _};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
@@ -12,6 +12,10 @@ use super::Finding;
 
 const DISK: &str = "disk";
 const SPACE: &str = "disk space";
+const MAKE_ROOM: &str = "make the disk larger, or free space outside the data directory: delete no \
+                         file in it";
+const MOVE: &str = "name a --data-dir on a local disk; if the node has data, stop it and move that \
+                    there";
 
 /// Number of flushes that are measured.
 const FLUSHES: usize = 200;
@@ -40,13 +44,19 @@ pub(super) fn examine(dir: &Path, min_free: u64) -> Vec<Finding> {
         Err(error) => Finding::problem(
             DISK,
             format!("cannot write to {}: {error}", dir.display()),
-            "run this as the user of the node, and let it own its data directory",
+            if matches!(error.kind(), ErrorKind::StorageFull | ErrorKind::QuotaExceeded) {
+                MAKE_ROOM
+            } else if error.kind() == ErrorKind::PermissionDenied {
+                "run this as the user of the node, and let it own its data directory"
+            } else {
+                "see how it is mounted, and what the kernel's log says of the disk"
+            },
         ),
     });
     findings.push(match Disk::real().free_bytes(&dir) {
         Ok(free) => space(&dir, free, min_free),
         Err(error) => {
-            Finding::problem(SPACE, format!("unknown: {error}"), "name another --data-dir")
+            Finding::problem(SPACE, format!("unknown: {error}"), "see whether the disk is mounted")
         }
     });
     findings
@@ -78,17 +88,17 @@ fn lasting(dir: &Path, kind: &str) -> Option<Finding> {
         "tmpfs" | "ramfs" => Some(Finding::problem(
             DISK,
             found("what is written there is gone after a restart"),
-            "name a --data-dir on a disk",
+            MOVE,
         )),
         "overlay" => Some(Finding::warning(
             DISK,
             found("what is written there is gone with the container"),
-            "mount a volume for --data-dir",
+            "mount a volume for --data-dir; if the node has data, stop it and move that there",
         )),
         "nfs" | "nfs4" | "cifs" | "smb3" | "9p" => Some(Finding::warning(
             DISK,
             found("a node waits whenever the network does, and locks may not hold"),
-            "name a --data-dir on a disk of this machine, or on a block device",
+            MOVE,
         )),
         _ => None,
     }
@@ -137,11 +147,11 @@ fn space(dir: &Path, free: u64, min_free: u64) -> Finding {
     let gib = |bytes: u64| format!("{}.{} GiB", bytes / GIB, bytes % GIB * 10 / GIB);
     let found = format!("{} free ({})", gib(free), dir.display());
     if free < min_free {
-        let found = format!("{found}: acquires and completes are refused");
-        Finding::problem(SPACE, found, "free some space, or move the node to a larger disk")
+        let found = format!("{found}: acquires and completes are refused while this node leads");
+        Finding::problem(SPACE, found, MAKE_ROOM)
     } else if free < min_free.saturating_add(ROOM_BYTES) {
         let advice = format!(
-            "free some: a snapshot may need {} at once, and acquires are refused below {}",
+            "{MAKE_ROOM}. A snapshot may need {} at once, and acquires are refused below {}",
             gib(ROOM_BYTES),
             gib(min_free)
         );

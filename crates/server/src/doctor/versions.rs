@@ -2,41 +2,17 @@
 
 use std::collections::BTreeSet;
 
-use tenure_api::ClusterStatus;
 use tenure_state_machine::ClusterVersion;
 use tenure_storage::Survey;
 
 use super::Finding;
-use crate::cli::access::Keys;
-use crate::cli::http;
-use crate::node::config::{Config, Entrance};
-use crate::node::join;
+use super::cluster::Cluster;
+use crate::node::config::Config;
 
 const CHECK: &str = "versions";
 
-/// The status of the cluster, from this node or from another one. None if no node answers, or if they
-/// ask for a credential and the environment has none.
-pub(super) async fn status(config: &Config, keys: &Keys, runs: bool) -> Option<ClusterStatus> {
-    let client = http::Client::new(keys.clone());
-    let own = runs.then_some(&config.node.http);
-    let others: Vec<&String> = match &config.entrance {
-        Entrance::Bootstrap(nodes) => nodes.iter().map(|node| &node.http).collect(),
-        Entrance::Join(address) => vec![address],
-        Entrance::Members(_) | Entrance::None => Vec::new(),
-    };
-    for address in own.into_iter().chain(others) {
-        if let Ok(status) = join::status(&client, address).await {
-            return Some(status);
-        }
-    }
-    None
-}
-
-pub(super) fn examine(
-    config: &Config,
-    status: Option<&ClusterStatus>,
-    stored: Option<&Survey>,
-) -> Finding {
+pub(super) fn examine(config: &Config, nodes: &Cluster, stored: Option<&Survey>) -> Finding {
+    let status = nodes.status.as_ref();
     let build = env!("CARGO_PKG_VERSION");
     let own = format!("this build is {build}");
     let cluster = status.map(|status| status.cluster_version);
@@ -53,12 +29,20 @@ pub(super) fn examine(
     }
     let members = status.map(|status| &*status.members).unwrap_or_default();
     let builds = members.iter().filter_map(|member| member.version.as_ref());
-    let builds: BTreeSet<&str> = builds.map(|version| &*version.build).chain([build]).collect();
+    let builds = builds.map(|it| (&*it.build, it.max)).chain([(build, config.versions.max)]);
+    let builds: BTreeSet<(&str, u16)> = builds.collect();
+    let finalize = nodes.command(config, "cluster finalize");
+    let advice = format!("`{finalize}` ends the upgrade; no node can go back after that");
     if builds.len() > 1 {
-        let builds = Vec::from_iter(builds).join(", ");
-        let advice =
-            "finish the upgrade, one node at a time, and then call `tenure cluster finalize`";
+        let name = |(build, max)| format!("{build} for cluster version {max}");
+        let builds = Vec::from_iter(builds.into_iter().map(name)).join(", and ");
+        let advice = format!("upgrade the rest, one node at a time. Then {advice}");
         return Finding::warning(CHECK, format!("{own}, and the cluster has {builds}"), advice);
     }
-    Finding::ok(CHECK, format!("{own}, and the cluster has version {cluster}"))
+    let (found, newest) =
+        (format!("{own}, and the cluster has version {cluster}"), config.versions.max);
+    if status.is_some() && cluster < newest {
+        return Finding::warning(CHECK, format!("{found}, but could have {newest}"), advice);
+    }
+    Finding::ok(CHECK, found)
 }
