@@ -7,7 +7,7 @@ from urllib.parse import urlencode
 
 import pytest
 from selenium import webdriver
-from selenium.webdriver import Keys
+from selenium.webdriver import ActionChains, Keys
 
 from cluster import wait_for
 from tenure import Payload
@@ -15,6 +15,10 @@ from tenure import Payload
 SHIFTS = """window.shifted = 0;
 new PerformanceObserver((all) => all.getEntries().forEach((one) => (shifted += one.value)))
   .observe({ type: "layout-shift", buffered: true });"""
+CLIPPED = """return [...document.querySelectorAll("main :not(svg, svg *, pre, input)")]
+  .filter((it) => it.checkVisibility() && it.clientWidth > 0)
+  .filter((it) => it.scrollWidth > it.clientWidth + 1 || it.scrollHeight > it.clientHeight + 1)
+  .map((it) => it.outerHTML.slice(0, 80));"""
 ATTACK = "<img src=x onerror=alert(1)>'\"</td><script>alert(2)</script>#?&%2F/.."
 
 
@@ -63,6 +67,7 @@ class Browser(webdriver.Chrome):
         found = self.execute_script("return axe.run({preload: false}).then((it) => it.violations)")
         assert [(one["id"], [node["html"] for node in one["nodes"]]) for one in found] == []
         assert self.execute_script("return document.documentElement.scrollWidth <= innerWidth")
+        assert self.execute_script(CLIPPED) == []
 
 
 @pytest.fixture
@@ -92,6 +97,14 @@ def test_an_operator_logs_in_and_watches_a_leader_die_and_return(dev, browser):
     for order in range(30):
         cluster.client.once("mail", f"order-{order % 10}", lambda: None)
     browser.shows("#outcomes", "replay\t20")
+    browser.shows("#members", cluster.nodes[third]["rpc"])
+    assert browser.one("#members").rect["y"] < browser.one("#latency").rect["y"]
+    ActionChains(browser).move_to_element(browser.one("#throughput")).perform()
+    browser.shows("#throughput .values", ":")
+    # An outlier of two seconds leaves room between one millisecond and two.
+    heights = "import('./plot.js').then((it) => [1e3, 2e3].map(it.logarithmic([1e3, 2e6]).height))"
+    low, high = browser.execute_script(f"return {heights}")
+    assert high - low > 0.05
 
     cluster.kill(leader)
     browser.shows("#state", f"No answer from node {leader}. One more failure stops all writes.")
@@ -120,14 +133,12 @@ def test_only_an_operator_releases_a_record_and_the_reason_is_kept(dev, browser)
     browser.shows("#found-note", "1 found.")
     browser.one("#found a").click()
     browser.shows("#history", "acquire")
-    browser.confirm("#force-release", "can happen twice", "just looking")
-    browser.shows(
-        "#confirm-result", "nothing was changed. This credential lacks the grant “operate”"
-    )
-    browser.inspect("refused")
-    assert cluster.json("get", "mail", "order-1")["state"] == "in_progress"
+    assert not browser.one("#force-release").is_displayed()
+    browser.one("nav a").click()
+    browser.shows("#members", "leader")
+    assert browser.find_elements("css selector", "#members button") == []
+    browser.back()
 
-    browser.one("#confirm-close").click()
     browser.one("#log-out").click()
     browser.log_in(cluster.credential("operator"))
     browser.shows("#facts", "in progress")
@@ -166,6 +177,7 @@ def test_each_page_is_accessible_and_nothing_moves_when_data_arrives(dev, browse
     browser.get(cluster.url(1) + "/console/#search")
     browser.shows("#found-note", "No records")
     cluster.client.acquire("mail", "k", lease=600)
+    cluster.client.acquire("mail", "long-" * 30, lease=600)
     for page, selector, text in [
         ("overview", "#ages-note", "As of"),
         ("search", "#found", "in progress"),

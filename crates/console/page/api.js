@@ -35,6 +35,19 @@ export async function call(method, path, body) {
   throw new Problem(answer);
 }
 
+let grants;
+
+/** Learns what the credential may do. If that fails, nothing is hidden, and the node decides. */
+export async function readGrants() {
+  grants = await call("GET", "grants").catch(() => undefined);
+}
+
+/** Whether the credential has this verb, on the cluster or on some scope. */
+export const may = (verb) =>
+  grants === undefined ||
+  grants.cluster.some((has) => has === verb || has === "admin") ||
+  grants.scopes.some(({ verbs }) => verbs.includes(verb));
+
 /** A read for a page. It throws once the operator has left that page, so no late answer is shown. */
 export async function get(path, query, signal) {
   const answer = await call("GET", `${path}?${new URLSearchParams(query)}`);

@@ -17,6 +17,13 @@ export const svg = (tag, attributes, ...children) =>
 export const row = (cells) =>
   html("tr", {}, ...cells.map((cell) => html("td", {}, ...[cell ?? "–"].flat())));
 
+/** A row for the table body with this id. On a narrow screen, each cell shows its column's name. */
+export function namedRow(id, cells) {
+  const [made, names] = [row(cells), byId(id).parentElement.tHead.rows[0].cells];
+  for (const cell of made.cells) cell.dataset.name = names[cell.cellIndex].textContent;
+  return made;
+}
+
 export const fact = ([name, value]) =>
   html("div", {}, html("dt", {}, name), html("dd", {}, value ?? "–"));
 

@@ -1,6 +1,6 @@
 // Counts the leases in progress by their age. For that the leader has to read every record.
 
-import { get, repeat } from "./api.js";
+import { get, may, repeat } from "./api.js";
 import { bad, byId, row, update } from "./dom.js";
 
 const AGES = [
@@ -14,6 +14,7 @@ const AGES = [
 const REST = 2000;
 
 export function countLeases(signal) {
+  if (!may("list")) return;
   const [note, button] = [byId("ages-note"), byId("count-leases")];
   const count = async (pages) => {
     const ages = AGES.map(([name, below]) => ({ name, below, all: 0, over: 0 }));

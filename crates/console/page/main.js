@@ -1,6 +1,6 @@
 // Chooses the page by the address, and keeps the line about the state of the cluster.
 
-import { get, isLoggedIn, logIn, logOut, repeat } from "./api.js";
+import { get, isLoggedIn, logIn, logOut, may, readGrants, repeat } from "./api.js";
 import { byId, html, update } from "./dom.js";
 import { countLeases } from "./leases.js";
 import { consoleOf, health } from "./members.js";
@@ -59,8 +59,10 @@ async function watchCluster(signal) {
     if (cluster.insecure) say("bad", `INSECURE: open to all. ${text}`);
     else say(level, text);
     drawOverview(seen);
+    byId("overview-page").classList.remove("loading");
   } catch (problem) {
     if (signal.aborted) return 0;
+    byId("overview-page").classList.remove("loading");
     if (problem.code === "permission_denied") {
       say("warn", `The cluster is not shown. ${problem.message}`);
       // Each refusal is a line in the audit.
@@ -101,4 +103,7 @@ byId("log-out").onclick = () => {
 byId("window").onchange = () => drawOverview(seen);
 addEventListener("resize", () => drawOverview(seen));
 addEventListener("hashchange", route);
-route();
+await readGrants();
+for (const part of document.querySelectorAll("[data-needs]"))
+  part.hidden = !may(part.dataset.needs);
+if (byId("login-page").hidden) route();

@@ -1,8 +1,8 @@
 // The members, their health, and what an operator can do with one.
 
-import { call } from "./api.js";
+import { call, may } from "./api.js";
 import { confirm } from "./confirm.js";
-import { bad, byId, html, row, update } from "./dom.js";
+import { bad, byId, html, namedRow, update } from "./dom.js";
 import { count, size } from "./format.js";
 
 const SILENT_MS = 3000;
@@ -83,17 +83,18 @@ export function drawMembers({ cluster, history }) {
   const rows = cluster.members.toSorted(byRegion).map((member) => {
     const [vitals, isThisNode] = [history.members[member.id], member.id === cluster.id];
     const sizes = [vitals?.disk_free_bytes, vitals?.log_bytes, vitals?.snapshot_bytes];
-    return row([
-      member.region,
+    return namedRow("members", [
       isThisNode
         ? `${member.id} (this)`
-        : html("a", { href: consoleOf(member), title: member.http }, `node ${member.id}`),
+        : html("a", { href: consoleOf(member) }, `node ${member.id}`),
       member.role,
+      [member.http, member.rpc].map((address) => html("div", {}, address)),
+      member.region,
       isSilent(member, history) ? bad("silent") : vitals && count(ahead - vitals.applied_index),
       ...sizes.map((bytes) => (Number.isFinite(bytes) ? size(bytes) : null)),
       member.version?.build,
       vitals?.tls_not_after_s && certificate(vitals.tls_not_after_s, history.unix_ms),
-      buttons(member, isThisNode),
+      ...(may("operate") ? [buttons(member, isThisNode)] : []),
     ]);
   });
   update(byId("members"), rows);

@@ -3,7 +3,7 @@
 import { bad, byId, fact, html, row, update } from "./dom.js";
 import { count, latency, words } from "./format.js";
 import { drawMembers } from "./members.js";
-import { plot } from "./plot.js";
+import { linear, logarithmic, plot } from "./plot.js";
 
 const CLASSES = [
   "acquired",
@@ -38,8 +38,8 @@ export function drawOverview({ cluster, history }) {
   update(byId("tiles"), Object.entries(tiles).map(fact));
 
   const shown = { samples, from, to, names: CLASSES.filter(total) };
-  plot(byId("throughput"), { ...shown, value: rate, format: count });
-  plot(byId("latency"), { ...shown, value: p99, format: latency });
+  plot(byId("throughput"), { ...shown, value: rate, format: count, scaleOf: linear });
+  plot(byId("latency"), { ...shown, value: p99, format: latency, scaleOf: logarithmic });
   const outcomes = CLASSES.map((name) => {
     const now = last?.outcomes[name];
     const key = html("span", { class: `key ${name}` }, words(name));

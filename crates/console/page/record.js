@@ -2,12 +2,15 @@
 
 import { call, fitsPath, get, keysPath, repeat } from "./api.js";
 import { confirm } from "./confirm.js";
-import { bad, byId, fact, row, update } from "./dom.js";
+import { bad, byId, fact, namedRow, update } from "./dom.js";
 import { duration, size, words } from "./format.js";
 
 const PREVIEW_BYTES = 16 * 1024;
-/** The ttl of a record under the steal policy "manual". */
-const NEVER = Number.MAX_SAFE_INTEGER;
+/** The ttls that never end, under the steal policy "manual". */
+const NEVER = new Map([
+  [Number.MAX_SAFE_INTEGER, "never: only an operator ends this lease"],
+  [Number.MAX_SAFE_INTEGER - 1, "never: it waits for the next caller"],
+]);
 
 const ENDS = [
   [
@@ -59,8 +62,6 @@ function reader({ scope, key }, path, signal) {
       return { state: "unknown", why: "A browser cannot name this scope. Use tenure get." };
     try {
       if (mayRead) return await get(path, {}, signal);
-      // The clock of an idle cluster stands still. A listing of all scopes moves it.
-      await get("records", { page_size: 1 }, signal).catch(() => {});
       const { records, at } = await get(keysPath(scope), { prefix: key, page_size: 1 }, signal);
       if (records[0]?.key !== key)
         return { state: "absent", why: "Not in this node's listing, which may lag." };
@@ -90,10 +91,7 @@ function facts(record, elapsed_ms) {
       : {
           Acquired: ago(record.acquired_ms),
           "Lease ends": ends(record.lease_until_ms),
-          "Ttl ends":
-            record.ttl_until_ms === NEVER
-              ? "never: only an operator ends this lease"
-              : ends(record.ttl_until_ms),
+          "Ttl ends": NEVER.get(record.ttl_until_ms) ?? ends(record.ttl_until_ms),
         };
   return Object.entries({
     State: words(record.state),
@@ -142,7 +140,7 @@ function showHistory(path, signal) {
       const page = await get(`${path}/history`, query, signal);
       for (const { index, stamp_ms, command, holder, token } of page.commands) {
         const stamp = new Date(stamp_ms).toISOString().replace("T", " ").slice(0, 19);
-        rows.push(row([index, stamp, words(command), holder, token]));
+        rows.push(namedRow("history", [index, stamp, words(command), holder, token]));
       }
       byId("history").replaceChildren(...rows);
       query.before = page.next_before;

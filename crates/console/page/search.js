@@ -1,7 +1,7 @@
 // Finds records by scope and prefix. The node shows only what the credential may list.
 
 import { fitsPath, get, keysPath } from "./api.js";
-import { bad, byId, html, row } from "./dom.js";
+import { bad, byId, html, namedRow } from "./dom.js";
 import { duration, words } from "./format.js";
 
 /** The most pages that one click reads. A page may be empty if few records match. */
@@ -55,13 +55,9 @@ export function openSearch(signal, asked) {
 }
 
 function line({ scope, key, state, holder, token, ...times }, now_ms) {
-  const link = html(
-    "a",
-    { href: `#record?${new URLSearchParams({ scope, key })}`, title: key },
-    key,
-  );
+  const link = html("a", { href: `#record?${new URLSearchParams({ scope, key })}` }, key);
   const age = duration(now_ms - (times.acquired_ms ?? times.completed_ms));
-  return row([
+  return namedRow("found", [
     link,
     scope,
     times.lease_left_ms === 0 ? bad("lease is over") : words(state),
