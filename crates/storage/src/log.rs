@@ -28,7 +28,7 @@ use tokio::sync::{oneshot, watch};
 use tokio::time::Instant;
 
 use crate::data_dir::DirLock;
-use crate::disk::{Batch, Database, Durability, Family};
+use crate::disk::{Batch, Database, Family};
 use crate::encoded;
 use crate::fail::FailStop;
 use crate::observe::LogCounters;
