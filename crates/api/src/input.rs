@@ -102,7 +102,7 @@ pub fn switch(text: &str) -> Option<bool> {
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Address {
-    /// A name, an IPv4 address, or an IPv6 address in brackets, as it was written.
+    /// A name, an IPv4 address, or an IPv6 address with or without brackets, as it was written.
     pub host: String,
     /// The given port, or that of the scheme.
     pub port: u16,
@@ -157,7 +157,7 @@ fn check_host(host: &str) -> Result<(), NotAnAddress> {
     match host.strip_prefix('[').and_then(|host| host.strip_suffix(']')) {
         Some(inner) if is_ipv6(inner) => Ok(()),
         None if host.is_empty() => Err(NotAnAddress("has no host")),
-        None if host.chars().all(is_of_name) => Ok(()),
+        None if host.chars().all(is_of_name) || is_ipv6(host) => Ok(()),
         None if host.chars().all(|c| c == ':' || c.is_ascii_hexdigit()) => {
             Err(NotAnAddress("needs brackets around an IPv6 address, as in [::1]:7601"))
         }

@@ -56,6 +56,9 @@ impl Client {
 impl ClientBuilder {
     /// Addresses (host:port) of some nodes, tried in this order: RPC ports, or HTTP ports, behind
     /// which the client finds the RPC ports. The client learns the leader's address from them.
+    ///
+    /// Each text may be a list, like the value of `TENURE_ENDPOINTS`. `https://` turns TLS on. What is
+    /// no address is skipped with a warning in the log.
     pub fn endpoints<E: Into<String>>(mut self, endpoints: impl IntoIterator<Item = E>) -> Self {
         self.config.endpoints = endpoints.into_iter().map(Into::into).collect();
         self

@@ -10,6 +10,7 @@ pub(crate) mod credential;
 pub(crate) mod durations;
 mod erase;
 pub(crate) mod http;
+pub(crate) mod input;
 mod list;
 mod listing;
 pub(crate) mod log_name;

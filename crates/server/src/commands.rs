@@ -1,5 +1,6 @@
 //! The command line: all commands, and their exit codes.
 
+mod help;
 mod man;
 #[cfg(test)]
 mod reference;
@@ -9,9 +10,12 @@ use std::path::PathBuf;
 use std::process::ExitCode;
 
 use anyhow::Context as _;
-use clap::{CommandFactory as _, Parser, Subcommand};
+use clap::{Arg, CommandFactory as _, FromArgMatches as _, Parser, Subcommand};
+use tenure_api::greeting::PROTOCOLS;
+use tenure_api::input::trim;
+use tenure_state_machine::Versions;
 
-use crate::cli::output::Format;
+use crate::cli::output::{self, Format};
 use crate::cli::{
     backup, cluster, completions, credential, log_name, nodes, quota, records, recover, restore,
     steal, test, top,
@@ -119,6 +123,9 @@ pub(crate) enum Command {
     #[command(hide = true)]
     Become(Become),
 
+    /// Show the members, the leader and the progress of each node: `tenure cluster status`
+    #[command(after_help = "Example:\n  tenure status --endpoints 127.0.0.1:7601")]
+    Status(cluster::Status),
     /// Show or change the members of the cluster
     Cluster(cluster::Args),
     /// Watch the cluster live: members, throughput and latency by outcome, elections
@@ -182,6 +189,9 @@ pub(crate) enum Command {
     #[command(after_help = "Example:\n  \
         echo '{\"at\":1000,\"acquire\":{\"scope\":\"mail\",\"key\":\"order-1\"}}' | tenure replay")]
     Replay,
+    /// Print the version; with -o json, also the protocols and cluster versions that it knows
+    #[command(after_help = "Example:\n  tenure version -o json")]
+    Version,
     /// Write the manual pages, one for each command
     #[command(after_help = "Example:\n  tenure man /usr/local/share/man/man1")]
     Man {
@@ -197,6 +207,18 @@ pub(crate) enum Command {
 }
 
 impl Cli {
+    /// Reads the arguments and the variables of this process.
+    pub(crate) fn read() -> Result<Self, clap::Error> {
+        let mut definition = Self::definition();
+        let mut given = definition.try_get_matches_from_mut(std::env::args_os())?;
+        Self::from_arg_matches_mut(&mut given).map_err(|error| error.format(&mut definition))
+    }
+
+    /// All commands, with their aliases and their help.
+    fn definition() -> clap::Command {
+        help::grouped(lenient(Self::command()))
+    }
+
     /// Runs the command. Returns the exit code. Errors have exit code 1.
     pub(crate) fn run(self) -> anyhow::Result<ExitCode> {
         let format = self.output;
@@ -212,6 +234,7 @@ impl Cli {
             Command::Output(args) => block_on(Threads::One, args.run()),
             Command::Watch(job) => block_on(Threads::One, watch(job)),
             Command::Become(job) => Ok(become_command(&job)),
+            Command::Status(status) => block_on(Threads::One, status.run(format)),
             Command::Cluster(args) => block_on(Threads::One, args.run(format)),
             Command::Top(nodes) => block_on(Threads::One, top::run(nodes, format)),
             Command::Credential(args) => block_on(Threads::One, args.run(format)),
@@ -230,12 +253,49 @@ impl Cli {
                 let is_well_formed = replay::run(input, output)?;
                 Ok(if is_well_formed { ExitCode::SUCCESS } else { ExitCode::FAILURE })
             }
+            Command::Version => version(format).map(|()| ExitCode::SUCCESS),
             Command::Man { dir } => {
-                man::write(Self::command(), &dir)?;
+                man::write(Self::definition(), &dir)?;
                 Ok(ExitCode::SUCCESS)
             }
-            Command::Completions(args) => args.run(Self::command()),
+            Command::Completions(args) => args.run(Self::definition()),
         }
+    }
+}
+
+/// Gives every command that removes something both usual names, and trims all variables.
+fn lenient(command: clap::Command) -> clap::Command {
+    let aliases: &[&'static str] = match command.get_name() {
+        "rm" => &["remove"],
+        "remove" => &["rm"],
+        "revoke" => &["rm", "remove"],
+        _ => &[],
+    };
+    command.visible_aliases(aliases.iter().copied()).mut_args(trimmed).mut_subcommands(lenient)
+}
+
+/// A file of variables from Windows leaves a CR in each value, and a template leaves some empty. An
+/// empty one counts as not set.
+fn trimmed(flag: Arg) -> Arg {
+    let Some(value) = flag.get_env().and_then(|name| std::env::var(name).ok()) else { return flag };
+    match trim(&value) {
+        "" => flag.env(None),
+        same if same == value => flag,
+        // clap has no other way to replace the value of a variable.
+        less => flag.env(None).default_value(less.to_owned()),
+    }
+}
+
+fn version(format: Format) -> anyhow::Result<()> {
+    const VERSION: &str = env!("CARGO_PKG_VERSION");
+    let range = |known: Versions| serde_json::json!({ "min": known.min, "max": known.max });
+    match format {
+        Format::Table => output::line(format_args!("tenure {VERSION}")),
+        Format::Json => output::line(serde_json::json!({
+            "version": VERSION,
+            "protocols": range(PROTOCOLS),
+            "cluster_versions": range(Versions::CLUSTER),
+        })),
     }
 }
 
@@ -266,7 +326,7 @@ mod tests {
 
     #[test]
     fn the_command_line_is_consistent() {
-        Cli::command().debug_assert();
+        Cli::definition().debug_assert();
     }
 
     #[test]

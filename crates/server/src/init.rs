@@ -19,6 +19,7 @@ use serde::Serialize;
 use tenure_api::NodeAddress;
 use tenure_state_machine::access::{CredentialId, Principal};
 
+use crate::cli::input::{self, List, items, list};
 use crate::cli::output::{self, Format};
 use crate::cli::shell::quoted;
 use crate::node::config::{self, ADMIN_SOCKET, first_node};
@@ -59,8 +60,8 @@ pub(crate) struct Args {
     #[arg(long, value_name = "ID", value_parser = cluster_id)]
     cluster_id: Option<String>,
     /// Host names by which clients also reach the nodes, like that of a load balancer
-    #[arg(long = "host", value_name = "NAME,..", value_delimiter = ',', value_parser = host_name)]
-    hosts: Vec<String>,
+    #[arg(long = "host", value_name = "NAME,..", value_parser = list(host_name))]
+    hosts: Vec<List<String>>,
     /// How many days the certificates of the nodes are valid
     #[arg(long, value_name = "N", default_value_t = NODE_DAYS, value_parser = days())]
     days: u32,
@@ -94,7 +95,7 @@ pub(crate) fn run(args: Args, format: Format) -> anyhow::Result<ExitCode> {
     let Args { nodes, out, cluster_id, hosts, days, ca_days } = args;
     check(&nodes)?;
     let cluster_id = cluster_id.unwrap_or_else(new_cluster_id);
-    let plan = Plan { cluster_id, nodes, hosts, days, ca_days };
+    let plan = Plan { cluster_id, nodes, hosts: items(&hosts), days, ca_days };
     let folder = Folder::write(&out, &plan)?;
     if format == Format::Json {
         let node = |node: &NodeAddress| MadeNode { id: node.id, config: folder.config(node.id) };
@@ -141,11 +142,11 @@ fn cluster_id(text: &str) -> Result<String, String> {
 
 /// Reads a host name or an IP address.
 pub(crate) fn host_name(text: &str) -> Result<String, String> {
-    let is_plain = |c: char| c.is_ascii_alphanumeric() || "-._:".contains(c);
-    if text.is_empty() || !text.chars().all(is_plain) {
+    let host = input::host(text)?;
+    if !host.chars().all(|c| c.is_ascii_alphanumeric() || "-._:".contains(c)) {
         return Err(format!("{text:?} is not a host name"));
     }
-    Ok(text.to_owned())
+    Ok(host)
 }
 
 /// The host of an address (host:port), without the brackets of IPv6.

@@ -11,11 +11,11 @@
 //! - `dev`: clusters on one machine, for `dev`, `demo`, `chaos` and `bench`; and `replay`
 //! - `commands`: the list of all commands, and their exit codes
 
-use std::io::Write as _;
 use std::process::ExitCode;
 
-use clap::Parser as _;
 use clap::error::ErrorKind;
+
+use crate::cli::output::say;
 
 /// Faster than the C library's allocator when one thread frees what another has allocated.
 #[global_allocator]
@@ -31,14 +31,14 @@ mod pki;
 mod run;
 
 fn main() -> ExitCode {
-    let cli = match commands::Cli::try_parse() {
+    let cli = match commands::Cli::read() {
         Ok(cli) => cli,
         Err(error) => return refuse(&error),
     };
     match cli.run() {
         Ok(code) => code,
         Err(error) => {
-            let _ = writeln!(std::io::stderr(), "tenure: {error:#}");
+            say(format_args!("tenure: {error:#}"));
             ExitCode::FAILURE
         }
     }
@@ -58,6 +58,6 @@ fn refuse(error: &clap::Error) -> ExitCode {
     let text = error.to_string();
     let parts = text.split("\n\n").filter(|part| !part.starts_with("Usage:"));
     let joined = |part: &str| part.lines().map(str::trim).collect::<Vec<_>>().join(" ");
-    let _ = writeln!(std::io::stderr(), "{}", parts.map(joined).collect::<Vec<_>>().join(". "));
+    say(parts.map(joined).collect::<Vec<_>>().join(". "));
     ExitCode::from(2)
 }

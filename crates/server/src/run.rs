@@ -25,6 +25,7 @@ use crate::cli::url::Url;
 
 pub(crate) mod args;
 pub(crate) mod child;
+mod env_file;
 pub(crate) mod exec;
 mod failure;
 pub(crate) mod group;

@@ -108,9 +108,7 @@ impl Client {
         events: Events,
         config: Config,
     ) -> Result<Self, Invalid> {
-        if config.endpoints.is_empty() {
-            return Err(Invalid::argument("endpoints", "must name at least one node"));
-        }
+        let config = config.normalized(net.is_none())?;
         if config.credential.is_some() && config.tls.is_none() {
             let reason = "must not be given without tls: others could read it";
             return Err(Invalid::argument("credential", reason));

@@ -7,8 +7,9 @@ use tenure_api::defaults::{
     PAUSE_MAX_MS, PAUSE_MIN_MS, RECORD_WITHIN_MS, SEND_TIMEOUT_MS, TIMEOUT_MS,
 };
 use tenure_api::greeting::Secret;
-use tenure_state_machine::Holder;
+use tenure_api::input::{self, Address};
 use tenure_state_machine::placement::Region;
+use tenure_state_machine::{Holder, Invalid};
 use tenure_transport::DialTimeouts;
 use tenure_transport::tls::ClientTls;
 
@@ -99,5 +100,50 @@ impl Config {
             tls: None,
             credential: None,
         }
+    }
+
+    /// The same, with each endpoint as `host:port`, and with TLS if one has `https://`. Only TCP needs
+    /// addresses: another dialler may have names of its own.
+    pub(crate) fn normalized(mut self, is_tcp: bool) -> Result<Self, Invalid> {
+        let listed = std::mem::take(&mut self.endpoints).join(",");
+        let mut reason = "must name at least one node".to_owned();
+        for (place, text) in (1_u32..).zip(input::list(&listed)) {
+            match text.parse::<Address>() {
+                Ok(address) => {
+                    if address.is_https && self.tls.is_none() {
+                        let no_roots = |error| Invalid::argument("tls", format!("{error}"));
+                        self.tls = Some(ClientTls::new(None).map_err(no_roots)?);
+                    }
+                    self.endpoints.push(address.to_string());
+                }
+                // As with a node that is down, the other endpoints are enough.
+                Err(why) if is_tcp => {
+                    reason = format!("endpoint {place} {why}");
+                    tracing::warn!("skipped: {reason}");
+                }
+                Err(_) => self.endpoints.push(text.to_owned()),
+            }
+        }
+        if self.endpoints.is_empty() {
+            return Err(Invalid::argument("endpoints", reason));
+        }
+        self.credential = self.credential.map(|text| Secret(input::trim(&text.0).to_owned()));
+        Ok(self)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn endpoints_and_the_credential_are_read_as_people_write_them() {
+        let mut config = Config::new(vec!["a:1, http://b:2/,".into(), " c:3".into(), "d".into()]);
+        config.credential = Some(Secret("\u{feff}tnr_a_b\r\n".to_owned()));
+        let config = config.normalized(true).unwrap();
+        assert_eq!(config.endpoints, ["a:1", "b:2", "c:3"]);
+        assert_eq!(config.credential.unwrap().0, "tnr_a_b");
+        let error = Config::new(vec!["d".into()]).normalized(true).unwrap_err();
+        assert!(error.to_string().contains("has no port"), "{error}");
     }
 }

@@ -1,11 +1,16 @@
 //! The flags by which a client trusts the nodes of a secured cluster, and proves its identity.
 
+use std::ffi::OsStr;
 use std::path::{Path, PathBuf};
 
 use tenure_api::greeting::Secret;
+use tenure_api::input::{list, trim};
 use tenure_client::ClientTls;
 use tenure_state_machine::Invalid;
 use tenure_state_machine::access::Principal;
+
+use super::http;
+use super::input::{self, List};
 
 /// The variable with the credential itself. It is no flag, because others can read the arguments of
 /// a process.
@@ -23,7 +28,8 @@ pub(crate) struct Access {
     /// credential itself]
     #[arg(long, global = true, value_name = "FILE")]
     credential_file: Option<PathBuf>,
-    /// A TOML file with `ca`, and `credential` or `credential_file`; flags and variables override it
+    /// A TOML file with `endpoints`, `ca`, and `credential` or `credential_file`; flags and variables
+    /// override it
     #[arg(long, global = true, env = "TENURE_CLIENT_CONFIG", value_name = "FILE")]
     config: Option<PathBuf>,
 }
@@ -32,6 +38,8 @@ pub(crate) struct Access {
 #[derive(Debug, Default, serde::Deserialize)]
 #[serde(deny_unknown_fields)]
 struct Configured {
+    #[serde(default, deserialize_with = "input::texts")]
+    endpoints: Vec<String>,
     ca: Option<PathBuf>,
     credential: Option<Secret>,
     #[serde(alias = "credential-file")]
@@ -40,12 +48,14 @@ struct Configured {
 
 impl Configured {
     fn read(file: &Path) -> Result<Self, Invalid> {
-        // The error of the parser would show the line with the secret.
-        let wrong = |_| {
-            let reason = "must be TOML with the texts ca, credential or credential_file";
-            Invalid::argument("config", format!("{} {reason}", file.display()))
+        let wrong = |reason: String| Invalid::argument("config", reason);
+        let mut configured: Self = input::read_toml(file).map_err(wrong)?;
+        let address = |(place, text): (u32, &str)| {
+            http::address(text)
+                .map_err(|why| wrong(format!("{}: endpoint {place} {why}", file.display())))
         };
-        let mut configured: Self = toml::from_slice(&read(file, "config")?).map_err(wrong)?;
+        let listed = configured.endpoints.join(",");
+        configured.endpoints = (1..).zip(list(&listed)).map(address).collect::<Result<_, _>>()?;
         for path in configured.ca.iter_mut().chain(&mut configured.credential_file) {
             *path = file.with_file_name(&*path);
         }
@@ -81,8 +91,30 @@ impl Access {
 
     /// Reads the files. `addresses` are those of the nodes: one with `https://` asks for TLS, too.
     pub(crate) fn keys(&self, addresses: &[String]) -> Result<Keys, Invalid> {
-        let configured =
-            self.config.as_deref().map(Configured::read).transpose()?.unwrap_or_default();
+        self.keys_over(&self.configured()?, addresses)
+    }
+
+    /// The endpoints, and the keys for them. They are the `given` ones, or those of the file, or else
+    /// the list `default`.
+    pub(crate) fn cluster(
+        &self,
+        given: &[List<String>],
+        default: &str,
+    ) -> Result<(Vec<String>, Keys), Invalid> {
+        let configured = self.configured()?;
+        let endpoints = [input::items(given), configured.endpoints.clone()]
+            .into_iter()
+            .find(|endpoints| !endpoints.is_empty())
+            .unwrap_or_else(|| list(default).map(str::to_owned).collect());
+        let keys = self.keys_over(&configured, &endpoints)?;
+        Ok((endpoints, keys))
+    }
+
+    fn configured(&self) -> Result<Configured, Invalid> {
+        Ok(self.config.as_deref().map(Configured::read).transpose()?.unwrap_or_default())
+    }
+
+    fn keys_over(&self, configured: &Configured, addresses: &[String]) -> Result<Keys, Invalid> {
         let credential = match self.credential()? {
             None => configured.credential()?,
             given => given,
@@ -96,21 +128,23 @@ impl Access {
     }
 
     fn credential(&self) -> Result<Option<Secret>, Invalid> {
-        let file = match (&self.credential_file, std::env::var(CREDENTIAL)) {
-            (Some(file), _) => file.clone(),
-            (None, Ok(text)) if !text.is_empty() => return checked(CREDENTIAL, &text).map(Some),
-            (None, _) => match std::env::var_os(CREDENTIAL_FILE).filter(|file| !file.is_empty()) {
-                Some(file) => file.into(),
-                None => return Ok(None),
-            },
+        let variable = |name: &str| {
+            let value = std::env::var_os(name)?;
+            let value = value.to_str().map_or(&*value, |text| OsStr::new(trim(text)));
+            (!value.is_empty()).then(|| value.to_owned())
         };
-        read_credential(&file).map(Some)
+        match (&self.credential_file, variable(CREDENTIAL)) {
+            (Some(file), _) => Some(read_credential(file)),
+            (None, Some(text)) => Some(checked(CREDENTIAL, &text.to_string_lossy())),
+            (None, None) => variable(CREDENTIAL_FILE).map(|file| read_credential(Path::new(&file))),
+        }
+        .transpose()
     }
 }
 
 fn read_credential(file: &Path) -> Result<Secret, Invalid> {
-    let text = read(file, "credential-file")?;
-    checked(&file.display().to_string(), &String::from_utf8_lossy(&text))
+    let text = input::read_text(file).map_err(|why| Invalid::argument("credential-file", why))?;
+    checked(&file.display().to_string(), &text)
 }
 
 /// TLS that trusts the CAs of this file, or those of the machine.
@@ -128,7 +162,7 @@ fn read(file: &Path, flag: &'static str) -> Result<Vec<u8>, Invalid> {
 
 fn checked(from: &str, text: &str) -> Result<Secret, Invalid> {
     let reason = || format!("{from} must hold one credential, tnr_ID_SECRET, on one line");
-    let text = text.trim();
+    let text = trim(text);
     Principal::from_text(text).map_err(|_| Invalid::argument("credential", reason()))?;
     Ok(Secret(text.to_owned()))
 }

@@ -17,6 +17,7 @@ use tenure_storage::backup::{Reader, Summary};
 
 use super::access::{Access, Keys};
 use super::http::{self, Answer, HttpError};
+use super::input::{List, list};
 use super::nodes::{exit_code, http_address};
 use super::output::{self, Format, Progress, say};
 
@@ -51,16 +52,15 @@ enum Action {
     Save {
         /// The new file; `-` is standard output, whose reader must not pause for 10 s or more
         file: PathBuf,
-        /// Addresses of some nodes, HTTP or RPC. A follower writes the backup if there is one
+        /// Addresses of some nodes, HTTP or RPC. A follower writes the backup if there is one [default:
+        /// 127.0.0.1:7701 to 7703]
         #[arg(
             long,
             env = "TENURE_ENDPOINTS",
             value_name = "HOST:PORT,..",
-            value_delimiter = ',',
-            value_parser = http::address,
-            default_value = "127.0.0.1:7701,127.0.0.1:7702,127.0.0.1:7703"
+            value_parser = list(http::address)
         )]
-        endpoints: Vec<String>,
+        endpoints: Vec<List<String>>,
         #[command(flatten)]
         access: Access,
     },
@@ -84,7 +84,8 @@ impl Args {
     pub(crate) async fn run(self, format: Format) -> anyhow::Result<ExitCode> {
         match self.action {
             Action::Save { file, endpoints, access } => {
-                save(&file, &endpoints, &access.keys(&endpoints)?, format).await
+                let (endpoints, keys) = access.cluster(&endpoints, super::connect::ENDPOINTS)?;
+                save(&file, &endpoints, &keys, format).await
             }
             Action::Verify { file } => {
                 let (reader, summary) = check(&file)?;

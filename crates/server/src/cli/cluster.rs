@@ -12,6 +12,7 @@ use tenure_state_machine::placement::Region;
 use tokio::time::sleep;
 
 use super::http::{self, Answer, HttpError};
+use super::input::{List, host_port, items, list};
 use super::nodes::{self, Nodes};
 use super::output::{self, Format, Progress};
 use super::replace::{AGAIN, MEMBERS, replace};
@@ -34,6 +35,22 @@ pub(crate) struct Args {
     nodes: Nodes,
 }
 
+/// The flags of `tenure status`.
+#[derive(Debug, clap::Args)]
+pub(crate) struct Status {
+    /// Show it again every two seconds
+    #[arg(long)]
+    watch: bool,
+    #[command(flatten)]
+    nodes: Nodes,
+}
+
+impl Status {
+    pub(crate) async fn run(self, format: Format) -> anyhow::Result<ExitCode> {
+        Args { action: Action::Status { watch: self.watch }, nodes: self.nodes }.run(format).await
+    }
+}
+
 #[derive(Debug, clap::Subcommand)]
 enum Action {
     /// Show the members, their roles, the leader, and the progress of each node
@@ -53,9 +70,10 @@ enum Action {
         id: u64,
         /// Its HTTP address, host:port
         // The id of the global flag is `http`.
-        #[arg(id = "node_http", value_name = "HTTP")]
+        #[arg(id = "node_http", value_name = "HTTP", value_parser = host_port)]
         http: String,
         /// Its RPC address, host:port
+        #[arg(value_parser = host_port)]
         rpc: String,
     },
     /// Change the addresses of a member that has moved
@@ -66,10 +84,10 @@ enum Action {
         /// Its id
         id: u64,
         /// Its new HTTP address
-        #[arg(id = "node_http", long = "http", value_name = "HOST:PORT")]
+        #[arg(id = "node_http", long = "http", value_name = "HOST:PORT", value_parser = host_port)]
         http: String,
         /// Its new RPC address. The node must answer there
-        #[arg(id = "node_rpc", long = "rpc", value_name = "HOST:PORT")]
+        #[arg(id = "node_rpc", long = "rpc", value_name = "HOST:PORT", value_parser = host_port)]
         rpc: String,
         /// Addresses of some nodes, HTTP or RPC, tried in turn; any node will do
         // Stands for the global flag, which has --http as an alias. clap merges the two by their id.
@@ -77,11 +95,9 @@ enum Action {
             long,
             env = "TENURE_ENDPOINTS",
             value_name = "HOST:PORT,..",
-            value_delimiter = ',',
-            value_parser = http::address,
-            default_value = nodes::ENDPOINTS
+            value_parser = list(http::address)
         )]
-        endpoints: Vec<String>,
+        endpoints: Vec<List<String>>,
     },
     /// Replace a node that has lost its disk, and starts again at the same addresses
     ///
@@ -118,8 +134,8 @@ enum Action {
     Prefer {
         /// Regions, the best first; or auto: where most first attempts came from in the last five
         /// minutes; or none
-        #[arg(required = true, value_name = "REGION,..|auto|none", value_delimiter = ',')]
-        regions: Vec<Region>,
+        #[arg(required = true, value_name = "REGION,..|auto|none", value_parser = list(str::parse::<Region>))]
+        regions: Vec<List<Region>>,
     },
     /// Raise the cluster's version, once all members run a newer build. Older builds cannot start
     /// after that
@@ -152,7 +168,8 @@ impl Action {
                 (Method::POST, "/v1/cluster/transfer".to_owned(), Some(body.to_string()))
             }
             Self::Prefer { regions } => {
-                let body = match Region::list(regions).as_str() {
+                let regions = items(regions);
+                let body = match Region::list(&regions).as_str() {
                     "auto" => serde_json::json!({ "auto": true }),
                     "none" => serde_json::json!({ "regions": [] }),
                     _ => serde_json::json!({ "regions": regions }),

@@ -7,20 +7,22 @@ use tenure_client::{Client, Config, Invalid, Region};
 use super::access::{Access, Keys};
 use super::durations::Millis;
 use super::http;
+use super::input::{List, list};
+
+/// The nodes that are called by default: those of `tenure dev`.
+pub(super) const ENDPOINTS: &str = "127.0.0.1:7701,127.0.0.1:7702,127.0.0.1:7703";
 
 #[derive(Debug, clap::Args)]
 #[command(next_help_heading = "Cluster")]
 pub(crate) struct Connect {
-    /// Addresses of some nodes, HTTP or RPC; they name the leader
+    /// Addresses of some nodes, HTTP or RPC; they name the leader [default: 127.0.0.1:7701 to 7703]
     #[arg(
         long,
         env = "TENURE_ENDPOINTS",
         value_name = "HOST:PORT,..",
-        value_delimiter = ',',
-        value_parser = http::address,
-        default_value = "127.0.0.1:7701,127.0.0.1:7702,127.0.0.1:7703"
+        value_parser = list(http::address)
     )]
-    pub(crate) endpoints: Vec<String>,
+    endpoints: Vec<List<String>>,
     /// Time limit for a call with all its retries, not counting a wait
     #[arg(long, env = "TENURE_DEADLINE", value_name = "DURATION", default_value = "10s")]
     deadline: Millis,
@@ -45,8 +47,12 @@ impl Connect {
     /// The settings of a client. `others` are further addresses of the cluster: they may ask for TLS,
     /// too.
     pub(crate) fn config(&self, others: &[String]) -> Result<Config, Invalid> {
-        let Keys { tls, credential } = self.access.keys(&[&*self.endpoints, others].concat())?;
-        let endpoints = self.endpoints.iter().map(|endpoint| http::host_port(endpoint).to_owned());
+        let (endpoints, mut keys) = self.access.cluster(&self.endpoints, ENDPOINTS)?;
+        if keys.tls.is_none() && !others.is_empty() {
+            keys = self.access.keys(others)?;
+        }
+        let Keys { tls, credential } = keys;
+        let endpoints = endpoints.iter().map(|endpoint| http::host_port(endpoint).to_owned());
         let mut config = Config::new(endpoints.collect());
         config.timeout = self.timeout();
         config.region.clone_from(&self.region);

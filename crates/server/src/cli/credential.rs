@@ -35,7 +35,8 @@ pub(crate) struct Args {
 enum Action {
     /// Create a credential, and print it
     Create {
-        /// What it allows: worker:SCOPE, reader, operator, admin or monitoring
+        /// What it allows: worker:SCOPE, reader, operator, admin or monitoring. A worker may have
+        /// several scopes, and prefixes: 'worker:mail,team-a/*'
         #[arg(long)]
         role: String,
         /// What it is for, for people

@@ -22,8 +22,19 @@ impl fmt::Display for Millis {
 impl std::str::FromStr for Millis {
     type Err = String;
     fn from_str(text: &str) -> Result<Self, String> {
-        let duration = humantime::parse_duration(text)
-            .map_err(|error| format!("{error}; write it like 250ms, 30s or 24h"))?;
+        const FORM: &str = "write it like 250ms, 30s, 5m, 24h or 90d";
+        let text = tenure_api::input::trim(text);
+        // humantime would read "1 30m" as 130 minutes, and "30M" as 30 months.
+        let mut neighbours = text.split_whitespace().zip(text.split_whitespace().skip(1));
+        let is_digit = |c: char| c.is_ascii_digit();
+        if neighbours.any(|(one, next)| one.ends_with(is_digit) && next.starts_with(is_digit)) {
+            return Err(format!("a number has no unit; {FORM}"));
+        }
+        let duration = humantime::parse_duration(&text.to_ascii_lowercase())
+            .map_err(|error| format!("{error}; {FORM}"))?;
+        if text.split(|c: char| !c.is_alphabetic()).any(|unit| unit == "M") {
+            return Err("M could be minutes or months: write m or months".to_owned());
+        }
         let millis = duration.as_millis();
         if Duration::from_millis(u64::try_from(millis).unwrap_or(0)) != duration {
             return Err("must be a whole number of milliseconds".to_owned());
@@ -81,6 +92,17 @@ mod tests {
         {
             assert_eq!(text.parse(), Ok(Millis(millis)), "{text}");
         }
+    }
+
+    #[test]
+    fn units_have_any_case_but_a_bare_m_is_refused() {
+        for (text, same) in [("30S", "30s"), ("7D", "7d"), ("5 Min\r", "5m"), ("250MS", "250ms")] {
+            assert_eq!(text.parse::<Millis>().unwrap(), same.parse::<Millis>().unwrap(), "{text}");
+        }
+        for text in ["30M", "1h30M", "5 M", "1.5M 2s"] {
+            assert!(text.parse::<Millis>().unwrap_err().contains("m or months"), "{text}");
+        }
+        assert!("1 30m".parse::<Millis>().unwrap_err().contains("no unit"));
     }
 
     #[test]

@@ -9,6 +9,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use hyper::{Method, StatusCode};
 use tenure_api::greeting::Secret;
+use tenure_api::input::{Address, NotAnAddress};
 use tenure_transport::http::{self, Connection};
 use tenure_transport::{Dialler, Tcp};
 use tokio::time::timeout;
@@ -92,17 +93,9 @@ impl HttpError {
 
 /// Reads an address from the command line: `host:port`, with or without `http://` or `https://`. The
 /// latter stays, for [`Access::keys`](super::access::Access::keys).
-pub(crate) fn address(text: &str) -> Result<String, String> {
-    let text = text.trim().trim_end_matches('/');
-    let text = text.strip_prefix("http://").unwrap_or(text);
-    match host_port(text).rsplit_once(':') {
-        Some((host, port))
-            if !host.is_empty() && !host.contains('/') && port.parse::<u16>().is_ok() =>
-        {
-            Ok(text.to_owned())
-        }
-        _ => Err("must be host:port, http://host:port or https://host:port".to_owned()),
-    }
+pub(crate) fn address(text: &str) -> Result<String, NotAnAddress> {
+    let address: Address = text.parse()?;
+    Ok(if address.is_https { format!("https://{address}") } else { address.to_string() })
 }
 
 /// An address without its scheme.
@@ -242,7 +235,7 @@ mod tests {
         }
         assert_eq!(address("https://a.example:1/").as_deref(), Ok("https://a.example:1"));
         assert_eq!(host_port("https://a.example:1"), "a.example:1");
-        for text in ["ftp://a:1", "https://a", "a", "http://a", ":1", "a:b", ""] {
+        for text in ["ftp://a:1", "https://", "a", "http://a/b", ":1", "a:b", ""] {
             assert!(address(text).is_err(), "{text}");
         }
     }

@@ -14,29 +14,28 @@ use tenure_transport::{Connection, DialError, DialTimeouts, Dialler, Tcp};
 use super::access::{Access, Keys};
 use super::durations::Millis;
 use super::http::{self, Answer, HttpError};
+use super::input::{List, list};
 use super::output::{self, Format, say};
 
 /// The nodes that are asked by default: those of `tenure dev`.
-pub(super) const ENDPOINTS: &str =
-    "http://127.0.0.1:7601,http://127.0.0.1:7602,http://127.0.0.1:7603";
+const ENDPOINTS: &str = "127.0.0.1:7601,127.0.0.1:7602,127.0.0.1:7603";
 /// After this time without an answer, the next node is asked, too.
 const PATIENCE: Duration = Duration::from_secs(1);
 
 /// The flags that say how to reach a cluster over HTTP.
 #[derive(Debug, clap::Args)]
 pub(crate) struct Nodes {
-    /// Addresses of some nodes, HTTP or RPC, tried in turn; any node will do
+    /// Addresses of some nodes, HTTP or RPC, tried in turn; any node will do [default: 127.0.0.1:7601
+    /// to 7603]
     #[arg(
         long,
         alias = "http",
         global = true,
         env = "TENURE_ENDPOINTS",
         value_name = "HOST:PORT,..",
-        value_delimiter = ',',
-        value_parser = http::address,
-        default_value = ENDPOINTS
+        value_parser = list(http::address)
     )]
-    endpoints: Vec<String>,
+    endpoints: Vec<List<String>>,
     /// How long to wait for an answer
     #[arg(
         long,
@@ -75,13 +74,13 @@ impl Nodes {
         changes: bool,
         ask: impl AsyncFn(&http::Client, &str, Duration) -> Result<Answer, HttpError>,
     ) -> Result<Answer, ExitCode> {
-        let keys = self.keys()?;
+        let (endpoints, keys) = self.cluster()?;
         let (client, limit) = (http::Client::new(keys.clone()), self.deadline.duration());
         let fail = |error: HttpError, code: Code| {
             say(format_args!("tenure: {:#}", anyhow::Error::from(error)));
             output::exit(code.row().exit)
         };
-        let address = match self.responsive(&client).await {
+        let address = match self.responsive(&client, &endpoints).await {
             Ok(address) => address,
             Err(Some(error)) => return Err(fail(error, Code::NoLeader)),
             Err(None) => return Err(output::exit(Code::NoLeader.row().exit)),
@@ -115,7 +114,7 @@ impl Nodes {
         limit: Duration,
         read: impl Fn(&Answer) -> Option<T>,
     ) -> Result<Option<T>, ExitCode> {
-        let (keys, limit) = (self.keys()?, limit.min(self.deadline.duration()));
+        let ((endpoints, keys), limit) = (self.cluster()?, limit.min(self.deadline.duration()));
         let client = http::Client::new(keys.clone());
         let get = async |address: &str| {
             let mut answer = client.request(address, Method::GET, path, None, limit).await;
@@ -125,11 +124,11 @@ impl Nodes {
             }
             answer.ok().and_then(|answer| read(&answer)).ok_or(())
         };
-        Ok(first_success(self.endpoints.iter().map(|address| get(address))).await.ok())
+        Ok(first_success(endpoints.iter().map(|address| get(address))).await.ok())
     }
 
-    fn keys(&self) -> Result<Keys, ExitCode> {
-        self.access.keys(&self.endpoints).map_err(|invalid| {
+    fn cluster(&self) -> Result<(Vec<String>, Keys), ExitCode> {
+        self.access.cluster(&self.endpoints, ENDPOINTS).map_err(|invalid| {
             say(format_args!("tenure: {invalid}"));
             output::exit(Code::InvalidArgument.row().exit)
         })
@@ -137,9 +136,12 @@ impl Nodes {
 
     /// The first endpoint that answers at all. A frozen node still accepts connections, and a change
     /// that was sent to it could not be sent to another.
-    async fn responsive(&self, client: &http::Client) -> Result<&str, Option<HttpError>> {
-        let endpoints = &self.endpoints;
-        if let [only] = endpoints.as_slice() {
+    async fn responsive<'a>(
+        &self,
+        client: &http::Client,
+        endpoints: &'a [String],
+    ) -> Result<&'a str, Option<HttpError>> {
+        if let [only] = endpoints {
             return Ok(only);
         }
         let limit = self.deadline.duration();

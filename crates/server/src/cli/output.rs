@@ -18,8 +18,8 @@ use tokio::time::Instant;
 
 use super::durations::Rough;
 use super::listing;
-use super::terminal::text_of;
 pub(crate) use super::terminal::{harmless, table};
+use super::terminal::{harmless_json, text_of};
 
 /// The output format.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, clap::ValueEnum)]
@@ -47,9 +47,10 @@ pub(crate) fn line(text: impl fmt::Display) -> anyhow::Result<()> {
     write(format!("{text}\n").as_bytes())
 }
 
-/// Prints a message to standard error.
+/// Prints a message to standard error. It may quote a user, so control characters are escaped.
 pub(crate) fn say(text: impl fmt::Display) {
-    let _ = writeln!(io::stderr(), "{text}");
+    let lines: Vec<String> = text.to_string().split('\n').map(harmless).collect();
+    let _ = writeln!(io::stderr(), "{}", lines.join("\n"));
 }
 
 /// Shortest time between two lines of progress in a file or a pipe.
@@ -65,7 +66,7 @@ pub(crate) struct Progress {
 impl Progress {
     /// Replaces the last message by `text`.
     pub(crate) fn show(&mut self, text: &str) {
-        let mut stderr = io::stderr().lock();
+        let (mut stderr, text) = (io::stderr().lock(), harmless(text));
         let _ = if stderr.is_terminal() {
             // Returns to the first column, and clears the rest of the line.
             write!(stderr, "\r{text}\x1b[K")
@@ -90,7 +91,7 @@ impl Drop for Progress {
 pub(crate) fn response(format: Format, response: &Response) -> anyhow::Result<()> {
     let body = String::from_utf8_lossy(&response.body);
     match (format, &response.content) {
-        (Format::Json, _) => line(body.trim_end()),
+        (Format::Json, _) => line(harmless_json(body.trim_end())),
         (Format::Table, Some(Content::Problem)) => {
             say(table_of(&body)?);
             if let Some(step) = next_step(&body) {
@@ -155,7 +156,7 @@ pub(super) fn is_unread() -> bool {
 /// Prints an object: JSON as it is, or as a table.
 pub(crate) fn object(format: Format, json: &str) -> anyhow::Result<()> {
     match format {
-        Format::Json => line(json),
+        Format::Json => line(harmless_json(json)),
         Format::Table => line(table_of(json)?),
     }
 }
@@ -192,7 +193,7 @@ fn table_of(json: &str) -> anyhow::Result<String> {
     }
     let mut rows = Vec::new();
     for (name, value) in &members {
-        flatten(name, value, &mut rows);
+        flatten(&harmless(name), value, &mut rows);
     }
     if let Some(now_ms) = now_ms.filter(|_| io::stdout().is_terminal()) {
         rows.iter_mut().for_each(|(name, text)| add_relative(name, text, now_ms));
@@ -217,7 +218,7 @@ fn flatten(name: &str, value: &Value, rows: &mut Vec<(String, String)>) {
     match value {
         Value::Object(members) if !members.is_empty() => {
             for (member, value) in members {
-                flatten(&format!("{name}.{member}"), value, rows);
+                flatten(&format!("{name}.{}", harmless(member)), value, rows);
             }
         }
         Value::String(body) if name == "payload.body" => {
@@ -288,8 +289,14 @@ mod tests {
 
     #[test]
     fn control_characters_do_not_reach_the_terminal() {
-        let lines = shown("{\"holder\":\"\\u001b[2J\"}");
-        assert!(!lines.concat().contains('\u{1b}'));
+        for control in ['\u{1b}', '\r', '\u{7f}', '\u{9b}', '\u{202e}'] {
+            let text = format!("a{control}b");
+            let value = serde_json::json!({ "holder": text, "all": [text], "of": { &text: 1 } });
+            assert!(!shown(&value.to_string()).concat().contains(control), "{control:?}");
+            let json = harmless_json(&value.to_string());
+            assert!(!json.contains(control), "{control:?}");
+            assert_eq!(serde_json::from_str::<Value>(&json).unwrap(), value);
+        }
     }
 
     #[test]

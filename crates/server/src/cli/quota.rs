@@ -54,7 +54,7 @@ enum Action {
 #[derive(Debug, clap::Args)]
 #[group(required = true, multiple = false)]
 struct Scopes {
-    /// The scope
+    /// The scope; with a final * it is a prefix
     scope: Option<String>,
     /// All scopes that begin with this, together; "" is every scope
     #[arg(long)]
@@ -63,10 +63,7 @@ struct Scopes {
 
 impl Scopes {
     fn parameter(&self) -> (&'static str, &str) {
-        match (&self.scope, &self.prefix) {
-            (Some(scope), _) => ("scope", scope),
-            (None, prefix) => ("scope_prefix", prefix.as_deref().unwrap_or_default()),
-        }
+        super::input::scopes(self.scope.as_deref(), self.prefix.as_deref())
     }
 }
 

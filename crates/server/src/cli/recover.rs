@@ -11,6 +11,7 @@ use tenure_storage::backup::MemberSaved;
 use tenure_storage::encoded::LogId;
 use tenure_storage::{Disk, Member, Survey, recover, survey};
 
+use super::input::{List, items, list};
 use super::output::{self, Format, say};
 use super::restore::{Beginning, report};
 
@@ -51,8 +52,8 @@ struct Recovery {
     #[arg(long, value_name = "DIR", required = true)]
     data_dir: PathBuf,
     /// The nodes that are lost for good
-    #[arg(long, value_name = "ID,..", value_delimiter = ',', required = true)]
-    lost: Vec<u64>,
+    #[arg(long, value_name = "ID,..", value_parser = list(str::parse::<u64>), required = true)]
+    lost: Vec<List<u64>>,
     /// Another survivor that you have inspected, and its last log id. Repeat it for each
     #[arg(long, value_name = "ID=TERM-INDEX")]
     inspected: Vec<Inspected>,
@@ -165,7 +166,7 @@ impl Recovery {
         last: LogId,
     ) -> anyhow::Result<Option<String>> {
         let voters: BTreeSet<u64> = members.iter().filter(|m| m.votes).map(|m| m.id).collect();
-        let lost: BTreeSet<u64> = self.lost.iter().copied().collect();
+        let lost: BTreeSet<u64> = items(&self.lost).into_iter().collect();
         ensure!(!lost.contains(&this), "--lost names node {this}, whose data directory this is");
         for id in &lost {
             ensure!(members.iter().any(|member| member.id == *id), "node {id} is no member");

@@ -14,7 +14,7 @@ use tenure_storage::{Disk, Member};
 
 use super::backup;
 use super::durations::Millis;
-use super::http;
+use super::input::host_port;
 use super::output::{self, Format, say};
 use crate::cli::shell::quoted;
 
@@ -36,10 +36,10 @@ pub(crate) struct Args {
     #[arg(long, value_parser = clap::value_parser!(u64).range(1..))]
     id: u64,
     /// Its address for HTTP
-    #[arg(long, value_name = "HOST:PORT", value_parser = http::address)]
+    #[arg(long, value_name = "HOST:PORT", value_parser = host_port)]
     http: String,
     /// Its address for peers and native clients
-    #[arg(long, value_name = "HOST:PORT", value_parser = http::address)]
+    #[arg(long, value_name = "HOST:PORT", value_parser = host_port)]
     rpc: String,
     /// A credential that was revoked after the backup; may be repeated. All others are valid again
     #[arg(long, value_name = "ID", value_parser = CredentialId::new)]

@@ -31,7 +31,7 @@ enum Action {
     /// auto makes an exception, which ends with that prefix.
     #[command(allow_missing_positional = true)]
     Policy {
-        /// The scope
+        /// The scope; with a final * it is a prefix
         #[arg(required_unless_present = "prefix")]
         scope: Option<String>,
         /// All scopes that begin with this; "" is every scope
@@ -67,11 +67,9 @@ struct Lease {
 impl Args {
     pub(crate) async fn run(self, format: Format) -> anyhow::Result<ExitCode> {
         let (path, body) = match self.action {
-            Action::Policy { prefix: Some(prefix), steal, .. } => {
-                ("/v1/policies", Some(json!({ "scope_prefix": prefix, "steal": steal })))
-            }
-            Action::Policy { scope, steal, .. } => {
-                ("/v1/policies", Some(json!({ "scope": scope, "steal": steal })))
+            Action::Policy { scope, prefix, steal } => {
+                let (name, value) = super::input::scopes(scope.as_deref(), prefix.as_deref());
+                ("/v1/policies", Some(json!({ name: value, "steal": steal })))
             }
             Action::Policies => ("/v1/policies", None),
             Action::HandOver(lease) => ("/v1/hand_over", Some(json!(lease))),

@@ -17,6 +17,7 @@ use tokio::time::{Instant, sleep_until};
 use crate::cli::connect::Connect;
 use crate::cli::durations::Millis;
 use crate::cli::http;
+use crate::cli::input::{self, List, items};
 use crate::cli::output::{self, Format, say};
 use crate::cli::stop::Stop;
 use crate::dev::cluster::{LocalCluster, LocalNode, LocalOptions};
@@ -156,11 +157,11 @@ pub(crate) struct Args {
     #[arg(long, value_name = "DIR")]
     data_dir: Option<PathBuf>,
     /// Process ids of the nodes, if they run here, to measure their CPU time
-    #[arg(long, value_name = "PID,..", value_delimiter = ',', conflicts_with = "dev")]
-    server_pids: Vec<u32>,
+    #[arg(long, value_name = "PID,..", value_parser = input::list(str::parse::<u32>), conflicts_with = "dev")]
+    server_pids: Vec<List<u32>>,
     /// HTTP addresses of the nodes, to count the syncs of their logs
-    #[arg(long, value_name = "URL,..", value_delimiter = ',', value_parser = http::address, conflicts_with = "dev")]
-    http: Vec<String>,
+    #[arg(long, value_name = "URL,..", value_parser = input::list(http::address), conflicts_with = "dev")]
+    http: Vec<List<String>>,
     #[command(flatten)]
     connect: Connect,
 }
@@ -275,9 +276,9 @@ fn check(args: &Args) -> anyhow::Result<()> {
 async fn target(args: &Args) -> anyhow::Result<Target> {
     if !args.dev {
         let device = args.data_dir.as_deref().and_then(Device::of);
-        let config = args.connect.config(&args.http)?;
-        let nodes = http_nodes(&args.http, &config);
-        let meters = Meters { pids: args.server_pids.clone(), device, nodes: nodes.clone() };
+        let config = args.connect.config(&items(&args.http))?;
+        let nodes = http_nodes(&items(&args.http), &config);
+        let meters = Meters { pids: items(&args.server_pids), device, nodes: nodes.clone() };
         return Ok(Target { config, nodes, meters, own: None });
     }
     let data_dir = args.data_dir.clone();

@@ -4,7 +4,7 @@
 //! output, written before the next line is read. This documents the rules of a record, and tests
 //! them.
 
-use std::io::{BufRead, Read, Write};
+use std::io::{BufRead, Cursor, Read, Write};
 
 use anyhow::Context;
 use serde::Serialize;
@@ -43,11 +43,24 @@ const STEPS: [&str; 16] = [
 ///
 /// # Errors
 /// When `input` or `output` fails.
-pub(crate) fn run(mut input: impl BufRead, mut output: impl Write) -> anyhow::Result<bool> {
+pub(crate) fn run(mut input: impl BufRead, output: impl Write) -> anyhow::Result<bool> {
+    // UTF-16 and CR line ends come from files, for whose end nobody has to wait.
+    let start = input.fill_buf().context("cannot read a line")?;
+    let is_utf16 = matches!(start, [0xff, 0xfe, ..] | [0xfe, 0xff, ..]);
+    if is_utf16 || (!start.contains(&b'\n') && start.windows(3).any(|three| three == b"}\r{")) {
+        let mut file = Vec::new();
+        input.read_to_end(&mut file).context("cannot read the input")?;
+        return answer_lines(Cursor::new(tenure_api::input::text(&file)?), output);
+    }
+    answer_lines(input, output)
+}
+
+fn answer_lines(mut input: impl BufRead, mut output: impl Write) -> anyhow::Result<bool> {
     let mut replay = Replay::default();
     let mut line = Vec::new();
     while let Some(fits) = next_line(&mut input, &mut line).context("cannot read a line")? {
-        let answer = replay.answer(if fits { Some(&line) } else { None })?;
+        let text = line.strip_prefix("\u{feff}".as_bytes()).unwrap_or(&line);
+        let answer = replay.answer(fits.then_some(text))?;
         output
             .write_all(&answer)
             .and_then(|()| output.flush())
@@ -270,6 +283,16 @@ mod tests {
         assert_eq!(statuses, [400, 400, 400, 400, 200, 200].map(Some));
         assert_eq!(answers[4]["at"]["index"], 5);
         assert_eq!(answers[5]["at"]["now_ms"], 6);
+    }
+
+    #[test]
+    fn a_file_is_read_as_editors_save_it() {
+        let plain = "{\"at\":1,\"tick\":{}}\n{\"at\":2,\"tick\":{}}\n";
+        let marked = format!("\u{feff}{plain}");
+        let wide: Vec<u8> = marked.encode_utf16().flat_map(u16::to_le_bytes).collect();
+        for file in [marked.as_bytes(), wide.as_slice(), plain.replace('\n', "\r").as_bytes()] {
+            assert_eq!(replay(file), replay(plain.as_bytes()));
+        }
     }
 
     #[test]

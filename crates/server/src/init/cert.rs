@@ -8,6 +8,7 @@ use anyhow::Context as _;
 use serde::Serialize;
 use tenure_api::NodeAddress;
 
+use crate::cli::input::{List, host_port, items, list};
 use crate::cli::output::{self, Format};
 use crate::cli::shell::quoted;
 use crate::init::{self, CA, CA_DAYS, CA_KEY, NODE_DAYS, NewNode, days, write_new, write_secret};
@@ -58,14 +59,14 @@ struct Node {
     )]
     node: Option<NodeAddress>,
     /// The address of a member, through which the node joins the cluster
-    #[arg(long, value_name = "HOST:PORT")]
+    #[arg(long, value_name = "HOST:PORT", value_parser = host_port)]
     join: Option<String>,
     /// The folder to write; it must be empty, or not exist
     #[arg(long, value_name = "DIR")]
     out: Option<PathBuf>,
     /// Host names by which clients also reach the node, like that of a load balancer
-    #[arg(long = "host", value_name = "NAME,..", value_delimiter = ',', value_parser = init::host_name)]
-    hosts: Vec<String>,
+    #[arg(long = "host", value_name = "NAME,..", value_parser = list(init::host_name))]
+    hosts: Vec<List<String>>,
     /// Sign this certificate again, with the same names and the same key, and replace it in its file
     #[arg(long, value_name = "FILE", conflicts_with_all = ["node", "join", "out", "hosts"])]
     renew: Option<PathBuf>,
@@ -134,7 +135,7 @@ impl Node {
              shows it",
         )?;
         let enters = format!("# Any member. Ignored once the node has a log.\njoin = {join:?}\n");
-        let Self { hosts, days, .. } = self;
+        let (hosts, days) = (&items(&self.hosts), &self.days);
         NewNode { node, cluster_id, hosts, days: *days, enters: &enters }.write(out, authority)?;
         let config = out.file_name().map_or(Path::new(""), Path::new).join(init::CONFIG);
         output::line(format_args!(

@@ -1,6 +1,7 @@
 //! The settings of a node. They come from flags, `TENURE_*` variables, a TOML file and defaults, in
 //! this order. The keys in the file are the names of the flags.
 
+mod log_level;
 mod settings;
 
 use std::collections::BTreeSet;
@@ -11,12 +12,13 @@ use tenure_state_machine::access::{CredentialId, Principal};
 use tenure_state_machine::restore::check_floor;
 use tenure_state_machine::{ClusterVersion, Versions};
 
-use anyhow::{Context as _, bail, ensure};
+use anyhow::{Context as _, anyhow, bail, ensure};
+use tenure_api::input::list;
 use tenure_api::{NEXT_ID, NodeAddress};
 use tenure_network::Profile;
 use tenure_state_machine::placement::Region;
 
-use crate::cli::http;
+use crate::cli::input;
 use crate::node::otlp::Collector;
 use crate::node::tls::TlsFiles;
 pub(crate) use settings::LogFormat;
@@ -184,7 +186,9 @@ impl Settings {
         ensure!(id != GivenId::Number(0), "--id must be 1 or more");
         let http = address("--http", &self.http.context("--http is needed")?)?;
         let rpc = address("--rpc", &self.rpc.context("--rpc is needed")?)?;
-        let mut hosts = self.hosts;
+        let hosts = self.hosts.iter().flat_map(|text| list(text)).map(input::host);
+        let mut hosts =
+            hosts.collect::<Result<Vec<_>, _>>().map_err(|why| anyhow!("--hosts: {why}"))?;
         hosts.extend(http.rsplit_once(':').map(|(host, _)| host.to_owned()));
         let bind = |flag, given: Option<String>, advertised: &String| {
             given.map_or_else(|| Ok(advertised.clone()), |given| address(flag, &given))
@@ -195,7 +199,7 @@ impl Settings {
         let entrance = match (self.bootstrap.is_empty(), self.join) {
             (false, Some(_)) => bail!("--bootstrap and --join exclude each other"),
             (false, None) => Entrance::Bootstrap(nodes("--bootstrap", &self.bootstrap)?),
-            (true, Some(url)) => Entrance::Join(address("--join", http::host_port(&url))?),
+            (true, Some(url)) => Entrance::Join(address("--join", &url)?),
             (true, None) => Entrance::None,
         };
         let id = match id {
@@ -237,7 +241,8 @@ impl Settings {
             _ => bail!("tls_cert, tls_key and tls_ca are needed together, or none of them"),
         };
         ensure!(tls.is_some() || self.first_admin.is_none(), "first_admin needs tls_cert");
-        ensure!(tls.is_none() || !self.insecure, "insecure and tls_cert exclude each other");
+        let insecure = self.insecure.unwrap_or(false);
+        ensure!(tls.is_none() || !insecure, "insecure and tls_cert exclude each other");
         let collector = self.otlp_endpoint.map(|url| url.parse()).transpose()?;
         let trace_one_in = self.trace_one_in.and_then(NonZeroU32::new);
         ensure!(collector.is_some() || trace_one_in.is_none(), "trace_one_in needs otlp_endpoint");
@@ -273,14 +278,14 @@ impl Settings {
                 .map_or(MIN_FREE_DISK_BYTES, |least| least.saturating_mul(MIB)),
             tls,
             first_admin: self.first_admin.as_deref().map(first_admin).transpose()?,
-            metrics_open: self.metrics_open,
-            insecure: self.insecure,
+            metrics_open: self.metrics_open.unwrap_or(false),
+            insecure,
             admin_socket,
             audit_log: self.audit_log,
             slow: Duration::from_millis(self.slow_ms.unwrap_or(500)),
             collector,
             trace_one_in,
-            log_level: self.log_level.unwrap_or_else(|| "info".to_owned()),
+            log_level: log_level::filter(&self.log_level.unwrap_or_default())?,
             log_format: self.log_format.unwrap_or_default(),
             exit_with_parent,
             versions: Versions::CLUSTER,
@@ -321,8 +326,10 @@ fn listed(entrance: &Entrance, http: &str, rpc: &str) -> u64 {
 fn nodes(flag: &str, texts: &[String]) -> anyhow::Result<Vec<NodeAddress>> {
     let mut nodes = Vec::new();
     let mut ids = BTreeSet::new();
-    for text in texts.iter().map(|text| text.trim()).filter(|text| !text.is_empty()) {
-        let node = first_node(text).with_context(|| format!("{flag} {text}"))?;
+    let words: Vec<&str> = texts.iter().flat_map(|text| list(text)).collect();
+    for pair in words.chunks(2) {
+        let text = pair.join(",");
+        let node = first_node(&text).with_context(|| format!("{flag} {text}"))?;
         ensure!(ids.insert(node.id), "{flag} names node {} twice", node.id);
         nodes.push(node);
     }
@@ -332,18 +339,19 @@ fn nodes(flag: &str, texts: &[String]) -> anyhow::Result<Vec<NodeAddress>> {
 
 /// Reads ID=HTTP,RPC.
 pub(crate) fn first_node(text: &str) -> anyhow::Result<NodeAddress> {
-    let parts = text.split_once('=').and_then(|(id, rest)| Some((id, rest.split_once(',')?)));
-    let (id, (http, rpc)) = parts.context("must be ID=HTTP,RPC")?;
+    let words: Vec<&str> = list(text).collect();
+    let parts = match words.as_slice() {
+        [first, rpc] if !rpc.contains('=') => first.split_once('=').zip(Some(*rpc)),
+        _ => None,
+    };
+    let ((id, http), rpc) = parts.context("must be ID=HTTP,RPC")?;
     let id: u64 = id.parse().context("the id must be a whole number")?;
     ensure!(id > 0, "the id must be 1 or more");
     Ok(NodeAddress { id, http: address("HTTP", http)?, rpc: address("RPC", rpc)? })
 }
 
 fn address(what: &str, text: &str) -> anyhow::Result<String> {
-    let port = text.rsplit_once(':').filter(|(host, _)| !host.is_empty()).map(|(_, port)| port);
-    let port: Option<u16> = port.and_then(|port| port.parse().ok());
-    ensure!(port.is_some(), "{what} must be host:port, not {text:?}");
-    Ok(text.to_owned())
+    input::host_port(text).map_err(|why| anyhow!("{what} {text:?} {why}"))
 }
 
 #[cfg(test)]
@@ -435,6 +443,27 @@ mod tests {
         for wrong in ["", "1", "1=a:1", "x=a:1,b:2", "0=a:1,b:2", "1=a,b:2", "1=a:1,b:99999"] {
             assert!(first_node(wrong).is_err(), "{wrong}");
         }
+    }
+
+    #[test]
+    fn lists_are_read_with_any_usual_separator() {
+        let read = |more: &str| settings(&format!("{LEAST}{more}")).check(false).unwrap();
+        for hosts in ["'a, b'", "['a', 'https://b:443/']", "['a b,']"] {
+            assert_eq!(read(&format!("hosts = {hosts}")).hosts, ["a", "b", "127.0.0.1"]);
+        }
+        for between in [" ", ",", "; ", "\\n"] {
+            let list =
+                ["1=127.0.0.1:7601, 127.0.0.1:7701", "2=http://127.0.0.1:7602,127.0.0.1:7702"];
+            let config = read(&format!("bootstrap = \"{}\"", list.join(between)));
+            assert_eq!(config.entrance, Entrance::Bootstrap(vec![node(1), node(2)]));
+        }
+    }
+
+    #[test]
+    fn a_switch_that_is_off_overrides_the_file() {
+        let flags = Settings { insecure: Some(false), ..Settings::default() };
+        let file = settings(&format!("{LEAST}insecure = true"));
+        assert!(!flags.over(file).check(false).unwrap().insecure);
     }
 
     #[test]

@@ -19,6 +19,7 @@ use tenure_state_machine::{Fingerprint, Invalid, Name};
 
 use crate::cli::connect::Connect;
 use crate::cli::durations::Millis;
+use crate::cli::input::read_text;
 use crate::cli::output::{exit, say};
 use crate::cli::url::Url;
 use crate::run::group::has_terminal;
@@ -70,7 +71,7 @@ pub(crate) struct Args {
     /// The command reads this file [default: the standard input of this process]
     #[arg(long, value_name = "FILE")]
     stdin: Option<PathBuf>,
-    /// Variables for the command: lines of NAME=VALUE, taken as they are, and comments after #
+    /// Variables for the command: a dotenv file with lines of NAME=VALUE; $NAME is not expanded
     #[arg(long, value_name = "FILE")]
     env_file: Option<PathBuf>,
     /// After running the command, post {scope, key, token, exit_code, seconds} there, once; a
@@ -194,17 +195,12 @@ fn unreadable(flag: &'static str, file: &Path, error: &std::io::Error) -> Invali
     Invalid::argument(flag, format!("cannot read {}: {error}", file.display()))
 }
 
-/// Reads the file of `--env-file`. An error does not show the line, which may have a secret.
+/// Reads the file of `--env-file`.
 fn variables(file: &Path) -> Result<BTreeMap<String, Option<String>>, Invalid> {
-    let text =
-        std::fs::read_to_string(file).map_err(|error| unreadable("env-file", file, &error))?;
-    let lines = (1..).zip(text.trim_start_matches('\u{feff}').lines().map(str::trim_start));
-    let is_name = |name: &str| !name.is_empty() && !name.contains(char::is_whitespace);
-    let read = |(number, line): (u64, &str)| match line.split_once('=') {
-        Some((name, value)) if is_name(name) => Ok((name.to_owned(), Some(value.to_owned()))),
-        _ => Err(Invalid::argument("env-file", format!("line {number} must be NAME=VALUE"))),
-    };
-    lines.filter(|(_, line)| !line.is_empty() && !line.starts_with('#')).map(read).collect()
+    let wrong = |why: String| Invalid::argument("env-file", why);
+    let text = read_text(file).map_err(wrong)?;
+    let variables = super::env_file::parse(&text).map_err(wrong)?;
+    Ok(variables.into_iter().map(|(name, value)| (name, Some(value))).collect())
 }
 
 /// `user@host:pid`, so that people find the process that holds a record.

@@ -94,7 +94,8 @@ impl Grants {
         Self { scopes: Vec::new(), cluster: BTreeSet::from([ClusterVerb::Admin]) }
     }
 
-    /// The grants of a role: `worker:SCOPE`, `reader`, `operator`, `admin` or `monitoring`.
+    /// The grants of a role: `worker:SCOPE`, `reader`, `operator`, `admin` or `monitoring`. A worker
+    /// may have several scopes, with commas between them. One that ends with `*` is a prefix.
     ///
     /// # Errors
     /// [`Invalid::Argument`] on `role`.
@@ -104,6 +105,10 @@ impl Grants {
         };
         let everywhere = |verbs| grant(ScopePattern::Prefix(String::new()), verbs);
         let with = |scopes, verb| Self { scopes, cluster: BTreeSet::from([verb]) };
+        let role = role.trim();
+        let unknown = || {
+            Invalid::argument("role", "must be worker:SCOPE, reader, operator, admin or monitoring")
+        };
         match (role, role.strip_prefix("worker:")) {
             ("reader", _) => Ok(with(everywhere(&[Verb::Read, Verb::List]), ClusterVerb::Observe)),
             ("operator", _) => {
@@ -111,14 +116,27 @@ impl Grants {
             }
             ("admin", _) => Ok(Self::admin()),
             ("monitoring", _) => Ok(with(Vec::new(), ClusterVerb::Observe)),
-            (_, Some(scope)) if check_scope(scope).is_ok() => Ok(Self {
-                scopes: grant(ScopePattern::Exact(scope.to_owned()), &[Verb::Run]),
-                cluster: BTreeSet::new(),
-            }),
-            _ => {
-                let roles = "must be worker:SCOPE, reader, operator, admin or monitoring";
-                Err(Invalid::argument("role", roles))
+            (_, Some(listed)) => {
+                let mut scopes = Vec::new();
+                for item in listed.split(',').map(str::trim).filter(|item| !item.is_empty()) {
+                    let item = item.strip_prefix("worker:").unwrap_or(item);
+                    check_scope(item).map_err(|_| unknown())?;
+                    let pattern = match item.split_once('*') {
+                        None => ScopePattern::Exact(item.to_owned()),
+                        Some((prefix, "")) => ScopePattern::Prefix(prefix.to_owned()),
+                        Some(_) => {
+                            let reason = "may have a * only at the end of a scope";
+                            return Err(Invalid::argument("role", reason));
+                        }
+                    };
+                    scopes.extend(grant(pattern, &[Verb::Run]));
+                }
+                if scopes.is_empty() {
+                    return Err(unknown());
+                }
+                Ok(Self { scopes, cluster: BTreeSet::new() })
             }
+            (_, None) => Err(unknown()),
         }
     }
 

@@ -16,7 +16,11 @@ fn row(flag: &Arg) -> [String; 4] {
     };
     let name = flag.get_long().unwrap();
     let value = flag.get_value_names().filter(|_| flag.get_action().takes_values());
-    let value = value.map(|names| format!(" {}", names.join(" "))).unwrap_or_default();
+    let value = match value.map(|names| names.join(" ")) {
+        Some(names) if flag.is_require_equals_set() => format!("[={names}]"),
+        Some(names) => format!(" {names}"),
+        None => String::new(),
+    };
     let variable = flag.get_env().map(|name| format!("`{}`", name.display()));
     [format!("`--{name}{value}`"), variable.unwrap_or_default(), default, meaning.to_owned()]
 }
@@ -47,7 +51,7 @@ fn the_page_of_settings_has_those_of_the_code() {
 
 `tenure server` and `tenure doctor` take these. A flag overrides a variable, and that overrides the TOML file
 of `--config`. The file's keys are the names of the flags, like `data_dir` or `data-dir`. `--id`, `--http`,
-`--rpc` and `--data-dir` are required.
+`--rpc` and `--data-dir` are required. [Input](input.md) says how to write lists, addresses and durations.
 
 Relative paths in the file begin at its folder. If that is `/etc/NAME`, the data and the audit log go to
 `/var/lib/NAME`, and the socket to `/run/NAME`.

@@ -81,7 +81,8 @@ impl Sink {
         let (mut written, mut end) = (Vec::new(), 0);
         for (number, line) in (1..).zip(text.split_inclusive('\n')) {
             end += u64::try_from(line.len())?;
-            if line.trim().is_empty() {
+            let line = tenure_api::input::trim(line);
+            if line.is_empty() {
                 continue;
             }
             let Line { scope, key, token } =
@@ -117,7 +118,7 @@ mod tests {
         let why = sink.read(Instant::now()).unwrap_err().to_string();
         assert!(why.contains("line 3") && !why.contains('\n'), "{why}");
         assert!(Sink::new(&path).is_err());
-        fs::write(&path, "{\"scope\":\"s\",\"key\":\"k\",\"token\":7,\"by\":\"me\"}").unwrap();
+        fs::write(&path, "\u{feff}{\"scope\":\"s\",\"key\":\"k\",\"token\":7}\r\n").unwrap();
         let written = sink.read(Instant::now()).unwrap();
         assert_eq!((written.len(), written[0].effect.token), (1, 7));
     }

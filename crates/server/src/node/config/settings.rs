@@ -6,10 +6,11 @@
 
 use std::path::{Path, PathBuf};
 
-use anyhow::{Context as _, anyhow};
 use serde::Deserialize;
 use tenure_network::Profile;
 use tenure_state_machine::placement::Region;
+
+use crate::cli::input;
 
 /// The settings from one source. None means that the source does not set it.
 #[derive(Debug, Default, PartialEq, clap::Args, Deserialize)]
@@ -39,13 +40,8 @@ pub(super) struct Settings {
     pub(super) data_dir: Option<PathBuf>,
     /// One of the first nodes; repeat it for each, with the same list on all of them; ignored if
     /// the node has a log
-    #[arg(
-        long,
-        env = "TENURE_BOOTSTRAP",
-        value_name = "ID=HTTP,RPC",
-        value_delimiter = ' ',
-        conflicts_with = "join"
-    )]
+    #[arg(long, env = "TENURE_BOOTSTRAP", value_name = "ID=HTTP,RPC", conflicts_with = "join")]
+    #[serde(deserialize_with = "input::texts")]
     pub(super) bootstrap: Vec<String>,
     /// With --bootstrap: the largest token that any sink remembers from an earlier cluster. All
     /// tokens of the new one are larger. Give the same to all first nodes
@@ -57,7 +53,8 @@ pub(super) struct Settings {
     pub(super) join: Option<String>,
     /// Where another member is, if the cluster does not know it, because too many have moved at
     /// once; repeat it for each. Start the node without it when `cluster status` shows the addresses
-    #[arg(long, env = "TENURE_PEER", value_name = "ID=HTTP,RPC", value_delimiter = ' ')]
+    #[arg(long, env = "TENURE_PEER", value_name = "ID=HTTP,RPC")]
+    #[serde(deserialize_with = "input::texts")]
     pub(super) peer: Vec<String>,
     /// The cluster's id [default: a hash of the bootstrap list]
     #[arg(long, env = "TENURE_CLUSTER_ID", value_name = "ID")]
@@ -123,7 +120,8 @@ pub(super) struct Settings {
     pub(super) worker_threads: Option<usize>,
     /// Additional host names that HTTP clients may use for this node; IP addresses, localhost and
     /// the node's own name are always allowed
-    #[arg(long, env = "TENURE_HOSTS", value_name = "NAME,..", value_delimiter = ',')]
+    #[arg(long, env = "TENURE_HOSTS", value_name = "NAME,..")]
+    #[serde(deserialize_with = "input::texts")]
     pub(super) hosts: Vec<String>,
     /// Free disk space below which a leader refuses acquires, heartbeats, completes and new
     /// credentials [default: 256]
@@ -155,14 +153,30 @@ pub(super) struct Settings {
     #[serde(alias = "first-admin")]
     pub(super) first_admin: Option<String>,
     /// Show the metrics of a node with a certificate without a credential, too. On a loopback address
-    /// they always are
-    #[arg(long, env = "TENURE_METRICS_OPEN")]
+    /// they always are [default: false]
+    #[arg(
+        long,
+        env = "TENURE_METRICS_OPEN",
+        value_name = "BOOL",
+        num_args = 0..=1,
+        require_equals = true,
+        default_missing_value = "true",
+        value_parser = input::switch
+    )]
     #[serde(alias = "metrics-open")]
-    pub(super) metrics_open: bool,
+    pub(super) metrics_open: Option<bool>,
     /// Allow addresses other than loopback without TLS: then everybody who reaches a port can read
-    /// and change every record
-    #[arg(long, env = "TENURE_INSECURE")]
-    pub(super) insecure: bool,
+    /// and change every record [default: false]
+    #[arg(
+        long,
+        env = "TENURE_INSECURE",
+        value_name = "BOOL",
+        num_args = 0..=1,
+        require_equals = true,
+        default_missing_value = "true",
+        value_parser = input::switch
+    )]
+    pub(super) insecure: Option<bool>,
     /// A socket through which root and the node's user get an admin credential when all are lost;
     /// only with a certificate [default: /run/tenure/admin.sock, if that folder exists]
     #[arg(long, env = "TENURE_ADMIN_SOCKET", value_name = "PATH")]
@@ -187,7 +201,7 @@ pub(super) struct Settings {
     #[arg(long, env = "TENURE_TRACE_ONE_IN", value_name = "N")]
     #[serde(alias = "trace-one-in")]
     pub(super) trace_one_in: Option<u32>,
-    /// Log level, or a filter like tenure_network=debug,info [default: info]
+    /// Log level (error, warn, info, debug, trace or off), or a filter like tenure_network=debug,warn [default: info]
     #[arg(long, env = "TENURE_LOG_LEVEL", value_name = "LEVEL")]
     #[serde(alias = "log-level")]
     pub(super) log_level: Option<String>,
@@ -231,16 +245,7 @@ pub(crate) enum LogFormat {
 }
 
 pub(super) fn read(path: &Path) -> anyhow::Result<Settings> {
-    let text =
-        std::fs::read_to_string(path).with_context(|| format!("cannot read {}", path.display()))?;
-    let settings: Settings = toml::from_str(&text).map_err(|mut error| {
-        let before = error.span().and_then(|span| text.get(..span.start)).unwrap_or_default();
-        let line = before.matches('\n').count() + 1;
-        // This may be the file of a client. The parser would show the line with its credential.
-        error.set_input(None);
-        let reason = error.to_string().trim_end().replace('\n', " ");
-        anyhow!("{} is not a configuration: line {line}: {reason}", path.display())
-    })?;
+    let settings: Settings = input::read_toml(path).map_err(anyhow::Error::msg)?;
     Ok(settings.within(&Homes::of(path)))
 }
 
@@ -335,8 +340,8 @@ impl Settings {
             tls_ca: self.tls_ca.or(below.tls_ca),
             http_client_ca: self.http_client_ca.or(below.http_client_ca),
             first_admin: self.first_admin.or(below.first_admin),
-            metrics_open: self.metrics_open || below.metrics_open,
-            insecure: self.insecure || below.insecure,
+            metrics_open: self.metrics_open.or(below.metrics_open),
+            insecure: self.insecure.or(below.insecure),
             admin_socket: self.admin_socket.or(below.admin_socket),
             audit_log: self.audit_log.or(below.audit_log),
             slow_ms: self.slow_ms.or(below.slow_ms),

@@ -1,0 +1,135 @@
+//! Flags and files as people write them, on top of [`tenure_api::input`].
+
+use std::fmt::Display;
+use std::net::IpAddr;
+use std::path::Path;
+
+use serde::de::{Deserialize, DeserializeOwned, Deserializer, Error as _};
+use tenure_api::input::{self, Address, NotAnAddress};
+
+use super::output::say;
+
+/// The items of one use of a flag. A flag that can be repeated has a `Vec` of these.
+#[derive(Debug, Clone)]
+pub(crate) struct List<T>(Vec<T>);
+
+/// The parser of a flag whose value is a list. `item` reads each item.
+pub(crate) fn list<T: 'static, E: Display + 'static>(
+    item: fn(&str) -> Result<T, E>,
+) -> impl Fn(&str) -> Result<List<T>, String> + Clone + Send + Sync + 'static {
+    move |text: &str| {
+        let read =
+            |(place, text): (u32, &str)| item(text).map_err(|why| format!("item {place}: {why}"));
+        let items: Vec<T> = (1..).zip(input::list(text)).map(read).collect::<Result<_, _>>()?;
+        if items.is_empty() { Err("the list is empty".to_owned()) } else { Ok(List(items)) }
+    }
+}
+
+/// The items of all uses of a flag.
+pub(crate) fn items<T: Clone>(lists: &[List<T>]) -> Vec<T> {
+    lists.iter().flat_map(|list| list.0.iter().cloned()).collect()
+}
+
+/// A list in a TOML file: an array of texts, or one text as its flag takes it.
+pub(crate) fn texts<'de, D: Deserializer<'de>>(toml: D) -> Result<Vec<String>, D::Error> {
+    #[derive(serde::Deserialize)]
+    #[serde(untagged)]
+    enum Given {
+        One(String),
+        Many(Vec<String>),
+    }
+    match Given::deserialize(toml) {
+        Ok(Given::One(text)) => Ok(vec![text]),
+        Ok(Given::Many(texts)) => Ok(texts),
+        Err(_) => Err(D::Error::custom("must be a text, or an array of texts")),
+    }
+}
+
+/// Reads a switch.
+pub(crate) fn switch(text: &str) -> Result<bool, &'static str> {
+    input::switch(text).ok_or("must be true, yes, on or 1, or false, no, off or 0")
+}
+
+/// Reads an address as `host:port`, without its scheme.
+pub(crate) fn host_port(text: &str) -> Result<String, NotAnAddress> {
+    text.parse().map(|address: Address| address.to_string())
+}
+
+/// Reads a host name or an IP address, also out of an address.
+pub(crate) fn host(text: &str) -> Result<String, String> {
+    if text.parse::<IpAddr>().is_ok() {
+        return Ok(text.to_owned());
+    }
+    match text.parse::<Address>().or_else(|_| format!("{text}:0").parse()) {
+        Ok(address) => Ok(address.host.trim_matches(['[', ']']).to_owned()),
+        Err(_) if text.contains('*') => Err(format!("{text:?} has a wildcard: name each host")),
+        Err(_) => Err(format!("{text:?} is not a host name")),
+    }
+}
+
+/// The field and the value that name the scopes of a quota or a policy. A final `*` makes a prefix,
+/// as in a role and in listings.
+pub(crate) fn scopes<'a>(
+    scope: Option<&'a str>,
+    prefix: Option<&'a str>,
+) -> (&'static str, &'a str) {
+    let given = scope.or(prefix).unwrap_or_default();
+    if given.contains(',') {
+        say(format_args!("tenure: {given:?} counts as one name: repeat the command for several"));
+    }
+    match given.strip_suffix('*') {
+        None if scope.is_some() => ("scope", given),
+        prefix => ("scope_prefix", prefix.unwrap_or(given)),
+    }
+}
+
+/// Reads a text file. The error names it.
+pub(crate) fn read_text(file: &Path) -> Result<String, String> {
+    let cannot = |error: &dyn Display| format!("cannot read {}: {error}", file.display());
+    let bytes = std::fs::read(file).map_err(|error| cannot(&error))?;
+    input::text(&bytes).map_err(|error| cannot(&error))
+}
+
+/// Reads a TOML file. The error names the line and does not show it: it may have a credential.
+pub(crate) fn read_toml<T: DeserializeOwned>(file: &Path) -> Result<T, String> {
+    let text = read_text(file)?;
+    toml::from_str(&text).map_err(|mut error| {
+        let before = error.span().and_then(|span| text.get(..span.start)).unwrap_or_default();
+        let line = before.matches('\n').count() + 1;
+        error.set_input(None);
+        let reason = error.to_string().trim_end().replace('\n', " ");
+        format!("{} is not a configuration: line {line}: {reason}", file.display())
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_list_names_its_wrong_item() {
+        let numbers = list(str::parse::<u64>);
+        assert_eq!(items(&[numbers("2, 3,").unwrap(), numbers("4").unwrap()]), [2, 3, 4]);
+        assert!(numbers("2 x").unwrap_err().starts_with("item 2"));
+        assert!(numbers(" ,").is_err());
+    }
+
+    #[test]
+    fn a_host_may_come_with_its_scheme_and_port() {
+        for text in ["lb.example", "lb.example:443", "https://lb.example/"] {
+            assert_eq!(host(text).unwrap(), "lb.example");
+        }
+        for text in ["::1", "[::1]", "[::1]:80"] {
+            assert_eq!(host(text).unwrap(), "::1");
+        }
+        assert!(host("*.example").unwrap_err().contains("wildcard"));
+    }
+
+    #[test]
+    fn a_final_star_makes_a_prefix() {
+        assert_eq!(scopes(Some("mail"), None), ("scope", "mail"));
+        assert_eq!(scopes(Some("a/*"), None), ("scope_prefix", "a/"));
+        assert_eq!(scopes(None, Some("a/*")), ("scope_prefix", "a/"));
+        assert_eq!(scopes(None, Some("")), ("scope_prefix", ""));
+    }
+}

@@ -1,0 +1,91 @@
+//! Flags, variables and files as people write them, against a real node.
+
+use std::fs;
+use std::process::Command;
+
+use serde_json::{Value, json};
+use tenure_jepsen::cluster::Cluster;
+use tenure_jepsen::process::tenure;
+
+/// What a command that succeeds prints.
+fn printed(command: &mut Command) -> String {
+    let output = command.output().unwrap();
+    assert!(output.status.success(), "{command:?}: {output:?}");
+    String::from_utf8(output.stdout).unwrap()
+}
+
+/// A text as PowerShell writes it to a file.
+fn utf16(text: &str) -> Vec<u8> {
+    format!("\u{feff}{text}").encode_utf16().flat_map(u16::to_le_bytes).collect()
+}
+
+#[test]
+fn endpoints_come_from_a_flag_a_variable_or_the_settings_file() {
+    let (cluster, folder) = (Cluster::of(1), tempfile::tempdir().unwrap());
+    let http = &cluster.nodes()[0].http;
+    let file = folder.path().join("client.toml");
+    let backup = folder.path().join("backup");
+    fs::write(&file, utf16(&format!("endpoints = ['HTTP://{http}/']\r\n"))).unwrap();
+    for words in [&["status"][..], &["list"], &["backup", "save", backup.to_str().unwrap()]] {
+        printed(tenure(words).env("TENURE_CLIENT_CONFIG", &file).env("TENURE_ENDPOINTS", ""));
+    }
+    fs::write(&file, "endpoints = 'no-port'").unwrap();
+    let refused = tenure(&["status", "--config", file.to_str().unwrap()]).output().unwrap();
+    assert!(String::from_utf8_lossy(&refused.stderr).contains("endpoint 1 has no port"));
+
+    let list = format!("\"{http} {http},\"\r");
+    let variables = [("TENURE_ENDPOINTS", &*list), ("TENURE_CA", ""), ("TENURE_OUTPUT", "json\r")];
+    for words in [&["status"][..], &["cluster", "status"], &["list"]] {
+        assert!(printed(tenure(words).envs(variables)).starts_with('{'), "{words:?}");
+    }
+    printed(tenure(&["list", "--endpoints", &list, "--endpoints", http]).env("TENURE_REGION", ""));
+}
+
+#[test]
+fn commands_mean_what_was_written_and_show_text_as_text() {
+    let (cluster, folder) = (Cluster::of(1), tempfile::tempdir().unwrap());
+    let run = |line: &str| {
+        let words: Vec<&str> = line.split(' ').collect();
+        printed(tenure(&words).env("TENURE_ENDPOINTS", cluster.endpoints()).current_dir(&folder))
+    };
+    let json =
+        |line: &str| serde_json::from_str::<Value>(&run(&format!("{line} -o json"))).unwrap();
+
+    run("steal policy shop.* manual");
+    assert_eq!(json("steal policies")["manual_prefixes"], json!(["shop."]));
+    run("quota set team-a/* --records 5");
+    run("quota remove --prefix team-a/");
+
+    fs::write(folder.path().join("env"), utf16("export A=\"b c\" # note\rD=e # note\r")).unwrap();
+    assert_eq!(run("run --scope s --key env --env-file env -- printenv A D"), "b c\ne\n");
+
+    let token = &json("acquire s k")["token"];
+    run(&format!("complete s k --token {token} --attribute \u{1b}]0;a\u{7}\u{9b}=\u{9b}"));
+    for shown in [run("get s k"), run("get s k -o json")] {
+        assert!(!shown.contains(['\u{1b}', '\u{7}', '\u{9b}']), "{shown:?}");
+    }
+}
+
+#[test]
+fn the_version_is_a_command_too_and_removing_has_both_names() {
+    assert_eq!(printed(&mut tenure(&["version"])), printed(&mut tenure(&["--version"])));
+    let known: Value =
+        serde_json::from_str(&printed(&mut tenure(&["version", "-o", "json"]))).unwrap();
+    assert_eq!(known["protocols"]["max"], tenure_api::greeting::PROTOCOLS.max);
+    for group in ["cluster", "quota", "credential"] {
+        let help = |name: &str| printed(&mut tenure(&[group, name, "--help"]));
+        assert_eq!(help("rm"), help("remove"));
+    }
+}
+
+#[test]
+fn a_switch_is_on_or_off_by_any_usual_word() {
+    for (word, is_on) in [("1", true), ("Yes", true), ("off", false), ("", false)] {
+        let mut server = tenure(&["server", "--id=1", "--http=a:1", "--rpc=a:2", "--data-dir=d"]);
+        // These files do not exist, so the node ends before it listens.
+        server.args(["--tls-cert=none", "--tls-key=none", "--tls-ca=none"]);
+        let output = server.env("TENURE_INSECURE", word).output().unwrap();
+        let said = String::from_utf8_lossy(&output.stderr);
+        assert!(said.contains(if is_on { "exclude each other" } else { "cannot read" }), "{said}");
+    }
+}
