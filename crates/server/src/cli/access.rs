@@ -56,8 +56,9 @@ impl Configured {
         };
         let listed = configured.endpoints.join(",");
         configured.endpoints = (1..).zip(list(&listed)).map(address).collect::<Result<_, _>>()?;
-        for path in configured.ca.iter_mut().chain(&mut configured.credential_file) {
-            *path = file.with_file_name(&*path);
+        for path in [&mut configured.ca, &mut configured.credential_file] {
+            let given = path.take().filter(|path| !path.as_os_str().is_empty());
+            *path = given.map(|path| file.with_file_name(path));
         }
         Ok(configured)
     }
@@ -184,6 +185,7 @@ mod tests {
         };
         assert_eq!(of(&format!("credential = '{secret}'")).unwrap().unwrap().0, secret);
         assert_eq!(of("credential_file = 'beside'").unwrap().unwrap().0, secret);
+        assert!(of("credential_file = ''").unwrap().is_none());
         let error = of(&format!("credential = {secret}")).unwrap_err().to_string();
         assert!(error.contains("client.toml") && !error.contains(secret), "{error}");
     }

@@ -199,7 +199,8 @@ fn inspect(file: &Path, scope: Option<&str>, format: Format) -> anyhow::Result<(
             Format::Table => {
                 let state = state_name(&record.state);
                 let (token, holder) = (record.token, output::harmless(record.holder.as_str()));
-                writeln!(out, "{state}\t{token}\t{}\t{}\t{holder}", name.scope(), name.key())?;
+                let [scope, key] = [name.scope(), name.key()].map(output::harmless);
+                writeln!(out, "{state}\t{token}\t{scope}\t{key}\t{holder}")?;
             }
         }
     }

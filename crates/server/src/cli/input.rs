@@ -98,7 +98,10 @@ pub(crate) fn read_toml<T: DeserializeOwned>(file: &Path) -> Result<T, String> {
         let line = before.matches('\n').count() + 1;
         error.set_input(None);
         let reason = error.to_string().trim_end().replace('\n', " ");
-        format!("{} is not a configuration: line {line}: {reason}", file.display())
+        // Text from a web page has them, and an editor shows them as spaces.
+        let is_odd = text.lines().nth(line - 1).is_some_and(|line| line.contains('\u{a0}'));
+        let hint = if is_odd { " (the line has a no-break space)" } else { "" };
+        format!("{} is not a configuration: line {line}: {reason}{hint}", file.display())
     })
 }
 
@@ -123,6 +126,14 @@ mod tests {
             assert_eq!(host(text).unwrap(), "::1");
         }
         assert!(host("*.example").unwrap_err().contains("wildcard"));
+    }
+
+    #[test]
+    fn an_invisible_cause_in_a_toml_file_is_named() {
+        let file = tempfile::NamedTempFile::new().unwrap();
+        std::fs::write(&file, "\u{feff}a = 1\rb =\u{a0}2\r").unwrap();
+        let error = read_toml::<serde::de::IgnoredAny>(file.path()).unwrap_err();
+        assert!(error.contains("line 2") && error.contains("no-break space"), "{error}");
     }
 
     #[test]

@@ -51,7 +51,7 @@ pub(crate) fn harmless(text: &str) -> String {
 }
 
 /// The same JSON, with escapes also for the control characters that JSON allows in a text.
-pub(super) fn harmless_json(json: &str) -> String {
+pub(crate) fn harmless_json(json: &str) -> String {
     let mut harmless = String::with_capacity(json.len());
     for character in json.chars() {
         if character > ' ' && is_control(character) {

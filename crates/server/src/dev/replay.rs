@@ -38,7 +38,7 @@ const STEPS: [&str; 16] = [
     "get",
 ];
 
-/// Writes an answer to `output` for each line of `input`. Returns whether every line was
+/// Writes an answer to `output` for each line of `input` that is not blank. Returns whether every line was
 /// well-formed: the answer to any other line is a refusal.
 ///
 /// # Errors
@@ -60,6 +60,10 @@ fn answer_lines(mut input: impl BufRead, mut output: impl Write) -> anyhow::Resu
     let mut line = Vec::new();
     while let Some(fits) = next_line(&mut input, &mut line).context("cannot read a line")? {
         let text = line.strip_prefix("\u{feff}".as_bytes()).unwrap_or(&line);
+        if fits && text.trim_ascii().is_empty() {
+            replay.line += 1;
+            continue;
+        }
         let answer = replay.answer(fits.then_some(text))?;
         output
             .write_all(&answer)
@@ -274,15 +278,15 @@ mod tests {
     }
 
     #[test]
-    fn every_line_is_answered_and_counted_even_a_bad_one() {
+    fn every_line_is_counted_and_all_but_blank_ones_are_answered() {
         let long = [b"{\"at\":1,\"tick\":".as_slice(), &vec![b' '; LINE_BYTES], b"{}}\n"].concat();
         let input =
             [&b"\n\xff\n{\n"[..], &long, b"{\"at\":5,\"tick\":{}}\r\n{\"at\":6,\"tick\":{}}"];
         let answers = replay(&input.concat());
         let statuses: Vec<_> = answers.iter().map(|answer| answer["status"].as_u64()).collect();
-        assert_eq!(statuses, [400, 400, 400, 400, 200, 200].map(Some));
-        assert_eq!(answers[4]["at"]["index"], 5);
-        assert_eq!(answers[5]["at"]["now_ms"], 6);
+        assert_eq!(statuses, [400, 400, 400, 200, 200].map(Some));
+        assert_eq!(answers[3]["at"]["index"], 5);
+        assert_eq!(answers[4]["at"]["now_ms"], 6);
     }
 
     #[test]

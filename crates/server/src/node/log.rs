@@ -17,6 +17,8 @@ use std::time::Duration;
 
 use parking_lot::{Condvar, Mutex};
 
+use crate::cli::terminal::harmless_json;
+
 /// Most bytes in the queue: a few thousand lines.
 const QUEUE_BYTES: usize = 1024 * 1024;
 /// Time limit for the last lines, when the process ends.
@@ -127,7 +129,7 @@ impl Log {
 
 impl Write for &Log {
     fn write(&mut self, line: &[u8]) -> io::Result<usize> {
-        self.push(line);
+        self.push(harmless_json(&String::from_utf8_lossy(line)).as_bytes());
         Ok(line.len())
     }
 
@@ -159,6 +161,13 @@ mod tests {
     fn slow() -> (Arc<Log>, Receiver<usize>) {
         let (sender, receiver) = sync_channel(0);
         (Log::start("log", Slow(sender)).unwrap(), receiver)
+    }
+
+    #[test]
+    fn a_line_cannot_command_the_terminal_of_its_reader() {
+        let log = Log::default();
+        (&log).write_all("{\"on\":\"é\u{9b}\"}\n".as_bytes()).unwrap();
+        assert_eq!(log.queue.lock().bytes, "{\"on\":\"é\\u009b\"}\n".as_bytes());
     }
 
     #[test]

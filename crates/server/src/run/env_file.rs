@@ -24,6 +24,10 @@ pub(super) fn parse(text: &str) -> Result<BTreeMap<String, String>, String> {
     Ok(variables)
 }
 
+fn is_blank(character: char) -> bool {
+    character.is_whitespace() && character != '\n'
+}
+
 fn first_line(text: &str) -> (&str, &str) {
     text.split_once('\n').unwrap_or((text, ""))
 }
@@ -32,16 +36,16 @@ fn first_line(text: &str) -> (&str, &str) {
 fn variable(text: &str) -> Result<(&str, String, &str), &'static str> {
     const FORM: &str = "must be NAME=VALUE";
     let (before, rest) = text.split_once('=').ok_or(FORM)?;
-    let words: Vec<&str> = before.split([' ', '\t']).filter(|word| !word.is_empty()).collect();
+    let words: Vec<&str> = before.split(is_blank).filter(|word| !word.is_empty()).collect();
     let name = match words.as_slice() {
         [name] | ["export", name] if !name.contains(char::is_whitespace) => *name,
         _ => return Err(FORM),
     };
-    let mut characters = rest.trim_start_matches([' ', '\t']).chars();
+    let mut characters = rest.trim_start_matches(is_blank).chars();
     let Some(quote @ ('"' | '\'')) = characters.next() else {
         let (line, after) = first_line(rest);
-        let comment = [" #", "\t#"].into_iter().filter_map(|mark| line.find(mark)).min();
-        let value = comment.and_then(|end| line.get(..end)).unwrap_or(line);
+        let mut before_marks = line.match_indices('#').filter_map(|(end, _)| line.get(..end));
+        let value = before_marks.find(|before| before.ends_with(is_blank)).unwrap_or(line);
         return Ok((name, value.trim().to_owned(), after));
     };
     let mut value = String::new();
@@ -76,6 +80,7 @@ mod tests {
         for (line, value) in [
             ("A=b = c", "b = c"),
             ("  export A = b  ", "b"),
+            ("A\u{a0}=\u{a0}'b'", "b"),
             ("A=", ""),
             ("A= # none", ""),
             ("A=b # it's a note", "b"),
