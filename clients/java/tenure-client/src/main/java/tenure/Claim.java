@@ -1,0 +1,120 @@
+package tenure;
+
+import static java.util.Objects.requireNonNull;
+import static java.util.concurrent.CompletableFuture.completedFuture;
+
+import java.util.concurrent.CompletableFuture;
+import java.util.concurrent.CompletionException;
+import tenure.internal.Cancellation;
+import tenure.internal.Defaults;
+import tenure.internal.Limits;
+import tenure.internal.Time;
+
+/** An acquire for a holder that will act under the lease, from its start to its answer. */
+final class Claim {
+  final CompletableFuture<Leased> answer;
+
+  private final Cancellation cancellation = new Cancellation();
+  private final Cluster cluster;
+  private final Name name;
+  private final Options options;
+  private final String trace;
+  private final long began = Time.now();
+
+  Claim(Cluster cluster, Name name, Options options, String trace) {
+    this.cluster = cluster;
+    this.name = requireNonNull(name, "name");
+    this.options = requireNonNull(options, "options");
+    this.trace = trace;
+    answer =
+        Futures.attempt(
+            () -> {
+              cluster.checkOpen();
+              return cluster
+                  .commands
+                  .acquire(name, options, cluster.waiting(options, trace, cancellation), true)
+                  .thenCompose(this::answered);
+            });
+  }
+
+  /** The caller has left. A lease that is granted all the same is ended. */
+  CompletableFuture<Void> leave() {
+    CompletableFuture<Void> left =
+        answer
+            .thenCompose(
+                leased ->
+                    leased instanceof Lease lease
+                        ? lease.finish(Cause.NOT_BEGUN)
+                        : completedFuture(null))
+            .exceptionally(error -> null);
+    cluster.pending.add(left);
+    cluster.pending.outlastCalls();
+    cancellation.cancel();
+    return left;
+  }
+
+  Leased await() {
+    return Futures.await(answer, true, this::leave);
+  }
+
+  /** The lease, or the exception that says why there is none. */
+  static Lease leaseOf(Leased leased) {
+    if (leased instanceof Lease lease) {
+      return lease;
+    }
+    throw leased instanceof Replay replay
+        ? new AlreadyCompleteException(replay)
+        : new InProgressException((InProgress) leased);
+  }
+
+  private CompletableFuture<Leased> answered(Commands.Timed<AcquireOutcome> timed) {
+    if (!options.wait.isZero()) {
+      cluster.tell(Event.Kind.WAITED, name.scope(), Time.now() - began);
+    }
+    if (timed.answer() instanceof Acquired grant) {
+      return hold(grant, timed.sentAt(), Time.now() + cluster.timeout(options));
+    }
+    if (timed.answer() instanceof Replay) {
+      cluster.tell(Event.Kind.REPLAYED, name.scope(), 0);
+    }
+    return completedFuture((Leased) timed.answer());
+  }
+
+  /**
+   * A lease counts from the send, so much of it may be over after a long wait. A heartbeat that is
+   * due already is sent before the action begins.
+   */
+  private CompletableFuture<Leased> hold(Acquired grant, long sentAt, long deadline) {
+    long interval = Time.nanos(options.lease) / Defaults.HEARTBEATS;
+    if (Time.now() < sentAt + interval) {
+      if (grant.tookOver().isPresent()) {
+        cluster.tell(Event.Kind.TOOK_OVER, name.scope(), 0);
+      }
+      return completedFuture(new Lease(cluster, name, grant, sentAt, options, trace));
+    }
+    Limits limits =
+        new Limits(
+            deadline - Time.now(),
+            Math.min(cluster.sendTimeout, interval),
+            0,
+            trace,
+            new Cancellation());
+    return cluster
+        .commands
+        .extend(Target.one(name), grant.token(), options.lease, Options.defaults(), limits)
+        .exceptionally(
+            error -> {
+              Throwable cause = Futures.unwrap(error);
+              if (cause instanceof UnavailableException
+                  || cause instanceof OutcomeUnknownException) {
+                cause =
+                    new OutcomeUnknownException(
+                        "it was acquired, and no heartbeat was answered since",
+                        grant.attempt(),
+                        (TenureException) cause);
+              }
+              throw new CompletionException(cause);
+            })
+        .thenCompose(extended -> hold(grant, extended.sentAt(), deadline));
+  }
+}

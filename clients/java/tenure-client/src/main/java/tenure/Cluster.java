@@ -1,0 +1,110 @@
+package tenure;
+
+import java.lang.System.Logger.Level;
+import java.time.Duration;
+import java.util.List;
+import java.util.concurrent.CompletableFuture;
+import java.util.concurrent.Executor;
+import java.util.concurrent.ForkJoinPool;
+import java.util.concurrent.RejectedExecutionException;
+import java.util.function.Consumer;
+import java.util.function.Supplier;
+import tenure.internal.Cancellation;
+import tenure.internal.Limits;
+import tenure.internal.Time;
+import tenure.internal.Trace;
+import tenure.internal.Wire;
+
+/** What all calls of a client share. */
+final class Cluster {
+  static final System.Logger LOG = System.getLogger("tenure");
+
+  final Wire wire;
+  final Commands commands;
+  final Pending pending;
+  final long timeout;
+  final long sendTimeout;
+  final long recordWithin;
+  private final Executor executor;
+  private final List<Consumer<Event>> listeners;
+  private final Supplier<String> traceparent;
+  private volatile boolean isClosed;
+
+  Cluster(TenureBuilder settings) {
+    wire = new Wire(settings.wire());
+    commands = new Commands(wire, settings.holder());
+    timeout = Time.nanos(settings.timeout);
+    sendTimeout = Time.nanos(settings.sendTimeout);
+    recordWithin = Time.nanos(settings.recordWithin);
+    pending = new Pending(timeout);
+    executor =
+        settings.executor == null
+            ? new ForkJoinPool(
+                Math.max(4, Runtime.getRuntime().availableProcessors()),
+                ForkJoinPool.defaultForkJoinWorkerThreadFactory,
+                null,
+                true)
+            : settings.executor;
+    listeners = List.copyOf(settings.listeners);
+    traceparent = settings.traceparent == null ? Trace.openTelemetry() : settings.traceparent;
+  }
+
+  /** The trace of the calling thread, or null. */
+  String trace() {
+    return Trace.current(traceparent);
+  }
+
+  /** The limits of a call that does not wait for another holder. */
+  Limits limits(Options options, String trace, Cancellation cancellation) {
+    return new Limits(timeout(options), sendTimeout, 0, trace, cancellation);
+  }
+
+  Limits waiting(Options options, String trace, Cancellation cancellation) {
+    return new Limits(timeout(options), sendTimeout, Time.nanos(options.wait), trace, cancellation);
+  }
+
+  long timeout(Options options) {
+    return options.timeout == null ? timeout : Time.nanos(options.timeout);
+  }
+
+  void checkOpen() {
+    if (isClosed) {
+      throw new IllegalStateException("the client is closed");
+    }
+  }
+
+  void close(long within) {
+    isClosed = true;
+    pending.finish(within);
+    wire.disconnect();
+  }
+
+  void tell(Event.Kind kind, String scope, long waited) {
+    for (Consumer<Event> listener : listeners) {
+      try {
+        listener.accept(new Event(kind, scope, Duration.ofNanos(waited)));
+      } catch (Throwable error) {
+        // Nothing may come between a lease and its end.
+        LOG.log(Level.WARNING, "a listener failed", error);
+      }
+    }
+  }
+
+  /**
+   * Runs the program's code off the client's threads. If the executor refuses, a spare one does.
+   */
+  void dispatch(Runnable task) {
+    try {
+      executor.execute(task);
+    } catch (RejectedExecutionException refused) {
+      ForkJoinPool.commonPool().execute(task);
+    }
+  }
+
+  /** The future that a program gets. Its callbacks cannot hold up the client's threads. */
+  <T> CompletableFuture<T> handOut(CompletableFuture<T> inner) {
+    CompletableFuture<T> outer = new CompletableFuture<>();
+    inner.whenComplete((value, error) -> dispatch(() -> Futures.pass(outer, value, error)));
+    return outer;
+  }
+}

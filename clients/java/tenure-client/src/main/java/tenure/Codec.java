@@ -1,0 +1,76 @@
+package tenure;
+
+import java.lang.reflect.Type;
+import tools.jackson.core.type.TypeReference;
+import tools.jackson.databind.ObjectMapper;
+
+/**
+ * Turns results into payloads and back. A decoded value must equal the encoded one.
+ *
+ * <p>Each method may throw if it cannot do that. Null stands for no payload.
+ */
+public interface Codec<T> {
+  Payload encode(T value);
+
+  /** Is not called for a record without a payload, whose result is null. */
+  T decode(Payload payload);
+
+  /**
+   * JSON, in the form that the clients of all languages share. An object is stored as its fields.
+   * What JSON would lose is refused: NaN, a stream, an object without fields, or a stored member
+   * that the type lacks. Jackson's annotations apply.
+   */
+  static <T> Codec<T> json(Class<T> type) {
+    return new JsonCodec<>(type, JsonCodec.STRICT);
+  }
+
+  /** As {@link #json(Class)}, for a generic type. */
+  static <T> Codec<T> json(TypeReference<T> type) {
+    return new JsonCodec<>(type.getType(), JsonCodec.STRICT);
+  }
+
+  /** As {@link #json(Class)}, for a type that was found by reflection. */
+  static Codec<Object> json(Type type) {
+    return new JsonCodec<>(type, JsonCodec.STRICT);
+  }
+
+  /** JSON as your own mapper writes and reads it. */
+  static <T> Codec<T> json(Class<T> type, ObjectMapper mapper) {
+    return new JsonCodec<>(type, mapper);
+  }
+
+  /** As {@link #json(Class, ObjectMapper)}, for any type. */
+  static Codec<Object> json(Type type, ObjectMapper mapper) {
+    return new JsonCodec<>(type, mapper);
+  }
+
+  /** The result is the payload itself. */
+  static Codec<Payload> raw() {
+    return new Codec<>() {
+      @Override
+      public Payload encode(Payload value) {
+        return value;
+      }
+
+      @Override
+      public Payload decode(Payload payload) {
+        return payload;
+      }
+    };
+  }
+
+  /** For an action without a result. It stores none, and ignores one that is stored. */
+  static Codec<Void> none() {
+    return new Codec<>() {
+      @Override
+      public Payload encode(Void value) {
+        return null;
+      }
+
+      @Override
+      public Void decode(Payload payload) {
+        return null;
+      }
+    };
+  }
+}

@@ -1,0 +1,298 @@
+package tenure;
+
+import static java.nio.charset.StandardCharsets.UTF_8;
+
+import java.net.URLEncoder;
+import java.time.Duration;
+import java.util.Base64;
+import java.util.List;
+import java.util.Optional;
+import java.util.UUID;
+import java.util.concurrent.CompletableFuture;
+import java.util.concurrent.CompletionException;
+import java.util.function.Function;
+import java.util.function.Supplier;
+import tenure.internal.Call;
+import tenure.internal.Json;
+import tenure.internal.Limits;
+import tenure.internal.Reply;
+import tenure.internal.Text;
+import tenure.internal.Time;
+import tenure.internal.Wire;
+import tools.jackson.databind.JsonNode;
+import tools.jackson.databind.node.ObjectNode;
+
+/**
+ * The commands: what each sends, and which answers settle it. A bad argument fails the future.
+ *
+ * <p>After a send whose outcome is unknown, only a success settles a call. A refusal does not, nor
+ * does "in progress".
+ */
+final class Commands {
+  /** How much later than the deadline of its call an acquire may still take the record. */
+  private static final long SLACK = Time.SECOND;
+
+  private static final long UNKNOWN = Long.MIN_VALUE;
+
+  private final Wire wire;
+  private final String holder;
+
+  /** Cluster time less this client's. The cluster may fall behind that, but hardly get ahead. */
+  private volatile long clusterAhead = UNKNOWN;
+
+  /** An answer, and a time before its send. A lease began after that. */
+  record Timed<T>(T answer, long sentAt) {}
+
+  Commands(Wire wire, String holder) {
+    this.wire = wire;
+    this.holder = Text.wellFormed("holder", holder);
+  }
+
+  /** With {@code lingers}, a grant that is on its way at a cancellation is still returned. */
+  CompletableFuture<Timed<AcquireOutcome>> acquire(
+      Name name, Options options, Limits limits, boolean lingers) {
+    String attempt = attempt(options);
+    return command(
+        () -> acquireCall(Target.one(name), attempt, options, lingers),
+        limits,
+        body -> Answers.acquire(body, attempt));
+  }
+
+  CompletableFuture<AcquireAllOutcome> acquireAll(
+      List<Name> names, Options options, Limits limits) {
+    String attempt = attempt(options);
+    return command(
+            () -> acquireCall(Target.all(names), attempt, options, false),
+            limits,
+            body -> Answers.acquireAll(body, attempt))
+        .thenApply(Timed::answer);
+  }
+
+  private static String attempt(Options options) {
+    return options.attempt == null ? UUID.randomUUID().toString() : options.attempt;
+  }
+
+  private Call acquireCall(Target target, String attempt, Options options, boolean lingers) {
+    ObjectNode body =
+        body(target, options)
+            .put("attempt", Text.wellFormed("attempt", attempt))
+            .put("holder", holder)
+            .put("lease_ms", Time.millis(options.lease));
+    if (options.fingerprint != null) {
+      body.put("fingerprint", Text.wellFormed("fingerprint", options.fingerprint));
+    }
+    if (target.isSeveral() && !options.wait.isZero()) {
+      throw new InvalidArgumentException("wait", "an acquire of several records never waits");
+    }
+    return new Call(
+        target.kind(Call.Kind.ACQUIRE), target.path("acquire"), withTtl(body, options.ttl)) {
+      private volatile boolean estimates = options.notAfterMs == null;
+      private volatile boolean hasEstimate;
+
+      /** A deadline keeps a delayed send from taking the record after its call has ended. */
+      @Override
+      protected ObjectNode body(long waitMs, long left) {
+        ObjectNode send = Json.object().setAll(body);
+        long ahead = clusterAhead;
+        hasEstimate = estimates && ahead != UNKNOWN;
+        if (hasEstimate) {
+          send.put("not_after_ms", (ahead + Time.now() + left + SLACK) / Time.MS);
+        }
+        return waitMs > 0 ? send.put("wait_ms", waitMs) : send;
+      }
+
+      @Override
+      protected boolean goesOn(JsonNode answer, boolean mayWait) {
+        if (hasEstimate && Answers.hasCode(answer, "too_late")) {
+          estimates = false;
+          clusterAhead = UNKNOWN;
+          return true;
+        }
+        return mayWait && Answers.hasCode(answer, "in_progress");
+      }
+
+      @Override
+      protected boolean lingers() {
+        return lingers;
+      }
+    };
+  }
+
+  CompletableFuture<Completed> complete(
+      Target target, long token, Payload payload, Options options, Limits limits) {
+    Supplier<Call> call =
+        () -> {
+          ObjectNode body = withTtl(body(target, options).put("token", token), options.ttl);
+          if (payload != null) {
+            write(payload, body.putObject("payload"));
+          }
+          return new Call(target.kind(Call.Kind.ENDING), target.path("complete"), body);
+        };
+    return command(call, limits, Answers::completed).thenApply(Timed::answer);
+  }
+
+  private static void write(Payload payload, ObjectNode to) {
+    if (payload.size() > Payload.MAX_BYTES) {
+      throw new PayloadTooLargeException(Payload.MAX_BYTES, payload.size());
+    }
+    if (payload.type() != null) {
+      to.put("type", Text.wellFormed("payload", payload.type()));
+    }
+    to.put("body", Base64.getEncoder().encodeToString(payload.body()));
+    ObjectNode attributes = to.putObject("attributes");
+    payload
+        .attributes()
+        .forEach(
+            (name, value) ->
+                attributes.put(
+                    Text.wellFormed("payload", name), Text.wellFormed("payload", value)));
+  }
+
+  CompletableFuture<Timed<Extended>> extend(
+      Target target, long token, Duration lease, Options options, Limits limits) {
+    Supplier<Call> call =
+        () ->
+            new Call(
+                target.kind(Call.Kind.HEARTBEAT),
+                target.path("extend"),
+                body(target, options)
+                    .put("token", token)
+                    .put("lease_ms", Time.millis(Time.checked("lease", lease))));
+    return command(call, limits, Answers::extended);
+  }
+
+  /** Sends a release or an abandon. If it is sent again, "absent" and "stolen" count as done. */
+  CompletableFuture<Void> end(
+      Ending ending, Target target, long token, Options options, Limits limits) {
+    String command = ending == Ending.RELEASE ? "release" : "abandon";
+    Supplier<Call> call =
+        () ->
+            new Call(
+                target.kind(Call.Kind.ENDING),
+                target.path(command),
+                body(target, options).put("token", token));
+    Function<JsonNode, At> read =
+        body -> {
+          Answers.expect(body, ending == Ending.RELEASE ? "released" : "abandoned");
+          return Answers.at(body);
+        };
+    return command(call, limits, read)
+        .handle(
+            (done, error) -> {
+              if (error == null
+                  || (Futures.unwrap(error) instanceof OutcomeUnknownException unknown
+                      && unknown.getCause() instanceof LeaseLostException lost
+                      && !lost.reason().equals("completed"))) {
+                return null;
+              }
+              throw new CompletionException(Futures.unwrap(error));
+            });
+  }
+
+  CompletableFuture<Optional<StoredRecord>> get(Name name, Options options, Limits limits) {
+    return read(
+        () ->
+            new Call(
+                Call.Kind.READ,
+                "/v1/scopes/"
+                    + segment("scope", name.scope())
+                    + "/keys/"
+                    + segment("key", name.key())
+                    + (options.stale ? "?consistency=stale" : ""),
+                null),
+        limits,
+        Answers::stored);
+  }
+
+  private static String segment(String field, String text) {
+    if (text.isEmpty()) {
+      throw new InvalidArgumentException(field, "it is empty");
+    }
+    return URLEncoder.encode(Text.wellFormed(field, text), UTF_8)
+        .replace("+", "%20")
+        .replace(".", "%2E");
+  }
+
+  CompletableFuture<Waited> await(Name name, Limits limits) {
+    Supplier<Call> call =
+        () ->
+            new Call(Call.Kind.READ, "/v1/wait", Target.one(name).body()) {
+              @Override
+              protected ObjectNode body(long waitMs, long left) {
+                return super.body(waitMs, left).deepCopy().put("timeout_ms", waitMs);
+              }
+
+              @Override
+              protected boolean goesOn(JsonNode answer, boolean mayWait) {
+                return mayWait && Answers.is(answer, "timeout");
+              }
+            };
+    return read(call, limits, Answers::waited);
+  }
+
+  private static ObjectNode body(Target target, Options options) {
+    return options.notAfterMs == null
+        ? target.body()
+        : target.body().put("not_after_ms", options.notAfterMs);
+  }
+
+  private static ObjectNode withTtl(ObjectNode body, Duration ttl) {
+    return ttl == null ? body : body.put("ttl_ms", Time.millis(ttl));
+  }
+
+  private <T> CompletableFuture<T> read(
+      Supplier<Call> call, Limits limits, Function<JsonNode, T> read) {
+    return Futures.attempt(() -> wire.deliver(call.get(), limits))
+        .thenApply(
+            reply -> {
+              try {
+                return read.apply(reply.body());
+              } catch (Json.OddAnswer odd) {
+                throw new UnavailableException(
+                    "the node's answer is not one to this request: " + odd.getMessage());
+              }
+            });
+  }
+
+  private <T> CompletableFuture<Timed<T>> command(
+      Supplier<Call> make, Limits limits, Function<JsonNode, T> read) {
+    return Futures.attempt(
+        () -> {
+          Call call = make.get();
+          return wire.deliver(call, limits)
+              .thenApply(reply -> new Timed<>(settle(call, reply, read), reply.sentAt()));
+        });
+  }
+
+  private <T> T settle(Call call, Reply reply, Function<JsonNode, T> read) {
+    JsonNode body = reply.body();
+    TenureException refusal;
+    T answer;
+    try {
+      refusal = Answers.refusal(body);
+      answer = refusal == null ? read.apply(body) : null;
+      // Without a slot, the time is that of a read, which may be old.
+      if (body.path("at").path("slot").isNumber()) {
+        clusterAhead = Json.whole(body.path("at"), "now_ms") * Time.MS - Time.now();
+      }
+    } catch (Json.OddAnswer odd) {
+      throw new OutcomeUnknownException(
+          "the node's answer is not one to this command: " + odd.getMessage(),
+          call.attempt(),
+          null);
+    }
+    if (reply.unsettled() && (refusal != null || answer instanceof InProgress)) {
+      TenureException seen =
+          answer instanceof InProgress held ? new InProgressException(held) : refusal;
+      throw new OutcomeUnknownException(
+          "an earlier send had no answer, and this one does not tell what became of it: "
+              + seen.code(),
+          call.attempt(),
+          seen);
+    }
+    if (refusal != null) {
+      throw refusal;
+    }
+    return answer;
+  }
+}

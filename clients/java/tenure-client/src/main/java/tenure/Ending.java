@@ -1,0 +1,34 @@
+package tenure;
+
+import java.util.Objects;
+
+/** How a lease ends without a result. */
+public enum Ending {
+  /** Deletes the record, and with it every sign that the action may have had its effect. */
+  RELEASE,
+  /** Ends the lease at once. The next holder is told; in a manual scope an operator must act. */
+  ABANDON,
+  /** Sends nothing. The lease runs out, and then the record is as after {@link #ABANDON}. */
+  KEEP;
+
+  /**
+   * The one rule for all wrappers.
+   *
+   * @param mustKeep whether the holder said "perhaps", tried to complete, or lost the lease
+   * @param onError the caller's own choice after an error, or null
+   */
+  static Ending after(Cause cause, Acquired grant, boolean mustKeep, Ending onError) {
+    if (mustKeep) {
+      return KEEP;
+    }
+    return switch (cause) {
+      case NOT_BEGUN -> grant.mayHaveRun() ? ABANDON : RELEASE;
+      case FAILED ->
+          Objects.requireNonNullElse(
+              onError, grant.mayHaveRun() || grant.manual() ? ABANDON : RELEASE);
+      case CUT_OFF -> ABANDON;
+      case UNSURE -> KEEP;
+      case LEFT -> RELEASE;
+    };
+  }
+}

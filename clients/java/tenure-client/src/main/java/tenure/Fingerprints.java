@@ -1,0 +1,128 @@
+package tenure;
+
+import static java.nio.charset.StandardCharsets.UTF_8;
+
+import java.math.BigDecimal;
+import java.math.BigInteger;
+import java.math.MathContext;
+import java.math.RoundingMode;
+import java.security.MessageDigest;
+import java.security.NoSuchAlgorithmException;
+import java.util.HexFormat;
+import java.util.List;
+import tenure.internal.Text;
+import tools.jackson.databind.JsonNode;
+
+/** Hashes of requests, for {@link Options#fingerprint}. */
+public final class Fingerprints {
+  private static final BigInteger LARGEST = BigInteger.valueOf((1L << 53) - 1);
+
+  private Fingerprints() {}
+
+  /**
+   * The fingerprint that the clients of all languages give for this JSON value: the SHA-256 of its
+   * RFC 8785 form. An object counts as what {@link Codec#json(Class)} stores for it.
+   *
+   * @throws InvalidArgumentException for a value that has no such form: NaN, an integer beyond
+   *     ±(2^53 - 1), half a surrogate pair, or an object that the codec refuses
+   */
+  public static String portable(Object value) {
+    JsonNode tree;
+    try {
+      // Through text, so that a float is the number that it is written as.
+      tree = JsonCodec.STRICT.readTree(JsonCodec.STRICT.writeValueAsString(value));
+    } catch (RuntimeException error) {
+      throw new InvalidArgumentException(
+          "fingerprint", "the value is not JSON: " + error.getMessage());
+    }
+    StringBuilder text = new StringBuilder();
+    write(tree, text);
+    return sha256(text.toString().getBytes(UTF_8));
+  }
+
+  /** The SHA-256 of these bytes, in hex. */
+  public static String sha256(byte[] bytes) {
+    try {
+      return HexFormat.of().formatHex(MessageDigest.getInstance("SHA-256").digest(bytes));
+    } catch (NoSuchAlgorithmException error) {
+      throw new IllegalStateException("every Java platform has SHA-256", error);
+    }
+  }
+
+  private static void write(JsonNode node, StringBuilder to) {
+    String separator = "";
+    if (node.isObject()) {
+      to.append('{');
+      for (String name : node.propertyNames().stream().sorted().toList()) {
+        quote(name, to.append(separator));
+        write(node.get(name), to.append(':'));
+        separator = ",";
+      }
+      to.append('}');
+    } else if (node.isArray()) {
+      to.append('[');
+      for (JsonNode element : node) {
+        write(element, to.append(separator));
+        separator = ",";
+      }
+      to.append(']');
+    } else if (node.isString()) {
+      quote(node.stringValue(), to);
+    } else if (node.isIntegralNumber()) {
+      to.append(integer(node.bigIntegerValue()));
+    } else {
+      to.append(node.isNumber() ? number(node.doubleValue()) : node.toString());
+    }
+  }
+
+  private static void quote(String text, StringBuilder to) {
+    to.append('"');
+    Text.wellFormed("fingerprint", text)
+        .chars()
+        .forEach(
+            unit -> {
+              int escape = "\"\\\b\f\n\r\t".indexOf(unit);
+              if (escape >= 0) {
+                to.append('\\').append("\"\\bfnrt".charAt(escape));
+              } else if (unit < ' ') {
+                to.append("\\u").append(HexFormat.of().toHexDigits((char) unit));
+              } else {
+                to.append((char) unit);
+              }
+            });
+    to.append('"');
+  }
+
+  private static String integer(BigInteger integer) {
+    if (integer.abs().compareTo(LARGEST) > 0) {
+      throw new InvalidArgumentException(
+          "fingerprint", "an integer beyond ±(2^53 - 1) has no portable form: give it as text");
+    }
+    return integer.toString();
+  }
+
+  /** As ECMAScript writes it. {@code Double.toString} is not always the shortest before Java 19. */
+  private static String number(double number) {
+    BigDecimal shortest = shortest(number).stripTrailingZeros();
+    int exponent = shortest.precision() - shortest.scale() - 1;
+    if (exponent >= 21 || exponent < -6) {
+      return shortest.movePointLeft(exponent).toPlainString()
+          + (exponent < 0 ? "e" : "e+")
+          + exponent;
+    }
+    return shortest.scale() <= 0 ? integer(shortest.toBigInteger()) : shortest.toPlainString();
+  }
+
+  private static BigDecimal shortest(double number) {
+    BigDecimal exact = new BigDecimal(number);
+    for (int digits = 1; ; digits++) {
+      // At a power of two, the nearest decimal may read back as another double, and the next not.
+      for (RoundingMode mode : List.of(RoundingMode.HALF_EVEN, RoundingMode.UP)) {
+        BigDecimal rounded = exact.round(new MathContext(digits, mode));
+        if (Double.parseDouble(rounded.toString()) == number) {
+          return rounded;
+        }
+      }
+    }
+  }
+}

@@ -1,0 +1,153 @@
+package tenure;
+
+import static java.util.Objects.requireNonNull;
+
+import com.fasterxml.jackson.annotation.JsonAutoDetect.Visibility;
+import com.fasterxml.jackson.annotation.JsonFormat;
+import java.lang.reflect.Type;
+import java.math.BigDecimal;
+import java.util.Arrays;
+import java.util.Enumeration;
+import java.util.Iterator;
+import java.util.List;
+import java.util.Map;
+import java.util.concurrent.CompletionStage;
+import java.util.concurrent.Future;
+import tools.jackson.core.JsonGenerator;
+import tools.jackson.core.json.JsonFactory;
+import tools.jackson.core.util.JsonGeneratorDelegate;
+import tools.jackson.databind.DeserializationFeature;
+import tools.jackson.databind.JavaType;
+import tools.jackson.databind.MapperFeature;
+import tools.jackson.databind.ObjectMapper;
+import tools.jackson.databind.ObjectWriter;
+import tools.jackson.databind.SerializationContext;
+import tools.jackson.databind.SerializationFeature;
+import tools.jackson.databind.ValueSerializer;
+import tools.jackson.databind.cfg.CoercionAction;
+import tools.jackson.databind.cfg.CoercionInputShape;
+import tools.jackson.databind.cfg.DateTimeFeature;
+import tools.jackson.databind.cfg.EnumFeature;
+import tools.jackson.databind.json.JsonMapper;
+import tools.jackson.databind.module.SimpleModule;
+import tools.jackson.databind.type.LogicalType;
+
+/** Results as JSON. */
+final class JsonCodec<T> implements Codec<T> {
+  /** Gives the same value back, or fails. */
+  static final JsonMapper STRICT = strict();
+
+  private final ObjectMapper mapper;
+  private final JavaType type;
+
+  JsonCodec(Type type, ObjectMapper mapper) {
+    this.mapper = requireNonNull(mapper, "mapper");
+    this.type = mapper.constructType(type == void.class ? Void.class : type);
+  }
+
+  @Override
+  public Payload encode(T value) {
+    if (value == null) {
+      return null;
+    }
+    // The elements of a container need their declared type, which may ask for a type id. Any other
+    // value is written as what it is, so that a subclass loses no field.
+    boolean isGeneric = type.isContainerType() || type.isReferenceType();
+    ObjectWriter writer = isGeneric ? mapper.writerFor(type) : mapper.writer();
+    return Payload.of(writer.writeValueAsBytes(value), "application/json", Map.of());
+  }
+
+  @Override
+  public T decode(Payload payload) {
+    return mapper.readValue(payload.body(), type);
+  }
+
+  private static JsonMapper strict() {
+    SimpleModule exact = new SimpleModule("tenure");
+    List.of(
+            AutoCloseable.class,
+            Iterator.class,
+            Enumeration.class,
+            Future.class,
+            CompletionStage.class)
+        .forEach(live -> exact.addSerializer(live, new Live()));
+    return JsonMapper.builder(
+            JsonFactory.builder().addDecorator((factory, to) -> new Finite(to)).build())
+        .addModule(exact)
+        // Getters may show only a part of an object's state.
+        .changeDefaultVisibility(
+            seen ->
+                seen.withFieldVisibility(Visibility.ANY)
+                    .withGetterVisibility(Visibility.NONE)
+                    .withIsGetterVisibility(Visibility.NONE)
+                    .withSetterVisibility(Visibility.NONE))
+        .enable(MapperFeature.ALLOW_FINAL_FIELDS_AS_MUTATORS)
+        .disable(MapperFeature.SORT_PROPERTIES_ALPHABETICALLY)
+        .enable(SerializationFeature.FAIL_ON_EMPTY_BEANS)
+        .enable(DeserializationFeature.FAIL_ON_UNKNOWN_PROPERTIES)
+        .disable(DeserializationFeature.ACCEPT_FLOAT_AS_INT)
+        .disable(DateTimeFeature.ADJUST_DATES_TO_CONTEXT_TIME_ZONE)
+        .enable(DateTimeFeature.WRITE_DATES_WITH_ZONE_ID)
+        .disable(EnumFeature.READ_ENUMS_USING_TO_STRING, EnumFeature.WRITE_ENUMS_USING_TO_STRING)
+        .enable(EnumFeature.FAIL_ON_NUMBERS_FOR_ENUMS)
+        .withConfigOverride(
+            BigDecimal.class,
+            it -> it.setFormat(JsonFormat.Value.forShape(JsonFormat.Shape.STRING)))
+        .withCoercionConfigDefaults(
+            it -> it.setCoercion(CoercionInputShape.EmptyString, CoercionAction.Fail))
+        .withCoercionConfig(
+            LogicalType.Integer,
+            it -> it.setCoercion(CoercionInputShape.String, CoercionAction.Fail))
+        .withCoercionConfig(
+            LogicalType.Boolean,
+            it ->
+                it.setCoercion(CoercionInputShape.String, CoercionAction.Fail)
+                    .setCoercion(CoercionInputShape.Integer, CoercionAction.Fail))
+        .withCoercionConfig(
+            LogicalType.Textual,
+            it ->
+                it.setCoercion(CoercionInputShape.Integer, CoercionAction.Fail)
+                    .setCoercion(CoercionInputShape.Float, CoercionAction.Fail)
+                    .setCoercion(CoercionInputShape.Boolean, CoercionAction.Fail))
+        .build();
+  }
+
+  /** Refuses a stream or a future. Writing it would use it up, or store something else. */
+  private static final class Live extends ValueSerializer<Object> {
+    @Override
+    public void serialize(Object value, JsonGenerator to, SerializationContext context) {
+      throw new IllegalArgumentException("a " + value.getClass().getName() + " is no value");
+    }
+  }
+
+  /** Refuses NaN and the infinities, which Jackson would write as text. */
+  private static final class Finite extends JsonGeneratorDelegate {
+    Finite(JsonGenerator to) {
+      super(to, false);
+    }
+
+    @Override
+    public JsonGenerator writeNumber(double number) {
+      check(number);
+      return super.writeNumber(number);
+    }
+
+    @Override
+    public JsonGenerator writeNumber(float number) {
+      check(number);
+      return super.writeNumber(number);
+    }
+
+    @Override
+    public JsonGenerator writeArray(double[] numbers, int offset, int length) {
+      Arrays.stream(numbers, offset, offset + length).forEach(Finite::check);
+      return super.writeArray(numbers, offset, length);
+    }
+
+    private static void check(double number) {
+      if (!Double.isFinite(number)) {
+        throw new IllegalArgumentException("JSON has no " + number);
+      }
+    }
+  }
+}

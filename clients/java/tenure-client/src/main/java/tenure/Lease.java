@@ -1,0 +1,384 @@
+package tenure;
+
+import static java.util.Objects.requireNonNull;
+
+import java.lang.System.Logger.Level;
+import java.time.Duration;
+import java.util.Optional;
+import java.util.Set;
+import java.util.concurrent.CompletableFuture;
+import java.util.concurrent.CompletionStage;
+import tenure.internal.Cancellation;
+import tenure.internal.Limits;
+import tenure.internal.Threads;
+import tenure.internal.Time;
+
+/**
+ * A record that this process holds. Heartbeats keep it until it ends. Any thread may use or end it.
+ *
+ * <pre>{@code
+ * try (Lease lease = tenure.lease(Name.of("import", "customers"))) {
+ *   importCustomers(lease.token());
+ *   lease.release();
+ * }
+ * }</pre>
+ *
+ * <p>{@link #close()} does not learn whether the block threw. So without a complete or a release,
+ * it ends the lease as after an error.
+ */
+public final class Lease implements Leased, AutoCloseable {
+  private final Cluster cluster;
+  private final Name name;
+  private final Acquired acquired;
+  private final Options options;
+  private final String trace;
+  private final Heartbeats beats;
+  private final CompletableFuture<Void> settled = new CompletableFuture<>();
+
+  /** Not {@code this}, which a program may hold for as long as it likes. */
+  private final Object lock = new Object();
+
+  private boolean isKept;
+  private Recording recording;
+
+  /** Done when the first end has sent what it must. Null before it. */
+  private CompletableFuture<Void> ended;
+
+  Lease(Cluster cluster, Name name, Acquired acquired, long sentAt, Options options, String trace) {
+    this.cluster = cluster;
+    this.name = name;
+    this.acquired = acquired;
+    this.options = options;
+    this.trace = trace;
+    beats = new Heartbeats(cluster, name, acquired.token(), options.lease, sentAt);
+  }
+
+  public Name name() {
+    return name;
+  }
+
+  /** The fencing token. Pass it to a sink that refuses a token smaller than one it has seen. */
+  public long token() {
+    return acquired.token();
+  }
+
+  /** The answer that granted the lease. */
+  public Acquired acquired() {
+    return acquired;
+  }
+
+  /** The previous holder, if it neither completed nor released the record. */
+  public Optional<TookOver> tookOver() {
+    return acquired.tookOver();
+  }
+
+  /**
+   * Whether the action may have had its effect before. Then look first.
+   *
+   * <p>This is so after a takeover. It is also so if this attempt held the record already: the
+   * caller has come back after a crash, or an answer was lost that may have named another holder.
+   */
+  public boolean mayHaveRun() {
+    return acquired.mayHaveRun();
+  }
+
+  /** Whether the lease counts as lost. It does so before another caller can hold the record. */
+  public boolean isLost() {
+    return beats.isLost();
+  }
+
+  /** Throws a {@link LeaseLostException} if the lease is lost, completed, released or abandoned. */
+  public void check() {
+    beats.check();
+  }
+
+  /** Is completed when the lease counts as lost, for example to interrupt the action's thread. */
+  public CompletionStage<LeaseLostException> lost() {
+    return beats.loss();
+  }
+
+  /** Says "perhaps": if the lease ends without a result, nothing is sent, and it runs out. */
+  public void keep() {
+    synchronized (lock) {
+      isKept = true;
+    }
+  }
+
+  /**
+   * Completes the record. {@code payload} may be null.
+   *
+   * <p>If the cluster does not take it in time, this throws, and the client goes on trying. If the
+   * payload is too large or not valid, complete with another one. Else the end of the lease writes
+   * the mark of a result that was not kept.
+   */
+  public Completed complete(Payload payload) {
+    return await(store(payload, Options.defaults()).first);
+  }
+
+  /** As {@link #complete(Payload)}, and keeps the record for {@code ttl} from now. */
+  public Completed complete(Payload payload, Duration ttl) {
+    return await(store(payload, Options.defaults().ttl(ttl)).first);
+  }
+
+  /** As {@link #complete(Payload)}. Cancelling the future does not stop the recording. */
+  public CompletableFuture<Completed> completeAsync(Payload payload) {
+    return cluster.handOut(store(payload, Options.defaults()).first);
+  }
+
+  /** As {@link #complete(Payload, Duration)}. */
+  public CompletableFuture<Completed> completeAsync(Payload payload, Duration ttl) {
+    return cluster.handOut(store(payload, Options.defaults().ttl(ttl)).first);
+  }
+
+  /**
+   * Does what {@code once} does with a result: encodes it, completes the record with it or with a
+   * mark, and ends the lease.
+   *
+   * @throws NotRecordedException if duplicates will not get this value, or not yet
+   */
+  public <T> void record(Codec<T> codec, T value) {
+    awaitRecorded(save(codec, value, false), value);
+  }
+
+  /** As {@link #record}. Cancelling the future does not stop the recording. */
+  public <T> CompletableFuture<Void> recordAsync(Codec<T> codec, T value) {
+    return cluster.handOut(save(codec, value, false).thenApply(payload -> null));
+  }
+
+  /** Deletes the record, whatever has happened. The next caller runs the action as the first. */
+  public void release() {
+    await(delete());
+  }
+
+  /** As {@link #release()}. */
+  public CompletableFuture<Void> releaseAsync() {
+    return cluster.handOut(delete());
+  }
+
+  /**
+   * Ends a lease that was neither completed nor released, with the {@link Ending} that is right for
+   * this cause. Only the first end counts. A failure is logged, because the lease then runs out. An
+   * interrupt does not cut it short.
+   */
+  public void end(Cause cause) {
+    finish(cause).join();
+  }
+
+  /** As {@link #end(Cause)}, after this error of the action, on the action's thread. */
+  public void end(Throwable error) {
+    end(Cause.of(error, Thread.currentThread().isInterrupted()));
+  }
+
+  /** As {@link #end(Cause)}. */
+  public CompletableFuture<Void> endAsync(Cause cause) {
+    return cluster.handOut(finish(cause));
+  }
+
+  /** As {@link #end(Cause)} after an error, or after an interrupt if the thread has one. */
+  @Override
+  public void close() {
+    end(Thread.currentThread().isInterrupted() ? Cause.CUT_OFF : Cause.FAILED);
+  }
+
+  /** Is completed when the lease has ended, and no recording goes on behind a call. */
+  public CompletableFuture<Void> settled() {
+    return cluster.handOut(settled);
+  }
+
+  @Override
+  public String toString() {
+    return "Lease[scope=" + name.scope() + ", token=" + token() + "]";
+  }
+
+  /** Whether the record is known to be complete with this token. */
+  boolean isCompleted() {
+    return beats.isCompleted();
+  }
+
+  private <T> T await(CompletableFuture<T> call) {
+    return Futures.await(call, true, cluster.pending::outlastCalls);
+  }
+
+  void awaitRecorded(CompletableFuture<Payload> saved, Object value) {
+    try {
+      await(saved);
+    } catch (CallInterruptedException interrupt) {
+      throw new NotRecordedException(interrupt.getMessage(), value, token(), interrupt);
+    }
+  }
+
+  private Recording store(Payload payload, Options ofComplete) {
+    Recording next = new Recording(cluster, name, token(), beats, payload, ofComplete);
+    Recording before;
+    synchronized (lock) {
+      isKept = true;
+      before = recording;
+      recording = next;
+    }
+    if (before != null) {
+      before.stop();
+    }
+    next.start(cluster.timeout(options), trace);
+    return next;
+  }
+
+  /**
+   * Records an action's result, and ends the lease. Gives the stored payload.
+   *
+   * @param mayShrink whether the caller gets time to replace a result that is too large
+   */
+  <T> CompletableFuture<Payload> save(Codec<T> codec, T value, boolean mayShrink) {
+    CompletableFuture<Payload> saved = new CompletableFuture<>();
+    Payload payload;
+    try {
+      payload = codec.encode(value);
+    } catch (Throwable error) {
+      // Also after a stack overflow: the action has run.
+      return saveMark(value, error);
+    }
+    cluster.pending.add(saved);
+    store(payload, Options.defaults())
+        .first
+        .whenComplete(
+            (completed, error) -> {
+              NotRecordedException failure = error == null ? null : notRecorded(value, error);
+              if (mayShrink && failure instanceof ResultTooLargeException) {
+                finishLater();
+                saved.completeExceptionally(failure);
+              } else {
+                finish(Cause.LEFT).thenRun(() -> Futures.pass(saved, payload, failure));
+              }
+            });
+    return saved;
+  }
+
+  /** As {@link #save}, for a value that has no payload. The future always fails. */
+  CompletableFuture<Payload> saveMark(Object value, Throwable why) {
+    return save(Codec.raw(), Payload.mark(why), false)
+        .handle(
+            (mark, error) -> {
+              throw error == null
+                  ? new ResultNotEncodableException(value, token(), why)
+                  : notRecorded(value, Futures.unwrap(error).getCause());
+            });
+  }
+
+  private NotRecordedException notRecorded(Object value, Throwable error) {
+    if (error instanceof PayloadTooLargeException large) {
+      return new ResultTooLargeException(value, this, large);
+    }
+    return Recording.isUnfit(error)
+        ? new ResultNotEncodableException(value, token(), error)
+        : new NotRecordedException(error.getMessage(), value, token(), error);
+  }
+
+  private void finishLater() {
+    Runnable now = () -> finish(Cause.LEFT);
+    Threads.Timer timer = cluster.wire.threads().after(Time.nanos(options.lease), now);
+    settled.thenRun(timer::cancel);
+    cluster.pending.add(settled, now, now);
+    cluster.pending.outlastCalls();
+  }
+
+  private CompletableFuture<Void> delete() {
+    Recording before;
+    synchronized (lock) {
+      before = recording;
+      recording = null;
+    }
+    beats.conclude("released");
+    if (before != null) {
+      before.stop();
+    }
+    CompletableFuture<Void> sent = send(Ending.RELEASE, cluster.timeout(options));
+    cluster.pending.add(sent);
+    return sent;
+  }
+
+  /** Every wrapper ends its lease here. The future never fails. */
+  CompletableFuture<Void> finish(Cause cause) {
+    requireNonNull(cause, "cause");
+    CompletableFuture<Void> done = new CompletableFuture<>();
+    Recording open;
+    Ending ending;
+    synchronized (lock) {
+      if (ended != null) {
+        return ended;
+      }
+      ended = done;
+      open = recording;
+      ending = Ending.after(cause, acquired, isKept || isLost(), options.onError);
+    }
+    if (isLost()) {
+      cluster.tell(Event.Kind.LOST, name.scope(), 0);
+    }
+    if (!beats.isConcluded()) {
+      cluster.pending.add(settled);
+    }
+    if (open != null) {
+      finishRecording(open, done);
+    } else if (ending == Ending.KEEP || beats.isConcluded()) {
+      settle(done);
+    } else {
+      String how = ending == Ending.RELEASE ? "released" : "abandoned";
+      long timeout = Math.max(Time.MS, Math.min(beats.left(), cluster.timeout(options)));
+      beats.conclude(how);
+      send(ending, timeout)
+          .whenComplete(
+              (sent, error) -> {
+                if (error != null && !isExpected(Futures.seen(error))) {
+                  Cluster.LOG.log(
+                      Level.WARNING,
+                      name.scope()
+                          + " was not "
+                          + how
+                          + ", its lease runs out: "
+                          + Futures.unwrap(error).getMessage());
+                }
+                settle(done);
+              });
+    }
+    return done;
+  }
+
+  /** The end does not wait for a recording that goes on, but for the first call of a mark. */
+  private void finishRecording(Recording open, CompletableFuture<Void> done) {
+    boolean goesOn = !open.over.isDone();
+    open.over.thenAccept(
+        mark -> {
+          Recording latest;
+          synchronized (lock) {
+            latest = recording;
+          }
+          if (latest != open && latest != null) {
+            finishRecording(latest, done);
+          } else if (mark == null || latest == null) {
+            settle(done);
+          } else {
+            Recording marking = store(mark, Options.defaults());
+            marking.first.whenComplete((completed, error) -> done.complete(null));
+            marking.over.thenRun(() -> settle(done));
+          }
+        });
+    if (goesOn) {
+      done.complete(null);
+    }
+  }
+
+  private void settle(CompletableFuture<Void> done) {
+    beats.stop();
+    settled.complete(null);
+    done.complete(null);
+  }
+
+  private CompletableFuture<Void> send(Ending ending, long timeout) {
+    Limits limits = new Limits(timeout, cluster.sendTimeout, 0, trace, new Cancellation());
+    return cluster.commands.end(ending, Target.one(name), token(), Options.defaults(), limits);
+  }
+
+  /** The record is another's; or the cluster is too old for an abandon, so the lease is kept. */
+  private static boolean isExpected(Throwable error) {
+    return error instanceof TenureException refusal
+        && Set.of("lease_lost", "not_found", "version_not_finalized").contains(refusal.code());
+  }
+}

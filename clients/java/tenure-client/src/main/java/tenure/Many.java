@@ -1,0 +1,399 @@
+package tenure;
+
+import static java.util.Objects.requireNonNull;
+import static java.util.concurrent.CompletableFuture.completedFuture;
+
+import java.util.ArrayList;
+import java.util.HashMap;
+import java.util.List;
+import java.util.Map;
+import java.util.Optional;
+import java.util.concurrent.CompletableFuture;
+import java.util.concurrent.CompletionStage;
+import java.util.function.Function;
+import java.util.function.Supplier;
+import tenure.ItemOutcome.Status;
+
+/** One call for many items. Its steps follow each other, so only their futures are shared. */
+final class Many<I, T> {
+  /**
+   * How many records are acquired ahead of their actions. If the process dies, their next holders
+   * cannot tell that they never began.
+   */
+  private static final int AHEAD = 512;
+
+  private final Cluster cluster;
+  private final Codec<T> codec;
+  private final String trace;
+
+  /** The first item with each name. */
+  private final List<Entry> entries = new ArrayList<>();
+
+  /** Gives the outcome of each item, once the entries are done. */
+  private final List<Supplier<ItemOutcome<T>>> outcomes = new ArrayList<>();
+
+  /** How many entries have a claim. */
+  private int claimed;
+
+  /** How many entries were taken up. */
+  private int next;
+
+  private final class Entry {
+    final I item;
+    final Name name;
+    final Options options;
+    final CompletableFuture<ItemOutcome<T>> outcome = new CompletableFuture<>();
+    Claim claim;
+
+    /** What later items with its name get, if that is not its own outcome. */
+    Supplier<ItemOutcome<T>> ofTwin = outcome::join;
+
+    Entry(I item, Name name, Options options) {
+      this.item = item;
+      this.name = name;
+      this.options = options;
+    }
+
+    /** The lease of a claim that has its answer. Without one, the entry has its outcome. */
+    Lease lease() {
+      try {
+        Leased leased = claim.answer.join();
+        if (leased instanceof Replay replay) {
+          ofTwin = () -> replayed(replay.payload());
+          outcome.complete(ofTwin.get());
+          return null;
+        }
+        return Claim.leaseOf(leased);
+      } catch (RuntimeException error) {
+        boolean isHeld = Futures.seen(error) instanceof InProgressException;
+        outcome.complete(without(isHeld ? Status.IN_PROGRESS : Status.FAILED, error));
+        return null;
+      }
+    }
+
+    void fail(Throwable error) {
+      outcome.complete(without(Status.FAILED, error));
+    }
+
+    void failAfter(Cause cause, Lease lease, Throwable error) {
+      lease.finish(cause).thenRun(() -> fail(error));
+    }
+
+    void ran(T value, Lease lease, CompletableFuture<Payload> saved) {
+      saved.whenComplete(
+          (payload, error) -> {
+            Optional<Throwable> failure = Optional.ofNullable(error).map(Futures::unwrap);
+            boolean isRecorded = lease.isCompleted();
+            if (failure.isEmpty()) {
+              ofTwin = () -> replayed(payload);
+            } else if (isRecorded) {
+              ofTwin =
+                  () ->
+                      without(
+                          Status.REPLAYED,
+                          new NoResultException(
+                              "its result was not kept", null, true, failure.get()));
+            }
+            outcome.complete(
+                new ItemOutcome<>(isRecorded ? Status.RAN : Status.NOT_RECORDED, value, failure));
+          });
+    }
+  }
+
+  Many(Cluster cluster, Items<I> items, Codec<T> codec, Options options) {
+    cluster.checkOpen();
+    this.cluster = cluster;
+    this.codec = requireNonNull(codec, "codec");
+    requireNonNull(options, "options");
+    trace = cluster.trace();
+    Map<Name, Entry> firsts = new HashMap<>();
+    for (I item : items.list) {
+      try {
+        Name name = requireNonNull(items.name.apply(item), "name");
+        Options own =
+            items.fingerprint == null
+                ? options
+                : options.fingerprint(items.fingerprint.apply(item));
+        outcomes.add(plan(new Entry(item, name, own), firsts));
+      } catch (RuntimeException error) {
+        outcomes.add(() -> without(Status.FAILED, error));
+      }
+    }
+  }
+
+  private Supplier<ItemOutcome<T>> plan(Entry entry, Map<Name, Entry> firsts) {
+    Entry first = firsts.putIfAbsent(entry.name, entry);
+    if (first == null) {
+      entries.add(entry);
+      return entry.outcome::join;
+    }
+    String stored = first.options.fingerprint;
+    String received = entry.options.fingerprint;
+    if (stored != null && received != null && !stored.equalsIgnoreCase(received)) {
+      throw new FingerprintMismatchException(stored, received);
+    }
+    return () -> {
+      ItemOutcome<T> outcome = first.ofTwin.get();
+      if (outcome.isDone()) {
+        cluster.tell(Event.Kind.REPLAYED, entry.name.scope(), 0);
+      }
+      return outcome;
+    };
+  }
+
+  Outcomes<T> each(Action.ForItem<I, T> action) {
+    try {
+      while (next < entries.size()) {
+        Futures.checkInterrupt();
+        await(claimAhead());
+        Entry entry = entries.get(next++);
+        Lease lease = entry.lease();
+        if (lease == null) {
+          continue;
+        }
+        try {
+          T value = Perform.blocking(lease, held -> action.run(entry.item, held));
+          entry.ran(value, lease, lease.save(codec, value, false));
+        } catch (Exception error) {
+          restoreInterrupt(error);
+          entry.fail(error);
+        }
+      }
+      await(allDone());
+      return conclude();
+    } finally {
+      leave();
+    }
+  }
+
+  CompletableFuture<Outcomes<T>> eachAsync(Action.ForItem<I, ? extends CompletionStage<T>> action) {
+    CompletableFuture<Outcomes<T>> call = new CompletableFuture<>();
+    step(action, call);
+    return call;
+  }
+
+  private void step(
+      Action.ForItem<I, ? extends CompletionStage<T>> action, CompletableFuture<Outcomes<T>> call) {
+    if (call.isDone()) {
+      leave();
+    } else if (next == entries.size()) {
+      concludeAsync(call);
+    } else {
+      whenAnswered(
+          claimAhead(),
+          call,
+          () -> {
+            Entry entry = entries.get(next++);
+            Lease lease = entry.lease();
+            if (lease == null) {
+              step(action, call);
+              return;
+            }
+            Perform.<T>async(lease, held -> action.run(entry.item, held), call)
+                .whenComplete(
+                    (value, error) -> {
+                      if (error == null) {
+                        entry.ran(value, lease, lease.save(codec, value, false));
+                      } else {
+                        entry.fail(error);
+                      }
+                      step(action, call);
+                    });
+          });
+    }
+  }
+
+  Outcomes<T> together(Action.ForAll<I, List<T>> action) {
+    try {
+      Futures.checkInterrupt();
+      await(claimAll());
+      Group group = new Group();
+      try {
+        group.returned(
+            group.leases.isEmpty() ? null : action.run(group.items(), List.copyOf(group.leases)));
+      } catch (Exception error) {
+        restoreInterrupt(error);
+        group.failed(error);
+      } catch (Error error) {
+        group.failed(error);
+        throw error;
+      }
+      await(allDone());
+      return conclude();
+    } finally {
+      leave();
+    }
+  }
+
+  CompletableFuture<Outcomes<T>> togetherAsync(
+      Action.ForAll<I, ? extends CompletionStage<List<T>>> action) {
+    CompletableFuture<Outcomes<T>> call = new CompletableFuture<>();
+    whenAnswered(
+        claimAll(),
+        call,
+        () -> {
+          Group group = new Group();
+          Futures.<List<T>>attempt(
+                  () ->
+                      group.leases.isEmpty()
+                          ? completedFuture(null)
+                          : action.run(group.items(), List.copyOf(group.leases)))
+              .whenComplete(
+                  (values, error) -> {
+                    if (error == null) {
+                      group.returned(values);
+                    } else {
+                      group.failed(error);
+                    }
+                    concludeAsync(call);
+                  });
+        });
+    return call;
+  }
+
+  /** The new items, which share one action. */
+  private final class Group {
+    final List<Entry> members = new ArrayList<>();
+    final List<Lease> leases = new ArrayList<>();
+
+    Group() {
+      while (next < entries.size()) {
+        Entry entry = entries.get(next++);
+        Lease lease = entry.lease();
+        try {
+          if (lease != null) {
+            lease.check();
+            members.add(entry);
+            leases.add(lease);
+          }
+        } catch (LeaseLostException error) {
+          entry.failAfter(Cause.NOT_BEGUN, lease, error);
+        }
+      }
+    }
+
+    List<I> items() {
+      return members.stream().map(entry -> entry.item).toList();
+    }
+
+    void returned(List<T> values) {
+      for (int place = 0; place < members.size(); place++) {
+        Lease lease = leases.get(place);
+        if (values == null || values.size() == members.size()) {
+          T value = values == null ? null : values.get(place);
+          members.get(place).ran(value, lease, lease.save(codec, value, false));
+        } else {
+          Throwable why =
+              new IllegalStateException("the action must return one result for each item, or null");
+          members.get(place).ran(null, lease, lease.saveMark(values, why));
+        }
+      }
+    }
+
+    /** Nothing tells for which of the items the action has had its effect. */
+    void failed(Throwable error) {
+      Cause cause = Cause.of(error, true);
+      for (int place = 0; place < members.size(); place++) {
+        members.get(place).failAfter(cause, leases.get(place), error);
+      }
+    }
+  }
+
+  /** Gives the answer for the next entry. */
+  private CompletableFuture<?> claimAhead() {
+    if (claimed - next < AHEAD / 2) {
+      claimUpTo(Math.min(entries.size(), next + AHEAD));
+    }
+    return entries.get(next).claim.answer;
+  }
+
+  private CompletableFuture<?> claimAll() {
+    claimUpTo(entries.size());
+    return all(entry -> entry.claim.answer);
+  }
+
+  private void claimUpTo(int end) {
+    for (; claimed < end; claimed++) {
+      Entry entry = entries.get(claimed);
+      entry.claim = new Claim(cluster, entry.name, entry.options, trace);
+    }
+  }
+
+  /** Ends the leases of the items that were not taken up. */
+  private void leave() {
+    for (; next < claimed; next++) {
+      entries.get(next).claim.leave();
+    }
+  }
+
+  /** Goes on after these answers, on the executor; or leaves as soon as the caller has. */
+  private void whenAnswered(
+      CompletableFuture<?> answers, CompletableFuture<?> call, Runnable then) {
+    Runnable goOn =
+        () -> {
+          try {
+            if (call.isDone()) {
+              leave();
+            } else {
+              then.run();
+            }
+          } catch (Throwable error) {
+            leave();
+            call.completeExceptionally(error);
+          }
+        };
+    CompletableFuture.anyOf(answers, call)
+        .whenComplete(
+            (answer, error) -> {
+              if (call.isDone()) {
+                leave();
+              } else {
+                // A loop through the timer, because an executor may run a task at once, on this
+                // stack.
+                cluster.wire.threads().after(0, () -> cluster.dispatch(goOn));
+              }
+            });
+  }
+
+  private void await(CompletableFuture<?> step) {
+    Futures.await(step.handle((value, error) -> null), true, cluster.pending::outlastCalls);
+  }
+
+  private static void restoreInterrupt(Exception error) {
+    for (Throwable cause : new Throwable[] {error, error.getCause()}) {
+      if (cause instanceof InterruptedException) {
+        Thread.currentThread().interrupt();
+      }
+    }
+  }
+
+  private CompletableFuture<?> allDone() {
+    return all(entry -> entry.outcome);
+  }
+
+  private CompletableFuture<?> all(Function<Entry, CompletableFuture<?>> part) {
+    return CompletableFuture.allOf(entries.stream().map(part).toArray(CompletableFuture<?>[]::new));
+  }
+
+  private void concludeAsync(CompletableFuture<Outcomes<T>> call) {
+    allDone()
+        .thenApplyAsync(done -> conclude(), cluster::dispatch)
+        .whenComplete((all, error) -> Futures.pass(call, all, error));
+  }
+
+  private Outcomes<T> conclude() {
+    return new Outcomes<>(outcomes.stream().map(Supplier::get).toList());
+  }
+
+  private ItemOutcome<T> replayed(Payload payload) {
+    try {
+      return new ItemOutcome<>(Status.REPLAYED, Results.decode(codec, payload), Optional.empty());
+    } catch (NoResultException error) {
+      return without(Status.REPLAYED, error);
+    }
+  }
+
+  private ItemOutcome<T> without(Status status, Throwable error) {
+    return new ItemOutcome<>(status, null, Optional.of(Futures.unwrap(error)));
+  }
+}

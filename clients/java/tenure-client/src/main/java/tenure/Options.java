@@ -1,0 +1,103 @@
+package tenure;
+
+import java.time.Duration;
+import java.util.function.Consumer;
+import tenure.internal.Defaults;
+import tenure.internal.Time;
+
+/**
+ * The options of a call. Each method returns a changed copy, so one can be a constant. A call
+ * ignores those that it has no use for.
+ */
+public final class Options {
+  private static final Options DEFAULTS = new Options();
+
+  // Only a copy is changed, before it is returned.
+  Duration lease = Defaults.LEASE;
+  Duration ttl;
+  Duration wait = Duration.ZERO;
+  Duration timeout;
+  String fingerprint;
+  String attempt;
+  Long notAfterMs;
+  Ending onError;
+  boolean stale;
+
+  private Options() {}
+
+  public static Options defaults() {
+    return DEFAULTS;
+  }
+
+  /** How long the holder is protected without a heartbeat: 30 s. */
+  public Options lease(Duration lease) {
+    return with(copy -> copy.lease = Time.checked("lease", lease));
+  }
+
+  /**
+   * How long the record is kept: a day. It counts from the acquire, and again from the complete.
+   */
+  public Options ttl(Duration ttl) {
+    return with(copy -> copy.ttl = Time.checked("ttl", ttl));
+  }
+
+  /** How long to wait for another holder: by default not at all, and at most a day. */
+  public Options waitUpTo(Duration wait) {
+    if (Time.checked("wait", wait).compareTo(Defaults.WAIT_MAX) > 0) {
+      throw new InvalidArgumentException(
+          "wait", "must be at most " + Defaults.WAIT_MAX.toMillis() + " ms");
+    }
+    return with(copy -> copy.wait = wait);
+  }
+
+  /** The time limit for the call with all its retries, not counting a wait: the client's. */
+  public Options timeout(Duration timeout) {
+    return with(copy -> copy.timeout = Time.checked("timeout", timeout));
+  }
+
+  /** A hash of the request, or null: see {@link Fingerprints}. A record with another is refused. */
+  public Options fingerprint(String fingerprint) {
+    return with(copy -> copy.fingerprint = fingerprint);
+  }
+
+  /**
+   * The caller's own id for this try, or null for a new one. A caller that has stored it gets its
+   * own lease again after a crash. Two callers must not share one.
+   */
+  public Options attempt(String attempt) {
+    return with(copy -> copy.attempt = attempt);
+  }
+
+  /** The cluster time after which the command is refused with a {@link TooLateException}. */
+  public Options notAfterMs(long notAfterMs) {
+    return with(copy -> copy.notAfterMs = notAfterMs);
+  }
+
+  /**
+   * How the lease ends after an error of the action. By default, or with null, it is released if no
+   * holder can have had an effect and the scope is not manual, and else abandoned.
+   */
+  public Options onError(Ending onError) {
+    return with(copy -> copy.onError = onError);
+  }
+
+  /** Whether any node may answer a {@code get}, with a record that may be out of date. */
+  public Options stale(boolean stale) {
+    return with(copy -> copy.stale = stale);
+  }
+
+  private Options with(Consumer<Options> change) {
+    Options copy = new Options();
+    copy.lease = lease;
+    copy.ttl = ttl;
+    copy.wait = wait;
+    copy.timeout = timeout;
+    copy.fingerprint = fingerprint;
+    copy.attempt = attempt;
+    copy.notAfterMs = notAfterMs;
+    copy.onError = onError;
+    copy.stale = stale;
+    change.accept(copy);
+    return copy;
+  }
+}

@@ -1,0 +1,73 @@
+package tenure;
+
+import static java.util.Objects.requireNonNull;
+import static java.util.concurrent.CompletableFuture.completedFuture;
+import static java.util.concurrent.CompletableFuture.failedFuture;
+
+import java.util.concurrent.CancellationException;
+import java.util.concurrent.CompletableFuture;
+import java.util.concurrent.CompletionStage;
+import java.util.concurrent.Future;
+import java.util.function.Function;
+
+/** Runs an action under its lease. Unless that gives a value, the lease has ended. */
+final class Perform {
+  private Perform() {}
+
+  static <T, X extends Throwable> T blocking(Lease lease, Action<T, X> action) throws X {
+    try {
+      Futures.checkInterrupt();
+      lease.check();
+    } catch (TenureException error) {
+      lease.end(Cause.NOT_BEGUN);
+      throw error;
+    }
+    T value;
+    try {
+      value = action.run(lease);
+    } catch (Throwable error) {
+      lease.end(error);
+      throw error;
+    }
+    if (Results.isUnstarted(value)) {
+      lease.end(Cause.NOT_BEGUN);
+      throw Results.unstarted();
+    }
+    return value;
+  }
+
+  /** {@code call} is the caller's future. If it is done, the caller has left. */
+  static <T> CompletableFuture<T> async(
+      Lease lease, Action<? extends CompletionStage<T>, ?> action, Future<?> call) {
+    try {
+      if (call.isDone()) {
+        throw new CancellationException();
+      }
+      lease.check();
+    } catch (RuntimeException error) {
+      return fail(lease, Cause.NOT_BEGUN, error);
+    }
+    CompletionStage<T> stage;
+    try {
+      stage = requireNonNull(action.run(lease), "the action returned null, and no CompletionStage");
+    } catch (Throwable error) {
+      stage = failedFuture(error);
+    }
+    return stage
+        .toCompletableFuture()
+        .handle(
+            (value, error) -> {
+              if (error != null) {
+                return Perform.<T>fail(lease, Cause.of(error, call.isDone()), error);
+              }
+              return Results.isUnstarted(value)
+                  ? Perform.<T>fail(lease, Cause.NOT_BEGUN, Results.unstarted())
+                  : completedFuture(value);
+            })
+        .thenCompose(Function.identity());
+  }
+
+  private static <T> CompletableFuture<T> fail(Lease lease, Cause cause, Throwable error) {
+    return lease.finish(cause).thenCompose(ended -> failedFuture(Futures.unwrap(error)));
+  }
+}

@@ -1,0 +1,102 @@
+package tenure;
+
+import java.lang.System.Logger.Level;
+import java.util.concurrent.CompletableFuture;
+import java.util.concurrent.ThreadLocalRandom;
+import tenure.internal.Cancellation;
+import tenure.internal.Defaults;
+import tenure.internal.Limits;
+import tenure.internal.Time;
+
+/** One result on its way into a record. If the first call fails, it goes on behind its caller. */
+final class Recording {
+  /** The outcome of the first call. */
+  final CompletableFuture<Completed> first = new CompletableFuture<>();
+
+  /** The result is recorded, refused or given up. It has the mark that is due instead, or null. */
+  final CompletableFuture<Payload> over = new CompletableFuture<>();
+
+  private final Cancellation cancellation = new Cancellation();
+  private final Cluster cluster;
+  private final Name name;
+  private final long token;
+  private final Heartbeats beats;
+  private final Payload payload;
+  private final Options options;
+  private final long until;
+
+  Recording(
+      Cluster cluster, Name name, long token, Heartbeats beats, Payload payload, Options options) {
+    this.cluster = cluster;
+    this.name = name;
+    this.token = token;
+    this.beats = beats;
+    this.payload = payload;
+    this.options = options;
+    until = Time.now() + cluster.recordWithin;
+  }
+
+  void start(long timeout, String trace) {
+    cluster.pending.add(over, () -> {}, this::stop);
+    send(timeout, trace);
+  }
+
+  void stop() {
+    cancellation.cancel();
+  }
+
+  private void send(long timeout, String trace) {
+    Limits limits = new Limits(timeout, cluster.sendTimeout, 0, trace, cancellation);
+    cluster
+        .commands
+        .complete(Target.one(name), token, payload, options, limits)
+        .whenComplete(
+            (completed, error) -> {
+              if (error == null) {
+                beats.completed();
+                cluster.tell(Event.Kind.RAN, name.scope(), 0);
+                over.complete(null);
+                first.complete(completed);
+              } else {
+                failed(Futures.unwrap(error));
+                first.completeExceptionally(
+                    cancellation.isCancelled()
+                        ? new OutcomeUnknownException("the recording was given up", null, null)
+                        : Futures.unwrap(error));
+              }
+            });
+  }
+
+  private void failed(Throwable error) {
+    Throwable seen = Futures.seen(error);
+    if (seen instanceof LeaseLostException refusal) {
+      beats.refused(refusal);
+    }
+    if (cancellation.isCancelled()) {
+      over.complete(null);
+    } else if (isUnfit(seen)) {
+      over.complete(Payload.mark(seen));
+    } else if (beats.isConcluded() || Time.now() >= until) {
+      if (first.isDone() && (!beats.isConcluded() || beats.isLost())) {
+        Cluster.LOG.log(
+            Level.WARNING,
+            name.scope()
+                + ": an action ran, is not recorded, and may run again: "
+                + error.getMessage());
+      }
+      beats.stop();
+      over.complete(null);
+    } else {
+      cluster.pending.outlastCalls();
+      long pause =
+          ThreadLocalRandom.current()
+              .nextLong(Defaults.PAUSE_MIN.toNanos(), Defaults.PAUSE_MAX.toNanos());
+      cluster.wire.threads().after(pause, () -> send(Math.max(Time.MS, until - Time.now()), null));
+    }
+  }
+
+  /** Whether a complete has failed for what it carries, so that no retry helps. */
+  static boolean isUnfit(Throwable error) {
+    return error instanceof PayloadTooLargeException || error instanceof InvalidArgumentException;
+  }
+}

@@ -1,0 +1,82 @@
+package tenure.internal;
+
+import tenure.PayloadTooLargeException;
+import tools.jackson.databind.JsonNode;
+import tools.jackson.databind.node.ObjectNode;
+
+/** A request that can be sent again: it only reads, or it carries an attempt or a token. */
+public class Call {
+  /** A node does not read more, and closes the connection. */
+  private static final long BODY_BYTES = 8 * 1024 * 1024;
+
+  /** A larger command shares no batch, and holds up none. */
+  private static final long SHARED_BYTES = 96 * 1024;
+
+  private final Kind kind;
+  private final String path;
+  private final ObjectNode body;
+  private final long weight;
+
+  /** What a request is to the lanes. */
+  public enum Kind {
+    ACQUIRE,
+    /** A complete, release or abandon. */
+    ENDING,
+    HEARTBEAT,
+    /** A command that no batch takes. */
+    ALONE,
+    READ
+  }
+
+  /** A GET if {@code body} is null. */
+  public Call(Kind kind, String path, ObjectNode body) {
+    this.kind = kind;
+    this.path = path;
+    this.body = body;
+    this.weight = body == null ? 0 : Json.weigh(body);
+    if (weight > BODY_BYTES) {
+      throw new PayloadTooLargeException(BODY_BYTES, weight);
+    }
+  }
+
+  /** The body of one send, which may wait for {@code waitMs}. The call has {@code left}. */
+  protected ObjectNode body(long waitMs, long left) {
+    return body;
+  }
+
+  /** Whether the call goes on after an answer. {@code mayWait}: its wait is not over. */
+  protected boolean goesOn(JsonNode answer, boolean mayWait) {
+    return false;
+  }
+
+  /** Whether a send that does not wait gets its answer in spite of a cancellation. */
+  protected boolean lingers() {
+    return false;
+  }
+
+  /** The attempt, for an unknown outcome. */
+  public final String attempt() {
+    return body == null || !body.has("attempt") ? null : Json.text(body, "attempt");
+  }
+
+  final Kind kind() {
+    return kind;
+  }
+
+  final String path() {
+    return path;
+  }
+
+  final long weight() {
+    return weight;
+  }
+
+  final boolean fitsBatch() {
+    return kind != Kind.ALONE && kind != Kind.READ && weight <= SHARED_BYTES;
+  }
+
+  /** Its name in a batch. */
+  final String command() {
+    return path.substring("/v1/".length());
+  }
+}

@@ -1,0 +1,272 @@
+package tenure.internal;
+
+import java.util.Set;
+import java.util.concurrent.CompletableFuture;
+import java.util.concurrent.ThreadLocalRandom;
+import java.util.concurrent.atomic.AtomicBoolean;
+import tenure.InvalidArgumentException;
+import tenure.OutcomeUnknownException;
+import tenure.PayloadTooLargeException;
+import tenure.PermissionDeniedException;
+import tenure.RefusedException;
+import tenure.TenureException;
+import tenure.UnauthenticatedException;
+import tenure.UnavailableException;
+import tenure.internal.Exchange.Answered;
+import tenure.internal.Exchange.Failed;
+import tools.jackson.databind.JsonNode;
+
+/**
+ * Sends a call until an answer settles it, or its deadline passes. Its steps follow each other, on
+ * whichever thread ended the last one, so they need no lock.
+ */
+final class Delivery {
+  /** The longest pause between two looks of a call that waits without a connection of its own. */
+  private static final long POLL_MAX = Time.SECOND;
+
+  /** Codes that the rules of a record decide. They are answers. */
+  private static final Set<String> DECIDED =
+      Set.of("in_progress", "too_late", "lease_lost", "fingerprint_mismatch", "absent");
+
+  /** Codes of a node that has proposed nothing. Another node may take the request. */
+  private static final Set<String> UNPROPOSED = Set.of("no_leader", "shutting_down", "not_leader");
+
+  /** Codes of a place in a batch that may be the fault of the batch, or name a field of it. */
+  private static final Set<String> OF_THE_BATCH =
+      Set.of("payload_too_large", "overloaded", "invalid_argument");
+
+  private final CompletableFuture<Reply> reply = new CompletableFuture<>();
+  private final Wire wire;
+  private final Call call;
+  private final Limits limits;
+  private final long waitsUntil;
+  private long deadline;
+
+  /** The node of the client's region, which gets the sends until one of them fails. */
+  private Address near;
+
+  private boolean isRetry;
+
+  /**
+   * Whether the record was found held. Until then a command does not wait, so that it can share.
+   */
+  private boolean mustWait;
+
+  private boolean mayShare = true;
+  private boolean unsettled;
+  private long pause = Defaults.PAUSE_MIN.toNanos();
+  private String obstacle;
+
+  Delivery(Wire wire, Call call, Limits limits) {
+    this.wire = wire;
+    this.call = call;
+    this.limits = limits;
+    waitsUntil = Time.now() + limits.patience();
+    deadline = waitsUntil + limits.timeout();
+    mustWait = !call.fitsBatch();
+  }
+
+  CompletableFuture<Reply> start() {
+    if (call.kind() == Call.Kind.ACQUIRE || call.kind() == Call.Kind.READ) {
+      wire.near.find(
+          limits.timeout() / 2,
+          node -> {
+            near = node;
+            send();
+          });
+    } else {
+      send();
+    }
+    return reply;
+  }
+
+  private void send() {
+    Address to = isRetry ? null : near;
+    long rest = to == null ? wire.route.rest() : 0;
+    if (limits.cancellation().isCancelled()) {
+      reply.cancel(false);
+    } else if (rest > 0) {
+      retry(rest);
+    } else {
+      send(to, Math.max(0, waitsUntil - Time.now()));
+    }
+  }
+
+  private void send(Address to, long waitLeft) {
+    boolean waits = mustWait && waitLeft > 0 && !wire.waits.isFull();
+    long wait = waits ? Math.min(waitLeft, Defaults.REQUEST_WAIT_MAX.toNanos()) : 0;
+    Lane lane = waits ? wire.waits : wire.laneOf(call, to != null);
+    boolean shares = mayShare && !waits && call.fitsBatch();
+    Lane.Ticket ticket =
+        new Lane.Ticket(
+            call, to, shares, wait + limits.sendTimeout(), deadline, limits.traceparent()) {
+          @Override
+          JsonNode body(long left) {
+            return call.body((wait + Time.MS - 1) / Time.MS, left);
+          }
+
+          @Override
+          void ended(Lane.Sent sent, long moved) {
+            deadline = moved;
+            try {
+              received(sent, wait, waitLeft);
+            } catch (RuntimeException error) {
+              reply.completeExceptionally(error);
+            }
+          }
+        };
+    limits
+        .cancellation()
+        .onCancel(
+            () -> {
+              if (lane.withdraw(ticket, call.lingers() && !waits)) {
+                reply.cancel(false);
+              }
+            });
+    lane.send(ticket);
+  }
+
+  private void received(Lane.Sent sent, long wait, long waitLeft) {
+    Address from = sent.address();
+    if (!(sent.exchange() instanceof Answered answer)) {
+      moveOn(from, (Failed) sent.exchange());
+      retry(0);
+    } else if (answer.status() != 200 && !DECIDED.contains(answer.code())) {
+      if (goesAlone(answer, sent.of())) {
+        send();
+      } else {
+        retry(refused(from, answer));
+      }
+    } else if (call.goesOn(answer.body(), waitLeft > wait)) {
+      obstacle = answer.describe(from);
+      poll(wait, waitLeft);
+    } else {
+      // A refusal alone is no reason to leave: a region that is cut off answers duplicates.
+      if (near != null && !near.equals(from)) {
+        wire.near.leave(near);
+      }
+      reply.complete(new Reply(answer.body(), unsettled, sent.sentAt()));
+    }
+  }
+
+  private void retry(long rest) {
+    long left = deadline - Time.now();
+    // With so little time left, the leader may never get to show that it answers.
+    if (near != null && !isRetry && left < limits.timeout() / 2) {
+      wire.near.leave(near);
+    }
+    isRetry = true;
+    long delay = Math.max(rest, nextPause(Defaults.PAUSE_MAX.toNanos()));
+    if (delay < left) {
+      sendAfter(delay);
+      return;
+    }
+    String last = obstacle == null ? "the deadline had passed before the first send" : obstacle;
+    reply.completeExceptionally(
+        unsettled
+            ? new OutcomeUnknownException(last, call.attempt(), null)
+            : new UnavailableException(
+                "no node took the request in time; the last obstacle: " + last));
+  }
+
+  /** Pauses before a further look at a held record, unless a node can do the waiting. */
+  private void poll(long waited, long waitLeft) {
+    boolean isFirst = !mustWait;
+    mustWait = true;
+    if (waited > 0) {
+      pause = Defaults.PAUSE_MIN.toNanos();
+      send();
+    } else if (isFirst && !wire.waits.isFull()) {
+      send();
+    } else {
+      sendAfter(Math.min(nextPause(POLL_MAX), waitLeft));
+    }
+  }
+
+  private void sendAfter(long delay) {
+    AtomicBoolean isOver = new AtomicBoolean();
+    Runnable wake =
+        () -> {
+          if (!isOver.getAndSet(true)) {
+            send();
+          }
+        };
+    limits.cancellation().onCancel(wake);
+    wire.threads().after(delay, wake);
+  }
+
+  /** The pauses double, with jitter. */
+  private long nextPause(long most) {
+    long now = Math.min(pause, most);
+    pause = now * 2;
+    return ThreadLocalRandom.current().nextLong(now / 2, now);
+  }
+
+  /**
+   * A command leaves the batches after a problem that may not be its own. True: send it at once.
+   */
+  private boolean goesAlone(Answered answer, Lane.Of of) {
+    String code = answer.code();
+    boolean passes = UNPROPOSED.contains(code) || code.equals("outcome_unknown");
+    if (of == Lane.Of.REQUEST) {
+      // So it was not the batch, and after an election many calls need theirs.
+      mayShare |= passes;
+      return false;
+    }
+    if (of == Lane.Of.PLACE && !OF_THE_BATCH.contains(code)) {
+      return false;
+    }
+    mayShare = false;
+    return answer.isRefused() && !passes && (of == Lane.Of.PLACE || !code.equals("overloaded"));
+  }
+
+  /** Returns the pause that a node asks for. Throws a refusal that no retry would change. */
+  private long refused(Address from, Answered answer) {
+    String code = answer.code();
+    obstacle = answer.describe(from);
+    if (UNPROPOSED.contains(code)) {
+      wire.route.leave(from, answer.retryAfter());
+      return 0;
+    }
+    if (code.equals("overloaded")) {
+      return answer.retryAfter();
+    }
+    unsettled |= !answer.isRefused() && call.kind() != Call.Kind.READ;
+    if (answer.isRefused() || code.equals("internal")) {
+      TenureException refusal = refusal(code, answer.body());
+      throw unsettled
+          ? new OutcomeUnknownException(refusal.getMessage(), call.attempt(), refusal)
+          : refusal;
+    }
+    wire.route.leave(from, 0);
+    return 0;
+  }
+
+  private void moveOn(Address from, Failed failed) {
+    unsettled |= failed.sent() && call.kind() != Call.Kind.READ;
+    if (!failed.sent()) {
+      wire.near.leave(from);
+    }
+    wire.route.leave(from, 0);
+    // The last send may have had no time. Then an earlier obstacle says more.
+    if (obstacle == null || Time.now() < deadline) {
+      obstacle = from + ": " + failed.why();
+    }
+  }
+
+  private static TenureException refusal(String code, JsonNode problem) {
+    String detail = Json.textOrEmpty(problem, problem.has("detail") ? "detail" : "title");
+    String field = Json.textOrEmpty(problem, "field");
+    return switch (code) {
+      case "invalid_argument" ->
+          new InvalidArgumentException(field.isEmpty() ? null : field, detail);
+      case "payload_too_large" ->
+          new PayloadTooLargeException(
+              problem.path("limit").asLong(0), problem.path("size").asLong(0));
+      case "unauthenticated" -> new UnauthenticatedException(detail);
+      case "permission_denied" ->
+          new PermissionDeniedException(detail, Json.textOrEmpty(problem, "verb"));
+      default -> new RefusedException(code, detail);
+    };
+  }
+}

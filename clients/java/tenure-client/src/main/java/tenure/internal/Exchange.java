@@ -1,0 +1,63 @@
+package tenure.internal;
+
+import java.net.ConnectException;
+import java.net.UnknownHostException;
+import java.net.http.HttpConnectTimeoutException;
+import java.nio.channels.UnresolvedAddressException;
+import java.security.cert.CertificateException;
+import javax.net.ssl.SSLException;
+import tools.jackson.databind.JsonNode;
+
+/** What became of one request. */
+sealed interface Exchange {
+  /** A request whose time was over before it was sent. */
+  Failed LATE = new Failed(false, "timed out", false);
+
+  /** An answer. If it was not JSON, {@code body} has only its text, as {@code detail}. */
+  record Answered(int status, JsonNode body, long retryAfter, String region) implements Exchange {
+    String code() {
+      return Json.textOrEmpty(body, "code");
+    }
+
+    boolean isRefused() {
+      return Json.textOrEmpty(body, "outcome").equals("refused");
+    }
+
+    String describe(Address from) {
+      return from + " answered " + status + " " + (code().isEmpty() ? "without a code" : code());
+    }
+  }
+
+  /**
+   * No answer.
+   *
+   * @param sent whether a byte of the request may have been written
+   * @param isNoHttp whether something accepted the connection, and then did not speak HTTP
+   */
+  record Failed(boolean sent, String why, boolean isNoHttp) implements Exchange {
+    static Failed of(Exception error) {
+      boolean isUnsent = false;
+      String why = error.toString();
+      for (Throwable cause = error; cause != null; cause = cause.getCause()) {
+        why = cause.getMessage() == null ? why : cause.getMessage();
+        if (cause instanceof CertificateException) {
+          return new Failed(false, "its certificate is not accepted: " + why, false);
+        } else if (cause instanceof SSLException
+            && why.matches("(?is).*(plaintext connection|unrecognized (ssl|record)).*")) {
+          return new Failed(
+              false,
+              "it does not speak TLS: give http:// in the endpoint, and no ca or credential",
+              false);
+        } else if (cause instanceof UnresolvedAddressException
+            || cause instanceof UnknownHostException) {
+          return new Failed(false, "its name is not known", false);
+        } else if (cause instanceof ConnectException
+            || cause instanceof HttpConnectTimeoutException) {
+          isUnsent = true;
+          why = cause.getMessage() == null ? "connection refused" : why;
+        }
+      }
+      return new Failed(!isUnsent, why, !isUnsent);
+    }
+  }
+}

@@ -1,0 +1,10 @@
+package tenure.internal;
+
+/**
+ * How long a call may take, and its context. {@code timeout} comes on top of {@code patience}.
+ *
+ * @param patience how long it may wait for another holder
+ * @param traceparent null outside a trace
+ */
+public record Limits(
+    long timeout, long sendTimeout, long patience, String traceparent, Cancellation cancellation) {}

@@ -1,0 +1,152 @@
+package tenure.internal;
+
+import java.util.HashMap;
+import java.util.List;
+import java.util.Map;
+import tenure.InvalidArgumentException;
+
+/**
+ * Selects the node for a send: the leader if it is known, else the next endpoint. Every node
+ * forwards to the leader, so a wrong choice only costs a hop.
+ */
+final class Route {
+  /** How long a leader's address is not preferred after it has failed. */
+  private static final long HINT_REST = Time.SECOND;
+
+  private final List<Address> endpoints;
+  private final boolean followsLeader;
+  private final boolean tls;
+  private final Map<Address, Long> unpreferredUntil = new HashMap<>();
+  private final Map<Address, Long> restsUntil = new HashMap<>();
+
+  /** The HTTP address behind each endpoint that is an RPC port. */
+  private final Map<Address, Address> http = new HashMap<>();
+
+  private int next;
+  private Address leader;
+  private String leaderName;
+  private String clusterId;
+  private String incarnation = "";
+
+  Route(Settings settings) {
+    List<String> given = Text.list(String.join(",", settings.endpoints()));
+    if (given.isEmpty()) {
+      throw new InvalidArgumentException("endpoints", "give some, or set TENURE_ENDPOINTS");
+    }
+    tls = settings.tls() != null || settings.credential() != null;
+    endpoints = given.stream().map(endpoint -> Address.parse(endpoint, tls)).toList();
+    if (settings.credential() != null && !endpoints.stream().allMatch(Address::tls)) {
+      throw new InvalidArgumentException(
+          "endpoints", "a credential is not sent over http://: use https://");
+    }
+    // Behind a gateway, the leader's address is of no use.
+    followsLeader =
+        settings.followLeader()
+            && given.stream().noneMatch(endpoint -> endpoint.matches("(?i)https://.*"));
+    clusterId = settings.clusterId();
+  }
+
+  List<Address> endpoints() {
+    return endpoints;
+  }
+
+  synchronized Address httpOf(Address endpoint) {
+    return http.getOrDefault(endpoint, endpoint);
+  }
+
+  /** The first node that has not asked for a pause, or whose pause ends first. */
+  synchronized Address pick() {
+    Address best = leader;
+    for (int turn = 0; turn < endpoints.size() && (best == null || rest(best) > 0); turn++) {
+      Address other = httpOf(endpoints.get((next + turn) % endpoints.size()));
+      if (best == null || rest(other) < rest(best)) {
+        best = other;
+      }
+    }
+    return best;
+  }
+
+  /** For how much longer every node has asked for a pause. */
+  synchronized long rest() {
+    return restsUntil.isEmpty() ? 0 : rest(pick());
+  }
+
+  private long rest(Address address) {
+    Long until = restsUntil.get(address);
+    return until == null ? 0 : Math.max(0, until - Time.now());
+  }
+
+  /** Stores the leader's address that came with an answer. */
+  synchronized void heard(String name) {
+    if (followsLeader && !name.equals(leaderName)) {
+      Address address = named(name);
+      if (address != null && unpreferredUntil.getOrDefault(address, 0L) <= Time.now()) {
+        leader = address;
+        leaderName = name;
+      }
+    }
+  }
+
+  /** Stores the HTTP address behind an RPC port. Returns whether that leads on. */
+  synchronized boolean introduce(Address rpc, String name) {
+    Address address = named(name);
+    if (address == null || address.equals(rpc)) {
+      return false;
+    }
+    http.put(rpc, address);
+    return true;
+  }
+
+  /** Goes on with another endpoint. This one gets no requests for {@code rest}. */
+  synchronized void leave(Address address, long rest) {
+    unpreferredUntil.put(address, Time.now() + HINT_REST);
+    if (rest > 0) {
+      restsUntil.put(address, Time.now() + rest);
+    }
+    if (address.equals(leader)) {
+      leader = null;
+      leaderName = null;
+    }
+    Address endpoint = endpoints.get(next);
+    if (address.equals(endpoint) || address.equals(http.get(endpoint))) {
+      next = (next + 1) % endpoints.size();
+    }
+    // The node may come back with another one.
+    http.values().removeIf(address::equals);
+  }
+
+  /**
+   * Whether a node is of the right cluster. If none is configured, the first that is reached is. A
+   * restore makes an incarnation of a later generation, such as "2-9f2c04e1". The client follows
+   * it, and takes no earlier one after that.
+   */
+  synchronized boolean belongs(String itsCluster, String itsIncarnation) {
+    if (clusterId == null) {
+      clusterId = itsCluster;
+    }
+    boolean isCurrent =
+        incarnation.isEmpty()
+            || incarnation.equals(itsIncarnation)
+            || generation(itsIncarnation) > generation(incarnation);
+    if (!isCurrent || !clusterId.equals(itsCluster)) {
+      return false;
+    }
+    incarnation = itsIncarnation;
+    return true;
+  }
+
+  private static long generation(String incarnation) {
+    return incarnation.matches("[0-9]{1,18}-.*")
+        ? Long.parseLong(incarnation.substring(0, incarnation.indexOf('-')))
+        : -1;
+  }
+
+  /** Reads the {@code host:port} that a node has named. A node cannot turn TLS off. */
+  private Address named(String name) {
+    try {
+      return name.contains("://") ? null : Address.parse(name, tls);
+    } catch (InvalidArgumentException error) {
+      return null;
+    }
+  }
+}

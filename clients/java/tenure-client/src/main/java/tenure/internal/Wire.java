@@ -1,0 +1,111 @@
+package tenure.internal;
+
+import java.util.List;
+import java.util.concurrent.CompletableFuture;
+import java.util.concurrent.CopyOnWriteArrayList;
+import java.util.function.Predicate;
+import tenure.Health;
+import tenure.internal.Exchange.Answered;
+import tenure.internal.Exchange.Failed;
+
+/**
+ * The way to one cluster.
+ *
+ * <p>A node refuses the commands of holders last, so they share no batch with acquires. Heartbeats
+ * wait behind nothing else.
+ */
+public final class Wire {
+  final Route route;
+  final Near near;
+  final Lane waits;
+  private final Threads threads = new Threads();
+  private final Http http;
+  private final Lane acquires;
+  private final Lane nearAcquires;
+  private final Lane endings;
+  private final Lane heartbeats;
+  private final Lane others;
+
+  /** The first node that gave the wanted answer; or null, and what each has said instead. */
+  record Found(Address node, String obstacles) {}
+
+  public Wire(Settings settings) {
+    route = new Route(settings);
+    http = new Http(settings, route, threads);
+    near = new Near(settings.region(), this);
+    acquires = new Lane(route, http, threads, 8);
+    nearAcquires = new Lane(route, http, threads, 8);
+    endings = new Lane(route, http, threads, 8);
+    heartbeats = new Lane(route, http, threads, 8);
+    others = new Lane(route, http, threads, 16);
+    waits = new Lane(route, http, threads, 32);
+  }
+
+  public Threads threads() {
+    return threads;
+  }
+
+  /** Sends a call, with retries. The future is completed on a thread that must not block. */
+  public CompletableFuture<Reply> deliver(Call call, Limits limits) {
+    return new Delivery(this, call, limits).start();
+  }
+
+  public CompletableFuture<Health> health() {
+    return askAll("/readyz", answer -> answer.status() == 200)
+        .thenApply(
+            found ->
+                found.node() == null
+                    ? new Health(false, found.obstacles())
+                    : new Health(true, found.node() + " is ready"));
+  }
+
+  public void disconnect() {
+    http.disconnect();
+  }
+
+  Lane laneOf(Call call, boolean isNear) {
+    if (!call.fitsBatch()) {
+      return others;
+    }
+    return switch (call.kind()) {
+      case ACQUIRE -> isNear ? nearAcquires : acquires;
+      case HEARTBEAT -> heartbeats;
+      default -> endings;
+    };
+  }
+
+  /** Asks all endpoints at once. */
+  CompletableFuture<Found> askAll(String path, Predicate<Answered> isWanted) {
+    CompletableFuture<Found> found = new CompletableFuture<>();
+    List<String> obstacles = new CopyOnWriteArrayList<>();
+    for (Address endpoint : route.endpoints()) {
+      threads.send(
+          () -> {
+            Http.Reached reached = http.reach(route.httpOf(endpoint));
+            if (reached.obstacle() instanceof Failed) {
+              // The first request of a JVM may be slow by itself.
+              reached = http.reach(endpoint);
+            }
+            Address node = reached.address();
+            Exchange exchange =
+                reached.obstacle() == null ? http.get(node, path) : reached.obstacle();
+            if (exchange instanceof Answered answer
+                && reached.obstacle() == null
+                && isWanted.test(answer)) {
+              found.complete(new Found(node, ""));
+              return;
+            }
+            obstacles.add(
+                node
+                    + ": "
+                    + (exchange instanceof Answered answer
+                        ? Json.textOrEmpty(answer.body(), "detail")
+                        : ((Failed) exchange).why()));
+            if (obstacles.size() == route.endpoints().size()) {
+              found.complete(new Found(null, String.join("; ", obstacles)));
+            }
+          });
+    }
+    return found;
+  }
+}

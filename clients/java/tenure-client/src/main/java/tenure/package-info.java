@@ -1,0 +1,2 @@
+/** The client of Tenure. Begin with {@link tenure.Tenure}. */
+package tenure;
