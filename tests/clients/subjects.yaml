@@ -61,6 +61,23 @@ typescript:
     decimal: the language has no decimals
     model: types do not exist at run time
 
+java-blocking:
+  language: java
+  command: "{root}/drivers/java/run blocking"
+  cannot:
+    <<: &java
+      powertools: the client has no store for Powertools
+      middleware: the servlet filter is a subject of its own
+      released-fingerprint: the client has only the portable one
+      fork: a JVM does not fork
+      coroutine: a future has begun when it is made
+    lease/see-exit: close() does not learn how its block was left
+
+java-futures:
+  language: java
+  command: "{root}/drivers/java/run futures"
+  cannot: *java
+
 run:
   language: shell
   command: "{tenure} run"

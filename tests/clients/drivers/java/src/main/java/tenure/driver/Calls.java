@@ -1,0 +1,15 @@
+package tenure.driver;
+
+import tenure.Outcome;
+import tenure.Outcomes;
+import tenure.Tenure;
+import tools.jackson.databind.node.ObjectNode;
+
+/** The wrappers of one subject. Each method waits for the end of its call. */
+interface Calls {
+  Outcome<Object> once(Tenure client, Step step) throws Exception;
+
+  ObjectNode lease(Tenure client, Step step) throws Exception;
+
+  Outcomes<Object> many(Tenure client, Step step) throws Exception;
+}

@@ -1,0 +1,62 @@
+package tenure.driver;
+
+import java.util.List;
+import java.util.Map;
+import java.util.concurrent.CompletableFuture;
+import java.util.concurrent.ConcurrentHashMap;
+import java.util.concurrent.atomic.AtomicLong;
+import tenure.Lease;
+import tenure.UnsureException;
+import tools.jackson.databind.JsonNode;
+import tools.jackson.databind.node.ArrayNode;
+import tools.jackson.databind.node.ObjectNode;
+
+/** Where actions wait for the runner. */
+final class Gates {
+  private final AtomicLong numbers = new AtomicLong();
+  private final Map<Long, CompletableFuture<Step>> closed = new ConcurrentHashMap<>();
+
+  /** The error of an action's own. */
+  static final class Thrown extends Exception {
+    private static final long serialVersionUID = 1;
+  }
+
+  /** Reports that an action has begun. Gives the line that opens its gate. */
+  CompletableFuture<Step> arrive(Step step, List<Lease> leases) {
+    long gate = numbers.incrementAndGet();
+    CompletableFuture<Step> opened = new CompletableFuture<>();
+    closed.put(gate, opened);
+    ObjectNode line =
+        Driver.JSON
+            .createObjectNode()
+            .put("id", step.id())
+            .put("gate", gate)
+            .put("may_have_run", leases.stream().anyMatch(Lease::mayHaveRun));
+    ArrayNode keys = line.putArray("keys");
+    leases.forEach(lease -> keys.add(lease.name().key()));
+    Driver.report(line);
+    return opened;
+  }
+
+  void open(JsonNode line) {
+    CompletableFuture<Step> gate = closed.remove(line.path("gate").asLong());
+    if (gate != null) {
+      gate.complete(new Step(line));
+    }
+  }
+
+  /** Does what the opening line says. Returns that line, unless the action throws. */
+  static Step pass(Step how, List<Lease> leases) throws Thrown, InterruptedException {
+    if (how.is("keep")) {
+      leases.forEach(Lease::keep);
+    }
+    if (how.has("block_ms")) {
+      Thread.sleep(how.duration("block_ms").orElseThrow().toMillis());
+    }
+    return switch (how.text("then")) {
+      case "throw" -> throw new Thrown();
+      case "unsure" -> throw new UnsureException("perhaps");
+      default -> how;
+    };
+  }
+}
