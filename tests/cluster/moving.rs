@@ -6,14 +6,16 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use tenure_api::frame::Change;
+use tenure_api::greeting::{Hello, Role};
 use tenure_api::{MemberRole, NEXT_ID, NodeAddress, NodeRole, Refusal};
 use tenure_network::{Newcomer, Security, StartError};
+use tenure_state_machine::Reached;
 use tenure_state_machine::limits::TOKEN_MAX;
 use tenure_storage::Member;
 use tenure_tests::{
     Cluster, End, NoAnswer, Options, acquire, eventually, holds_for, release, token_of, within,
 };
-use tenure_transport::Tcp;
+use tenure_transport::{Connection, DialTimeouts, Tcp};
 
 const SOON: Duration = Duration::from_secs(20);
 
@@ -221,6 +223,34 @@ async fn a_copy_from_before_a_move_is_stopped_by_the_members() {
     cluster.put_back(id, &old);
     let refused = cluster.try_restart(id).await.unwrap_err().to_string();
     assert!(refused.contains(&format!("already runs at {}", moved.rpc)), "{refused}");
+}
+
+/// The test greets the leader as a second process of a member, whose address leads to the first.
+#[tokio::test(flavor = "multi_thread")]
+async fn members_stop_no_process_with_the_newer_log_and_remember_no_timeout() {
+    let cluster = Cluster::start(3).await;
+    write(&cluster).await;
+    cluster.settled().await;
+    let (leader, id) = (cluster.leader().await, cluster.followers().await[0]);
+    let applied = cluster.node(id).state().applied();
+    let founding = cluster.node(id).state().founding();
+    let greet = async |process: &str, index| {
+        let role = Role::Peer { node_id: id, called: leader, founding, seen: None };
+        let (process, last) =
+            (Some(process.to_owned()), Some(Reached { term: applied.term, index }));
+        let hello = Hello { process, last, ..Hello::new(None, role) };
+        let rpc = cluster.direct_address(leader).rpc;
+        let timeouts = DialTimeouts { connect: SOON, hello: SOON };
+        Connection::dial(&Tcp, &rpc, hello, timeouts).await.map(drop).map_err(|why| why.to_string())
+    };
+    let refused = greet("newer", applied.index + 100).await.unwrap_err();
+    assert!(refused.contains("an older copy of node"), "{refused}");
+
+    cluster.links.cut(End::Client, End::Node(id));
+    assert_eq!(greet("older", 0).await, Ok(()), "it may have moved");
+    cluster.links.heal();
+    let refused = greet("older", 0).await.unwrap_err();
+    assert!(refused.contains("already runs at"), "{refused}");
 }
 
 /// The copy asks for its addresses again and again. The test asks once more, to see the refusal.

@@ -101,6 +101,9 @@ pub struct Hello {
     /// Random text that the dialler has drawn at its start, if it is a node. None from earlier builds.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub process: Option<String>,
+    /// The last entry in the dialler's log, if it is a node. None from earlier builds.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub last: Option<Reached>,
 }
 
 impl Hello {
@@ -116,6 +119,7 @@ impl Hello {
             credential,
             rpc,
             process,
+            last: None,
         }
     }
 }
@@ -186,6 +190,9 @@ pub enum Welcome {
         /// node id. None from earlier builds.
         #[serde(default, skip_serializing_if = "Option::is_none")]
         process: Option<String>,
+        /// The last entry in the node's log. None from earlier builds.
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        last: Option<Reached>,
     },
     /// The two builds have no protocol version in common.
     OtherProtocols {

@@ -619,6 +619,7 @@ fn frames_keep_the_bytes_of_their_protocol_version() {
         credential: None,
         rpc: None,
         process: None,
+        last: None,
     };
     let mut greeting = Vec::new();
     greeting::push(&mut greeting, &hello);

@@ -255,6 +255,12 @@ impl Connection {
         self.node.process.as_deref()
     }
 
+    /// The last entry in the node's log when it was dialled. None from earlier builds.
+    #[must_use]
+    pub fn last_entry(&self) -> Option<tenure_state_machine::Reached> {
+        self.node.last
+    }
+
     /// The cluster's version at the time of the greeting.
     #[must_use]
     pub fn version(&self) -> ClusterVersion {

@@ -6,7 +6,7 @@ use std::time::Duration;
 use tenure_api::defaults::DIAL_TIMEOUT_MS;
 use tenure_api::greeting::{self, Build, Hello, MAGIC, PROTOCOLS, SPEAKS_TLS, Welcome};
 use tenure_state_machine::placement::Region;
-use tenure_state_machine::{ClusterVersion, Incarnation, Versions};
+use tenure_state_machine::{ClusterVersion, Incarnation, Reached, Versions};
 use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt};
 
 use crate::wire::{Broken, Frames};
@@ -139,6 +139,7 @@ pub(crate) struct Node {
     pub(crate) http: Option<String>,
     pub(crate) region: Option<Region>,
     pub(crate) process: Option<String>,
+    pub(crate) last: Option<Reached>,
 }
 
 pub(crate) fn welcomed(
@@ -170,6 +171,7 @@ pub(crate) fn welcomed(
             http,
             region,
             process,
+            last,
             ..
         } => match wanted {
             Some(wanted) if wanted != cluster_id => {
@@ -187,6 +189,7 @@ pub(crate) fn welcomed(
                     http,
                     region,
                     process,
+                    last,
                 })
             }
         },

@@ -135,6 +135,7 @@ fn client_frames() {
         region: None,
         profile: None,
         process: None,
+        last: None,
     };
     greeting(1, &|bytes| greeting::push(bytes, &welcome));
     let (principal, _) = Principal::draw(CredentialId::draw(7), &[7; 32]);

@@ -149,10 +149,7 @@ impl Service {
             let reason = format!("only nodes of this cluster may send Raft messages: {why}");
             return Welcome::Refused { reason };
         }
-        if let Err(twice) = copies::check_caller(&self.router.members.dialler, hello).await {
-            tracing::warn!("a copy of a member has called: {twice}");
-            return Welcome::RunsTwice { reason: twice.to_string() };
-        }
-        self.identity.welcome(hello)
+        let refusal = copies::refuse_caller(&self.router.members.dialler, hello).await;
+        refusal.unwrap_or_else(|| self.identity.welcome(hello))
     }
 }

@@ -4,18 +4,38 @@ use std::time::Duration;
 
 use futures_util::future::join_all;
 use openraft::async_runtime::WatchReceiver;
-use tenure_api::greeting::{Hello, Role};
+use tenure_api::greeting::{Hello, Role, Welcome};
+use tenure_state_machine::Reached;
 use tenure_storage::Raft;
 use tenure_transport::Connection;
-use tokio::time::timeout;
+use tokio::time::{sleep, timeout};
 
 use crate::error::StartError;
 use crate::membership::enter;
 use crate::raft::send::PeerDialler;
 
+/// Pause before a process with an older log is looked for again.
+const AGAIN: Duration = Duration::from_millis(500);
+
 /// An error if another process runs as this node, at this node's address in the log or at the one
-/// that it advertises. An address that does not answer in time counts as free.
+/// that it advertises. An address that does not answer in time counts as free. If that process has
+/// the older log, this waits until it is gone.
 pub(crate) async fn check_runs_once(raft: &Raft, dialler: &PeerDialler) -> Result<(), StartError> {
+    let (id, mut is_logged) = (dialler.identity.node_id, false);
+    while let Some((rpc, theirs)) = other_process(raft, dialler).await {
+        if !knows_more(dialler.identity.last_entry(), theirs) {
+            return Err(StartError::RunsTwice { id, rpc });
+        }
+        if !std::mem::replace(&mut is_logged, true) {
+            tracing::error!("{}", older_copy(id, &rpc));
+        }
+        sleep(AGAIN).await;
+    }
+    Ok(())
+}
+
+/// The address and the last log entry of another process that runs as this node.
+async fn other_process(raft: &Raft, dialler: &PeerDialler) -> Option<(String, Option<Reached>)> {
     let (identity, id) = (&dialler.identity, dialler.identity.node_id);
     let members = raft.metrics().borrow_watched().membership_config.clone();
     let in_log = members.membership().get_node(&id).map(|member| member.rpc.as_str());
@@ -24,36 +44,55 @@ pub(crate) async fn check_runs_once(raft: &Raft, dialler: &PeerDialler) -> Resul
     places.dedup();
     let asked = places.into_iter().map(async |rpc| {
         let found = reach(dialler, id, rpc, dialler.timeout).await?;
-        (found.process() != Some(identity.process.as_str())).then(|| rpc.to_owned())
+        (found.process() != Some(identity.process.as_str()))
+            .then(|| (rpc.to_owned(), found.last_entry()))
     });
-    match join_all(asked).await.into_iter().flatten().next() {
-        Some(rpc) => Err(StartError::RunsTwice { id, rpc }),
-        None => Ok(()),
-    }
+    join_all(asked).await.into_iter().flatten().next()
 }
 
-/// An error if the caller is a member, and another process answers at that member's address in the log.
-/// Only the first greeting of a process costs a dial.
-pub(crate) async fn check_caller(dialler: &PeerDialler, hello: &Hello) -> Result<(), StartError> {
+/// Whether a process has a newer log than another. Earlier builds do not say where theirs ends.
+fn knows_more(last: Option<Reached>, others: Option<Reached>) -> bool {
+    others.is_some() && last > others
+}
+
+fn older_copy(id: u64, rpc: &str) -> String {
+    format!(
+        "an older copy of node {id} runs at {rpc}: stop that process, and let the address lead to the \
+         one with the newer log"
+    )
+}
+
+/// The refusal of a caller that is a member, if another process answers at that member's address in the
+/// log. It stops the caller, unless that has the newer log. A process that has answered there costs no
+/// further dial.
+pub(crate) async fn refuse_caller(dialler: &PeerDialler, hello: &Hello) -> Option<Welcome> {
     let identity = &dialler.identity;
     let (Role::Peer { node_id: id, founding: Some(theirs), .. }, Some(process)) =
         (hello.role, &hello.process)
     else {
-        return Ok(());
+        return None;
     };
     let is_known = identity.processes.lock().get(&id) == Some(process);
     // D2 deals with a node of another incarnation.
     if is_known || identity.founding().is_none_or(|mine| mine.incarnation != theirs.incarnation) {
-        return Ok(());
+        return None;
     }
-    let Some(rpc) = identity.addresses.rpc(id) else { return Ok(()) };
-    // The caller waits for its answer meanwhile, and for no longer than a dial may take.
-    let found = reach(dialler, id, &rpc, dialler.timeout / 2).await;
-    if found.is_some_and(|found| found.process() != Some(process.as_str())) {
-        return Err(StartError::RunsTwice { id, rpc });
+    let rpc = identity.addresses.rpc(id)?;
+    // The caller waits for its answer meanwhile, and for no longer than a dial may take. Without an
+    // answer it may have moved: it is let in, and checked again at its next call.
+    let found = reach(dialler, id, &rpc, dialler.timeout / 2).await?;
+    if found.process() == Some(process.as_str()) {
+        identity.processes.lock().insert(id, process.clone());
+        return None;
     }
-    identity.processes.lock().insert(id, process.clone());
-    Ok(())
+    if knows_more(hello.last, found.last_entry()) {
+        let reason = older_copy(id, &rpc);
+        tracing::error!("{reason}");
+        return Some(Welcome::Refused { reason });
+    }
+    let reason = StartError::RunsTwice { id, rpc }.to_string();
+    tracing::warn!("a copy of a member has called: {reason}");
+    Some(Welcome::RunsTwice { reason })
 }
 
 /// A connection to `rpc`, if node `id` of this node's incarnation answers there within `limit`.

@@ -63,7 +63,8 @@
 //!   before it takes part in Raft, and so does a node before it changes its address in the log. The
 //!   leader refuses that change while another process answers at the old address. A name can lead a copy
 //!   to itself. So a member that is greeted by a new process also dials that node's address in the log,
-//!   and tells the caller to stop if another process answers there.
+//!   and refuses the caller if another process answers there. None of this stops the process with the
+//!   newer log: it waits until the other one is gone.
 //!
 //! Data directories of earlier builds have no incarnation. The first leader with this build gives
 //! their cluster one. The other nodes get it from the log or from a snapshot.
@@ -87,9 +88,9 @@
 //!   before an election. A restart forgets the member's answer. A copy from before any other node
 //!   had joined knows no member to ask, and waits for no call.
 //! - D12 needs an answer of the first process. While that is paused, cut off or shutting down, a copy
-//!   looks like a node that has moved, and takes part in Raft. A member checks each process only once,
-//!   and accepts it if the other one does not answer in time. If the member's name leads to the copy,
-//!   the copy counts as the member, and the first process is the one that may be stopped.
+//!   looks like a node that has moved, and takes part in Raft. A member accepts a caller while the other
+//!   process does not answer in time, and keeps that connection. If the member's name leads to the copy,
+//!   the copy counts as the member, unless D7 stops it. Open connections of the first process stay.
 //!   The old directory of a cluster's only node knows no member and no new address. A machine that is
 //!   copied together with its memory has the same random text.
 
@@ -216,14 +217,26 @@ impl Identity {
         self.log.reached().map_or(0, |reached| reached.term)
     }
 
+    /// The last entry of this node's log.
+    pub(crate) fn last_entry(&self) -> Option<Reached> {
+        self.log.last().map(position)
+    }
+
     /// The greeting of this node when it opens a connection.
     pub(crate) fn hello(&self, called: u64) -> Hello {
         let (node_id, founding) = (self.node_id, self.founding());
         let role = Role::Peer { node_id, called, founding, seen: self.seen.reached(called) };
         let rpc = Some(self.address.rpc.clone()).filter(|rpc| !rpc.is_empty());
         let (build, protocols) = (self.build.clone(), self.build.own_protocols());
-        let process = Some(self.process.clone());
-        Hello { protocols, build, rpc, process, ..Hello::new(Some(self.cluster_id.clone()), role) }
+        let (process, last) = (Some(self.process.clone()), self.last_entry());
+        Hello {
+            protocols,
+            build,
+            rpc,
+            process,
+            last,
+            ..Hello::new(Some(self.cluster_id.clone()), role)
+        }
     }
 
     /// The answer of this node to a greeting.
@@ -284,6 +297,7 @@ impl Identity {
             region: self.sites.own.region.clone(),
             profile: self.sites.own.profile.clone(),
             process: Some(self.process.clone()),
+            last: self.last_entry(),
         }
     }
 
@@ -320,7 +334,11 @@ impl Identity {
                     let mut known = self.committed.lock();
                     *known = committed.max(*known);
                 }
-                self.processes.lock().extend(process.map(|process| (node_id, process)));
+                // D12: only an answer at the address in the log vouches for a process.
+                let in_log = self.addresses.rpc(node_id);
+                if in_log.is_some_and(|rpc| self.addresses.others(node_id, &rpc).is_empty()) {
+                    self.processes.lock().extend(process.map(|process| (node_id, process)));
+                }
                 if let Some(warning) = self.sites.hear(node_id, Site { region, profile }) {
                     tracing::warn!("{warning}");
                 }
@@ -364,7 +382,7 @@ impl Identity {
     /// D11: a committed entry that this node knows of and does not have.
     pub(crate) fn lacking(&self) -> Option<Reached> {
         let committed = *self.committed.lock();
-        committed.filter(|_| committed > self.log.last().map(position))
+        committed.filter(|_| committed > self.last_entry())
     }
 
     /// D11: another node leads in this term. A node that is the only voter would have voted in it.

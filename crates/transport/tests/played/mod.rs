@@ -74,6 +74,7 @@ pub(crate) fn welcome(cluster_id: &str, node_id: u64) -> Welcome {
         region: None,
         profile: None,
         process: None,
+        last: None,
     }
 }
 
