@@ -38,8 +38,8 @@ use tenure_api::quotas::ListedQuota;
 use tenure_api::{Refusal, View};
 use tenure_state_machine::access::{AccessChange, Need, Principal, Verb};
 use tenure_state_machine::{
-    Acquire, AcquireVerdict, Answer, At, ClusterVersion, Command, Name, Record, State, Transition,
-    judge_acquire, time, visible,
+    Acquire, AcquireVerdict, Answer, At, Blocker, ClusterVersion, Command, Name, Record, State,
+    Transition, judge_acquire, judge_acquire_all, time, visible,
 };
 use tenure_storage::{Applied, StateStore};
 use tokio::sync::Notify;
@@ -148,11 +148,14 @@ impl<C: Caller> ReadIndexCaller for AwaitingReadIndex<C> {
     }
 }
 
-/// A command that waits for a tick. Used while the disk is almost full: the command itself may not
-/// go into the log, but a tick may, and then a read may be able to decide the command.
+/// An acquire that waits for a tick. Used while the disk is almost full, and during the hold of a
+/// restored cluster: the acquire may not go into the log, but a tick may, and then a read may be able
+/// to decide it.
 struct AwaitingTick<C> {
     leader: Arc<LeaderService>,
     command: Command,
+    /// The answer if the read cannot.
+    refusal: Refusal,
     caller: C,
 }
 
@@ -162,13 +165,12 @@ impl<C: Caller> ProposalCaller for AwaitingTick<C> {
     }
 
     fn answer(self: Box<Self>, outcome: Outcome<Vec<Decided>>, _: &[Command]) {
-        let Self { leader, command, caller } = *self;
+        let Self { leader, command, refusal, caller } = *self;
         let answer = match outcome {
-            Ok(_) => leader.answer_after_tick(&command),
+            Ok(_) => leader.answer_despite(&refusal, &command),
             Err(why) => Err(tick_failed(why)),
         };
-        let answer = answer.transpose();
-        caller.answer(answer.unwrap_or(Err(Undecided::Refused(Refusal::StorageFull))), &command);
+        caller.answer(answer.transpose().unwrap_or(Err(Undecided::Refused(refusal))), &command);
     }
 }
 
@@ -211,14 +213,12 @@ impl LeaderService {
     fn propose(self: &Arc<Self>, command: Command, caller: impl Caller) {
         match self.check_may_propose(std::slice::from_ref(&command)) {
             Ok(()) => self.proposer.submit(vec![command], Box::new(AwaitingEntry(caller))),
-            // A full disk does not stop reads. A tick may still go into the log if the read needs
-            // one.
-            Err(Undecided::Refused(Refusal::StorageFull))
-                if self.read_may_answer(&command).unwrap_or(false) =>
-            {
-                let leader = Arc::clone(self);
-                self.proposer
-                    .submit(Vec::new(), Box::new(AwaitingTick { leader, command, caller }));
+            // Neither stops reads. The tick makes the read linearizable, and its clock recent.
+            Err(Undecided::Refused(
+                refusal @ (Refusal::StorageFull | Refusal::Restoring { .. }),
+            )) if matches!(self.answer_despite(&refusal, &command), Ok(Some(_))) => {
+                let awaiting = AwaitingTick { leader: Arc::clone(self), command, refusal, caller };
+                self.proposer.submit(Vec::new(), Box::new(awaiting));
             }
             Err(refused) => caller.answer(Err(refused), &command),
         }
@@ -436,7 +436,7 @@ impl LeaderService {
 
     /// Returns once a majority has confirmed that this node led after the call, and the state
     /// covers everything that was committed by then (Q2).
-    async fn read_index(&self, deadline: Instant) -> Outcome<()> {
+    pub(crate) async fn read_index(&self, deadline: Instant) -> Outcome<()> {
         self.present()?;
         match timeout_at(deadline, self.read_index.confirm()).await {
             Ok(true) => Ok(()),
@@ -491,11 +491,29 @@ impl LeaderService {
         }
     }
 
-    /// As [`LeaderService::answer_by_read`], once a tick that was asked for afterwards is applied.
-    fn answer_after_tick(&self, command: &Command) -> Outcome<Option<Decided>> {
-        let Command::Acquire(acquire) = command else { return Ok(None) };
-        let seen = self.state.read(&acquire.name)?;
-        self.answer_without_log(acquire, &seen)
+    /// The answer to an acquire that may not go into the log, if it would change no record of the
+    /// applied state. It counts once a tick is applied that was asked for after the request. During a
+    /// hold, no caller is told to wait for a holder of the old cluster.
+    fn answer_despite(&self, refusal: &Refusal, command: &Command) -> Outcome<Option<Decided>> {
+        let Some(acquire) = command.acquire() else { return Ok(None) };
+        let (records, applied) = self.state.read_together(command.names())?;
+        let answer = match (command, &records[..]) {
+            (Command::Acquire(_), [record]) => {
+                match judge_acquire(record.as_deref(), applied.clock_ms, acquire) {
+                    AcquireVerdict::Settled(answer) => Some(answer),
+                    AcquireVerdict::Grant(_) | AcquireVerdict::Resume => None,
+                }
+            }
+            _ => judge_acquire_all(&records, applied.clock_ms, acquire),
+        };
+        let is_held = matches!(
+            answer,
+            Some(
+                Answer::InProgress { .. } | Answer::Blocked { by: Blocker::InProgress { .. }, .. }
+            )
+        );
+        let answer = answer.filter(|_| !is_held || *refusal == Refusal::StorageFull);
+        Ok(answer.map(|answer| Decided { answer, at: read_at(applied) }))
     }
 
     /// Whether a read can probably decide the command: by the state of this node, it changes no

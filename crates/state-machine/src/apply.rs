@@ -24,6 +24,7 @@ use crate::text::{Attempt, Fingerprint};
 use crate::time;
 use crate::token::{TOKEN_FLOOR_MAX, Token};
 use crate::version::ClusterVersion;
+pub use all::judge_acquire_all;
 
 /// The state other than the records.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]

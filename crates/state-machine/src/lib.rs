@@ -131,7 +131,7 @@ mod token;
 mod version;
 
 pub use answer::{Answer, Answers, At, Blocker, Completion, LeaseLost, Replay, TookOver, Via};
-pub use apply::{AcquireVerdict, Counters, apply, judge_acquire};
+pub use apply::{AcquireVerdict, Counters, apply, judge_acquire, judge_acquire_all};
 pub use command::{
     Acquire, All, Command, Complete, Entry, Erase, EraseMany, Extend, Purge, Release, Transition,
 };

@@ -280,6 +280,16 @@ impl StateStore {
         Ok((self.shared.check_read(record)?, live.meta.applied()))
     }
 
+    /// As [`StateStore::read`], for several records at one position.
+    ///
+    /// # Errors
+    /// If a record cannot be read; then the node stops.
+    pub fn read_together(&self, names: &[Name]) -> io::Result<(Vec<Option<Arc<Record>>>, Applied)> {
+        let live = self.shared.live.read();
+        let records = names.iter().map(|name| live.tree.get_and_cache(name)).collect();
+        Ok((self.shared.check_read(records)?, live.meta.applied()))
+    }
+
     /// Runs work that may block on the disk, without blocking other tasks. It runs to its end, even
     /// if the caller stops waiting.
     ///

@@ -14,7 +14,7 @@ use tenure_api::frame::{Decided, Reply};
 use tenure_state_machine::Command;
 use tokio::time::Instant;
 
-use super::{LeaderService, Outcome, within_quota};
+use super::{LeaderService, Outcome, tick_failed, within_quota};
 use crate::request::origin::Authority;
 use crate::request::undecided::Undecided;
 
@@ -31,6 +31,9 @@ impl LeaderService {
         let allowed = self.authorize_all(commands, authority).map_err(Undecided::Refused)?;
         let mut results: Vec<_> =
             allowed.into_iter().map(|allowed| allowed.err().map(Err)).collect();
+        if let Err(Undecided::Refused(held)) = self.check_not_held(commands) {
+            self.answer_held(commands, &mut results, held, deadline).await?;
+        }
         let (mut is_read, mut must_read_first) = (vec![false; commands.len()], false);
         let (mut named, mut read) = (HashSet::with_capacity(commands.len()), HashSet::new());
         // Kept until the batch is decided.
@@ -70,6 +73,31 @@ impl LeaderService {
         };
         let results = results.into_iter().map(|result| result.unwrap_or_else(|| Err(open.clone())));
         Ok(Reply::Batch(results.collect()))
+    }
+
+    /// Answers all acquires during the hold of a restored cluster: each duplicate as ever, and the
+    /// others with `held`. If that is the answer to every command, it is that to the batch.
+    async fn answer_held(
+        &self,
+        commands: &[Command],
+        results: &mut Results,
+        held: Refusal,
+        deadline: Instant,
+    ) -> Outcome<()> {
+        let mut has_ticked = false;
+        for (command, result) in commands.iter().zip(&mut *results) {
+            if result.is_some() || command.acquire().is_none() {
+                continue;
+            }
+            let mut answer = self.answer_despite(&held, command)?;
+            if answer.is_some() && !std::mem::replace(&mut has_ticked, true) {
+                self.proposer.tick(deadline).await.map_err(tick_failed)?;
+                answer = self.answer_despite(&held, command)?;
+            }
+            *result = Some(answer.ok_or_else(|| held.clone()));
+        }
+        let is_held = |result: &Option<_>| matches!(result, Some(Err(Refusal::Restoring { .. })));
+        if results.iter().all(is_held) { Err(Undecided::Refused(held)) } else { Ok(()) }
     }
 
     /// Proposes the open commands that are not left out, in one entry. False if there are none.

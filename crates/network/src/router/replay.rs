@@ -45,9 +45,13 @@ impl Router {
             reservation: Reservation::default(),
             ..*admitted
         };
-        // Every other reply would be a defect of the leader.
-        let Reply::Batch(decided) = self.ask_leader(&rest).await? else {
-            return Err(Refusal::OutcomeUnknown);
+        let decided = match self.ask_leader(&rest).await {
+            Ok(Reply::Batch(decided)) => decided,
+            // Every other reply would be a defect of the leader.
+            Ok(_) => return Err(Refusal::OutcomeUnknown),
+            // The replays count during a hold, too.
+            Err(held @ Refusal::Restoring { .. }) => vec![Err(held); commands.len()],
+            Err(refusal) => return Err(refusal),
         };
         let mut decided = decided.into_iter();
         let mut next = || decided.next().unwrap_or(Err(Refusal::OutcomeUnknown));

@@ -8,6 +8,7 @@ use crate::command::{Acquire, All, Transition};
 use crate::quota::QuotaExceeded;
 use crate::record::Record;
 use crate::store::Store;
+use crate::time;
 use crate::token::Token;
 
 /// The stored records, in the order of the names.
@@ -94,6 +95,21 @@ fn apply_acquire<S: Store>(
     }
     let is_manual = all.names.iter().any(|name| counters.policies.is_manual(name.scope()));
     Ok(acquired(is_manual, (token, lease_until_ms), false, took_over))
+}
+
+/// The answer to an acquire of several records if no attempt could get them. Such an acquire changes
+/// nothing, so a linearizable read can give this answer without the log. Includes rule R10.
+#[must_use]
+pub fn judge_acquire_all(records: &Records, clock_ms: u64, acquire: &Acquire) -> Option<Answer> {
+    if time::is_too_late(acquire.not_after_ms, clock_ms) {
+        return Some(Answer::TooLate);
+    }
+    // It may resume them.
+    if records.iter().flatten().any(|record| record.is_held_by(&acquire.attempt)) {
+        return None;
+    }
+    let print = acquire.fingerprint.as_ref();
+    sum_up(records.iter().map(|record| judge(record.as_deref(), clock_ms, None, print))).err()
 }
 
 fn acquired(
