@@ -214,6 +214,8 @@ fn a_survivor_goes_on_after_the_majority_is_lost() {
     assert!(code == 2 && err.contains("--accept-data-loss"), "{code} {err}");
     let (code, _, err) = run(&[&recover[..], &["--accept-data-loss"]].concat());
     assert_eq!(code, 0, "{err}");
+    let (code, _, err) = run(&[&recover[..], &["--accept-data-loss"]].concat());
+    assert!(code == 0 && err.contains("already done"), "{code} {err}");
 
     let _first = serve(&first, &first.data_dir, &[]);
     let directory = tempfile::tempdir().unwrap();
@@ -258,6 +260,129 @@ fn a_survivor_that_has_lagged_is_recovered_only_with_the_flag() {
     let _survivor = serve(node, &node.data_dir, &[]);
     let again = token(&acquire(&node.http, "missed"));
     assert!(again > first.max(6 << 50), "{again}");
+}
+
+fn restore_flags<'a>(node: &'a Node, dir: &'a Path) -> Vec<&'a str> {
+    let own = ["--data-dir", text(dir), "--id", "1", "--http", &node.http, "--rpc", &node.rpc];
+    [&own[..], &["--old-cluster-stopped", "--hold", "0s"]].concat()
+}
+
+#[test]
+fn each_restore_comes_after_the_one_before_whatever_its_backup() {
+    let mut cluster = Cluster::of(1);
+    let (node, directory) = (cluster.node(1).clone(), tempfile::tempdir().unwrap());
+    let path = |name: usize| directory.path().join(name.to_string());
+    let save = |name| run(&["backup", "save", text(&path(name)), "--endpoints", &node.http]).0;
+    assert_eq!(save(0), 0);
+    cluster.kill(1);
+    let mut before = (1, 0);
+    for (step, backup) in (1..).zip([0, 1, 0]) {
+        let (file, dir) = (path(backup), path(10 + step));
+        let (code, begun, err) =
+            run(&[&["restore", text(&file)][..], &restore_flags(&node, &dir)].concat());
+        assert_eq!(code, 0, "{err}");
+        let _node = serve(&node, &dir, &[]);
+        let generation = begun["incarnation"].as_str().unwrap().split('-').next().unwrap();
+        let now: (u64, u64) =
+            (generation.parse().unwrap(), token(&acquire(&node.http, &step.to_string())));
+        assert!(now.0 > before.0 && now.1 > before.1, "{now:?} after {before:?}");
+        before = now;
+        assert_eq!(save(step), 0);
+    }
+}
+
+#[test]
+fn a_backup_is_current_or_says_that_it_is_stale() {
+    let mut cluster = Cluster::start();
+    let (node, directory) = (cluster.node(cluster.leader()).clone(), tempfile::tempdir().unwrap());
+    let file = directory.path().join("tenure.backup");
+    assert_eq!(complete(&node.http, "k", token(&acquire(&node.http, "k"))).status, 200);
+    let save = ["backup", "save", text(&file), "--endpoints", &node.http];
+    assert_eq!(run(&save).1["stale"], false);
+    let good = fs::read(&file).unwrap();
+    for id in (1..=3).filter(|id| *id != node.id) {
+        cluster.kill(id);
+    }
+    let (code, _, err) = run(&save);
+    assert!(code != 0 && err.contains("--stale"), "{code} {err}");
+    assert_eq!(fs::read(&file).unwrap(), good);
+    let list = ["list", "mail", "--endpoints", &node.rpc, "--deadline"];
+    assert_eq!(run(&[&list[..], &["1s"]].concat()).1["code"], "no_leader");
+    assert_eq!(run(&[&list[..], &["30s", "--stale"]].concat()).1["records"][0]["key"], "k");
+    let (code, saved, err) = run(&[&save[..], &["--stale"]].concat());
+    assert_eq!((code, &saved["stale"], &saved["records"]), (0, &json!(true), &json!(1)), "{err}");
+    assert_eq!(run(&["backup", "verify", text(&file)]).1, saved);
+
+    // A restore that is killed before it has read a byte leaves no empty node, and can be repeated.
+    cluster.kill(node.id);
+    let dir = directory.path().join("new");
+    let flags = restore_flags(&node, &dir);
+    let mut waiting = tenure(&[&["restore", "-"][..], &flags].concat());
+    let waiting = Process::start(waiting.stdin(Stdio::piped()));
+    eventually("the restore has begun", READY_WITHIN, || dir.join("LOCK").exists().then_some(()));
+    drop(waiting);
+    let alone = format!("1={},{}", node.http, node.rpc);
+    let mut server = tenure(&[&["server", "--bootstrap", &alone][..], &flags[..8]].concat());
+    let mut server = Process::start(server.stderr(Stdio::piped()));
+    assert_eq!(server.ends_within(READY_WITHIN).code(), Some(1));
+    let said = io::read_to_string(server.0.stderr.take().unwrap()).unwrap();
+    assert!(said.contains("has not finished"), "{said}");
+    let (code, begun, err) = run(&[&["restore", text(&file)][..], &flags].concat());
+    assert!(code == 0 && begun["stale"] == true && err.contains("is stale"), "{code} {err}");
+}
+
+/// The files below `dir` that contain the text.
+fn files_with(dir: &Path, secret: &str) -> String {
+    let found = Command::new("grep").args(["-rlaF", secret, text(dir)]).output().unwrap();
+    String::from_utf8(found.stdout).unwrap()
+}
+
+#[test]
+fn a_scrub_leaves_no_erased_byte_on_any_member_that_answers() {
+    // Random text, which compression leaves as it is.
+    let random = || format!("{:032x}", rand::random::<u128>());
+    let mut cluster = Cluster::start();
+    let (leader, away) = (cluster.node(cluster.leader()).http.clone(), cluster.follower());
+    let store = |key: &str, result: &str| {
+        let token = token(&acquire(&leader, key));
+        let body =
+            json!({"scope": "mail", "key": key, "token": token, "payload": {"text": result}});
+        assert_eq!(post(&leader, "/v1/complete", &body).status, 200);
+    };
+    let (name, large, small, recent, kept) = (random(), random(), random(), random(), random());
+    let padding = || [(); 8].map(|()| random()).concat();
+    store(&format!("alice/{name}"), &format!("{large}{}", padding()));
+    store("alice/small", &small);
+    store("bob", &format!("{kept}{}", padding()));
+    // Each comparison takes a snapshot, which puts the records into tables and blob files.
+    drop(cluster.differing_states());
+    store("alice/recent", &recent);
+    drop(cluster.differing_states());
+    cluster.kill(away);
+    let secrets = [&name, &large, &small, &recent];
+    let endpoints = cluster.endpoints();
+    let erase = |expect| {
+        let flags = ["--scrub", "--expect", expect, "--endpoints", &endpoints];
+        run(&[&["erase", "mail", "--prefix", "alice/"][..], &flags].concat())
+    };
+    let (code, erased, err) = erase("3");
+    assert_eq!((code, &erased["not_scrubbed"]), (0, &json!([away])), "{erased} {err}");
+    assert!(err.contains(&format!("node {away} may still have the bytes")), "{err}");
+    for node in cluster.nodes() {
+        for secret in secrets {
+            let files = files_with(&node.data_dir, secret);
+            assert_eq!(files.is_empty(), node.id != away, "{secret} of {secrets:?}: {files}");
+        }
+    }
+    cluster.restart(away);
+    cluster.wait_ready();
+    let (code, erased, err) = erase("0");
+    assert_eq!((code, &erased["scrubbed"]), (0, &json!([1, 2, 3])), "{erased} {err}");
+    for secret in secrets {
+        assert_eq!(files_with(&cluster.node(away).data_dir, secret), "");
+    }
+    assert!(acquire(&leader, "bob").body().to_string().contains("replay"));
+    cluster.assert_sound();
 }
 
 /// A copied machine has the configuration of the first one, or new addresses.

@@ -4,15 +4,18 @@ use std::io::Cursor;
 use std::path::Path;
 use std::time::Duration;
 
+use futures_util::future::join_all;
 use openraft::RaftSnapshotBuilder as _;
+use serde_json::json;
 use tenure_api::Refusal;
-use tenure_api::frame::Change;
+use tenure_api::frame::{Ask, Change, Reply};
 use tenure_network::StartError;
-use tenure_state_machine::Answer;
+use tenure_state_machine::{Answer, Command};
 use tenure_storage::backup::{Begin, Reader, restore};
 use tenure_storage::{Disk, Member};
 use tenure_tests::{
-    Caller, Cluster, End, LIMIT, NoAnswer, Options, acquire, complete, token_of, within,
+    Caller, Cluster, End, FIRST_ADMIN, LIMIT, NoAnswer, Options, acquire, complete, eventually,
+    token_of, within,
 };
 
 const HOLD_MS: u64 = 60_000;
@@ -25,7 +28,7 @@ async fn saved(cluster: &Cluster, id: u64) -> Vec<u8> {
         file.extend(part);
         Ok(())
     };
-    state.save_backup(&snapshot, ("test", id), &mut sink).unwrap();
+    state.save_backup(&snapshot, ("test", id), false, &mut sink).unwrap();
     file
 }
 
@@ -85,6 +88,99 @@ async fn whichever_node_leads_a_restored_cluster_grants_nothing_until_the_hold_e
     assert!(matches!(replay.answer, Answer::Replay(_)), "{replay:?}");
     cluster.clocks.advance(Duration::from_millis(HOLD_MS));
     assert!(!is_held(&caller, "new").await);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn during_the_hold_whatever_would_be_a_replay_is_one() {
+    let mut cluster = Cluster::start(1).await;
+    let group =
+        |keys: [&str; 2]| json!({"names": keys.map(|key| json!({"scope": "test", "key": key}))});
+    let with_token = |keys, token| {
+        let mut body = group(keys);
+        body["token"] = token;
+        body
+    };
+    let http = cluster.http(1);
+    let done = http.post("/v1/acquire_all", group(["a", "b"])).await.unwrap().json();
+    http.post("/v1/complete_all", with_token(["a", "b"], done["token"].clone())).await.unwrap();
+    http.post("/v1/acquire_all", group(["x", "y"])).await.unwrap();
+    let file = saved(&cluster, 1).await;
+    begin_again(&mut cluster, &file).await;
+    let http = cluster.http(cluster.leader().await);
+    let all = async |keys| http.post("/v1/acquire_all", group(keys)).await.unwrap().json();
+    assert_eq!(all(["a", "b"]).await["outcome"], "replay");
+    assert_eq!(all(["a", "new"]).await["code"], "partly_complete");
+    assert_eq!(all(["new", "other"]).await["code"], "restoring");
+    assert_eq!(all(["x", "y"]).await["code"], "restoring");
+
+    let caller = cluster.leader_caller().await;
+    let batch = async |keys: &[&str]| {
+        caller
+            .ask(Ask::Batch(keys.iter().map(|key| Command::Acquire(acquire(key))).collect()))
+            .await
+    };
+    let Ok(Reply::Batch(results)) = batch(&["a", "new", "a"]).await else { panic!("refused") };
+    let [Ok(first), Err(Refusal::Restoring { .. }), Ok(again)] = &results[..] else {
+        panic!("{results:?}")
+    };
+    assert!(matches!(first.answer, Answer::Replay(_)) && first.answer == again.answer);
+    assert!(matches!(batch(&["new"]).await, Err(NoAnswer::Refused(Refusal::Restoring { .. }))));
+
+    // An operator who knows that the action has had its effect records that for the whole group.
+    let token = http.get("/v1/scopes/test/keys/x").await.unwrap().json()["token"].clone();
+    let completed = http.post("/v1/complete_all", with_token(["x", "y"], token)).await.unwrap();
+    assert_eq!(completed.status, 200, "{}", completed.text);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_deposed_leader_passes_nothing_for_current() {
+    let options = Options::default().with(|config| config.request_timeout = Duration::from_secs(1));
+    let cluster = Cluster::start_with(options).await;
+    let deposed = cluster.leader().await;
+    cluster.isolate(deposed);
+    let http = cluster.http(deposed);
+    let refused = ["/v1/backup", "/v1/policies", "/v1/quotas", "/v1/scopes/s/keys/k/history"];
+    let refused = refused.map(async |path| {
+        let answer = http.get(path).await.unwrap();
+        assert_eq!((answer.status, &answer.json()["code"]), (503, &json!("no_leader")), "{path}");
+    });
+    let marked = ["/v1/records", "/v1/scopes/s/keys"].map(async |path| {
+        assert_eq!(http.get(path).await.unwrap().json()["at"]["via"], "local", "{path}");
+    });
+    tokio::join!(join_all(refused), join_all(marked));
+    let stale = http.get("/v1/backup?consistency=stale").await.unwrap();
+    assert!(stale.text.starts_with("tenurebk\x02"), "{}", stale.status);
+    let age = http.get("/metrics").await.unwrap().text;
+    let age = age.lines().find_map(|line| line.strip_prefix("tenure_backup_age_seconds "));
+    assert!(age.unwrap().parse::<f64>().unwrap().is_infinite());
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_secured_survivor_gives_a_stale_backup_to_an_admin_only() {
+    let options = Options { secured: true, ..Options::default() };
+    let options = options.with(|config| config.request_timeout = Duration::from_secs(1));
+    let mut cluster = Cluster::start_with(options).await;
+    let operator = eventually("a credential is created", async || {
+        let http = cluster.http(cluster.leader().await);
+        let created = http.post("/v1/credentials", json!({"role": "operator"})).await?;
+        created.json()["credential"].as_str().map(str::to_owned)
+    })
+    .await;
+    cluster.settled().await;
+    cluster.crash(2).await;
+    cluster.crash(3).await;
+    let status = async |credential, query| {
+        let http = cluster.http(1).with(Some(cluster.ca.as_ref().unwrap().access(credential)));
+        http.get(&format!("/v1/backup{query}")).await.unwrap().status
+    };
+    let stale = "?consistency=stale";
+    let answers = tokio::join!(
+        status(Some(FIRST_ADMIN), ""),
+        status(Some(FIRST_ADMIN), stale),
+        status(Some(operator.as_str()), stale),
+        status(None, stale),
+    );
+    assert_eq!(answers, (503, 200, 403, 401));
 }
 
 #[tokio::test(flavor = "multi_thread")]

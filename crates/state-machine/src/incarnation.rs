@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize};
 /// they have the same id and the same addresses. Written as `1-9f2c04e1`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Incarnation {
-    /// 1 for a cluster that began empty. Each restore from a backup raises it.
+    /// 1 for a cluster that began empty. Else the time of its restore, in seconds since 1970.
     pub generation: u32,
     /// Random bits from the leader that proposed it, or from the restore that made it.
     pub random: u32,

@@ -4,17 +4,21 @@
 //! backup and the loss, the old cluster gave tokens that the backup does not know, and its last
 //! holders may still be running. The new cluster must not be confused with the old one:
 //!
-//! - **F1** Every token of the new cluster is larger than every token of the old one, as far as the
-//!   old one can have come: see [`tokens_from`]. So a sink that compares tokens stays right.
+//! - **F1** The new cluster has a later generation and larger tokens than every cluster before it,
+//!   whichever state it begins with: see [`Epoch`]. So a sink that compares tokens stays right.
 //! - **F2** No token and no attempt from before holds a record. Each record that was IN_PROGRESS
 //!   gets a fresh token, and an attempt that no caller has. So nothing completes, releases or
-//!   extends it.
+//!   extends it. Records that shared a token share the fresh one.
 //! - **F3** Such a record is kept for the rest of its lease, and at least for the *hold*. Then the
 //!   next acquire takes it over, and is told so.
 //! - **F4** The clock goes on from the old one. COMPLETE records do not change.
 //!
 //! During the hold, a leader also grants no acquires of other records. This is not decided here: no
 //! log entry depends on it, so apply need not know it.
+
+mod epoch;
+
+use std::collections::BTreeMap;
 
 use crate::apply::Counters;
 use crate::invalid::Invalid;
@@ -25,39 +29,8 @@ use crate::record::{Record, State, visible};
 use crate::text::Attempt;
 use crate::time;
 pub use crate::token::TOKEN_FLOOR_MAX;
-
-/// The last token of a new cluster is at least this much above the last one in the backup. The old
-/// cluster cannot have issued that number of tokens since the backup.
-const TOKENS_SKIPPED: u64 = 1 << 32;
-/// For each millisecond since 1970, a new cluster skips this many tokens: more than any cluster
-/// gives in a millisecond. So its tokens are larger even if the backup is old, or not the latest.
-const TOKENS_PER_MS: u64 = 1 << 11;
-/// A state counts as at most this old, in milliseconds: a year. A cluster clock that is far behind the
-/// wall clock would otherwise use up the tokens.
-const AGE_MAX_MS: u64 = 365 * 24 * 60 * 60 * 1000;
-
-/// All tokens of a new cluster are larger than this one. It begins from the state `old` at `unix_ms`
-/// (milliseconds since 1970). `floor` is the largest token that anything outside of the cluster
-/// remembers, or 0.
-///
-/// The old tokens can be ahead of the time: after a restore, or with a floor. So tokens are also
-/// skipped for the age of the state. Otherwise two restores of one backup would give the same tokens.
-///
-/// # Errors
-/// [`Invalid::Argument`] on `token_floor` if it is too large, or on `last_token` if the old cluster
-/// has used up its tokens.
-pub fn tokens_from(old: &Counters, unix_ms: u64, floor: u64) -> Result<u64, Invalid> {
-    let last_token = old.last_token;
-    let age_ms = unix_ms.saturating_sub(old.clock_ms).min(AGE_MAX_MS);
-    let by_state = last_token.saturating_add(TOKENS_SKIPPED + age_ms * TOKENS_PER_MS);
-    let by_time = unix_ms.saturating_mul(TOKENS_PER_MS);
-    let last = by_state.max(by_time).max(check_floor(floor)?);
-    // The floor has a lower limit. So a cluster that began at it can itself be restored.
-    if last <= TOKEN_MAX - TOKENS_SKIPPED {
-        return Ok(last);
-    }
-    Err(Invalid::argument("last_token", format!("is {last_token}, and tokens end at {TOKEN_MAX}")))
-}
+use crate::token::Token;
+pub use epoch::Epoch;
 
 /// Checks a token with which a cluster is to begin.
 ///
@@ -77,15 +50,25 @@ pub struct Successor {
     counters: Counters,
     held_until_ms: u64,
     secret: u128,
+    /// The fresh token for each old one that held a record.
+    tokens: BTreeMap<Token, Token>,
+    held: u64,
 }
 
 impl Successor {
-    /// Begins with the counters of the old state. `last_token` is the result of [`tokens_from`].
+    /// Begins with the counters of the old state. `last_token` is that of the [`Epoch`].
     /// `secret` must be random: it keeps the new attempts from being guessed.
     #[must_use]
     pub fn new(old: Counters, last_token: u64, hold_ms: u64, secret: u128) -> Self {
         let held_until_ms = time::after(old.clock_ms, hold_ms);
-        Self { counters: Counters { last_token, ..old }, held_until_ms, secret }
+        let counters = Counters { last_token, ..old };
+        Self { counters, held_until_ms, secret, tokens: BTreeMap::new(), held: 0 }
+    }
+
+    /// How many of the records so far were IN_PROGRESS.
+    #[must_use]
+    pub fn held(&self) -> u64 {
+        self.held
     }
 
     /// The end of the hold, in milliseconds of cluster time.
@@ -108,7 +91,9 @@ impl Successor {
                 *ttl_until_ms = NEVER_MS;
             }
             let before = record.token.get();
-            record.token = self.counters.next_token();
+            record.token =
+                *self.tokens.entry(record.token).or_insert_with(|| self.counters.next_token());
+            self.held += 1;
             let after = record.token.get();
             self.counters.quotas.changed(name, Some(before), Some(after));
             *attempt = unknown_attempt(self.secret, record.token.get());
@@ -181,7 +166,7 @@ mod tests {
     }
 
     fn succeeded((counters, store): &(Counters, MemoryStore)) -> (Counters, MemoryStore) {
-        let last = tokens_from(counters, 0, 0).unwrap();
+        let last = Epoch::after(counters, 1, 0, 0).unwrap().last_token;
         let mut successor = Successor::new(counters.clone(), last, HOLD_MS, 7);
         let mut new = MemoryStore::default();
         for (name, record) in store.records() {
@@ -268,26 +253,19 @@ mod tests {
     }
 
     #[test]
-    fn a_later_restore_of_the_same_state_gives_larger_tokens() {
-        let now_ms = 1_797_000_000_000;
-        let ahead = Counters { last_token: 5 << 50, clock_ms: now_ms, ..Counters::default() };
-        let at = |unix_ms| tokens_from(&ahead, unix_ms, 0).unwrap();
-        assert_eq!(at(now_ms + 1000) - at(now_ms), 1000 << 11);
-        assert_eq!(at(now_ms + AGE_MAX_MS + 1000), at(now_ms + AGE_MAX_MS));
-    }
-
-    #[test]
-    fn the_first_token_is_above_the_backup_the_time_and_the_floor() {
-        let tokens_from = |last_token, unix_ms, floor| {
-            tokens_from(&Counters { last_token, ..Counters::default() }, unix_ms, floor)
-        };
-        assert_eq!(tokens_from(7, 0, 0), Ok(7 + (1 << 32)));
-        assert_eq!(tokens_from(7, 1_797_000_000_000, 0), Ok(1_797_000_000_000 << 11));
-        assert_eq!(tokens_from(7, 0, 1 << 50), Ok(1 << 50));
-        assert_eq!(tokens_from(7, 0, TOKEN_FLOOR_MAX), Ok(TOKEN_FLOOR_MAX));
-        assert!(tokens_from(7, 0, TOKEN_FLOOR_MAX + 1).is_err());
-        // A cluster that began at the largest floor can be restored, too.
-        assert_eq!(tokens_from(TOKEN_FLOOR_MAX, 0, 0), Ok(TOKEN_FLOOR_MAX + (1 << 32)));
-        assert!(tokens_from(TOKEN_MAX, 0, 0).is_err());
+    fn records_that_were_acquired_together_can_be_completed_together() {
+        let mut old = old();
+        // Another record lies between the two.
+        let names = vec![name("a"), name("z")];
+        let all = |first| Command::All(Box::new(All { names: names.clone(), first }));
+        let Command::Acquire(first) = acquire("a", "d", 30_000) else { unreachable!() };
+        at(&mut old, 1000, all(Transition::Acquire(first)));
+        let mut new = succeeded(&old);
+        let token = |key| new.1.records().find(|(it, _)| it.key() == key).unwrap().1.token;
+        let [a, long, short, z] = ["a", "long", "short", "z"].map(token);
+        assert!(a == z && a != long && long != short, "{a} {long} {short} {z}");
+        let Command::Complete(first) = complete("a", a.get()) else { unreachable!() };
+        let answer = at(&mut new, 1001, all(Transition::Complete(first)));
+        assert!(matches!(answer, Answer::Completed(_)), "{answer:?}");
     }
 }

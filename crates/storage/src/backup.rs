@@ -8,11 +8,13 @@
 //!
 //! ```text
 //! magic      8 bytes, "tenurebk"
-//! format     1 byte, 1
+//! format     1 byte: 1, or 2 for a stale backup
 //! blocks     each: length (u32), CRC-32C (u32), and `length` bytes, compressed by zstd
 //! end        a block of length 0
 //! digest     32 bytes: SHA-256 of everything before it
 //! ```
+//!
+//! The two formats have the same layout. A build that could not say that a backup is stale refuses it.
 //!
 //! Numbers are little-endian. Decompressed, each block but the last has 1 MiB. Put together, the
 //! blocks are a sequence of chunks, each after its length (u32):
@@ -50,7 +52,7 @@ mod restore;
 mod save;
 
 pub use read::{Reader, Summary};
-pub use restore::{Begin, BeginError, Begun, restore};
+pub use restore::{Begin, BeginError, Begun, Target, restore};
 pub(crate) use save::members;
 
 /// The seal of the header.

@@ -6,6 +6,8 @@ use std::sync::Arc;
 pub(crate) const LOG: &str = "log";
 /// The log while a restore writes it.
 pub(crate) const NEW_LOG: &str = "log.tmp";
+/// A directory that marks a restore, from before its first write until after its last.
+pub(crate) const RESTORING: &str = "restoring";
 /// The file that is locked while a process uses the directory.
 pub(crate) const LOCK: &str = "LOCK";
 /// The directory of the state's LSM trees. Each has a number as its name.

@@ -25,6 +25,10 @@ pub(crate) trait Disk: Debug + Send + Sync {
     fn open_checkpoint(&self, dir: &Path, layout: Layout) -> io::Result<Arc<dyn Database>>;
     /// The names in `dir`, sorted. Empty if `dir` does not exist.
     fn list(&self, dir: &Path) -> io::Result<Vec<String>>;
+    /// The path without symbolic links, also if it leads to nothing.
+    fn resolve(&self, path: &Path) -> PathBuf {
+        path.to_owned()
+    }
     fn size(&self, file: &Path) -> io::Result<u64>;
     /// Reads `length` bytes of a file from `offset` on, or fewer at its end.
     fn read(&self, file: &Path, offset: u64, length: usize) -> io::Result<Vec<u8>>;

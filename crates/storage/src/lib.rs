@@ -185,7 +185,7 @@ pub use observe::{Changes, LogCounters, Observer, StateCounters};
 pub use open::{Disk, Identity, OpenError, SeenVoters, Storage, hand_over, open, open_as};
 pub use simulated::SimulatedDisk;
 pub use state::{Chunk, Page, Raft, Receiver, Snapshot, StateStore};
-pub use survivor::{RecoverError, Survey, recover, survey};
+pub use survivor::{RecoverError, Survey, finish_recovery, recover, survey};
 pub use types::{
     Applied, LogEntry, LogId, Member, SnapshotMeta, StoredMembership, TypeConfig, Vote,
 };

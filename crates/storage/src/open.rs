@@ -12,7 +12,7 @@ use std::sync::Arc;
 
 use tenure_state_machine::Versions;
 
-use crate::data_dir::{DirLock, LOG, SCRATCH, STATE, beside};
+use crate::data_dir::{DirLock, LOG, RESTORING, SCRATCH, STATE, beside};
 use crate::disk::{self, Layout};
 use crate::fail::FailStop;
 use crate::log::{self, LogStore};
@@ -71,7 +71,7 @@ pub fn open_as(
 ) -> Result<Storage, OpenError> {
     let unusable = |source| OpenError::Unusable { dir: dir.to_owned(), source };
     let missing = |name: &str| Ok(disk.files.list(&dir.join(name)).map_err(unusable)?.is_empty());
-    check_not_half_recovered(&*disk.files, dir)?;
+    check_not_interrupted(&*disk.files, dir)?;
     let (no_log, no_state) = (missing(LOG)?, missing(STATE)?);
     if no_log && !no_state {
         // The node's votes were in the log. With a new log it could vote twice.
@@ -104,16 +104,18 @@ pub fn open_as(
     Ok(Storage { identity, log, state, seen: Arc::new(seen), fail, lock, versions })
 }
 
-/// An error if a recovery may have ended between its two renames. Then `dir` is missing, and a node
-/// would take it for a new one, and could begin an empty cluster.
-pub(crate) fn check_not_half_recovered(
-    files: &dyn disk::Disk,
-    dir: &Path,
-) -> Result<(), OpenError> {
-    let scratch = beside(dir, SCRATCH);
-    let has_files = |dir: &Path| files.list(dir).is_ok_and(|names| !names.is_empty());
-    if has_files(&scratch) && !has_files(&dir.join(LOG)) {
-        return Err(OpenError::HalfRecovered { dir: dir.to_owned(), scratch });
+/// An error if a restore has not finished, or a recovery may have ended between its two renames. A
+/// node would take `dir` for a new one, and could begin an empty cluster.
+pub(crate) fn check_not_interrupted(files: &dyn disk::Disk, dir: &Path) -> Result<(), OpenError> {
+    let names = |dir: &Path| files.list(dir).unwrap_or_default();
+    if !names(&dir.join(LOG)).is_empty() {
+        return Ok(());
     }
-    Ok(())
+    if names(dir).iter().any(|name| name == RESTORING) {
+        return Err(OpenError::HalfRestored { dir: dir.to_owned() });
+    }
+    // A recovery works beside the directory itself, not beside a link to it.
+    let dir = files.resolve(dir);
+    let scratch = beside(&dir, SCRATCH);
+    if names(&scratch).is_empty() { Ok(()) } else { Err(OpenError::HalfRecovered { dir, scratch }) }
 }

@@ -3,7 +3,7 @@
 use std::fs::{self, File, OpenOptions, TryLockError};
 use std::io::{self, Read, Seek, SeekFrom, Write};
 use std::os::unix::fs::{DirBuilderExt as _, OpenOptionsExt as _};
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use rocksdb::checkpoint::Checkpoint;
@@ -42,6 +42,8 @@ const DIRECT_PROBE: &str = "direct-io-probe";
 const DATABASES: usize = 4;
 /// Old files of RocksDB's own info log that are kept.
 const INFO_LOGS: usize = 2;
+/// Most symbolic links that are followed, as in Linux.
+const LINKS: usize = 40;
 
 pub(crate) struct RocksDisk {
     cache: Cache,
@@ -178,6 +180,10 @@ impl Disk for RocksDisk {
         }
         names.sort();
         Ok(names)
+    }
+
+    fn resolve(&self, path: &Path) -> PathBuf {
+        resolve(&std::path::absolute(path).unwrap_or_else(|_| path.to_owned()), LINKS)
     }
 
     fn size(&self, file: &Path) -> io::Result<u64> {
@@ -341,6 +347,21 @@ impl Database for Rocks {
 impl std::fmt::Debug for Rocks {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         write!(f, "Rocks({})", self.db.path().display())
+    }
+}
+
+/// As [`fs::canonicalize`], but the end of the absolute `path` may be missing.
+fn resolve(path: &Path, links: usize) -> PathBuf {
+    if let Ok(found) = path.canonicalize() {
+        return found;
+    }
+    let (Some(parent), Some(name)) = (path.parent(), path.file_name()) else {
+        return path.to_owned();
+    };
+    let parent = resolve(parent, links);
+    match fs::read_link(parent.join(name)) {
+        Ok(target) if links > 0 => resolve(&parent.join(target), links - 1),
+        Ok(_) | Err(_) => parent.join(name),
     }
 }
 

@@ -18,7 +18,7 @@ use crate::disk::{Disk as Files, Layout};
 use crate::encoded::{LogId, Vote};
 use crate::log::{LogStore, Surveyed};
 use crate::open::{
-    Disk, Identity, OpenError, Storage, check_not_half_recovered, open, read_identity, read_lost_id,
+    Disk, Identity, OpenError, Storage, check_not_interrupted, open, read_identity, read_lost_id,
 };
 use crate::state::{Meta, Snapshot, StateStore, newest_tree};
 
@@ -70,7 +70,7 @@ pub enum RecoverError {
 pub fn survey(disk: &Disk, dir: &Path) -> Result<Survey, OpenError> {
     let files = disk.files();
     let unusable = |source| OpenError::Unusable { dir: dir.to_owned(), source };
-    check_not_half_recovered(&*files, dir)?;
+    check_not_interrupted(&*files, dir)?;
     let state = newest_tree(&*files, &dir.join(STATE)).map_err(unusable)?;
     if files.list(&dir.join(LOG)).map_err(unusable)?.is_empty() {
         let source = io::Error::new(io::ErrorKind::NotFound, "there is no log in it");
@@ -107,6 +107,7 @@ pub async fn recover(
     begin: &Begin,
 ) -> Result<(Begun, PathBuf), RecoverError> {
     let files = disk.files();
+    let dir = &files.resolve(dir);
     let failed = |source| RecoverError::Copy { dir: dir.to_owned(), source };
     // Another process must not use the directory meanwhile.
     let _lock = disk.lock(dir)?;
@@ -128,6 +129,18 @@ pub async fn recover(
     Ok((begun, kept))
 }
 
+/// Removes the copy that a recovery of `dir` has left if it was killed after its last rename.
+///
+/// # Errors
+/// [`OpenError`] if the directory is in use, or the recovery has not come so far.
+pub fn finish_recovery(disk: &Disk, dir: &Path) -> Result<(), OpenError> {
+    let files = disk.files();
+    check_not_interrupted(&*files, dir)?;
+    let _lock = disk.lock(dir)?;
+    let scratch = beside(&files.resolve(dir), SCRATCH);
+    files.remove(&scratch).map_err(|source| OpenError::Unusable { dir: scratch, source })
+}
+
 /// Makes the new directory from a backup of the old state, which is read while it is written.
 fn succeed(
     disk: &Disk,
@@ -141,7 +154,7 @@ fn succeed(
     let cluster = (storage.identity.cluster_id.as_str(), storage.identity.node_id);
     std::thread::scope(|scope| {
         let saved = scope.spawn(move || {
-            storage.state.save_backup(snapshot, cluster, &mut |part| writer.write_all(&part))
+            storage.state.save_backup(snapshot, cluster, false, &mut |part| writer.write_all(&part))
         });
         let begun = Reader::new(reader)
             .map_err(BeginError::from)

@@ -19,7 +19,7 @@ use crate::raft::identity::Identity;
 use crate::request::budget::overloaded;
 use crate::request::undecided::internal;
 use crate::router::Router;
-use crate::router::catch_up::catch_up;
+use crate::router::catch_up::{apply_through, catch_up};
 
 /// Parts of about 1 MiB that wait for a slow reader.
 const PARTS: usize = 2;
@@ -53,13 +53,21 @@ impl Backups {
         Self { router, state, log, identity, writing: Arc::default() }
     }
 
-    /// Starts a backup with everything that was acknowledged before the call. Apply goes on
-    /// meanwhile. It ends when the stream is dropped, or not read for [`STALLED`].
-    pub(crate) async fn write(&self) -> Result<BoxStream<'static, io::Result<Bytes>>, Refusal> {
+    /// Starts a backup with everything that was acknowledged before the call. A stale one needs no
+    /// majority, and has what this node knows to be committed. Apply goes on meanwhile. It ends when
+    /// the stream is dropped, or not read for [`STALLED`].
+    pub(crate) async fn write(
+        &self,
+        is_stale: bool,
+    ) -> Result<BoxStream<'static, io::Result<Bytes>>, Refusal> {
         let Ok(writing) = Arc::clone(&self.writing).try_lock_owned() else {
             return Err(overloaded("this node writes another backup"));
         };
-        catch_up(&self.router, &self.log).await?;
+        if is_stale {
+            apply_through(&self.router, self.log.committed_index().unwrap_or(0)).await?;
+        } else {
+            catch_up(&self.router).await?;
+        }
         let built = self.state.clone().build_snapshot().await;
         let snapshot = built.map_err(|error| internal(&error))?.snapshot;
         let (sender, parts) = mpsc::channel(PARTS);
@@ -73,8 +81,9 @@ impl Backups {
                 let cluster = (identity.cluster_id.as_str(), identity.node_id);
                 let mut send = paced_sink(state, &to, &runtime);
                 let clock_ms =
-                    at_low_priority(|| state.save_backup(&snapshot, cluster, &mut send))?;
-                log.set_backed_up_ms(clock_ms)
+                    at_low_priority(|| state.save_backup(&snapshot, cluster, is_stale, &mut send))?;
+                // The alert on the age must not end for a backup that may lack anything.
+                if is_stale { Ok(()) } else { log.set_backed_up_ms(clock_ms) }
             });
             if let Err(error) = written.await {
                 tracing::warn!(%error, "a backup was not finished");

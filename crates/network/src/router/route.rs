@@ -31,12 +31,12 @@ impl Router {
     /// future would be as large as the largest.
     pub(super) async fn route(&self, admitted: &Admitted) -> Result<(Reply, Via), Refusal> {
         let (reply, via) = match &admitted.ask {
-            Ask::List(list) => (stale::list(self, admitted, list).await?, Via::Local),
+            Ask::List(list) => return Box::pin(stale::list(self, admitted, list)).await,
             Ask::Get { name, consistency: Consistency::Stale } => {
                 (stale::get(self, admitted, name).await?, Via::Local)
             }
             Ask::Records(records) => {
-                (Box::pin(stale::all_scopes(self, admitted, records)).await?, Via::Forwarded)
+                return Box::pin(stale::all_scopes(self, admitted, records)).await;
             }
             Ask::Batch(commands) => return Box::pin(self.replay_batch(admitted, commands)).await,
             _ => {

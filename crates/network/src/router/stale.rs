@@ -6,7 +6,7 @@ use std::time::Duration;
 use tenure_api::frame::{Ask, List, Phase, Records, Reply};
 use tenure_api::{Listed, Refusal, View, ViewState};
 use tenure_state_machine::access::{Grants, Need, ScopePattern, Verb};
-use tenure_state_machine::{Name, Record, visible};
+use tenure_state_machine::{Name, Record, Via, visible};
 use tenure_storage::{Applied, Page, StateStore};
 use tokio::time::{Instant, timeout_at};
 
@@ -27,27 +27,49 @@ async fn authorize(router: &Router, admitted: &Admitted) -> Result<(), Refusal> 
     router.authorize(authorize::need(ask), origin.authority, deadlines.answer).await
 }
 
+/// The same deadlines, with half of the time that is left for the answer.
+fn halfway(deadlines: Deadlines) -> Deadlines {
+    let left = deadlines.answer.saturating_duration_since(Instant::now());
+    Deadlines { answer: deadlines.answer - left / 2, ..deadlines }
+}
+
+/// What a listing of this node's state says of itself. It is the leader's only if a majority confirms
+/// in time that this node has not been deposed.
+async fn via_own_state(router: &Router, deadlines: Deadlines) -> Via {
+    let confirmed = router.leader.read_index(halfway(deadlines).answer);
+    if router.serves() && confirmed.await.is_ok() { Via::Leader } else { Via::Local }
+}
+
 /// Lists records of all scopes. While nothing happens in a cluster, its clock stands still, and
 /// no record gets older. Only the leader can move the clock. So it answers if there is one.
-/// Without it, an open node lists what it has. Callers see only the scopes that they may list.
+/// Without it, an open node lists what it has, and says so. Callers see only the scopes that they may
+/// list.
 pub(super) async fn all_scopes(
     router: &Router,
     admitted: &Admitted,
     records: &Records,
-) -> Result<Reply, Refusal> {
+) -> Result<(Reply, Via), Refusal> {
     let Admitted { deadlines, origin, .. } = admitted;
-    let left = deadlines.answer.saturating_duration_since(Instant::now());
-    let soon = Deadlines { answer: deadlines.answer - left / 2, ..*deadlines };
+    let soon = halfway(*deadlines);
     if router.serves() {
         router.leader.refresh_clock(soon.answer).await;
     } else if origin.reach == Reach::Cluster
         && let Some(leader) = router.other_leader()
         && let Ok(reply) = router.forward(&leader, admitted, soon).await
     {
-        return Ok(reply);
+        return Ok((reply, Via::Forwarded));
     }
+    let via = via_own_state(router, *deadlines).await;
     let grants = router.grants(origin.authority, deadlines.answer).await?;
-    self::records(&router.leader.state, records, grants).await
+    let may_be_stale = match origin.reach {
+        Reach::ThisNode => true,
+        Reach::Cluster => !matches!(origin.authority, Authority::Client(_)),
+        Reach::Forwarded => false,
+    };
+    if via != Via::Leader && !may_be_stale {
+        return Err(Refusal::NoLeader);
+    }
+    Ok((self::records(&router.leader.state, records, grants).await?, via))
 }
 
 /// Reads one record.
@@ -88,9 +110,10 @@ pub(super) async fn list(
     router: &Router,
     admitted: &Admitted,
     list: &List,
-) -> Result<Reply, Refusal> {
+) -> Result<(Reply, Via), Refusal> {
     authorize(router, admitted).await?;
     Box::pin(refresh_clock(router, admitted)).await;
+    let via = via_own_state(router, admitted.deadlines).await;
     let list = list.clone();
     let read = router.leader.state.blocking(move |state| {
         let stored = |key: &str| {
@@ -107,7 +130,7 @@ pub(super) async fn list(
         let next = next.map(|name| name.key().to_owned());
         Ok(Reply::List { records, next, at: read_at(applied) })
     });
-    read.await.map_err(|error| internal(&error))
+    Ok((read.await.map_err(|error| internal(&error))?, via))
 }
 
 /// Reads one page of the records in all scopes. With `grants`, shows nothing of the scopes that they

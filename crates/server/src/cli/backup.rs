@@ -1,6 +1,7 @@
 //! `tenure backup`: saves the state of a running cluster into a file, and checks and lists such
 //! files.
 
+use std::collections::BTreeSet;
 use std::fs::File;
 use std::io::{self, BufReader, Read, Seek as _, Write as _};
 use std::path::{Path, PathBuf};
@@ -8,23 +9,20 @@ use std::process::ExitCode;
 use std::time::Duration;
 
 use anyhow::{Context as _, anyhow, ensure};
-use hyper::Method;
 use serde_json::json;
 use tempfile::NamedTempFile;
-use tenure_api::{ClusterStatus, Code, MemberRole, NodeRole, SILENT_MS};
+use tenure_api::{ClusterStatus, Code, MemberRole, SILENT_MS};
 use tenure_state_machine::{Name, State};
 use tenure_storage::backup::{Reader, Summary};
 
 use super::access::{Access, Keys};
-use super::http::{self, Answer, HttpError};
+use super::http;
 use super::input::{List, list};
-use super::nodes::{exit_code, http_address};
+use super::members::{Refused, by_leader, exit_code_of, status};
 use super::output::{self, Format, Progress, say};
 
 /// A node is left if it is silent for so long. It may first have to write a snapshot.
 const SILENCE: Duration = Duration::from_secs(120);
-/// Time for a node to list the members of the cluster.
-const STATUS: Duration = Duration::from_secs(5);
 /// The file name that means standard input or output.
 const STREAM: &str = "-";
 /// The number of bytes between two progress reports.
@@ -49,6 +47,9 @@ pub(crate) struct Args {
 #[derive(Debug, clap::Subcommand)]
 enum Action {
     /// Save the state of a running cluster, as of one moment; writes go on meanwhile
+    ///
+    /// The backup has everything that was acknowledged before. If no majority confirms that, the command
+    /// fails, and an earlier file of this name stays.
     Save {
         /// The new file; `-` is standard output, whose reader must not pause for 10 s or more
         file: PathBuf,
@@ -61,6 +62,10 @@ enum Action {
             value_parser = list(http::address)
         )]
         endpoints: Vec<List<String>>,
+        /// Take what the first endpoint that answers has, also without a majority. The backup may
+        /// lack acknowledged results, and is marked as stale
+        #[arg(long)]
+        stale: bool,
         #[command(flatten)]
         access: Access,
     },
@@ -83,12 +88,15 @@ impl Args {
     /// Runs the action. Returns the exit code.
     pub(crate) async fn run(self, format: Format) -> anyhow::Result<ExitCode> {
         match self.action {
-            Action::Save { file, endpoints, access } => {
+            Action::Save { file, endpoints, stale, access } => {
                 let (endpoints, keys) = access.cluster(&endpoints, super::connect::ENDPOINTS)?;
-                save(&file, &endpoints, &keys, format).await
+                save(&file, &endpoints, &keys, stale, format).await
             }
             Action::Verify { file } => {
                 let (reader, summary) = check(&file)?;
+                if summary.is_stale {
+                    warn_of_stale();
+                }
                 output::object(format, &describe(&reader, &summary))?;
                 Ok(ExitCode::SUCCESS)
             }
@@ -102,7 +110,7 @@ impl Args {
 
 /// Shows how much of a backup was read.
 struct Counted {
-    input: Box<dyn Read + Send>,
+    input: Input,
     bytes: u64,
     progress: Progress,
 }
@@ -122,19 +130,26 @@ impl Read for Counted {
 }
 
 /// Opens a backup. Reading it shows progress.
-pub(super) fn open(file: &Path) -> anyhow::Result<Reader<Box<dyn Read + Send>>> {
-    let counted = Counted { input: input(file)?, bytes: 0, progress: Progress::default() };
+fn open(file: &Path) -> anyhow::Result<Reader<Input>> {
+    read(file, input(file)?)
+}
+
+/// Reads the beginning of the backup `file`, which is open. Reading the rest shows progress.
+pub(super) fn read(file: &Path, input: Input) -> anyhow::Result<Reader<Input>> {
+    let counted = Counted { input, bytes: 0, progress: Progress::default() };
     Reader::new(Box::new(counted) as _).with_context(|| file.display().to_string())
 }
 
-fn input(file: &Path) -> anyhow::Result<Box<dyn Read + Send>> {
+pub(super) type Input = Box<dyn Read + Send>;
+
+pub(super) fn input(file: &Path) -> anyhow::Result<Input> {
     if file.as_os_str() == STREAM {
         return Ok(Box::new(io::stdin()));
     }
     Ok(Box::new(BufReader::new(File::open(file).with_context(|| file.display().to_string())?)))
 }
 
-type Checked = (Reader<Box<dyn Read + Send>>, Summary);
+type Checked = (Reader<Input>, Summary);
 
 /// Reads a backup to its end.
 fn check(file: &Path) -> anyhow::Result<Checked> {
@@ -164,6 +179,7 @@ fn describe<R: Read>(reader: &Reader<R>, summary: &Summary) -> String {
         "records": summary.records,
         "bytes": summary.bytes,
         "hash": summary.hash,
+        "stale": summary.is_stale,
     });
     described.to_string()
 }
@@ -203,6 +219,9 @@ fn inspect(file: &Path, scope: Option<&str>, format: Format) -> anyhow::Result<(
                 writeln!(out, "{state}\t{token}\t{scope}\t{key}\t{holder}")?;
             }
         }
+    }
+    if reader.summary().is_some_and(|summary| summary.is_stale) {
+        warn_of_stale();
     }
     if format == Format::Json {
         let log_id = reader.header().log_id;
@@ -254,26 +273,25 @@ impl Target {
     }
 }
 
-/// A node's answer was a problem.
-#[derive(Debug, thiserror::Error)]
-#[error("{node}: {}", http::detail(.problem))]
-struct Refused {
-    node: String,
-    problem: Answer,
-}
-
 async fn save(
     file: &Path,
     endpoints: &[String],
     keys: &Keys,
+    is_stale: bool,
     format: Format,
 ) -> anyhow::Result<ExitCode> {
     let name = || format!("cannot write {}", file.display());
     let mut target = Target::new(file).with_context(name)?;
-    if let Err(error) = fetch(endpoints, keys, &mut target).await? {
-        say(format_args!("tenure: {error:#}"));
-        let refused = error.downcast_ref::<Refused>().map(|refused| exit_code(&refused.problem));
-        return Ok(output::exit(refused.unwrap_or(Code::NoLeader.row().exit)));
+    if let Err(error) = fetch(endpoints, keys, is_stale, &mut target).await? {
+        say(format_args!("tenure: no backup was saved: {error:#}"));
+        let code = exit_code_of(&error);
+        if !is_stale && error.is::<Refused>() && code == Code::NoLeader.row().exit {
+            say("Without a majority, --stale saves what one node has. Give it another file name.");
+        }
+        return Ok(output::exit(code));
+    }
+    if is_stale {
+        warn_of_stale();
     }
     let Target::File(partial) = target else {
         // The end of the backup may still be in a buffer, and an error at exit is not reported.
@@ -288,88 +306,78 @@ async fn save(
     Ok(ExitCode::SUCCESS)
 }
 
+/// Says what a stale backup means.
+pub(super) fn warn_of_stale() {
+    say("tenure: this backup is stale: it may lack results that were acknowledged before it");
+}
+
 /// Writes the backup of the first node that gives one. The inner error says why none does; the
 /// outer one is of this machine.
 async fn fetch(
     endpoints: &[String],
     keys: &Keys,
+    is_stale: bool,
     target: &mut Target,
 ) -> anyhow::Result<anyhow::Result<()>> {
     let client = http::Client::new(keys.clone());
-    let nodes = match nodes(endpoints, keys).await {
-        Ok(nodes) => nodes,
-        Err(error) => return Ok(Err(error)),
-    };
-    let mut last = anyhow!("the cluster names no HTTP address");
-    for node in &nodes {
-        let (mut written, mut failed, mut progress) = (0, None, Progress::default());
-        let mut take = |part: &[u8]| {
-            let before = written / SHOWN_BYTES;
-            written += u64::try_from(part.len()).unwrap_or(u64::MAX);
-            if written / SHOWN_BYTES > before {
-                progress.show(&format!("{} MiB from {node}", written >> 20));
+    let path = if is_stale { "/v1/backup?consistency=stale" } else { "/v1/backup" };
+    let (mut tried, mut errors) = (BTreeSet::new(), Vec::new());
+    for endpoint in endpoints {
+        let nodes = nodes(endpoint, keys, is_stale).await;
+        let nodes = nodes.map_err(|error| errors.push(error)).unwrap_or_default();
+        for node in nodes.into_iter().filter(|node| tried.insert(node.clone())) {
+            match download(&client, &node, path, target).await? {
+                Ok(()) => return Ok(Ok(())),
+                Err(error) => errors.push(error),
             }
-            target.write(part).map_err(|error| {
-                let kind = error.kind();
-                failed = Some(error);
-                kind.into()
-            })
-        };
-        let got = client.download(node, "/v1/backup", SILENCE, &mut take).await;
-        if let Some(error) = failed {
-            return Err(error).context("cannot write the backup");
         }
-        last = match got {
-            Ok(None) => return Ok(Ok(())),
-            Ok(Some(problem)) => Refused { node: node.clone(), problem }.into(),
-            Err(error) => error.into(),
-        };
-        target.restart(written)?;
     }
-    Ok(Err(last))
+    // A refusal says more than a node that is down.
+    let error = errors.into_iter().max_by_key(|error| error.is::<Refused>());
+    Ok(Err(error.unwrap_or_else(|| anyhow!("no endpoint is given"))))
+}
+
+/// Writes the backup of one node, or nothing. The errors are those of [`fetch`].
+async fn download(
+    client: &http::Client,
+    node: &str,
+    path: &str,
+    target: &mut Target,
+) -> anyhow::Result<anyhow::Result<()>> {
+    let (mut written, mut failed, mut progress) = (0, None, Progress::default());
+    let mut take = |part: &[u8]| {
+        let before = written / SHOWN_BYTES;
+        written += u64::try_from(part.len()).unwrap_or(u64::MAX);
+        if written / SHOWN_BYTES > before {
+            progress.show(&format!("{} MiB from {node}", written >> 20));
+        }
+        target.write(part).map_err(|error| {
+            let kind = error.kind();
+            failed = Some(error);
+            kind.into()
+        })
+    };
+    let got = client.download(node, path, SILENCE, &mut take).await;
+    if let Some(error) = failed {
+        return Err(error).context("cannot write the backup");
+    }
+    let error = match got {
+        Ok(None) => return Ok(Ok(())),
+        Ok(Some(problem)) => Refused { node: node.to_owned(), problem }.into(),
+        Err(error) => error.into(),
+    };
+    target.restart(written)?;
+    Ok(Err(error))
 }
 
 /// The HTTP addresses of all nodes: followers first, to spare the leader, and those last that may
-/// be behind.
-async fn nodes(endpoints: &[String], keys: &Keys) -> anyhow::Result<Vec<String>> {
-    let mut last = anyhow!("no endpoint is given");
-    for endpoint in endpoints {
-        match status(endpoint, keys).await {
-            Ok((seen, asked)) => {
-                let mut nodes = in_order(by_leader(seen, keys).await);
-                // Behind a forwarded port, the addresses that the nodes tell lead nowhere.
-                if !nodes.contains(&asked) {
-                    nodes.push(asked);
-                }
-                return Ok(nodes);
-            }
-            Err(error) => last = error,
-        }
-    }
-    Err(last)
-}
-
-/// The same cluster from the view of its leader, if that answers. Only the leader knows which
-/// follower is cut off, and has an old state.
-async fn by_leader(seen: ClusterStatus, keys: &Keys) -> ClusterStatus {
-    if seen.role == NodeRole::Leader {
-        return seen;
-    }
-    let leader = seen.leader.as_ref().map(|leader| leader.id);
-    for member in &seen.members {
-        if member.id != seen.id
-            && leader.is_none_or(|leader| leader == member.id)
-            && let Ok((theirs, _)) = status(&member.http, keys).await
-            && theirs.role == NodeRole::Leader
-            && theirs.cluster_id == seen.cluster_id
-        {
-            return theirs;
-        }
-    }
-    if leader.is_none() {
-        say("tenure: no leader answers, so the backup may lack acknowledged results");
-    }
-    seen
+/// be behind. A stale backup comes from the endpoint itself.
+async fn nodes(endpoint: &str, keys: &Keys, is_stale: bool) -> anyhow::Result<Vec<String>> {
+    let (seen, asked) = status(endpoint, keys).await?;
+    let mut nodes = if is_stale { Vec::new() } else { in_order(by_leader(seen, keys).await) };
+    // Behind a forwarded port, the addresses that the nodes tell lead nowhere.
+    nodes.push(asked);
+    Ok(nodes)
 }
 
 fn in_order(status: ClusterStatus) -> Vec<String> {
@@ -383,30 +391,10 @@ fn in_order(status: ClusterStatus) -> Vec<String> {
     members.into_iter().map(|member| member.http).filter(|http| !http.is_empty()).collect()
 }
 
-/// The cluster from the view of a node, and the HTTP address at which that has answered.
-async fn status(endpoint: &str, keys: &Keys) -> anyhow::Result<(ClusterStatus, String)> {
-    let client = http::Client::new(keys.clone());
-    let ask = async |address: &str| {
-        client.request(address, Method::GET, "/v1/cluster", None, STATUS).await
-    };
-    let mut asked = endpoint.to_owned();
-    let answer = match ask(endpoint).await {
-        Err(HttpError::Http { .. }) => {
-            asked = http_address(keys, endpoint).await?;
-            ask(&asked).await
-        }
-        answer => answer,
-    };
-    let answer = answer?;
-    if answer.status != 200 {
-        return Err(Refused { node: endpoint.to_owned(), problem: answer }.into());
-    }
-    let seen = serde_json::from_slice::<ClusterStatus>(&answer.body);
-    Ok((seen.with_context(|| format!("{endpoint} is no node of ours"))?, asked))
-}
-
 #[cfg(test)]
 mod tests {
+    use tenure_api::NodeRole;
+
     use super::*;
 
     #[test]

@@ -39,6 +39,12 @@ impl Connect {
         Client::new(self.config(&[])?)
     }
 
+    /// As [`Connect::client`], with its settings. Their files are read once: they may be pipes.
+    pub(crate) fn client_and_config(&self) -> Result<(Client, Config), Invalid> {
+        let config = self.config(&[])?;
+        Ok((Client::new(config.clone())?, config))
+    }
+
     /// Time limit for a call.
     pub(crate) fn timeout(&self) -> Duration {
         self.deadline.duration()

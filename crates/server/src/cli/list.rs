@@ -4,10 +4,11 @@ use std::process::ExitCode;
 
 use tenure_api::frame::{self, PAGE_MAX, Records, Reply};
 use tenure_api::{Listed, query};
-use tenure_client::Client;
+use tenure_client::{Client, Config};
 use tenure_state_machine::Name;
 
 use super::connect::Connect;
+use super::current::Lister;
 use super::durations::Millis;
 use super::output::{self, Format};
 use super::reply::{Failure, print};
@@ -34,6 +35,9 @@ pub(crate) struct List {
     /// Print all pages, one after the other
     #[arg(long)]
     all: bool,
+    /// Show what a node has, also without a majority; it may be out of date
+    #[arg(long)]
+    stale: bool,
     /// Show it again every two seconds
     #[arg(long)]
     watch: bool,
@@ -43,18 +47,23 @@ pub(crate) struct List {
 
 impl List {
     pub(super) async fn run(&self, format: Format) -> anyhow::Result<ExitCode> {
-        let client = match self.connect.client() {
-            Ok(client) => client,
+        let (client, config) = match self.connect.client_and_config() {
+            Ok(both) => both,
             Err(invalid) => return print(format, Err(invalid.into()), ""),
         };
-        let show = async || self.show(&client, format).await;
+        let show = async || self.show(&client, &config, format).await;
         if self.watch { output::watch(format, show).await } else { show().await }
     }
 
-    async fn show(&self, client: &Client, format: Format) -> anyhow::Result<ExitCode> {
+    async fn show(
+        &self,
+        client: &Client,
+        config: &Config,
+        format: Format,
+    ) -> anyhow::Result<ExitCode> {
         let mut token = self.page_token.clone();
         loop {
-            let mut page = self.page(client, &token).await;
+            let mut page = self.page(client, config, &token).await;
             let next = match &mut page {
                 Ok(Reply::List { next, .. }) if self.all => {
                     next.take().as_deref().map(query::page_token)
@@ -72,7 +81,7 @@ impl List {
         }
     }
 
-    async fn page(&self, client: &Client, token: &str) -> Result<Reply, Failure> {
+    async fn page(&self, client: &Client, config: &Config, token: &str) -> Result<Reply, Failure> {
         let page_size = self.page_size.to_string();
         let parameters = [
             ("state", self.state.as_str()),
@@ -80,23 +89,27 @@ impl List {
             ("page_token", token),
         ];
         let older_than_ms = self.older_than.map_or(0, |age| age.0);
+        let lister = async || match self.stale {
+            true => Ok(Lister::stale(client)),
+            false => Lister::current(client, config).await,
+        };
         let Some(scope) = &self.scope else {
-            return all_scopes(client, Records { older_than_ms, ..query::records(parameters)? })
-                .await;
+            let page = Records { older_than_ms, ..query::records(parameters)? };
+            return all_scopes(lister().await?, page).await;
         };
         let parameters = parameters.into_iter().chain([("prefix", self.prefix.as_str())]);
         match (query::list(scope, parameters)?, older_than_ms) {
-            (page, 0) => one_scope(client, page).await,
-            (page, _) => older_in_scope(client, page, older_than_ms).await,
+            (page, 0) => one_scope(lister().await?, page).await,
+            (page, _) => older_in_scope(lister().await?, page, older_than_ms).await,
         }
     }
 }
 
 /// Lists records of all scopes until the page is full. A node stops earlier if few records match.
-async fn all_scopes(client: &Client, mut page: Records) -> Result<Reply, Failure> {
+async fn all_scopes(lister: Lister<'_>, mut page: Records) -> Result<Reply, Failure> {
     let mut found = Vec::new();
     loop {
-        let (records, next, at) = client.records(page.clone()).await?;
+        let (records, next, at) = lister.records(page.clone()).await?;
         page.page_size = room(page.page_size, &records);
         page.after.clone_from(&next);
         found.extend(records);
@@ -107,10 +120,10 @@ async fn all_scopes(client: &Client, mut page: Records) -> Result<Reply, Failure
 }
 
 /// The same for one scope.
-async fn one_scope(client: &Client, mut page: frame::List) -> Result<Reply, Failure> {
+async fn one_scope(lister: Lister<'_>, mut page: frame::List) -> Result<Reply, Failure> {
     let mut found = Vec::new();
     loop {
-        let (records, next, at) = client.list(page.clone()).await?;
+        let (records, next, at) = lister.list(page.clone()).await?;
         page.page_size = room(page.page_size, &records);
         page.after.clone_from(&next);
         found.extend(records);
@@ -122,12 +135,12 @@ async fn one_scope(client: &Client, mut page: frame::List) -> Result<Reply, Fail
 
 /// Only the listing of all scopes can select by age. So this reads the scope's part of that.
 async fn older_in_scope(
-    client: &Client,
+    lister: Lister<'_>,
     list: frame::List,
     older_than_ms: u64,
 ) -> Result<Reply, Failure> {
     // That listing would pass over a scope that the caller may not list, and not say so.
-    client.list(frame::List { state: None, page_size: 1, ..list.clone() }).await?;
+    lister.list(frame::List { state: None, page_size: 1, ..list.clone() }).await?;
     let frame::List { scope, prefix, state, page_size, after } = list;
     let range = [&*Name::scope_prefix(&scope), prefix.as_bytes()].concat();
     let is_inside = |name: &Name| name.as_stored().starts_with(&range);
@@ -135,7 +148,7 @@ async fn older_in_scope(
     let (mut page, mut found) =
         (Records { state, older_than_ms, page_size: PAGE_MAX, after }, vec![]);
     loop {
-        let (records, next, at) = client.records(page.clone()).await?;
+        let (records, next, at) = lister.records(page.clone()).await?;
         for (name, view) in records.into_iter().filter(|(name, _)| is_inside(name)) {
             if room(page_size, &found) == 0 {
                 let next = found.last().map(|last: &Listed| last.key.clone());

@@ -69,7 +69,7 @@ pub(crate) enum Command {
   tenure erase mail --prefix alice/ --expect 12
   tenure erase mail --all --in-progress delete --expect 900..1100")]
     Erase(Erase),
-    /// List the records of a scope, or of all scopes; the list may be out of date
+    /// List the records of a scope, or of all scopes
     #[command(after_help = "Examples:
   tenure list --state in_progress --older-than 10m    # what may be stuck
   tenure list mail --prefix order-")]

@@ -7,9 +7,10 @@ use std::str::FromStr;
 
 use anyhow::{Context as _, bail, ensure};
 use serde_json::json;
+use tenure_state_machine::Incarnation;
 use tenure_storage::backup::MemberSaved;
 use tenure_storage::encoded::LogId;
-use tenure_storage::{Disk, Member, Survey, recover, survey};
+use tenure_storage::{Disk, Member, Survey, finish_recovery, recover, survey};
 
 use super::input::{List, items, list};
 use super::output::{self, Format, say};
@@ -133,6 +134,15 @@ impl Recovery {
         let dir = self.data_dir.canonicalize();
         let dir = dir.with_context(|| self.data_dir.display().to_string())?;
         let id = survey.identity.node_id;
+        if let Some(incarnation) = self.done_before(&survey) {
+            finish_recovery(&Disk::real(), &dir)?;
+            say(format_args!(
+                "The recovery is already done: node {id} goes on alone, as incarnation {incarnation}. \
+                 Nothing was changed. Start the node."
+            ));
+            output::object(format, &describe(&survey))?;
+            return Ok(ExitCode::SUCCESS);
+        }
         let this = survey.members.iter().find(|member| member.id == id);
         let this = this.with_context(|| format!("node {id} is no member of its cluster"))?;
         let last = survey.last.with_context(|| format!("node {id} has no log"))?;
@@ -156,6 +166,14 @@ impl Recovery {
         say(format_args!("The old data directory is kept as {}.", kept.display()));
         report(format, &dir, &begin, &begun, &survey.members, None)?;
         Ok(ExitCode::SUCCESS)
+    }
+
+    /// The incarnation, if the directory is the result of a recovery without the lost nodes.
+    fn done_before(&self, survey: &Survey) -> Option<Incarnation> {
+        let id = survey.identity.node_id;
+        let is_alone = survey.members.iter().all(|member| member.id == id);
+        let is_done = is_alone && !items(&self.lost).contains(&id);
+        survey.incarnation.filter(|incarnation| is_done && incarnation.generation > 1)
     }
 
     /// What may be lost, in plain words. None if nothing is.

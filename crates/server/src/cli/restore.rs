@@ -3,13 +3,14 @@
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
+use std::time::Duration;
 
 use serde_json::json;
 use tenure_network::clock::{Clock as _, RealClock};
 use tenure_state_machine::access::{AccessChange, CredentialId, CredentialText, Grants, Principal};
 use tenure_state_machine::limits::LEASE_MAX_MS;
 use tenure_state_machine::restore::check_floor;
-use tenure_storage::backup::{Begin, Begun, MemberSaved, restore};
+use tenure_storage::backup::{Begin, Begun, MemberSaved, Target};
 use tenure_storage::{Disk, Member};
 
 use super::backup;
@@ -77,12 +78,21 @@ fn token_floor(text: &str) -> Result<u64, String> {
     check_floor(floor).map_err(|invalid| invalid.to_string())
 }
 
+/// Waits until the next second begins, and returns the time then. Restores are ordered by their
+/// seconds, so no two may have the same one.
+fn next_second() -> u64 {
+    let now_ms = RealClock::default().unix_ms();
+    let next_ms = (now_ms / 1000 + 1) * 1000;
+    std::thread::sleep(Duration::from_millis(next_ms - now_ms));
+    next_ms
+}
+
 impl Beginning {
     pub(super) fn of(&self, node_id: u64, member: Member) -> Begin {
         Begin {
             node_id,
             member,
-            unix_ms: RealClock::default().unix_ms(),
+            unix_ms: next_second(),
             token_floor: self.token_floor,
             hold_ms: self.hold.0,
             random: rand::random(),
@@ -96,7 +106,10 @@ impl Args {
     /// Restores the backup. Returns the exit code.
     pub(crate) fn run(self, format: Format) -> anyhow::Result<ExitCode> {
         let Self { file, data_dir, id, http, rpc, revoke, beginning } = self;
-        let backup = backup::open(&file)?;
+        let input = backup::input(&file)?;
+        // Before the first byte is read: a pipe may be silent for long.
+        let target = Target::new(&Disk::real(), &data_dir)?;
+        let backup = backup::read(&file, input)?;
         let old = backup.header().members.clone();
         let mut begin = beginning.of(id, Member { http, rpc });
         let mut credential = None;
@@ -110,7 +123,10 @@ impl Args {
         }
         // After it, so that there always is an admin.
         begin.access.extend(revoke.into_iter().map(AccessChange::Revoke));
-        let begun = restore(&Disk::real(), &data_dir, backup, &begin)?;
+        let begun = target.restore(backup, &begin)?;
+        if begun.backup.is_stale {
+            backup::warn_of_stale();
+        }
         report(format, &data_dir, &begin, &begun, &old, credential.as_ref())?;
         Ok(ExitCode::SUCCESS)
     }
@@ -125,11 +141,17 @@ pub(super) fn report(
     old: &[MemberSaved],
     credential: Option<&CredentialText>,
 ) -> anyhow::Result<()> {
+    if u64::from(begun.incarnation.generation) > begin.unix_ms / 1000 {
+        say(
+            "tenure: this machine's clock is behind, so tokens may go back: set it, and repeat this",
+        );
+    }
     let valid = begun.access.credentials(begun.clock_ms);
     let mut summary = json!({
         "id": begin.node_id,
         "incarnation": begun.incarnation.to_string(),
         "records": begun.backup.records,
+        "stale": begun.backup.is_stale,
         "held": begun.held,
         "hold_ms": begin.hold_ms,
         "clock_ms": begun.clock_ms,

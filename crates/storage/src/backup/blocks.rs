@@ -10,6 +10,8 @@ use super::BackupError;
 
 const MAGIC: [u8; 8] = *b"tenurebk";
 const FORMAT: u8 = 1;
+/// The format of a backup that may lack acknowledged writes.
+const STALE: u8 = 2;
 /// Size of a block before it is compressed, in bytes.
 pub(super) const BLOCK_BYTES: usize = 1024 * 1024;
 /// Largest size of a compressed block, in bytes. zstd makes random bytes a little longer.
@@ -35,11 +37,11 @@ pub(super) struct Packer<'a> {
 }
 
 impl<'a> Packer<'a> {
-    pub(super) fn new(sink: Sink<'a>) -> io::Result<Self> {
+    pub(super) fn new(sink: Sink<'a>, is_stale: bool) -> io::Result<Self> {
         let plain = Vec::with_capacity(2 * BLOCK_BYTES);
         let zstd = Compressor::new(LEVEL)?;
         let mut packer = Self { sink, plain, zstd, digest: Sha256::new(), failed: None };
-        packer.send([&MAGIC[..], &[FORMAT]].concat())?;
+        packer.send([&MAGIC[..], &[if is_stale { STALE } else { FORMAT }]].concat())?;
         Ok(packer)
     }
 
@@ -102,21 +104,32 @@ pub(super) struct Unpacker<R> {
     /// How much of `plain` was taken.
     taken: usize,
     ended: bool,
+    pub(super) is_stale: bool,
 }
 
 impl<R: Read> Unpacker<R> {
     pub(super) fn new(file: R) -> Result<Self, BackupError> {
         let zstd = Decompressor::new().map_err(BackupError::Read)?;
         let (digest, plain) = (Sha256::new(), Vec::new());
-        let mut unpacker =
-            Self { file, digest, zstd, read: 0, block_at: 0, plain, taken: 0, ended: false };
+        let mut unpacker = Self {
+            file,
+            digest,
+            zstd,
+            read: 0,
+            block_at: 0,
+            plain,
+            taken: 0,
+            ended: false,
+            is_stale: false,
+        };
         let magic = unpacker.read(MAGIC.len())?;
         if magic != MAGIC {
             return Err(BackupError::Foreign);
         }
         match unpacker.read(1)?.as_slice() {
             [FORMAT] => Ok(unpacker),
-            [found, ..] => Err(BackupError::Format { found: *found, known: FORMAT }),
+            [STALE] => Ok(Self { is_stale: true, ..unpacker }),
+            [found, ..] => Err(BackupError::Format { found: *found, known: STALE }),
             [] => Err(BackupError::Cut { offset: unpacker.read }),
         }
     }

@@ -29,6 +29,8 @@ pub struct Summary {
     pub bytes: u64,
     /// The hash of the state, in hex: the same that a node's snapshot at this log position has.
     pub hash: String,
+    /// Whether it may lack writes that were acknowledged before it was saved.
+    pub is_stale: bool,
 }
 
 impl<R: Read> Reader<R> {
@@ -96,9 +98,10 @@ impl<R: Read> Reader<R> {
         let last = state_chunk(&mut file, &mut self.hash)?;
         let records = state.finish(&last);
         let records = records.map_err(|error| BackupError::state(file.block_at, &error))?;
+        let is_stale = file.is_stale;
         let bytes = file.finish()?;
         let hash = snapshot::hex(&self.hash.finalize_reset());
-        self.summary = Some(Summary { records, bytes, hash });
+        self.summary = Some(Summary { records, bytes, hash, is_stale });
         Ok(())
     }
 }

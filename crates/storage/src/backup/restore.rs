@@ -4,8 +4,8 @@
 //! log that is empty after the last entry of the state. So nodes that join get the snapshot, and
 //! know the new incarnation and the hold from it.
 //!
-//! The log is written last. A crash before that leaves a directory that no node accepts, or one without
-//! any data, which a node takes for an empty one.
+//! The directory is marked first, and the log is written last. No node starts with the mark and
+//! without a log, so a restore that was killed does not look like a new node.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::{self, Read};
@@ -13,13 +13,13 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use tenure_state_machine::access::{Access, AccessChange, CredentialId, Principal};
-use tenure_state_machine::restore::{Successor, tokens_from};
+use tenure_state_machine::restore::{Epoch, Successor};
 use tenure_state_machine::{
     Answer, Command, Counters, Entry, Founding, Incarnation, Invalid, MemoryStore, apply,
 };
 
 use super::{BackupError, Reader, Summary};
-use crate::data_dir::{LOCK, LOG, NEW_LOG, SNAPSHOTS, STATE};
+use crate::data_dir::{LOCK, LOG, NEW_LOG, RESTORING, SNAPSHOTS, STATE};
 use crate::disk::Disk as Files;
 use crate::open::{Disk, create_log};
 use crate::state::{Loader, Meta, Snapshots};
@@ -32,7 +32,8 @@ pub struct Begin {
     pub node_id: u64,
     /// The addresses of this node.
     pub member: Member,
-    /// The time, in milliseconds since 1970. Tokens are skipped by it.
+    /// The time, in milliseconds since 1970. Generation and tokens follow from it, so no other
+    /// restore may have the same second.
     pub unix_ms: u64,
     /// The largest token that is remembered outside of the cluster, or 0.
     pub token_floor: u64,
@@ -98,32 +99,91 @@ pub enum BeginError {
     },
 }
 
-/// Makes the data directory of a new cluster's first node. When this returns, it is durable, and a
-/// node can start with it. `dir` must be empty, or not exist.
+/// What a restore writes before the log. The mark is removed last.
+const UNFINISHED: [&str; 4] = [NEW_LOG, STATE, SNAPSHOTS, RESTORING];
+
+/// A directory that is locked and marked for a restore. Dropped without one, it is empty again.
+pub struct Target {
+    files: Arc<dyn Files>,
+    dir: PathBuf,
+    _lock: Box<dyn Send + Sync>,
+    is_restored: bool,
+}
+
+impl Target {
+    /// Takes `dir`. It must be empty, not exist, or hold what a killed restore has left.
+    ///
+    /// # Errors
+    /// [`BeginError::NotEmpty`], [`BeginError::Disk`].
+    pub fn new(disk: &Disk, dir: &Path) -> Result<Self, BeginError> {
+        let files = disk.files();
+        let failed = |source| BeginError::Disk { dir: dir.to_owned(), source };
+        let check_free = || {
+            let names = files.list(dir).map_err(failed)?;
+            let is_marked = names.iter().any(|name| name == RESTORING);
+            let is_ours =
+                |name: &String| name == LOCK || is_marked && UNFINISHED.contains(&&**name);
+            let is_free = names.iter().all(is_ours);
+            is_free.then_some(()).ok_or_else(|| BeginError::NotEmpty { dir: dir.to_owned() })
+        };
+        check_free()?;
+        let mark = dir.join(RESTORING);
+        files.append(&mark.join(RESTORING), b"\n").map_err(failed)?;
+        files.sync_all(&mark).map_err(failed)?;
+        let _lock = files.lock(dir).map_err(failed)?;
+        // Another process may have been faster.
+        check_free()?;
+        for part in UNFINISHED.into_iter().filter(|part| *part != RESTORING) {
+            files.remove(&dir.join(part)).map_err(failed)?;
+        }
+        Ok(Self { files, dir: dir.to_owned(), _lock, is_restored: false })
+    }
+
+    /// Makes the data directory of a new cluster's first node. When this returns, it is durable, and
+    /// a node can start with it.
+    ///
+    /// # Errors
+    /// [`BeginError`]. Then the directory is empty again.
+    pub fn restore<R: Read>(
+        mut self,
+        backup: Reader<R>,
+        begin: &Begin,
+    ) -> Result<Begun, BeginError> {
+        let failed = |source| BeginError::Disk { dir: self.dir.clone(), source };
+        let begun = fill(&self.files, &self.dir, backup, begin, &failed)?;
+        self.files.remove(&self.dir.join(RESTORING)).map_err(failed)?;
+        self.is_restored = true;
+        Ok(begun)
+    }
+}
+
+impl Drop for Target {
+    fn drop(&mut self) {
+        if !self.is_restored {
+            // After an error the mark stays.
+            let mut parts = [LOG].into_iter().chain(UNFINISHED);
+            drop(parts.try_for_each(|part| self.files.remove(&self.dir.join(part))));
+        }
+    }
+}
+
+impl std::fmt::Debug for Target {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        write!(f, "Target({})", self.dir.display())
+    }
+}
+
+/// [`Target::new`] and [`Target::restore`] in one step.
 ///
 /// # Errors
-/// [`BeginError`]. Then the directory is empty again.
+/// Theirs.
 pub fn restore<R: Read>(
     disk: &Disk,
     dir: &Path,
     backup: Reader<R>,
     begin: &Begin,
 ) -> Result<Begun, BeginError> {
-    let files = disk.files();
-    let failed = |source| BeginError::Disk { dir: dir.to_owned(), source };
-    // The lock file is what a failed restore leaves.
-    if files.list(dir).map_err(failed)?.iter().any(|name| name != LOCK) {
-        return Err(BeginError::NotEmpty { dir: dir.to_owned() });
-    }
-    let _lock = files.lock(dir).map_err(failed)?;
-    let begun = fill(&files, dir, backup, begin, &failed);
-    if begun.is_err() {
-        // The log first: without it, no node accepts what is left.
-        for part in [LOG, NEW_LOG, STATE, SNAPSHOTS] {
-            files.remove(&dir.join(part)).map_err(failed)?;
-        }
-    }
-    begun
+    Target::new(disk, dir)?.restore(backup, begin)
 }
 
 fn fill<R: Read>(
@@ -134,8 +194,9 @@ fn fill<R: Read>(
     failed: &dyn Fn(io::Error) -> BeginError,
 ) -> Result<Begun, BeginError> {
     let (header, old) = (backup.header().clone(), backup.counters().clone());
-    let last_token = tokens_from(&old, begin.unix_ms, begin.token_floor);
-    let last_token = last_token.map_err(BeginError::Tokens)?;
+    let old_generation = header.incarnation.map_or(1, |old| old.generation);
+    let epoch = Epoch::after(&old, old_generation, begin.unix_ms, begin.token_floor);
+    let Epoch { generation, last_token } = epoch.map_err(BeginError::Tokens)?;
     let mut successor = Successor::new(old, last_token, begin.hold_ms, begin.secret);
 
     let mut loader = Loader::new(files, &dir.join(STATE)).map_err(failed)?;
@@ -147,7 +208,6 @@ fn fill<R: Read>(
         return Err(BackupError::Cut { offset: backup.position() }.into());
     };
 
-    let generation = header.incarnation.map_or(1, |old| old.generation).saturating_add(1);
     let incarnation = Incarnation { generation, random: begin.random };
     let last = LogId::from(header.log_id);
     let mut meta = Meta::default();
@@ -165,10 +225,9 @@ fn fill<R: Read>(
     let version = meta.counters.version;
     create_log(&**files, dir, (&header.cluster_id, begin.node_id), last, version)
         .map_err(failed)?;
-    let Counters { clock_ms, last_token: last, access, .. } = meta.counters;
-    // F2: each record that was IN_PROGRESS took a token.
-    let held = last - last_token;
-    Ok(Begun { incarnation, clock_ms, last_token: last, held, access, backup: summary })
+    let Counters { clock_ms, last_token, access, .. } = meta.counters;
+    let held = successor.held();
+    Ok(Begun { incarnation, clock_ms, last_token, held, access, backup: summary })
 }
 
 /// Changes the credentials by the rules of a running cluster.

@@ -14,7 +14,7 @@ use crate::types::StoredMembership;
 impl StateStore {
     /// Writes a backup of the state in `snapshot` to `sink`, in parts of about 1 MiB (K1). Blocks.
     /// Apply goes on meanwhile, and so may later snapshots. Returns the cluster clock in the
-    /// backup, in milliseconds.
+    /// backup, in milliseconds. `is_stale` marks a state that no majority has confirmed to be current.
     ///
     /// # Errors
     /// Those of `sink`; or if the disk fails, or the snapshot is damaged. Then the backup has no
@@ -23,10 +23,11 @@ impl StateStore {
         &self,
         snapshot: &Snapshot,
         (cluster_id, node_id): (&str, u64),
+        is_stale: bool,
         sink: Sink<'_>,
     ) -> io::Result<u64> {
         self.read_snapshot(snapshot, |db, meta| {
-            let packer = RefCell::new(Packer::new(sink)?);
+            let packer = RefCell::new(Packer::new(sink, is_stale)?);
             let header = codec::seal(VERSION, &header(&meta, cluster_id, node_id));
             let header = header.map_err(io::Error::other)?;
             let length = u32::try_from(header.len()).map_err(io::Error::other)?;

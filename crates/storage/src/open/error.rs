@@ -75,6 +75,15 @@ pub enum OpenError {
         /// The directory in which the recovery worked.
         scratch: PathBuf,
     },
+    /// A restore was interrupted, or still runs.
+    #[error(
+        "a restore into {dir} has not finished: run `tenure restore` again. To start without the \
+         backup, empty the directory"
+    )]
+    HalfRestored {
+        /// The directory.
+        dir: PathBuf,
+    },
     /// The directory cannot be read, or its content is damaged.
     #[error("{dir} cannot be opened: {source}")]
     Unusable {

@@ -8,7 +8,7 @@ use std::path::Path;
 use openraft::EntryPayload;
 use openraft::storage::RaftLogStorage as _;
 use tenure_state_machine::access::{AccessChange, CredentialId, Grants, Principal};
-use tenure_state_machine::restore::{Successor, tokens_from};
+use tenure_state_machine::restore::{Epoch, Successor};
 use tenure_state_machine::{
     Command, Entry, Founding, Incarnation, MemoryStore, Name, State, Store as _, snapshot,
 };
@@ -36,7 +36,7 @@ async fn saved(node: &Node) -> Vec<u8> {
     let mut file = Vec::new();
     let snapshot = node.build().await.unwrap();
     let mut sink = |part: Vec<u8>| file.write_all(&part);
-    node.storage.state.save_backup(&snapshot, ("test", 1), &mut sink).unwrap();
+    node.storage.state.save_backup(&snapshot, ("test", 1), false, &mut sink).unwrap();
     file
 }
 
@@ -119,7 +119,7 @@ async fn other_files_and_newer_formats_are_named() {
     let mut file = saved(&filled(&disk, &entries(5)).await).await;
     assert!(matches!(read(b"PK\x03\x04 something else"), Err(BackupError::Foreign)));
     file[8] = 9;
-    assert!(matches!(read(&file), Err(BackupError::Format { found: 9, known: 1 })));
+    assert!(matches!(read(&file), Err(BackupError::Format { found: 9, known: 2 })));
 }
 
 #[tokio::test]
@@ -137,7 +137,7 @@ async fn a_backup_has_the_hash_of_the_state_and_its_place_in_the_log() {
 /// The state after a restore, and its counters.
 fn expected(entries: &[LogEntry]) -> (MemoryStore, Successor) {
     let old = Reference::of(entries);
-    let last = tokens_from(&old.counters, begin().unix_ms, 0).unwrap();
+    let last = Epoch::after(&old.counters, 1, begin().unix_ms, 0).unwrap().last_token;
     let mut successor = Successor::new(old.counters, last, begin().hold_ms, begin().secret);
     let mut store = MemoryStore::default();
     for (name, record) in old.store.records() {
@@ -162,7 +162,7 @@ async fn a_restored_node_starts_with_the_state_of_the_backup_and_a_new_incarnati
     let node = Node { storage: opened(&disk) };
     assert_eq!(node.start().await.unwrap(), Some(log_id(3, 299)));
     let state = &node.storage.state;
-    let incarnation = Incarnation { generation: 2, random: 5 };
+    let incarnation = Incarnation { generation: 1_797_000_000, random: 5 };
     assert_eq!(begun.incarnation, incarnation);
     assert_eq!(state.founding(), Some(Founding { incarnation, index: 299 }));
     let voters: Vec<u64> = state.membership().voter_ids().collect();
@@ -207,7 +207,8 @@ async fn no_node_starts_with_what_a_killed_restore_has_left() {
     let file = saved(&filled(&SimulatedDisk::default(), &entries(50)).await).await;
     let whole = SimulatedDisk::default();
     begun_from(&whole, &file).unwrap();
-    for kill in 0..whole.writes() {
+    // The first two writes are the mark.
+    for kill in 2..whole.writes() {
         for share in [0, 1] {
             let disk = SimulatedDisk::default();
             disk.fail_writes_after(kill);
@@ -215,9 +216,11 @@ async fn no_node_starts_with_what_a_killed_restore_has_left() {
             disk.power_cut_keeping(|pending| pending * share);
             disk.fail_writes(false);
             // Most nodes are always started with the name of their cluster.
-            let opened = open(&Disk::simulated(&disk), Path::new("new"), 7, Some("test"));
-            let applied = opened.map(|storage| storage.state.applied().index);
-            assert!(matches!(applied, Err(_) | Ok(0)), "killed at write {kill}: {applied:?}");
+            match open(&Disk::simulated(&disk), Path::new("new"), 7, Some("test")) {
+                Ok(whole) => assert_eq!(whole.state.applied().index, 49, "killed at write {kill}"),
+                Err(OpenError::HalfRestored { .. }) => drop(begun_from(&disk, &file).unwrap()),
+                Err(other) => panic!("killed at write {kill}: {other}"),
+            }
         }
     }
 }
@@ -273,12 +276,24 @@ async fn a_recovery_that_ended_between_its_renames_leaves_no_empty_node() {
     let (_, kept) = recover(&disk, &dir, &begin).await.unwrap();
     fs::create_dir(&scratch).unwrap();
     fs::rename(&dir, scratch.join("new")).unwrap();
-    assert!(matches!(open(&disk, &dir, 1, Some("test")), Err(OpenError::HalfRecovered { .. })));
-    assert!(matches!(survey(&disk, &dir), Err(OpenError::HalfRecovered { .. })));
+    let [link, second] = ["link", "second"].map(|name| temporary.path().join(name));
+    std::os::unix::fs::symlink(&dir, &link).unwrap();
+    std::os::unix::fs::symlink("link/", &second).unwrap();
+    for is_created in [false, true] {
+        if is_created {
+            fs::create_dir(&dir).unwrap();
+        }
+        for path in [&dir, &link, &second, &link.join("."), &scratch.join("../link/")] {
+            let opened = open(&disk, path, 1, Some("test"));
+            assert!(matches!(opened, Err(OpenError::HalfRecovered { .. })), "{path:?}");
+            assert!(matches!(survey(&disk, path), Err(OpenError::HalfRecovered { .. })));
+        }
+    }
 
     // What the error advises.
     fs::rename(kept, &dir).unwrap();
-    recover(&disk, &dir, &begin).await.unwrap();
+    recover(&disk, &link, &begin).await.unwrap();
+    assert!(link.is_symlink());
     open(&disk, &dir, 1, None).unwrap();
 }
 

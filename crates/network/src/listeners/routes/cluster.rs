@@ -137,11 +137,26 @@ pub(super) async fn snapshot(State(app): Shared, origin: Origin) -> AxumResponse
 
 /// Streams a backup. It has an end of its own, and so has the body: an answer that was cut off cannot
 /// be taken for a whole one. It has every payload, and the hash of every credential.
-pub(super) async fn backup(State(app): Shared, origin: Origin) -> AxumResponse {
+pub(super) async fn backup(
+    State(app): Shared,
+    RawQuery(query): RawQuery,
+    origin: Origin,
+) -> AxumResponse {
     let started = async {
-        allow(&app, origin, "backup", Need::Cluster(ClusterVerb::Admin)).await?;
-        let parts = app.backups.write().await?;
-        app.router.audit.note(&origin, "backup", None, Ok(None));
+        let consistency = query::consistency(borrowed(&pairs(query.as_deref())))?;
+        let (is_stale, need) =
+            (consistency == Consistency::Stale, Need::Cluster(ClusterVerb::Admin));
+        match allow(&app, origin, "backup", need).await {
+            // A survivor goes by the credentials that it has applied, but only if no leader can say.
+            Err(Refusal::NoLeader) if is_stale => {
+                let checked = app.router.leader.check(Some(&need), origin.authority);
+                checked
+                    .inspect_err(|refusal| app.router.audit.denied(&origin, "backup", refusal))?;
+            }
+            allowed => allowed?,
+        }
+        let parts = app.backups.write(is_stale).await?;
+        app.router.audit.note(&origin, "backup", is_stale.then(|| "stale".to_owned()), Ok(None));
         Ok::<_, Refusal>(parts)
     };
     match started.await {

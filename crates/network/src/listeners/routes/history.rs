@@ -14,6 +14,7 @@ use crate::observe::record;
 use crate::request::budget::{Reservation, overloaded};
 use crate::request::origin::Origin;
 use crate::request::undecided::internal;
+use crate::router::catch_up::catch_up;
 
 /// More than a sample takes as JSON, in bytes.
 const SAMPLE_BYTES: usize = 1024;
@@ -46,6 +47,7 @@ pub(super) async fn of_record(
         let name = name(path)?;
         let before = query::only_number("before", borrowed(&pairs(query.as_deref())))?;
         allow(&app, origin, "history", Need::Scope(name.scope(), Verb::List)).await?;
+        catch_up(&app.router).await?;
         let turn =
             timeout(app.config.request_timeout, Arc::clone(&app.searching).lock_owned()).await;
         let turn = turn.map_err(|_| overloaded("this node searches its log for other callers"))?;

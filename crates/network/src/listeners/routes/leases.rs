@@ -28,7 +28,7 @@ pub(super) async fn hand_over(State(app): Shared, origin: Origin, body: Body) ->
 pub(super) async fn policies(State(app): Shared, origin: Origin) -> AxumResponse {
     let answered = async {
         allow(&app, origin, "list_policies", Need::Cluster(ClusterVerb::Operate)).await?;
-        catch_up(&app.router, &app.log).await?;
+        catch_up(&app.router).await?;
         Ok(Response::policies(&app.state.policies()))
     };
     answer(answered.await)

@@ -1,0 +1,76 @@
+//! Listings that have everything that was acknowledged. A node lists its own state, which may be old.
+
+use std::time::Duration;
+
+use tenure_api::frame::{Consistency, List, Records};
+use tenure_api::{Listed, Refusal, View};
+use tenure_client::{CallError, Client, Config};
+use tenure_state_machine::{At, Name};
+use tokio::time::{Instant, sleep};
+
+use super::reply::Failure;
+
+/// Pause before a node is asked again that is behind.
+const BEHIND: Duration = Duration::from_millis(20);
+
+/// Records, where the next page starts, and where they were read.
+type Page<R, N> = Result<(Vec<R>, Option<N>, At), Failure>;
+
+/// Lists records as of a position of the cluster, or a later one.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct Lister<'a> {
+    client: &'a Client,
+    index: u64,
+    /// The cluster time at that position.
+    pub(super) now_ms: u64,
+    limit: Duration,
+}
+
+impl<'a> Lister<'a> {
+    /// Takes whatever a node has.
+    pub(super) fn stale(client: &'a Client) -> Self {
+        Self { client, index: 0, now_ms: 0, limit: Duration::ZERO }
+    }
+
+    /// Finds the present position by a linearizable read.
+    pub(super) async fn current(client: &'a Client, config: &Config) -> Result<Self, Failure> {
+        // In a secured cluster the caller may not be allowed to read a record. But there, only a
+        // confirmed leader lists all scopes.
+        let at = if config.tls.is_some() {
+            let first = Records { state: None, older_than_ms: 0, page_size: 1, after: None };
+            client.records(first).await?.2
+        } else {
+            // No record has this name. Any node could replay a COMPLETE one.
+            let name = Name::new("any", &format!("{:032x}", rand::random::<u128>()))?;
+            client.get(&name, Consistency::Linearizable).await?.1
+        };
+        Ok(Self { client, index: at.index, now_ms: at.now_ms, limit: config.timeout })
+    }
+
+    /// As [`Client::list`].
+    pub(super) async fn list(self, page: List) -> Page<Listed, String> {
+        self.page(async || self.client.list(page.clone()).await).await
+    }
+
+    /// As [`Client::records`].
+    pub(super) async fn records(self, page: Records) -> Page<(Name, View), Name> {
+        self.page(async || self.client.records(page.clone()).await).await
+    }
+
+    async fn page<R, N>(
+        self,
+        read: impl AsyncFn() -> Result<(R, N, At), CallError>,
+    ) -> Result<(R, N, At), Failure> {
+        let deadline = Instant::now() + self.limit;
+        loop {
+            let page = read().await?;
+            if page.2.index >= self.index {
+                return Ok(page);
+            }
+            if Instant::now() >= deadline {
+                return Err(Refusal::NoLeader.into());
+            }
+            sleep(BEHIND).await;
+        }
+    }
+}
