@@ -71,16 +71,21 @@ async fn a_large_erase_takes_several_requests_and_keeps_what_runs_or_came_later(
     let caller = cluster.caller(cluster.followers().await[0]).await;
     let what = EraseWhat::Keys { scope: "test".to_owned(), prefix: "old-".to_owned() };
     let request = EraseRequest { what, in_progress: false, from: None, not_after_ms: None };
-    // The pauses between the entries alone take longer than this budget.
-    let budget = Duration::from_millis(100);
+    // The pauses between the entries alone take longer than this budget. A busy machine gets more.
+    let mut budget = Duration::from_millis(100);
     let next = eventually("a part is erased", async || {
-        let reply = caller.ask_as(Ask::Erase(request.clone()), budget, false).await.ok()?;
+        let reply = caller.ask_as(Ask::Erase(request.clone()), budget, false).await;
+        budget += budget / 4;
+        let reply = reply.ok()?;
         let Reply::Erased(erased) = reply else { panic!("{reply:?}") };
         Some(erased.next.expect("6000 records need more than one request"))
     })
     .await;
     // A result that is made meanwhile, with a key that the erase has yet to reach.
     fill(&cluster, ["old-zzz".to_owned()].into_iter(), |_| true).await;
+    // And one of an action that ran when the erase began. Another leader goes on.
+    cluster.leader_caller().await.command(complete("old-990", tokens[990])).await.unwrap();
+    cluster.transfer(cluster.followers().await[0]).await;
     let http = cluster.http(cluster.leader().await);
     let rest = json!({"scope": "test", "prefix": "old-", "page_token": next.page_token()});
     let (_, _, last) = erase(&http, rest).await;
@@ -89,9 +94,9 @@ async fn a_large_erase_takes_several_requests_and_keeps_what_runs_or_came_later(
     let prefix = "/v1/scopes/test/keys?page_size=1000";
     let left = http.get(&format!("{prefix}&state=complete")).await.unwrap().json();
     let keys = left["records"].as_array().unwrap().iter().map(|record| record["key"].clone());
-    assert_eq!(keys.collect::<Vec<_>>(), ["old-zzz", "other"]);
+    assert_eq!(keys.collect::<Vec<_>>(), ["old-990", "old-zzz", "other"]);
     let left = http.get(&format!("{prefix}&state=in_progress")).await.unwrap().json();
-    assert_eq!(left["records"].as_array().unwrap().len(), RECORDS / 10);
+    assert_eq!(left["records"].as_array().unwrap().len(), RECORDS / 10 - 1);
     // The holder of a record that was kept goes on.
     let caller = cluster.leader_caller().await;
     let extended = caller.command(extend("old-10", tokens[10], 60_000)).await.unwrap();

@@ -22,7 +22,7 @@ use tenure_transport::{Dialler as _, Socket};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 
 /// Each kind of request, with a role that may send it. The scope is `test`.
-const REQUESTS: [(&str, &str, &str, &str); 45] = [
+const REQUESTS: [(&str, &str, &str, &str); 47] = [
     ("POST", "/v1/acquire", r#"{"scope":"test","key":"k"}"#, "worker:test"),
     ("POST", "/v1/complete", r#"{"scope":"test","key":"k","token":1}"#, "worker:test"),
     ("POST", "/v1/release", r#"{"scope":"test","key":"k","token":1}"#, "worker:test"),
@@ -81,6 +81,7 @@ const REQUESTS: [(&str, &str, &str, &str); 45] = [
     ("GET", "/v1/cluster", "", "monitoring"),
     ("GET", "/metrics", "", "monitoring"),
     ("POST", "/v1/cluster/snapshot", "", "operator"),
+    ("POST", "/v1/cluster/scrub", r#"{"index":0}"#, "operator"),
     ("POST", "/v1/cluster/transfer", r#"{"to":99}"#, "operator"),
     ("POST", "/v1/cluster/prefer", r#"{"regions":[]}"#, "operator"),
     ("POST", "/v1/cluster/finalize", "", "operator"),
@@ -94,6 +95,7 @@ const REQUESTS: [(&str, &str, &str, &str); 45] = [
     ("POST", "/v1/cluster/members/99/promote", "", "operator"),
     ("DELETE", "/v1/cluster/members/99", "", "operator"),
     ("GET", "/v1/backup", "", "admin"),
+    ("GET", "/v1/backup?consistency=stale", "", "admin"),
     ("GET", "/v1/credentials", "", "admin"),
     ("POST", "/v1/credentials", r#"{"role":"reader"}"#, "admin"),
     ("POST", "/v1/credentials/none/rotate", r#"{"overlap_ms":0}"#, "admin"),

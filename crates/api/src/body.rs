@@ -298,6 +298,17 @@ pub fn transfer(body: &[u8]) -> Result<u64, Refusal> {
     node_within("to", to)
 }
 
+/// `{index}`: the log index through which a node scrubs its files.
+///
+/// # Errors
+/// [`Refusal::InvalidArgument`].
+pub fn scrub(body: &[u8]) -> Result<u64, Refusal> {
+    let mut fields = Fields::read(body)?;
+    let index = fields.need_number("index")?;
+    fields.finish()?;
+    Ok(index)
+}
+
 /// `{regions}` or `{auto: true}`: where the leader should be. An empty list ends the preference.
 ///
 /// # Errors

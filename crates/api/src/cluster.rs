@@ -154,6 +154,15 @@ pub enum MemberRole {
     Learner,
 }
 
+/// The body of `POST /v1/cluster/scrub`.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Scrubbed {
+    /// The node that was asked.
+    pub id: u64,
+    /// Whether its files are rid of what was erased through the index. If not, it works on that.
+    pub done: bool,
+}
+
 /// The body of `POST /v1/cluster/snapshot`.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SnapshotTaken {

@@ -2,7 +2,8 @@
 //!
 //! A request deletes as much as fits into its time, and says where the next one goes on. So each
 //! request ends soon, and a change of the leader interrupts nothing. All requests of one erase share
-//! its *beginning*: the last token that was issued before it. What was acquired later is kept.
+//! its *beginning*. What was acquired later is kept, and so is what was completed later, unless running
+//! actions are erased, too.
 
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
@@ -12,6 +13,9 @@ use tenure_state_machine::{At, Invalid, Name, check_scope};
 
 use crate::json::Fields;
 use crate::refusal::Refusal;
+
+/// Marks an [`EraseFrom::through`] that is a time. No token has this bit.
+const TIME: u64 = 1 << 63;
 
 /// Which records to delete.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -43,7 +47,8 @@ pub enum EraseWhat {
 /// Where an erase goes on.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct EraseFrom {
-    /// The last token that was issued before the erase began.
+    /// When the erase began: see [`EraseFrom::began_ms`]. Before cluster version 6, the last token
+    /// that was issued by then.
     pub through: u64,
     /// Only keys after this one are left.
     pub after: String,
@@ -107,6 +112,7 @@ impl EraseRequest {
             (EraseWhat::Record(_), Some(_)) => {
                 Err(Invalid::argument("page_token", "must not be given with a key"))
             }
+            (_, Some(from)) if from.after.is_empty() && from.began_ms().is_some() => Ok(()),
             (EraseWhat::Keys { scope, .. }, Some(from)) => Name::new(scope, &from.after)
                 .map(drop)
                 .map_err(|_| Invalid::argument("page_token", "must be of an erase before")),
@@ -146,6 +152,18 @@ impl EraseWhat {
 }
 
 impl EraseFrom {
+    /// For an erase that began at this cluster time. With an empty `after`, all keys are left.
+    #[must_use]
+    pub fn timed(began_ms: u64, after: String) -> Self {
+        Self { through: TIME | began_ms, after }
+    }
+
+    /// The cluster time at which the erase began. None if [`EraseFrom::through`] is a token.
+    #[must_use]
+    pub fn began_ms(&self) -> Option<u64> {
+        self.through.checked_sub(TIME)
+    }
+
     /// The page token. Its content is not part of the API.
     #[must_use]
     pub fn page_token(&self) -> String {
@@ -155,7 +173,8 @@ impl EraseFrom {
     fn read(token: &str) -> Option<Self> {
         let text = String::from_utf8(URL_SAFE_NO_PAD.decode(token).ok()?).ok()?;
         let (through, after) = text.split_once(':')?;
-        let through = through.parse::<u64>().ok().filter(|through| *through <= TOKEN_MAX)?;
+        let through =
+            through.parse::<u64>().ok().filter(|through| *through & !TIME <= TOKEN_MAX)?;
         Some(Self { through, after: after.to_owned() })
     }
 }

@@ -19,4 +19,5 @@ pub(crate) mod places;
 pub(crate) mod receive;
 pub(crate) mod routes;
 pub(crate) mod rpc;
+pub(crate) mod scrub;
 pub(crate) mod socket;

@@ -24,6 +24,7 @@ pub(crate) mod recover;
 mod replace;
 pub(crate) mod reply;
 pub(crate) mod restore;
+mod scrub;
 pub(crate) mod shell;
 pub(crate) mod steal;
 pub(crate) mod stop;

@@ -12,7 +12,7 @@
 //! | 3 | [`Command::Access`](crate::Command::Access), [`Command::SkipTokens`](crate::Command::SkipTokens), [`Command::NameKey`](crate::Command::NameKey), [`Command::EraseMany`](crate::Command::EraseMany), [`Command::Quota`](crate::Command::Quota), [`Command::CountRecords`](crate::Command::CountRecords), [`Command::Place`](crate::Command::Place) |
 //! | 4 | [`Command::All`](crate::Command::All), [`Command::HandOver`](crate::Command::HandOver), [`Command::Policy`](crate::Command::Policy) |
 //! | 5 | [`Command::Abandon`](crate::Command::Abandon), also of several records, [`Command::PrefixPolicy`](crate::Command::PrefixPolicy) |
-//! | 6 | a hand-over in a manual scope is never purged |
+//! | 6 | a hand-over in a manual scope is never purged; the page token of an erase has its time |
 //!
 //! A new command, or a change of apply, needs a new version. Add a row to this table, and raise
 //! [`ClusterVersion::NEWEST`]. Then add a branch on the version to apply, or the new command to

@@ -115,6 +115,12 @@ pub(crate) trait Database: Debug + Send + Sync {
     /// Makes the database durable as of a moment during the call, and puts a copy into the new
     /// directory `to`.
     fn checkpoint(&self, to: &Path) -> io::Result<()>;
+    /// Rewrites all files, so that none has what was deleted before the call. Returns false if an old
+    /// one is left, because a reader still uses it. In [`Layout::Log`], something must have been
+    /// written since the last flush.
+    fn scrub(&self) -> io::Result<bool> {
+        Ok(true)
+    }
     /// Fails if the database met an error in the background.
     #[cfg_attr(not(feature = "rocksdb"), expect(dead_code, reason = "a real disk asks"))]
     fn check(&self) -> io::Result<()>;

@@ -289,6 +289,11 @@ impl LogStore {
         self.submit(&mut memory, batch, 0, Completion::Ignored).map(drop)
     }
 
+    /// See [`Database::scrub`]. Blocks.
+    pub(crate) fn scrub(&self) -> io::Result<bool> {
+        self.shared.db.scrub()
+    }
+
     /// Returns once everything that was submitted to this log is durable.
     pub(crate) async fn sync(&self) -> io::Result<()> {
         let mut batch = Batch::default();

@@ -9,7 +9,7 @@ use std::sync::Arc;
 use rocksdb::checkpoint::Checkpoint;
 use rocksdb::{
     BlockBasedOptions, Cache, ColumnFamily, ColumnFamilyDescriptor, DB, DBCompressionType,
-    DBRawIterator, DBRecoveryMode, Options, ReadOptions, WriteBatch, WriteOptions,
+    DBRawIterator, DBRecoveryMode, LogLevel, Options, ReadOptions, WriteBatch, WriteOptions,
 };
 use rustix::fs::OFlags;
 use tenure_rocksdb as _;
@@ -17,6 +17,7 @@ use tenure_rocksdb as _;
 use crate::data_dir::LOCK;
 use crate::disk::{Batch, Change, Database, Disk, Durability, Family, Layout, Visit};
 
+mod scrub;
 mod wal;
 
 /// A family's memtable in RocksDB is full at this size, in bytes.
@@ -72,9 +73,17 @@ impl RocksDisk {
                 options.set_wal_recovery_mode(DBRecoveryMode::TolerateCorruptedTailRecords);
                 options.set_max_total_wal_size(WAL_BYTES);
             }
-            // Flushes all families together. Otherwise records and deadline index could be of
-            // different moments.
-            Layout::State => options.set_atomic_flush(true),
+            Layout::State => {
+                // Flushes all families together. Otherwise records and deadline index could be of
+                // different moments.
+                options.set_atomic_flush(true);
+                // Names must not outlive their tables. The manifest has the first and the last name
+                // of each, so it is written anew at each change. The info log has some, too.
+                options.set_log_level(LogLevel::Warn);
+                options.set_manifest_preallocation_size(0);
+                let rewritten = "max_manifest_file_size=1;max_manifest_space_amp_pct=0";
+                options = options.get_options_from_string(rewritten).map_err(error)?;
+            }
         }
         // Keeps RocksDB from retrying after an error. A failed sync must never be retried: the
         // kernel has dropped the unwritten pages, so the second sync would succeed without them.
@@ -334,6 +343,10 @@ impl Database for Rocks {
         let checkpoint = Checkpoint::new(&self.db).map_err(error)?;
         checkpoint.create_checkpoint(to).map_err(error)?;
         self.check()
+    }
+
+    fn scrub(&self) -> io::Result<bool> {
+        self.rewrite()
     }
 
     fn check(&self) -> io::Result<()> {

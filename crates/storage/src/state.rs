@@ -49,6 +49,7 @@ mod memtables;
 mod meta;
 mod read_cache;
 mod records;
+mod scrub;
 mod snapshots;
 mod stored;
 mod tree;

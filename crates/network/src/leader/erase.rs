@@ -4,7 +4,8 @@
 //! becomes of each record, so the names may be out of date.
 //!
 //! - **E1** When an erase is complete, every record is gone that was COMPLETE when it began. No
-//!   record is deleted that was acquired later.
+//!   record is deleted that was acquired later. Nor is one that was IN_PROGRESS then, even if it is
+//!   completed meanwhile, unless the request says so.
 //! - **E2** One entry is on its way at a time, with a pause before the next. The pause grows with the
 //!   time that the entry took, so the erase gives way when the cluster is busy.
 //! - **E3** A request that has come some way never ends with an error. It says how far it has come,
@@ -19,7 +20,9 @@ use tenure_api::erase::{EraseFrom, EraseRequest, EraseWhat, Erased};
 use tenure_api::frame::{Ask, Consistency, Decided, Phase, Reply};
 use tenure_api::greeting::{Hello, Role};
 use tenure_state_machine::limits::ENTRY_NAMES;
-use tenure_state_machine::{Answer, Command, Erase, EraseMany, Name, time, visible};
+use tenure_state_machine::{
+    Answer, ClusterVersion, Command, Erase, EraseMany, Name, Record, State, time, visible,
+};
 use tenure_storage::Page;
 use tenure_transport::{Connection, DialTimeouts};
 use tokio::time::{Instant, sleep, timeout_at};
@@ -44,9 +47,33 @@ const APPLIED: Duration = Duration::from_secs(1);
 /// Pause before a member is asked again.
 const ASK_AGAIN: Duration = Duration::from_millis(20);
 
+/// The first cluster version whose leaders all understand [`EraseFrom::timed`].
+const TIMED_SINCE: ClusterVersion = ClusterVersion(6);
+
+/// When an erase began: the last token, and the cluster time. A later request is told only one of the
+/// two, and takes its own beginning for the other.
+#[derive(Clone, Copy)]
+struct Beginning {
+    token: u64,
+    clock_ms: u64,
+}
+
+impl Beginning {
+    /// The state of a record at this moment. None if it was acquired later.
+    fn phase_of(self, record: &Record) -> Option<Phase> {
+        let phase = match record.state {
+            State::Complete { completed_ms, .. } if completed_ms <= self.clock_ms => {
+                Phase::Complete
+            }
+            State::Complete { .. } | State::InProgress { .. } => Phase::InProgress,
+        };
+        (record.token.get() <= self.token && record.acquired_ms <= self.clock_ms).then_some(phase)
+    }
+}
+
 /// How far a request has come.
 struct Progress {
-    through: u64,
+    began: Beginning,
     after: Option<String>,
     erased: Erased,
 }
@@ -110,21 +137,28 @@ impl LeaderService {
         if time::is_too_late(request.not_after_ms, at.now_ms) {
             return Ok(Err(Decided { answer: Answer::TooLate, at }));
         }
-        let (through, after) = match request.from.clone() {
-            Some(EraseFrom { through, after }) => (through, Some(after)),
-            None => (self.state.last_token(), None),
-        };
+        let mut began = Beginning { token: self.state.last_token(), clock_ms: at.now_ms };
+        if let Some(from) = &request.from {
+            match from.began_ms() {
+                Some(began_ms) => began.clock_ms = began_ms.min(at.now_ms),
+                None => began.token = from.through,
+            }
+        }
+        let after = request.from.clone().map(|from| from.after).filter(|after| !after.is_empty());
         let erased = Erased { deleted: 0, kept: 0, next: None, pending: Vec::new(), at };
-        let mut progress = Progress { through, after, erased };
+        let mut progress = Progress { began, after, erased };
         let until = deadline - deadline.saturating_duration_since(Instant::now()) / 3;
         let before = progress.after.clone();
         let ended = self.erase_until(request, keys, &mut progress, until, deadline).await;
-        let Progress { through, after, mut erased } = progress;
+        let Progress { after, mut erased, .. } = progress;
         match ended {
             Ok(true) => Ok(Ok(erased)),
             // E3.
             Ok(false) | Err(_) if after != before => {
-                erased.next = after.map(|after| EraseFrom { through, after });
+                erased.next = after.map(|after| match self.state.version() >= TIMED_SINCE {
+                    true => EraseFrom::timed(began.clock_ms, after),
+                    false => EraseFrom { through: began.token, after },
+                });
                 Ok(Ok(erased))
             }
             Ok(false) => Err(Undecided::timed_out()),
@@ -155,7 +189,7 @@ impl LeaderService {
         }
     }
 
-    /// The next records that were there when the erase began, and where to look for more. `keys` are
+    /// The next records that were there when the erase began, their states then, and where to look for more. `keys` are
     /// a scope and a prefix.
     async fn find_to_erase(
         &self,
@@ -168,7 +202,7 @@ impl LeaderService {
             stored
         };
         let (prefix, after) = (stored(prefix), progress.after.as_deref().map(stored));
-        let through = progress.through;
+        let began = progress.began;
         let found = self.state.blocking(move |state| {
             let page = Page {
                 prefix: &prefix,
@@ -177,9 +211,12 @@ impl LeaderService {
                 looked_at: LOOKED_AT,
             };
             let (records, next, _) = state.list(page, |record, applied| {
-                visible(Some(record), applied.clock_ms).is_some() && record.token.get() <= through
+                visible(Some(record), applied.clock_ms).is_some()
+                    && began.phase_of(record).is_some()
             })?;
-            let records = records.into_iter().map(|(name, record)| (name, Phase::of(&record)));
+            let records = records
+                .into_iter()
+                .filter_map(|(name, record)| Some((name, began.phase_of(&record)?)));
             Ok((records.collect(), next))
         });
         Ok(found.await?)
@@ -199,7 +236,7 @@ impl LeaderService {
         let erased = &mut progress.erased;
         let left = part.len() - names.len();
         if !names.is_empty() {
-            let (through, in_progress) = (progress.through, request.in_progress);
+            let (through, in_progress) = (progress.began.token, request.in_progress);
             let not_after_ms = request.not_after_ms;
             let command =
                 Command::EraseMany(EraseMany { names, through, in_progress, not_after_ms });

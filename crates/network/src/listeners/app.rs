@@ -13,6 +13,7 @@ use crate::config::Config;
 use crate::leader::cluster_time::LeaderTime;
 use crate::listeners::backups::Backups;
 use crate::listeners::history::Recorder;
+use crate::listeners::scrub::Scrubs;
 use crate::membership::changes::Members;
 use crate::observe::metrics::{GaugeValues, Metrics, Process};
 use crate::raft::vitals::Reporter;
@@ -44,6 +45,7 @@ pub(crate) struct App {
     /// state.
     pub(crate) hashing: Arc<tokio::sync::Mutex<()>>,
     pub(crate) backups: Backups,
+    pub(crate) scrubs: Scrubs,
 }
 
 /// How long this node has heard nothing of each other member, as far as it can know.

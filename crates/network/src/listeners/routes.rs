@@ -108,6 +108,7 @@ pub(crate) fn router(app: Arc<App>) -> Router {
         .route("/v1/cluster/prefer", post(cluster::prefer))
         .route("/v1/cluster/finalize", post(cluster::finalize))
         .route("/v1/cluster/snapshot", post(cluster::snapshot))
+        .route("/v1/cluster/scrub", post(cluster::scrub))
         .route("/v1/credentials", get(credentials::list).post(credentials::create))
         .route("/v1/credentials/{id}", axum::routing::delete(credentials::revoke))
         .route("/v1/credentials/{id}/rotate", post(credentials::rotate))

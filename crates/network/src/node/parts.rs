@@ -23,6 +23,7 @@ use crate::listeners::app::App;
 use crate::listeners::backups::Backups;
 use crate::listeners::history::Recorder;
 use crate::listeners::receive::PeerService;
+use crate::listeners::scrub::Scrubs;
 use crate::local_replay::bound::Bound;
 use crate::membership::changes::Members;
 use crate::observe::metrics::{Metrics, Process};
@@ -211,6 +212,7 @@ impl Core {
             recovered: AtomicBool::new(false),
             hashing: Arc::default(),
             backups: Backups::new(router, log, &dialler.identity),
+            scrubs: Scrubs::default(),
         })
     }
 

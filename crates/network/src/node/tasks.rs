@@ -11,6 +11,7 @@ use tokio::time::sleep;
 use crate::config::Profile;
 use crate::leader::{first_admin, purge, quotas};
 use crate::listeners::app::App;
+use crate::listeners::scrub;
 use crate::local_replay::ticks::Ticks;
 use crate::node::peers::{keep_spares, recheck_members};
 use crate::node::{Node, joint, leaderless, log_size, silent, slow_disk};
@@ -30,6 +31,8 @@ impl Node {
         self.spawn(quotas::count(Arc::clone(leader)));
         self.spawn(purge::run(state.clone(), Arc::clone(time), proposer, config.purge_interval));
         self.spawn(log_size::run(raft.clone(), log.clone(), Arc::clone(&leader.disk_full)));
+        let (files, dir) = disk.clone();
+        self.spawn(scrub::run(Arc::clone(&self.shared), move || files.free_bytes(&dir)));
         self.spawn(watch_disk(disk, config.min_free_disk, Arc::clone(&leader.disk_full)));
         self.spawn(slow_disk::run(log.clone(), members.clone(), config.clone()));
         self.spawn(joint::run(members.clone()));

@@ -2,22 +2,22 @@
 
 use std::process::ExitCode;
 use std::str::FromStr;
-use std::time::Duration;
 
 use serde_json::json;
-use tenure_api::erase::{EraseRequest, EraseWhat, Erased};
-use tenure_api::frame::{List, PAGE_MAX, Records, Reply};
+use tenure_api::erase::{EraseFrom, EraseRequest, EraseWhat, Erased};
+use tenure_api::frame::{List, PAGE_MAX, Reply};
 use tenure_api::{Listed, Refusal, Response, ViewState};
-use tenure_client::Client;
+use tenure_client::{CallError, Client};
 use tenure_state_machine::{Invalid, Name};
-use tokio::time::sleep;
 
+use super::access::Keys;
 use super::connect::Connect;
+use super::current::Lister;
+use super::members::exit_code_of;
 use super::output::{self, Format, Progress, say};
 use super::reply::{Failure, Named};
+use super::scrub;
 
-/// Pause before a node is asked again that has not applied the newest records yet.
-const BEHIND: Duration = Duration::from_millis(20);
 /// The exit code if the number of records was not given, or is another one.
 const USAGE: u8 = 2;
 
@@ -53,6 +53,10 @@ pub(crate) struct Erase {
     /// How many records will be deleted; for a scope in use, a range: 900..1100
     #[arg(long, value_name = "N")]
     expect: Option<Expect>,
+    /// Then wait until no file of any member that answers has the bytes of erased records. Each
+    /// member rewrites its whole state. Needs the verb `operate`
+    #[arg(long)]
+    scrub: bool,
     #[command(flatten)]
     connect: Connect,
 }
@@ -110,10 +114,11 @@ impl Erase {
             }
         };
         let in_progress = self.in_progress == InProgress::Delete;
-        let request = EraseRequest { what, in_progress, from: None, not_after_ms: None };
+        let mut request = EraseRequest { what, in_progress, from: None, not_after_ms: None };
         request.check()?;
-        let client = self.connect.client()?;
-        let found = Found::count(&client, &request.what).await?;
+        let (client, config) = self.connect.client_and_config()?;
+        let lister = Lister::current(&client, &config).await?;
+        let found = Found::count(lister, &request.what).await?;
         let count = if in_progress { found.complete + found.running } else { found.complete };
         let is_expected = |Expect(least, most)| (least..=most).contains(&count);
         if !self.expect.is_some_and(is_expected) {
@@ -125,10 +130,64 @@ impl Erase {
             let shown = output::object(format, &found.to_string());
             return Ok(shown.map(|()| output::exit(USAGE)));
         }
-        let erased = erase(&client, request, Some(count)).await?;
-        let response = Response::reply(&Reply::Erased(erased), "");
-        Ok(output::response(format, &response).map(|()| ExitCode::SUCCESS))
+        // The erase begins before the count: an action that ends meanwhile keeps its result.
+        if let EraseWhat::Keys { .. } = request.what {
+            request.from = Some(EraseFrom::timed(lister.now_ms, String::new()));
+        }
+        let erased = match erase(&client, request.clone(), Some(count)).await {
+            // An earlier build cannot be told the beginning.
+            Err(Failure::Erase(CallError::Refused(Refusal::InvalidArgument { .. }))) => {
+                erase(&client, EraseRequest { from: None, ..request }, Some(count)).await?
+            }
+            erased => erased?,
+        };
+        let (index, response) = (erased.at.index, Response::reply(&Reply::Erased(erased), ""));
+        if !self.scrub {
+            return Ok(output::response(format, &response).map(|()| ExitCode::SUCCESS));
+        }
+        let keys = Keys { tls: config.tls, credential: config.credential };
+        let scrubbed = scrub::run(&config.endpoints, &keys, index).await;
+        Ok(report_scrub(format, &response, scrubbed))
     }
+}
+
+/// Prints the answer to an erase with what became of each member. Only one that is away is no failure.
+fn report_scrub(
+    format: Format,
+    erased: &Response,
+    scrubbed: anyhow::Result<scrub::Members>,
+) -> anyhow::Result<ExitCode> {
+    let members = match scrubbed {
+        Ok(members) => members,
+        Err(error) => {
+            output::response(format, erased)?;
+            say(format_args!("tenure: the records are erased, but nothing is scrubbed: {error:#}"));
+            return Ok(output::exit(exit_code_of(&error)));
+        }
+    };
+    #[derive(serde::Serialize)]
+    struct Both<'a> {
+        #[serde(flatten)]
+        erased: serde_json::Value,
+        #[serde(flatten)]
+        members: &'a scrub::Members,
+    }
+    let both = Both { erased: serde_json::from_slice(&erased.body)?, members: &members };
+    output::object(format, &serde_json::to_string(&both)?)?;
+    for error in &members.errors {
+        say(format_args!("tenure: {error:#}"));
+    }
+    if !members.not_scrubbed.is_empty() {
+        say(format_args!(
+            "tenure: node {} may still have the bytes: scrub again when it is back",
+            listed(&members.not_scrubbed)
+        ));
+    }
+    Ok(members.errors.first().map_or(ExitCode::SUCCESS, |error| output::exit(exit_code_of(error))))
+}
+
+fn listed(ids: &[u64]) -> String {
+    ids.iter().map(u64::to_string).collect::<Vec<_>>().join(", ")
 }
 
 /// Sends requests until all is erased. Returns the sum. Shows the progress if the number of records
@@ -156,7 +215,7 @@ async fn erase(
             if !erased.pending.is_empty() {
                 say(format_args!(
                     "tenure: not applied yet by node {}, which will do so when it is back",
-                    erased.pending.iter().map(u64::to_string).collect::<Vec<_>>().join(", ")
+                    listed(&erased.pending)
                 ));
             }
             return Ok(Erased { deleted, kept, ..erased });
@@ -176,10 +235,7 @@ struct Found {
 }
 
 impl Found {
-    async fn count(client: &Client, what: &EraseWhat) -> Result<Self, Failure> {
-        // The leader answers this. So it says which records the listing must have.
-        let newest = Records { state: None, older_than_ms: 0, page_size: 1, after: None };
-        let (_, _, newest) = client.records(newest).await?;
+    async fn count(lister: Lister<'_>, what: &EraseWhat) -> Result<Self, Failure> {
         let mut page = List {
             scope: what.scope().to_owned(),
             prefix: match what {
@@ -192,11 +248,7 @@ impl Found {
         };
         let mut found = Self::default();
         loop {
-            let (records, next, at) = client.list(page.clone()).await?;
-            if at.index < newest.index {
-                sleep(BEHIND).await;
-                continue;
-            }
+            let (records, next, _) = lister.list(page.clone()).await?;
             let one = if let EraseWhat::Record(name) = what { Some(name.key()) } else { None };
             let is_meant = |record: &&Listed| one.is_none_or(|one| record.key == one);
             for record in records.iter().filter(is_meant) {

@@ -62,11 +62,11 @@ pub(crate) enum Command {
     /// Delete many records of a scope for good, for example those of one person
     ///
     /// Says how many there are, and deletes them only if this number is given with --expect. What is
-    /// acquired meanwhile stays. Backups, and for a while the disks of the nodes, still have the bytes:
-    /// `docs/operate/privacy.md` says how long. After a restore from an older backup, erase again.
+    /// acquired or completed meanwhile stays. Backups still have the bytes, and without --scrub so do
+    /// the disks of the nodes: see `docs/operate/privacy.md`. After a restore from an older backup, erase again.
     #[command(after_help = "Examples:
   tenure erase mail --prefix alice/                     # says how many: 12
-  tenure erase mail --prefix alice/ --expect 12
+  tenure erase mail --prefix alice/ --expect 12 --scrub
   tenure erase mail --all --in-progress delete --expect 900..1100")]
     Erase(Erase),
     /// List the records of a scope, or of all scopes

@@ -8,11 +8,12 @@ use axum::http::header::{CONTENT_TYPE, X_CONTENT_TYPE_OPTIONS};
 use axum::http::{HeaderName, HeaderValue, StatusCode};
 use axum::response::{IntoResponse as _, Response as AxumResponse};
 use tenure_api::frame::{Ask, Change, Consistency};
-use tenure_api::{Refusal, Response, SILENT_MS, body, query};
+use tenure_api::{Refusal, Response, SILENT_MS, Scrubbed, body, query};
 use tenure_state_machine::access::{ClusterVerb, Need};
 
 use super::{NO_BUDGET, Shared, allow, answer, ask, borrowed, invalid, observe, pairs, read};
 use crate::listeners::answers::send;
+use crate::listeners::scrub;
 use crate::request::budget::Priority;
 use crate::request::origin::Origin;
 
@@ -131,6 +132,16 @@ pub(super) async fn snapshot(State(app): Shared, origin: Origin) -> AxumResponse
     let answered = async {
         allow(&app, origin, "snapshot", Need::Cluster(ClusterVerb::Operate)).await?;
         Ok(Response::snapshot(&app.snapshot().await?))
+    };
+    answer(answered.await)
+}
+
+pub(super) async fn scrub(State(app): Shared, origin: Origin, body: Body) -> AxumResponse {
+    let answered = async {
+        let index = body::scrub(&read(&app, body, Priority::Other).await?)?;
+        allow(&app, origin, "scrub", Need::Cluster(ClusterVerb::Operate)).await?;
+        let done = scrub::request(&app, &origin, index).await?;
+        Ok(Response::ok(&Scrubbed { id: app.members.dialler.identity.node_id, done }))
     };
     answer(answered.await)
 }
