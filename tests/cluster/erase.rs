@@ -3,11 +3,12 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
+use futures_util::FutureExt as _;
 use serde_json::{Value, json};
 use tenure_api::erase::{EraseRequest, EraseWhat};
 use tenure_api::frame::{Ask, Reply};
 use tenure_state_machine::{Command, Complete, Token};
-use tenure_tests::{Cluster, Http, acquire, complete, eventually, extend, name, token_of};
+use tenure_tests::{Cluster, End, Http, acquire, complete, eventually, extend, name, token_of};
 
 /// Acquires records, and completes those for which `is_done` is true. Returns the token of each.
 async fn fill(
@@ -155,4 +156,37 @@ async fn an_erase_with_an_unknown_outcome_does_not_advise_to_repeat_it() {
     let answer = cluster.http(leader).post("/v1/erase", one).await.unwrap();
     assert_eq!(answer.status, 504, "{}", answer.text);
     assert!(answer.text.contains("look at the records"), "{}", answer.text);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_change_is_audited_although_its_caller_hangs_up() {
+    let cluster = Cluster::start(3).await;
+    let leader = cluster.leader().await;
+    for follower in cluster.followers().await {
+        cluster.links.delay(End::Node(leader), End::Node(follower), Duration::from_millis(100));
+    }
+    let http = cluster.http(leader);
+    let post = |path, body| {
+        let http = http.clone();
+        async move { drop(http.post(path, body).await) }.boxed()
+    };
+    let caller = cluster.caller(leader).await;
+    let what = EraseWhat::Record(name("a"));
+    let request = EraseRequest { what, in_progress: false, from: None, not_after_ms: None };
+    for (what, sent) in [
+        ("erase", post("/v1/erase", json!({"scope": "test", "key": "a"}))),
+        ("erase", async move { drop(caller.ask(Ask::Erase(request)).await) }.boxed()),
+        ("quota", post("/v1/quotas", json!({"scope": "test", "records": 1}))),
+        ("policy", post("/v1/policies", json!({"scope": "test", "steal": "manual"}))),
+    ] {
+        cluster.settled().await;
+        let last = || cluster.node(leader).status().last_index;
+        let before = last();
+        tokio::select! {
+            () = sent => {}
+            () = eventually("it is in the log", async || (last() > before).then_some(())) => {}
+        }
+        let event = eventually(what, async || cluster.audit.events().pop()).await;
+        assert!(event.what.contains(what) && event.index > Some(before), "{event:?}");
+    }
 }

@@ -716,3 +716,19 @@ async fn a_command_on_several_records_needs_a_grant_for_each() {
         assert_eq!(http.post("/v1/acquire_all", names.clone()).await.unwrap().status, 403);
     }
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_audit_has_the_name_and_the_role_of_a_new_credential() {
+    let cluster = secured(1).await;
+    let own = json!({"scopes": [{"scope_prefix": "shop", "verbs": ["read", "list"]}], "cluster": ["observe"]});
+    for (body, role) in [
+        (json!({"name": "night shift", "role": "operator"}), "operator"),
+        (json!({"name": "night shift", "role": "worker:mail"}), "worker:mail"),
+        (json!({"name": "night shift", "grants": own}), "shop*=read,list observe"),
+    ] {
+        let (id, _) = create(&cluster, body).await;
+        let event = cluster.audit.events().pop().unwrap();
+        assert_eq!((event.on, event.name.as_deref()), (Some(id), Some("night shift")));
+        assert_eq!(event.role.as_deref(), Some(role));
+    }
+}

@@ -72,7 +72,7 @@ impl Router {
 
     /// Admits a request and answers it.
     pub(crate) async fn ask(
-        &self,
+        self: &Arc<Self>,
         ask: Ask,
         budget: Duration,
         origin: Origin,

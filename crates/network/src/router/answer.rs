@@ -1,5 +1,7 @@
 //! The last step of a request: its answer gets memory, and is counted, audited and encoded.
 
+use std::sync::Arc;
+
 use tenure_api::Refusal;
 use tenure_api::frame::{Ask, Decided, Reply};
 use tenure_state_machine::Via;
@@ -10,11 +12,22 @@ use crate::request::admitted::Admitted;
 use crate::request::budget::{Reservation, overloaded};
 use crate::request::origin::Origin;
 use crate::request::weight;
+use crate::router::audit::is_change;
 use crate::router::{Answered, Router};
 
 impl Router {
-    /// Answers an admitted request, with memory for its answer (B3 of the budget).
-    pub(crate) async fn run(&self, admitted: Admitted) -> Result<Answered, Refusal> {
+    /// Answers an admitted request, with memory for its answer (B3 of the budget). An operator's
+    /// change has a task of its own, so that it reaches the audit even if its caller hangs up.
+    pub(crate) async fn run(self: &Arc<Self>, admitted: Admitted) -> Result<Answered, Refusal> {
+        if !is_change(&admitted.ask) {
+            return self.run_here(admitted).await;
+        }
+        let router = Arc::clone(self);
+        let task = tokio::spawn(async move { router.run_here(admitted).await });
+        task.await.unwrap_or(Err(Refusal::OutcomeUnknown))
+    }
+
+    async fn run_here(&self, admitted: Admitted) -> Result<Answered, Refusal> {
         let Admitted { ask, origin, .. } = &admitted;
         let answered = self.answer_within_budget(&admitted).await;
         let answer = answered.as_ref().map(|(reply, via, _)| (reply, *via));

@@ -23,7 +23,7 @@ use tenure_api::erase::EraseWhat;
 use tenure_api::frame::{Ask, Change, Reply};
 use tenure_api::{NEXT_ID, Refusal};
 use tenure_state_machine::access::ScopePattern;
-use tenure_state_machine::access::{ClusterVerb, Need, Principal};
+use tenure_state_machine::access::{AccessChange, ClusterVerb, Grants, Need, Principal, Verb};
 use tenure_state_machine::limits::SCOPE_CHARS;
 use tenure_state_machine::quota::QuotaDone;
 use tenure_state_machine::{Answer, Command, Name};
@@ -76,6 +76,50 @@ pub struct AuditEvent {
     /// Why an operator has ended a lease, in the operator's words.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub reason: Option<String>,
+    /// The name of a new credential.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub name: Option<String>,
+    /// The role of a new credential, or its grants if they are those of no role.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub role: Option<String>,
+}
+
+/// The fields that only some events have.
+#[derive(Default)]
+struct Details {
+    reason: Option<String>,
+    name: Option<String>,
+    role: Option<String>,
+}
+
+impl Details {
+    fn of(ask: &Ask) -> Self {
+        let Ask::Command { command: Command::Access(AccessChange::Create(new)), .. } = ask else {
+            return Self::default();
+        };
+        Self { reason: None, name: Some(new.name.to_string()), role: Some(role(&new.grants)) }
+    }
+}
+
+/// The role with these grants. For others, each scope with its verbs, and the verbs of the cluster:
+/// `mail=run,read shop*=list observe`.
+fn role(grants: &Grants) -> String {
+    let has_them = |role: &&str| Grants::of_role(role).is_ok_and(|of_role| of_role == *grants);
+    if let Some(role) = ["admin", "operator", "reader", "monitoring"].into_iter().find(has_them) {
+        return role.to_owned();
+    }
+    if let [only] = &grants.scopes[..]
+        && only.verbs.iter().eq(&[Verb::Run])
+        && grants.cluster.is_empty()
+    {
+        return format!("worker:{}", only.scope);
+    }
+    let scopes = grants.scopes.iter().map(|grant| {
+        let verbs = grant.verbs.iter().map(|verb| Need::Scope("", *verb).verb());
+        format!("{}={}", grant.scope, verbs.collect::<Vec<_>>().join(","))
+    });
+    let cluster = grants.cluster.iter().map(|verb| Need::Cluster(*verb).verb().to_owned());
+    scopes.chain(cluster).collect::<Vec<_>>().join(" ")
 }
 
 /// What became of a request.
@@ -179,7 +223,13 @@ impl Audit {
             return;
         }
         if is_change(ask) || reply.is_err_and(is_denied) {
-            self.push(origin, ask_name(ask), self.on(ask), Verdict::of_reply(reply), None);
+            self.push(
+                origin,
+                ask_name(ask),
+                self.on(ask),
+                Verdict::of_reply(reply),
+                Details::of(ask),
+            );
         }
     }
 
@@ -198,7 +248,7 @@ impl Audit {
         on: Option<String>,
         end: End<'_>,
     ) {
-        self.push(origin, what, on, Verdict::of(end), None);
+        self.push(origin, what, on, Verdict::of(end), Details::default());
     }
 
     /// Notes that an operator has ended a lease, or tried to. The node's log has it, too, so that the
@@ -213,7 +263,8 @@ impl Audit {
     ) {
         let (record, verdict) = (self.log_name(name), Verdict::of_reply(reply));
         tracing::info!(record, outcome = ?verdict.outcome, reason, "{what}");
-        self.push(origin, what, Some(record), verdict, Some(reason));
+        let details = Details { reason: Some(reason), ..Details::default() };
+        self.push(origin, what, Some(record), verdict, details);
     }
 
     fn push(
@@ -222,7 +273,7 @@ impl Audit {
         what: &'static str,
         on: Option<String>,
         verdict: Verdict,
-        reason: Option<String>,
+        Details { reason, name, role }: Details,
     ) {
         let Verdict { outcome, why, index } = verdict;
         let Some(log) = &self.log else { return };
@@ -230,7 +281,9 @@ impl Audit {
         let is_granted = outcome == AuditOutcome::Granted;
         let Some(left_out) = self.refusals.lock().pass(!is_granted && !operates) else { return };
         // The text of a refused request may not have been checked.
-        let on = on.map(|on| on.chars().take(ON_CHARS).collect::<String>());
+        let cut = |text: String| text.chars().take(ON_CHARS).collect::<String>();
+        let (on, is_refused) = (on.map(cut), outcome == AuditOutcome::Refused);
+        let (name, role) = if is_refused { (name.map(cut), role.map(cut)) } else { (name, role) };
         let who = match origin.authority {
             Authority::Client(Some(Principal { id, .. })) => Some(id.to_string()),
             Authority::Client(None) | Authority::Full | Authority::Open => None,
@@ -250,6 +303,8 @@ impl Audit {
             index,
             left_out,
             reason,
+            name,
+            role,
         });
     }
 
@@ -342,7 +397,7 @@ fn is_refused(answer: &Answer) -> bool {
 }
 
 /// Whether a request is an operator's change.
-fn is_change(ask: &Ask) -> bool {
+pub(super) fn is_change(ask: &Ask) -> bool {
     match ask {
         Ask::Change(_) | Ask::Erase(_) => true,
         Ask::Command { command, .. } => is_operators(command),
