@@ -169,6 +169,10 @@ impl Machines {
     /// Starts the manual's example cluster.
     fn start(&self) {
         self.run(&format!("{}\n", example_cluster()[0]));
+        self.wait_for_leader();
+    }
+
+    fn wait_for_leader(&self) {
         eventually("the first admin sees a leader", SOON, || {
             let (status, body) = self.curl(1, "/v1/cluster", ADMIN)?;
             (status == 200 && body["leader"].is_object()).then_some(())
@@ -455,6 +459,65 @@ fn new_certificates_that_do_not_fit_are_refused_and_the_old_ones_stay() {
         machines.log(1).contains("new certificates are refused").then_some(())
     });
     assert_eq!(machines.curl(1, "/livez", "").unwrap().0, 200);
+}
+
+/// The example cluster, with the certificates of the page on your own CA.
+fn with_own_ca() -> Machines {
+    let (machines, page) = (Machines::new(), document("own-ca.md"));
+    let example = &example_cluster()[0];
+    let (init, start) = example.split_at(example.find("for n in").unwrap());
+    let sign = blocks(&page, "## With OpenSSL").concat();
+    let verify = blocks(&page, "## The check").concat();
+    machines.run(&format!("{init}{sign}{verify}{start}"));
+    machines.wait_for_leader();
+    machines.run(&format!("{}tenure cluster status", access()));
+    machines
+}
+
+/// `sign FILE DAYS NAME USES` writes a certificate for the key of node 1.
+const SIGN: &str = r#"
+sign() {
+  id=$(sed -n 's/^cluster_id = "\(.*\)"/\1/p' cluster/node-1/tenure.toml)
+  openssl req -new -key cluster/node-1/node.key -subj /CN=node -addext extendedKeyUsage=$4 \
+    -addext subjectAltName=URI:urn:tenure:peer:$id,$3 |
+    openssl x509 -req -copy_extensions copy -CA issuing.crt -CAkey issuing.key -days $2 -out $1
+  cat issuing.crt >> $1
+}
+"#;
+
+#[test]
+fn a_start_a_reload_and_the_doctor_refuse_a_certificate_of_another_ca_for_the_same_reason() {
+    let machines = with_own_ca();
+    let config = "--config ../10.0.0.1/node-1/tenure.toml";
+    for (certificate, reason, exits) in [
+        ("9 IP:127.0.0.1 serverAuth", "the certificate lacks clientAuth", true),
+        ("9 DNS:other.example serverAuth,clientAuth", "is not valid for 127.0.0.1", true),
+        ("0 IP:127.0.0.1 serverAuth,clientAuth", "the certificate expired on", false),
+    ] {
+        machines.run(&format!("{SIGN}sign ../10.0.0.1/node-1/node.crt {certificate}"));
+        kill_process(machines.pid(1), Signal::HUP).unwrap();
+        eventually(reason, SOON, || {
+            let is_it = |line: &str| line.contains("are refused") && line.contains(reason);
+            machines.log(1).lines().any(is_it).then_some(())
+        });
+        assert_eq!(machines.curl(1, "/livez", "").unwrap().0, 200);
+        let found = machines.run(&format!("tenure doctor -o json {config} || echo exit $?"));
+        assert!(found.contains(reason) && found.ends_with("exit 1\n"), "{found}");
+        if exits {
+            let said = machines.run(&format!("$TENURE_REAL server {config} || echo exit $?"));
+            assert!(said.contains(reason) && said.ends_with("exit 2\n"), "{said}");
+        }
+    }
+
+    // With the expired certificate the node starts, and both sides say why they do not connect.
+    machines.run("ssh 10.0.0.1 systemctl restart tenure");
+    eventually("the failed handshakes are logged", SOON, || {
+        let others = machines.log(2) + &machines.log(3);
+        let refuses =
+            others.contains("handshake failed: its certificate is refused: certificate expired");
+        (refuses && machines.log(1).contains("with the alert CertificateExpired")).then_some(())
+    });
+    assert!(machines.log(1).contains("OTHERS REFUSE TLS WITH THIS NODE"));
 }
 
 #[test]

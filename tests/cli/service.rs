@@ -52,6 +52,22 @@ fn a_node_is_ready_for_its_manager_before_there_is_a_leader() {
     assert_eq!(node.ends_within(STARTS).code(), Some(0));
 }
 
+#[test]
+fn a_reload_does_not_end_a_node_without_a_certificate() {
+    let (dir, ports) = (tempfile::tempdir().unwrap(), Ports::draw());
+    let log = dir.path().join("log");
+    let mut node = tenure(&["server"]);
+    node.args(first_of_three(&ports, dir.path().join("1").to_str().unwrap()));
+    let node = Process::start(node.stderr(std::fs::File::create(&log).unwrap()));
+    let lives = || get(&ports.http(1), "/livez").ok();
+    eventually("the node serves", STARTS, lives);
+    node.signal(Signal::HUP);
+    eventually("it has taken the signal", STARTS, || {
+        std::fs::read_to_string(&log).unwrap().contains("no certificate to reload").then_some(())
+    });
+    assert_eq!(lives().unwrap().status, 200);
+}
+
 /// The exit code of the doctor, and what it finds, without what it says of this machine.
 fn doctor(flags: &[String]) -> (i32, Vec<(String, String, String)>) {
     let flags: Vec<&str> = flags.iter().map(String::as_str).collect();
@@ -191,7 +207,7 @@ fn the_doctor_reads_the_certificates_of_a_secured_node() {
     let config = [format!("--config={}", out.join("node-1/tenure.toml").display())];
     let (_, findings) = doctor(&config);
     assert_found(&findings, "certificate", "warning", "the certificate is valid until");
-    assert_found(&findings, "certificate", "ok", "the CA is valid until");
+    assert_found(&findings, "certificate", "ok", "the CA \"Tenure CA ");
 
     std::fs::write(out.join("node-1/node.key"), "no key").unwrap();
     let (code, findings) = doctor(&config);

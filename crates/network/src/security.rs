@@ -6,6 +6,7 @@
 //!   an open node listen only on loopback, unless the operator insists.
 
 use std::io;
+use std::net::IpAddr;
 use std::sync::Arc;
 
 use axum::http::HeaderValue;
@@ -107,11 +108,18 @@ impl Security {
     }
 
     /// Begins a connection to the RPC port.
-    pub(crate) async fn accept_rpc(&self, socket: Socket) -> io::Result<(Socket, IsPeer)> {
+    pub(crate) async fn accept_rpc(
+        &self,
+        socket: Socket,
+        from: IpAddr,
+    ) -> io::Result<(Socket, IsPeer)> {
         let Self::Secured { tls, .. } = self else { return Ok((socket, Ok(()))) };
         match tls.accept_rpc(socket).await {
             Ok(accepted) => Ok(accepted),
-            Err(NotAccepted::Failed(error)) => Err(error),
+            Err(NotAccepted::Failed(error)) => {
+                tls.report(from, &error);
+                Err(error)
+            }
             Err(NotAccepted::PlainText(socket)) => {
                 let reason = SPEAKS_TLS.to_owned();
                 let mut answer = Vec::new();

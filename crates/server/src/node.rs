@@ -43,9 +43,9 @@ use crate::node::log::Log;
 use crate::node::notify::{STOPPING, notify};
 use crate::node::process::ThisProcess;
 use crate::node::security::{check_loopback, security};
-use crate::node::signals::{ends, hangups};
+use crate::node::signals::ends;
 use crate::node::start::start;
-use crate::node::tls::watch;
+use crate::node::tls::reload_on_hangup;
 
 /// Only errors of openraft are logged by default. The module `management` is off: its errors are
 /// about operators' commands that come too early, and the operator gets them as the answer.
@@ -131,9 +131,10 @@ async fn serve(
 ) -> anyhow::Result<()> {
     check_loopback(&config)?;
     let mut ends = ends(config.exit_with_parent)?;
-    if let (Some(files), Security::Secured { tls, .. }) = (&config.tls, &security) {
-        tokio::spawn(watch(files.clone(), tls.clone(), hangups()?));
-    }
+    reload_on_hangup(match &security {
+        Security::Secured { tls, .. } => config.tls.clone().zip(Some(tls.clone())),
+        Security::Open => None,
+    })?;
     let node = tokio::select! {
         started = start(&config, &security, process) => started?,
         _ = ends.recv() => {

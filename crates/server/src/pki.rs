@@ -81,11 +81,11 @@ mod tests {
     fn a_ca_is_found_in_a_bundle_by_its_key() {
         let (old, new) = (Authority::new("c1", DAY).unwrap(), Authority::new("c2", DAY).unwrap());
         let bundle = format!("{}{}", old.pem(), new.pem());
-        let found = Authority::from_pem(bundle.as_bytes(), &new.key()).unwrap();
+        let found = Authority::from_pem(bundle.as_bytes(), new.key()).unwrap();
         assert_eq!(found.cluster_id(), Some("c2"));
         assert_eq!(found.pem(), new.pem());
-        assert!(Authority::from_pem(old.pem().as_bytes(), &new.key()).is_err());
-        assert!(Authority::from_pem(b"", &new.key()).is_err());
+        assert!(Authority::from_pem(old.pem().as_bytes(), new.key()).is_err());
+        assert!(Authority::from_pem(b"", new.key()).is_err());
         assert!(Authority::from_pem(bundle.as_bytes(), old.pem()).is_err());
     }
 }

@@ -9,13 +9,14 @@
 //!   cluster's CA has signed, and that has the URI of this cluster. Between nodes, only TLS 1.3 is
 //!   spoken.
 //! - **S2** A new certificate or CA counts for all connections that are made after
-//!   [`NodeTls::replace`]. Open connections go on. If the new files do not fit together, the old ones
-//!   stay.
+//!   [`NodeTls::replace`]. Open connections go on. If the new files do not fit together, or are not
+//!   valid at the present time, the old ones stay.
 //!
 //! This crate reads no files: certificates and keys come as PEM text.
 
 use std::fmt;
 use std::io::{self, Cursor};
+use std::net::IpAddr;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll, ready};
@@ -24,8 +25,7 @@ use parking_lot::RwLock;
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
 use rustls::client::verify_server_cert_signed_by_trust_anchor;
 use rustls::crypto::{CryptoProvider, aws_lc_rs, verify_tls12_signature, verify_tls13_signature};
-use rustls::pki_types::pem::PemObject;
-use rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName, UnixTime};
+use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
 use rustls::server::danger::ClientCertVerifier;
 use rustls::server::{ParsedCertificate, WebPkiClientVerifier};
 use rustls::version::TLS13;
@@ -40,8 +40,13 @@ use crate::net::{Dialler, Dialling, Socket};
 use crate::tcp::Tcp;
 
 mod certificate;
+mod chain;
+mod failures;
 
 pub use certificate::Facts;
+use certificate::{certificates, malformed};
+pub use chain::Link;
+use failures::{Failures, NoTls};
 
 /// The first byte of a TLS connection: a handshake record.
 const HANDSHAKE: u8 = 22;
@@ -69,12 +74,34 @@ pub enum TlsError {
     /// A certificate cannot be read.
     #[error("the certificate cannot be read: {0}")]
     Malformed(String),
-    /// The key belongs to another certificate, or is of an unknown kind.
+    /// The key belongs to another certificate.
     #[error("the key does not belong to the certificate")]
     Key(#[source] rustls::Error),
     /// The CA has not signed the node's certificate.
-    #[error("the CA has not signed the certificate of this node")]
+    #[error(
+        "the CA has not signed the certificate of this node, or an intermediate CA is missing from \
+         its file"
+    )]
     NotSigned(#[source] rustls::Error),
+    /// A certificate or the key breaks another rule, which the text names.
+    #[error("{0}")]
+    Unusable(String),
+    /// A certificate of the chain has expired.
+    #[error("{what} expired on {on}")]
+    Expired {
+        /// Which one.
+        what: String,
+        /// The date.
+        on: String,
+    },
+    /// A certificate of the chain is not valid yet.
+    #[error("{what} is not valid yet, by this machine's clock: it begins on {from}")]
+    NotValidYet {
+        /// Which one.
+        what: String,
+        /// The date.
+        from: String,
+    },
     /// The certificate is of another cluster, or of no cluster.
     #[error("the certificate must name {wanted}, and it names {found}")]
     OtherCluster {
@@ -96,7 +123,7 @@ pub enum TlsError {
 pub struct NotAfter {
     /// The node's certificate.
     pub certificate: i64,
-    /// The CA certificate that ends last.
+    /// The earliest end among the CAs in its chain, intermediate ones included.
     pub ca: i64,
 }
 
@@ -107,7 +134,10 @@ pub struct NodeTls(Arc<Shared>);
 struct Shared {
     /// The URI of the cluster, in all certificates of its nodes.
     uri: String,
+    /// What clients dial, and so each certificate must name.
+    hosts: Vec<String>,
     live: RwLock<Arc<Live>>,
+    failures: Failures,
 }
 
 /// What is made from one [`NodePem`].
@@ -115,7 +145,7 @@ struct Live {
     rpc: Arc<ServerConfig>,
     http: Arc<ServerConfig>,
     peer: Arc<ClientConfig>,
-    not_after: NotAfter,
+    chain: Vec<Link>,
 }
 
 /// Why an incoming connection is not encrypted.
@@ -136,9 +166,9 @@ impl From<io::Error> for NotAccepted {
 /// Reads all certificates in a PEM text: each in DER, and what it says. There is at least one.
 ///
 /// # Errors
-/// [`TlsError::Missing`] and [`TlsError::Malformed`].
+/// [`TlsError::Missing`], [`TlsError::Malformed`] and [`TlsError::Unusable`].
 pub fn read_certificates(pem: &[u8]) -> Result<Vec<(Vec<u8>, Facts)>, TlsError> {
-    let all = certificates(pem).ok_or(TlsError::Missing("the certificate"))?;
+    let all = certificates(pem, "the certificate")?;
     all.iter().map(|der| Ok((der.to_vec(), Facts::of(der)?))).collect()
 }
 
@@ -155,9 +185,22 @@ impl NodeTls {
     /// # Errors
     /// [`TlsError`].
     pub fn new(cluster_id: &str, pem: &NodePem) -> Result<Self, TlsError> {
+        Self::for_hosts(cluster_id, Vec::new(), pem)
+    }
+
+    /// As [`NodeTls::new`]. The certificate, and each that replaces it, must also be valid for these
+    /// host names and IP addresses.
+    ///
+    /// # Errors
+    /// [`TlsError`].
+    pub fn for_hosts(
+        cluster_id: &str,
+        hosts: Vec<String>,
+        pem: &NodePem,
+    ) -> Result<Self, TlsError> {
         let uri = cluster_uri(cluster_id);
-        let live = RwLock::new(Arc::new(Live::new(&uri, pem)?));
-        Ok(Self(Arc::new(Shared { uri, live })))
+        let live = RwLock::new(Arc::new(Live::new(&uri, &hosts, pem)?));
+        Ok(Self(Arc::new(Shared { uri, hosts, live, failures: Failures::default() })))
     }
 
     /// Uses other files from now on (S2).
@@ -165,15 +208,30 @@ impl NodeTls {
     /// # Errors
     /// [`TlsError`]. Then the old files are still used.
     pub fn replace(&self, pem: &NodePem) -> Result<(), TlsError> {
-        let live = Live::new(&self.0.uri, pem)?;
+        let live = Live::new(&self.0.uri, &self.0.hosts, pem)?;
+        live.chain.iter().try_for_each(Link::check_dates)?;
         *self.0.live.write() = Arc::new(live);
         Ok(())
+    }
+
+    /// The certificates in use, from the node's to its CA.
+    #[must_use]
+    pub fn chain(&self) -> Vec<Link> {
+        self.live().chain.clone()
     }
 
     /// Until when the certificates in use are valid.
     #[must_use]
     pub fn not_after(&self) -> NotAfter {
-        self.live().not_after
+        let live = self.live();
+        let mut ends = live.chain.iter().map(|link| link.facts.not_after);
+        let certificate = ends.next().unwrap_or(0);
+        NotAfter { certificate, ca: ends.min().unwrap_or(certificate) }
+    }
+
+    /// Logs why a handshake on the RPC port has failed, at most once a minute for each address.
+    pub fn report(&self, from: IpAddr, error: &io::Error) {
+        self.0.failures.report(&from.to_string(), error);
     }
 
     fn live(&self) -> Arc<Live> {
@@ -218,27 +276,22 @@ impl NodeTls {
 }
 
 impl Live {
-    fn new(uri: &str, pem: &NodePem) -> Result<Self, TlsError> {
+    fn new(uri: &str, hosts: &[String], pem: &NodePem) -> Result<Self, TlsError> {
         let provider = Arc::new(aws_lc_rs::default_provider());
-        let chain = certificates(&pem.certificate).ok_or(TlsError::Missing("the certificate"))?;
-        let key = PrivateKeyDer::from_pem_slice(&pem.key);
-        let key = key.map_err(|_| TlsError::Missing("the key"))?;
-        let authorities = certificates(&pem.ca).ok_or(TlsError::Missing("the CA certificate"))?;
+        let chain = certificates(&pem.certificate, "the certificate")?;
+        let key = certificate::key(&pem.key)?;
+        let authorities = certificates(&pem.ca, "the CA certificate")?;
         let roots = Arc::new(roots(&authorities)?);
-        let own = chain.first().ok_or(TlsError::Missing("the certificate"))?;
-        let facts = Facts::of(own)?;
-        check_uri(own, uri)?;
+        check_uri(chain.first().ok_or(TlsError::Missing("the certificate"))?, uri)?;
+        let algorithms = provider.signature_verification_algorithms.all;
+        let links = chain::find(&chain, &authorities, hosts, algorithms)?;
+        if provider.key_provider.load_private_key(key.clone_key()).is_err() {
+            let why = "the key must be RSA with 2048 to 8192 bits, ECDSA on P-256, P-384 or P-521, \
+                       or Ed25519";
+            return Err(TlsError::Unusable(why.to_owned()));
+        }
         let verifier =
             Arc::new(ClusterVerifier { uri: uri.to_owned(), roots, provider: provider.clone() });
-        // At the beginning of its validity, so that an expired certificate can still be checked.
-        let begins = std::time::Duration::from_secs(facts.not_before.try_into().unwrap_or(0));
-        verifier
-            .verify_chain(
-                own,
-                chain.get(1..).unwrap_or_default(),
-                UnixTime::since_unix_epoch(begins),
-            )
-            .map_err(TlsError::NotSigned)?;
         let clients = WebPkiClientVerifier::builder_with_provider(
             Arc::clone(&verifier.roots),
             provider.clone(),
@@ -259,7 +312,7 @@ impl Live {
             .with_client_cert_verifier(http_clients(pem, &provider)?)
             .with_single_cert(chain.clone(), key.clone_key())
             .map_err(TlsError::Key)?;
-        http.alpn_protocols = vec![b"http/1.1".to_vec()];
+        http.alpn_protocols = vec![b"http/1.1".to_vec(), b"http/1.0".to_vec()];
         let peer = ClientConfig::builder_with_provider(provider)
             .with_protocol_versions(&[&TLS13])
             .map_err(TlsError::Setup)?
@@ -267,15 +320,7 @@ impl Live {
             .with_custom_certificate_verifier(verifier)
             .with_client_auth_cert(chain, key)
             .map_err(TlsError::Key)?;
-        let ends = authorities.iter().map(|ca| Facts::of(ca).map(|facts| facts.not_after));
-        let ends: Vec<i64> = ends.collect::<Result<_, _>>()?;
-        let ca = ends.into_iter().max().unwrap_or(0);
-        Ok(Self {
-            rpc: Arc::new(rpc),
-            http: Arc::new(http),
-            peer: Arc::new(peer),
-            not_after: NotAfter { certificate: facts.not_after, ca },
-        })
+        Ok(Self { rpc: Arc::new(rpc), http: Arc::new(http), peer: Arc::new(peer), chain: links })
     }
 }
 
@@ -285,23 +330,16 @@ fn http_clients(
     provider: &Arc<CryptoProvider>,
 ) -> Result<Arc<dyn ClientCertVerifier>, TlsError> {
     let Some(ca) = &pem.http_client_ca else { return Ok(WebPkiClientVerifier::no_client_auth()) };
-    let authorities = certificates(ca).ok_or(TlsError::Missing("the CA of HTTP clients"))?;
+    let authorities = certificates(ca, "the CA of HTTP clients")?;
     let roots = Arc::new(roots(&authorities)?);
     let verifier = WebPkiClientVerifier::builder_with_provider(roots, Arc::clone(provider)).build();
-    verifier.map_err(|error| TlsError::Malformed(error.to_string()))
-}
-
-/// The certificates in a PEM text. None if there are none, or if one is damaged.
-fn certificates(pem: &[u8]) -> Option<Vec<CertificateDer<'static>>> {
-    let all: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(pem).collect();
-    all.ok().filter(|all| !all.is_empty())
+    verifier.map_err(malformed)
 }
 
 fn roots(authorities: &[CertificateDer<'static>]) -> Result<RootCertStore, TlsError> {
     let mut roots = RootCertStore::empty();
     for authority in authorities {
-        let added = roots.add(authority.clone());
-        added.map_err(|error| TlsError::Malformed(error.to_string()))?;
+        roots.add(authority.clone()).map_err(malformed)?;
     }
     Ok(roots)
 }
@@ -384,12 +422,11 @@ impl<W: AsyncWrite + Unpin> AsyncWrite for Through<W> {
 
 /// Says what a failed handshake most often means.
 fn explain(error: io::Error) -> io::Error {
-    let plain = || io::Error::new(error.kind(), format!("it does not speak TLS: {error}"));
-    match error.get_ref().and_then(|error| error.downcast_ref::<rustls::Error>()) {
-        Some(rustls::Error::InvalidMessage(_)) => plain(),
-        None if error.kind() == io::ErrorKind::UnexpectedEof => plain(),
-        Some(_) | None => error,
-    }
+    let is_plain = match error.get_ref().and_then(|error| error.downcast_ref::<rustls::Error>()) {
+        Some(error) => matches!(error, rustls::Error::InvalidMessage(_)),
+        None => error.kind() == io::ErrorKind::UnexpectedEof,
+    };
+    if is_plain { io::Error::new(error.kind(), NoTls(error)) } else { error }
 }
 
 /// The host of `address` (host:port), as a certificate names it.
@@ -411,7 +448,9 @@ impl Dialler for PeerDialler {
     fn dial<'a>(&'a self, address: &'a str) -> Dialling<'a> {
         Box::pin(async move {
             let socket = self.net.dial(address).await?;
-            connect(Arc::clone(&self.tls.live().peer), server_name(address)?, socket).await
+            let config = Arc::clone(&self.tls.live().peer);
+            let connected = connect(config, server_name(address)?, socket).await;
+            connected.inspect_err(|error| self.tls.0.failures.report(address, error))
         })
     }
 }
@@ -424,25 +463,6 @@ struct ClusterVerifier {
     provider: Arc<CryptoProvider>,
 }
 
-impl ClusterVerifier {
-    fn verify_chain(
-        &self,
-        certificate: &CertificateDer<'_>,
-        intermediates: &[CertificateDer<'_>],
-        now: UnixTime,
-    ) -> Result<(), rustls::Error> {
-        let parsed = ParsedCertificate::try_from(certificate)?;
-        let algorithms = self.provider.signature_verification_algorithms.all;
-        verify_server_cert_signed_by_trust_anchor(
-            &parsed,
-            &self.roots,
-            intermediates,
-            now,
-            algorithms,
-        )
-    }
-}
-
 impl ServerCertVerifier for ClusterVerifier {
     fn verify_server_cert(
         &self,
@@ -452,7 +472,13 @@ impl ServerCertVerifier for ClusterVerifier {
         _: &[u8],
         now: UnixTime,
     ) -> Result<ServerCertVerified, rustls::Error> {
-        self.verify_chain(end_entity, intermediates, now)?;
+        verify_server_cert_signed_by_trust_anchor(
+            &ParsedCertificate::try_from(end_entity)?,
+            &self.roots,
+            intermediates,
+            now,
+            self.provider.signature_verification_algorithms.all,
+        )?;
         let checked = check_uri(end_entity, &self.uri);
         checked.map_err(|error| CertificateError::Other(rustls::OtherError(Arc::new(error))))?;
         Ok(ServerCertVerified::assertion())
@@ -495,10 +521,10 @@ impl ClientTls {
     /// Trusts the CA certificates in this PEM text. Without one, trusts those of the platform.
     ///
     /// # Errors
-    /// [`TlsError::Missing`], [`TlsError::Malformed`] and [`TlsError::NoRoots`].
+    /// [`TlsError::Missing`], [`TlsError::Malformed`], [`TlsError::Unusable`] and [`TlsError::NoRoots`].
     pub fn new(ca: Option<&[u8]>) -> Result<Self, TlsError> {
         let authorities = match ca {
-            Some(pem) => certificates(pem).ok_or(TlsError::Missing("the CA certificate"))?,
+            Some(pem) => certificates(pem, "the CA certificate")?,
             None => rustls_native_certs::load_native_certs().certs,
         };
         let roots = match ca {

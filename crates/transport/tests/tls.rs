@@ -10,7 +10,9 @@ use rcgen::{
     BasicConstraints, CertificateParams, CertifiedIssuer, ExtendedKeyUsagePurpose, IsCa, KeyPair,
     SanType, date_time_ymd,
 };
-use tenure_transport::tls::{ClientTls, NodePem, NodeTls, NotAccepted, TlsError, cluster_uri};
+use tenure_transport::tls::{
+    ClientTls, NodePem, NodeTls, NotAccepted, TlsError, cluster_uri, read_certificates,
+};
 use tenure_transport::{Dialler, Memory, Socket};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
@@ -203,6 +205,33 @@ async fn a_new_certificate_counts_from_the_next_connection_and_a_wrong_one_chang
     assert!(!reaches(&trusting_old).await && reaches(&trusting_new).await);
     let (dialled, is_peer) = meet(&node, |net| old.node("c").dialler(net)).await;
     assert!(dialled.is_err() || is_peer.is_err(), "the other node does not trust the new CA yet");
+}
+
+#[test]
+fn a_bundle_loses_no_certificate_to_its_encoding() {
+    let text = |ca: Ca| String::from_utf8(ca.pem()).unwrap();
+    let (a, b) = (text(Ca::new()), text(Ca::new()));
+    let plain = format!("{a}{b}");
+    let wanted = read_certificates(plain.as_bytes()).unwrap();
+    assert_eq!(wanted.len(), 2);
+    let utf16 = format!("\u{feff}{plain}").encode_utf16().flat_map(u16::to_le_bytes).collect();
+    let texts = [
+        format!("\u{feff}{a}\u{feff}{b}"),
+        plain.replace('\n', "\r\n"),
+        plain.replace('\n', "\r"),
+        plain.replace('\n', "\n    "),
+        format!("{}{b}", a.trim_end()),
+        format!("subject=CN = a\n{a}\n# b\n{b}"),
+        a.replace(" CERT", " X509 CERT") + &b.replace(" CERT", " TRUSTED CERT"),
+    ];
+    for variant in texts.into_iter().map(String::into_bytes).chain([utf16]) {
+        let read = read_certificates(&variant).unwrap();
+        assert_eq!(read, wanted, "{}", String::from_utf8_lossy(&variant));
+    }
+    for damaged in [&plain[1..], &plain[..plain.len() - 40], &plain.replacen('M', "?", 1)] {
+        let why = read_certificates(damaged.as_bytes()).unwrap_err().to_string();
+        assert!(why.contains("damaged"), "{why}");
+    }
 }
 
 #[test]

@@ -75,8 +75,8 @@ struct Greeted {
 }
 
 /// Encrypts the connection if this node is secured, and reads the greeting.
-async fn greet(socket: Socket, security: &Security) -> io::Result<Greeted> {
-    let (Socket { mut read, write }, is_peer) = security.accept_rpc(socket).await?;
+async fn greet(socket: Socket, from: IpAddr, security: &Security) -> io::Result<Greeted> {
+    let (Socket { mut read, write }, is_peer) = security.accept_rpc(socket, from).await?;
     let mut magic = [0; MAGIC.len()];
     read.read_exact(&mut magic).await?;
     if magic != MAGIC {
@@ -93,7 +93,7 @@ async fn serve(
     service: Arc<Service>,
     place: &Place,
 ) -> io::Result<()> {
-    let greeted = timeout(GREETING, greet(socket, &service.security)).await;
+    let greeted = timeout(GREETING, greet(socket, from, &service.security)).await;
     let greeted = greeted.map_err(|_| io::Error::from(io::ErrorKind::TimedOut))??;
     let Greeted { frames, mut write, hello, is_peer } = greeted;
     let role = hello.role;

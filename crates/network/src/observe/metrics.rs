@@ -323,7 +323,7 @@ impl GaugeValues {
             }
             r.register(
                 "tls_not_after_seconds",
-                "Until when a certificate is valid, since 1970",
+                "End of validity, since 1970; `ca` is the earliest among the CAs in the chain",
                 ends,
             );
         }

@@ -1,7 +1,8 @@
-//! Whether the node's certificate fits its key and its CA, and when it expires.
+//! Whether the node's certificate passes the check of a start, and when its chain expires.
 
 use super::Finding;
 use crate::node::config::Config;
+use crate::node::tls::End;
 
 const CHECK: &str = "certificate";
 
@@ -15,23 +16,20 @@ pub(super) fn examine(config: &Config) -> Vec<Finding> {
             vec![Finding::ok(CHECK, "none: the node serves this machine alone")]
         };
     };
-    let tls = match files.load(cluster_id) {
+    let tls = match files.load(cluster_id, &config.node) {
         Ok(tls) => tls,
         Err(error) => {
-            let advice =
-                "see `tenure cert --help`, and run this as the user of the node or as root";
+            let advice = "replace the file that is at fault: see `tenure cert --help`. If one cannot be read, run \
+                 this as the user of the node or as root";
             return vec![Finding::problem(CHECK, format!("{error:#}"), advice)];
         }
     };
-    let judge = |end: &crate::node::tls::End<'_>| {
-        let found = format!("the {} is valid until {}", end.what, end.until);
-        let advice = format!("replace {}: see `{} --help`", end.file.display(), end.command);
-        if end.is_over() {
-            Finding::problem(CHECK, format!("the {} expired on {}", end.what, end.until), advice)
-        } else if end.is_near() {
-            Finding::warning(CHECK, found, advice)
-        } else {
-            Finding::ok(CHECK, found)
+    let judge = |end: &End<'_>| {
+        let found = format!("{} is valid until {}", end.link.name, end.until);
+        match end.link.check_dates() {
+            Err(error) => Finding::problem(CHECK, error.to_string(), &end.advice),
+            Ok(()) if end.is_near() => Finding::warning(CHECK, found, &end.advice),
+            Ok(()) => Finding::ok(CHECK, found),
         }
     };
     files.ends(&tls).iter().map(judge).collect()

@@ -114,8 +114,7 @@ impl Node {
     }
 
     fn authority(&self) -> anyhow::Result<Authority> {
-        let key = fs::read_to_string(&self.ca_key)
-            .with_context(|| format!("cannot read {}", self.ca_key.display()))?;
+        let key = read(&self.ca_key)?;
         let ca = self.ca.clone().unwrap_or_else(|| self.ca_key.with_file_name(CA));
         let read = read(&ca)?;
         Authority::from_pem(&read, &key)

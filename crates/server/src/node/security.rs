@@ -18,11 +18,7 @@ pub(super) fn security(config: &Config) -> anyhow::Result<Security> {
     let Some(files) = &config.tls else { return Ok(Security::Open) };
     let cluster_id =
         config.cluster_id.as_deref().context("the node's certificate names no cluster")?;
-    let tls = files.load(cluster_id)?;
-    // The node's own certificate only gives a warning: a reload mends that without a restart.
-    let [_, ca] = files.ends(&tls);
-    let (file, until, command) = (ca.file.display(), &ca.until, ca.command);
-    ensure!(!ca.is_over(), "the CA in {file} expired on {until}: see `{command} --help`");
+    let tls = files.start(cluster_id, &config.node)?;
     Ok(Security::Secured { tls, first_admin: config.first_admin })
 }
 

@@ -3,13 +3,8 @@
 use std::io::Read as _;
 
 use anyhow::Context as _;
-use tokio::signal::unix::{Signal, SignalKind, signal};
+use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::mpsc;
-
-/// SIGHUP, which does not end a node with a certificate: it asks for new files to be read.
-pub(super) fn hangups() -> anyhow::Result<Signal> {
-    signal(SignalKind::hangup()).context("cannot watch signals")
-}
 
 /// A channel that gets one message for each request to stop.
 pub(crate) fn ends(exit_with_parent: bool) -> anyhow::Result<mpsc::Receiver<()>> {

@@ -1,22 +1,23 @@
 //! The certificate, the key and the CA bundle of a node: read at the start, and again on SIGHUP and
 //! when a file has changed.
 //!
-//! New files that do not fit together are refused, and the node goes on with the old ones. So does a
-//! CA bundle that does not verify the node's own certificate, because no other node would accept
-//! this one. Connections that are open stay open.
+//! The start, a reload and `tenure doctor` make the same check. New files that fail it are refused,
+//! and the node goes on with the old ones. Connections that are open stay open.
 
 use std::fs::{self, File};
 use std::io::Read as _;
+use std::net::IpAddr;
 use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use anyhow::{Context as _, ensure};
-use tenure_transport::tls::{NodePem, NodeTls, NotAfter};
-use tokio::signal::unix::Signal;
+use tenure_api::NodeAddress;
+use tenure_transport::tls::{Link, NodePem, NodeTls, TlsError};
+use tokio::signal::unix::{Signal, SignalKind, signal};
 use tokio::time::{Instant, sleep};
 
-use crate::pki::{Certificate, DAY, Moment};
+use crate::pki::{Authority, Certificate, DAY, Moment};
 
 /// How often the files are read, to see whether they have changed.
 const LOOK_EVERY: Duration = Duration::from_secs(30);
@@ -56,8 +57,8 @@ impl TlsFiles {
             .with_context(|| self.certificate.display().to_string())?;
         let id = own.peer_of().with_context(|| {
             format!(
-                "{} is not the certificate of a node: it is valid for {}, and no name begins with \
-                 urn:tenure:peer: (see `tenure cert node --help`)",
+                "{} does not begin with the certificate of a node: that one is valid for [{}], and \
+                 lacks the URI urn:tenure:peer:CLUSTER_ID (see `tenure cert node --help`)",
                 self.certificate.display(),
                 own.valid_for().join(", ")
             )
@@ -65,28 +66,47 @@ impl TlsFiles {
         Ok(id.to_owned())
     }
 
-    /// Makes the node's side of TLS from the files.
-    pub(crate) fn load(&self, cluster_id: &str) -> anyhow::Result<NodeTls> {
-        NodeTls::new(cluster_id, &self.read()?).with_context(|| self.names())
+    /// Makes the node's side of TLS from the files. Checks all but their dates: [`TlsFiles::ends`]
+    /// has those.
+    pub(crate) fn load(&self, cluster_id: &str, node: &NodeAddress) -> anyhow::Result<NodeTls> {
+        let hosts = [&node.http, &node.rpc].map(|address| {
+            let host = address.rsplit_once(':').map_or(address.as_str(), |(host, _)| host);
+            host.trim_matches(['[', ']']).to_owned()
+        });
+        // Nobody dials 0.0.0.0.
+        let is_dialled = |host: &String| !host.parse().is_ok_and(|ip: IpAddr| ip.is_unspecified());
+        let hosts = hosts.into_iter().filter(is_dialled).collect();
+        NodeTls::for_hosts(cluster_id, hosts, &self.read()?).with_context(|| self.names())
     }
 
-    /// When the certificates in `tls` expire, which was made from these files.
-    pub(crate) fn ends(&self, tls: &NodeTls) -> [End<'_>; 2] {
-        let NotAfter { certificate, ca } = tls.not_after();
-        [
-            End {
-                what: "certificate",
-                until: Moment::from_unix(certificate),
-                file: &self.certificate,
-                command: "tenure cert node --renew",
-            },
-            End {
-                what: "CA",
-                until: Moment::from_unix(ca),
-                file: &self.ca,
-                command: "tenure cert ca",
-            },
-        ]
+    /// As [`TlsFiles::load`], and fails if a CA has expired. Other wrong dates are only logged: a
+    /// reload or the right time mends them without a restart.
+    pub(crate) fn start(&self, cluster_id: &str, node: &NodeAddress) -> anyhow::Result<NodeTls> {
+        let tls = self.load(cluster_id, node)?;
+        for End { link, until, file, advice } in self.ends(&tls).into_iter().skip(1) {
+            ensure!(
+                !matches!(link.check_dates(), Err(TlsError::Expired { .. })),
+                "{} in {} expired on {until}: {advice}",
+                link.name,
+                file.display()
+            );
+        }
+        Ok(tls)
+    }
+
+    /// The chain of `tls`, which was made from these files. The node's certificate is first.
+    pub(crate) fn ends(&self, tls: &NodeTls) -> Vec<End<'_>> {
+        let end = |link: Link| {
+            let file = if link.is_in_bundle { &self.ca } else { &self.certificate };
+            let how = match (Authority::has_name(&link.facts.issuer), link.is_in_bundle) {
+                (true, true) => "see `tenure cert ca --help`",
+                (true, false) => "see `tenure cert node --renew --help`",
+                (false, _) => "ask your CA for the next one",
+            };
+            let advice = format!("replace {}: {how}", file.display());
+            End { until: Moment::from_unix(link.facts.not_after), link, file, advice }
+        };
+        tls.chain().into_iter().map(end).collect()
     }
 
     fn names(&self) -> String {
@@ -104,49 +124,51 @@ impl TlsFiles {
 /// The end of a certificate's validity.
 #[derive(Debug)]
 pub(crate) struct End<'a> {
-    /// What the node uses it for.
-    pub(crate) what: &'static str,
+    pub(crate) link: Link,
     pub(crate) until: Moment,
     pub(crate) file: &'a Path,
-    /// What makes the next one.
-    pub(crate) command: &'static str,
+    /// How to get the next one.
+    pub(crate) advice: String,
 }
 
 impl End<'_> {
-    pub(crate) fn is_over(&self) -> bool {
-        self.until.left().is_zero()
-    }
-
     /// Whether it is time for the next one.
     pub(crate) fn is_near(&self) -> bool {
         self.until.left() < WARN_BEFORE
     }
 }
 
-/// Warns if the node's certificate or its CA has expired, or will soon. Returns whether it has
-/// warned.
+/// Warns if a certificate of the chain is not valid, or expires soon. Returns whether it has warned.
 fn warn_of_end(files: &TlsFiles, tls: &NodeTls) -> bool {
     let mut has_warned = false;
     for end in files.ends(tls) {
-        let End { what, until, file, command } = &end;
-        let file = file.display();
-        if end.is_over() {
-            tracing::error!(
-                "THE {what} OF THIS NODE EXPIRED ON {until}: others refuse to connect to it. Replace \
-                 {file}: see `{command} --help`"
-            );
-        } else if end.is_near() {
-            tracing::warn!(
-                "the {what} of this node expires on {until}: replace {file}: see `{command} --help`"
-            );
+        let End { link, until, advice, .. } = &end;
+        match link.check_dates() {
+            Err(error) => tracing::error!("OTHERS REFUSE TLS WITH THIS NODE: {error}: {advice}"),
+            Ok(()) if end.is_near() => tracing::warn!("{} expires on {until}: {advice}", link.name),
+            Ok(()) => continue,
         }
-        has_warned |= end.is_near();
+        has_warned = true;
     }
     has_warned
 }
 
+/// Starts the task that takes SIGHUP. That signal ends no node, with or without a certificate.
+pub(crate) fn reload_on_hangup(secured: Option<(TlsFiles, NodeTls)>) -> anyhow::Result<()> {
+    let mut hangups = signal(SignalKind::hangup()).context("cannot watch signals")?;
+    tokio::spawn(async move {
+        if let Some((files, tls)) = secured {
+            return watch(files, tls, hangups).await;
+        }
+        while hangups.recv().await.is_some() {
+            tracing::info!("SIGHUP: this node has no certificate to reload");
+        }
+    });
+    Ok(())
+}
+
 /// Reads the files again on each SIGHUP, and when they have changed. Never returns.
-pub(crate) async fn watch(files: TlsFiles, tls: NodeTls, mut hangups: Signal) {
+async fn watch(files: TlsFiles, tls: NodeTls, mut hangups: Signal) {
     let mut reload = Reload { seen: files.contents(), files, tls, refused: None };
     let mut warned: Option<Instant> = None;
     loop {
@@ -190,7 +212,7 @@ impl Reload {
         match &why {
             None => tracing::info!(
                 certificate = %files.certificate.display(),
-                valid_until = %Moment::from_unix(tls.not_after().certificate),
+                valid_until = %Moment::from_unix(tls.not_after().certificate.min(tls.not_after().ca)),
                 "certificates were read again; new connections use them"
             ),
             Some(error) if asked || why != *refused => tracing::error!(
@@ -234,7 +256,6 @@ mod tests {
     use tempfile::TempDir;
 
     use super::*;
-    use crate::pki::Authority;
 
     fn write(ca: &str, authority: &Authority, lifetime: Duration) -> (TempDir, TlsFiles) {
         let dir = tempfile::tempdir().unwrap();
@@ -250,6 +271,10 @@ mod tests {
         (dir, files)
     }
 
+    fn node() -> NodeAddress {
+        NodeAddress { id: 1, http: "0.0.0.0:1".to_owned(), rpc: "[::1]:2".to_owned() }
+    }
+
     fn renew(files: &TlsFiles, authority: &Authority, lifetime: Duration) {
         let issued = authority.issue("c1", &[], lifetime).unwrap();
         fs::write(&files.certificate, issued.certificate).unwrap();
@@ -261,7 +286,7 @@ mod tests {
     fn new_files_are_used_once_the_mode_of_the_key_is_right() {
         let authority = Authority::new("c1", DAY * 9).unwrap();
         let (_dir, files) = write(authority.pem(), &authority, DAY);
-        let tls = files.load("c1").unwrap();
+        let tls = files.load("c1", &node()).unwrap();
         let before = tls.not_after();
         let mut reload = Reload { seen: files.contents(), files, tls, refused: None };
         assert!(!reload.look(false), "nothing has changed");
@@ -274,7 +299,7 @@ mod tests {
     }
 
     #[test]
-    fn a_node_starts_with_an_expired_ca() {
+    fn an_expired_ca_is_warned_of_and_refused_at_the_start() {
         let key = KeyPair::generate().unwrap();
         let ca = |until_year| {
             let mut params = CertificateParams::default();
@@ -283,9 +308,10 @@ mod tests {
             params.not_after = date_time_ymd(until_year, 1, 1);
             params.self_signed(&key).unwrap().pem()
         };
-        let authority = Authority::from_pem(ca(2045).as_bytes(), &key.serialize_pem()).unwrap();
+        let authority = Authority::from_pem(ca(2045).as_bytes(), key.serialize_pem()).unwrap();
         let (_dir, files) = write(&ca(2020), &authority, DAY);
-        let tls = files.load("c1").unwrap();
+        let tls = files.load("c1", &node()).unwrap();
         assert!(warn_of_end(&files, &tls));
+        assert!(files.start("c1", &node()).is_err());
     }
 }

@@ -9,6 +9,7 @@ use rcgen::{
     KeyUsagePurpose, PKCS_ECDSA_P256_SHA256, PublicKeyData, SanType, SerialNumber,
     SignatureAlgorithm,
 };
+use tenure_api::input;
 use tenure_transport::tls::cluster_uri;
 
 use super::{CLUSTER, Certificate, now};
@@ -49,8 +50,9 @@ impl Authority {
 
     /// Reads a CA from its certificate and its key, both as PEM. The certificate is the first one
     /// that fits the key, so that a bundle can be given.
-    pub(crate) fn from_pem(bundle: &[u8], key: &str) -> anyhow::Result<Self> {
-        let key = KeyPair::from_pem(key).context("the key is not a private key in PEM")?;
+    pub(crate) fn from_pem(bundle: &[u8], key: impl AsRef<[u8]>) -> anyhow::Result<Self> {
+        let key = KeyPair::from_pem(&input::pem(key.as_ref()));
+        let key = key.context("the key is not a private key in PEM")?;
         let public = key.subject_public_key_info();
         let mut certificates = Certificate::all(bundle)?.into_iter();
         let certificate = certificates.find(|certificate| certificate.public_key == public);
@@ -58,11 +60,16 @@ impl Authority {
         ensure!(certificate.is_ca, "the certificate is not a CA's");
         // What it signs names its issuer in full. Only of the CAs of this program is that known.
         ensure!(
-            certificate.subject.starts_with(NAME),
+            Self::has_name(&certificate.subject),
             "the CA was not made by this program: sign the nodes' certificates with its own tools"
         );
         let issuer = Issuer::new(signer(certificate.subject.clone()), key);
         Ok(Self { pem: certificate.pem(), certificate, issuer })
+    }
+
+    /// Whether this is the common name of a CA that this program has made.
+    pub(crate) fn has_name(name: &str) -> bool {
+        name.starts_with(NAME)
     }
 
     /// The certificate, as PEM.

@@ -4,8 +4,7 @@ use std::fmt;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use anyhow::Context as _;
-use base64::Engine as _;
-use base64::engine::general_purpose::STANDARD;
+use pem::{EncodeConfig, LineEnding, Pem};
 use rcgen::SanType;
 use tenure_transport::tls::{Facts, cluster_uri, read_certificates};
 
@@ -82,20 +81,8 @@ impl Certificate {
 
     /// The certificate as PEM.
     pub(crate) fn pem(&self) -> String {
-        let base64 = STANDARD.encode(&self.der);
-        let mut rest = base64.as_str();
-        let mut pem = "-----BEGIN CERTIFICATE-----\n".to_owned();
-        while let Some((line, next)) = rest.split_at_checked(64) {
-            pem.push_str(line);
-            pem.push('\n');
-            rest = next;
-        }
-        if !rest.is_empty() {
-            pem.push_str(rest);
-            pem.push('\n');
-        }
-        pem.push_str("-----END CERTIFICATE-----\n");
-        pem
+        let config = EncodeConfig::new().set_line_ending(LineEnding::LF);
+        pem::encode_config(&Pem::new("CERTIFICATE", self.der.clone()), config)
     }
 
     /// The time until it expires. Zero if it has expired.

@@ -1,22 +1,15 @@
-//! What a certificate says that the TLS library does not tell (RFC 5280, section 4.1).
+//! Reads certificates and keys, and what a certificate says that the TLS library does not tell.
 
-use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
+use std::net::IpAddr;
 
-use yasna::tags::TAG_UTCTIME;
-use yasna::{ASN1Error, ASN1ErrorKind, ASN1Result, BERReader, BERReaderSeq, Tag, parse_der};
+use rustls::pki_types::pem::PemObject as _;
+use rustls::pki_types::{CertificateDer, PrivateKeyDer};
+use tenure_api::input;
+use x509_parser::certificate::X509Certificate;
+use x509_parser::extensions::GeneralName;
+use x509_parser::x509::X509Name;
 
 use super::TlsError;
-
-/// The name of a person, a machine or an authority, for people.
-const COMMON_NAME: &[u64] = &[2, 5, 4, 3];
-/// The extension with the names of a certificate.
-const SUBJECT_ALT_NAME: &[u64] = &[2, 5, 29, 17];
-/// The extension that makes a certificate that of a CA.
-const BASIC_CONSTRAINTS: &[u64] = &[2, 5, 29, 19];
-/// The kinds of names in that extension.
-const DNS_NAME: u64 = 2;
-const URI: u64 = 6;
-const IP_ADDRESS: u64 = 7;
 
 /// What a certificate says. Its signature is not checked.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
@@ -47,106 +40,77 @@ impl Facts {
     /// # Errors
     /// [`TlsError::Malformed`].
     pub fn of(der: &[u8]) -> Result<Self, TlsError> {
-        let read = parse_der(der, |reader| {
-            reader.read_sequence(|certificate| {
-                let facts = certificate.next().read_sequence(Self::read)?;
-                // The signature. Other code has checked it, or will.
-                certificate.next().read_der()?;
-                certificate.next().read_der()?;
-                Ok(facts)
-            })
-        });
-        read.map_err(|error| TlsError::Malformed(error.to_string()))
-    }
-
-    fn read(fields: &mut BERReaderSeq<'_, '_>) -> ASN1Result<Self> {
-        fields.read_optional(|version| version.read_tagged(Tag::context(0), |it| it.read_der()))?;
-        // The serial number and the algorithm.
-        for _ in 0..2 {
-            fields.next().read_der()?;
+        let certificate = parse(der)?;
+        let validity = certificate.validity();
+        let mut facts = Self {
+            subject: common_name(certificate.subject()),
+            issuer: common_name(certificate.issuer()),
+            is_ca: certificate.is_ca(),
+            public_key: certificate.public_key().raw.to_vec(),
+            not_before: validity.not_before.timestamp(),
+            not_after: validity.not_after.timestamp(),
+            ..Self::default()
+        };
+        let names = certificate.subject_alternative_name().map_err(malformed)?;
+        for name in names.iter().flat_map(|names| &names.value.general_names) {
+            if let GeneralName::DNSName(name) = name {
+                facts.dns_names.push((*name).to_owned());
+            } else if let GeneralName::URI(uri) = name {
+                facts.uris.push((*uri).to_owned());
+            } else if let GeneralName::IPAddress(bytes) = name {
+                let short = <[u8; 4]>::try_from(*bytes).map(IpAddr::from);
+                let long = <[u8; 16]>::try_from(*bytes).map(IpAddr::from);
+                facts.addresses.push(short.or(long).map_err(|_| malformed("an IP address"))?);
+            }
         }
-        let issuer = common_name(fields.next())?;
-        let validity = fields
-            .next()
-            .read_sequence(|times| Ok((seconds(times.next())?, seconds(times.next())?)));
-        let (not_before, not_after) = validity?;
-        let subject = common_name(fields.next())?;
-        let public_key = fields.next().read_der()?;
-        let mut facts =
-            Self { subject, issuer, public_key, not_before, not_after, ..Self::default() };
-        for unique_id in [1, 2] {
-            let tag = Tag::context(unique_id);
-            fields.read_optional(|id| id.read_tagged_implicit(tag, |it| it.read_bitvec_bytes()))?;
-        }
-        fields.read_optional(|all| {
-            all.read_tagged(Tag::context(3), |all| all.read_sequence_of(|one| facts.extend(one)))
-        })?;
         Ok(facts)
     }
+}
 
-    /// Takes the names from the extension that has them.
-    fn extend(&mut self, extension: BERReader<'_, '_>) -> ASN1Result<()> {
-        let (id, value) = extension.read_sequence(|fields| {
-            let id = fields.next().read_oid()?;
-            fields.read_optional(|is_critical| is_critical.read_bool())?;
-            Ok((id, fields.next().read_bytes()?))
-        })?;
-        match id.components().as_slice() {
-            SUBJECT_ALT_NAME => parse_der(&value, |names| {
-                names.read_sequence_of(|name| {
-                    let name = name.read_tagged_der()?;
-                    self.add(name.tag().tag_number, name.value())
-                })
-            }),
-            BASIC_CONSTRAINTS => parse_der(&value, |constraints| {
-                constraints.read_sequence(|fields| {
-                    let is_ca = fields.read_optional(|is_ca| is_ca.read_bool())?;
-                    self.is_ca = is_ca.unwrap_or(false);
-                    fields.read_optional(|longest_chain| longest_chain.read_der())?;
-                    Ok(())
-                })
-            }),
-            _ => Ok(()),
-        }
-    }
-
-    fn add(&mut self, kind: u64, name: &[u8]) -> ASN1Result<()> {
-        let invalid = |_| ASN1Error::new(ASN1ErrorKind::Invalid);
-        let text = || String::from_utf8(name.to_vec()).map_err(|_| invalid(()));
-        match kind {
-            DNS_NAME => self.dns_names.push(text()?),
-            URI => self.uris.push(text()?),
-            IP_ADDRESS => {
-                let short = <[u8; 4]>::try_from(name).map(|bytes| Ipv4Addr::from(bytes).into());
-                let long = || <[u8; 16]>::try_from(name).map(|bytes| Ipv6Addr::from(bytes).into());
-                self.addresses.push(short.or_else(|_| long()).map_err(|_| invalid(()))?);
-            }
-            _ => {}
-        }
-        Ok(())
+pub(super) fn parse(der: &[u8]) -> Result<X509Certificate<'_>, TlsError> {
+    match x509_parser::parse_x509_certificate(der).map_err(malformed)? {
+        ([], certificate) => Ok(certificate),
+        _ => Err(malformed("other data follows it: `openssl x509 -in FILE` prints it without")),
     }
 }
 
-/// The common name in a distinguished name.
-fn common_name(name: BERReader<'_, '_>) -> ASN1Result<String> {
-    let mut found = String::new();
-    name.read_sequence_of(|part| {
-        part.read_set_of(|pair| {
-            let (kind, value) = pair.read_sequence(|pair| {
-                Ok((pair.next().read_oid()?, pair.next().read_tagged_der()?))
-            })?;
-            if kind.components() == COMMON_NAME {
-                found = String::from_utf8_lossy(value.value()).into_owned();
-            }
-            Ok(())
-        })
-    })?;
-    Ok(found)
+pub(super) fn malformed(error: impl std::fmt::Display) -> TlsError {
+    TlsError::Malformed(error.to_string())
 }
 
-fn seconds(time: BERReader<'_, '_>) -> ASN1Result<i64> {
-    if time.lookahead_tag()? == TAG_UTCTIME {
-        return Ok(time.read_utctime()?.datetime().unix_timestamp());
+fn common_name(name: &X509Name<'_>) -> String {
+    let name = name.iter_common_name().last().map(|name| name.as_slice()).unwrap_or_default();
+    String::from_utf8_lossy(name).chars().filter(|c| !c.is_control()).collect()
+}
+
+/// The certificates in a PEM text: at least one, and none is skipped. `what` names the text.
+pub(super) fn certificates(
+    pem: &[u8],
+    what: &'static str,
+) -> Result<Vec<CertificateDer<'static>>, TlsError> {
+    // OpenSSL reads these labels, too.
+    let text = input::pem(pem)
+        .replace(" X509 CERTIFICATE-----", " CERTIFICATE-----")
+        .replace(" TRUSTED CERTIFICATE-----", " CERTIFICATE-----");
+    let all = CertificateDer::pem_slice_iter(text.as_bytes());
+    let all: Vec<_> = all.collect::<Result<_, _>>().map_err(|_| damaged(what))?;
+    match (all.len(), text.matches("END CERTIFICATE-----").count()) {
+        (0, 0) => Err(TlsError::Missing(what)),
+        (read, ends) if read == ends => Ok(all),
+        _ => Err(damaged(what)),
     }
-    Ok(time.read_generalized_time()?.datetime().unix_timestamp())
+}
+
+fn damaged(what: &str) -> TlsError {
+    TlsError::Unusable(format!("{what} has a PEM section that is damaged or cut off"))
+}
+
+/// The private key in a PEM text.
+pub(super) fn key(pem: &[u8]) -> Result<PrivateKeyDer<'static>, TlsError> {
+    let text = input::pem(pem);
+    if text.contains("BEGIN ENCRYPTED ") || text.contains("Proc-Type: 4,ENCRYPTED") {
+        let why = "the key has a passphrase: `openssl pkey -in FILE` prints it without";
+        return Err(TlsError::Unusable(why.to_owned()));
+    }
+    PrivateKeyDer::from_pem_slice(text.as_bytes()).map_err(|_| TlsError::Missing("the key"))
 }
