@@ -14,9 +14,8 @@ type Metrics = BTreeMap<String, f64>;
 fn scrape(address: &str) -> Metrics {
     let answer = http::get(address, "/metrics").unwrap();
     let kind = answer.header("content-type").unwrap();
-    assert!(kind.starts_with("application/openmetrics-text"), "{kind}");
+    assert!(kind.starts_with("text/plain; version=0.0.4"), "{kind}");
     let text = String::from_utf8(answer.body).unwrap();
-    assert!(text.ends_with("# EOF\n"));
     let mut found = Metrics::new();
     for line in text.lines().filter(|line| !line.starts_with('#')) {
         let (name, value) = line.rsplit_once(' ').unwrap();
@@ -261,4 +260,23 @@ fn silent_peers_and_a_missing_leader_are_reported() {
     cluster.restart(dead);
     cluster.wait_ready();
     cluster.assert_sound();
+}
+
+#[test]
+fn a_scraper_gets_the_format_that_it_accepts() {
+    let cluster = Cluster::of(1);
+    let mut connection = Connection::open(&cluster.nodes()[0].http).unwrap();
+    for (accept, kind, has_end) in [
+        ("*/*", "text/plain; version=0.0.4", false),
+        (
+            "application/openmetrics-text;version=1.0.0,*/*;q=0.1",
+            "application/openmetrics-text",
+            true,
+        ),
+    ] {
+        let answer = connection.ask("GET", "/metrics", &[("Accept", accept)], b"").unwrap();
+        assert!(answer.header("content-type").unwrap().starts_with(kind), "{accept}");
+        assert_eq!(answer.header("vary"), Some("accept"));
+        assert_eq!(answer.body.ends_with(b"# EOF\n"), has_end, "{accept}");
+    }
 }

@@ -194,6 +194,8 @@ fn all_references_can_be_resolved_and_all_examples_match_their_schemas() {
         }
     }
     assert!(examples >= 30, "{examples} examples");
+    // A security scheme is named, and not referred to.
+    references.insert("#/components/securitySchemes/credential".to_owned());
     for (kind, parts) in description.0["components"].as_object().unwrap() {
         for name in parts.as_object().unwrap().keys() {
             let path = format!("#/components/{kind}/{name}");
@@ -355,4 +357,39 @@ fn the_answers_about_credentials_match_the_description() {
     let (status, response) = curl("GET", credentials, "Accept: */*", &Value::Null);
     assert_eq!(status, 401);
     description.check(("GET", credentials), status, response);
+}
+
+#[test]
+fn what_needs_a_credential_is_described_so() {
+    let cluster = Secured::of(1);
+    let description = Description(serde_json::from_str(tenure_api::OPENAPI).unwrap());
+    let scheme = &description.0["components"]["securitySchemes"]["credential"];
+    assert_eq!((&scheme["type"], &scheme["scheme"]), (&json!("http"), &json!("bearer")));
+    for (path, methods) in description.paths() {
+        for (method, operation) in methods {
+            let security = operation.get("security").unwrap_or(&description.0["security"]);
+            let mut curl = Command::new("curl");
+            curl.args([
+                "-sS",
+                "-o",
+                "/dev/null",
+                "-w",
+                "%{http_code}",
+                "-X",
+                &method.to_uppercase(),
+            ]);
+            curl.arg("--cacert").arg(&cluster.ca);
+            curl.arg(format!("https://{}{}", cluster.ports.http(1), filled(path)));
+            let status = String::from_utf8(curl.output().unwrap().stdout).unwrap();
+            let responses = &operation["responses"];
+            assert!(responses[&status].is_object(), "{method} {path}: {status} is not described");
+            let is_needed = *security == json!([{ "credential": [] }]);
+            assert_eq!(["200", "503"].contains(&&*status), !is_needed, "{method} {path}: {status}");
+            // Failed logins make a caller pause.
+            for status in ["401", "429"] {
+                let is_described = responses[status].is_object();
+                assert_eq!(is_described, *security != json!([]), "{method} {path}: {status}");
+            }
+        }
+    }
 }

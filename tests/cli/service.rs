@@ -8,7 +8,7 @@ use rustix::process::Signal;
 use serde_json::Value;
 use tenure_jepsen::cluster::{Cluster, Ports};
 use tenure_jepsen::eventually;
-use tenure_jepsen::http::get;
+use tenure_jepsen::http::{Connection, get};
 use tenure_jepsen::process::{Process, output, tenure};
 
 use crate::status::pasted;
@@ -66,6 +66,28 @@ fn a_reload_does_not_end_a_node_without_a_certificate() {
         std::fs::read_to_string(&log).unwrap().contains("no certificate to reload").then_some(())
     });
     assert_eq!(lives().unwrap().status, 200);
+}
+
+#[test]
+fn the_probes_answer_the_checks_of_load_balancers() {
+    let cluster = Cluster::of(1);
+    let node = &cluster.nodes()[0].http;
+    eventually("it is ready", STARTS, || (get(node, "/readyz").ok()?.status == 200).then_some(()));
+    let ask = |head: &str| {
+        let mut connection = Connection::open(node).unwrap();
+        connection.send(format!("{head}\r\n\r\n").as_bytes()).unwrap();
+        String::from_utf8(connection.read_to_end().unwrap()).unwrap()
+    };
+    for path in ["/livez", "/readyz"] {
+        for method in ["OPTIONS", "GET", "HEAD"] {
+            let answer = ask(&format!("{method} {path} HTTP/1.0"));
+            assert!(answer.starts_with("HTTP/1.0 200 "), "{method} {path}: {answer}");
+        }
+        let answer = ask(&format!("GET {path} HTTP/1.1\r\nHost: lb.example\r\nConnection: close"));
+        assert!(answer.starts_with("HTTP/1.1 200 ") && !answer.contains(node.as_str()), "{answer}");
+    }
+    assert!(ask("GET /metrics HTTP/1.0").starts_with("HTTP/1.0 200 "));
+    assert!(ask("GET /metrics HTTP/1.0\r\nHost: lb.example").starts_with("HTTP/1.0 403 "));
 }
 
 /// The exit code of the doctor, and what it finds, without what it says of this machine.

@@ -10,6 +10,7 @@
 //!   has spans on both nodes.
 //! - **S4** A latency does not include the wait for a record: the caller has asked for that.
 
+pub(crate) mod exposition;
 pub(crate) mod metrics;
 pub(crate) mod names;
 pub(crate) mod record;

@@ -71,6 +71,10 @@ pub(crate) async fn guard(
     let span = Origin::noted(request.extensions()).span;
     let detail = forbidden(request.headers(), &app.config.hosts).or_else(|| other_site(&request));
     let mut response = match detail {
+        // Load balancers send any Host. The answer has no data, and does not name the leader then.
+        Some(_) if ["/livez", "/readyz"].contains(&request.uri().path()) => {
+            return next.run(request).await;
+        }
         Some(detail) => send(Response::forbidden(detail)),
         None => log_in(&app, request, next).await,
     };
@@ -135,11 +139,10 @@ async fn discard(request: Request) {
 /// Why a request may come from a foreign web page. None if it cannot. A browser sends the `Origin`
 /// of the page and the `Host` that the page has called. A page of another site has another origin.
 /// If it has pointed its own host name at this node (DNS rebinding), that name is not one of this
-/// node's hosts.
+/// node's hosts. A request without a `Host` is not a browser's.
 fn forbidden(headers: &HeaderMap, hosts: &[String]) -> Option<&'static str> {
     let host = headers.get(HOST).and_then(|host| host.to_str().ok());
-    let known = host.is_some_and(|host| is_own_host(host, hosts));
-    if !known {
+    if headers.contains_key(HOST) && !host.is_some_and(|host| is_own_host(host, hosts)) {
         return Some("the Host is no IP address, not localhost, and not configured");
     }
     let origin = headers.get(ORIGIN)?;
@@ -196,6 +199,9 @@ mod tests {
         assert!(!allowed("127.0.0.1:7601", Some("null")));
         assert!(!allowed("evil.example:7601", None));
         assert!(!allowed("127.0.0.1.evil.example", None));
-        assert!(forbidden(&HeaderMap::new(), &hosts).is_some());
+        let mut no_host = HeaderMap::new();
+        assert!(forbidden(&no_host, &hosts).is_none());
+        no_host.insert(ORIGIN, "http://127.0.0.1:7601".parse().unwrap());
+        assert!(forbidden(&no_host, &hosts).is_some());
     }
 }

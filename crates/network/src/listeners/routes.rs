@@ -16,6 +16,7 @@ use axum::Router;
 use axum::body::Body;
 use axum::extract::rejection::PathRejection;
 use axum::extract::{FromRequestParts, Path, RawQuery, Request, State};
+use axum::http::header::{ACCEPT, VARY};
 use axum::http::request::Parts;
 use axum::http::{StatusCode, Uri};
 use axum::middleware::{from_fn, from_fn_with_state};
@@ -36,6 +37,7 @@ use uuid::Uuid;
 use crate::listeners::answers::{method_not_allowed, plain, send, send_held};
 use crate::listeners::app::App;
 use crate::listeners::guard::guard;
+use crate::observe::exposition::Format;
 use crate::request::budget::{GrowingReservation, Priority, Reservations};
 use crate::request::origin::{Origin, Reach};
 use crate::request::undecided::Undecided;
@@ -115,8 +117,9 @@ pub(crate) fn router(app: Arc<App>) -> Router {
         .route("/v1/grants", get(credentials::grants))
         .route("/v1/quotas", get(quotas::list).post(quotas::set).delete(quotas::remove))
         .route("/v1/backup", get(cluster::backup))
-        .route("/livez", get(livez))
-        .route("/readyz", get(readyz))
+        // HAProxy asks with OPTIONS, unless it is told another method.
+        .route("/livez", get(livez).options(livez))
+        .route("/readyz", get(readyz).options(readyz))
         .route("/metrics", get(metrics))
         .route("/openapi.json", get(openapi))
         .merge(console::router())
@@ -464,14 +467,22 @@ async fn readyz(State(app): Shared) -> AxumResponse {
     }
 }
 
-async fn metrics(State(app): Shared, origin: Origin) -> AxumResponse {
+async fn metrics(
+    State(app): Shared,
+    origin: Origin,
+    headers: axum::http::HeaderMap,
+) -> AxumResponse {
     if !app.config.open_metrics
         && let Err(refusal) = observe(&app, origin)
     {
         return send(Response::refused(&refusal));
     }
-    let text = app.metrics.render(&app.gauge_values().await);
-    plain(StatusCode::OK, "application/openmetrics-text; version=1.0.0; charset=utf-8", text)
+    let accept = headers.get_all(ACCEPT).iter().filter_map(|value| value.to_str().ok());
+    let format = Format::accepted(accept);
+    let text = app.metrics.render(&app.gauge_values().await, format);
+    let mut response = plain(StatusCode::OK, format.media_type(), text);
+    response.headers_mut().insert(VARY, ACCEPT.into());
+    response
 }
 
 async fn openapi() -> AxumResponse {

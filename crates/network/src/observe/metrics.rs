@@ -1,11 +1,10 @@
-//! The metrics of a node, as OpenMetrics. A test writes `docs/reference/metrics.md` from them.
+//! The metrics of a node. A test writes `docs/reference/metrics.md` from them.
 
 use std::fmt::Debug;
 use std::num::NonZeroU128;
 use std::sync::atomic::AtomicU64;
 use std::time::Duration;
 
-use prometheus_client::encoding::text::{encode, encode_registry};
 use prometheus_client::encoding::{EncodeLabelValue, LabelValueEncoder};
 use prometheus_client::metrics::counter::{ConstCounter, Counter};
 use prometheus_client::metrics::exemplar::HistogramWithExemplars;
@@ -19,6 +18,7 @@ use tenure_state_machine::Via;
 use tenure_storage::{LogCounters, StateCounters};
 use tenure_transport::tls::NotAfter;
 
+use crate::observe::exposition::Format;
 use crate::observe::names::class;
 use crate::observe::spans::Span;
 use crate::observe::tally::{Counts, Tally};
@@ -214,13 +214,13 @@ impl Metrics {
     }
 
     /// All metrics as text, with their current values.
-    pub(crate) fn render(&self, values: &GaugeValues) -> String {
+    pub(crate) fn render(&self, values: &GaugeValues, format: Format) -> String {
         let mut moment = Registry::with_prefix(PREFIX);
         values.register_numbers(&mut moment);
         values.register_others(&mut moment);
         values.process.register(&mut moment);
         let mut text = String::new();
-        if encode_registry(&mut text, &self.registry).and(encode(&mut text, &moment)).is_err() {
+        if format.write(&mut text, &self.registry, &moment).is_err() {
             // Writing to a string does not fail. If it did, an empty page would look like a healthy
             // node.
             tracing::error!("the metrics could not be written");
@@ -381,12 +381,13 @@ mod tests {
     fn the_page_of_metrics_has_those_of_the_code() {
         let metrics = Metrics::new(&Default::default(), &Default::default(), &Build::this());
         metrics.count("acquire", "acquired", Duration::ZERO, None);
-        let text = metrics.render(&GaugeValues {
+        let values = GaugeValues {
             vitals: Vitals { disk_free_bytes: Some(1), ..Vitals::default() },
             silent_ms: vec![(2, 0)],
             not_after: Some(NotAfter { certificate: 1, ca: 1 }),
             ..GaugeValues::default()
-        });
+        };
+        let text = metrics.render(&values, Format::OpenMetrics);
         let mut rows: Vec<String> = text.split("# HELP ").skip(1).map(row).collect();
         rows.sort();
         let mut mint = goldenfile::Mint::new("../../docs/reference");
