@@ -2,15 +2,21 @@
 
 import json
 import socket
+import time
 from concurrent.futures import ThreadPoolExecutor
 from http.server import BaseHTTPRequestHandler, HTTPServer
 from pathlib import Path
 from threading import Thread
-from urllib.request import urlopen
+from urllib.request import Request, urlopen
 
 import pytest
-from opentelemetry.proto.collector.trace.v1.trace_service_pb2 import ExportTraceServiceRequest
+from opentelemetry.proto.collector.trace.v1.trace_service_pb2 import (
+    ExportTraceServiceRequest,
+    ExportTraceServiceResponse,
+)
 from opentelemetry.sdk.trace import TracerProvider
+from prometheus_client import parser
+from prometheus_client.openmetrics import parser as openmetrics_parser
 
 from cluster import find_binary, wait_for
 
@@ -19,28 +25,32 @@ class Collector(BaseHTTPRequestHandler):
     def do_POST(self):
         assert (self.path, self.headers["Content-Type"]) == ("/v1/traces", "application/x-protobuf")
         body = self.rfile.read(int(self.headers["Content-Length"]))
+        self.server.posts.append((time.monotonic(), self.headers, body))
         for part in ExportTraceServiceRequest.FromString(body).resource_spans:
             node = int(attributes(part.resource)["service.instance.id"])
             self.server.spans += [
                 (node, span) for scope in part.scope_spans for span in scope.spans
             ]
-        self.send_response(200)
+        status, answer = self.server.answers.pop(0) if self.server.answers else (200, b"")
+        self.send_response(status)
+        self.send_header("Retry-After", "1")
         self.end_headers()
+        self.wfile.write(answer)
 
 
 def attributes(message):
     return {one.key: one.value.string_value or one.value.int_value for one in message.attributes}
 
 
-def metrics(cluster, node):
-    with urlopen(cluster.url(node) + "/metrics") as answer:
+def metrics(cluster, node, accept="*/*"):
+    with urlopen(Request(cluster.url(node) + "/metrics", headers={"Accept": accept})) as answer:
         return answer.read().decode()
 
 
 @pytest.fixture
 def collector():
     with HTTPServer(("127.0.0.1", 0), Collector) as server:
-        server.spans = []
+        server.spans, server.posts, server.answers = [], [], []
         Thread(target=server.serve_forever).start()
         yield server
         server.shutdown()
@@ -87,14 +97,54 @@ def test_a_trace_goes_from_the_caller_through_a_follower_to_the_log(dev, collect
     )
     [trace] = {span.trace_id.hex() for _, span in collector.spans}
     assert int(trace, 16) == call.context.trace_id
-    assert f'# {{trace_id="{trace}"}}' in metrics(cluster, follower)
     assert "secret" not in str(collector.spans)
+
+    # The official parsers read both formats, and only OpenMetrics has exemplars.
+    plain = list(parser.text_string_to_metric_families(metrics(cluster, follower)))
+    text = metrics(cluster, follower, "application/openmetrics-text; version=1.0.0")
+    rich = list(openmetrics_parser.text_string_to_metric_families(text))
+    assert {(it.name, it.type) for it in plain} == {(it.name, it.type) for it in rich}
+    exemplars = [it.exemplar for family in rich for it in family.samples if it.exemplar]
+    assert {it.labels["trace_id"] for it in exemplars} == {trace}
+
+
+def test_a_node_heeds_the_variables_and_the_answers_of_opentelemetry(dev, collector):
+    partial = ExportTraceServiceResponse()
+    partial.partial_success.rejected_spans = 1
+    partial.partial_success.error_message = "too old"
+    collector.answers += [(429, b""), (200, partial.SerializeToString()), (400, b"")]
+    cluster = dev(
+        "--nodes=1",
+        TENURE_OTLP_ENDPOINT=f"http://127.0.0.1:{collector.server_port}",
+        OTEL_SERVICE_NAME="leases",
+        OTEL_EXPORTER_OTLP_HEADERS="Authorization=Bearer%20secret",
+    )
+    for sent in (1, 2, 3):
+        parent = f"00-{sent:032x}-{sent:016x}-01"
+        body = json.dumps({"scope": "mail", "key": str(sent)}).encode()
+        urlopen(Request(cluster.url(1) + "/v1/acquire", body, {"traceparent": parent})).close()
+        wait_for(lambda sent=sent: len(collector.posts) > sent, "the span is posted")
+    (first, headers, body), (second, _, again), *later = collector.posts
+    assert second - first >= 1
+    # Neither a partial success nor a refusal is sent again.
+    assert (again, len({body, *(it for _, _, it in later)})) == (body, 3)
+    assert headers["Authorization"] == "Bearer secret"
+    [part] = ExportTraceServiceRequest.FromString(body).resource_spans
+    assert attributes(part.resource)["service.name"] == "leases"
+    assert "dropped_traces_total 2\n" in metrics(cluster, 1)
+    wait_for(lambda: 'rejected 1 spans: "too old"' in cluster.logs(), "the reason is logged")
+    assert "secret" not in cluster.logs()
 
 
 def test_a_collector_that_hangs_delays_no_request(dev):
     with socket.create_server(("127.0.0.1", 0)) as silent:
         endpoint = f"http://127.0.0.1:{silent.getsockname()[1]}"
-        cluster = dev("--nodes=1", TENURE_OTLP_ENDPOINT=endpoint, TENURE_TRACE_ONE_IN="1")
+        cluster = dev(
+            "--nodes=1",
+            TENURE_OTLP_ENDPOINT=endpoint,
+            TENURE_TRACE_ONE_IN="1",
+            OTEL_EXPORTER_OTLP_TIMEOUT="500",
+        )
         measured = cluster.json("bench", "--seconds=2", "--endpoints", cluster.nodes[1]["rpc"])
         assert (measured["errors"], measured["p999_ms"] < 2000) == (0, True)
         wait_for(lambda: "dropped_traces_total 0" not in metrics(cluster, 1), "drops are counted")

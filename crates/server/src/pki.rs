@@ -20,7 +20,7 @@ const CLUSTER: &str = "urn:tenure:cluster:";
 pub(crate) const DAY: Duration = Duration::from_secs(24 * 60 * 60);
 
 /// The time on this machine's wall clock.
-#[expect(clippy::disallowed_methods, reason = "certificates end at a time of the calendar")]
+#[expect(clippy::disallowed_methods, reason = "certificates and spans have times of the calendar")]
 pub(crate) fn now() -> SystemTime {
     SystemTime::now()
 }

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use hyper::{Method, StatusCode};
+use hyper::{Method, Response, StatusCode};
 use tenure_api::greeting::Secret;
 use tenure_api::input::{Address, NotAnAddress};
 use tenure_transport::http::{self, Connection};
@@ -151,29 +151,30 @@ impl Client {
         body: Option<String>,
         limit: Duration,
     ) -> Result<Answer, HttpError> {
-        let body = ("application/json", body.unwrap_or_default().into());
-        self.request_with(address, method, path, body, limit).await
+        let (headers, body) = ([("content-type", "application/json")], body.unwrap_or_default());
+        let answer = self.exchange(address, method, path, (&headers, body.into()), limit).await?;
+        let answer = Answer { status: answer.status().as_u16(), body: answer.into_body() };
+        check(host_port(address), answer)
     }
 
-    /// As [`Client::request`], with a body of any media type.
-    pub(crate) async fn request_with(
+    /// As [`Client::request`], with any headers and body. Returns the answer whatever its status.
+    pub(crate) async fn exchange(
         &self,
         address: &str,
         method: Method,
         path: &str,
-        (media_type, body): (&str, Bytes),
+        (headers, body): (&[(&str, &str)], Bytes),
         limit: Duration,
-    ) -> Result<Answer, HttpError> {
+    ) -> Result<Response<Bytes>, HttpError> {
         let address = host_port(address);
         let mut connection = self.connect(address, limit).await?;
         let exchange = async {
-            let headers = [("connection", "close"), ("content-type", media_type)];
+            let headers = [headers, &[("connection", "close")]].concat();
             let (head, body) = connection.send(method, path, &headers, body).await?.into_parts();
-            let body = body.whole(BODY_BYTES).await?;
-            Ok::<_, http::Error>(Answer { status: head.status.as_u16(), body })
+            Ok::<_, http::Error>(Response::from_parts(head, body.whole(BODY_BYTES).await?))
         };
         match timeout(limit, exchange).await {
-            Ok(answer) => check(address, answer.map_err(|error| HttpError::of(address, error))?),
+            Ok(answer) => answer.map_err(|error| HttpError::of(address, error)),
             Err(_) => Err(HttpError::Timeout { address: address.to_owned(), limit }),
         }
     }

@@ -4,7 +4,8 @@ use std::str::FromStr;
 use std::time::Duration;
 
 use anyhow::{Context as _, ensure};
-use hyper::{Method, Uri};
+use bytes::Bytes;
+use hyper::{HeaderMap, Method, Response, Uri};
 use tenure_client::ClientTls;
 
 use super::access::Keys;
@@ -16,9 +17,10 @@ const ANSWER: Duration = Duration::from_secs(5);
 /// An `http://` or `https://` URL. The latter trusts the CAs of this machine.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Url {
-    tls: Option<ClientTls>,
+    /// None for `http://`.
+    pub(crate) tls: Option<ClientTls>,
     /// host:port.
-    address: String,
+    pub(crate) address: String,
     /// With the query.
     pub(crate) path: String,
 }
@@ -45,12 +47,25 @@ impl FromStr for Url {
 impl Url {
     /// Posts once. Fails unless the status says success.
     pub(crate) async fn post(&self, media_type: &str, body: Vec<u8>) -> anyhow::Result<()> {
-        let Self { tls, address, path } = self;
-        let client = http::Client::new(Keys { tls: tls.clone(), credential: None });
-        let body = (media_type, body.into());
-        let status = client.request_with(address, Method::POST, path, body, ANSWER).await?.status;
-        ensure!((200..300).contains(&status), "{address} answers {status}");
+        let status = self.send(media_type, &HeaderMap::new(), body.into(), ANSWER).await?.status();
+        ensure!(status.is_success(), "{} answers {}", self.address, status.as_u16());
         Ok(())
+    }
+
+    /// Posts once, with further headers, and returns the answer whatever its status.
+    pub(crate) async fn send(
+        &self,
+        media_type: &str,
+        headers: &HeaderMap,
+        body: Bytes,
+        limit: Duration,
+    ) -> Result<Response<Bytes>, http::HttpError> {
+        let further = headers.iter().filter_map(|(name, value)| {
+            Some((name.as_str(), str::from_utf8(value.as_bytes()).ok()?))
+        });
+        let headers: Vec<_> = further.chain([("content-type", media_type)]).collect();
+        let client = http::Client::new(Keys { tls: self.tls.clone(), credential: None });
+        client.exchange(&self.address, Method::POST, &self.path, (&headers, body), limit).await
     }
 }
 

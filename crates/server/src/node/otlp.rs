@@ -1,24 +1,30 @@
 //! Sends the spans of a node to an OpenTelemetry collector, by OTLP over HTTP.
 //!
-//! Traced requests wait in a bounded queue, and one task posts them in batches. If the collector is
-//! slow or gone, they are dropped and counted. They are not sent again, and the last ones are lost
-//! when the node stops.
+//! Traced requests wait in a bounded queue, and one task posts them in batches. A batch is sent again
+//! where OTLP allows it, a few times. What does not fit into the queue meanwhile is dropped and
+//! counted, and the last requests are lost when the node stops.
 
+mod answer;
 mod encode;
+mod environment;
 
 use std::str::FromStr;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
-use std::time::{Duration, SystemTime, UNIX_EPOCH};
+use std::time::{Duration, UNIX_EPOCH};
 
 use anyhow::Context as _;
+use bytes::Bytes;
 use tenure_network::{Exporter, TracedRequest};
 use tenure_storage::Identity;
 use tokio::sync::mpsc;
 use tokio::time::sleep;
 
+use self::answer::Answer;
+use self::environment::Environment;
 use crate::cli::url::Url;
 use crate::node::process::ThisProcess;
+use crate::pki::now;
 
 /// Most requests in the queue: about 3 MiB.
 const QUEUE: usize = 4096;
@@ -26,6 +32,10 @@ const QUEUE: usize = 4096;
 const BATCH: usize = 512;
 /// Pause after a batch that was not full.
 const GATHER: Duration = Duration::from_millis(200);
+/// Most posts of one batch.
+const ATTEMPTS: u32 = 4;
+/// Longest pause before the second one, if the collector names none. It doubles for each further one.
+const BACKOFF: Duration = Duration::from_millis(500);
 
 /// Where a collector takes traces.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -55,11 +65,7 @@ struct Queue {
 
 impl Exporter for Queue {
     fn take(&self, request: TracedRequest) {
-        #[expect(
-            clippy::disallowed_methods,
-            reason = "spans are shown beside those of other machines"
-        )]
-        let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
+        let now = now().duration_since(UNIX_EPOCH).unwrap_or_default();
         if self.requests.try_send((request, now)).is_err() {
             self.process.dropped_traces.fetch_add(1, Ordering::Relaxed);
         }
@@ -68,35 +74,82 @@ impl Exporter for Queue {
 
 impl Collector {
     /// Starts the task that posts. It ends when the exporter is dropped.
-    pub(crate) fn start(self, node: &Identity, process: &Arc<ThisProcess>) -> Arc<dyn Exporter> {
+    pub(crate) fn start(
+        mut self,
+        node: &Identity,
+        process: &Arc<ThisProcess>,
+    ) -> Arc<dyn Exporter> {
         let (requests, queued) = mpsc::channel(QUEUE);
-        tokio::spawn(self.post_all(queued, encode::resource(node), Arc::clone(process)));
+        let (mut environment, ignored) = Environment::read(|name| std::env::var(name).ok());
+        for why in ignored {
+            tracing::warn!("{why}");
+        }
+        self.0.tls = self.0.tls.map(|usual| environment.tls.take().unwrap_or(usual));
+        let resource = encode::resource(node, &environment.resource);
+        let poster = Poster { url: self.0, environment, resource, process: Arc::clone(process) };
+        tokio::spawn(poster.post_all(queued));
         Arc::new(Queue { requests, process: Arc::clone(process) })
     }
+}
 
-    async fn post_all(
-        self,
-        mut queued: mpsc::Receiver<Ended>,
-        resource: Vec<u8>,
-        process: Arc<ThisProcess>,
-    ) {
-        let (mut batch, mut has_failed) = (Vec::new(), false);
+struct Poster {
+    url: Url,
+    environment: Environment,
+    resource: Vec<u8>,
+    process: Arc<ThisProcess>,
+}
+
+impl Poster {
+    async fn post_all(self, mut queued: mpsc::Receiver<Ended>) {
+        let (mut batch, mut had_trouble) = (Vec::new(), false);
         while queued.recv_many(&mut batch, BATCH).await > 0 {
-            let posted =
-                self.0.post("application/x-protobuf", encode::request(&resource, &batch)).await;
-            match (&posted, has_failed) {
-                (Err(error), false) => tracing::warn!("traces are dropped: {error:#}"),
-                (Ok(()), true) => tracing::info!("the collector takes traces again"),
+            let answer = self.deliver(encode::request(&self.resource, &batch).into()).await;
+            let requests = batch.len() as u64;
+            let (dropped, trouble, pause) = match answer {
+                Answer::Taken => (0, None, None),
+                // The collector does not say which spans. Each may be of another request.
+                Answer::Partly { rejected, message } => {
+                    let why = format!("the collector has rejected {rejected} spans: {message:?}");
+                    (rejected.min(requests), Some(why), None)
+                }
+                Answer::Later { why, after } => (requests, Some(why), after),
+                Answer::Refused { why } => (requests, Some(why), None),
+            };
+            self.process.dropped_traces.fetch_add(dropped, Ordering::Relaxed);
+            match (&trouble, had_trouble) {
+                (Some(why), false) if dropped > 0 => tracing::warn!("traces are dropped: {why}"),
+                (Some(why), false) => tracing::warn!("{why}"),
+                (None, true) => tracing::info!("the collector takes traces again"),
                 _ => {}
             }
-            has_failed = posted.is_err();
-            if has_failed {
-                process.dropped_traces.fetch_add(batch.len() as u64, Ordering::Relaxed);
-            }
-            if has_failed || batch.len() < BATCH {
-                sleep(GATHER).await;
+            had_trouble = trouble.is_some();
+            if had_trouble || batch.len() < BATCH {
+                sleep(pause.unwrap_or_default().max(GATHER)).await;
             }
             batch.clear();
+        }
+    }
+
+    /// Posts a batch until the answer is final, or the attempts are used up.
+    async fn deliver(&self, body: Bytes) -> Answer {
+        let Environment { headers, timeout, .. } = &self.environment;
+        let mut attempts = 0;
+        loop {
+            let sent = self.url.send("application/x-protobuf", headers, body.clone(), *timeout);
+            let answer = match sent.await {
+                Ok(response) => Answer::of(&self.url.address, &response, now()),
+                Err(error) => {
+                    Answer::Later { why: format!("{:#}", anyhow::Error::from(error)), after: None }
+                }
+            };
+            let backoff = (BACKOFF * 2_u32.pow(attempts)).mul_f64(rand::random_range(0.5..1.0));
+            attempts += 1;
+            match answer {
+                Answer::Later { after, .. } if attempts < ATTEMPTS => {
+                    sleep(after.unwrap_or(backoff)).await;
+                }
+                last => return last,
+            }
         }
     }
 }

@@ -1,4 +1,4 @@
-//! What asks a node to stop, or to read its certificate again.
+//! What asks a node to stop.
 
 use std::io::Read as _;
 

@@ -3,6 +3,7 @@
 //! The generated messages would bring an SDK and a code generator for the three wire types here.
 //! `tests/observability` reads these bytes with the official decoder.
 
+use std::collections::BTreeMap;
 use std::num::NonZeroU64;
 use std::time::Duration;
 
@@ -16,14 +17,18 @@ const STATUS_ERROR: u64 = 2;
 const OF_RESOURCE: u64 = 1;
 const OF_SPAN: u64 = 9;
 
-/// `Resource`: the node.
-pub(super) fn resource(node: &Identity) -> Vec<u8> {
-    let resource = Message::default()
-        .attribute(OF_RESOURCE, "service.name", &text("tenure"))
-        .attribute(OF_RESOURCE, "service.version", &text(env!("CARGO_PKG_VERSION")))
-        .attribute(OF_RESOURCE, "service.instance.id", &text(&node.node_id.to_string()))
-        .attribute(OF_RESOURCE, "tenure.cluster_id", &text(&node.cluster_id));
-    resource.0
+/// `Resource`: the node. `given` attributes are added to its own, or replace them.
+pub(super) fn resource(node: &Identity, given: &BTreeMap<String, String>) -> Vec<u8> {
+    let id = node.node_id.to_string();
+    let mut all = BTreeMap::from([
+        ("service.name", "tenure"),
+        ("service.version", env!("CARGO_PKG_VERSION")),
+        ("service.instance.id", id.as_str()),
+        ("tenure.cluster_id", node.cluster_id.as_str()),
+    ]);
+    all.extend(given.iter().map(|(key, value)| (key.as_str(), value.as_str())));
+    let add = |resource: Message, (key, value)| resource.attribute(OF_RESOURCE, key, &text(value));
+    all.into_iter().fold(Message::default(), add).0
 }
 
 /// `ExportTraceServiceRequest`. Each request comes with its end, as the time since 1970.
