@@ -899,3 +899,25 @@ async fn a_single_voter_stays_ready() {
     // A leader without a majority is not ready after a few election timeouts.
     holds_for(Duration::from_secs(3), "it is ready", is_ready).await;
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_leader_whose_transfer_nobody_takes_leads_again() {
+    let cluster = Cluster::start(3).await;
+    let leader = cluster.leader().await;
+    let [to, other] = cluster.followers().await[..] else { panic!("three nodes") };
+    write(&cluster, leader, 2).await;
+    cluster.settled().await;
+    let term = cluster.node(leader).status().term;
+    for id in [to, other] {
+        cluster.node(id).raft().runtime_config().elect(false);
+    }
+    cluster.isolate(to);
+    let transferred = cluster.caller(leader).await.change(Change::Transfer { to }).await;
+    assert!(transferred.is_err(), "{transferred:?}");
+    eventually("it leads in a later term", async || {
+        let status = cluster.node(leader).status();
+        (status.role == NodeRole::Leader && status.term > term).then_some(())
+    })
+    .await;
+    write(&cluster, leader, 2).await;
+}

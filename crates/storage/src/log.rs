@@ -403,8 +403,9 @@ impl RaftLogReader<TypeConfig> for LogStore {
         Ok(self.shared.memory.read().vote)
     }
 
-    /// Returns nothing when `start` was purged. The follower needs a snapshot then: later entries
-    /// would leave a hole in its log.
+    /// Returns nothing when `start` was purged or truncated, though the trait forbids that. Only a
+    /// stream that Raft has given up asks for it, and openraft sends a heartbeat then. An error would
+    /// stop this node, and later entries would leave a hole in the follower's log.
     async fn limited_get_log_entries(&mut self, start: u64, end: u64) -> io::Result<Vec<LogEntry>> {
         Ok(starting_at(start, self.shared.entries(start, end, READ_BYTES)?))
     }

@@ -8,13 +8,15 @@
 //! - **A3** Record, log id and clock of one read come from one version.
 //! - **A4** The observer is notified of a step after the step can be read, and before its answers
 //!   are sent.
-//! - **A5** An installed snapshot replaces records, log id and clock together.
+//! - **A5** An installed snapshot replaces records, log id and clock together. One that is older
+//!   than the state replaces nothing.
 //! - **A6** The directory of a replaced tree is removed when its last reader is dropped.
 
 use std::collections::BTreeSet;
 use std::io;
 use std::ops::ControlFlow;
 use std::path::{Path, PathBuf};
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
 
 use futures_util::{Stream, StreamExt};
@@ -102,6 +104,8 @@ struct Shared {
     snapshots: Snapshots,
     current: Mutex<Option<Arc<Snapshot>>>,
     applied: watch::Sender<Applied>,
+    /// Entries below this index were applied before an older snapshot, and openraft sends them again.
+    repeated_below: AtomicU64,
     observer: OnceLock<Arc<dyn Observer>>,
     counters: StateCounters,
     fail: FailStop,
@@ -146,6 +150,7 @@ impl StateStore {
             snapshots,
             current: Mutex::new(current),
             applied,
+            repeated_below: AtomicU64::new(0),
             observer: OnceLock::new(),
             counters: StateCounters::default(),
             fail,
@@ -500,8 +505,12 @@ impl RaftStateMachine<TypeConfig> for StateStore {
         S: Stream<Item = io::Result<EntryResponder<TypeConfig>>> + Unpin + OptionalSend,
     {
         let (mut step, mut bytes) = (Vec::new(), 0);
+        let repeated_below = self.shared.repeated_below.load(Ordering::Relaxed);
         while let Some(next) = entries.next().await {
             let next = self.shared.fail.guard("an entry could not be read", next)?;
+            if next.0.log_id.index < repeated_below {
+                continue;
+            }
             bytes += command_bytes(&next.0);
             step.push(next);
             if step.len() == apply::STEP_ENTRIES || bytes >= apply::STEP_BYTES {

@@ -32,6 +32,7 @@ use tokio::time::{Instant, timeout};
 use crate::leader::cluster_time::{Heard, LeaderTime};
 use crate::leader::propose::Proposer;
 use crate::listeners::socket;
+use crate::raft::guards;
 use crate::raft::identity::Identity;
 use crate::raft::messages::{self, Append, PeerAnswer, PeerFrame, PeerMessage};
 use crate::raft::roles::HeardLeader;
@@ -194,7 +195,7 @@ impl PeerService {
     ) -> Result<PeerAnswer, String> {
         Ok(match message {
             PeerMessage::Append(request) | PeerMessage::Stream(request) => {
-                let request = request.try_into().map_err(text)?;
+                let request = guards::checked(request).map_err(text)?;
                 PeerAnswer::Append(self.raft.append_entries(request).await.map_err(text)?.into())
             }
             PeerMessage::Vote(request) => {
@@ -285,7 +286,7 @@ async fn serve_stream(
         async move {
             let (mut request, mut reading) = (first, reading);
             loop {
-                let append = request.try_into()?;
+                let append = guards::checked(request)?;
                 let taken = async {
                     let bytes = u32::try_from(reading.bytes.min(UNANSWERED_BYTES));
                     let bytes = bytes.map_err(io::Error::other)?;

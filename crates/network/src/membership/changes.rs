@@ -26,6 +26,7 @@ use crate::leader::propose::Proposer;
 use crate::leader::read_index::ReadIndex;
 use crate::membership::{copies, enter};
 use crate::participation::{Decision, Facts, Joiner};
+use crate::raft::guards;
 use crate::raft::identity::raise_version;
 use crate::raft::send::PeerDialler;
 use crate::request::undecided::{Undecided, check_version};
@@ -55,8 +56,8 @@ pub(crate) struct Members {
     /// Locked while a node is added, and while the cluster version is raised. So no node joins
     /// between a question to all members and the change that depends on their answers.
     pub(crate) joining: Arc<Mutex<()>>,
-    /// Locked during a removal and a transfer. A leader that hands over to a removed node waits for it
-    /// for ever, and refuses all writes.
+    /// Locked during a removal and a transfer. A leader that hands over to a removed node refuses all
+    /// writes until it gives up.
     pub(crate) leaving: Arc<Mutex<()>>,
 }
 
@@ -323,7 +324,7 @@ impl Members {
             return Ok(());
         }
         self.wait_until_caught_up("to", to, BEHIND_TO_LEAD, deadline).await?;
-        if self.raft.trigger().transfer_leader(to).await.is_err() {
+        if !guards::transfer(&self.raft, to, self.silent).await {
             return Err(Undecided::NotProposed);
         }
         let led = self.leader_is(|leader| leader == Some(to));

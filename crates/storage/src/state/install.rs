@@ -3,6 +3,7 @@
 use std::io;
 use std::path::Path;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 
 use crate::disk::{Disk, UNFINISHED};
 use crate::types::SnapshotMeta;
@@ -59,6 +60,13 @@ impl Shared {
                 io::ErrorKind::InvalidData,
                 "the snapshot is not the one that openraft installs",
             ));
+        }
+        let applied = self.live.read().meta.applied;
+        if let Some(applied) = applied.filter(|applied| Some(*applied) > meta.last_log_id) {
+            // Before 0.10.2, openraft lets an apply overtake a snapshot. The log is purged next, so a
+            // snapshot must cover it.
+            self.repeated_below.store(applied.index + 1, Ordering::Relaxed);
+            return self.build().map(drop);
         }
         let snapshot = self.snapshots.publish(snapshot)?;
         let number = self.live.read().tree.number + 1;

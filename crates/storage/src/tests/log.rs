@@ -100,6 +100,10 @@ async fn a_read_from_a_purged_entry_does_not_skip_to_the_next_one() {
     assert_eq!(indexes(&log.limited_get_log_entries(5, 9).await.unwrap()), [5, 6, 7, 8]);
     let streamed: Vec<_> = log.entries_stream(4..9).await.collect().await;
     assert!(matches!(&streamed[..], [Err(error)] if error.to_string() == "log entry: 4 is purged"));
+    // The stream of a deposed leader may read what its successor has truncated.
+    log.truncate_after(Some(log_id(1, 6))).await.unwrap();
+    assert_eq!(log.limited_get_log_entries(7, 10).await.unwrap(), []);
+    assert_eq!(node.storage.fail.reason(), None);
 }
 
 #[tokio::test]
