@@ -521,6 +521,29 @@ fn a_start_a_reload_and_the_doctor_refuse_a_certificate_of_another_ca_for_the_sa
 }
 
 #[test]
+fn the_backup_service_keeps_the_newest_backups() {
+    let machines = Machines::new();
+    machines.start();
+    let packaged = |file: &str| document(&format!("../../scripts/package/{file}"));
+    let set_up = blocks(&packaged("README.md"), "### Backups").concat();
+    let set_up: String = set_up.split_inclusive('\n').take(2).collect();
+    let unit = packaged("tenure-backup.service");
+    let commands = unit.split_inclusive('\n').filter_map(|line| line.strip_prefix("ExecStart="));
+    let commands = commands.collect::<String>().replace("$$", "$").replace("%%", "%");
+    let left = machines.run(&format!(
+        "{}{set_up}
+         export KEEP=2 TENURE_CREDENTIAL_FILE=backup.credential $(cat backup.env)
+         touch tenure-2001.backup tenure-2002.backup
+         {}
+         tenure backup verify tenure-*Z.backup
+         echo; ls tenure-200*",
+        access(),
+        commands.replace("/usr/bin/tenure", "tenure")
+    ));
+    assert!(left.ends_with("\n\ntenure-2002.backup\n"), "{left}");
+}
+
+#[test]
 fn a_node_whose_ca_has_expired_names_the_file_and_exits_with_2() {
     let said = Machines::new().run(
         "tenure init --out cluster --node 1=127.0.0.1:1,127.0.0.1:2 >/dev/null 2>&1; \

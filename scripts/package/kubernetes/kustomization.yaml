@@ -14,6 +14,8 @@ resources:
   - namespace.yaml
   - services.yaml
   - nodes.yaml
+  # For hourly backups. Its first lines say what it needs.
+  # - backup.yaml
 # Name your registry's image here.
 images:
   - name: tenure

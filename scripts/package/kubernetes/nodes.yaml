@@ -46,6 +46,12 @@ spec:
               valueFrom:
                 fieldRef:
                   fieldPath: metadata.name
+            # The pod's own name may not resolve yet, and `kubectl port-forward` dials loopback. With
+            # IPv6, write "[::]:7601" and "[::]:7701".
+            - name: TENURE_BIND_HTTP
+              value: 0.0.0.0:7601
+            - name: TENURE_BIND_RPC
+              value: 0.0.0.0:7701
             - name: TENURE_DATA_DIR
               value: /var/lib/tenure/data
             - name: TENURE_AUDIT_LOG
