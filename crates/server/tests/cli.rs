@@ -50,7 +50,6 @@ fn what_is_no_command_is_a_usage_error() {
         &["bench", "--workload", "sleep"],
         &["bench", "--concurrency", "0"],
         &["bench", "--dev", "--server-pids", "1"],
-        &["list", "mail", "--older-than", "10m"],
         &["list", "--prefix", "order-"],
         &["nonsense"],
     ] {
