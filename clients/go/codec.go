@@ -1,0 +1,117 @@
+package tenure
+
+import (
+	"bytes"
+	"cmp"
+	"fmt"
+	"maps"
+	"reflect"
+)
+
+// A Payload is a result as the cluster stores it. As the type of a result, *Payload bypasses the
+// codec.
+type Payload struct {
+	// Type is a media type, or empty.
+	Type string
+	// Body has up to 1 MiB.
+	Body       []byte
+	Attributes map[string]string
+}
+
+func (p *Payload) clone() *Payload {
+	if p == nil {
+		return nil
+	}
+	return &Payload{p.Type, append([]byte{}, p.Body...), maps.Clone(p.Attributes)}
+}
+
+// A Codec turns results into payloads and back. A decoded value should equal the encoded one.
+type Codec interface {
+	// Encode returns the payload for v, or nil for "no result".
+	Encode(v any) (*Payload, error)
+	// Decode stores a payload, which is not nil, in the value to which v points.
+	Decode(p *Payload, v any) error
+}
+
+const (
+	// noResult is the type of the mark: a payload which says that the result was not kept.
+	noResult = "application/vnd.tenure.no-result"
+	// unwritten is the attribute that says why. It means the same without the type.
+	unwritten      = "tenure-unwritten"
+	unserializable = "it could not be serialized"
+)
+
+// NotKept reports whether p only marks that the result of its action was not kept.
+func (p *Payload) NotKept() bool {
+	if p == nil {
+		return false
+	}
+	_, has := p.Attributes[unwritten]
+	return has || p.Type == noResult
+}
+
+// markOf returns the mark for a result that cannot be stored. It has no part of the result.
+func markOf(why error) *Payload {
+	name, reason := "unencodable", unserializable
+	if large, ok := as[*TooLargeError](why); ok {
+		name, reason = "too_large", unprefixed(large)
+	}
+	return &Payload{noResult, []byte{}, map[string]string{"error": name, unwritten: reason}}
+}
+
+func encode(codec Codec, v any) (p *Payload, err error) {
+	switch raw := v.(type) {
+	case nil:
+		return nil, nil
+	case *Payload:
+		return raw.clone(), nil
+	case Payload:
+		return raw.clone(), nil
+	}
+	// The action has run, and that must be recorded whatever a codec or a marshaler does.
+	defer func() {
+		if cause := recover(); cause != nil {
+			err = fmt.Errorf("panic: %v", cause)
+		}
+	}()
+	if codec == nil {
+		return JSON.Encode(v)
+	}
+	p, err = codec.Encode(v)
+	return p.clone(), err
+}
+
+func decode(codec Codec, p *Payload, v any) error {
+	if p == nil {
+		return nil
+	}
+	if p.NotKept() {
+		return fmt.Errorf("%w: %s", ErrNotKept, cmp.Or(p.Attributes[unwritten], unserializable))
+	}
+	switch raw := v.(type) {
+	case **Payload:
+		*raw = p
+		return nil
+	case *Payload:
+		*raw = *p
+		return nil
+	}
+	if codec == nil {
+		codec = JSON
+	}
+	if err := codec.Decode(p, v); err != nil {
+		return fmt.Errorf("%w: %w", ErrUnreadable, err)
+	}
+	return nil
+}
+
+// isEmpty reports whether a payload stands for no value, in one of the two ways that clients have.
+func isEmpty(p *Payload) bool {
+	return p == nil || p.Type == jsonType && bytes.Equal(p.Body, null)
+}
+
+// isIterator reports whether v is an iter.Seq or an iter.Seq2, whose body runs only in a loop.
+func isIterator(v any) bool {
+	t := reflect.TypeOf(v)
+	return t != nil && t.Kind() == reflect.Func && (t.CanSeq() || t.CanSeq2())
+}

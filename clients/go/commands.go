@@ -1,0 +1,295 @@
+package tenure
+
+import (
+	"context"
+	"net/url"
+	"slices"
+	"strings"
+	"time"
+
+	"tenure/internal/wire"
+)
+
+// ClusterTime is a reading of the cluster's clock, in milliseconds. It is no time of day: it stands
+// still while the cluster is down.
+type ClusterTime int64
+
+// Add returns the time t+d.
+func (t ClusterTime) Add(d time.Duration) ClusterTime {
+	return t + ClusterTime(d.Milliseconds())
+}
+
+// A Grant is the answer to an acquire that has got its records.
+type Grant struct {
+	// Token is the fencing token. Each later holder has a larger one.
+	Token uint64
+	// Attempt is the name of this try.
+	Attempt    string
+	LeaseUntil ClusterTime
+	// TookOver lists the earlier holders that ended without a result, at most one for each record.
+	TookOver []Predecessor
+	// Resumed means that this attempt held the record already: its caller has come back after a
+	// crash, or an answer was lost, which may have named an earlier holder.
+	Resumed bool
+	// Manual means that a record is in a scope in which nobody takes over without an operator.
+	Manual bool
+}
+
+// MayHaveRun reports whether the action may have had its effect before.
+func (g *Grant) MayHaveRun() bool {
+	return len(g.TookOver) > 0 || g.Resumed
+}
+
+// A Predecessor is a holder from which a record was taken over.
+type Predecessor struct {
+	Token    uint64
+	Holder   string
+	Acquired ClusterTime
+	// Position is the index of its record, in a command for several.
+	Position int
+}
+
+// A Record is what the cluster has under a name.
+type Record struct {
+	// Complete tells a record that is done from one in progress.
+	Complete    bool
+	Token       uint64
+	Holder      string
+	Fingerprint string
+
+	// While it is in progress.
+	Acquired, LeaseUntil ClusterTime
+	LeaseLeft            time.Duration
+
+	// When it is complete. Payload is nil if there is no result.
+	Completed, Expires ClusterTime
+	Payload            *Payload
+}
+
+// Acquire takes a record, and sends no heartbeats. Without an error the caller holds it. Else the
+// error is, among others, an [AlreadyCompleteError] with the result, or an [InProgressError].
+func (c *Client) Acquire(ctx context.Context, scope, key string, opts ...Option) (*Grant, error) {
+	return c.acquireAlone(ctx, one(scope, key), opts)
+}
+
+// Extend is a heartbeat: it makes the lease last at least this long from now, and returns its end.
+func (c *Client) Extend(ctx context.Context, scope, key string, token uint64, lease time.Duration, opts ...Option) (ClusterTime, error) {
+	return c.byHolder(ctx, wire.OpExtend, one(scope, key), token, append(slices.Clip(opts), WithLease(lease)))
+}
+
+// Complete stores a result, which may be nil. When it returns nil, a majority has the record on disk.
+func (c *Client) Complete(ctx context.Context, scope, key string, token uint64, result *Payload, opts ...Option) error {
+	_, err := c.byHolder(ctx, wire.OpComplete, withPayload(one(scope, key), result), token, opts)
+	return err
+}
+
+// Release deletes a record, and with it every sign that its action may have had an effect.
+func (c *Client) Release(ctx context.Context, scope, key string, token uint64, opts ...Option) error {
+	_, err := c.byHolder(ctx, wire.OpRelease, one(scope, key), token, opts)
+	return err
+}
+
+// Abandon ends a lease at once, and leaves the record: the next holder is told that it took over.
+func (c *Client) Abandon(ctx context.Context, scope, key string, token uint64, opts ...Option) error {
+	_, err := c.byHolder(ctx, wire.OpAbandon, one(scope, key), token, opts)
+	return err
+}
+
+// AcquireAll is [Client.Acquire] for up to 16 records: it takes all with one token, or none. It
+// never waits, so there is no deadlock.
+func (c *Client) AcquireAll(ctx context.Context, names []Name, opts ...Option) (*Grant, error) {
+	return c.acquireAlone(ctx, several(names), opts)
+}
+
+// ExtendAll is [Client.Extend] for several records. It returns the end that comes first.
+func (c *Client) ExtendAll(ctx context.Context, names []Name, token uint64, lease time.Duration, opts ...Option) (ClusterTime, error) {
+	return c.byHolder(ctx, wire.OpExtend, several(names), token, append(slices.Clip(opts), WithLease(lease)))
+}
+
+// CompleteAll is [Client.Complete] for several records. Each gets the result.
+func (c *Client) CompleteAll(ctx context.Context, names []Name, token uint64, result *Payload, opts ...Option) error {
+	_, err := c.byHolder(ctx, wire.OpComplete, withPayload(several(names), result), token, opts)
+	return err
+}
+
+// ReleaseAll is [Client.Release] for several records.
+func (c *Client) ReleaseAll(ctx context.Context, names []Name, token uint64, opts ...Option) error {
+	_, err := c.byHolder(ctx, wire.OpRelease, several(names), token, opts)
+	return err
+}
+
+// AbandonAll is [Client.Abandon] for several records.
+func (c *Client) AbandonAll(ctx context.Context, names []Name, token uint64, opts ...Option) error {
+	_, err := c.byHolder(ctx, wire.OpAbandon, several(names), token, opts)
+	return err
+}
+
+// Get reads a record. If there is none, the error matches [ErrAbsent].
+func (c *Client) Get(ctx context.Context, scope, key string, opts ...Option) (*Record, error) {
+	o, err := c.options(opts)
+	switch {
+	case err != nil:
+		return nil, err
+	case scope == "":
+		return nil, invalid("scope", "it is empty")
+	case key == "":
+		return nil, invalid("key", "it is empty")
+	}
+	call := c.newCall(ctx, wire.OpGet, one(scope, key), o)
+	call.Path = "/v1/scopes/" + segment(scope) + "/keys/" + segment(key)
+	if o.stale {
+		call.Path += "?consistency=stale"
+	}
+	a, err := c.send(ctx, call)
+	if err != nil {
+		return nil, err
+	}
+	return &Record{
+		Complete:    a.State == "complete",
+		Token:       a.Token,
+		Holder:      a.Holder,
+		Fingerprint: a.Fingerprint,
+		Acquired:    ClusterTime(a.AcquiredMs),
+		LeaseUntil:  ClusterTime(a.LeaseUntilMs),
+		LeaseLeft:   time.Duration(a.LeaseLeftMs) * time.Millisecond,
+		Completed:   ClusterTime(a.CompletedMs),
+		Expires:     ClusterTime(a.ExpiresMs),
+		Payload:     (*Payload)(a.Payload),
+	}, nil
+}
+
+// segment escapes a part of a path. A gateway would take dots for a folder.
+func segment(name string) string {
+	return strings.ReplaceAll(url.PathEscape(name), ".", "%2E")
+}
+
+// Waited is the state in which [Client.Wait] has found a record.
+type Waited struct {
+	// Outcome is "complete", "absent", "lease_expired" or "timeout".
+	Outcome string
+	// Payload is the result of a complete record, if it has one.
+	Payload *Payload
+}
+
+// Wait waits up to d until a record is complete or free, without acquiring it.
+func (c *Client) Wait(ctx context.Context, scope, key string, d time.Duration, opts ...Option) (Waited, error) {
+	o, err := c.options(append(slices.Clip(opts), WithWait(d)))
+	if err != nil {
+		return Waited{}, err
+	}
+	call := c.newCall(ctx, wire.OpWait, one(scope, key), o)
+	call.Wait = o.wait
+	a, err := c.send(ctx, call)
+	if err != nil {
+		return Waited{}, err
+	}
+	return Waited{a.Outcome, (*Payload)(a.Payload)}, nil
+}
+
+// Purge deletes up to limit expired records, which the nodes also do by themselves. It is not sent
+// again after an unknown outcome.
+func (c *Client) Purge(ctx context.Context, limit int, opts ...Option) (deleted int, more bool, err error) {
+	o, err := c.options(opts)
+	if err != nil {
+		return 0, false, err
+	}
+	a, err := c.send(ctx, c.newCall(ctx, wire.OpPurge, wire.Command{Limit: &limit, NotAfterMs: int64(o.notAfter)}, o))
+	if err != nil {
+		return 0, false, err
+	}
+	return a.Deleted, a.More, nil
+}
+
+func (c *Client) acquireAlone(ctx context.Context, records wire.Command, opts []Option) (*Grant, error) {
+	o, err := c.options(opts)
+	if err != nil {
+		return nil, err
+	}
+	records.NotAfterMs = int64(o.notAfter)
+	grant, _, err := c.acquire(ctx, records, o)
+	return grant, err
+}
+
+// acquire also returns the time before the send that was answered. The lease began after that.
+func (c *Client) acquire(ctx context.Context, records wire.Command, o *options) (*Grant, time.Duration, error) {
+	if c.closing.Err() != nil {
+		return nil, 0, ErrClosed
+	}
+	if records.Names != nil && o.wait > 0 {
+		return nil, 0, invalid("wait_ms", "an acquire of several records never waits")
+	}
+	command := records
+	command.Holder, command.Fingerprint = c.config.Holder, o.fingerprint
+	command.LeaseMs, command.TTLMs = milliseconds(&o.lease), milliseconds(o.ttl)
+	if command.Attempt = o.attempt; o.attempt == nil {
+		attempt := NewAttempt()
+		command.Attempt = &attempt
+	}
+	call := c.newCall(ctx, wire.OpAcquire, command, o)
+	call.Wait = o.wait
+	// A caller that names its attempt may come back for the lease. For any other, nobody will.
+	if o.attempt == nil {
+		call.Orphans, call.Orphaned = &c.pending, func(late wire.Reply) {
+			if late.Outcome == "acquired" {
+				records.NotAfterMs = 0
+				c.newLease(ctx, records, grantOf(late.Answer, *command.Attempt), late.SentAt, o).End(ErrNotBegun)
+			}
+		}
+	}
+	reply, err := c.send(ctx, call)
+	switch {
+	case err != nil:
+		return nil, 0, err
+	case reply.Outcome == "replay":
+		completed, expires := ClusterTime(reply.CompletedMs), ClusterTime(reply.ExpiresMs)
+		return nil, 0, &AlreadyCompleteError{reply.Token, (*Payload)(reply.Payload), completed, expires, o.codec}
+	}
+	return grantOf(reply.Answer, *command.Attempt), reply.SentAt, nil
+}
+
+func grantOf(a *wire.Answer, attempt string) *Grant {
+	grant := &Grant{
+		Token:      a.Token,
+		Attempt:    attempt,
+		LeaseUntil: ClusterTime(a.LeaseUntilMs),
+		Resumed:    a.Resumed,
+		Manual:     a.Manual || a.TTLUntilMs == wire.Never,
+	}
+	for position, p := range a.TookOver {
+		if p != nil {
+			grant.TookOver = append(grant.TookOver, Predecessor{p.Token, p.Holder, ClusterTime(p.AcquiredMs), position})
+		}
+	}
+	return grant
+}
+
+// byHolder sends a command with a token. It returns the end of the lease after an extend.
+func (c *Client) byHolder(ctx context.Context, op string, command wire.Command, token uint64, opts []Option) (ClusterTime, error) {
+	o, err := c.options(opts)
+	if err != nil {
+		return 0, err
+	}
+	command.NotAfterMs = int64(o.notAfter)
+	reply, err := c.send(ctx, c.holderCall(ctx, op, command, token, o))
+	if err != nil {
+		return 0, err
+	}
+	return ClusterTime(reply.LeaseUntilMs), nil
+}
+
+func (c *Client) holderCall(ctx context.Context, op string, command wire.Command, token uint64, o *options) *wire.Call {
+	command.Token = &token
+	switch op {
+	case wire.OpExtend:
+		command.LeaseMs = milliseconds(&o.lease)
+	case wire.OpComplete:
+		command.TTLMs = milliseconds(o.ttl)
+	}
+	return c.newCall(ctx, op, command, o)
+}
+
+// withPayload takes a copy, because a send may outlast its call.
+func withPayload(command wire.Command, result *Payload) wire.Command {
+	command.Payload = (*wire.Payload)(result.clone())
+	return command
+}

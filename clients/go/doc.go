@@ -1,0 +1,18 @@
+// Package tenure makes an action happen once. The first caller runs it and records its result in a
+// Tenure cluster. Every duplicate, in any process and language, gets that result.
+//
+// Make one [Client] and share it. Then, from the most convenient to the most basic:
+//
+//   - [Once] runs one action, and [OnceMany] the actions for a poll of a queue.
+//   - [Client.Hold] and [Client.Lease] hold a record with heartbeats, as a lock or for a job.
+//   - [Client.Acquire], [Client.Complete] and the other commands send one request each.
+//
+// Package tenure/idempotency is a middleware for net/http, module tenure/tenuregocron serves gocron,
+// and package tenure/tenuretest starts a cluster for a test.
+//
+// # Errors
+//
+// An error that matches [ErrUnknown] means that the command may have committed, or still may. Every
+// other error of a command means that it was refused, and has changed nothing. Test for a kind with
+// [errors.Is] and the variables Err…, and get at its details with [errors.As].
+package tenure

@@ -1,0 +1,92 @@
+package tenure
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+)
+
+// An Ending is a way in which a lease ends without a result.
+type Ending string
+
+const (
+	// Release deletes the record. The next caller runs the action as if it were the first.
+	Release Ending = "release"
+	// Abandon ends the lease at once. The next holder is told that it took over. In a manual scope
+	// the record waits for an operator.
+	Abandon Ending = "abandon"
+	// Keep sends nothing. The lease runs out, and then the record is as after Abandon.
+	Keep Ending = "keep"
+)
+
+// An action wraps one of these in its error to say what it knows of its effect.
+var (
+	// ErrUnsure says that the action may have had its effect, or may still have it. See [Unsure].
+	ErrUnsure = errors.New("the action may have had its effect")
+	// ErrNotBegun says that the action has certainly done nothing.
+	ErrNotBegun = errors.New("the action has not begun")
+)
+
+// Unsure wraps the error of an action that may have had its effect, such as the timeout of a
+// payment. The lease then runs out, and the next holder is told. Unsure(nil) is nil.
+func Unsure(err error) error {
+	if err == nil {
+		return nil
+	}
+	return fmt.Errorf("%w: %w", ErrUnsure, err)
+}
+
+// errFailed stands for an error that is not known, and errCutOff for one that must leave a trace.
+var (
+	errFailed = errors.New("the action has failed")
+	errCutOff = fmt.Errorf("the action was cut off: %w", context.Canceled)
+)
+
+// facts are what a holder knows when its action has stopped.
+type facts struct {
+	grant   *Grant
+	err     error  // of the action
+	isCut   bool   // the caller's context has ended
+	isKept  bool   // Keep was called, a complete was tried, or the lease counts as lost
+	onError Ending // the caller's own choice
+}
+
+// chooseEnding is the one place that decides how a lease ends without a result.
+func chooseEnding(f facts) Ending {
+	switch {
+	case f.isKept || errors.Is(f.err, ErrUnsure):
+		return Keep
+	case f.err == nil:
+		return Release
+	case errors.Is(f.err, ErrNotBegun):
+		if f.grant.MayHaveRun() {
+			return Abandon
+		}
+		return Release
+	case f.isCut || isInterruption(f.err):
+		return Abandon
+	case f.onError != "":
+		return f.onError
+	case f.grant.MayHaveRun() || f.grant.Manual:
+		return Abandon
+	}
+	return Release
+}
+
+// isInterruption reports whether an error has a cancellation or a timeout anywhere in its tree.
+func isInterruption(err error) bool {
+	if timeout, ok := err.(interface{ Timeout() bool }); ok && timeout.Timeout() {
+		return true
+	}
+	if errors.Is(err, context.Canceled) || errors.Is(err, context.DeadlineExceeded) {
+		return true
+	}
+	switch wrapper := err.(type) {
+	case interface{ Unwrap() error }:
+		return isInterruption(wrapper.Unwrap())
+	case interface{ Unwrap() []error }:
+		return slices.ContainsFunc(wrapper.Unwrap(), isInterruption)
+	}
+	return false
+}

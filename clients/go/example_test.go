@@ -1,0 +1,251 @@
+package tenure_test
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"log"
+	"net/http"
+	"net/http/httptest"
+	"os"
+	"strings"
+	"testing"
+	"time"
+
+	"tenure"
+	"tenure/idempotency"
+	"tenure/internal/dev"
+	"tenure/tenuretest"
+)
+
+// The code of docs/use/go.md is in this file, and in that of tenuregocron.
+
+var (
+	ctx    = context.Background()
+	client *tenure.Client
+)
+
+func TestMain(m *testing.M) {
+	cluster := must(dev.StartInMemory("", 1))
+	defer cluster.Stop()
+	for _, name := range []string{"CA", "CREDENTIAL", "CREDENTIAL_FILE", "REGION"} {
+		os.Unsetenv("TENURE_" + name)
+	}
+	os.Setenv("TENURE_ENDPOINTS", cluster.Nodes[0].RPC)
+	client = must(tenure.NewClient(tenure.Config{}))
+	m.Run()
+}
+
+func Example() {
+	client, err := tenure.NewClient(tenure.Config{}) // TENURE_ENDPOINTS, or Config.Endpoints
+	if err != nil {
+		log.Fatal(err)
+	}
+	defer client.Close() // waits for results that are still being recorded
+
+	for range 2 {
+		result, err := tenure.Once(ctx, client, "mail", "order-1", func(ctx context.Context, _ *tenure.Lease) (string, error) {
+			fmt.Println("sending")
+			return "sent", nil
+		})
+		if err != nil {
+			log.Fatal(err)
+		}
+		fmt.Println(result.Value, result.Replayed)
+	}
+	// Output:
+	// sending
+	// sent false
+	// sent true
+}
+
+type Order struct {
+	ID    int64 `json:"id"`
+	Cents int64 `json:"cents"`
+}
+
+type Receipt struct{ Reference string }
+
+// A bank loses the answer to its first charge.
+type bank struct{ charges map[string]Receipt }
+
+func (b bank) Charge(_ context.Context, reference string, _ int64) (Receipt, error) {
+	b.charges[reference] = Receipt{reference}
+	return Receipt{}, errors.New("connection reset")
+}
+
+func (b bank) Find(_ context.Context, reference string) (Receipt, bool, error) {
+	receipt, ok := b.charges[reference]
+	return receipt, ok, nil
+}
+
+func ExampleOnce() {
+	bank := bank{map[string]Receipt{}}
+
+	pay := func(ctx context.Context, order Order) (Receipt, error) {
+		hash, err := tenure.PortableFingerprint(order)
+		if err != nil {
+			return Receipt{}, err
+		}
+		result, err := tenure.Once(ctx, client, "payments", order.ID, func(ctx context.Context, lease *tenure.Lease) (Receipt, error) {
+			reference := "payments/" + lease.Name().Key
+			if lease.MayHaveRun() {
+				if receipt, found, err := bank.Find(ctx, reference); found || err != nil {
+					return receipt, err
+				}
+			}
+			receipt, err := bank.Charge(ctx, reference, order.Cents)
+			return receipt, tenure.Unsure(err) // the card may have been charged
+		}, tenure.WithFingerprint(hash), tenure.WithLease(2*time.Second), tenure.WithWait(10*time.Second))
+		return result.Value, err
+	}
+
+	fmt.Println(pay(ctx, Order{7, 990}))
+	fmt.Println(pay(ctx, Order{7, 990}))
+	_, err := pay(ctx, Order{7, 1})
+	fmt.Println(errors.Is(err, tenure.ErrFingerprintMismatch))
+	// Output:
+	// {} the action may have had its effect: connection reset
+	// {payments/7} <nil>
+	// true
+}
+
+func ExampleNotRecordedError() {
+	render := func(context.Context, *tenure.Lease) ([]byte, error) { return make([]byte, 2<<20), nil }
+
+	result, err := tenure.Once(ctx, client, "reports", "may", render)
+	var unrecorded *tenure.NotRecordedError
+	if errors.As(err, &unrecorded) && errors.Is(err, tenure.ErrTooLarge) {
+		err = unrecorded.Lease.Complete(ctx, result.Value[:100])
+	}
+
+	fmt.Println(len(result.Value), err)
+	result, err = tenure.Once(ctx, client, "reports", "may", render)
+	fmt.Println(len(result.Value), err)
+	// Output:
+	// 2097152 <nil>
+	// 100 <nil>
+}
+
+type Message struct{ ID string }
+
+func ExampleOnceMany() {
+	messages := []Message{{"a"}, {"a"}, {"b"}, {"c"}}
+	handle := func(m Message) error {
+		if fmt.Println("handling", m.ID); m.ID == "b" {
+			return errors.New("no stock")
+		}
+		return nil
+	}
+	commit := func(count int) { fmt.Println("committed", count) }
+
+	outcomes, err := tenure.OnceMany(ctx, client, "orders", messages,
+		func(m Message) string { return m.ID },
+		func(ctx context.Context, m Message, _ *tenure.Lease) (struct{}, error) {
+			return struct{}{}, handle(m)
+		})
+	commit(outcomes.Committable()) // the next poll begins at the item that err is about
+
+	fmt.Println(err)
+	// Output:
+	// handling a
+	// handling b
+	// handling c
+	// committed 2
+	// no stock
+}
+
+func ExampleClient_Hold() {
+	importAll := func(context.Context, uint64) (int, error) { return 3, nil }
+
+	err := client.Hold(ctx, "import", "customers", func(ctx context.Context, lease *tenure.Lease) error {
+		rows, err := importAll(ctx, lease.Token())
+		if err != nil {
+			return err
+		}
+		return lease.Complete(ctx, rows) // without this, the record is released, as a lock
+	})
+
+	fmt.Println(err)
+	var done *tenure.AlreadyCompleteError
+	if _, err := client.Lease(ctx, "import", "customers"); errors.As(err, &done) {
+		var rows int
+		err := done.Decode(&rows)
+		fmt.Println(rows, err)
+	}
+	// Output:
+	// <nil>
+	// 3 <nil>
+}
+
+func ExampleClient_LeaseAll() {
+	transfer := func(context.Context, uint64) error { return nil }
+	run := func() error {
+		lease, err := client.LeaseAll(ctx, []tenure.Name{{Scope: "accounts", Key: "ada"}, {Scope: "accounts", Key: "bob"}})
+		if err != nil {
+			return err
+		}
+		defer lease.Close()
+		if err := transfer(lease.Context(), lease.Token()); err != nil {
+			return err
+		}
+		return lease.Release(ctx)
+	}
+	fmt.Println(run(), run())
+	// Output: <nil> <nil>
+}
+
+func ExampleClient_Acquire() {
+	grant, err := client.Acquire(ctx, "mail", "order-3", tenure.WithLease(time.Minute))
+	if err == nil {
+		err = client.Complete(ctx, "mail", "order-3", grant.Token, &tenure.Payload{Type: "text/plain", Body: []byte("sent")})
+	}
+
+	fmt.Println(err, string(must(client.Get(ctx, "mail", "order-3")).Payload.Body))
+	// Output: <nil> sent
+}
+
+func Example_middleware() {
+	accountOf := func(*http.Request) string { return "ada" }
+	authenticate := func(next http.Handler) http.Handler { return next }
+
+	once, err := idempotency.New(client, "shop", accountOf, idempotency.Options{})
+	if err != nil {
+		log.Fatal(err)
+	}
+	mux := http.NewServeMux()
+	mux.HandleFunc("POST /payments", func(w http.ResponseWriter, r *http.Request) {
+		lease := idempotency.LeaseFrom(r.Context())
+		w.WriteHeader(http.StatusCreated)
+		fmt.Fprint(w, "paid ", lease.Name().Key)
+	})
+	handler := authenticate(once.Wrap(mux))
+
+	server := httptest.NewServer(handler)
+	defer server.Close()
+	for range 2 {
+		request := must(http.NewRequest("POST", server.URL+"/payments", strings.NewReader("500")))
+		request.Header.Set("Idempotency-Key", "8e03978e")
+		response := must(server.Client().Do(request))
+		fmt.Println(response.StatusCode, string(must(io.ReadAll(response.Body))), response.Header["Idempotent-Replayed"])
+	}
+	// Output:
+	// 201 paid 8e03978e []
+	// 201 paid 8e03978e [true]
+}
+
+func TestAPausedWorkerIsTakenOver(t *testing.T) {
+	cluster := tenuretest.Start(t, tenuretest.ManualClock())
+	if _, err := cluster.Client().Acquire(t.Context(), "mail", "order-1"); err != nil {
+		t.Fatal(err)
+	}
+	cluster.Advance(31 * time.Second)
+	cluster.Inject(tenuretest.LoseAnswer, tenuretest.On{Op: "complete"})
+	result, err := tenure.Once(t.Context(), cluster.Client(), "mail", "order-1", func(_ context.Context, lease *tenure.Lease) (bool, error) {
+		return lease.MayHaveRun(), nil
+	})
+	if err != nil || !result.Value {
+		t.Fatal(result, err)
+	}
+}

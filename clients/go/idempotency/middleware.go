@@ -1,0 +1,294 @@
+// Package idempotency is a net/http middleware for the header field Idempotency-Key. It runs the
+// handler for the first request with a key, and gives its response to all others, on any instance of
+// the service and in any language.
+//
+// A response is held back until it is recorded, so the middleware is not for event streams.
+package idempotency
+
+import (
+	"bytes"
+	"cmp"
+	"context"
+	"crypto/sha256"
+	"errors"
+	"fmt"
+	"io"
+	"log/slog"
+	"net/http"
+	"slices"
+	"strings"
+	"sync/atomic"
+	"time"
+	"unicode"
+	"unicode/utf8"
+
+	"tenure"
+	"tenure/internal/defaults"
+	"tenure/internal/tally"
+)
+
+// Options change a [Middleware]. The zero value has the defaults.
+type Options struct {
+	// Methods are those that are covered. The default is POST and PATCH. Others pass through.
+	Methods []string
+	// Optional lets a request without a key pass through. By default it is refused.
+	Optional bool
+	// Strict takes only keys in double quotes, as the IETF draft has them.
+	Strict bool
+
+	// Lease is how long a handler is protected without a heartbeat. The default is 30 s.
+	Lease time.Duration
+	// TTL is how long a response is kept. A later retry runs again. The default is 24 h.
+	TTL time.Duration
+	// Wait is how long a duplicate waits for the first response before it gets 409.
+	Wait time.Duration
+	// RetryAfter is the longest Retry-After. The default is 1 s.
+	RetryAfter time.Duration
+
+	// RequestLimit is the most bytes of a request's body, which is held in memory. The default is
+	// 1 MiB.
+	RequestLimit int
+	// ResponseLimit is the most bytes of a body that is stored. A larger one is sent, and its
+	// retries get response_not_kept. The default and maximum is 1 MiB.
+	ResponseLimit int
+	// RunningLimit is the most handlers that run at a time. The default is 1024.
+	RunningLimit int
+	// UnstoredHeaders are left out of a stored response. If nil, that is Set-Cookie, with which a
+	// replay could bring back a session that has ended.
+	UnstoredHeaders []string
+
+	// Fingerprint returns what makes two requests the same, in place of method, target and body.
+	Fingerprint func(r *http.Request, body []byte) []byte
+	// Store decides whether a response is stored. Its Body is nil if it is too large or broke off.
+	// The default is [IsFinal] of its status.
+	Store func(*Response) bool
+	// Strip changes Header and Body of the copy that is stored. The first client gets the original.
+	Strip func(*Response)
+	// Refusal gives the middleware's own answers another body. Status and Retry-After stay.
+	Refusal func(Problem) (contentType string, body []byte)
+
+	// Logger gets the failures that no client hears of. The default is [slog.Default].
+	Logger *slog.Logger
+}
+
+// A Response is what a handler has written, without the header fields of outer middleware.
+type Response struct {
+	Status int
+	Header http.Header
+	Body   []byte
+}
+
+// notBegun are the statuses which say that the request was not carried out, and ask for it again.
+var notBegun = []int{307, 308, 401, 407, 421, 425}
+
+// IsFinal reports whether a status is the last word on its request. The others, which are 307, 308,
+// 401, 407, 408, 421, 425, 429 and 5xx, ask for the request again.
+func IsFinal(status int) bool {
+	return status >= 200 && status < 500 && status != 408 && status != 429 && !slices.Contains(notBegun, status)
+}
+
+// A Middleware serves one service. It may wrap any number of handlers.
+type Middleware struct {
+	client     *tenure.Client
+	service    string
+	principal  func(*http.Request) string
+	options    Options
+	running    tally.Tally
+	isDraining atomic.Bool
+}
+
+// New makes the middleware of a service, whose scopes are "service.<hash of the principal>".
+//
+// Each principal has its own keys, so principal must return who has sent a request, as your
+// authentication has found. A request for which it returns "" gets 403.
+func New(client *tenure.Client, service string, principal func(*http.Request) string, o Options) (*Middleware, error) {
+	o.Lease, o.TTL = cmp.Or(o.Lease, defaults.Lease), cmp.Or(o.TTL, 24*time.Hour)
+	o.RetryAfter, o.RunningLimit = cmp.Or(o.RetryAfter, time.Second), cmp.Or(o.RunningLimit, 1024)
+	o.RequestLimit, o.ResponseLimit = cmp.Or(o.RequestLimit, 1<<20), cmp.Or(o.ResponseLimit, defaults.PayloadBytes)
+	if len(o.Methods) == 0 {
+		o.Methods = []string{http.MethodPost, http.MethodPatch}
+	}
+	if o.UnstoredHeaders == nil {
+		o.UnstoredHeaders = []string{"Set-Cookie"}
+	}
+	if o.Store == nil {
+		o.Store = func(r *Response) bool { return IsFinal(r.Status) }
+	}
+	isService := utf8.ValidString(service) && utf8.RuneCountInString(service) <= 63 && strings.TrimSpace(service) != "" &&
+		!strings.ContainsFunc(service, func(r rune) bool { return r == ':' || unicode.IsControl(r) })
+	for _, rule := range []struct {
+		field  string
+		holds  bool
+		detail string
+	}{
+		{"client", client != nil, "must not be nil"},
+		{"service", isService, "must have 1 to 63 characters and no ':'"},
+		{"principal", principal != nil, "must not be nil"},
+		{"Lease", o.Lease >= 2*time.Millisecond && o.Lease <= 24*time.Hour, "must be 2ms to 24h"},
+		{"TTL", o.TTL >= time.Millisecond && o.TTL <= 3650*24*time.Hour, "must be 1ms to 3650 days"},
+		{"Wait", o.Wait >= 0 && o.Wait <= defaults.WaitMax, "must be 0 to 24h"},
+		{"RetryAfter", o.RetryAfter > 0, "must not be negative"},
+		{"RequestLimit", o.RequestLimit > 0, "must not be negative"},
+		{"ResponseLimit", o.ResponseLimit > 0 && o.ResponseLimit <= defaults.PayloadBytes, "must be at most 1048576 bytes"},
+		{"RunningLimit", o.RunningLimit > 0, "must be at least 1"},
+	} {
+		if !rule.holds {
+			return nil, &tenure.RefusedError{Code: "invalid_argument", Field: rule.field, Detail: rule.detail}
+		}
+	}
+	return &Middleware{client: client, service: service, principal: principal, options: o}, nil
+}
+
+// Name returns the name of the record of a principal's key.
+func (m *Middleware) Name(principal, key string) tenure.Name {
+	return tenure.Name{Scope: fmt.Sprintf("%s.%x", m.service, sha256.Sum256([]byte(principal))), Key: key}
+}
+
+// Drain answers further requests with 503, and waits for the handlers that are running.
+// [http.Server.Shutdown] waits for them too, unless they run behind an [http.TimeoutHandler] or their
+// HTTP/2 connection is gone.
+func (m *Middleware) Drain(ctx context.Context) error {
+	m.isDraining.Store(true)
+	return m.running.Wait(ctx)
+}
+
+type leaseKey struct{}
+
+// LeaseFrom returns the lease of the handler whose request has this context, or nil if the request
+// is not covered. The middleware ends it; a handler uses MayHaveRun, Keep and Token.
+func LeaseFrom(ctx context.Context) *tenure.Lease {
+	lease, _ := ctx.Value(leaseKey{}).(*tenure.Lease)
+	return lease
+}
+
+// Wrap returns next behind the middleware.
+//
+// The context of a covered request is not cancelled when its client disconnects, because the
+// response is stored for the retry. It is cancelled when the lease is lost.
+func (m *Middleware) Wrap(next http.Handler) http.Handler {
+	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		fields := r.Header.Values("Idempotency-Key")
+		isCovered := slices.ContainsFunc(m.options.Methods, func(method string) bool { return strings.ToUpper(method) == r.Method })
+		if !isCovered || len(fields) == 0 && m.options.Optional {
+			next.ServeHTTP(w, r)
+		} else if refusal := m.serve(w, r, fields, next); refusal != nil {
+			m.refuse(w, refusal)
+		}
+	})
+}
+
+// serve answers a covered request, or returns the problem to answer with.
+func (m *Middleware) serve(w http.ResponseWriter, r *http.Request, keyFields []string, next http.Handler) *Problem {
+	if len(keyFields) == 0 {
+		return problem("key_missing")
+	}
+	key, err := readKey(keyFields, m.options.Strict)
+	if err != nil {
+		return problem("key_malformed").with(err.Error())
+	}
+	principal := m.principal(r)
+	if principal == "" {
+		return problem("no_principal")
+	}
+	body, refusal := m.readBody(w, r)
+	if refusal != nil {
+		return refusal
+	}
+	id := identify(r, body, m.options.Fingerprint)
+
+	count := m.running.Add()
+	defer m.running.Done()
+	if m.isDraining.Load() {
+		return problem("shutting_down")
+	}
+	if count > m.options.RunningLimit {
+		return problem("too_many_running")
+	}
+
+	// A client that leaves ends the acquire, and nothing after it.
+	ctx, cancel := context.WithCancel(context.WithoutCancel(r.Context()))
+	defer cancel()
+	detach := context.AfterFunc(r.Context(), cancel)
+	lease, err := m.acquire(ctx, m.Name(principal, key), id)
+	if !detach() && err == nil {
+		lease.End(tenure.ErrNotBegun)
+		err = r.Context().Err()
+	}
+	if err != nil {
+		return m.answerWithout(w, r, id, err)
+	}
+	inner := r.WithContext(context.WithValue(lease.Context(), leaseKey{}, lease))
+	if inner.Body = http.NoBody; len(body) > 0 {
+		inner.Body = io.NopCloser(bytes.NewReader(body))
+	}
+	// Outer middleware reads the route from its request, and the server removes the files of its form.
+	defer func() { r.Pattern, r.MultipartForm = inner.Pattern, inner.MultipartForm }()
+	return m.run(w, inner, lease, next)
+}
+
+func (m *Middleware) readBody(w http.ResponseWriter, r *http.Request) ([]byte, *Problem) {
+	limit := int64(m.options.RequestLimit)
+	body, err := []byte(nil), error(&http.MaxBytesError{Limit: limit})
+	if r.ContentLength <= limit {
+		body, err = io.ReadAll(http.MaxBytesReader(w, cmp.Or[io.ReadCloser](r.Body, http.NoBody), limit))
+	}
+	var large *http.MaxBytesError
+	switch {
+	case errors.As(err, &large):
+		return nil, problem("body_too_large").with(fmt.Sprintf("nothing was run: the limit is %d bytes", large.Limit))
+	case err != nil:
+		return nil, problem("body_broken")
+	case len(body) == 0 && (r.ContentLength > 0 || len(r.PostForm) > 0) && m.options.Fingerprint == nil:
+		// All such requests would count as the same.
+		m.log().Error("tenure: outer middleware has read the request's body: move it inside, or set Options.Fingerprint")
+		return nil, problem("internal")
+	}
+	return body, nil
+}
+
+func (m *Middleware) acquire(ctx context.Context, name tenure.Name, id identity) (*tenure.Lease, error) {
+	try := func(fingerprint string) (*tenure.Lease, error) {
+		return m.client.Lease(ctx, name.Scope, name.Key, tenure.WithFingerprint(fingerprint),
+			tenure.WithLease(m.options.Lease), tenure.WithTTL(m.options.TTL), tenure.WithWait(m.options.Wait))
+	}
+	lease, err := try(id.fingerprint)
+	var mismatch *tenure.FingerprintMismatchError
+	if errors.As(err, &mismatch) && mismatch.Stored == id.ofBytes() {
+		return try(mismatch.Stored)
+	}
+	return lease, err
+}
+
+// answerWithout answers a request that has got no lease.
+func (m *Middleware) answerWithout(w http.ResponseWriter, r *http.Request, id identity, err error) *Problem {
+	var done *tenure.AlreadyCompleteError
+	var busy *tenure.InProgressError
+	switch {
+	case errors.As(err, &done):
+		return replay(w, r, done.Payload)
+	// The holder of a multipart request may have hashed its bytes, with another boundary.
+	case errors.As(err, &busy) && busy.FingerprintDiffers && !id.isMultipart, errors.Is(err, tenure.ErrFingerprintMismatch):
+		return problem("key_reused")
+	case busy != nil && busy.Expired:
+		p := problem("in_progress").with("it may have run, and is not run again until an operator of the service has settled it")
+		p.Expired = true
+		return p
+	case busy != nil:
+		p := problem("in_progress")
+		p.leaseLeft = max(busy.RetryAfter, time.Second)
+		return p
+	case errors.Is(err, tenure.ErrClosed):
+		return problem("shutting_down")
+	}
+	if r.Context().Err() == nil {
+		m.log().Warn("tenure: no lease, nothing was run", "service", m.service, "error", err)
+	}
+	if errors.Is(err, tenure.ErrInvalidArgument) {
+		return problem("internal")
+	}
+	return problem("store_unreachable")
+}
+
+func (m *Middleware) log() *slog.Logger {
+	return cmp.Or(m.options.Logger, slog.Default())
+}

@@ -1,0 +1,97 @@
+package idempotency
+
+import (
+	"cmp"
+	"encoding/json"
+	"net/http"
+	"strconv"
+	"time"
+)
+
+// A Problem is an answer of the middleware's own, as in RFC 9457.
+type Problem struct {
+	Type      string `json:"type"`
+	Title     string `json:"title"`
+	Status    int    `json:"status"`
+	Detail    string `json:"detail"`
+	Code      string `json:"code"`
+	Retryable bool   `json:"retryable"`
+	// Outcome is "refused" if no handler ran for this request, and else "unknown".
+	Outcome string `json:"outcome"`
+	// ResponseStatus is the status of a response that was not kept.
+	ResponseStatus int `json:"response_status,omitempty"`
+	// Expired means that the record waits for an operator.
+	Expired bool `json:"expired,omitempty"`
+
+	leaseLeft time.Duration
+}
+
+const (
+	sendAgain = "nothing was run: send it again with the same key"
+	sendLater = "nothing was run: send it again later with the same key"
+)
+
+// problems has the same words as the middleware of the other languages.
+var problems = map[string]Problem{
+	"key_missing": {Status: 400, Title: "Idempotency-Key is missing",
+		Detail: "send an Idempotency-Key that is new for each new request, and the same for its retries"},
+	"key_malformed": {Status: 400, Title: "Idempotency-Key is malformed"},
+	"body_broken":   {Status: 400, Title: "The request's body broke off", Detail: sendAgain, Retryable: true},
+	"no_principal": {Status: 403, Title: "The request is nobody's",
+		Detail: "keys are kept for each principal, and this request has none"},
+	"coding_not_accepted": {Status: 406, Title: "Run before, and the response is in another content coding"},
+	"in_progress": {Status: 409, Title: "A request is outstanding for this Idempotency-Key",
+		Detail: "it is being run: send it again with the same key for its response", Retryable: true},
+	"response_not_kept": {Status: 409, Title: "Run before, and the response was not kept",
+		Detail: "it is done and is not run again: read what it made by other means"},
+	"body_too_large": {Status: 413, Title: "The request's body is over the limit"},
+	"key_reused": {Status: 422, Title: "Idempotency-Key is already used",
+		Detail: "it came with another method, path, query or body: a new request takes a new key"},
+	"record_unreadable": {Status: 500, Title: "The record holds no response",
+		Detail: "it is not run again: the record of this key was not written by this layer, or by a later version of it"},
+	"response_broken": {Status: 500, Title: "The response's body broke off",
+		Detail: "it was run, and is not run again with this key", Outcome: "unknown"},
+	"internal": {Status: 500, Title: "The service met a defect of its own",
+		Detail: "nothing was run: the service's log has more"},
+	"store_unreachable": {Status: 503, Title: "The store of idempotency keys does not answer", Detail: sendAgain, Retryable: true},
+	"too_many_running":  {Status: 503, Title: "Too many requests are being run", Detail: sendLater, Retryable: true},
+	"shutting_down":     {Status: 503, Title: "The service is shutting down", Detail: sendLater, Retryable: true},
+	"lease_lost": {Status: 503, Title: "The request was stopped on the way",
+		Detail: "it ran in part, and may run again: send it again with the same key", Retryable: true, Outcome: "unknown"},
+}
+
+func problem(code string) *Problem {
+	p := problems[code]
+	p.Type, p.Code, p.Outcome = "urn:tenure:problem:"+code, code, cmp.Or(p.Outcome, "refused")
+	return &p
+}
+
+func (p *Problem) with(detail string) *Problem {
+	p.Detail = detail
+	return p
+}
+
+func (m *Middleware) refuse(w http.ResponseWriter, p *Problem) {
+	contentType, body := m.shape(*p)
+	w.Header().Set("Content-Type", contentType)
+	if p.Status == http.StatusServiceUnavailable || p.Code == "in_progress" {
+		wait := min(cmp.Or(p.leaseLeft, m.options.RetryAfter), m.options.RetryAfter)
+		w.Header().Set("Retry-After", strconv.Itoa(int((wait+time.Second-1)/time.Second)))
+	}
+	w.WriteHeader(p.Status)
+	w.Write(body)
+}
+
+func (m *Middleware) shape(p Problem) (contentType string, body []byte) {
+	contentType = "application/problem+json"
+	body, _ = json.Marshal(p)
+	if m.options.Refusal == nil {
+		return contentType, body
+	}
+	defer func() {
+		if cause := recover(); cause != nil {
+			m.log().Error("tenure: Options.Refusal has panicked", "service", m.service, "panic", cause)
+		}
+	}()
+	return m.options.Refusal(p)
+}

@@ -1,0 +1,294 @@
+package wire
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"math/rand/v2"
+	"net/http"
+	"time"
+
+	"tenure/internal/clock"
+	"tenure/internal/defaults"
+	"tenure/internal/tally"
+)
+
+// The operations. With [Command.Names], each of the first five concerns several records.
+const (
+	OpAcquire  = "acquire"
+	OpComplete = "complete"
+	OpRelease  = "release"
+	OpAbandon  = "abandon"
+	OpExtend   = "extend"
+	OpGet      = "get"
+	OpWait     = "wait"
+	OpPurge    = "purge"
+)
+
+const (
+	// sharedBytes is the size beyond which a command shares no batch, and so holds up none.
+	sharedBytes = 64 << 10
+	// pollMax is the longest pause of a call that waits without a connection.
+	pollMax = time.Second
+	// For how long a node is not taken as the leader after it has failed, or could not be reached.
+	shunFailed, shunUnreachable = time.Second, 10 * time.Second
+)
+
+// A Call is a command with all its retries.
+type Call struct {
+	Op          string
+	Path        string // only of OpGet
+	Command     Command
+	TraceParent string
+
+	Wait        time.Duration // for a record that is held
+	Timeout     time.Duration // on top of Wait
+	SendTimeout time.Duration
+
+	// Orphaned, if set, gets the answer that was on its way when the context ended. It runs as
+	// work of Orphans.
+	Orphaned func(Reply)
+	Orphans  *tally.Tally
+}
+
+// A Reply is the answer that ends a call: an outcome, or a refusal that a retry would not change.
+type Reply struct {
+	*Answer
+	// Unsettled means that an earlier send may have committed, or still may.
+	Unsettled bool
+	// SentAt is the time before the send that was answered, on [clock.Now].
+	SentAt time.Duration
+}
+
+// A Failure ends a call that has no answer.
+type Failure struct {
+	// Unsettled means that a send may have committed, or still may.
+	Unsettled bool
+	// Obstacle is what kept the last send from an answer.
+	Obstacle string
+	// Interrupted means that the context has ended.
+	Interrupted bool
+}
+
+// Do sends a command until an answer settles it, its time is over, or ctx ends.
+func (c *Cluster) Do(ctx context.Context, call *Call) (Reply, *Failure) {
+	d := delivery{Cluster: c, call: call, pause: defaults.PauseMin, waitsUntil: time.Now().Add(call.Wait)}
+	d.deadline = d.waitsUntil.Add(call.Timeout)
+	d.mustWait = call.Op == OpWait
+	d.mayShare = true
+	d.expires = call.Op == OpAcquire && call.Command.NotAfterMs == 0
+	if d.isRead() || call.Op == OpAcquire && call.Command.Names == nil {
+		d.nearNode = c.near.find(ctx, call.Timeout/2)
+	}
+	for ctx.Err() == nil {
+		t, r, ok := d.send(ctx)
+		if !ok {
+			break
+		}
+		pause, isLast := d.judge(t, r)
+		if isLast {
+			// A refusal alone is no reason to leave it: a region that is cut off answers duplicates.
+			if r.node != d.nearNode {
+				c.near.leave(d.nearNode)
+			}
+			c.heardTime(r.answer)
+			return Reply{r.answer, d.unsettled, r.sentAt}, nil
+		}
+		// With so little time left, the leader may never get to show that it answers.
+		if time.Until(d.deadline) < call.Timeout/2 {
+			c.near.leave(t.to)
+		}
+		// A purge has neither an attempt nor a token that would make it safe to repeat.
+		if time.Until(d.deadline) <= pause || d.unsettled && call.Op == OpPurge {
+			return Reply{}, &Failure{Unsettled: d.unsettled, Obstacle: d.obstacle}
+		}
+		if pause > 0 {
+			clock.Sleep(ctx, pause)
+		}
+	}
+	return Reply{}, &Failure{Unsettled: d.unsettled, Obstacle: d.obstacle, Interrupted: true}
+}
+
+// A delivery is the state of a call between its sends.
+type delivery struct {
+	*Cluster
+	call       *Call
+	nearNode   Address
+	waitsUntil time.Time
+	deadline   time.Time
+	pause      time.Duration
+	obstacle   string
+	waitLeft   time.Duration // at the present send
+	waited     time.Duration // how long the present send may wait at its node
+	mustWait   bool          // the record was found held
+	mayShare   bool
+	expires    bool
+	isRetry    bool
+	unsettled  bool
+}
+
+func (d *delivery) isRead() bool {
+	return d.call.Op == OpGet || d.call.Op == OpWait
+}
+
+// send sends the command once. It returns false if ctx has ended first.
+func (d *delivery) send(ctx context.Context) (*ticket, result, bool) {
+	t, lane := d.prepare()
+	left := time.Until(d.deadline)
+	lane.submit(t)
+	r, ok := lane.await(t, ctx.Done(), left)
+	if ok {
+		d.deadline = t.deadline
+		return t, r, true
+	}
+	orphaned := d.call.Orphaned
+	lingers := orphaned != nil && d.waited == 0
+	_, sent := lane.drop(t, !lingers)
+	d.unsettled = d.unsettled || sent && !d.isRead()
+	if sent && lingers {
+		d.call.Orphans.Go(func() {
+			if r, _ := lane.await(t, nil, lane.timeLeft(t)); r.err == nil {
+				orphaned(Reply{Answer: r.answer, SentAt: r.sentAt})
+			}
+		})
+	}
+	return t, r, false
+}
+
+func (d *delivery) prepare() (*ticket, *lane) {
+	call := d.call
+	d.waitLeft, d.waited = 0, 0
+	if call.Wait > 0 {
+		d.waitLeft = max(0, time.Until(d.waitsUntil)).Truncate(time.Millisecond)
+	}
+	if d.mustWait && d.waitLeft > 0 && !d.waits.isFull() {
+		d.waited = min(d.waitLeft, defaults.RequestWaitMax)
+	}
+	t := &ticket{
+		op:          call.Op,
+		path:        cmp.Or(call.Path, "/v1/"+call.Op),
+		command:     call.Command,
+		traceParent: call.TraceParent,
+		expires:     d.expires,
+		patience:    d.waited + call.SendTimeout,
+		deadline:    d.deadline,
+	}
+	if !d.isRetry {
+		t.to = d.nearNode
+	}
+	if ms := d.waited.Milliseconds(); call.Op == OpWait {
+		t.command.TimeoutMs = &ms
+	} else {
+		t.command.WaitMs = ms
+	}
+	isSingle := call.Command.Names == nil
+	if !isSingle {
+		t.path += "_all"
+	}
+	switch {
+	case d.waited > 0:
+		return t, &d.waits
+	case d.isRead() || call.Op == OpPurge || call.Command.size() > sharedBytes:
+		return t, &d.others
+	}
+	t.shares = d.mayShare && isSingle
+	switch {
+	case call.Op == OpExtend:
+		return t, &d.heartbeats
+	case call.Op != OpAcquire:
+		return t, &d.endings
+	case t.to != Address{}:
+		return t, &d.nearAcquires
+	}
+	return t, &d.acquires
+}
+
+// judge decides whether a result ends the call, and if not, how long to pause.
+func (d *delivery) judge(t *ticket, r result) (pause time.Duration, isLast bool) {
+	if r.err == errCalledOff {
+		return 0, false
+	}
+	if r.err != nil {
+		// The last send may have had no time. Then an earlier obstacle says more.
+		if d.obstacle == "" || time.Now().Before(d.deadline) {
+			d.obstacle = fmt.Sprintf("%v: %v", r.node, r.err)
+		}
+		d.unsettled = d.unsettled || !r.unsent && !d.isRead()
+		return d.retryElsewhere(r.node), false
+	}
+
+	code, isHeld := r.answer.Code, r.answer.Code == "in_progress" || r.answer.Outcome == "timeout"
+	switch {
+	case isHeld && d.waitLeft > d.waited:
+		d.note(r)
+		return d.poll(), false
+	case code == "too_late" && t.expires && t.command.NotAfterMs != 0:
+		// This machine's clock has lost time.
+		d.note(r)
+		d.expires = false
+		d.ahead.Store(nil)
+		return 0, false
+	case isHeld, code == "too_late", code == "lease_lost", code == "fingerprint_mismatch", code == "absent",
+		r.status == http.StatusOK && (r.answer.Outcome != "" || r.answer.State != ""):
+		return 0, true
+	}
+
+	d.note(r)
+	isRefused := r.answer.Outcome == "refused"
+	isUnproposed := code == "no_leader" || code == "shutting_down" || code == "not_leader"
+	isPassing := isUnproposed || code == "outcome_unknown"
+	switch {
+	case r.shared == ownRequest:
+		// So it was not the batch, and after an election many calls need theirs.
+		d.mayShare = d.mayShare || isPassing
+	case r.shared == wholeBatch:
+		if d.mayShare = false; isRefused && !isPassing && code != "overloaded" {
+			return 0, false
+		}
+	// A replay may have had no room in the answer, and the name of a field is that in the batch.
+	case code == "payload_too_large", code == "overloaded", code == "invalid_argument":
+		d.mayShare = false
+		return 0, false
+	}
+	switch {
+	case isUnproposed:
+	case code == "overloaded":
+		d.isRetry = true
+		return max(r.retryAfter, d.backOff(defaults.PauseMax)), false
+	case isRefused, code == "internal":
+		return 0, true
+	default:
+		// An answer without an outcome comes from a gateway, which may have passed the request on.
+		d.unsettled = d.unsettled || !d.isRead()
+	}
+	return d.retryElsewhere(r.node), false
+}
+
+func (d *delivery) note(r result) {
+	code := cmp.Or(r.answer.Code, r.answer.Outcome, "without a code")
+	d.obstacle = fmt.Sprintf("%v answered %d %s", r.node, r.status, code)
+}
+
+func (d *delivery) retryElsewhere(node Address) time.Duration {
+	d.isRetry = true
+	d.route.leave(node, shunFailed)
+	return d.backOff(defaults.PauseMax)
+}
+
+// poll returns the pause before the next look at a held record: none if a node can do the waiting.
+func (d *delivery) poll() time.Duration {
+	isFirst := !d.mustWait
+	d.mustWait = true
+	if d.waited > 0 || isFirst && !d.waits.isFull() {
+		d.pause = defaults.PauseMin
+		return 0
+	}
+	return min(d.backOff(pollMax), d.waitLeft)
+}
+
+// backOff returns the next pause. They double up to most, and have jitter.
+func (d *delivery) backOff(most time.Duration) time.Duration {
+	pause := min(d.pause, most)
+	d.pause = 2 * pause
+	return pause/2 + rand.N(pause/2)
+}

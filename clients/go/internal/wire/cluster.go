@@ -1,0 +1,217 @@
+// Package wire carries commands to a cluster over its HTTP API. It finds nodes, shares batches and
+// retries. What an answer means to a program is left to package tenure.
+package wire
+
+import (
+	"bytes"
+	"context"
+	"crypto/tls"
+	"encoding/json"
+	"errors"
+	"io"
+	"net"
+	"net/http"
+	"strconv"
+	"sync/atomic"
+	"time"
+
+	"tenure/internal/clock"
+)
+
+const (
+	// The most connections of each lane.
+	batchConnections, otherConnections, waitConnections = 8, 16, 32
+	// answerBytes is the most that is read of a response.
+	answerBytes = 32 << 20
+	// silence is how long a request may have no answer before its node must show that it is alive.
+	silence = 10 * time.Second
+)
+
+// Settings say how to reach a cluster. They are checked, and have their defaults.
+type Settings struct {
+	Endpoints     []Address
+	FollowsLeader bool
+	ClusterID     string
+	Region        string
+	Credential    string
+	TLS           *tls.Config
+	Dial          func(ctx context.Context, network, address string) (net.Conn, error)
+	DialTimeout   time.Duration
+}
+
+// A Cluster is the way to the nodes of one cluster.
+type Cluster struct {
+	Settings
+	route     *route
+	near      *near // nil without a region
+	transport *http.Transport
+	// A node refuses the commands of holders last, so they share no batch with acquires. Heartbeats
+	// wait behind nothing else.
+	acquires, nearAcquires, endings, heartbeats, others, waits lane
+	// ahead is cluster time less [clock.Now], in milliseconds, or nil if it is not known.
+	ahead atomic.Pointer[int64]
+}
+
+// New makes a Cluster. It connects at the first call.
+func New(settings Settings) *Cluster {
+	c := &Cluster{Settings: settings}
+	c.route = &route{
+		followsLeader: settings.FollowsLeader,
+		clusterID:     settings.ClusterID,
+		shunned:       map[Address]time.Time{},
+	}
+	for _, address := range settings.Endpoints {
+		c.route.endpoints = append(c.route.endpoints, endpoint{address, address})
+	}
+	if settings.Region != "" {
+		c.near = &near{cluster: c, searched: make(chan struct{})}
+	}
+	connections := 0
+	for l, limit := range map[*lane]int{
+		&c.acquires: batchConnections, &c.nearAcquires: batchConnections, &c.endings: batchConnections,
+		&c.heartbeats: batchConnections, &c.others: otherConnections, &c.waits: waitConnections,
+	} {
+		l.cluster, l.limit = c, limit
+		connections += limit
+	}
+	c.transport = &http.Transport{
+		DialContext: func(ctx context.Context, _, address string) (net.Conn, error) {
+			return c.dial(ctx, Address{address, false})
+		},
+		DialTLSContext: func(ctx context.Context, _, address string) (net.Conn, error) {
+			return c.dial(ctx, Address{address, true})
+		},
+		MaxConnsPerHost:     connections,
+		MaxIdleConnsPerHost: connections,
+		IdleConnTimeout:     30 * time.Second,
+		DisableCompression:  true,
+		// Go sends the head and a longer body in separate writes.
+		WriteBufferSize: 32 << 10,
+	}
+	return c
+}
+
+// CloseIdleConnections closes the connections that carry no request.
+func (c *Cluster) CloseIdleConnections() {
+	c.transport.CloseIdleConnections()
+}
+
+// A result is what became of one send of a command.
+type result struct {
+	node   Address
+	sentAt time.Duration // on [clock.Now]
+	shared sharing
+
+	// If there was an answer. One that is no JSON has no members.
+	status     int
+	answer     *Answer
+	retryAfter time.Duration
+	region     string
+
+	// If there was none.
+	err    error
+	unsent bool // no byte of it was written
+}
+
+// sharing says whose answer a result has.
+type sharing int
+
+const (
+	ownRequest sharing = iota
+	wholeBatch
+	placeInBatch
+)
+
+// newRequest makes a POST, or without a body a GET.
+func (c *Cluster) newRequest(ctx context.Context, node Address, path string, body []byte) *http.Request {
+	method := http.MethodPost
+	if body == nil {
+		method = http.MethodGet
+	}
+	request, err := http.NewRequestWithContext(ctx, method, node.String()+path, bytes.NewReader(body))
+	if err != nil {
+		panic(err) // addresses were parsed, and paths escaped
+	}
+	request.Header.Set("User-Agent", "tenure-go")
+	if body != nil {
+		request.Header.Set("Content-Type", "application/json")
+	}
+	if c.Credential != "" {
+		request.Header.Set("Authorization", "Bearer "+c.Credential)
+	}
+	return request
+}
+
+// exchange sends a request once. If batch is not nil, it gets the body of a 200.
+func (c *Cluster) exchange(node Address, request *http.Request, batch *batchAnswer) result {
+	var r result
+	// Go repeats a POST only if none of it was written, as long as it has no Idempotency-Key.
+	response, err := c.transport.RoundTrip(request)
+	if err == nil {
+		r, err = c.read(node, response, batch)
+	}
+	if err != nil {
+		var failed *dialError
+		if r = (result{err: err, unsent: errors.As(err, &failed)}); r.unsent && failed.refusal != nil {
+			r = *failed.refusal
+		}
+	}
+	r.node = node
+	return r
+}
+
+func (c *Cluster) read(node Address, response *http.Response, batch *batchAnswer) (result, error) {
+	defer response.Body.Close()
+	var body bytes.Buffer
+	body.Grow(int(min(max(response.ContentLength, 0), answerBytes)) + bytes.MinRead)
+	if _, err := body.ReadFrom(io.LimitReader(response.Body, answerBytes)); err != nil {
+		return result{}, err
+	}
+	r := result{status: response.StatusCode, answer: new(Answer), region: response.Header.Get("X-Tenure-Region")}
+	if seconds, err := strconv.ParseUint(response.Header.Get("Retry-After"), 10, 31); err == nil {
+		r.retryAfter = time.Duration(seconds) * time.Second
+	}
+	if batch != nil && r.status == http.StatusOK {
+		if json.Unmarshal(body.Bytes(), batch) != nil {
+			batch.Results = nil
+		}
+	} else if json.Unmarshal(body.Bytes(), r.answer) != nil {
+		r.answer = new(Answer)
+	}
+	c.route.heard(node, response.Header.Get("X-Tenure-Leader"))
+	return r, nil
+}
+
+// probe asks a node whether it is alive.
+func (c *Cluster) probe(ctx context.Context, node Address, limit time.Duration) result {
+	ctx, cancel := context.WithTimeout(ctx, limit)
+	defer cancel()
+	return c.exchange(node, c.newRequest(ctx, node, "/livez", nil), nil)
+}
+
+// watch gives a long request up if its node stops answering others.
+func (c *Cluster) watch(ctx context.Context, node Address, giveUp context.CancelCauseFunc) {
+	for clock.Sleep(ctx, silence) {
+		if c.probe(ctx, node, 2*c.DialTimeout).err != nil {
+			giveUp(errors.New("the node is silent"))
+		}
+	}
+}
+
+// clusterTime estimates the cluster's time after d, in milliseconds, or returns 0. The cluster is
+// never noticeably ahead of the estimate, because an outage counts as no time there.
+func (c *Cluster) clusterTime(d time.Duration) int64 {
+	ahead := c.ahead.Load()
+	if ahead == nil {
+		return 0
+	}
+	return *ahead + (clock.Now() + d).Milliseconds()
+}
+
+// heardTime takes note of the time of an answer, if that came from the log.
+func (c *Cluster) heardTime(answer *Answer) {
+	if answer.At.Slot != nil {
+		ahead := answer.At.NowMs - clock.Now().Milliseconds()
+		c.ahead.Store(&ahead)
+	}
+}

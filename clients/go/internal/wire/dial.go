@@ -1,0 +1,168 @@
+package wire
+
+import (
+	"bufio"
+	"bytes"
+	"cmp"
+	"context"
+	"crypto/tls"
+	"encoding/binary"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"net"
+	"net/http"
+	"os"
+	"time"
+)
+
+const advice = "give the address of a node, such as 127.0.0.1:7601"
+
+var errOtherCluster = errors.New("the node belongs to another cluster than this client: if that " +
+	"is intended, as after a restart of `tenure dev`, make a new client or restart this program; " +
+	"else check Endpoints and ClusterID")
+
+// A dialError means that there was no connection, and so that no byte of a command was sent.
+type dialError struct {
+	error
+	refusal *result // the node's answer to the handshake
+}
+
+// dial connects to a node, and asks on that connection for its cluster. So a token never reaches
+// another cluster, and a node that hangs is noticed before anything is sent to it.
+func (c *Cluster) dial(ctx context.Context, node Address) (conn net.Conn, err error) {
+	// The calls may all have ended by now, and then none of them would leave the node.
+	defer func() {
+		if err != nil && ctx.Err() == nil {
+			c.route.leave(node, shunUnreachable)
+			c.near.leave(node)
+		}
+	}()
+	conn, err = c.connect(ctx, node)
+	if err != nil {
+		return nil, &dialError{error: err}
+	}
+	hello, closes, err := c.handshake(conn, node)
+	switch {
+	case err != nil:
+		if !errors.Is(err, os.ErrDeadlineExceeded) && c.route.isEndpoint(node) {
+			err = c.greet(ctx, node)
+		}
+	// Only the cluster that made a credential knows it well enough to deny it something.
+	case hello.answer.Code == "permission_denied":
+	case hello.answer.Outcome == "refused":
+		conn.Close()
+		return nil, &dialError{errors.New(hello.answer.Detail), &hello}
+	case hello.status == http.StatusBadRequest && !node.TLS:
+		err = fmt.Errorf("it answered 400: if it expects TLS, give a CA, or https:// in the endpoint; else %s", advice)
+	case hello.answer.ClusterID == "":
+		err = fmt.Errorf("it answered %d, and is no node of Tenure: %s", hello.status, advice)
+	case !c.route.admits(hello.answer.ClusterID, hello.answer.Incarnation):
+		err = errOtherCluster
+	}
+	if err != nil || closes {
+		conn.Close()
+	}
+	if err == nil && closes {
+		// A gateway without keep-alive.
+		conn, err = c.connect(ctx, node)
+	}
+	if err != nil {
+		return nil, &dialError{error: err}
+	}
+	return conn, conn.SetDeadline(time.Time{})
+}
+
+// connect opens a connection, whose deadline is the end of the time for a dial.
+func (c *Cluster) connect(ctx context.Context, node Address) (net.Conn, error) {
+	deadline := time.Now().Add(c.DialTimeout)
+	ctx, cancel := context.WithDeadline(ctx, deadline)
+	defer cancel()
+	conn, err := c.Dial(ctx, "tcp", node.HostPort)
+	if err != nil {
+		return nil, err
+	}
+	conn.SetDeadline(deadline)
+	if !node.TLS {
+		return conn, nil
+	}
+	config := cmp.Or(c.TLS.Clone(), &tls.Config{})
+	host, _, _ := net.SplitHostPort(node.HostPort)
+	config.ServerName, config.NextProtos = cmp.Or(config.ServerName, host), nil
+	secured := tls.Client(conn, config)
+	if err := secured.HandshakeContext(ctx); err != nil {
+		conn.Close()
+		switch {
+		case errors.As(err, new(*tls.CertificateVerificationError)):
+			err = fmt.Errorf("its certificate is not accepted: %w", err)
+		case errors.As(err, new(tls.RecordHeaderError)):
+			err = errors.New("it does not speak TLS: give http:// in the endpoint, and no CA or credential")
+		}
+		return nil, err
+	}
+	return secured, nil
+}
+
+func (c *Cluster) handshake(conn net.Conn, node Address) (hello result, closes bool, err error) {
+	request := c.newRequest(context.Background(), node, "/v1/cluster", nil)
+	if err := request.Write(conn); err != nil {
+		return result{}, false, err
+	}
+	response, err := http.ReadResponse(bufio.NewReader(conn), request)
+	if err != nil {
+		return result{}, false, err
+	}
+	hello, err = c.read(node, response, nil)
+	return hello, response.Close, err
+}
+
+// greet takes an endpoint that speaks no HTTP for an RPC port, whose greeting names the HTTP address
+// of its node. It returns what it has found out, as the reason why this dial has failed.
+func (c *Cluster) greet(ctx context.Context, node Address) error {
+	conn, err := c.connect(ctx, node)
+	if err != nil {
+		return err
+	}
+	defer conn.Close()
+	// No frame follows the greeting, so any version of the protocol will do.
+	greeting := map[string]any{
+		"protocols":  map[string]any{"min": 3, "max": 65535},
+		"build":      map[string]any{"build": "go", "min": 1, "max": 65535},
+		"role":       "client",
+		"cluster_id": nil,
+		"credential": nil,
+	}
+	if c.Credential != "" {
+		greeting["credential"] = c.Credential
+	}
+	frame, _ := json.Marshal(greeting)
+	head := binary.LittleEndian.AppendUint32([]byte("tenure\r\n"), uint32(len(frame)))
+	if _, err := conn.Write(append(head, frame...)); err != nil {
+		return err
+	}
+
+	length := make([]byte, 4)
+	if _, err := io.ReadFull(conn, length); err != nil {
+		return fmt.Errorf("it closes connections without an answer: if it is no node of Tenure, %s; "+
+			"if it expects TLS, give a CA", advice)
+	}
+	if bytes.HasPrefix(length, []byte{0x15, 0x03}) {
+		return errors.New("it expects TLS: give a CA, or https:// in the endpoint")
+	}
+	var answer map[string]struct{ HTTP, Reason string }
+	if json.NewDecoder(io.LimitReader(conn, 4096)).Decode(&answer) != nil {
+		return errors.New("it is no node of Tenure: " + advice)
+	}
+	for verdict, body := range answer {
+		if verdict != "accepted" {
+			return errors.New("the node refused the greeting: " + cmp.Or(body.Reason, verdict))
+		}
+	}
+	behind, ok := named(node, answer["accepted"].HTTP)
+	if !ok {
+		return errors.New("this RPC port does not tell the node's HTTP address: give that")
+	}
+	c.route.introduce(node, behind)
+	return errors.New("it is an RPC port")
+}

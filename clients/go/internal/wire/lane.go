@@ -1,0 +1,290 @@
+package wire
+
+import (
+	"bytes"
+	"cmp"
+	"context"
+	"encoding/json"
+	"errors"
+	"net/http"
+	"net/http/httptrace"
+	"runtime"
+	"strings"
+	"sync"
+	"time"
+
+	"tenure/internal/clock"
+)
+
+const (
+	// batchCommands is a node's limit for a batch.
+	batchCommands = 128
+	// batchBytes is the size beyond which a batch takes no further command.
+	batchBytes = 128 << 10
+	// slack is how much later than the end of its call an acquire may still take the record.
+	slack = time.Second
+)
+
+var (
+	errTimedOut  = errors.New("timed out")
+	errCalledOff = errors.New("another command has left its batch")
+)
+
+// A ticket is one send of a call.
+type ticket struct {
+	op, path    string
+	command     Command
+	traceParent string
+	to          Address // by default the best node at the time of the send
+	shares      bool    // whether it may be part of a batch
+	expires     bool    // whether it gets a not_after_ms
+	patience    time.Duration
+	done        chan result
+
+	// Guarded by the mutex of the lane.
+	deadline time.Time // of the call
+	since    time.Time // when it began to queue, or was last given credit for that
+	answerBy time.Time
+	trip     *trip // nil while it queues
+	dropped  bool
+}
+
+// A trip is a request on its way.
+type trip struct {
+	node   Address
+	wanted int // how many tickets still want its answer
+	cancel context.CancelCauseFunc
+	// Until it has a connection, it can be called off, and nothing is sent.
+	isConnected, isCalledOff bool
+}
+
+// A lane is a queue of sends with a bounded number of connections. What has gathered in it leaves as
+// one batch as soon as a connection is free.
+type lane struct {
+	cluster *Cluster
+	limit   int
+
+	mu        sync.Mutex
+	queue     []*ticket
+	senders   int
+	gathering int       // how many of the senders are about to look at the queue
+	movedAt   time.Time // of the last answer from a cluster that is not in trouble
+}
+
+// isFull reports whether a further send that goes alone would have to queue.
+func (l *lane) isFull() bool {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	return l.senders-l.gathering+len(l.queue) >= l.limit
+}
+
+func (l *lane) submit(t *ticket) {
+	t.done, t.since = make(chan result, 1), time.Now()
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	l.queue = append(l.queue, t)
+	l.wake()
+}
+
+func (l *lane) wake() {
+	if len(l.queue) > 0 && l.gathering == 0 && l.senders < l.limit {
+		l.senders++
+		l.gathering++
+		go l.sendAll()
+	}
+}
+
+// await returns the result of a ticket, which may be that its time is over. If interrupt comes
+// first, it returns false, and the ticket stays in the lane.
+func (l *lane) await(t *ticket, interrupt <-chan struct{}, left time.Duration) (result, bool) {
+	timer := time.NewTimer(min(left, t.patience))
+	defer timer.Stop()
+	for {
+		select {
+		case r := <-t.done:
+			return r, true
+		case <-interrupt:
+			return result{}, false
+		case <-timer.C:
+		}
+		if left = l.timeLeft(t); left <= 0 {
+			node, sent := l.drop(t, true)
+			return result{node: node, err: errTimedOut, unsent: !sent}, true
+		}
+		timer.Reset(min(left, t.patience))
+	}
+}
+
+func (l *lane) timeLeft(t *ticket) time.Duration {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if t.trip != nil {
+		return time.Until(t.answerBy)
+	}
+	if !t.dropped {
+		l.credit(t)
+	}
+	return time.Until(t.deadline)
+}
+
+// credit moves the deadline of a ticket by the time for which it has queued behind requests that
+// were answered. So a burst makes calls slower, and does not make them fail.
+func (l *lane) credit(t *ticket) {
+	if l.movedAt.After(t.since) {
+		t.deadline, t.since = t.deadline.Add(l.movedAt.Sub(t.since)), l.movedAt
+	}
+}
+
+// drop takes a ticket out of the lane, and reports whether it may have been sent. If so, it stays
+// unless evenIfSent is set.
+func (l *lane) drop(t *ticket, evenIfSent bool) (node Address, sent bool) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if t.trip == nil {
+		t.dropped = true
+		return cmp.Or(t.to, l.cluster.route.pick()), false
+	}
+	if !t.trip.isConnected {
+		t.trip.isCalledOff = true
+		t.trip.cancel(errCalledOff)
+		return t.trip.node, false
+	}
+	if evenIfSent {
+		if t.trip.wanted--; t.trip.wanted == 0 {
+			t.trip.cancel(errTimedOut)
+		}
+	}
+	return t.trip.node, true
+}
+
+func (l *lane) sendAll() {
+	for {
+		// Callers that are ready to run get into this batch. A lone call loses no time by it.
+		runtime.Gosched()
+		ctx, cancel := context.WithCancelCause(context.Background())
+		batch := l.take(&trip{cancel: cancel})
+		if len(batch) == 0 {
+			cancel(nil)
+			return
+		}
+		r, places := l.send(ctx, batch)
+		cancel(nil)
+
+		l.mu.Lock()
+		l.gathering++
+		if batch[0].trip.isCalledOff {
+			r = result{node: r.node, err: errCalledOff, unsent: true}
+		}
+		if r.err == nil && r.status < http.StatusTooManyRequests {
+			l.movedAt = time.Now()
+		}
+		l.mu.Unlock()
+		deliver(batch, r, places)
+	}
+}
+
+// take removes the tickets of the next request from the queue. If there are none, its sender ends.
+func (l *lane) take(trip *trip) (batch []*ticket) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	now, size := time.Now(), 0
+	for len(l.queue) > 0 && len(batch) < batchCommands && size < batchBytes {
+		t := l.queue[0]
+		if len(batch) > 0 && !(t.shares && batch[0].shares && t.to == batch[0].to) {
+			break
+		}
+		l.queue[0], l.queue = nil, l.queue[1:]
+		if t.dropped {
+			continue
+		}
+		// The caller of a ticket that is too late notices that by its own timer.
+		if l.credit(t); !t.deadline.After(now) {
+			t.dropped = true
+			continue
+		}
+		t.trip, t.answerBy = trip, now.Add(min(t.patience, t.deadline.Sub(now)))
+		if t.expires {
+			t.command.NotAfterMs = l.cluster.clusterTime(t.deadline.Sub(now) + slack)
+		}
+		batch, size = append(batch, t), size+t.command.size()
+	}
+	l.gathering--
+	if len(batch) == 0 {
+		l.senders--
+		return nil
+	}
+	trip.node, trip.wanted = cmp.Or(batch[0].to, l.cluster.route.pick()), len(batch)
+	l.wake()
+	return batch
+}
+
+func (l *lane) send(ctx context.Context, batch []*ticket) (result, *batchAnswer) {
+	first := batch[0]
+	node, path, traceParent := first.trip.node, first.path, first.traceParent
+	var body []byte
+	var places *batchAnswer
+	if len(batch) > 1 {
+		path, body, places = "/v1/batch", encodeBatch(batch), new(batchAnswer)
+		// A request has one parent. That of a sampled trace is of more use.
+		for _, t := range batch {
+			if strings.HasSuffix(t.traceParent, "1") || strings.HasSuffix(t.traceParent, "3") {
+				traceParent = t.traceParent
+				break
+			}
+		}
+	} else if first.op != OpGet {
+		body, _ = json.Marshal(&first.command)
+	}
+	traced := httptrace.WithClientTrace(ctx, &httptrace.ClientTrace{GotConn: func(got httptrace.GotConnInfo) {
+		l.mu.Lock()
+		isCalledOff := first.trip.isCalledOff
+		first.trip.isConnected = !isCalledOff
+		l.mu.Unlock()
+		if isCalledOff {
+			got.Conn.Close() // a cancelled context alone does not keep the transport from writing
+		}
+	}})
+	request := l.cluster.newRequest(traced, node, path, body)
+	if traceParent != "" {
+		request.Header.Set("Traceparent", traceParent)
+	}
+	if first.patience > silence {
+		go l.cluster.watch(ctx, node, first.trip.cancel)
+	}
+	sentAt := clock.Now()
+	r := l.cluster.exchange(node, request, places)
+	r.sentAt = sentAt
+	return r, places
+}
+
+func encodeBatch(batch []*ticket) []byte {
+	body := bytes.NewBuffer(make([]byte, 0, 256*len(batch)))
+	encoder := json.NewEncoder(body)
+	separator := `{"commands":[{"`
+	for _, t := range batch {
+		body.WriteString(separator)
+		body.WriteString(t.op)
+		body.WriteString(`":`)
+		encoder.Encode(&t.command)
+		separator = `},{"`
+	}
+	body.WriteString("}]}")
+	return body.Bytes()
+}
+
+// deliver gives each ticket its part of a result.
+func deliver(batch []*ticket, whole result, places *batchAnswer) {
+	for i, t := range batch {
+		r := whole
+		switch {
+		case places == nil:
+		case r.status != http.StatusOK:
+			r.shared = wholeBatch
+		case len(places.Results) != len(batch):
+			r.err = errors.New("its answer is not one to this batch")
+		default:
+			r.shared, r.status, r.answer = placeInBatch, places.Results[i].Status, &places.Results[i].Body
+		}
+		t.done <- r
+	}
+}

@@ -1,0 +1,92 @@
+package wire
+
+import (
+	"context"
+	"sync"
+	"time"
+)
+
+const (
+	// probeTimeout is how soon a node must answer to count as near.
+	probeTimeout = 500 * time.Millisecond
+	// searchPause is the time between two searches.
+	searchPause = 10 * time.Second
+)
+
+// near knows the nearest node of the client's region, which may answer a duplicate by itself.
+type near struct {
+	cluster  *Cluster
+	searched chan struct{} // closed after the first search
+	once     sync.Once
+
+	mu         sync.Mutex
+	node       Address
+	nextSearch time.Time
+}
+
+// find returns the node, or the zero Address. It waits only for the first search.
+func (n *near) find(ctx context.Context, patience time.Duration) Address {
+	if n == nil {
+		return Address{}
+	}
+	n.mu.Lock()
+	if n.node == (Address{}) && time.Now().After(n.nextSearch) {
+		n.nextSearch = time.Now().Add(searchPause)
+		go n.search()
+	}
+	n.mu.Unlock()
+	select {
+	case <-n.searched:
+	default:
+		select {
+		case <-n.searched:
+		case <-ctx.Done():
+		case <-time.After(patience):
+		}
+	}
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	return n.node
+}
+
+// leave sends nothing to a node until the next search.
+func (n *near) leave(node Address) {
+	if n == nil || node == (Address{}) {
+		return
+	}
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	if n.node == node {
+		n.node, n.nextSearch = Address{}, time.Now().Add(searchPause)
+	}
+}
+
+// search asks all endpoints at once. The first node of the region that answers is the nearest.
+func (n *near) search() {
+	defer n.once.Do(func() { close(n.searched) })
+	found := make(chan Address, len(n.cluster.Endpoints))
+	for index := range n.cluster.Endpoints {
+		go func() { found <- n.probe(index) }()
+	}
+	for range n.cluster.Endpoints {
+		if node := <-found; node != (Address{}) {
+			n.mu.Lock()
+			defer n.mu.Unlock()
+			n.node = node
+			return
+		}
+	}
+}
+
+func (n *near) probe(index int) Address {
+	c := n.cluster
+	node := c.route.httpOf(index)
+	r := c.probe(context.Background(), node, probeTimeout)
+	if behind := c.route.httpOf(index); behind != node {
+		r = c.probe(context.Background(), behind, probeTimeout)
+	}
+	if r.region != c.Region {
+		return Address{}
+	}
+	return r.node
+}

@@ -1,0 +1,284 @@
+package tenure
+
+import (
+	"bytes"
+	"encoding"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"math/big"
+	"reflect"
+	"regexp"
+	"strings"
+	"unicode/utf8"
+)
+
+// JSON is the default [Codec]. It is encoding/json, with an error wherever that would silently give
+// another value:
+//
+//   - It does not encode a text that is not UTF-8, or an unexported field that is set, unless that
+//     has the tag `json:"-"`.
+//   - It does not decode a number into a float that would change its digits, or an object into a
+//     struct that has none of its members.
+//   - A number in an interface value comes back as a [json.Number].
+//
+// struct{} stands for no result, as nil does. It is stored as null, and reads any result.
+var JSON Codec = jsonCodec{}
+
+const jsonType = "application/json"
+
+var null = []byte("null")
+
+type jsonCodec struct{}
+
+func (jsonCodec) Encode(v any) (*Payload, error) {
+	if _, isUnit := v.(struct{}); isUnit {
+		v = nil
+	}
+	body, err := marshal(v, false)
+	if err != nil {
+		return nil, err
+	}
+	return &Payload{Type: jsonType, Body: body}, nil
+}
+
+func (jsonCodec) Decode(p *Payload, v any) error {
+	if _, isUnit := v.(*struct{}); isUnit {
+		return nil
+	}
+	if err := unmarshal(p.Body, v, false); err != nil {
+		return err
+	}
+	target := reflect.ValueOf(v)
+	for target.Kind() == reflect.Pointer && !target.IsNil() {
+		target = target.Elem()
+	}
+	// Members that a struct lacks are ignored, so that a type can change. But some must have fitted.
+	if target.Kind() == reflect.Struct && target.IsZero() && !sharesMember(p.Body, v) {
+		if err := unmarshal(p.Body, v, true); err != nil {
+			return err
+		}
+	}
+	if hasLongNumber(p.Body) {
+		return checkDigits(p.Body, v)
+	}
+	return nil
+}
+
+// marshal is json.Marshal, with an error for what that would drop or replace.
+func marshal(v any, needsTextKeys bool) ([]byte, error) {
+	if v == nil {
+		return bytes.Clone(null), nil
+	}
+	// encoding/json calls a MarshalJSON with a pointer receiver, as of big.Int, only through a pointer.
+	pointer := reflect.New(reflect.TypeOf(v))
+	pointer.Elem().Set(reflect.ValueOf(v))
+	var text bytes.Buffer
+	encoder := json.NewEncoder(&text)
+	encoder.SetEscapeHTML(false)
+	// This comes first, because it refuses a cycle.
+	if err := encoder.Encode(pointer.Interface()); err != nil {
+		return nil, err
+	}
+	if err := checkValue(pointer.Elem(), needsTextKeys, 0); err != nil {
+		return nil, err
+	}
+	return bytes.TrimSuffix(text.Bytes(), []byte("\n")), nil
+}
+
+var (
+	marshalerType     = reflect.TypeFor[json.Marshaler]()
+	textMarshalerType = reflect.TypeFor[encoding.TextMarshaler]()
+	errNotUnicode     = errors.New("a text is not valid Unicode")
+)
+
+// maxDepth is beyond what encoding/json reads. It ends a cycle through a field that is not written.
+const maxDepth = 30_000
+
+func checkValue(v reflect.Value, needsTextKeys bool, depth int) error {
+	if depth++; depth > maxDepth {
+		return errors.New("the value is nested too deeply")
+	}
+	if !v.IsValid() || marshalsItself(v) {
+		return nil
+	}
+	switch v.Kind() {
+	case reflect.String:
+		if !utf8.ValidString(v.String()) {
+			return errNotUnicode
+		}
+	case reflect.Pointer, reflect.Interface:
+		return checkValue(v.Elem(), needsTextKeys, depth)
+	case reflect.Slice, reflect.Array:
+		if v.Type().Elem().Kind() == reflect.Uint8 {
+			return nil
+		}
+		for i := range v.Len() {
+			if err := checkValue(v.Index(i), needsTextKeys, depth); err != nil {
+				return err
+			}
+		}
+	case reflect.Map:
+		for key, member := range v.Seq2() {
+			if needsTextKeys && key.Kind() != reflect.String {
+				return fmt.Errorf("the keys of %v are not text", v.Type())
+			}
+			if err := errors.Join(checkValue(key, false, depth), checkValue(member, needsTextKeys, depth)); err != nil {
+				return err
+			}
+		}
+	case reflect.Struct:
+		return checkFields(v, needsTextKeys, depth)
+	}
+	return nil
+}
+
+func checkFields(v reflect.Value, needsTextKeys bool, depth int) error {
+	for i := range v.NumField() {
+		field, value := v.Type().Field(i), v.Field(i)
+		switch {
+		case field.Tag.Get("json") == "-" || value.IsZero():
+		// The fields of an embedded struct are written, whatever its name.
+		case field.IsExported() || field.Anonymous && reflect.Indirect(value).Kind() == reflect.Struct:
+			if err := checkValue(value, needsTextKeys, depth); err != nil {
+				return err
+			}
+		default:
+			return fmt.Errorf("JSON would lose the unexported field %s of %v: export it, or give it the tag `json:\"-\"`", field.Name, v.Type())
+		}
+	}
+	return nil
+}
+
+func marshalsItself(v reflect.Value) bool {
+	t := v.Type()
+	if v.CanAddr() && t.Kind() != reflect.Pointer && t.Kind() != reflect.Interface {
+		t = reflect.PointerTo(t)
+	}
+	return t.Implements(marshalerType) || t.Implements(textMarshalerType)
+}
+
+// escapes matches each escape of a JSON text. Its group is half a surrogate pair.
+var escapes = regexp.MustCompile(`(?i)\\(?:ud[89ab]..\\ud[c-f]..|(ud[89a-f])|.)`)
+
+// hasLongNumber reports whether a text has more digits in a row than every float64 holds.
+func hasLongNumber(text []byte) bool {
+	run := 0
+	for _, b := range text {
+		if b != '.' && (b < '0' || b > '9') {
+			run = 0
+		} else if run++; run > 15 {
+			return true
+		}
+	}
+	return false
+}
+
+func unmarshal(text []byte, v any, isStrict bool) error {
+	if !utf8.Valid(text) {
+		return errNotUnicode
+	}
+	if bytes.Contains(text, []byte(`\u`)) {
+		for _, match := range escapes.FindAllSubmatchIndex(text, -1) {
+			if match[2] >= 0 {
+				return errNotUnicode
+			}
+		}
+	}
+	decoder := json.NewDecoder(bytes.NewReader(text))
+	decoder.UseNumber()
+	if isStrict {
+		decoder.DisallowUnknownFields()
+	}
+	if err := decoder.Decode(v); err != nil {
+		return err
+	}
+	if _, err := decoder.Token(); err != io.EOF {
+		return errors.New("there is more after the JSON value")
+	}
+	return nil
+}
+
+// asWritten returns a stored text and the JSON of what was decoded from it, both without types.
+func asWritten(stored []byte, decoded any) (before, after any) {
+	again, _ := json.Marshal(decoded)
+	unmarshal(stored, &before, false)
+	unmarshal(again, &after, false)
+	return before, after
+}
+
+func sharesMember(stored []byte, decoded any) bool {
+	before, after := asWritten(stored, decoded)
+	members, _ := before.(map[string]any)
+	fields, _ := after.(map[string]any)
+	for name := range members {
+		if _, ok := member(fields, name); ok {
+			return true
+		}
+	}
+	return false
+}
+
+// member finds a name as encoding/json does: exactly, or else in any case.
+func member(object map[string]any, name string) (any, bool) {
+	if value, ok := object[name]; ok {
+		return value, true
+	}
+	for other, value := range object {
+		if strings.EqualFold(other, name) {
+			return value, true
+		}
+	}
+	return nil, false
+}
+
+func checkDigits(stored []byte, decoded any) error {
+	if !sameNumbers(asWritten(stored, decoded)) {
+		return errors.New("a number does not fit a float: read it as an integer or a json.Number")
+	}
+	return nil
+}
+
+// sameNumbers compares the numbers that two JSON values have in the same places.
+func sameNumbers(before, after any) bool {
+	switch before := before.(type) {
+	case json.Number:
+		after, ok := after.(json.Number)
+		return !ok || before == after || isSameNumber(before, after)
+	case []any:
+		after, _ := after.([]any)
+		for i := range min(len(before), len(after)) {
+			if !sameNumbers(before[i], after[i]) {
+				return false
+			}
+		}
+	case map[string]any:
+		after, _ := after.(map[string]any)
+		for name, value := range before {
+			if other, _ := member(after, name); !sameNumbers(value, other) {
+				return false
+			}
+		}
+	}
+	return true
+}
+
+func isSameNumber(before, after json.Number) bool {
+	exact := func(text string) *big.Float {
+		n, _, _ := big.ParseFloat(text, 10, 512, big.ToNearestEven)
+		return n
+	}
+	float, _ := after.Float64()
+	candidates := []string{string(after)}
+	// C writes a float with 17 digits. An integer must keep its own.
+	if strings.ContainsAny(string(before), ".eE") {
+		candidates = append(candidates, fmt.Sprintf("%.16e", float))
+	}
+	for _, text := range candidates {
+		if a, b := exact(string(before)), exact(text); a != nil && b != nil && a.Cmp(b) == 0 {
+			return true
+		}
+	}
+	return false
+}

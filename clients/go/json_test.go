@@ -1,0 +1,106 @@
+package tenure_test
+
+import (
+	"crypto/sha256"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"math/big"
+	"testing"
+	"time"
+
+	"tenure"
+)
+
+type inner struct{ Shown int }
+
+type bomb struct{}
+
+func (bomb) MarshalJSON() ([]byte, error) { panic("boom") }
+
+func TestJSONRefusesWhatItWouldLose(t *testing.T) {
+	type cycle struct{ Next *cycle }
+	loop := &cycle{}
+	loop.Next = loop
+	for i, value := range []any{
+		struct{ ID, secret int }{1, 2},
+		[]any{map[string]any{"error": errors.New("lost")}},
+		"\xff",
+		map[string]int{"\xff": 1},
+		map[string]big.Int{"not addressable": *big.NewInt(1)},
+		make(chan int),
+		loop,
+		bomb{},
+	} {
+		scope := newScope()
+		if _, err := tenure.Once(ctx, client, scope, i, returns(value)); !errors.Is(err, tenure.ErrUnencodable) {
+			t.Errorf("%T: got %v", value, err)
+		}
+		is(t, errOf(tenure.Once(ctx, client, scope, i, returns(0))), tenure.ErrNotKept)
+	}
+}
+
+func TestJSONKeepsTypes(t *testing.T) {
+	type all struct {
+		inner
+		At    time.Time
+		Big   big.Int
+		Set   map[int]struct{}
+		Any   any
+		Float float64
+		cache int `json:"-"`
+	}
+	huge, _ := new(big.Int).SetString("123456789012345678901234567890", 10)
+	value := all{inner{1}, time.Unix(1, 2).UTC(), *huge, map[int]struct{}{1: {}}, json.Number("9007199254740993"), 1.0 / 3, 5}
+	var back all
+	is(t, tenure.JSON.Decode(must(tenure.JSON.Encode(value)), &back), nil)
+	value.cache = 0
+	equal(t, back, value)
+}
+
+func TestJSONReadsOnlyWhatIsTheSameValue(t *testing.T) {
+	for _, test := range []struct {
+		text string
+		into any
+		fits bool
+	}{
+		{`9007199254740993`, new(float64), false},
+		{`{"ids":[1,9007199254740993]}`, new(struct{ IDs []float64 }), false},
+		{`0.10000000000000001`, new(float64), true},
+		{`{"Shown":1,"dropped":9007199254740993}`, new(inner), true},
+		{`{"shown":0,"dropped":1}`, new(inner), true},
+		{`{"other":1}`, new(inner), false},
+		{`{"other":1}`, new(*inner), false},
+		{`{"other":1}`, new(struct{}), true},
+		{`"\ud800"`, new(string), false},
+		{`"\ud83d\ude00 \\ud800"`, new(string), true},
+		{"\"\xff\"", new(string), false},
+		{`1 2`, new(int), false},
+	} {
+		if err := tenure.JSON.Decode(&tenure.Payload{Body: []byte(test.text)}, test.into); (err == nil) != test.fits {
+			t.Errorf("%s into %T: got %v", test.text, test.into, err)
+		}
+	}
+}
+
+func TestNoResultIsToldFromZero(t *testing.T) {
+	scope := newScope()
+	must(tenure.Once(ctx, client, scope, "null", returns[*int](nil)))
+	must(tenure.Once(ctx, client, scope, "none", returns[any](nil)))
+	must(tenure.Once(ctx, client, scope, "zero", returns(0)))
+	for _, key := range []string{"null", "none", "zero"} {
+		equal(t, must(tenure.Once(ctx, client, scope, key, returns(1))), tenure.Result[int]{Replayed: true, Empty: key != "zero"})
+	}
+}
+
+func TestAFingerprintDoesNotHaveTheEscapesOfEncodingJSON(t *testing.T) {
+	value := struct {
+		B string `json:"b"`
+		A int    `json:"a"`
+	}{"<&\u2028\b", 1}
+	canonical := "{\"a\":1,\"b\":\"<&\u2028\\b\"}"
+	equal(t, must(tenure.PortableFingerprint(value)), fmt.Sprintf("%x", sha256.Sum256([]byte(canonical))))
+	for _, none := range []any{map[int]int{1: 1}, uint64(1 << 53), 1e20, "\xff"} {
+		is(t, errOf(tenure.PortableFingerprint(none)), tenure.ErrInvalidArgument)
+	}
+}

@@ -1,0 +1,284 @@
+package tenure
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"sync"
+	"time"
+
+	"tenure/internal/clock"
+	"tenure/internal/defaults"
+	"tenure/internal/wire"
+)
+
+// A Lease is a record, or several, that this process holds. It sends heartbeats until it ends. Its
+// methods are safe for concurrent use.
+type Lease struct {
+	client  *Client
+	records wire.Command
+	grant   *Grant
+	options *options
+	parent  context.Context
+	ctx     context.Context
+	cancel  context.CancelCauseFunc
+
+	mu sync.Mutex
+	// On [clock.Now]: until when the lease is certainly held, and when the next heartbeat is due.
+	safeUntil, nextBeat time.Duration
+	firstBeat           *time.Timer
+	stopBeats           context.CancelFunc // nil before the first heartbeat
+	over                *LeaseLostError    // why the action must stop
+	isSilent            bool               // no heartbeat is sent any more
+	isGone              bool               // the token certainly holds nothing
+	isKept              bool
+	hasEnded            bool
+	hasRun              bool       // the record is complete
+	hasTold             bool       // the context is cancelled
+	recording           *recording // the complete that is being sent
+	mark                *recording // what End records, because the result was refused
+}
+
+// Lease acquires a record and sends heartbeats for it. Its errors are those of [Client.Acquire].
+//
+// The caller must end the lease, usually by deferring [Lease.Close]: else it is held as long as the
+// process lives. The end of ctx cancels [Lease.Context], and does not end the lease, because the
+// work may still be running.
+func (c *Client) Lease(ctx context.Context, scope, key string, opts ...Option) (*Lease, error) {
+	o, err := c.options(opts)
+	if err != nil {
+		return nil, err
+	}
+	return c.lease(ctx, one(scope, key), o)
+}
+
+// LeaseAll is [Client.Lease] for up to 16 records, which it takes and ends together. It never waits.
+func (c *Client) LeaseAll(ctx context.Context, names []Name, opts ...Option) (*Lease, error) {
+	o, err := c.options(opts)
+	if err != nil {
+		return nil, err
+	}
+	return c.lease(ctx, several(names), o)
+}
+
+// Hold runs f under a lease, and ends that with f's error: see [Lease.End]. If f returns nil without
+// having completed the record, it is released, as a lock is.
+func (c *Client) Hold(ctx context.Context, scope, key string, f func(context.Context, *Lease) error, opts ...Option) error {
+	lease, err := c.Lease(ctx, scope, key, opts...)
+	if err != nil {
+		return err
+	}
+	if err := lease.run(func() error { return f(lease.ctx, lease) }); err != nil {
+		return err
+	}
+	lease.End(nil)
+	return nil
+}
+
+func (c *Client) lease(ctx context.Context, records wire.Command, o *options) (*Lease, error) {
+	began := time.Now()
+	grant, sentAt, err := c.acquire(ctx, records, o)
+	scope := firstName(&records).Scope
+	if o.wait > 0 {
+		c.observe(Event{Kind: EventWaited, Scope: scope, Duration: time.Since(began)})
+	}
+	if err != nil {
+		if _, isReplay := err.(*AlreadyCompleteError); isReplay {
+			c.observe(Event{Kind: EventReplayed, Scope: scope})
+		}
+		return nil, err
+	}
+	if len(grant.TookOver) > 0 {
+		c.observe(Event{Kind: EventTookOver, Scope: scope})
+	}
+	// A lease counts from the send, and after a long wait much of it is over on that count.
+	ends := time.Now().Add(o.timeout)
+	for clock.Now() >= sentAt+o.lease/defaults.Heartbeats {
+		if sentAt, err = c.beat(c.alive, records, grant.Token, o, time.Until(ends)); err != nil {
+			if lost, ok := as[*LeaseLostError](err); ok {
+				return nil, lost
+			}
+			why := errors.New("it was acquired, and no heartbeat was answered in time: " + unprefixed(err))
+			return nil, &UnknownError{Attempt: grant.Attempt, Err: why}
+		}
+	}
+	lease := c.newLease(ctx, records, grant, sentAt, o)
+	if ctx.Err() != nil {
+		c.pending.Go(func() { lease.End(ErrNotBegun) })
+		return nil, interruption(ctx)
+	}
+	return lease, nil
+}
+
+func (c *Client) newLease(ctx context.Context, records wire.Command, grant *Grant, sentAt time.Duration, o *options) *Lease {
+	l := &Lease{client: c, records: records, grant: grant, options: o, parent: ctx}
+	l.ctx, l.cancel = context.WithCancelCause(ctx)
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	l.renew(sentAt)
+	// Most actions end before their first heartbeat, and need no goroutine.
+	l.firstBeat = time.AfterFunc(l.nextBeat-clock.Now(), l.sendHeartbeats)
+	return l
+}
+
+func firstName(records *wire.Command) Name {
+	if records.Name != nil {
+		return Name(*records.Name)
+	}
+	if len(records.Names) == 0 {
+		return Name{}
+	}
+	return Name(records.Names[0])
+}
+
+// Name returns the name of the record, or of the first of several. It is the same for every holder,
+// and so is fit to be the idempotency key of a service that the action calls.
+func (l *Lease) Name() Name { return firstName(&l.records) }
+
+// Token returns the fencing token. Give it to a sink that refuses one smaller than it has seen.
+func (l *Lease) Token() uint64 { return l.grant.Token }
+
+// Grant returns the answer that granted the lease, which names earlier holders.
+func (l *Lease) Grant() Grant { return *l.grant }
+
+// MayHaveRun reports whether the action may have had its effect before. If so, look first.
+func (l *Lease) MayHaveRun() bool { return l.grant.MayHaveRun() }
+
+// Context returns a child of the context that acquired the lease. It is cancelled when the lease
+// counts as lost, which is before another caller can hold the record, and when the lease ends. Its
+// [context.Cause] is then a [LeaseLostError].
+func (l *Lease) Context() context.Context { return l.ctx }
+
+// Err returns nil while the lease is certainly held, and else a [LeaseLostError]. It reads the
+// clock, so after a pause of the process it knows sooner than the context.
+func (l *Lease) Err() error {
+	l.mu.Lock()
+	defer l.unlock()
+	if over := l.look(); over != nil {
+		return over
+	}
+	return nil
+}
+
+// Keep says that the action may have had its effect. If the lease then ends without a result, it
+// runs out, and the next holder is told.
+func (l *Lease) Keep() {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	l.isKept = true
+}
+
+// Release deletes the record, whatever has happened, and gives up a result that is being recorded.
+func (l *Lease) Release(ctx context.Context) error {
+	// The lease's own context, which is cancelled first, may be the one that was given.
+	ctx, cancel := outliving(ctx)
+	defer cancel()
+	l.mu.Lock()
+	l.hasEnded, l.mark = true, nil
+	l.stopRecording()
+	l.conclude(&LeaseLostError{Reason: "released"})
+	l.unlock()
+	_, err := l.client.send(ctx, l.client.holderCall(ctx, wire.OpRelease, l.records, l.Token(), l.options))
+	return err
+}
+
+// outliving returns a context that ends with ctx, unless the end of a lease is the cause.
+func outliving(ctx context.Context) (context.Context, context.CancelFunc) {
+	detached, cancel := context.WithCancelCause(context.WithoutCancel(ctx))
+	stop := context.AfterFunc(ctx, func() {
+		if cause := context.Cause(ctx); !errors.Is(cause, ErrLeaseLost) {
+			cancel(cause)
+		}
+	})
+	return detached, func() { stop(); cancel(nil) }
+}
+
+// Close ends a lease that was neither completed nor released, as after an error of its action. It is
+// for defer, and always returns nil.
+func (l *Lease) Close() error {
+	l.End(errFailed)
+	return nil
+}
+
+// End ends the lease by the error with which its action has stopped. The first row that fits counts:
+//
+//	[ErrUnsure], Keep was called, or the lease is lost     Keep
+//	nil                                                    Release
+//	[ErrNotBegun]                                          Release; Abandon if MayHaveRun
+//	a cancellation or timeout, or the context has ended    Abandon
+//	any other, with [WithOnError]                          as given
+//	any other                                              Release; Abandon if MayHaveRun or manual
+//
+// After a Complete, a Release or an earlier End it changes nothing. A failure is only logged,
+// because the lease then runs out.
+func (l *Lease) End(err error) {
+	l.client.pending.Add()
+	defer l.client.pending.Done()
+	l.mu.Lock()
+	hadEnded := l.hasEnded
+	l.hasEnded = true
+	if mark := l.mark; mark != nil {
+		l.unlock()
+		l.record(context.WithoutCancel(l.parent), mark)
+		return
+	}
+	if hadEnded || l.isGone || l.recording != nil {
+		l.unlock()
+		return
+	}
+	isKept := l.look() != nil || l.isKept
+	ending := chooseEnding(facts{l.grant, err, l.parent.Err() != nil, isKept, l.options.onError})
+	left := l.safeUntil - clock.Now()
+	l.fallSilent(&LeaseLostError{Reason: pastTense[ending]})
+	l.unlock()
+	if ending == Keep {
+		return
+	}
+
+	ctx := context.WithoutCancel(l.parent)
+	call := l.client.holderCall(ctx, string(ending), l.records, l.Token(), l.options)
+	call.Timeout = min(call.Timeout, left)
+	_, err = l.client.send(ctx, call)
+	// A cluster that has no abandon leaves the lease to run out, which comes to the same.
+	if err != nil && !errors.Is(err, ErrLeaseLost) &&
+		!errors.Is(err, code("not_found")) && !errors.Is(err, code("version_not_finalized")) {
+		l.client.log().Warn("tenure: a lease was not "+pastTense[ending]+", and runs out", "scope", l.Name().Scope, "error", err)
+	}
+}
+
+var pastTense = map[Ending]string{Release: "released", Abandon: "abandoned", Keep: "kept"}
+
+// mayBegin returns why the action must not begin, if it must not.
+func (l *Lease) mayBegin() error {
+	if l.parent.Err() != nil {
+		return interruption(l.parent)
+	}
+	return l.Err()
+}
+
+// run calls the action. Unless that returns nil, the lease ends, also after a panic.
+func (l *Lease) run(action func() error) error {
+	if err := l.mayBegin(); err != nil {
+		l.End(ErrNotBegun)
+		return err
+	}
+	err := errFailed
+	defer func() {
+		if err != nil {
+			l.End(err)
+		}
+	}()
+	err = action()
+	return explain(l.ctx, err)
+}
+
+// explain adds the loss of the lease to the error of an action that was cancelled because of it.
+func explain(ctx context.Context, err error) error {
+	if !errors.Is(err, context.Canceled) || errors.Is(err, ErrLeaseLost) {
+		return err
+	}
+	if lost, ok := context.Cause(ctx).(*LeaseLostError); ok {
+		return fmt.Errorf("%w: %w", lost, err)
+	}
+	return err
+}

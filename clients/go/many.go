@@ -1,0 +1,305 @@
+package tenure
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"sync"
+	"sync/atomic"
+)
+
+// ahead is how many records OnceMany holds at a time. If the process dies, their next holders cannot
+// tell that the actions never began.
+const ahead = 512
+
+// A Status says what became of an item.
+type Status string
+
+const (
+	// Ran means that its action has returned here. Its Err, if any, is a [NotRecordedError].
+	Ran Status = "ran"
+	// Replayed means that its action ran before. With an Err, the result cannot be had.
+	Replayed Status = "replayed"
+	// InProgress means that another holder has its record.
+	InProgress Status = "in_progress"
+	// Failed means that its action has returned an error, or has not begun.
+	Failed Status = "failed"
+)
+
+// An Outcome is what became of one item.
+type Outcome[T any] struct {
+	Status Status
+	Value  T
+	Err    error
+	// Done means that the item's record is complete, so it needs no further delivery. An item that
+	// ran and is not recorded is not done: another delivery finds out whether the recording ended well.
+	Done bool
+}
+
+// Outcomes has one outcome for each item, in their order.
+type Outcomes[T any] []Outcome[T]
+
+// Committable returns how many items from the start are done. A consumer commits its offset for
+// these, and no more.
+func (all Outcomes[T]) Committable() int {
+	if open := slices.IndexFunc(all, func(o Outcome[T]) bool { return !o.Done }); open >= 0 {
+		return open
+	}
+	return len(all)
+}
+
+// OnceMany is [Once] for any number of items, as a consumer of a queue has them. It acquires their
+// records in batches, and runs the action for each new one, in order. Items with the same key run
+// once. It always returns an outcome for each item, and the error of the first that is not done.
+//
+// A failure does not stop the later items: where order matters, cancel ctx in the action that fails.
+// An item whose lease is lost, or whose turn comes after the end of ctx, fails without beginning.
+//
+// The actions run on the caller's goroutine, and with [WithConcurrency] on further ones.
+func OnceMany[Item, T any, K Key](ctx context.Context, c *Client, scope string, items []Item, key func(Item) K, action func(context.Context, Item, *Lease) (T, error), opts ...Option) (Outcomes[T], error) {
+	m := plan[T](c, scope, items, key, opts)
+	ctx, cancel := context.WithCancel(ctx)
+	places := make(chan struct{}, max(ahead, m.concurrency))
+	go func() {
+		for _, e := range m.entries {
+			places <- struct{}{}
+			go m.acquire(ctx, e)
+		}
+	}()
+
+	var next atomic.Int64
+	var running sync.WaitGroup
+	// finish frees an entry's place when its lease has ended, which the next action does not wait for.
+	finish := func(end func()) {
+		running.Add(1)
+		c.pending.Go(func() {
+			defer running.Done()
+			end()
+			<-places
+		})
+	}
+	turn := func(e *entry[T]) {
+		end := func() {}
+		defer func() { finish(end) }()
+		if <-e.acquired; e.lease == nil {
+			return
+		}
+		if err := e.lease.mayBegin(); err != nil {
+			end = func() { m.fail(e, err, ErrNotBegun) }
+			return
+		}
+		value, err := perform(e.lease, func(ctx context.Context, lease *Lease) (T, error) {
+			return action(ctx, items[e.index], lease)
+		})
+		if err != nil {
+			m.outcomes[e.index] = Outcome[T]{Status: Failed, Err: err}
+			return
+		}
+		// The next action may change what this one has returned, so it is encoded now.
+		end = m.record(e, value)
+	}
+	work := func() {
+		for i := next.Add(1); i <= int64(len(m.entries)); i = next.Add(1) {
+			turn(m.entries[i-1])
+		}
+	}
+	// After a panic, the items that are left must give their records back.
+	defer func() {
+		cancel()
+		work()
+		running.Wait()
+	}()
+	for range min(m.concurrency, len(m.entries)) - 1 {
+		running.Add(1)
+		go func() {
+			defer running.Done()
+			work()
+		}()
+	}
+	work()
+	running.Wait()
+	return m.conclude()
+}
+
+// OnceTogether is [OnceMany] with one action for all new items, such as a bulk insert. The action
+// returns one result for each of them, or nil. Its context is cancelled when any of their leases is
+// lost. If it fails, all are abandoned, because nothing tells for which it has had its effect.
+func OnceTogether[Item, T any, K Key](ctx context.Context, c *Client, scope string, items []Item, key func(Item) K, action func(context.Context, []Item, []*Lease) ([]T, error), opts ...Option) (Outcomes[T], error) {
+	m := plan[T](c, scope, items, key, opts)
+	each(m.entries, func(_ int, e *entry[T]) { m.acquire(ctx, e) })
+	each(m.entries, func(_ int, e *entry[T]) {
+		if e.lease == nil {
+			return
+		}
+		if err := e.lease.mayBegin(); err != nil {
+			m.fail(e, err, ErrNotBegun)
+			e.lease = nil
+		}
+	})
+	held := slices.DeleteFunc(slices.Clone(m.entries), func(e *entry[T]) bool { return e.lease == nil })
+	if len(held) == 0 {
+		return m.conclude()
+	}
+
+	shared, cancel := context.WithCancelCause(ctx)
+	defer cancel(nil)
+	fresh, leases := make([]Item, len(held)), make([]*Lease, len(held))
+	for i, e := range held {
+		fresh[i], leases[i] = items[e.index], e.lease
+		context.AfterFunc(e.lease.ctx, func() { cancel(context.Cause(e.lease.ctx)) })
+	}
+	values, err := func() (values []T, err error) {
+		err = errFailed // stays after a panic
+		defer func() {
+			if err != nil {
+				err = explain(shared, err)
+				cause := errCutOff
+				if errors.Is(err, ErrUnsure) || errors.Is(err, ErrNotBegun) {
+					cause = err
+				}
+				each(held, func(_ int, e *entry[T]) { m.fail(e, err, cause) })
+			}
+		}()
+		return action(shared, fresh, leases)
+	}()
+	if err != nil {
+		return m.conclude()
+	}
+	each(held, func(i int, e *entry[T]) {
+		switch {
+		case values == nil:
+			m.store(e, *new(T), nil, nil)
+		case len(values) == len(held):
+			m.record(e, values[i])()
+		default:
+			m.store(e, *new(T), nil, fmt.Errorf("the action has returned %d results for %d items", len(values), len(held)))
+		}
+	})
+	return m.conclude()
+}
+
+// An entry is the first item with some key.
+type entry[T any] struct {
+	index    int
+	key      string
+	options  *options
+	acquired chan struct{}
+	lease    *Lease // nil if the item has its outcome without an action
+}
+
+// many is one call for many items.
+type many[T any] struct {
+	client      *Client
+	scope       string
+	concurrency int
+	entries     []*entry[T]
+	outcomes    Outcomes[T]
+	twins       map[int]*entry[T] // for each later item with the key of an entry
+}
+
+func plan[T, Item any, K Key](c *Client, scope string, items []Item, key func(Item) K, opts []Option) *many[T] {
+	m := &many[T]{client: c, scope: scope, outcomes: make(Outcomes[T], len(items)), twins: map[int]*entry[T]{}}
+	common, err := c.options(opts)
+	if err == nil && common.attempt != nil {
+		err = invalid("attempt", "it names the try for one record, and not for many")
+	}
+	if err != nil {
+		for i := range items {
+			m.outcomes[i] = Outcome[T]{Status: Failed, Err: err}
+		}
+		return m
+	}
+	m.concurrency = common.concurrency
+	firsts := make(map[string]*entry[T], len(items))
+	for i, item := range items {
+		text, o := KeyOf(key(item)), common
+		if common.fingerprintOf != nil {
+			hash, err := common.fingerprintOf(i)
+			if err != nil {
+				m.outcomes[i] = Outcome[T]{Status: Failed, Err: err}
+				continue
+			}
+			own := *common
+			own.fingerprint, o = &hash, &own
+		}
+		switch first := firsts[text]; {
+		case first == nil:
+			firsts[text] = &entry[T]{index: i, key: text, options: o, acquired: make(chan struct{})}
+			m.entries = append(m.entries, firsts[text])
+		case o != common && *o.fingerprint != *first.options.fingerprint:
+			err := &FingerprintMismatchError{Stored: *first.options.fingerprint, Received: *o.fingerprint}
+			m.outcomes[i] = Outcome[T]{Status: Failed, Err: err}
+		default:
+			m.twins[i] = first
+		}
+	}
+	return m
+}
+
+func (m *many[T]) acquire(ctx context.Context, e *entry[T]) {
+	defer close(e.acquired)
+	lease, err := m.client.lease(ctx, one(m.scope, e.key), e.options)
+	switch done, isDone := err.(*AlreadyCompleteError); {
+	case err == nil:
+		e.lease = lease
+	case isDone:
+		result, err := replay[T](done)
+		m.outcomes[e.index] = Outcome[T]{Replayed, result.Value, err, true}
+	case errors.Is(err, ErrInProgress):
+		m.outcomes[e.index] = Outcome[T]{Status: InProgress, Err: err}
+	default:
+		m.outcomes[e.index] = Outcome[T]{Status: Failed, Err: err}
+	}
+}
+
+func (m *many[T]) fail(e *entry[T], err, cause error) {
+	m.outcomes[e.index] = Outcome[T]{Status: Failed, Err: err}
+	e.lease.End(cause)
+}
+
+// record encodes a value, and returns the function that stores it.
+func (m *many[T]) record(e *entry[T], value T) func() {
+	payload, err := encode(e.options.codec, value)
+	return func() { m.store(e, value, payload, err) }
+}
+
+func (m *many[T]) store(e *entry[T], value T, payload *Payload, unencodable error) {
+	err := e.lease.store(context.WithoutCancel(e.lease.parent), payload, unencodable, e.options)
+	e.lease.Close()
+	m.outcomes[e.index] = Outcome[T]{Ran, value, err, e.lease.isRecorded()}
+}
+
+func (m *many[T]) conclude() (Outcomes[T], error) {
+	for i, first := range m.twins {
+		switch o := m.outcomes[first.index]; {
+		case o.Done:
+			m.outcomes[i] = Outcome[T]{Replayed, o.Value, o.Err, true}
+			m.client.observe(Event{Kind: EventReplayed, Scope: m.scope})
+		case o.Status == Ran:
+			m.outcomes[i] = Outcome[T]{Status: InProgress, Err: o.Err}
+		default:
+			m.outcomes[i] = o
+		}
+	}
+	if open := m.outcomes.Committable(); open < len(m.outcomes) {
+		return m.outcomes, m.outcomes[open].Err
+	}
+	return m.outcomes, nil
+}
+
+// each calls f for all entries, so many at once that their commands fill batches.
+func each[T any](entries []*entry[T], f func(int, *entry[T])) {
+	var next atomic.Int64
+	var running sync.WaitGroup
+	for range min(len(entries), ahead) {
+		running.Add(1)
+		go func() {
+			defer running.Done()
+			for i := int(next.Add(1)) - 1; i < len(entries); i = int(next.Add(1)) - 1 {
+				f(i, entries[i])
+			}
+		}()
+	}
+	running.Wait()
+}

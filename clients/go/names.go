@@ -1,0 +1,58 @@
+package tenure
+
+import (
+	"crypto/rand"
+	"fmt"
+	"reflect"
+	"strconv"
+
+	"tenure/internal/wire"
+)
+
+// A Name names one record.
+type Name struct {
+	Scope, Key string
+}
+
+// A Key is a text, an integer, or a UUID of any package.
+type Key interface {
+	~string | ~[16]byte |
+		~int | ~int8 | ~int16 | ~int32 | ~int64 | ~uint | ~uint8 | ~uint16 | ~uint32 | ~uint64
+}
+
+// KeyOf returns the text under which every client stores a key: an integer in decimal, and a UUID in
+// lower case with hyphens.
+func KeyOf[K Key](key K) string {
+	if text, ok := any(key).(string); ok {
+		return text
+	}
+	switch v := reflect.ValueOf(key); {
+	case v.CanInt():
+		return strconv.FormatInt(v.Int(), 10)
+	case v.CanUint():
+		return strconv.FormatUint(v.Uint(), 10)
+	case v.Kind() == reflect.String:
+		return v.String()
+	default:
+		id := v.Convert(reflect.TypeFor[[16]byte]()).Interface().([16]byte)
+		return fmt.Sprintf("%x-%x-%x-%x-%x", id[:4], id[4:6], id[6:8], id[8:10], id[10:])
+	}
+}
+
+// NewAttempt returns a random name for [WithAttempt].
+func NewAttempt() string {
+	return rand.Text()
+}
+
+// one and several return the part of a command that names its records.
+func one(scope, key string) wire.Command {
+	return wire.Command{Name: &wire.Name{Scope: scope, Key: key}}
+}
+
+func several(names []Name) wire.Command {
+	all := make([]wire.Name, len(names))
+	for i, name := range names {
+		all[i] = wire.Name(name)
+	}
+	return wire.Command{Names: all}
+}

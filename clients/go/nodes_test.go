@@ -1,0 +1,264 @@
+package tenure_test
+
+import (
+	"context"
+	"encoding/pem"
+	"fmt"
+	"io"
+	"log"
+	"net/http"
+	"net/http/httptest"
+	"os"
+	"path/filepath"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"tenure"
+)
+
+// A node is scripted. It grants each acquire, and tells what it was asked.
+type node struct {
+	*httptest.Server
+	cluster, region string
+	// intercept may answer a request in place of the node.
+	intercept func(http.ResponseWriter, *http.Request) bool
+
+	mu   sync.Mutex
+	seen []*http.Request
+}
+
+func start(t *testing.T, n *node) *node {
+	n.Server = httptest.NewServer(n)
+	t.Cleanup(n.Close)
+	return n
+}
+
+func (n *node) ServeHTTP(w http.ResponseWriter, r *http.Request) {
+	if n.intercept != nil && n.intercept(w, r) {
+		return
+	}
+	const granted = `{"outcome":"acquired","token":1}`
+	w.Header().Set("X-Tenure-Region", n.region)
+	switch r.URL.Path {
+	case "/v1/cluster":
+		id, incarnation, _ := strings.Cut(n.cluster, "/")
+		fmt.Fprintf(w, `{"cluster_id":"c%s","incarnation":%q}`, id, incarnation)
+		return
+	case "/livez":
+		return
+	case "/v1/batch":
+		commands := strings.Count(string(must(io.ReadAll(r.Body))), `"acquire"`)
+		fmt.Fprintf(w, `{"results":[%s]}`, strings.Repeat(`,{"status":200,"body":`+granted+`}`, commands)[1:])
+	case "/v1/acquire":
+		io.WriteString(w, granted)
+	default:
+		io.WriteString(w, `{"outcome":"released"}`)
+	}
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	n.seen = append(n.seen, r)
+}
+
+func (n *node) paths() (paths []string) {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	for _, r := range n.seen {
+		paths = append(paths, r.URL.Path)
+	}
+	return paths
+}
+
+func clientOf(config tenure.Config, nodes ...*node) *tenure.Client {
+	for _, n := range nodes {
+		config.Endpoints = append(config.Endpoints, n.URL)
+	}
+	return must(tenure.NewClient(config))
+}
+
+// briefly is for calls that are meant to run into their timeout.
+var briefly = tenure.WithTimeout(time.Second)
+
+// isUnavailable checks the obstacle of a client. On a busy machine, time may be the only one at first.
+func isUnavailable(t *testing.T, config tenure.Config, obstacle string) {
+	t.Helper()
+	var err error
+	eventually(t, func() bool {
+		_, err = clientOf(config).Acquire(ctx, "s", "k", briefly)
+		is(t, err, tenure.ErrUnavailable)
+		return !strings.Contains(err.Error(), "timed out") && !strings.Contains(err.Error(), "timeout") && !strings.Contains(err.Error(), "deadline")
+	})
+	says(t, err, obstacle)
+}
+
+func TestRequestsFollowTheLeader(t *testing.T) {
+	leader := start(t, &node{})
+	follower := start(t, &node{intercept: func(w http.ResponseWriter, _ *http.Request) bool {
+		w.Header().Set("X-Tenure-Leader", leader.Listener.Addr().String())
+		return false
+	}})
+	for _, config := range []tenure.Config{{}, {OnlyEndpoints: true}} {
+		c := clientOf(config, follower)
+		is(t, c.Release(ctx, "s", "k", must(c.Acquire(ctx, "s", "k")).Token), nil)
+	}
+	equal(t, leader.paths(), []string{"/v1/release"})
+}
+
+func TestAcquiresGoToTheRegionUntilItFails(t *testing.T) {
+	far, near := start(t, &node{region: "eu"}), start(t, &node{region: "us"})
+	var c *tenure.Client
+	// On a busy machine the node may be too slow to count as near.
+	eventually(t, func() bool {
+		c = clientOf(tenure.Config{Region: "us"}, far, near)
+		must(c.Acquire(ctx, "s", "k"))
+		return len(near.paths()) > 0
+	})
+	before := len(far.paths())
+	is(t, c.Release(ctx, "s", "k", 1), nil)
+	near.Close()
+	must(c.Acquire(ctx, "s", "k"))
+	equal(t, far.paths()[before:], []string{"/v1/release", "/v1/acquire"})
+}
+
+func TestNoCommandReachesAnotherCluster(t *testing.T) {
+	t.Parallel()
+	before, restored := start(t, &node{cluster: "a/1-x"}), start(t, &node{cluster: "a/5000000000-y"})
+	other, stale := start(t, &node{cluster: "b/1-x"}), start(t, &node{cluster: "a/1-x"})
+	c := clientOf(tenure.Config{}, before, other, restored, stale)
+	must(c.Acquire(ctx, "s", "k"))
+	before.Close()
+	must(c.Acquire(ctx, "s", "k"))
+	restored.Close()
+	if c.Release(ctx, "s", "k", 1, briefly) == nil {
+		t.Error("a node from before the restore has answered")
+	}
+	equal(t, len(other.paths())+len(stale.paths()), 0)
+	isUnavailable(t, tenure.Config{ClusterID: "ca", Endpoints: []string{other.URL}}, "another cluster")
+}
+
+func TestANodeThatHangsGetsNoCommand(t *testing.T) {
+	t.Parallel()
+	frozen := start(t, &node{intercept: func(http.ResponseWriter, *http.Request) bool {
+		<-t.Context().Done()
+		return true
+	}})
+	equal(t, must(clientOf(tenure.Config{}, frozen, start(t, &node{})).Acquire(ctx, "s", "k")).Token, 1)
+	is(t, errOf(clientOf(tenure.Config{DialTimeout: time.Minute}, frozen).Acquire(ctx, "s", "k", briefly)), tenure.ErrUnavailable)
+
+	// Calls that end before a dial does must get to another node, too.
+	c := clientOf(tenure.Config{}, frozen, start(t, &node{}))
+	eventually(t, func() bool {
+		hasty, cancel := context.WithTimeout(ctx, 300*time.Millisecond)
+		defer cancel()
+		return errOf(c.Acquire(hasty, "s", "k")) == nil
+	})
+}
+
+func TestWhatIsNoAnswerOfANodeSettlesNothing(t *testing.T) {
+	for name, test := range map[string]struct {
+		status int
+		body   string
+		want   error
+	}{
+		"a gateway":       {502, "<html>", tenure.ErrUnknown},
+		"an empty 200":    {200, "{}", tenure.ErrUnknown},
+		"no token":        {200, `{"outcome":"acquired"}`, tenure.ErrUnknown},
+		"another outcome": {200, `{"outcome":"released","token":1}`, tenure.ErrUnknown},
+		"a defect":        {500, `{"outcome":"unknown","code":"internal"}`, tenure.ErrUnknown},
+		"a refusal":       {403, `{"outcome":"refused","code":"permission_denied"}`, tenure.ErrPermissionDenied},
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			var isAsked atomic.Bool
+			n := start(t, &node{intercept: func(w http.ResponseWriter, r *http.Request) bool {
+				if r.Method == "POST" {
+					isAsked.Store(true)
+					w.WriteHeader(test.status)
+					io.WriteString(w, test.body)
+				}
+				return r.Method == "POST"
+			}})
+			var err error
+			eventually(t, func() bool {
+				_, err = clientOf(tenure.Config{}, n).Acquire(ctx, "s", "k", briefly)
+				return isAsked.Load()
+			})
+			is(t, err, test.want)
+		})
+	}
+}
+
+func TestCallsAtOnceShareRequests(t *testing.T) {
+	const calls = 500
+	var started, ended sync.WaitGroup
+	started.Add(calls)
+	ended.Add(calls)
+	n := start(t, &node{intercept: func(_ http.ResponseWriter, r *http.Request) bool {
+		if r.Method == "POST" {
+			started.Wait()
+		}
+		return false
+	}})
+	const parent = "00-0af7651916cd43dd8448eb211c80319c-b7ad6b7169203331-01"
+	c := clientOf(tenure.Config{TraceParent: func(context.Context) string {
+		started.Done()
+		return parent
+	}}, n)
+	for key := range calls {
+		go func() {
+			defer ended.Done()
+			must(c.Acquire(ctx, "s", tenure.KeyOf(key)))
+		}()
+	}
+	ended.Wait()
+	if requests := len(n.paths()); requests > calls/5 {
+		t.Errorf("%d calls took %d requests", calls, requests)
+	}
+	for _, r := range n.seen {
+		equal(t, r.Header.Get("Traceparent"), parent)
+	}
+}
+
+func TestACredentialGoesOnlyToANodeThatIsTrusted(t *testing.T) {
+	t.Parallel()
+	const credential = "tnr_w1_secret"
+	n := &node{}
+	n.Server = httptest.NewUnstartedServer(n)
+	n.Config.ErrorLog = log.New(io.Discard, "", 0)
+	n.StartTLS()
+	defer n.Close()
+	endpoints := []string{n.Listener.Addr().String()}
+	ca := "\ufeff" + string(pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: n.Certificate().Raw}))
+	file := filepath.Join(t.TempDir(), "credential")
+	is(t, os.WriteFile(file, []byte("\ufeff"+credential+"\r\n"), 0o600), nil)
+
+	isUnavailable(t, tenure.Config{Endpoints: endpoints, Credential: credential}, "its certificate is not accepted")
+	isUnavailable(t, tenure.Config{Endpoints: []string{start(t, &node{}).Listener.Addr().String()}, CA: ca}, "it does not speak TLS")
+	equal(t, len(n.paths()), 0)
+	is(t, errOf(clientOf(tenure.Config{Endpoints: endpoints, CredentialFile: file, CA: ca}).Acquire(ctx, "s", "k")), nil)
+	equal(t, n.seen[0].Header.Get("Authorization"), "Bearer "+credential)
+}
+
+func TestABadConfigIsRefusedWithTheCause(t *testing.T) {
+	some := []string{"a:1"}
+	for words, config := range map[string]tenure.Config{
+		"give some, or set TENURE_ENDPOINTS": {Endpoints: []string{" , "}},
+		`"a" has no port`:                    {Endpoints: []string{"b:1 a"}},
+		`"a:1" has a user name`:              {Endpoints: []string{"http://me:secret@a:1"}},
+		"not sent over http://":              {Endpoints: []string{"http://a:1"}, Credential: "tnr_a_secret"},
+		"of the form tnr_ID_SECRET":          {Endpoints: some, Credential: "secret"},
+		"must be the path of a file":         {Endpoints: some, CredentialFile: "tnr_a_secret"},
+		"go.mod: must be one line":           {Endpoints: some, CredentialFile: "go.mod"},
+		"go.mod is no PEM file":              {Endpoints: some, CA: "go.mod"},
+		"certificate 1 of the text is dama":  {Endpoints: some, CA: "-----BEGIN CERTIFICATE-----\nQQ==\n-----END CERTIFICATE-----"},
+		"Region: must be":                    {Endpoints: some, Region: "EU"},
+		"Timeout: must be at least 1ms":      {Endpoints: some, Timeout: 10},
+	} {
+		_, err := tenure.NewClient(config)
+		is(t, err, tenure.ErrInvalidArgument)
+		says(t, err, words)
+		equal(t, strings.Contains(err.Error(), "secret"), false)
+	}
+}

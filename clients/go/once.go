@@ -1,0 +1,71 @@
+package tenure
+
+import (
+	"context"
+	"errors"
+)
+
+// A Result is what an action has returned, here or before.
+type Result[T any] struct {
+	Value T
+	// Replayed means that the action ran before, and not in this call.
+	Replayed bool
+	// Empty means that the replayed record has no value: its action returned nil, or an operator
+	// completed it. Value is then the zero value.
+	Empty bool
+}
+
+// Once runs action unless it has run before under this scope and key, and returns its result or the
+// stored one. While another caller runs it, the error matches [ErrInProgress]; see [WithWait].
+//
+// The action runs on the caller's goroutine. Its context is [Lease.Context], which is cancelled when
+// the lease is lost. If it returns an error or panics, the lease ends as [Lease.End] says, and a
+// later call runs it again.
+//
+// An action that has returned nil does not run again, even if ctx has ended meanwhile. If its result
+// cannot be recorded in time, Once returns the value and a [NotRecordedError].
+func Once[T any, K Key](ctx context.Context, c *Client, scope string, key K, action func(context.Context, *Lease) (T, error), opts ...Option) (Result[T], error) {
+	o, err := c.options(opts)
+	if err != nil {
+		return Result[T]{}, err
+	}
+	lease, err := c.lease(ctx, one(scope, KeyOf(key)), o)
+	if done, ok := err.(*AlreadyCompleteError); ok {
+		return replay[T](done)
+	}
+	if err != nil {
+		return Result[T]{}, err
+	}
+	value, err := perform(lease, action)
+	if err != nil {
+		return Result[T]{}, err
+	}
+	err = lease.complete(context.WithoutCancel(ctx), value, o)
+	if errors.Is(err, ErrTooLarge) {
+		lease.closeLater()
+	} else {
+		lease.Close()
+	}
+	return Result[T]{Value: value}, err
+}
+
+// perform runs an action. Unless that returns a value, the lease has ended.
+func perform[T any](lease *Lease, action func(context.Context, *Lease) (T, error)) (value T, err error) {
+	err = lease.run(func() (err error) {
+		value, err = action(lease.ctx, lease)
+		return err
+	})
+	if err == nil && isIterator(value) {
+		lease.End(ErrNotBegun)
+		err = invalid("action", "it has returned an iterator, whose body has not run")
+	}
+	return value, err
+}
+
+func replay[T any](done *AlreadyCompleteError) (Result[T], error) {
+	result := Result[T]{Replayed: true, Empty: isEmpty(done.Payload)}
+	if err := done.Decode(&result.Value); err != nil {
+		return Result[T]{Replayed: true}, err
+	}
+	return result, nil
+}

@@ -1,0 +1,102 @@
+package tenure
+
+import (
+	"time"
+
+	"tenure/internal/defaults"
+)
+
+// An Option changes one call. A call ignores those that do not concern it. Durations count in whole
+// milliseconds.
+type Option func(*options)
+
+type options struct {
+	lease, wait, timeout time.Duration
+	ttl                  *time.Duration
+	fingerprint, attempt *string
+	notAfter             ClusterTime
+	onError              Ending
+	codec                Codec
+	stale                bool
+	concurrency          int
+	fingerprintOf        func(index int) (string, error)
+}
+
+// WithLease sets how long the holder is protected without a heartbeat. The default is 30 s.
+func WithLease(d time.Duration) Option { return func(o *options) { o.lease = d } }
+
+// WithTTL sets how long the record is kept, from the acquire and again from its completion. A later
+// duplicate runs the action again. The default is 24 h.
+func WithTTL(d time.Duration) Option { return func(o *options) { o.ttl = &d } }
+
+// WithWait lets a call wait for another holder, up to a day, before it fails with [ErrInProgress].
+func WithWait(d time.Duration) Option { return func(o *options) { o.wait = d } }
+
+// WithTimeout replaces [Config.Timeout].
+func WithTimeout(d time.Duration) Option { return func(o *options) { o.timeout = d } }
+
+// WithFingerprint gives a hash of the request, such as a [PortableFingerprint]. A duplicate with
+// another one fails with [ErrFingerprintMismatch].
+func WithFingerprint(hash string) Option { return func(o *options) { o.fingerprint = &hash } }
+
+// WithAttempt names this try. A caller that has stored the name, and comes back with it after a
+// crash, gets its lease again at once. Two callers must not share one.
+func WithAttempt(name string) Option { return func(o *options) { o.attempt = &name } }
+
+// WithNotAfter has a single command refused, with the code "too_late", if it arrives after t.
+func WithNotAfter(t ClusterTime) Option { return func(o *options) { o.notAfter = t } }
+
+// WithOnError sets how the lease ends after an error of the action. See [Lease.End].
+func WithOnError(ending Ending) Option { return func(o *options) { o.onError = ending } }
+
+// WithCodec replaces [Config.Codec].
+func WithCodec(codec Codec) Option { return func(o *options) { o.codec = codec } }
+
+// WithStaleRead lets any node answer [Client.Get], perhaps with what is out of date.
+func WithStaleRead() Option { return func(o *options) { o.stale = true } }
+
+// WithConcurrency lets [OnceMany] run n actions at a time. The default is one, in order.
+func WithConcurrency(n int) Option { return func(o *options) { o.concurrency = n } }
+
+// WithFingerprints gives [OnceMany] and [OnceTogether] the fingerprint of the item at each index.
+func WithFingerprints(of func(index int) (string, error)) Option {
+	return func(o *options) { o.fingerprintOf = of }
+}
+
+// options returns the client's defaults with the given changes.
+func (c *Client) options(given []Option) (*options, error) {
+	return options{lease: defaults.Lease, timeout: c.config.Timeout, codec: c.config.Codec, concurrency: 1}.with(given)
+}
+
+// with checks only what a node cannot, so that all clients refuse a value with the same words.
+func (o options) with(given []Option) (*options, error) {
+	for _, change := range given {
+		change(&o)
+	}
+	o.lease = o.lease.Truncate(time.Millisecond)
+	switch {
+	case o.lease < 0:
+		return nil, invalid("lease_ms", "must not be negative")
+	case o.ttl != nil && *o.ttl < 0:
+		return nil, invalid("ttl_ms", "must not be negative")
+	case o.wait < 0:
+		return nil, invalid("wait_ms", "must not be negative")
+	case o.wait > defaults.WaitMax:
+		return nil, invalid("wait_ms", "must be at most %d", defaults.WaitMax.Milliseconds())
+	case o.timeout < time.Millisecond:
+		return nil, invalid("timeout", "must be at least 1ms, and is %v", o.timeout)
+	case o.concurrency < 1:
+		return nil, invalid("concurrency", "must be at least 1")
+	case o.onError != "" && o.onError != Release && o.onError != Abandon && o.onError != Keep:
+		return nil, invalid("on_error", `must be "release", "abandon" or "keep"`)
+	}
+	return &o, nil
+}
+
+func milliseconds(d *time.Duration) *int64 {
+	if d == nil {
+		return nil
+	}
+	ms := d.Milliseconds()
+	return &ms
+}

@@ -1,0 +1,157 @@
+package tenure
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"math/rand/v2"
+	"time"
+
+	"tenure/internal/clock"
+	"tenure/internal/defaults"
+	"tenure/internal/wire"
+)
+
+// A recording is a result on its way into the record.
+type recording struct {
+	payload *Payload
+	options *options
+	isMark  bool
+	stop    context.CancelFunc // set when it goes on behind its call; guarded by the lease's lock
+}
+
+// Complete records the result of the action, which the codec encodes unless it is a *[Payload]. It
+// takes [WithTTL], [WithTimeout] and [WithCodec]. When it returns nil, a majority has the record on
+// disk. Every other error is a [NotRecordedError].
+//
+// The end of ctx ends only the call: the recording goes on behind it.
+func (l *Lease) Complete(ctx context.Context, result any, opts ...Option) error {
+	l.Keep()
+	o, err := l.options.with(opts)
+	if err != nil {
+		return &NotRecordedError{l, err}
+	}
+	ctx, cancel := outliving(ctx)
+	defer cancel()
+	return l.complete(ctx, result, o)
+}
+
+func (l *Lease) complete(ctx context.Context, result any, o *options) error {
+	payload, unencodable := encode(o.codec, result)
+	return l.store(ctx, payload, unencodable, o)
+}
+
+// store records a payload, or if there is none because it is unencodable, the mark.
+func (l *Lease) store(ctx context.Context, payload *Payload, unencodable error, o *options) error {
+	if unencodable != nil {
+		err := l.record(ctx, &recording{payload: markOf(unencodable), options: o, isMark: true})
+		return &NotRecordedError{l, errors.Join(fmt.Errorf("%w: %w", ErrUnencodable, unencodable), err)}
+	}
+	if err := l.record(ctx, &recording{payload: payload, options: o}); err != nil {
+		return &NotRecordedError{l, err}
+	}
+	return nil
+}
+
+// record sends a complete. If that fails and may still succeed, it goes on in the background.
+func (l *Lease) record(ctx context.Context, r *recording) error {
+	c := l.client
+	c.pending.Add()
+	defer c.pending.Done()
+	until := time.Now().Add(c.config.RecordWithin)
+	l.mu.Lock()
+	l.stopRecording()
+	l.isKept, l.recording, l.mark = true, r, nil
+	l.mu.Unlock()
+
+	goesOn, err := l.try(ctx, r, r.options.timeout)
+	if !goesOn {
+		return err
+	}
+	behind, stop := context.WithDeadline(c.alive, until)
+	l.mu.Lock()
+	if r.stop = stop; l.recording != r {
+		stop()
+	}
+	l.mu.Unlock()
+	c.pending.Go(func() {
+		defer stop()
+		l.retry(behind, r, err)
+	})
+	return err
+}
+
+func (l *Lease) retry(ctx context.Context, r *recording, err error) {
+	goesOn := true
+	for goesOn && clock.Sleep(ctx, rand.N(defaults.PauseMax)) {
+		goesOn, err = l.try(ctx, r, l.client.config.RecordWithin)
+	}
+	l.mu.Lock()
+	gaveUp := l.recording == r
+	if gaveUp {
+		l.recording = nil
+		l.fallSilent(&LeaseLostError{Reason: "kept"})
+	}
+	l.unlock()
+	if gaveUp || errors.Is(err, ErrLeaseLost) {
+		l.client.log().Warn("tenure: an action ran, is not recorded, and may run again", "scope", l.Name().Scope, "error", err)
+	}
+}
+
+// try sends the complete with its retries, and reports whether a further try may succeed.
+func (l *Lease) try(ctx context.Context, r *recording, timeout time.Duration) (goesOn bool, err error) {
+	command := l.records
+	command.Payload = (*wire.Payload)(r.payload)
+	call := l.client.holderCall(ctx, wire.OpComplete, command, l.Token(), r.options)
+	call.Timeout = timeout
+	_, err = l.client.send(ctx, call)
+	lost, isLost := as[*LeaseLostError](err)
+	isUnfit := !r.isMark && (errors.Is(err, ErrTooLarge) || errors.Is(err, ErrInvalidArgument))
+
+	l.mu.Lock()
+	isFirst, isCurrent, hasEnded := err == nil && !l.hasRun, l.recording == r, l.hasEnded
+	goesOn = isCurrent && err != nil && !isLost && !isUnfit
+	if isCurrent && !goesOn {
+		l.recording = nil
+	}
+	switch {
+	case err == nil:
+		l.hasRun = true
+		l.conclude(&LeaseLostError{Reason: "completed", CurrentToken: l.Token()})
+	case isLost:
+		l.conclude(lost)
+	case isUnfit && isCurrent:
+		// The options of this complete may be what was refused. Those of the acquire were accepted.
+		l.mark = &recording{payload: markOf(err), options: l.options, isMark: true}
+	}
+	l.unlock()
+	if isFirst {
+		l.client.observe(Event{Kind: EventRan, Scope: l.Name().Scope})
+	}
+	if isUnfit && hasEnded {
+		l.Close()
+	}
+	return goesOn, err
+}
+
+func (l *Lease) isRecorded() bool {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	return l.hasRun
+}
+
+// stopRecording needs the lock.
+func (l *Lease) stopRecording() {
+	if l.recording != nil && l.recording.stop != nil {
+		l.recording.stop()
+	}
+	l.recording = nil
+}
+
+// closeLater leaves the caller one more lease in which to complete with less.
+func (l *Lease) closeLater() {
+	l.client.pending.Go(func() {
+		clock.Sleep(l.client.closing, l.options.lease)
+		l.Close()
+	})
+}

@@ -1,0 +1,88 @@
+package tenuregocron
+
+import (
+	"context"
+	"errors"
+	"slices"
+	"sync/atomic"
+
+	"tenure"
+)
+
+// An Elector is a [gocron.Elector]. The first instance that has a job to run becomes the leader, and
+// stays it until it is closed or loses its lease. If it dies, the runs of one lease are skipped.
+type Elector struct {
+	client     *tenure.Client
+	scope, key string
+	options    options
+	lease      atomic.Pointer[tenure.Lease]
+	turn       chan struct{} // held by the one who acquires or releases
+	isClosed   bool
+}
+
+// NewElector returns an elector for the instances that share this record.
+func NewElector(client *tenure.Client, scope, key string, opts ...Option) *Elector {
+	e := &Elector{client: client, scope: scope, key: key, options: newOptions(opts), turn: make(chan struct{}, 1)}
+	// After an outage, the same attempt gets its own lease back without waiting for that to run out.
+	e.options.lease = append(slices.Clip(e.options.lease), tenure.WithAttempt(tenure.NewAttempt()))
+	return e
+}
+
+// IsLeader returns nil if this instance leads, and tries to become the leader if it does not. The
+// error matches [ErrTaken] unless there is an outage.
+func (e *Elector) IsLeader(ctx context.Context) error {
+	if e.Lease() != nil {
+		return nil
+	}
+	select {
+	case e.turn <- struct{}{}:
+		defer func() { <-e.turn }()
+	case <-ctx.Done():
+		return ctx.Err()
+	}
+	if e.isClosed {
+		return errors.New("tenuregocron: the elector is closed")
+	}
+	if e.Lease() != nil {
+		return nil
+	}
+	// The context is that of one job, which ends the acquire and not the leadership.
+	leading, cancel := context.WithCancel(context.WithoutCancel(ctx))
+	detach := context.AfterFunc(ctx, cancel)
+	lease, err := e.client.Lease(leading, e.scope, e.key, e.options.lease...)
+	if !detach() && err == nil {
+		lease.End(tenure.ErrNotBegun)
+		err = ctx.Err()
+	}
+	if err != nil {
+		cancel()
+		return e.options.skip(ctx, e.key, err)
+	}
+	// Heartbeats for a lease that counts as lost would keep every instance from leading.
+	context.AfterFunc(lease.Context(), func() {
+		lease.Close()
+		cancel()
+	})
+	e.lease.Store(lease)
+	return nil
+}
+
+// Lease returns the lease while this instance leads, and else nil.
+func (e *Elector) Lease() *tenure.Lease {
+	if lease := e.lease.Load(); lease != nil && lease.Err() == nil {
+		return lease
+	}
+	return nil
+}
+
+// Close gives up the leadership at once. Call it after the scheduler's Shutdown, which waits for the
+// running jobs.
+func (e *Elector) Close() error {
+	e.turn <- struct{}{}
+	defer func() { <-e.turn }()
+	e.isClosed = true
+	if lease := e.Lease(); lease != nil {
+		return lease.Release(context.Background())
+	}
+	return nil
+}

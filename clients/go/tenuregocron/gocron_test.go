@@ -1,0 +1,154 @@
+package tenuregocron_test
+
+import (
+	"context"
+	"errors"
+	"testing"
+	"time"
+
+	"github.com/go-co-op/gocron/v2"
+
+	"tenure"
+	"tenure/tenuregocron"
+	"tenure/tenuretest"
+)
+
+func must[T any](value T, err error) T {
+	if err != nil {
+		panic(err)
+	}
+	return value
+}
+
+func is(t *testing.T, err, want error) {
+	t.Helper()
+	if !errors.Is(err, want) {
+		t.Fatalf("got %v, want %v", err, want)
+	}
+}
+
+func noOutage(t *testing.T) tenuregocron.Option {
+	return tenuregocron.OnOutage(func(_ string, err error) { t.Errorf("an outage was reported: %v", err) })
+}
+
+func TestAShortJobRunsOnOneSchedulerInAPeriod(t *testing.T) {
+	t.Parallel()
+	cluster := tenuretest.Start(t, tenuretest.ManualClock())
+	ended := make(chan error)
+	var jobs []gocron.Job
+	for range 3 {
+		locker := must(tenuregocron.NewLocker(cluster.Client(), "cron", 50*time.Minute, noOutage(t)))
+		scheduler := must(gocron.NewScheduler(gocron.WithDistributedLocker(locker)))
+		t.Cleanup(func() { scheduler.Shutdown() })
+		jobs = append(jobs, must(scheduler.NewJob(
+			gocron.DurationJob(time.Hour),
+			gocron.NewTask(func() { ended <- locker.Lease("report").Err() }),
+			gocron.WithName("report"),
+			gocron.WithEventListeners(onLockError(gocron.AfterLockError, ended)),
+		)))
+		scheduler.Start()
+	}
+	for period := range 3 {
+		is(t, jobs[period].RunNow(), nil)
+		is(t, <-ended, nil)
+		if waited := must(cluster.Client().Wait(t.Context(), "cron", "report", time.Minute)); waited.Outcome != "complete" {
+			t.Fatalf("after the job, its record is %s", waited.Outcome)
+		}
+		cluster.Advance(10 * time.Minute)
+		for _, late := range jobs {
+			is(t, late.RunNow(), nil)
+			is(t, <-ended, tenuregocron.ErrTaken)
+		}
+		cluster.Advance(50 * time.Minute)
+	}
+}
+
+// onLockError spares this module a requirement of gocron's package for UUIDs.
+func onLockError[ID any](listen func(func(ID, string, error)) gocron.EventListener, errs chan<- error) gocron.EventListener {
+	return listen(func(_ ID, _ string, err error) { errs <- err })
+}
+
+func TestAJobThatOutlastsItsGapKeepsOthersOutAndThenNoLonger(t *testing.T) {
+	t.Parallel()
+	cluster := tenuretest.Start(t, tenuretest.ManualClock())
+	locker := must(tenuregocron.NewLocker(cluster.Client(), "cron", time.Millisecond, noOutage(t)))
+	lock := must(locker.Lock(t.Context(), "report"))
+	cluster.Advance(time.Second)
+	_, err := locker.Lock(t.Context(), "report")
+	is(t, err, tenuregocron.ErrTaken)
+	is(t, lock.Unlock(t.Context()), nil)
+	if locker.Lease("report") != nil {
+		t.Error("a job that has ended has a lease")
+	}
+	cluster.Advance(5 * time.Millisecond)
+	is(t, must(locker.Lock(t.Context(), "report")).Unlock(t.Context()), nil)
+}
+
+func TestTheRunAfterACrashIsToldAWeekLater(t *testing.T) {
+	t.Parallel()
+	const week = 7 * 24 * time.Hour
+	cluster := tenuretest.Start(t, tenuretest.ManualClock())
+	dead := must(tenuregocron.NewLocker(cluster.Client(), "cron", week-time.Hour))
+	must(dead.Lock(t.Context(), "report"))
+	cluster.Advance(week)
+	next := must(tenuregocron.NewLocker(cluster.Client(), "cron", week-time.Hour))
+	must(next.Lock(t.Context(), "report"))
+	if !next.Lease("report").MayHaveRun() {
+		t.Error("it is not told")
+	}
+}
+
+func TestOutagesAreReportedApart(t *testing.T) {
+	t.Parallel()
+	cluster := tenuretest.Start(t, tenuretest.ManualClock())
+	var reported error
+	report := tenuregocron.OnOutage(func(_ string, err error) { reported = err })
+	cluster.SetManual("payouts")
+	must(cluster.Client().Acquire(t.Context(), "payouts", "job"))
+	cluster.Advance(time.Minute)
+	cluster.Inject(tenuretest.Refuse("storage_full"), tenuretest.On{Scope: "cron", Times: tenuretest.Always})
+	for _, scope := range []string{"cron", "payouts"} {
+		for _, try := range []func(context.Context) error{
+			tenuregocron.NewElector(cluster.Client(), scope, "job", report).IsLeader,
+			func(ctx context.Context) error {
+				_, err := must(tenuregocron.NewLocker(cluster.Client(), scope, time.Minute, report)).Lock(ctx, "job")
+				return err
+			},
+		} {
+			reported = nil
+			if err := try(t.Context()); err == nil || err != reported || errors.Is(err, tenuregocron.ErrTaken) {
+				t.Errorf("%s: got %v, and %v was reported", scope, err, reported)
+			}
+		}
+	}
+}
+
+func TestAGapIsNeeded(t *testing.T) {
+	_, err := tenuregocron.NewLocker(nil, "cron", 50)
+	is(t, err, tenure.ErrInvalidArgument)
+}
+
+func TestOneInstanceLeadsUntilItClosesOrLosesItsLease(t *testing.T) {
+	t.Parallel()
+	cluster := tenuretest.Start(t, tenuretest.ManualClock())
+	first := tenuregocron.NewElector(cluster.Client(), "cron", "leader", noOutage(t))
+	second := tenuregocron.NewElector(cluster.Client(), "cron", "leader", noOutage(t), tenuregocron.WithLease(3*time.Second))
+	job, endJob := context.WithCancel(t.Context())
+	is(t, first.IsLeader(job), nil)
+	endJob()
+	is(t, second.IsLeader(t.Context()), tenuregocron.ErrTaken)
+	is(t, first.Lease().Context().Err(), nil)
+
+	is(t, first.Close(), nil)
+	is(t, second.IsLeader(t.Context()), nil)
+	if first.IsLeader(t.Context()) == nil {
+		t.Fatal("an elector that is closed leads")
+	}
+
+	leading := second.Lease().Context()
+	cluster.Inject(tenuretest.Steal, tenuretest.On{Op: "extend"})
+	<-leading.Done()
+	is(t, second.IsLeader(t.Context()), tenuregocron.ErrTaken)
+	cluster.Advance(time.Hour)
+	is(t, second.IsLeader(t.Context()), nil)
+}
