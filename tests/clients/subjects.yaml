@@ -78,6 +78,18 @@ java-futures:
   command: "{root}/drivers/java/run futures"
   cannot: *java
 
+go:
+  language: go
+  command: "{root}/drivers/go/driver"
+  frameworks: [net-http]
+  cannot:
+    powertools: Powertools has no Go edition
+    released-fingerprint: the client has only the portable one
+    fork: a Go process cannot fork
+    coroutine: a goroutine has begun when it is made
+    untyped-principal: a principal of another type does not compile
+    model: a struct is the model
+
 run:
   language: shell
   command: "{tenure} run"

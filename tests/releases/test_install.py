@@ -4,6 +4,7 @@ A git URL names the last commit, not the working tree.
 """
 
 import os
+import re
 import shutil
 import subprocess
 import sys
@@ -41,6 +42,37 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
         println!("{}", done?.into_inner());
     }
     Ok(())
+}
+"""
+GO = """
+package main
+
+import (
+    "context"
+    "fmt"
+    "os"
+
+    "tenure"
+    _ "tenure/tenuregocron"
+)
+
+func main() {
+    client, err := tenure.NewClient(tenure.Config{})
+    if err != nil {
+        panic(err)
+    }
+    defer client.Close()
+    send := func(context.Context, *tenure.Lease) (string, error) {
+        fmt.Println("ran")
+        return "sent", nil
+    }
+    for range 2 {
+        result, err := tenure.Once(context.Background(), client, "installed", os.Args[1], send)
+        if err != nil {
+            panic(err)
+        }
+        fmt.Println(result.Value)
+    }
 }
 """
 ONCE = "ran\nsent\nsent\n"
@@ -85,6 +117,32 @@ def test_typescript(run, tmp_path, source):
     assert (tmp_path / "node_modules/tenure/LICENSE").exists()
     (tmp_path / "main.mjs").write_text(JAVASCRIPT)
     assert run("node", "main.mjs", source) == ONCE
+
+
+@pytest.mark.parametrize("source", ["folder", "git"])
+def test_go(run, tmp_path, source):
+    """Runs the commands of the manual. For its git URL, git is sent to this checkout."""
+    page = (ROOT / "docs/use/go.md").read_text()
+    edits = re.findall(r"(?m)^    (go mod edit .*)$", page)
+    edits = [edit for edit in edits if (".git/" in edit) == (source == "git")]
+    assert len(edits) == 2
+    commit = run("git", "-C", ROOT, "rev-parse", "HEAD").strip()
+    commands = [
+        edit.replace("../tenure", str(ROOT)).replace("@main", f"@{commit}") for edit in edits
+    ]
+    (tmp_path / "main.go").write_text(GO)
+    (tmp_path / "gitconfig").touch()
+    script = [
+        f"export GIT_CONFIG_GLOBAL={tmp_path}/gitconfig",
+        f"git config --global url.{ROOT.as_uri()}.insteadOf https://git.invalid/tenure",
+        "export GOPRIVATE=git.invalid",
+        "go mod init outside",
+        *commands,
+        "go mod tidy",
+        f"go run . go-{source}",
+    ]
+    script = [line.replace("git.example.com/team", "git.invalid") for line in script]
+    assert run("bash", "-ec", "\n".join(script)) == ONCE
 
 
 def test_rust(run, tmp_path):

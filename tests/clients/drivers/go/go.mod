@@ -1,0 +1,7 @@
+module driver
+
+go 1.24
+
+require tenure v0.0.0
+
+replace tenure => ../../../../clients/go

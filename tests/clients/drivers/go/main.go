@@ -1,0 +1,212 @@
+// The driver of the Go client and its middleware. ../../README.md has the protocol.
+package main
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"log"
+	"maps"
+	"os"
+	"sync"
+	"sync/atomic"
+	"syscall"
+	"time"
+
+	"tenure"
+)
+
+// A line is a step, an open or a cancel.
+type line struct {
+	ID, Call, Gate             int64
+	Do, Client, Scope, Key     string
+	HTTP, Keys                 []string
+	Fingerprint, Attempt, Type string
+	Value, Less, Then          string
+	KeyType                    string `json:"key_type"`
+	OnError                    string `json:"on_error"`
+	Stubborn, Together, Keep   bool
+
+	TimeoutMs millis `json:"timeout_ms"`
+	RecordMs  millis `json:"record_ms"`
+	LeaseMs   millis `json:"lease_ms"`
+	TTLMs     millis `json:"ttl_ms"`
+	WaitMs    millis `json:"wait_ms"`
+	BlockMs   millis `json:"block_ms"`
+
+	Service      string
+	RunningLimit int `json:"running_limit"`
+	Bare         bool
+	Hooks        map[string]string
+	Status       int
+	Headers      [][2]string
+	Chunks       [][]byte
+}
+
+type millis int64
+
+func (ms millis) duration() time.Duration { return time.Duration(ms) * time.Millisecond }
+
+type report = map[string]any
+
+var (
+	errThrown = errors.New("the action has failed")
+
+	writing  sync.Mutex
+	lastGate atomic.Int64
+	gates    sync.Map // of chan *line
+	calls    sync.Map // of context.CancelFunc
+	programs sync.Map // of *program
+)
+
+// A program is a client with its servers.
+type program struct {
+	*tenure.Client
+	mu    sync.Mutex
+	stops []func()
+}
+
+func main() {
+	decoder := json.NewDecoder(os.Stdin)
+	for {
+		l := new(line)
+		if err := decoder.Decode(l); err == io.EOF {
+			return
+		} else if err != nil {
+			log.Fatal(err)
+		}
+		switch l.Do {
+		case "open":
+			if gate, ok := gates.LoadAndDelete(l.Gate); ok {
+				gate.(chan *line) <- l
+			}
+		case "cancel":
+			if cancel, ok := calls.Load(l.Call); ok {
+				cancel.(context.CancelFunc)()
+			}
+		default:
+			ctx, cancel := context.WithCancel(context.Background())
+			calls.Store(l.ID, cancel)
+			go func() {
+				defer calls.Delete(l.ID)
+				l.report(l.perform(ctx))
+			}()
+		}
+	}
+}
+
+func (l *line) report(r report) {
+	r["id"] = l.ID
+	writing.Lock()
+	defer writing.Unlock()
+	if err := json.NewEncoder(os.Stdout).Encode(r); err != nil {
+		log.Fatal(err)
+	}
+}
+
+func (l *line) program() *program {
+	p, _ := programs.Load(l.Client)
+	return p.(*program)
+}
+
+func (l *line) perform(ctx context.Context) report {
+	switch l.Do {
+	case "client":
+		client, err := tenure.NewClient(tenure.Config{Endpoints: l.HTTP, Timeout: l.TimeoutMs.duration(), RecordWithin: l.RecordMs.duration()})
+		programs.Store(l.Client, &program{Client: client})
+		return outcome(err)
+	case "close":
+		p := l.program()
+		p.mu.Lock()
+		defer p.mu.Unlock()
+		for _, stop := range p.stops {
+			stop()
+		}
+		return outcome(p.Close())
+	case "once":
+		return kindOf(l.Type).once(ctx, l)
+	case "fingerprint":
+		return kindOf(l.Type).fingerprint(l)
+	case "lease":
+		return l.lease(ctx)
+	case "once_many":
+		return l.onceMany(ctx)
+	case "serve":
+		return l.serve()
+	}
+	return report{"outcome": "unsupported"}
+}
+
+// await reports that an action has begun, and waits at its gate. Only the end of ctx stops it.
+func (l *line) await(ctx context.Context, began report, leases ...*tenure.Lease) (*line, error) {
+	number, gate := lastGate.Add(1), make(chan *line, 1)
+	gates.Store(number, gate)
+	defer gates.Delete(number)
+	keys, mayHaveRun := []string{}, false
+	for _, lease := range leases {
+		keys, mayHaveRun = append(keys, lease.Name().Key), mayHaveRun || lease.MayHaveRun()
+	}
+	all := report{"gate": number, "keys": keys, "may_have_run": mayHaveRun}
+	maps.Copy(all, began)
+	l.report(all)
+	if l.Stubborn {
+		ctx = context.WithoutCancel(ctx)
+	}
+	select {
+	case <-ctx.Done():
+		return nil, ctx.Err()
+	case open := <-gate:
+		for _, lease := range leases {
+			if open.Keep {
+				lease.Keep()
+			}
+		}
+		block := syscall.NsecToTimespec(int64(open.BlockMs.duration()))
+		for syscall.Nanosleep(&block, &block) == syscall.EINTR {
+		}
+		switch open.Then {
+		case "throw":
+			return nil, errThrown
+		case "unsure":
+			return nil, tenure.Unsure(errThrown)
+		}
+		return open, nil
+	}
+}
+
+func outcome(err error) report {
+	if err == nil {
+		return report{"outcome": "ok"}
+	}
+	r := report{"outcome": "error", "message": fmt.Sprint(err)}
+	var busy *tenure.InProgressError
+	if errors.As(err, &busy) {
+		r["expired"] = busy.Expired
+	}
+	for _, kind := range []struct {
+		err  error
+		name string
+	}{
+		{errThrown, "failed"},
+		{tenure.ErrUnencodable, "unencodable"},
+		{tenure.ErrTooLarge, "too_large"},
+		{tenure.ErrNotRecorded, "not_recorded"},
+		{tenure.ErrLeaseLost, "lost"},
+		{context.Canceled, "cancelled"},
+		{tenure.ErrInProgress, "in_progress"},
+		{tenure.ErrFingerprintMismatch, "mismatch"},
+		{tenure.ErrUnknown, "unknown"},
+		{tenure.ErrUnavailable, "unavailable"},
+		{tenure.ErrNotKept, "not_kept"},
+		{tenure.ErrUnreadable, "unreadable"},
+		{tenure.ErrInvalidArgument, "refused"},
+	} {
+		if errors.Is(err, kind.err) {
+			r["outcome"] = kind.name
+			break
+		}
+	}
+	return r
+}
