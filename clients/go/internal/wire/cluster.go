@@ -102,15 +102,23 @@ type result struct {
 	sentAt time.Duration // on [clock.Now]
 	shared sharing
 
-	// If there was an answer. One that is no JSON has no members.
+	// If there was an answer.
 	status     int
-	answer     *Answer
+	body       []byte
+	answer     *Answer // set by parse
 	retryAfter time.Duration
 	region     string
 
 	// If there was none.
 	err    error
 	unsent bool // no byte of it was written
+}
+
+// parse reads the body. One that is no JSON has no members.
+func (r *result) parse() {
+	if r.answer = new(Answer); json.Unmarshal(r.body, r.answer) != nil {
+		r.answer = new(Answer)
+	}
 }
 
 // sharing says whose answer a result has.
@@ -142,13 +150,13 @@ func (c *Cluster) newRequest(ctx context.Context, node Address, path string, bod
 	return request
 }
 
-// exchange sends a request once. If batch is not nil, it gets the body of a 200.
-func (c *Cluster) exchange(node Address, request *http.Request, batch *batchAnswer) result {
+// exchange sends a request once.
+func (c *Cluster) exchange(node Address, request *http.Request) result {
 	var r result
 	// Go repeats a POST only if none of it was written, as long as it has no Idempotency-Key.
 	response, err := c.transport.RoundTrip(request)
 	if err == nil {
-		r, err = c.read(node, response, batch)
+		r, err = c.read(node, response)
 	}
 	if err != nil {
 		var failed *dialError
@@ -160,23 +168,16 @@ func (c *Cluster) exchange(node Address, request *http.Request, batch *batchAnsw
 	return r
 }
 
-func (c *Cluster) read(node Address, response *http.Response, batch *batchAnswer) (result, error) {
+func (c *Cluster) read(node Address, response *http.Response) (result, error) {
 	defer response.Body.Close()
 	var body bytes.Buffer
 	body.Grow(int(min(max(response.ContentLength, 0), answerBytes)) + bytes.MinRead)
 	if _, err := body.ReadFrom(io.LimitReader(response.Body, answerBytes)); err != nil {
 		return result{}, err
 	}
-	r := result{status: response.StatusCode, answer: new(Answer), region: response.Header.Get("X-Tenure-Region")}
+	r := result{status: response.StatusCode, body: body.Bytes(), region: response.Header.Get("X-Tenure-Region")}
 	if seconds, err := strconv.ParseUint(response.Header.Get("Retry-After"), 10, 31); err == nil {
 		r.retryAfter = time.Duration(seconds) * time.Second
-	}
-	if batch != nil && r.status == http.StatusOK {
-		if json.Unmarshal(body.Bytes(), batch) != nil {
-			batch.Results = nil
-		}
-	} else if json.Unmarshal(body.Bytes(), r.answer) != nil {
-		r.answer = new(Answer)
 	}
 	c.route.heard(node, response.Header.Get("X-Tenure-Leader"))
 	return r, nil
@@ -186,7 +187,7 @@ func (c *Cluster) read(node Address, response *http.Response, batch *batchAnswer
 func (c *Cluster) probe(ctx context.Context, node Address, limit time.Duration) result {
 	ctx, cancel := context.WithTimeout(ctx, limit)
 	defer cancel()
-	return c.exchange(node, c.newRequest(ctx, node, "/livez", nil), nil)
+	return c.exchange(node, c.newRequest(ctx, node, "/livez", nil))
 }
 
 // watch gives a long request up if its node stops answering others.

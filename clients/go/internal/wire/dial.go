@@ -113,7 +113,8 @@ func (c *Cluster) handshake(conn net.Conn, node Address) (hello result, closes b
 	if err != nil {
 		return result{}, false, err
 	}
-	hello, err = c.read(node, response, nil)
+	hello, err = c.read(node, response)
+	hello.parse()
 	return hello, response.Close, err
 }
 

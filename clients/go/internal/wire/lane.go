@@ -56,6 +56,8 @@ type trip struct {
 	cancel context.CancelCauseFunc
 	// Until it has a connection, it can be called off, and nothing is sent.
 	isConnected, isCalledOff bool
+	// When it is over, its tickets wait for their results, however long a large answer takes to parse.
+	isOver bool
 }
 
 // A lane is a queue of sends with a bounded number of connections. What has gathered in it leaves as
@@ -118,6 +120,9 @@ func (l *lane) await(t *ticket, interrupt <-chan struct{}, left time.Duration) (
 func (l *lane) timeLeft(t *ticket) time.Duration {
 	l.mu.Lock()
 	defer l.mu.Unlock()
+	if t.trip != nil && t.trip.isOver {
+		return t.patience
+	}
 	if t.trip != nil {
 		return time.Until(t.answerBy)
 	}
@@ -167,11 +172,11 @@ func (l *lane) sendAll() {
 			cancel(nil)
 			return
 		}
-		r, places := l.send(ctx, batch)
+		r := l.send(ctx, batch)
 		cancel(nil)
 
 		l.mu.Lock()
-		l.gathering++
+		batch[0].trip.isOver = true
 		if batch[0].trip.isCalledOff {
 			r = result{node: r.node, err: errCalledOff, unsent: true}
 		}
@@ -179,7 +184,10 @@ func (l *lane) sendAll() {
 			l.movedAt = time.Now()
 		}
 		l.mu.Unlock()
-		deliver(batch, r, places)
+		deliver(batch, r)
+		l.mu.Lock()
+		l.gathering++
+		l.mu.Unlock()
 	}
 }
 
@@ -218,13 +226,12 @@ func (l *lane) take(trip *trip) (batch []*ticket) {
 	return batch
 }
 
-func (l *lane) send(ctx context.Context, batch []*ticket) (result, *batchAnswer) {
+func (l *lane) send(ctx context.Context, batch []*ticket) result {
 	first := batch[0]
 	node, path, traceParent := first.trip.node, first.path, first.traceParent
 	var body []byte
-	var places *batchAnswer
 	if len(batch) > 1 {
-		path, body, places = "/v1/batch", encodeBatch(batch), new(batchAnswer)
+		path, body = "/v1/batch", encodeBatch(batch)
 		// A request has one parent. That of a sampled trace is of more use.
 		for _, t := range batch {
 			if strings.HasSuffix(t.traceParent, "1") || strings.HasSuffix(t.traceParent, "3") {
@@ -252,9 +259,9 @@ func (l *lane) send(ctx context.Context, batch []*ticket) (result, *batchAnswer)
 		go l.cluster.watch(ctx, node, first.trip.cancel)
 	}
 	sentAt := clock.Now()
-	r := l.cluster.exchange(node, request, places)
+	r := l.cluster.exchange(node, request)
 	r.sentAt = sentAt
-	return r, places
+	return r
 }
 
 func encodeBatch(batch []*ticket) []byte {
@@ -273,17 +280,20 @@ func encodeBatch(batch []*ticket) []byte {
 }
 
 // deliver gives each ticket its part of a result.
-func deliver(batch []*ticket, whole result, places *batchAnswer) {
+func deliver(batch []*ticket, whole result) {
+	var places batchAnswer
+	isSplit := len(batch) > 1 && whole.status == http.StatusOK
+	if !isSplit {
+		whole.parse()
+	} else if json.Unmarshal(whole.body, &places) != nil || len(places.Results) != len(batch) {
+		whole.err, isSplit = errors.New("its answer is not one to this batch"), false
+	}
 	for i, t := range batch {
 		r := whole
-		switch {
-		case places == nil:
-		case r.status != http.StatusOK:
-			r.shared = wholeBatch
-		case len(places.Results) != len(batch):
-			r.err = errors.New("its answer is not one to this batch")
-		default:
+		if isSplit {
 			r.shared, r.status, r.answer = placeInBatch, places.Results[i].Status, &places.Results[i].Body
+		} else if len(batch) > 1 {
+			r.shared = wholeBatch
 		}
 		t.done <- r
 	}
