@@ -138,10 +138,12 @@ fn the_next_step_after_a_refusal_reaches_the_same_cluster() {
     let node = &cluster.node(1).http;
     assert!(run(node, "quota set mail --records 1").status.success());
     assert!(run(node, "acquire mail it's").status.success());
-    for line in ["acquire mail other", "complete mail it's --token 99"] {
+    for (line, shown) in
+        [("acquire mail other", "mail"), ("complete mail it's --token 9", "in_progress")]
+    {
         let said = text(&run(node, line).stderr);
         let step = pasted(said.rsplit('`').nth(1).unwrap()).output().unwrap();
-        assert!(step.status.success() && text(&step.stdout).contains("mail"), "{said}\n{step:?}");
+        assert!(step.status.success() && text(&step.stdout).contains(shown), "{said}\n{step:?}");
     }
 }
 

@@ -174,7 +174,8 @@ async fn a_rate_charges_a_record_once_and_no_duplicate() {
     let cluster = Cluster::start(1).await;
     let (http, caller) = (cluster.http(1), cluster.leader_caller().await);
     set(&http, json!({"scope": "test", "per_second": 2})).await;
-    let answers = join_all((0..20).map(|_| caller.acquire(acquire("single"), 0))).await;
+    let single = || Acquire { lease_ms: 600_000, ..acquire("single") };
+    let answers = join_all((0..20).map(|_| caller.acquire(single(), 0))).await;
     assert!(answers.iter().all(Result::is_ok), "{answers:?}");
     let copies = (0..20).map(|_| Command::Acquire(acquire("batched"))).collect();
     let Reply::Batch(results) = caller.ask(Ask::Batch(copies)).await.unwrap() else {

@@ -44,6 +44,7 @@ scripts! {
     a_change_of_a_credential_that_is_sent_again_changes_nothing,
     a_crash_holds_a_record_for_one_lease_not_for_its_ttl,
     a_deadline_has_passed_at_its_own_millisecond,
+    a_hand_over_in_a_manual_scope_waits_for_the_next_acquire,
     a_late_release_does_not_free_the_next_holders_record,
     a_late_request_changes_nothing,
     a_lease_can_be_extended_again_and_again,
