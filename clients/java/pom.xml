@@ -20,12 +20,16 @@
   <modules>
     <module>tenure-client</module>
     <module>tenure-testing</module>
+    <module>tenure-shedlock</module>
+    <module>tenure-spring-boot-starter</module>
   </modules>
 
   <properties>
     <maven.compiler.release>17</maven.compiler.release>
     <project.build.sourceEncoding>UTF-8</project.build.sourceEncoding>
     <project.build.outputTimestamp>2026-01-01T00:00:00Z</project.build.outputTimestamp>
+    <spring-boot.version>4.2.0</spring-boot.version>
+    <shedlock.version>7.9.0</shedlock.version>
     <!-- A test's JVM does not live long enough for the optimizing compiler to pay off. -->
     <argLine>-XX:TieredStopAtLevel=1 -XX:+UseSerialGC -Xshare:auto</argLine>
   </properties>
@@ -119,6 +123,7 @@
       <id>tools</id>
       <modules>
         <module>../../tests/clients/drivers/java</module>
+        <module>../../tests/clients/drivers/servlet</module>
       </modules>
       <build>
         <plugins>

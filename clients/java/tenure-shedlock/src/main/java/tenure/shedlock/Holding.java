@@ -1,0 +1,159 @@
+package tenure.shedlock;
+
+import java.lang.System.Logger.Level;
+import java.time.Duration;
+import java.util.concurrent.ScheduledFuture;
+import java.util.concurrent.ScheduledThreadPoolExecutor;
+import java.util.concurrent.TimeUnit;
+import java.util.concurrent.atomic.AtomicLong;
+import tenure.Acquired;
+import tenure.At;
+import tenure.Extended;
+import tenure.LeaseLostException;
+import tenure.Name;
+import tenure.Options;
+import tenure.Tenure;
+import tenure.TenureException;
+import tenure.TooLateException;
+
+/**
+ * A record from its acquire to its unlock. It has no heartbeats, because a stuck job must lose it.
+ */
+final class Holding {
+  private static final System.Logger LOG = System.getLogger(TenureLockProvider.class.getName());
+  private static final Duration MIN_LEASE = Duration.ofMillis(2);
+  private static final Duration MAX_LEASE = Duration.ofDays(1);
+  private static final Duration MAX_TTL = Duration.ofDays(3650);
+  private static final long MAX_DELAY_MS = 10_000;
+  private static final ScheduledThreadPoolExecutor RENEWALS = renewals();
+
+  final Name name;
+  final Acquired acquired;
+  private final Tenure client;
+  private final Duration renewal;
+
+  /** In cluster time: when the lease ends, and when {@code lockAtMostFor} does. */
+  private final AtomicLong leaseUntilMs;
+
+  private final AtomicLong lockUntilMs = new AtomicLong();
+  private volatile boolean isOver;
+  private ScheduledFuture<?> renewing;
+
+  Holding(Tenure client, Name name, Acquired acquired, Duration renewal) {
+    this.client = client;
+    this.name = name;
+    this.acquired = acquired;
+    this.renewal = renewal;
+    leaseUntilMs = new AtomicLong(acquired.leaseUntilMs());
+  }
+
+  /** Its thread exists only while a lock is longer than a lease. */
+  private static ScheduledThreadPoolExecutor renewals() {
+    var executor =
+        new ScheduledThreadPoolExecutor(
+            1,
+            task -> {
+              Thread thread = new Thread(task, "tenure-shedlock");
+              thread.setDaemon(true);
+              return thread;
+            });
+    executor.setKeepAliveTime(1, TimeUnit.MINUTES);
+    executor.allowCoreThreadTimeOut(true);
+    executor.setRemoveOnCancelPolicy(true);
+    return executor;
+  }
+
+  static Duration leaseFor(Duration lock) {
+    return lock.compareTo(MIN_LEASE) < 0 ? MIN_LEASE : min(lock, MAX_LEASE);
+  }
+
+  private static Duration min(Duration one, Duration other) {
+    return one.compareTo(other) < 0 ? one : other;
+  }
+
+  boolean isOver() {
+    return isOver;
+  }
+
+  /** False if the lock has expired. */
+  boolean extend(Duration atMost) {
+    Extended extended = send(leaseFor(atMost), Long.MAX_VALUE);
+    if (extended != null) {
+      renewUpTo(extended.at(), atMost);
+    }
+    return extended != null;
+  }
+
+  /** Null if the lock has expired: ShedLock forbids reviving one, even if nobody has taken it. */
+  private Extended send(Duration lease, long notAfterMs) {
+    try {
+      Options inTime = Options.defaults().notAfterMs(Math.min(notAfterMs, leaseUntilMs.get() - 1));
+      Extended extended = client.extend(name, acquired.token(), lease, inTime);
+      leaseUntilMs.accumulateAndGet(extended.leaseUntilMs(), Math::max);
+      return extended;
+    } catch (TooLateException | LeaseLostException expired) {
+      return null;
+    }
+  }
+
+  synchronized void renewUpTo(At from, Duration atMost) {
+    lockUntilMs.set(from.nowMs() + min(atMost, MAX_TTL).toMillis());
+    if (atMost.compareTo(MAX_LEASE) > 0 && renewing == null && !isOver) {
+      long every = renewal.toMillis();
+      renewing = RENEWALS.scheduleWithFixedDelay(this::renew, every, every, TimeUnit.MILLISECONDS);
+    }
+  }
+
+  private void renew() {
+    try {
+      // The shortest extension changes nothing, and tells the cluster's time.
+      Extended now = send(MIN_LEASE, Long.MAX_VALUE);
+      if (now != null && now.leaseUntilMs() < lockUntilMs.get()) {
+        // A request that is late by some time would make the lock longer by that.
+        long nowMs = now.at().nowMs();
+        send(leaseFor(Duration.ofMillis(lockUntilMs.get() - nowMs)), nowMs + MAX_DELAY_MS);
+      } else {
+        stopRenewing();
+      }
+    } catch (TenureException e) {
+      LOG.log(
+          Level.WARNING,
+          "the lock " + name.key() + " was not renewed this time: " + e.getMessage());
+    }
+  }
+
+  private synchronized void stopRenewing() {
+    if (renewing != null) {
+      renewing.cancel(false);
+      renewing = null;
+    }
+  }
+
+  /** Frees the lock after {@code atLeast}, which may be negative. */
+  void unlock(Duration atLeast) {
+    isOver = true;
+    stopRenewing();
+    // A scheduler that shuts down interrupts its jobs, and their locks must still be freed.
+    boolean wasInterrupted = Thread.interrupted();
+    try {
+      if (atLeast.compareTo(Duration.ofMillis(1)) >= 0) {
+        // No extension shortens a lease, but a complete record expires with its ttl.
+        client.complete(
+            name, acquired.token(), null, Options.defaults().ttl(min(atLeast, MAX_TTL)));
+      } else {
+        client.release(name, acquired.token());
+      }
+    } catch (LeaseLostException lost) {
+      LOG.log(
+          Level.WARNING,
+          "the job of the lock "
+              + name.key()
+              + " took longer than its lockAtMostFor: "
+              + lost.getMessage());
+    } finally {
+      if (wasInterrupted) {
+        Thread.currentThread().interrupt();
+      }
+    }
+  }
+}

@@ -1,0 +1,50 @@
+package tenure.shedlock;
+
+import java.time.Duration;
+import java.util.Optional;
+import net.javacrumbs.shedlock.core.AbstractSimpleLock;
+import net.javacrumbs.shedlock.core.ClockProvider;
+import net.javacrumbs.shedlock.core.LockConfiguration;
+import net.javacrumbs.shedlock.core.SimpleLock;
+import net.javacrumbs.shedlock.support.LockException;
+import tenure.TenureException;
+
+/** A lock with a fencing token. An extension keeps the token, and never shortens the lock. */
+public final class TenureLock extends AbstractSimpleLock {
+  private final Holding holding;
+
+  TenureLock(Holding holding, LockConfiguration configuration) {
+    super(configuration);
+    this.holding = holding;
+  }
+
+  /**
+   * It is larger for each later holder. Pass it to a sink that refuses a smaller one than it has
+   * seen.
+   */
+  public long token() {
+    return holding.acquired.token();
+  }
+
+  @Override
+  protected void doUnlock() {
+    try {
+      holding.unlock(
+          Duration.between(ClockProvider.now(), lockConfiguration.getLockAtLeastUntil()));
+    } catch (TenureException e) {
+      throw new LockException(
+          "cannot unlock " + holding.name.key() + ", so its time runs out: " + e.getMessage(), e);
+    }
+  }
+
+  @Override
+  protected Optional<SimpleLock> doExtend(LockConfiguration next) {
+    try {
+      return holding.extend(next.getLockAtMostFor())
+          ? Optional.of(new TenureLock(holding, next))
+          : Optional.empty();
+    } catch (TenureException e) {
+      throw new LockException("cannot extend " + holding.name.key() + ": " + e.getMessage(), e);
+    }
+  }
+}

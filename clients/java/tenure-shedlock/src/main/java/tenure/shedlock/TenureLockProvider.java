@@ -1,0 +1,99 @@
+package tenure.shedlock;
+
+import static java.util.Objects.requireNonNull;
+
+import java.time.Duration;
+import java.util.ArrayList;
+import java.util.List;
+import java.util.Optional;
+import net.javacrumbs.shedlock.core.ExtensibleLockProvider;
+import net.javacrumbs.shedlock.core.LockConfiguration;
+import net.javacrumbs.shedlock.core.SimpleLock;
+import net.javacrumbs.shedlock.support.LockException;
+import tenure.Acquired;
+import tenure.InvalidArgumentException;
+import tenure.Name;
+import tenure.Options;
+import tenure.Tenure;
+import tenure.TenureException;
+
+/**
+ * Keeps ShedLock's locks in Tenure. A lock is a record whose key is the lock's name, and whose
+ * lease is {@code lockAtMostFor}.
+ *
+ * <p>A lease lasts a day at most. A longer lock is renewed while its process lives, until {@code
+ * lockAtMostFor} is over. If the process dies, the lock is free within a day.
+ */
+public final class TenureLockProvider implements ExtensibleLockProvider {
+  private final Tenure client;
+  private final String scope;
+  private final Duration renewal;
+
+  /** A list, because a job may take further locks. Another thread may end one. */
+  @SuppressWarnings("ThreadLocalUsage") // Each provider has its own names.
+  private final ThreadLocal<List<Holding>> ofThread = ThreadLocal.withInitial(ArrayList::new);
+
+  /** Keeps the locks in the scope {@code shedlock}. */
+  public TenureLockProvider(Tenure client) {
+    this(client, "shedlock");
+  }
+
+  /** Services that share a cluster, and not their locks, need different scopes. */
+  public TenureLockProvider(Tenure client, String scope) {
+    this(client, scope, Duration.ofMinutes(10));
+  }
+
+  TenureLockProvider(Tenure client, String scope, Duration renewal) {
+    if (scope.isBlank() || !scope.matches("[^:\\p{Cc}\\p{Cs}]{1,128}")) {
+      throw new InvalidArgumentException("scope", "must have 1 to 128 characters and no ':'");
+    }
+    this.client = requireNonNull(client, "client");
+    this.scope = scope;
+    this.renewal = renewal;
+  }
+
+  /**
+   * Gives a {@link TenureLock}, or nothing if another has the lock.
+   *
+   * @throws LockException if the cluster refuses or does not answer, so that an outage does not
+   *     look like a job that runs elsewhere
+   */
+  @Override
+  public Optional<SimpleLock> lock(LockConfiguration configuration) {
+    Name name = new Name(scope, configuration.getName());
+    Duration atMost = configuration.getLockAtMostFor();
+    try {
+      if (!(client.acquire(name, Options.defaults().lease(Holding.leaseFor(atMost)))
+          instanceof Acquired acquired)) {
+        return Optional.empty();
+      }
+      Holding holding = new Holding(client, name, acquired, renewal);
+      holding.renewUpTo(acquired.at(), atMost);
+      held().add(holding);
+      return Optional.of(new TenureLock(holding, configuration));
+    } catch (TenureException e) {
+      throw new LockException("cannot lock " + name.key() + ": " + e.getMessage(), e);
+    }
+  }
+
+  /**
+   * The grant of a lock that this thread has taken, for a job that does not see its {@link
+   * TenureLock}. It has the fencing token, and says whether the job before did not end.
+   *
+   * @throws IllegalStateException if this thread holds no such lock
+   */
+  public Acquired current(String lockName) {
+    return held().stream()
+        .filter(holding -> holding.name.key().equals(lockName))
+        .reduce((earlier, later) -> later)
+        .orElseThrow(
+            () -> new IllegalStateException("this thread does not hold the lock " + lockName))
+        .acquired;
+  }
+
+  private List<Holding> held() {
+    List<Holding> held = ofThread.get();
+    held.removeIf(Holding::isOver);
+    return held;
+  }
+}

@@ -1,0 +1,2 @@
+/** Locks for ShedLock. Start at {@link tenure.shedlock.TenureLockProvider}. */
+package tenure.shedlock;

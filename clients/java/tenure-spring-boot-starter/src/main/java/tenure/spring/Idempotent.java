@@ -1,0 +1,42 @@
+package tenure.spring;
+
+import java.lang.annotation.Documented;
+import java.lang.annotation.ElementType;
+import java.lang.annotation.Retention;
+import java.lang.annotation.RetentionPolicy;
+import java.lang.annotation.Target;
+
+/**
+ * Runs a bean's method once for each key. A duplicate gets the first result, or an {@link
+ * tenure.InProgressException} while the first call runs.
+ *
+ * <p>Inside a transaction the result is recorded after the commit, and a rollback counts as an
+ * error of the method. The method finds its lease in {@link CurrentLease}. As with
+ * {@code @Transactional}, only calls from other beans are intercepted.
+ *
+ * <p>The scope and the durations may have placeholders, such as <code>${mail.ttl}</code>.
+ */
+@Documented
+@Retention(RetentionPolicy.RUNTIME)
+@Target({ElementType.METHOD, ElementType.ANNOTATION_TYPE})
+public @interface Idempotent {
+  /** The kind of action, such as {@code mail}. */
+  String scope();
+
+  /**
+   * A SpEL expression over the arguments, such as {@code #order.id}: text, an integer or a UUID.
+   */
+  String key();
+
+  /** A SpEL expression for what the call asks. A duplicate with another value is refused. */
+  String fingerprint() default "";
+
+  /** How long the call is protected without a heartbeat: {@code 30s}. */
+  String lease() default "";
+
+  /** How long the result is kept: {@code 24h}. */
+  String ttl() default "";
+
+  /** How long a duplicate waits for the first call: not at all. */
+  String waitUpTo() default "";
+}

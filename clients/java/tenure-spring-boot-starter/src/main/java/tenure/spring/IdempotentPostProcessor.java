@@ -1,0 +1,77 @@
+package tenure.spring;
+
+import java.lang.reflect.Method;
+import java.util.Map;
+import java.util.concurrent.ConcurrentHashMap;
+import org.aopalliance.intercept.MethodInterceptor;
+import org.aopalliance.intercept.MethodInvocation;
+import org.springframework.aop.framework.AopProxyUtils;
+import org.springframework.aop.framework.autoproxy.AbstractBeanFactoryAwareAdvisingPostProcessor;
+import org.springframework.aop.support.AopUtils;
+import org.springframework.aop.support.DefaultPointcutAdvisor;
+import org.springframework.aop.support.annotation.AnnotationMatchingPointcut;
+import org.springframework.beans.factory.config.ConfigurableBeanFactory;
+import org.springframework.core.MethodClassKey;
+import org.springframework.core.MethodIntrospector;
+import org.springframework.core.annotation.AnnotatedElementUtils;
+import org.springframework.core.annotation.AnnotationUtils;
+import org.springframework.util.ReflectionUtils.MethodFilter;
+import org.springframework.util.function.SingletonSupplier;
+import tenure.Tenure;
+
+/**
+ * Intercepts {@link Idempotent} methods, inside all other advice. So a duplicate passes the same
+ * authorization as the first call, and the method's own transaction is seen like its caller's.
+ */
+@SuppressWarnings(
+    "serial") // Spring's base class is serializable, and no post-processor is serialized.
+public final class IdempotentPostProcessor extends AbstractBeanFactoryAwareAdvisingPostProcessor {
+  private final Map<MethodClassKey, IdempotentMethod> methods = new ConcurrentHashMap<>();
+  private final ConfigurableBeanFactory beans;
+  private final SingletonSupplier<Tenure> client;
+
+  /** Takes the {@link Tenure} bean from {@code beans}, at the first call. */
+  public IdempotentPostProcessor(ConfigurableBeanFactory beans) {
+    this.beans = beans;
+    this.client = SingletonSupplier.of(() -> beans.getBean(Tenure.class));
+    MethodInterceptor interceptor = this::invoke;
+    this.advisor =
+        new DefaultPointcutAdvisor(
+            new AnnotationMatchingPointcut(null, Idempotent.class, true), interceptor);
+    // Before those that register listeners and scheduled methods, which must get the proxy.
+    setOrder(LOWEST_PRECEDENCE - 100);
+  }
+
+  @Override
+  public Object postProcessAfterInitialization(Object bean, String beanName) {
+    Class<?> type = AopProxyUtils.ultimateTargetClass(bean);
+    if (AnnotationUtils.isCandidateClass(type, Idempotent.class)) {
+      MethodFilter annotated =
+          method -> AnnotatedElementUtils.hasAnnotation(method, Idempotent.class);
+      MethodIntrospector.selectMethods(type, annotated).forEach(method -> describe(method, type));
+    }
+    return super.postProcessAfterInitialization(bean, beanName);
+  }
+
+  private IdempotentMethod describe(Method method, Class<?> type) {
+    return methods.computeIfAbsent(
+        new MethodClassKey(method, type),
+        absent -> {
+          Method specific = AopUtils.getMostSpecificMethod(method, type);
+          try {
+            return new IdempotentMethod(specific, type, beans::resolveEmbeddedValue);
+          } catch (RuntimeException e) {
+            String where = type.getName() + "." + method.getName();
+            throw new IllegalStateException("@Idempotent on " + where + ": " + e.getMessage(), e);
+          }
+        });
+  }
+
+  private Object invoke(MethodInvocation invocation) throws Throwable {
+    Object bean = invocation.getThis();
+    IdempotentMethod method =
+        describe(invocation.getMethod(), AopProxyUtils.ultimateTargetClass(bean));
+    IdempotentMethod.Call call = method.call(bean, invocation.getArguments(), beans);
+    return new Invocation(invocation, method, call).run(client.obtain());
+  }
+}

@@ -1,0 +1,89 @@
+package tenure.spring;
+
+import java.util.Optional;
+import java.util.concurrent.CompletableFuture;
+import java.util.concurrent.CompletionException;
+import java.util.concurrent.CompletionStage;
+import org.aopalliance.intercept.MethodInvocation;
+import tenure.Cause;
+import tenure.InProgress;
+import tenure.InProgressException;
+import tenure.Lease;
+import tenure.Leased;
+import tenure.Replay;
+import tenure.Tenure;
+
+/** One call of an {@link Idempotent} method. */
+record Invocation(MethodInvocation target, IdempotentMethod method, IdempotentMethod.Call call) {
+  Object run(Tenure client) throws Throwable {
+    boolean inTransaction = Uncommitted.isTransactionActive();
+    Optional<Uncommitted> earlier =
+        inTransaction ? Uncommitted.find(call.name()) : Optional.empty();
+    if (earlier.isPresent()) {
+      return earlier.get().hasResult() ? replay(earlier.get()) : runIn(earlier.get());
+    }
+    Leased leased = client.tryLease(call.name(), call.options());
+    if (leased instanceof Lease lease) {
+      return inTransaction ? runIn(Uncommitted.register(lease)) : runAlone(lease);
+    }
+    if (leased instanceof InProgress held) {
+      throw new InProgressException(held);
+    }
+    Object value = method.read(() -> ((Replay) leased).value(method.codec));
+    return method.returnsFuture ? CompletableFuture.completedFuture(value) : value;
+  }
+
+  private Object runAlone(Lease lease) throws Throwable {
+    Object value;
+    try {
+      value = CurrentLease.proceed(target, lease);
+    } catch (Throwable thrown) {
+      lease.end(thrown);
+      throw thrown;
+    }
+    if (!method.returnsFuture) {
+      lease.record(method.codec, value);
+      return value;
+    }
+    return eventual(value)
+        .handle(
+            (result, thrown) ->
+                thrown == null
+                    ? lease.recordAsync(method.codec, result).thenApply(recorded -> result)
+                    : lease
+                        .endAsync(Cause.of(thrown))
+                        .thenCompose(ended -> CompletableFuture.failedFuture(thrown)))
+        .thenCompose(ending -> ending);
+  }
+
+  private Object runIn(Uncommitted uncommitted) throws Throwable {
+    uncommitted.begin(call.fingerprint());
+    try {
+      Object value = CurrentLease.proceed(target, uncommitted.lease);
+      uncommitted.returned(eventual(value).thenApply(result -> Encoded.of(method.codec, result)));
+      return value;
+    } catch (Throwable thrown) {
+      uncommitted.returned(CompletableFuture.failedFuture(thrown));
+      throw thrown;
+    }
+  }
+
+  /** A duplicate within one transaction would else wait for that transaction. */
+  private Object replay(Uncommitted earlier) throws Throwable {
+    CompletableFuture<Object> value =
+        earlier
+            .result(call.fingerprint())
+            .thenApply(result -> method.read(() -> result.replay(method.codec)));
+    try {
+      return method.returnsFuture ? value : value.join();
+    } catch (CompletionException e) {
+      throw e.getCause();
+    }
+  }
+
+  private CompletableFuture<Object> eventual(Object returned) {
+    return method.returnsFuture && returned != null
+        ? ((CompletionStage<?>) returned).<Object>thenApply(value -> value).toCompletableFuture()
+        : CompletableFuture.completedFuture(returned);
+  }
+}

@@ -1,0 +1,174 @@
+package tenure.spring;
+
+import java.util.ArrayList;
+import java.util.List;
+import java.util.Optional;
+import java.util.concurrent.CompletableFuture;
+import org.apache.commons.logging.Log;
+import org.apache.commons.logging.LogFactory;
+import org.springframework.transaction.support.ResourceHolderSupport;
+import org.springframework.transaction.support.TransactionSynchronization;
+import org.springframework.transaction.support.TransactionSynchronizationManager;
+import tenure.Cause;
+import tenure.Codec;
+import tenure.FingerprintMismatchException;
+import tenure.Lease;
+import tenure.Name;
+
+/** A lease that is held until its transaction ends. Only the transaction's thread calls this. */
+final class Uncommitted implements TransactionSynchronization {
+  private static final Log LOG = LogFactory.getLog(Idempotent.class);
+
+  final Lease lease;
+
+  /** Those that were set after the method began. A rollback to any other undoes its work. */
+  private final List<Object> laterSavepoints = new ArrayList<>();
+
+  private boolean isUndone;
+  private String fingerprint;
+
+  /** Null while the method runs. */
+  private CompletableFuture<Encoded> result;
+
+  private Uncommitted(Lease lease) {
+    this.lease = lease;
+  }
+
+  static boolean isTransactionActive() {
+    boolean isActive = TransactionSynchronizationManager.isActualTransactionActive();
+    boolean reportsEnd = TransactionSynchronizationManager.isSynchronizationActive();
+    if (!isActive && !reportsEnd && hasTransactionalResource()) {
+      throw new IllegalStateException(
+          "an @Idempotent method was called in a transaction whose commit it cannot see: call"
+              + " setTransactionSynchronization(SYNCHRONIZATION_ON_ACTUAL_TRANSACTION) on the"
+              + " transaction manager; KafkaTransactionManager has that off by default");
+    }
+    return isActive && reportsEnd;
+  }
+
+  private static boolean hasTransactionalResource() {
+    return TransactionSynchronizationManager.getResourceMap().values().stream()
+        .anyMatch(
+            bound ->
+                bound instanceof ResourceHolderSupport holder
+                    && holder.isSynchronizedWithTransaction());
+  }
+
+  static Uncommitted register(Lease lease) {
+    Uncommitted uncommitted = new Uncommitted(lease);
+    TransactionSynchronizationManager.registerSynchronization(uncommitted);
+    return uncommitted;
+  }
+
+  /** The call of this transaction that holds the record, and has returned or thrown. */
+  static Optional<Uncommitted> find(Name name) {
+    return TransactionSynchronizationManager.getSynchronizations().stream()
+        .filter(Uncommitted.class::isInstance)
+        .map(Uncommitted.class::cast)
+        .filter(one -> one.result != null && one.lease.name().equals(name))
+        .findFirst();
+  }
+
+  /** The method runs, perhaps again after an error. */
+  void begin(String given) {
+    check(given);
+    if (result != null) {
+      // A later attempt does not take back the "perhaps" of this one.
+      var unused =
+          result.whenComplete(
+              (value, thrown) -> {
+                if (thrown != null && Cause.of(thrown) != Cause.FAILED) {
+                  lease.keep();
+                }
+              });
+    }
+    result = null;
+    isUndone = false;
+    laterSavepoints.clear();
+  }
+
+  void returned(CompletableFuture<Encoded> eventual) {
+    result = eventual;
+  }
+
+  boolean hasResult() {
+    return !isUndone && !result.isCompletedExceptionally();
+  }
+
+  CompletableFuture<Encoded> result(String given) {
+    check(given);
+    return result;
+  }
+
+  private void check(String given) {
+    if (fingerprint == null) {
+      fingerprint = given;
+    } else if (given != null && !given.equals(fingerprint)) {
+      throw new FingerprintMismatchException(fingerprint, given);
+    }
+  }
+
+  @Override
+  public void savepoint(Object savepoint) {
+    laterSavepoints.add(savepoint);
+  }
+
+  @Override
+  public void savepointRollback(Object savepoint) {
+    isUndone |= !laterSavepoints.contains(savepoint);
+  }
+
+  /** Another caller may be doing the same work, so this transaction rolls back. */
+  @Override
+  public void beforeCommit(boolean readOnly) {
+    if (!isUndone && lease.isLost()) {
+      lease.check();
+    }
+  }
+
+  @Override
+  public void afterCompletion(int status) {
+    if (status == STATUS_UNKNOWN || result == null) {
+      lease.end(Cause.UNSURE);
+      return;
+    }
+    boolean isCommitted = status == STATUS_COMMITTED && !isUndone;
+    boolean isCutOff = Thread.currentThread().isInterrupted();
+    boolean isDone = result.isDone();
+    CompletableFuture<Void> ended =
+        result
+            .handle(
+                (value, thrown) ->
+                    isCommitted && thrown == null
+                        ? record(value)
+                        : fail(thrown, isCommitted || isCutOff))
+            .thenCompose(ending -> ending);
+    if (isDone) {
+      ended.join();
+    }
+  }
+
+  /** The transaction has committed, so its caller must not get an exception. */
+  private CompletableFuture<Void> record(Encoded value) {
+    if (!value.isKept()) {
+      LOG.warn(
+          lease.name().scope() + ": a result cannot be encoded, so duplicates will not get it");
+    }
+    return lease
+        .recordAsync(Codec.raw(), value.payload())
+        .exceptionally(
+            error -> {
+              LOG.warn(
+                  lease.name().scope()
+                      + ": committed, and the result is not recorded so far: "
+                      + error);
+              return null;
+            });
+  }
+
+  /** By default a checked exception commits. Then the method has failed, and yet had an effect. */
+  private CompletableFuture<Void> fail(Throwable thrown, boolean mayHaveEffect) {
+    Cause cause = thrown == null ? Cause.FAILED : Cause.of(thrown);
+    return lease.endAsync(cause == Cause.FAILED && mayHaveEffect ? Cause.CUT_OFF : cause);
+  }
+}

@@ -1,0 +1,49 @@
+package tenure.spring.autoconfigure;
+
+import io.micrometer.core.instrument.MeterRegistry;
+import io.micrometer.core.instrument.binder.MeterBinder;
+import io.micrometer.core.instrument.composite.CompositeMeterRegistry;
+import java.util.Locale;
+import java.util.regex.Pattern;
+import org.springframework.boot.autoconfigure.condition.ConditionalOnClass;
+import org.springframework.context.annotation.Bean;
+import org.springframework.context.annotation.Configuration;
+import tenure.Event;
+import tenure.spring.web.IdempotencyFilterCustomizer;
+
+@Configuration(proxyBeanMethods = false)
+@ConditionalOnClass(MeterRegistry.class)
+final class MetricsConfiguration {
+  /** The filter has a scope for each principal, which would be a time series for each. */
+  private static final Pattern PRINCIPAL = Pattern.compile("\\.[0-9a-f]{64}$");
+
+  /** Filters are made early, and asking for the registry then would bypass its customizers. */
+  private final CompositeMeterRegistry meters = new CompositeMeterRegistry();
+
+  @Bean
+  MeterBinder tenureMeters() {
+    return meters::add;
+  }
+
+  @Bean
+  TenureCustomizer tenureEventCounter() {
+    return client -> client.listener(this::count);
+  }
+
+  @Bean
+  IdempotencyFilterCustomizer tenureRequestCounter() {
+    return filter ->
+        filter.listener(
+            outcome -> meters.counter("tenure.requests", "outcome", outcome).increment());
+  }
+
+  private void count(Event event) {
+    String scope = PRINCIPAL.matcher(event.scope()).replaceFirst("");
+    if (event.kind() == Event.Kind.WAITED) {
+      meters.timer("tenure.waits", "scope", scope).record(event.waited());
+    } else {
+      String outcome = event.kind().name().toLowerCase(Locale.ROOT);
+      meters.counter("tenure.actions", "scope", scope, "outcome", outcome).increment();
+    }
+  }
+}

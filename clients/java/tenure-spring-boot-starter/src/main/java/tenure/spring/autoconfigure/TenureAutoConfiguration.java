@@ -1,0 +1,106 @@
+package tenure.spring.autoconfigure;
+
+import java.nio.file.Path;
+import java.time.Duration;
+import java.util.HashMap;
+import java.util.Map;
+import org.springframework.beans.factory.ObjectProvider;
+import org.springframework.beans.factory.config.BeanDefinition;
+import org.springframework.beans.factory.config.ConfigurableListableBeanFactory;
+import org.springframework.boot.autoconfigure.AutoConfiguration;
+import org.springframework.boot.autoconfigure.condition.ConditionalOnMissingBean;
+import org.springframework.boot.context.properties.ConfigurationPropertiesBindHandlerAdvisor;
+import org.springframework.boot.context.properties.EnableConfigurationProperties;
+import org.springframework.boot.context.properties.bind.AbstractBindHandler;
+import org.springframework.boot.context.properties.bind.BindContext;
+import org.springframework.boot.context.properties.bind.Bindable;
+import org.springframework.boot.context.properties.source.ConfigurationPropertyName;
+import org.springframework.boot.ssl.SslBundles;
+import org.springframework.context.annotation.Bean;
+import org.springframework.context.annotation.Import;
+import org.springframework.context.annotation.Role;
+import org.springframework.core.env.Environment;
+import tenure.Tenure;
+import tenure.TenureBuilder;
+import tenure.spring.Durations;
+import tenure.spring.IdempotentPostProcessor;
+
+/** The client, {@link tenure.spring.Idempotent}, and what the class path has a use for. */
+@AutoConfiguration
+@EnableConfigurationProperties(TenureProperties.class)
+@Import({
+  FilterConfiguration.class,
+  HealthConfiguration.class,
+  KafkaConfiguration.class,
+  MetricsConfiguration.class,
+  ShedLockConfiguration.class
+})
+public final class TenureAutoConfiguration {
+  @Bean
+  @ConditionalOnMissingBean
+  Tenure tenure(
+      TenureProperties settings,
+      ObjectProvider<SslBundles> bundles,
+      ObjectProvider<TenureCustomizer> customizers) {
+    TenureBuilder client = Tenure.builder();
+    if (settings.endpoints() != null && !settings.endpoints().isEmpty()) {
+      Given.apply("endpoints", settings.endpoints(), client::endpoints);
+    }
+    Given.apply(
+        "credential-file", settings.credentialFile(), file -> client.credentialFile(Path.of(file)));
+    Given.apply("credential", settings.credential(), client::credential);
+    Given.apply("ca", settings.ca(), ca -> trust(client, ca));
+    Given.apply(
+        "ssl-bundle",
+        settings.sslBundle(),
+        name -> client.sslContext(bundles.getObject().getBundle(name).createSslContext()));
+    Given.apply("region", settings.region(), client::region);
+    Given.apply("holder", settings.holder(), client::holder);
+    Given.apply("cluster-id", settings.clusterId(), client::clusterId);
+    Given.apply("timeout", settings.timeout(), client::timeout);
+    Given.apply("record-within", settings.recordWithin(), client::recordWithin);
+    customizers.orderedStream().forEach(customizer -> customizer.customize(client));
+    return client.build();
+  }
+
+  /** Boot binds {@code TENURE_CA} to the setting, and that variable may hold the PEM itself. */
+  private static void trust(TenureBuilder client, String fileOrPem) {
+    Map<String, String> variables = new HashMap<>(System.getenv());
+    variables.put("TENURE_CA", fileOrPem);
+    client.environment(variables);
+  }
+
+  @Bean
+  @Role(BeanDefinition.ROLE_INFRASTRUCTURE)
+  static IdempotentPostProcessor idempotentPostProcessor(
+      ConfigurableListableBeanFactory beans, Environment environment) {
+    IdempotentPostProcessor processor = new IdempotentPostProcessor(beans);
+    processor.setProxyTargetClass(
+        environment.getProperty("spring.aop.proxy-target-class", Boolean.class, true));
+    return processor;
+  }
+
+  /** Refuses a duration without a unit, which Boot would take for milliseconds. */
+  @Bean
+  @Role(BeanDefinition.ROLE_INFRASTRUCTURE)
+  static ConfigurationPropertiesBindHandlerAdvisor tenureDurations(Environment environment) {
+    ConfigurationPropertyName prefix = ConfigurationPropertyName.of("tenure");
+    return parent ->
+        new AbstractBindHandler(parent) {
+          @Override
+          public Object onSuccess(
+              ConfigurationPropertyName name,
+              Bindable<?> target,
+              BindContext context,
+              Object result) {
+            if (result instanceof Duration
+                && prefix.isAncestorOf(name)
+                && context.getConfigurationProperty() != null) {
+              String text = String.valueOf(context.getConfigurationProperty().getValue());
+              Durations.parse(name.toString(), environment.resolvePlaceholders(text));
+            }
+            return super.onSuccess(name, target, context, result);
+          }
+        };
+  }
+}

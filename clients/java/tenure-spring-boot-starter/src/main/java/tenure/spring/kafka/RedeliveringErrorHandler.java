@@ -1,0 +1,128 @@
+package tenure.spring.kafka;
+
+import java.util.Collection;
+import java.util.List;
+import org.apache.kafka.clients.consumer.Consumer;
+import org.apache.kafka.clients.consumer.ConsumerRecord;
+import org.apache.kafka.clients.consumer.ConsumerRecords;
+import org.apache.kafka.common.TopicPartition;
+import org.springframework.kafka.KafkaException;
+import org.springframework.kafka.listener.CommonErrorHandler;
+import org.springframework.kafka.listener.MessageListenerContainer;
+import org.springframework.kafka.support.TopicPartitionOffset;
+
+/**
+ * Takes the failures for which a {@link Redelivery} is due, and leaves the others to the
+ * container's handler.
+ */
+record RedeliveringErrorHandler(CommonErrorHandler others, Redelivery redelivery)
+    implements CommonErrorHandler {
+  @Override
+  public boolean handleOne(
+      Exception thrown,
+      ConsumerRecord<?, ?> record,
+      Consumer<?, ?> consumer,
+      MessageListenerContainer container) {
+    if (!Redelivery.isDue(thrown)) {
+      return others.handleOne(thrown, record, consumer, container);
+    }
+    redelivery.pause(thrown, container);
+    return false;
+  }
+
+  @Override
+  public void handleRemaining(
+      Exception thrown,
+      List<ConsumerRecord<?, ?>> records,
+      Consumer<?, ?> consumer,
+      MessageListenerContainer container) {
+    redeliverIfDue(thrown, records, consumer, container);
+    others.handleRemaining(thrown, records, consumer, container);
+  }
+
+  @Override
+  public void handleBatch(
+      Exception thrown,
+      ConsumerRecords<?, ?> records,
+      Consumer<?, ?> consumer,
+      MessageListenerContainer container,
+      Runnable listener) {
+    redeliverIfDue(thrown, records, consumer, container);
+    others.handleBatch(thrown, records, consumer, container, listener);
+  }
+
+  @Override
+  public <K, V> ConsumerRecords<K, V> handleBatchAndReturnRemaining(
+      Exception thrown,
+      ConsumerRecords<?, ?> records,
+      Consumer<?, ?> consumer,
+      MessageListenerContainer container,
+      Runnable listener) {
+    redeliverIfDue(thrown, records, consumer, container);
+    return others.handleBatchAndReturnRemaining(thrown, records, consumer, container, listener);
+  }
+
+  /** It throws, because the container commits the offsets when a handler returns. */
+  private void redeliverIfDue(
+      Exception thrown,
+      Iterable<? extends ConsumerRecord<?, ?>> records,
+      Consumer<?, ?> consumer,
+      MessageListenerContainer container) {
+    if (Redelivery.isDue(thrown)) {
+      redelivery.rewind(records, consumer);
+      redelivery.pause(thrown, container);
+      throw new KafkaException("the offset stays", KafkaException.Level.DEBUG, thrown);
+    }
+  }
+
+  @Override
+  public void handleOtherException(
+      Exception thrown,
+      Consumer<?, ?> consumer,
+      MessageListenerContainer container,
+      boolean isBatch) {
+    others.handleOtherException(thrown, consumer, container, isBatch);
+  }
+
+  @Override
+  public boolean seeksAfterHandling() {
+    return others.seeksAfterHandling();
+  }
+
+  @Override
+  public boolean deliveryAttemptHeader() {
+    return others.deliveryAttemptHeader();
+  }
+
+  @Override
+  public int deliveryAttempt(TopicPartitionOffset offset) {
+    return others.deliveryAttempt(offset);
+  }
+
+  @Override
+  public void clearThreadState() {
+    others.clearThreadState();
+  }
+
+  /** Spring for Apache Kafka 3 never calls this. */
+  @Override
+  public void clearThreadStateFor(Collection<TopicPartition> partitions) {
+    others.clearThreadStateFor(partitions);
+  }
+
+  @Override
+  public boolean isAckAfterHandle() {
+    return others.isAckAfterHandle();
+  }
+
+  @Override
+  public void setAckAfterHandle(boolean ack) {
+    others.setAckAfterHandle(ack);
+  }
+
+  @Override
+  public void onPartitionsAssigned(
+      Consumer<?, ?> consumer, Collection<TopicPartition> partitions, Runnable publishPause) {
+    others.onPartitionsAssigned(consumer, partitions, publishPause);
+  }
+}

@@ -1,0 +1,2 @@
+/** Methods that run once. Start at {@link tenure.spring.Idempotent}. */
+package tenure.spring;

@@ -1,0 +1,351 @@
+package tenure.spring.web;
+
+import jakarta.servlet.ServletOutputStream;
+import jakarta.servlet.WriteListener;
+import jakarta.servlet.http.HttpServletResponse;
+import java.io.ByteArrayOutputStream;
+import java.io.IOException;
+import java.io.OutputStream;
+import java.io.OutputStreamWriter;
+import java.io.PrintWriter;
+import java.io.Writer;
+import java.nio.charset.Charset;
+import java.util.concurrent.Executor;
+
+/**
+ * Holds the body of a response back until it is recorded. The handler notices nothing: the response
+ * counts as committed when the real one would be, and its head cannot change after that.
+ */
+final class HeldResponse extends TrackedResponse {
+  /** What happens before a body that is over the limit goes to the client. */
+  interface Overflow {
+    void begin() throws IOException;
+  }
+
+  private enum State {
+    HELD,
+    /** The container makes the body, for {@code sendError}. */
+    ERROR,
+    /** The container has made the response, for {@code sendRedirect}. */
+    REDIRECT,
+    /** What is written goes to the client. */
+    OPEN,
+    /** The client has another answer. */
+    REPLACED
+  }
+
+  private final int limit;
+  private final Overflow overflow;
+  private final Executor async;
+  private final ByteArrayOutputStream body = new ByteArrayOutputStream();
+  private final Output output = new Output();
+  private volatile State state = State.HELD;
+  private volatile boolean isCommitted;
+  private volatile boolean isClosed;
+  private volatile boolean isBroken;
+  private boolean usesOutput;
+  private PrintWriter writer;
+  private String writerEncoding;
+
+  /** {@code async} runs a task in the request's asynchronous context. */
+  HeldResponse(HttpServletResponse response, int limit, Overflow overflow, Executor async) {
+    super(response);
+    this.limit = limit;
+    this.overflow = overflow;
+    this.async = async;
+  }
+
+  HandlerResponse result() {
+    return new HandlerResponse(getStatus(), ownHeaders(), body.toByteArray());
+  }
+
+  boolean awaitsErrorPage() {
+    return state == State.ERROR;
+  }
+
+  boolean isOpen() {
+    return state == State.OPEN;
+  }
+
+  boolean isReplaced() {
+    return state == State.REPLACED;
+  }
+
+  /** The handler cannot go on. If it has begun to answer, its body will not come to its end. */
+  void interrupt() {
+    isBroken |= isCommitted && !isClosed;
+  }
+
+  /** Whether what is held is less than the handler meant to send, or not all that it sent. */
+  boolean isBroken() {
+    boolean hasBody = getStatus() != SC_NO_CONTENT && getStatus() != SC_NOT_MODIFIED;
+    boolean isShort = hasBody && body.size() < declaredLength();
+    return state == State.HELD && (isBroken || isShort || getResponse().isCommitted());
+  }
+
+  /** Goes on with the container's dispatch to an error page, which writes the body anew. */
+  void beginErrorPage(HttpServletResponse response) {
+    setResponse(response);
+    state = State.HELD;
+    isCommitted = false;
+    isClosed = false;
+    isBroken = false;
+    body.reset();
+    forgetOutput();
+    forgetLength();
+  }
+
+  /** Sends what is held, and lets all else through. */
+  void open() throws IOException {
+    if (state == State.HELD) {
+      state = State.OPEN;
+      if (body.size() > 0) {
+        body.writeTo(getResponse().getOutputStream());
+      }
+      if (isCommitted && !isClosed) {
+        getResponse().flushBuffer();
+      }
+    }
+  }
+
+  /** Drops the handler's response. False if it is too late for that. */
+  boolean replace() {
+    if (state != State.HELD || getResponse().isCommitted()) {
+      return false;
+    }
+    state = State.REPLACED;
+    isClosed = true;
+    isCommitted = true;
+    resetToOuter();
+    return true;
+  }
+
+  @Override
+  public boolean isCommitted() {
+    return isCommitted || super.isCommitted();
+  }
+
+  @Override
+  public void flushBuffer() throws IOException {
+    if (state == State.OPEN) {
+      super.flushBuffer();
+    }
+    isCommitted = true;
+  }
+
+  @Override
+  public void resetBuffer() {
+    if (isCommitted()) {
+      // Spring tries this before it handles an exception, which may then get no further.
+      interrupt();
+      throw new IllegalStateException("the response has been committed");
+    }
+    body.reset();
+    super.resetBuffer();
+  }
+
+  @Override
+  public void reset() {
+    resetBuffer();
+    super.reset();
+    forgetOutput();
+  }
+
+  private void forgetOutput() {
+    usesOutput = false;
+    writer = null;
+    writerEncoding = null;
+  }
+
+  @Override
+  public void sendError(int status) throws IOException {
+    sendError(status, null);
+  }
+
+  @Override
+  public void sendError(int status, String message) throws IOException {
+    resetBuffer();
+    super.sendError(status, message);
+    leaveToContainer(State.ERROR);
+  }
+
+  @Override
+  public void sendRedirect(String location) throws IOException {
+    resetBuffer();
+    track("location");
+    super.sendRedirect(location);
+    leaveToContainer(State.REDIRECT);
+  }
+
+  @Override
+  public void sendRedirect(String location, int status) throws IOException {
+    sendRedirect(location, status, true);
+  }
+
+  @Override
+  public void sendRedirect(String location, boolean clearBuffer) throws IOException {
+    sendRedirect(location, SC_FOUND, clearBuffer);
+  }
+
+  @Override
+  public void sendRedirect(String location, int status, boolean clearBuffer) throws IOException {
+    byte[] kept = clearBuffer ? new byte[0] : body.toByteArray();
+    resetBuffer();
+    if (kept.length > 0) {
+      body.writeBytes(kept);
+      getResponse().getOutputStream().write(kept);
+    }
+    track("location");
+    super.sendRedirect(location, status, clearBuffer);
+    leaveToContainer(State.REDIRECT);
+  }
+
+  private void leaveToContainer(State how) {
+    state = how;
+    isCommitted = true;
+    isClosed = true;
+  }
+
+  @Override
+  public ServletOutputStream getOutputStream() {
+    if (writer != null) {
+      throw new IllegalStateException("getWriter() has already been called for this response");
+    }
+    usesOutput = true;
+    return output;
+  }
+
+  @Override
+  public PrintWriter getWriter() throws IOException {
+    if (usesOutput) {
+      throw new IllegalStateException(
+          "getOutputStream() has already been called for this response");
+    }
+    if (writer == null) {
+      String encoding = getCharacterEncoding();
+      writer = new PrintWriter(new Text(encoding));
+      setCharacterEncoding(encoding);
+      writerEncoding = encoding;
+    }
+    return writer;
+  }
+
+  @Override
+  public void setCharacterEncoding(String encoding) {
+    if (writerEncoding == null && !isCommitted()) {
+      super.setCharacterEncoding(encoding);
+    }
+  }
+
+  @Override
+  public void setCharacterEncoding(Charset encoding) {
+    setCharacterEncoding(encoding == null ? null : encoding.name());
+  }
+
+  @Override
+  void afterChange() {
+    // A content type or a locale cannot change the encoding of a writer that exists.
+    if (writerEncoding != null) {
+      super.setCharacterEncoding(writerEncoding);
+    }
+  }
+
+  private void append(byte[] bytes, int offset, int length) throws IOException {
+    if (isClosed) {
+      return;
+    }
+    long room = declaredLength() > 0 ? declaredLength() - body.size() : Long.MAX_VALUE;
+    int taken = (int) Math.max(0, Math.min(length, room));
+    if (state == State.HELD && (long) body.size() + taken > limit) {
+      isCommitted = true;
+      overflow.begin();
+    }
+    if (state == State.OPEN) {
+      getResponse().getOutputStream().write(bytes, offset, length);
+    } else if (state == State.HELD) {
+      body.write(bytes, offset, taken);
+      isClosed = taken >= room;
+      isCommitted |= isClosed || body.size() > getBufferSize();
+    }
+  }
+
+  private final class Output extends ServletOutputStream {
+    @Override
+    public void write(int value) throws IOException {
+      append(new byte[] {(byte) value}, 0, 1);
+    }
+
+    @Override
+    public void write(byte[] bytes, int offset, int length) throws IOException {
+      append(bytes, offset, length);
+    }
+
+    @Override
+    public void flush() throws IOException {
+      flushBuffer();
+    }
+
+    @Override
+    public void close() throws IOException {
+      if (state == State.OPEN) {
+        getResponse().getOutputStream().close();
+      }
+      isCommitted = true;
+      isClosed = true;
+    }
+
+    @Override
+    public boolean isReady() {
+      return true;
+    }
+
+    @Override
+    public void setWriteListener(WriteListener listener) {
+      async.execute(
+          () -> {
+            try {
+              listener.onWritePossible();
+            } catch (IOException | RuntimeException e) {
+              listener.onError(e);
+            }
+          });
+    }
+  }
+
+  /** Keeps no characters back, and commits the response only when the handler flushes. */
+  private final class Text extends Writer {
+    private final Writer encoder;
+
+    Text(String encoding) throws IOException {
+      OutputStream unflushed =
+          new OutputStream() {
+            @Override
+            public void write(int value) throws IOException {
+              output.write(value);
+            }
+
+            @Override
+            public void write(byte[] bytes, int offset, int length) throws IOException {
+              output.write(bytes, offset, length);
+            }
+          };
+      encoder = new OutputStreamWriter(unflushed, encoding);
+    }
+
+    @Override
+    public void write(char[] characters, int offset, int length) throws IOException {
+      encoder.write(characters, offset, length);
+      encoder.flush();
+    }
+
+    @Override
+    public void flush() throws IOException {
+      output.flush();
+    }
+
+    @Override
+    public void close() throws IOException {
+      output.close();
+    }
+  }
+}

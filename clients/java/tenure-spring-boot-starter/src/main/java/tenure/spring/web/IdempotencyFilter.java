@@ -1,0 +1,324 @@
+package tenure.spring.web;
+
+import static java.util.Objects.requireNonNull;
+import static java.util.stream.Collectors.toUnmodifiableSet;
+
+import jakarta.servlet.DispatcherType;
+import jakarta.servlet.Filter;
+import jakarta.servlet.FilterChain;
+import jakarta.servlet.MultipartConfigElement;
+import jakarta.servlet.ServletException;
+import jakarta.servlet.ServletRequest;
+import jakarta.servlet.ServletRequestEvent;
+import jakarta.servlet.ServletRequestListener;
+import jakarta.servlet.ServletResponse;
+import jakarta.servlet.http.HttpServletRequest;
+import jakarta.servlet.http.HttpServletResponse;
+import java.io.IOException;
+import java.time.Duration;
+import java.util.Collection;
+import java.util.Locale;
+import java.util.Optional;
+import java.util.Set;
+import java.util.function.BiFunction;
+import java.util.function.Consumer;
+import java.util.function.Function;
+import java.util.function.IntPredicate;
+import java.util.function.Predicate;
+import java.util.function.UnaryOperator;
+import org.springframework.context.SmartLifecycle;
+import tenure.InvalidArgumentException;
+import tenure.Name;
+import tenure.Options;
+import tenure.Payload;
+import tenure.Tenure;
+
+/**
+ * Runs the handler for the first request with an {@code Idempotency-Key}, and gives its response to
+ * all others, on any instance of the service.
+ *
+ * <p>The setting {@code tenure.idempotency.service} installs it. To install it yourself, register
+ * it with asynchronous support for the dispatches REQUEST, FORWARD, ASYNC and ERROR, and also as a
+ * listener.
+ */
+public final class IdempotencyFilter implements Filter, ServletRequestListener, SmartLifecycle {
+  /** The request attribute in which a handler finds its {@link tenure.Lease}. */
+  public static final String LEASE = "tenure.lease";
+
+  private static final String EXCHANGE = Exchange.class.getName();
+
+  private final Places places;
+  private final Gate gate;
+
+  private IdempotencyFilter(Tenure client, Settings settings) {
+    places = new Places(settings.runningLimit());
+    gate = new Gate(client, settings, places);
+  }
+
+  /** Instances with the same {@code service} share their keys, in whatever language. */
+  public static Builder builder(Tenure client, String service) {
+    return new Builder(client, service);
+  }
+
+  /** The record of a principal's key. */
+  public Name nameOf(String principal, String key) {
+    return gate.nameOf(principal, key);
+  }
+
+  @Override
+  public void doFilter(
+      ServletRequest servletRequest, ServletResponse servletResponse, FilterChain chain)
+      throws IOException, ServletException {
+    var request = (HttpServletRequest) servletRequest;
+    var response = (HttpServletResponse) servletResponse;
+    if (request.getAttribute(EXCHANGE) instanceof Exchange exchange) {
+      exchange.resume(request, response, chain);
+    } else if (request.getDispatcherType() == DispatcherType.REQUEST && gate.covers(request)) {
+      Optional<Exchange> admitted = gate.admit(request, response);
+      if (admitted.isPresent()) {
+        request.setAttribute(EXCHANGE, admitted.get());
+        admitted.get().begin(chain);
+      }
+    } else {
+      chain.doFilter(request, response);
+    }
+  }
+
+  @Override
+  public void requestInitialized(ServletRequestEvent event) {
+    event.getServletRequest().setAttribute(Exchange.WATCHED, true);
+  }
+
+  @Override
+  public void requestDestroyed(ServletRequestEvent event) {
+    if (event.getServletRequest().getAttribute(EXCHANGE) instanceof Exchange exchange) {
+      exchange.requestDestroyed();
+    }
+  }
+
+  @Override
+  public void start() {
+    places.open();
+  }
+
+  @Override
+  public boolean isRunning() {
+    return places.isOpen();
+  }
+
+  /** Starts no more handlers, and waits until the running ones have ended and are recorded. */
+  @Override
+  public void stop() {
+    places.drain().join();
+  }
+
+  @Override
+  public void stop(Runnable drained) {
+    var unused = places.drain().thenRun(drained);
+  }
+
+  /** The settings of a filter. */
+  public static final class Builder {
+    private static final int MAX_REQUEST_LIMIT = 1 << 30;
+
+    private final Tenure client;
+    private final String service;
+    private Set<String> methods = Set.of("POST", "PATCH");
+    private boolean optional;
+    private boolean strict;
+    private Options options = Options.defaults();
+    private Duration retryAfter = Duration.ofSeconds(1);
+    private int requestLimit = Payload.MAX_BYTES;
+    private int responseLimit = Payload.MAX_BYTES;
+    private int runningLimit = 1024;
+    private Set<String> unstoredHeaders = Set.of("set-cookie");
+    private MultipartConfigElement multipart = new MultipartConfigElement("");
+    private Function<HttpServletRequest, ?> principal = HttpServletRequest::getUserPrincipal;
+    private BiFunction<HttpServletRequest, byte[], String> fingerprint;
+    private IntPredicate stores = Exchange::isFinal;
+    private Predicate<HandlerResponse> storesIf;
+    private UnaryOperator<HandlerResponse> strip = UnaryOperator.identity();
+    private Function<Problem, Problem.Body> refusal = Problem::toJson;
+    private Consumer<String> listener = outcome -> {};
+
+    private Builder(Tenure client, String service) {
+      if (service == null || service.isBlank() || !service.matches("[^:\\p{Cc}\\p{Cs}]{1,63}")) {
+        throw new InvalidArgumentException("service", "must have 1 to 63 characters and no ':'");
+      }
+      this.client = requireNonNull(client, "client");
+      this.service = service;
+    }
+
+    /** The methods that are covered: POST and PATCH. Others pass, even with a key. */
+    public Builder methods(Collection<String> covered) {
+      if (covered.isEmpty()) {
+        throw new InvalidArgumentException("methods", "must name a method");
+      }
+      methods =
+          covered.stream()
+              .map(name -> name.trim().toUpperCase(Locale.ROOT))
+              .collect(toUnmodifiableSet());
+      return this;
+    }
+
+    /** Lets requests without a key pass. By default they are refused. */
+    public Builder optional(boolean isOptional) {
+      optional = isOptional;
+      return this;
+    }
+
+    /** Takes only keys in double quotes, as the IETF draft has them. */
+    public Builder strict(boolean isStrict) {
+      strict = isStrict;
+      return this;
+    }
+
+    /** How long a handler is protected without a heartbeat: 30 s. */
+    public Builder lease(Duration lease) {
+      options = options.lease(lease);
+      return this;
+    }
+
+    /** How long a response is kept: 24 h. A later retry runs again. */
+    public Builder ttl(Duration ttl) {
+      options = options.ttl(ttl);
+      return this;
+    }
+
+    /** How long a duplicate waits for the first response before it gets 409: not at all. */
+    public Builder waitUpTo(Duration wait) {
+      options = options.waitUpTo(wait);
+      return this;
+    }
+
+    /** The longest {@code Retry-After}: one second. */
+    public Builder retryAfter(Duration longest) {
+      if (longest.isNegative() || longest.toDays() > 1) {
+        throw new InvalidArgumentException("retryAfter", "must be 0 s to 1 d");
+      }
+      retryAfter = longest;
+      return this;
+    }
+
+    /** The largest body of a covered request, which is held in memory: 1 MiB. */
+    public Builder requestLimit(long bytes) {
+      requestLimit = size("requestLimit", bytes, MAX_REQUEST_LIMIT);
+      return this;
+    }
+
+    /**
+     * The largest body that is stored: 1 MiB, which is also the maximum. A larger one is only sent.
+     */
+    public Builder responseLimit(long bytes) {
+      responseLimit = size("responseLimit", bytes, Payload.MAX_BYTES);
+      return this;
+    }
+
+    private static int size(String field, long bytes, int max) {
+      if (bytes < 0 || bytes > max) {
+        throw new InvalidArgumentException(field, "must be 0 to " + max + " bytes");
+      }
+      return (int) bytes;
+    }
+
+    /** The most handlers that run at a time: 1024. */
+    public Builder runningLimit(int handlers) {
+      if (handlers < 1) {
+        throw new InvalidArgumentException("runningLimit", "must be at least 1");
+      }
+      runningLimit = handlers;
+      return this;
+    }
+
+    /** Fields that are not stored: {@code Set-Cookie}, because a replay could revive a session. */
+    public Builder unstoredHeaders(Collection<String> names) {
+      unstoredHeaders =
+          names.stream()
+              .map(name -> name.trim().toLowerCase(Locale.ROOT))
+              .collect(toUnmodifiableSet());
+      return this;
+    }
+
+    /**
+     * The limits and the directory for uploads, which the filter parses in the container's place.
+     */
+    public Builder multipart(MultipartConfigElement config) {
+      multipart = requireNonNull(config);
+      return this;
+    }
+
+    /**
+     * Whose key it is: text, an integer, a UUID or a {@link java.security.Principal}; null for
+     * nobody. By default it is {@link HttpServletRequest#getUserPrincipal}, which Spring Security
+     * supplies.
+     */
+    public Builder principal(Function<HttpServletRequest, ?> ofRequest) {
+      principal = requireNonNull(ofRequest);
+      return this;
+    }
+
+    /** What makes two requests the same, in place of method, path, query and body. It is hashed. */
+    public Builder fingerprint(BiFunction<HttpServletRequest, byte[], String> ofRequestAndBody) {
+      fingerprint = requireNonNull(ofRequestAndBody);
+      return this;
+    }
+
+    /** The statuses that are stored: all but 307, 308, 401, 407, 408, 421, 425, 429 and 5xx. */
+    public Builder stores(IntPredicate status) {
+      stores = requireNonNull(status);
+      return this;
+    }
+
+    /** Decides in place of {@link #stores} for each whole response within the limit. */
+    public Builder storesIf(Predicate<HandlerResponse> response) {
+      storesIf = requireNonNull(response);
+      return this;
+    }
+
+    /** Makes the copy that is stored. The first client gets the original. */
+    public Builder strip(UnaryOperator<HandlerResponse> response) {
+      strip = requireNonNull(response);
+      return this;
+    }
+
+    /** Makes the body of the filter's own answers. Status and {@code Retry-After} stay. */
+    public Builder refusal(Function<Problem, Problem.Body> problem) {
+      refusal = requireNonNull(problem);
+      return this;
+    }
+
+    /** Adds a listener, which gets {@code ran}, {@code replayed}, or the code of a problem. */
+    public Builder listener(Consumer<String> outcome) {
+      listener = listener.andThen(outcome);
+      return this;
+    }
+
+    /** Makes the filter. */
+    public IdempotencyFilter build() {
+      IntPredicate byStatus = stores;
+      Predicate<HandlerResponse> byResponse =
+          storesIf == null ? response -> byStatus.test(response.status()) : storesIf;
+      return new IdempotencyFilter(
+          client,
+          new Settings(
+              service,
+              methods,
+              optional,
+              strict,
+              options,
+              retryAfter,
+              requestLimit,
+              responseLimit,
+              runningLimit,
+              unstoredHeaders,
+              multipart,
+              principal,
+              fingerprint,
+              byStatus,
+              byResponse,
+              strip,
+              refusal,
+              listener));
+    }
+  }
+}

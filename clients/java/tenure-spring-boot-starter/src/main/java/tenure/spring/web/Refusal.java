@@ -1,0 +1,51 @@
+package tenure.spring.web;
+
+import java.time.Duration;
+import java.util.OptionalInt;
+import tenure.InProgress;
+
+/** A request gets a problem in place of a handler's response. */
+final class Refusal extends Exception {
+  private static final long serialVersionUID = 1;
+
+  final Code code;
+  final transient Problem problem;
+
+  /** What is left of the holder's lease, or null. */
+  final Duration leaseLeft;
+
+  Refusal(Code code) {
+    this(code, code.detail);
+  }
+
+  Refusal(Code code, String detail) {
+    this(code, new Problem(code, detail, OptionalInt.empty(), false), null);
+  }
+
+  private Refusal(Code code, Problem problem, Duration leaseLeft) {
+    super(problem.detail(), null, false, false);
+    this.code = code;
+    this.problem = problem;
+    this.leaseLeft = leaseLeft;
+  }
+
+  static Refusal inProgress(InProgress held) {
+    Code code = Code.IN_PROGRESS;
+    String detail =
+        held.expired()
+            ? "it may have run, and is not run again until an operator of the service has settled"
+                  + " it"
+            : code.detail;
+    Problem problem = new Problem(code, detail, OptionalInt.empty(), held.expired());
+    return new Refusal(code, problem, held.expired() ? null : held.retryAfter());
+  }
+
+  static Refusal notKept(int status) {
+    Code code = Code.RESPONSE_NOT_KEPT;
+    String detail =
+        "it was answered with "
+            + status
+            + " and is not run again: read what it made by other means";
+    return new Refusal(code, new Problem(code, detail, OptionalInt.of(status), false), null);
+  }
+}

@@ -1,0 +1,34 @@
+package tenure.spring.web;
+
+import jakarta.servlet.MultipartConfigElement;
+import jakarta.servlet.http.HttpServletRequest;
+import java.time.Duration;
+import java.util.Set;
+import java.util.function.BiFunction;
+import java.util.function.Consumer;
+import java.util.function.Function;
+import java.util.function.IntPredicate;
+import java.util.function.Predicate;
+import java.util.function.UnaryOperator;
+import tenure.Options;
+
+/** What {@link IdempotencyFilter.Builder} has gathered. Only {@code fingerprint} can be null. */
+record Settings(
+    String service,
+    Set<String> methods,
+    boolean optional,
+    boolean strict,
+    Options options,
+    Duration retryAfter,
+    int requestLimit,
+    int responseLimit,
+    int runningLimit,
+    Set<String> unstoredHeaders,
+    MultipartConfigElement multipart,
+    Function<HttpServletRequest, ?> principal,
+    BiFunction<HttpServletRequest, byte[], String> fingerprint,
+    IntPredicate stores,
+    Predicate<HandlerResponse> storesIf,
+    UnaryOperator<HandlerResponse> strip,
+    Function<Problem, Problem.Body> refusal,
+    Consumer<String> listener) {}

@@ -1,0 +1,213 @@
+package example.shop;
+
+import static java.nio.charset.StandardCharsets.UTF_8;
+
+import jakarta.servlet.AsyncContext;
+import jakarta.servlet.ReadListener;
+import jakarta.servlet.ServletException;
+import jakarta.servlet.http.HttpServletRequest;
+import jakarta.servlet.http.HttpServletResponse;
+import java.io.IOException;
+import java.util.List;
+import java.util.Locale;
+import java.util.Map;
+import java.util.concurrent.Callable;
+import java.util.concurrent.atomic.AtomicInteger;
+import org.springframework.http.HttpStatus;
+import org.springframework.http.ResponseEntity;
+import org.springframework.web.bind.annotation.ExceptionHandler;
+import org.springframework.web.bind.annotation.RequestBody;
+import org.springframework.web.bind.annotation.RequestMapping;
+import org.springframework.web.bind.annotation.RequestParam;
+import org.springframework.web.bind.annotation.RestController;
+import org.springframework.web.context.request.async.DeferredResult;
+import org.springframework.web.multipart.MultipartFile;
+import org.springframework.web.server.ResponseStatusException;
+import org.springframework.web.servlet.mvc.method.annotation.ResponseBodyEmitter;
+import org.springframework.web.servlet.mvc.method.annotation.StreamingResponseBody;
+import tenure.UnsureException;
+
+/** The ways to read a request and to write a response, with the filter and without it. */
+@RestController
+@RequestMapping({"/payments", "/bare"})
+public class Handlers {
+  public final AtomicInteger runs = new AtomicInteger();
+
+  private <T> T ran(T result) {
+    runs.incrementAndGet();
+    return result;
+  }
+
+  @RequestMapping("/entity")
+  ResponseEntity<Map<String, String>> entity(@RequestBody String body) {
+    return ran(
+        ResponseEntity.status(201)
+            .varyBy("Accept")
+            .header("X-Note", "a", "b")
+            .body(Map.of("body", body)));
+  }
+
+  @RequestMapping("/secret")
+  ResponseEntity<Void> secret() {
+    return ran(
+        ResponseEntity.noContent()
+            .header("X-Client-Secret", "s")
+            .header("Set-Cookie", "a=1")
+            .build());
+  }
+
+  @RequestMapping("/writer")
+  void writer(HttpServletRequest request, HttpServletResponse response) throws IOException {
+    response.setLocale(Locale.GERMANY);
+    response.getWriter().print("dropped");
+    response.resetBuffer();
+    response.setContentType("text/plain;charset=UTF-16");
+    response.getWriter().print(ran("é " + request.getReader().readLine()));
+  }
+
+  @RequestMapping("/late")
+  void late(HttpServletResponse response) throws IOException {
+    response.getOutputStream().print(ran("sent"));
+    response.flushBuffer();
+    response.setStatus(500);
+    response.setHeader("X-Late", "too late");
+    response.getOutputStream().close();
+  }
+
+  @RequestMapping("/status")
+  void status() {
+    throw ran(new ResponseStatusException(HttpStatus.CONFLICT, "sold out"));
+  }
+
+  @RequestMapping("/redirect")
+  void redirect(HttpServletResponse response) throws IOException {
+    response.sendRedirect(ran("/done"));
+  }
+
+  @RequestMapping("/forward")
+  void forward(HttpServletRequest request, HttpServletResponse response)
+      throws IOException, ServletException {
+    request.getRequestDispatcher("/bare/entity").forward(request, response);
+  }
+
+  @RequestMapping("/callable")
+  Callable<String> callable() {
+    return () -> ran("later");
+  }
+
+  @RequestMapping("/callable-status")
+  Callable<String> callableStatus() {
+    return () -> {
+      throw ran(new ResponseStatusException(HttpStatus.CONFLICT, "sold out"));
+    };
+  }
+
+  @RequestMapping("/stream")
+  StreamingResponseBody stream() {
+    return output -> {
+      output.write(ran('a'));
+      output.flush();
+      output.write('b');
+    };
+  }
+
+  @RequestMapping("/emitter")
+  ResponseBodyEmitter emitter() throws IOException {
+    ResponseBodyEmitter emitter = new ResponseBodyEmitter();
+    emitter.send(ran("a"));
+    emitter.send("b");
+    emitter.complete();
+    return emitter;
+  }
+
+  @RequestMapping("/context")
+  void context(HttpServletRequest request, HttpServletResponse unused) throws IOException {
+    AsyncContext context = request.startAsync();
+    var input = request.getInputStream();
+    input.setReadListener(
+        new ReadListener() {
+          private int count;
+
+          @Override
+          public void onDataAvailable() throws IOException {
+            while (input.isReady() && input.read() >= 0) {
+              count++;
+            }
+          }
+
+          @Override
+          public void onAllDataRead() throws IOException {
+            context.getResponse().getOutputStream().print(ran(count));
+            context.complete();
+          }
+
+          @Override
+          public void onError(Throwable error) {
+            context.complete();
+          }
+        });
+  }
+
+  @RequestMapping("/form")
+  String form(@RequestParam List<String> a, @RequestParam String b) {
+    return ran(a + b);
+  }
+
+  @RequestMapping("/upload")
+  String upload(@RequestParam MultipartFile file, @RequestParam String note) throws IOException {
+    return ran(
+        String.join(
+            "|",
+            note,
+            file.getOriginalFilename(),
+            file.getContentType(),
+            new String(file.getBytes(), UTF_8)));
+  }
+
+  @RequestMapping("/large")
+  byte[] large(@RequestParam int status, HttpServletResponse response) {
+    response.setStatus(status);
+    return ran(new byte[3 << 20]);
+  }
+
+  @RequestMapping("/broken")
+  void broken(HttpServletResponse response) throws IOException {
+    response.getOutputStream().print(ran("half"));
+    response.flushBuffer();
+    throw new IllegalStateException("the rest is missing");
+  }
+
+  @RequestMapping("/broken-stream")
+  StreamingResponseBody brokenStream(HttpServletResponse response) {
+    return output -> {
+      output.write(ran('a'));
+      response.flushBuffer();
+      throw new IllegalStateException("the rest is missing");
+    };
+  }
+
+  @RequestMapping("/throws")
+  void fails() {
+    throw ran(new IllegalStateException("the handler fails"));
+  }
+
+  @RequestMapping("/unavailable")
+  void unavailable(HttpServletResponse response) throws IOException {
+    response.sendError(ran(503));
+  }
+
+  @RequestMapping("/unsure")
+  void unsure() {
+    throw ran(new UnsureException("the bank did not answer"));
+  }
+
+  @ExceptionHandler(UnsureException.class)
+  ResponseEntity<Void> badGateway() {
+    return ResponseEntity.status(502).build();
+  }
+
+  @RequestMapping("/timeout")
+  DeferredResult<String> timeout() {
+    return ran(new DeferredResult<>(1L));
+  }
+}

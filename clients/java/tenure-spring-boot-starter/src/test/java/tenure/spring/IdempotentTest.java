@@ -1,0 +1,253 @@
+package tenure.spring;
+
+import static org.assertj.core.api.Assertions.assertThat;
+import static org.assertj.core.api.Assertions.assertThatThrownBy;
+
+import example.shop.Actions;
+import example.shop.Orders;
+import example.shop.Orders.Order;
+import example.shop.Reports;
+import java.io.IOException;
+import java.sql.Connection;
+import java.time.Duration;
+import java.util.ArrayList;
+import java.util.List;
+import java.util.UUID;
+import java.util.concurrent.Callable;
+import java.util.concurrent.CompletableFuture;
+import java.util.concurrent.TimeUnit;
+import java.util.concurrent.atomic.AtomicLong;
+import javax.sql.DataSource;
+import org.junit.jupiter.api.Test;
+import org.springframework.beans.factory.annotation.Autowired;
+import org.springframework.dao.DataAccessException;
+import org.springframework.jdbc.datasource.DataSourceUtils;
+import org.springframework.transaction.TransactionException;
+import org.springframework.transaction.interceptor.TransactionAspectSupport;
+import org.springframework.transaction.support.TransactionCallback;
+import org.springframework.transaction.support.TransactionTemplate;
+import tenure.Acquired;
+import tenure.FingerprintMismatchException;
+import tenure.InProgressException;
+import tenure.InvalidArgumentException;
+import tenure.LeaseLostException;
+import tenure.Name;
+import tenure.NoResultException;
+import tenure.ResultNotEncodableException;
+import tenure.UnsureException;
+
+final class IdempotentTest extends InShop {
+  private static final AtomicLong IDS = new AtomicLong();
+
+  private final Order order = new Order(IDS.incrementAndGet(), 500);
+  private final Name ofOrder = Name.of("orders", order.id());
+  private final Name ofAction = Name.of("actions", key);
+  @Autowired private Orders orders;
+  @Autowired private Actions actions;
+  @Autowired private TransactionTemplate transaction;
+  @Autowired private DataSource database;
+
+  private static <T> Callable<T> throwing(Exception error) {
+    return () -> {
+      throw error;
+    };
+  }
+
+  private static <T> Callable<T> never() {
+    return throwing(new IllegalStateException("it ran again"));
+  }
+
+  private static <T> TransactionCallback<T> inside(Callable<T> body) {
+    return status -> {
+      try {
+        return body.call();
+      } catch (Exception e) {
+        throw new IllegalStateException(e);
+      }
+    };
+  }
+
+  @Test
+  void aDuplicateGetsTheFirstResult() {
+    assertThat(orders.place(order)).isEqualTo(orders.place(order));
+    assertThat(orders.rows(order)).isOne();
+    assertThatThrownBy(() -> orders.place(new Order(order.id(), 501)))
+        .isInstanceOf(FingerprintMismatchException.class);
+  }
+
+  @Test
+  void aReplayHasTheDeclaredType() throws Exception {
+    UUID id = UUID.fromString(key);
+    actions.plain(id, () -> List.of(order));
+    assertThat(actions.plain(key, never())).containsExactly(order);
+  }
+
+  @Test
+  void aKeyOfAnotherTypeIsRefused() {
+    assertThatThrownBy(() -> actions.plain(null, never()))
+        .isInstanceOf(InvalidArgumentException.class)
+        .hasMessageContaining("#key is null");
+    assertThatThrownBy(() -> actions.plain(1.5, never()))
+        .hasMessageContaining("#key is a java.lang.Double");
+  }
+
+  @Test
+  void aHeldRecordIsInProgress() {
+    client.acquire(ofAction);
+    assertThatThrownBy(() -> actions.plain(key, never())).isInstanceOf(InProgressException.class);
+  }
+
+  @Test
+  void anErrorComesBackAndEndsTheLease() {
+    IOException error = new IOException("its own");
+    assertThatThrownBy(() -> actions.plain(key, throwing(error))).isSameAs(error);
+    assertThat(state(ofAction)).isEqualTo(State.ABSENT);
+    assertThatThrownBy(() -> actions.plain(key, throwing(new UnsureException("perhaps"))))
+        .isInstanceOf(UnsureException.class);
+    assertThat(state(ofAction)).isEqualTo(State.HELD);
+    assertThatThrownBy(CurrentLease::get).isInstanceOf(IllegalStateException.class);
+  }
+
+  @Test
+  void aRecordWithoutAResultIsEmpty() {
+    client.complete(ofAction, ((Acquired) client.acquire(ofAction)).token(), null);
+    assertThat(actions.optional(key, 1)).isEmpty();
+  }
+
+  @Test
+  void aResultThatCannotBeStoredNeverRunsAgain() {
+    assertThatThrownBy(() -> actions.optional(key, Double.NaN))
+        .isInstanceOf(ResultNotEncodableException.class);
+    assertThatThrownBy(() -> actions.optional(key, 1)).isInstanceOf(NoResultException.class);
+    transaction.executeWithoutResult(status -> actions.optional(key + 2, Double.NaN));
+    assertThatThrownBy(() -> actions.optional(key + 2, 1)).isInstanceOf(NoResultException.class);
+  }
+
+  @Test
+  void aFutureIsRecordedWhenItCompletesEvenIfItsCallerHasLeft() {
+    CompletableFuture<Long> result = new CompletableFuture<>();
+    actions.later(key, result).cancel(true);
+    assertThat(state(ofAction)).isEqualTo(State.HELD);
+    result.complete(7L);
+    client.await(ofAction, Duration.ofMinutes(1));
+    assertThat(actions.later(key, null)).isCompletedWithValue(7L);
+  }
+
+  @Test
+  void aFutureThatFailsIsAnError() {
+    IOException error = new IOException("its own");
+    assertThatThrownBy(() -> actions.later(key, CompletableFuture.failedFuture(error)).join())
+        .cause()
+        .isSameAs(error);
+    assertThat(state(ofAction)).isEqualTo(State.ABSENT);
+  }
+
+  @Test
+  void itCompletesAfterTheCommitOfItsCaller() {
+    transaction.executeWithoutResult(
+        status -> {
+          assertThat(orders.place(order)).isEqualTo(orders.place(order));
+          assertThat(state(ofOrder)).isEqualTo(State.HELD);
+        });
+    assertThat(state(ofOrder)).isEqualTo(State.COMPLETE);
+    assertThat(orders.rows(order)).isOne();
+  }
+
+  @Test
+  void theResultIsWhatWasReturnedAndNotWhatItWasAtTheCommit() throws Exception {
+    transaction.execute(
+        inside(() -> actions.plain(key, () -> new ArrayList<>(List.of(order))).remove(0)));
+    assertThat(actions.plain(key, never())).containsExactly(order);
+  }
+
+  @Test
+  void aRollbackIsAnError() {
+    transaction.executeWithoutResult(
+        status -> {
+          orders.place(order);
+          status.setRollbackOnly();
+        });
+    assertThat(state(ofOrder)).isEqualTo(State.ABSENT);
+    orders.place(order);
+    assertThat(orders.rows(order)).isOne();
+  }
+
+  @Test
+  void aSilentRollbackOfItsOwnTransactionIsAnError() throws Exception {
+    actions.transactional(
+        key,
+        () -> {
+          TransactionAspectSupport.currentTransactionStatus().setRollbackOnly();
+          return null;
+        });
+    assertThat(state(ofAction)).isEqualTo(State.ABSENT);
+  }
+
+  @Test
+  void onlyARollbackToAnEarlierSavepointUndoesIt() {
+    Order other = new Order(IDS.incrementAndGet(), 1);
+    transaction.executeWithoutResult(
+        status -> {
+          orders.place(other);
+          Object savepoint = status.createSavepoint();
+          orders.place(order);
+          status.rollbackToSavepoint(savepoint);
+        });
+    assertThat(state(Name.of("orders", other.id()))).isEqualTo(State.COMPLETE);
+    assertThat(state(ofOrder)).isEqualTo(State.ABSENT);
+  }
+
+  @Test
+  void aCheckedExceptionThatCommitsLeavesATrace() {
+    assertThatThrownBy(() -> actions.transactional(key, throwing(new IOException())))
+        .isInstanceOf(IOException.class);
+    assertThat(state(ofAction)).isEqualTo(State.ABANDONED);
+  }
+
+  @Test
+  void itRunsAgainAfterAnErrorInTheSameTransaction() throws Exception {
+    transaction.execute(
+        inside(
+            () -> {
+              assertThatThrownBy(() -> actions.plain(key, throwing(new IOException())))
+                  .isInstanceOf(IOException.class);
+              return actions.plain(key, () -> List.of(order));
+            }));
+    assertThat(actions.plain(key, never())).containsExactly(order);
+  }
+
+  @Test
+  void aCommitWithAnUnknownOutcomeKeepsTheLease() {
+    Callable<?> disconnect =
+        () -> {
+          DataSourceUtils.getConnection(database).unwrap(Connection.class).close();
+          return null;
+        };
+    assertThatThrownBy(() -> actions.transactional(key, disconnect))
+        .isInstanceOfAny(TransactionException.class, DataAccessException.class);
+    assertThat(state(ofAction)).isEqualTo(State.HELD);
+  }
+
+  @Test
+  void aLostLeaseRollsTheTransactionBack() {
+    Callable<?> overtaken =
+        () -> {
+          orders.place(order);
+          client.release(ofAction, CurrentLease.get().token());
+          return CurrentLease.get().lost().toCompletableFuture().get(1, TimeUnit.MINUTES);
+        };
+    assertThatThrownBy(() -> actions.withShortLease(key, overtaken))
+        .isInstanceOf(LeaseLostException.class);
+    assertThat(orders.rows(order)).isZero();
+    assertThat(state(ofOrder)).isEqualTo(State.ABSENT);
+  }
+
+  @Test
+  void aScheduledJobRunsOnceWithItsToken(
+      @Autowired Reports reports, @Autowired Reports.Archive archive) {
+    reports.report();
+    reports.report();
+    long token = client.get(Name.of("shedlock", "report")).orElseThrow().token();
+    assertThat(archive.written).containsExactly("report " + token);
+  }
+}

@@ -1,0 +1,154 @@
+package tenure.spring;
+
+import static org.assertj.core.api.Assertions.assertThat;
+
+import java.util.concurrent.Future;
+import java.util.stream.Stream;
+import org.junit.jupiter.api.Test;
+import org.junit.jupiter.params.ParameterizedTest;
+import org.junit.jupiter.params.provider.Arguments;
+import org.junit.jupiter.params.provider.CsvSource;
+import org.junit.jupiter.params.provider.MethodSource;
+import org.springframework.boot.autoconfigure.AutoConfigurations;
+import org.springframework.boot.health.contributor.HealthIndicator;
+import org.springframework.boot.health.contributor.Status;
+import org.springframework.boot.test.context.FilteredClassLoader;
+import org.springframework.boot.test.context.runner.WebApplicationContextRunner;
+import org.springframework.http.ResponseEntity;
+import tenure.Tenure;
+import tenure.spring.autoconfigure.TenureAutoConfiguration;
+import tenure.spring.autoconfigure.TenureProperties;
+import tenure.spring.web.IdempotencyFilter;
+import tenure.testing.TestCluster;
+
+/** What an application has when it starts, and the mistakes that stop it. */
+final class StartTest {
+  private final WebApplicationContextRunner application =
+      new WebApplicationContextRunner()
+          .withConfiguration(AutoConfigurations.of(TenureAutoConfiguration.class))
+          .withPropertyValues("tenure.endpoints=" + InShop.CLUSTER.endpoints().get(0));
+
+  @Test
+  void itNeedsNoOptionalLibrary() {
+    application
+        .withClassLoader(
+            new FilteredClassLoader(
+                "io.micrometer.core",
+                "org.springframework.kafka",
+                "org.springframework.boot.health",
+                "tenure.shedlock"))
+        .run(
+            context ->
+                assertThat(context)
+                    .hasSingleBean(Tenure.class)
+                    .doesNotHaveBean(IdempotencyFilter.class)
+                    .doesNotHaveBean("lockProvider"));
+  }
+
+  @Test
+  void healthIsDownWithoutTheCluster() {
+    TestCluster cluster = TestCluster.start();
+    application
+        .withPropertyValues("tenure.endpoints=" + cluster.endpoints().get(0))
+        .run(
+            context -> {
+              HealthIndicator indicator = context.getBean(HealthIndicator.class);
+              assertThat(indicator.health().getStatus()).isEqualTo(Status.UP);
+              cluster.close();
+              assertThat(indicator.health().getStatus()).isEqualTo(Status.DOWN);
+            });
+  }
+
+  @Test
+  void theCredentialIsNotPrinted() {
+    var settings =
+        new TenureProperties(
+            null, "tnr_a_secret", null, null, null, null, null, null, null, null, null, null, null);
+    assertThat(settings.toString()).doesNotContain("secret");
+  }
+
+  @ParameterizedTest
+  @CsvSource(
+      delimiter = '|',
+      textBlock =
+          """
+          endpoints=localhost               | port
+          timeout=10                        | tenure.timeout: must be a number with a unit
+          idempotency.ttl=1M                | tenure.idempotency.ttl: must be a number with a unit
+          idempotency.service=a:b           | service: must have 1 to 63 characters
+          idempotency.url-patterns=/api/**  | takes servlet patterns
+          idempotency.response-limit=2MB    | tenure.idempotency.response-limit
+          idempotency.running-limit=0       | must be at least 1
+          credential-file=no-such-file      | no-such-file
+          ca=no-such-file                   | no-such-file
+          shedlock.scope=a:b                | scope: must have 1 to 128 characters
+          kafka.pause=0s                    | pause: must be 1 ms to 1 min
+          """)
+  void aBadSettingStopsTheStart(String setting, String error) {
+    application
+        .withPropertyValues("tenure.idempotency.service=shop", "tenure." + setting)
+        .run(context -> assertThat(context).getFailure().hasStackTraceContaining(error));
+  }
+
+  static Stream<Arguments> mistakes() {
+    return Stream.of(
+        Arguments.of(Typo.class, "Typo.run: key: names #idd, which is no parameter"),
+        Arguments.of(Final.class, "cannot be intercepted"),
+        Arguments.of(Lazy.class, "may begin only after it has returned"),
+        Arguments.of(Unfinished.class, "may begin only after it has returned"),
+        Arguments.of(Response.class, "use the filter"),
+        Arguments.of(Untyped.class, "needs the type of the result"),
+        Arguments.of(NoUnit.class, "ttl: must be a number with a unit"));
+  }
+
+  @ParameterizedTest
+  @MethodSource("mistakes")
+  void aBadAnnotationStopsTheStart(Class<?> bean, String error) {
+    application
+        .withBean(bean)
+        .run(context -> assertThat(context).getFailure().hasStackTraceContaining(error));
+  }
+
+  static class Typo {
+    @Idempotent(scope = "s", key = "'order-' + #idd")
+    void run(String id) {}
+  }
+
+  static class Final {
+    @Idempotent(scope = "s", key = "#id")
+    final void run(String id) {}
+  }
+
+  static class Lazy {
+    @Idempotent(scope = "s", key = "#id")
+    Stream<String> run(String id) {
+      return Stream.of(id);
+    }
+  }
+
+  static class Unfinished {
+    @Idempotent(scope = "s", key = "#id")
+    Future<String> run(String id) {
+      return null;
+    }
+  }
+
+  static class Response {
+    @Idempotent(scope = "s", key = "#id")
+    ResponseEntity<String> run(String id) {
+      return ResponseEntity.ok(id);
+    }
+  }
+
+  static class Untyped {
+    @Idempotent(scope = "s", key = "#id")
+    Object run(String id) {
+      return id;
+    }
+  }
+
+  static class NoUnit {
+    @Idempotent(scope = "s", key = "#id", ttl = "3600")
+    void run(String id) {}
+  }
+}

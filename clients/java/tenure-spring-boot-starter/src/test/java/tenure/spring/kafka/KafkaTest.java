@@ -1,0 +1,201 @@
+package tenure.spring.kafka;
+
+import static org.assertj.core.api.Assertions.assertThat;
+import static org.assertj.core.api.Assertions.assertThatThrownBy;
+import static org.awaitility.Awaitility.await;
+import static tenure.spring.InShop.CLUSTER;
+
+import example.mail.Mails;
+import java.time.Duration;
+import java.util.Map;
+import java.util.concurrent.Callable;
+import org.apache.kafka.clients.admin.Admin;
+import org.apache.kafka.clients.consumer.ConsumerRecord;
+import org.apache.kafka.clients.consumer.OffsetAndMetadata;
+import org.apache.kafka.common.TopicPartition;
+import org.junit.jupiter.api.AfterEach;
+import org.junit.jupiter.api.BeforeEach;
+import org.junit.jupiter.api.Test;
+import org.junit.jupiter.params.ParameterizedTest;
+import org.junit.jupiter.params.provider.ValueSource;
+import org.springframework.beans.factory.annotation.Autowired;
+import org.springframework.boot.test.context.SpringBootTest;
+import org.springframework.kafka.core.ConsumerFactory;
+import org.springframework.kafka.core.DefaultKafkaProducerFactory;
+import org.springframework.kafka.core.KafkaTemplate;
+import org.springframework.kafka.listener.BatchMessageListener;
+import org.springframework.kafka.listener.ContainerProperties;
+import org.springframework.kafka.listener.DefaultErrorHandler;
+import org.springframework.kafka.listener.KafkaMessageListenerContainer;
+import org.springframework.kafka.listener.MessageListener;
+import org.springframework.kafka.test.EmbeddedKafkaBroker;
+import org.springframework.kafka.test.context.EmbeddedKafka;
+import org.springframework.kafka.transaction.KafkaTransactionManager;
+import org.springframework.test.annotation.DirtiesContext;
+import org.springframework.test.context.DynamicPropertyRegistry;
+import org.springframework.test.context.DynamicPropertySource;
+import org.springframework.transaction.support.TransactionTemplate;
+import tenure.Name;
+import tenure.Tenure;
+import tenure.testing.Fault;
+import tenure.testing.Operation;
+
+@SpringBootTest(
+    classes = Mails.class,
+    webEnvironment = SpringBootTest.WebEnvironment.NONE,
+    properties = {
+      "tenure.kafka.pause=5ms",
+      "spring.kafka.consumer.auto-offset-reset=earliest",
+      "spring.kafka.consumer.fetch-max-wait=10ms"
+    })
+@EmbeddedKafka(
+    topics = "orders",
+    partitions = 1,
+    brokerProperties = {
+      "group.initial.rebalance.delay.ms=0",
+      "offsets.topic.num.partitions=1",
+      "transaction.state.log.num.partitions=1",
+      "transaction.state.log.replication.factor=1",
+      "transaction.state.log.min.isr=1"
+    })
+@DirtiesContext
+final class KafkaTest {
+  /** Spring's own handlers give up after ten. */
+  private static final int DELIVERIES = 15;
+
+  @Autowired private Mails mails;
+  @Autowired private Mails.Mailer mailer;
+  @Autowired private Tenure client;
+  @Autowired private KafkaTemplate<String, String> kafka;
+  @Autowired private ConsumerFactory<String, String> consumers;
+  @Autowired private EmbeddedKafkaBroker broker;
+  @Autowired private KafkaRedelivery redelivery;
+  private Admin admin;
+
+  @DynamicPropertySource
+  static void cluster(DynamicPropertyRegistry settings) {
+    settings.add("tenure.endpoints", () -> String.join(",", CLUSTER.endpoints()));
+  }
+
+  @BeforeEach
+  void connect() {
+    admin = Admin.create(Map.of("bootstrap.servers", broker.getBrokersAsString()));
+  }
+
+  @AfterEach
+  void forget() {
+    admin.close();
+    CLUSTER.clearFaults();
+    mailer.sent.clear();
+  }
+
+  private static void until(Callable<Boolean> condition) {
+    await().atMost(Duration.ofMinutes(2)).pollInterval(Duration.ofMillis(50)).until(condition);
+  }
+
+  private long send(String topic, String key, String text) {
+    return kafka.send(topic, key, text).join().getRecordMetadata().offset();
+  }
+
+  private long committed(String group, String topic) {
+    var offsets =
+        admin
+            .listConsumerGroupOffsets(group)
+            .partitionsToOffsetAndMetadata()
+            .toCompletionStage()
+            .toCompletableFuture()
+            .join();
+    OffsetAndMetadata offset = offsets.get(new TopicPartition(topic, 0));
+    return offset == null ? 0 : offset.offset();
+  }
+
+  /** Another consumer holds the second of three records, and then dies. */
+  private void assertOffsetStays(String group, String topic) {
+    Name held = Name.of("mail", group + "-held");
+    client.acquire(held);
+    long deliveries =
+        CLUSTER.fault(Fault.delay(Duration.ZERO).on(Operation.ACQUIRE).on(held).always());
+    send(topic, group + "-before", "before");
+    long offset = send(topic, held.key(), "held");
+    long last = send(topic, group + "-after", "after");
+    until(() -> CLUSTER.fired(deliveries) >= DELIVERIES || committed(group, topic) > offset);
+    assertThat(committed(group, topic)).isLessThanOrEqualTo(offset);
+    assertThat(mailer.sent).containsExactly("before");
+    CLUSTER.advance(Duration.ofSeconds(31));
+    until(() -> committed(group, topic) > last);
+    assertThat(mailer.sent).containsExactly("before", "held", "after");
+  }
+
+  @Test
+  void aDuplicateIsSkippedAndAFailureGoesToTheUsualHandler() {
+    send("orders", "1", "first");
+    send("orders", "1", "duplicate");
+    send("orders", "2", "undeliverable");
+    long last = send("orders", "3", "last");
+    until(() -> committed("mail", "orders") > last);
+    assertThat(mailer.sent).containsExactly("first", "last");
+  }
+
+  @Test
+  void theOffsetStaysWhileAnotherHoldsTheKey() {
+    assertOffsetStays("mail", "orders");
+  }
+
+  @ParameterizedTest
+  @ValueSource(strings = {"retained", "batch", "batch-retained", "transaction"})
+  void theOffsetStaysInEachKindOfContainer(String kind) {
+    broker.addTopics(kind);
+    ContainerProperties properties = new ContainerProperties(kind);
+    properties.setGroupId(kind);
+    properties.setPollTimeout(50);
+    properties.setMessageListener(
+        kind.contains("batch")
+            ? (BatchMessageListener<String, String>) records -> records.forEach(mails::confirm)
+            : (MessageListener<String, String>) mails::confirm);
+    var producers = transactional(kind);
+    if (kind.contains("transaction")) {
+      properties.setKafkaAwareTransactionManager(synchronizing(producers));
+    }
+    var container = new KafkaMessageListenerContainer<>(consumers, properties);
+    if (kind.contains("retained")) {
+      DefaultErrorHandler own = new DefaultErrorHandler();
+      own.setSeekAfterError(false);
+      container.setCommonErrorHandler(own);
+    }
+    redelivery.applyTo(container);
+    container.start();
+    try {
+      assertOffsetStays(kind, kind);
+    } finally {
+      container.stop();
+      producers.destroy();
+    }
+  }
+
+  @Test
+  void aKafkaTransactionThatHidesItsCommitIsRefused() {
+    var producers = transactional("hidden");
+    var hiding = new TransactionTemplate(new KafkaTransactionManager<>(producers));
+    var record = new ConsumerRecord<>("orders", 0, 0, "hidden", "hidden");
+    assertThatThrownBy(() -> hiding.executeWithoutResult(status -> mails.confirm(record)))
+        .hasMessageContaining("setTransactionSynchronization");
+    assertThat(mailer.sent).isEmpty();
+    producers.destroy();
+  }
+
+  private DefaultKafkaProducerFactory<String, String> transactional(String prefix) {
+    var producers =
+        new DefaultKafkaProducerFactory<String, String>(
+            kafka.getProducerFactory().getConfigurationProperties());
+    producers.setTransactionIdPrefix(prefix);
+    return producers;
+  }
+
+  private static KafkaTransactionManager<String, String> synchronizing(
+      DefaultKafkaProducerFactory<String, String> producers) {
+    var manager = new KafkaTransactionManager<>(producers);
+    manager.setTransactionSynchronization(
+        KafkaTransactionManager.SYNCHRONIZATION_ON_ACTUAL_TRANSACTION);
+    return manager;
+  }
+}
