@@ -513,9 +513,9 @@ fn nodes_can_join_be_promoted_lead_and_be_removed_for_good() {
     let directory = tempfile::tempdir().unwrap();
     let (http, rpc) = (cluster.ports.http(4), cluster.ports.rpc(4));
     let sponsor = format!("http://{}", cluster.node(cluster.follower()).http);
-    let start = |id: &str, http: &str, rpc: &str, entrance: [&str; 2]| {
+    let start = |id: &str, http: &str, rpc: &str, joining: [&str; 2]| {
         let mut command = tenure(&["server", "--id", id, "--http", http, "--rpc", rpc]);
-        command.arg("--data-dir").arg(directory.path().join(id)).args(entrance);
+        command.arg("--data-dir").arg(directory.path().join(id)).args(joining);
         command.arg("--exit-with-parent").stdin(Stdio::piped());
         Process::start(command.stderr(Stdio::null()))
     };
@@ -553,7 +553,7 @@ fn nodes_can_join_be_promoted_lead_and_be_removed_for_good() {
     };
     let mut fourth = start("4", &http, &rpc, ["--join", &sponsor]);
     is_ready();
-    // The entrance counts only without a log: this list names neither the node nor its cluster.
+    // --bootstrap counts only without a log: this list names neither the node nor its cluster.
     fourth.signal(Signal::KILL);
     fourth.ends_within(STARTS);
     let mut fourth = start("4", &http, &rpc, ["--bootstrap", "1=127.0.0.1:1,127.0.0.1:2"]);

@@ -11,7 +11,7 @@ use openraft::async_runtime::WatchReceiver as _;
 use parking_lot::Mutex;
 use rand::rngs::StdRng;
 use rand::{RngExt as _, SeedableRng as _};
-use tenure_network::{Admission, Config, Node, Setup};
+use tenure_network::{Config, JoinMode, Node, Setup};
 use tenure_state_machine::{ClusterVersion, Incarnation, Versions};
 use tenure_storage::{
     Disk, LogStore, Member, SimulatedDisk, StateStore, StoredMembership, open_as,
@@ -41,7 +41,7 @@ pub(crate) struct Machine {
     pub(crate) id: u64,
     pub(crate) disk: SimulatedDisk,
     /// How the node enters the cluster at its next start.
-    admission: Mutex<Admission>,
+    mode: Mutex<JoinMode>,
     /// Seconds that the clock counts in one real second.
     speed: f64,
     /// When its clocks stand still.
@@ -108,13 +108,13 @@ impl Machine {
         speed: f64,
         config: &Config,
         links: &Links,
-        admission: Admission,
+        mode: JoinMode,
         max_version: ClusterVersion,
     ) -> Self {
         Self {
             id,
             disk: SimulatedDisk::default(),
-            admission: Mutex::new(admission),
+            mode: Mutex::new(mode),
             speed,
             stops: Stops::default(),
             config: Config {
@@ -158,8 +158,8 @@ impl Machine {
     }
 
     /// Sets how the node enters the cluster at its next start.
-    pub(crate) fn set_admission(&self, admission: Admission) {
-        *self.admission.lock() = admission;
+    pub(crate) fn set_join_mode(&self, mode: JoinMode) {
+        *self.mode.lock() = mode;
     }
 
     /// The node, if it runs.
@@ -223,7 +223,7 @@ impl Machine {
             net: Arc::new(self.links.clone()),
             rpc: Box::new(self.links.listen().await.map_err(|error| error.to_string())?),
             http: None,
-            admission: self.admission.lock().clone(),
+            admission: self.mode.lock().clone(),
             audit: None,
             process: None,
             tracing: None,

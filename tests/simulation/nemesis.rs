@@ -383,8 +383,8 @@ impl Nemesis {
                 self.machines[id].disk.wipe();
                 self.wiped = Some(*id);
                 if *id > self.first || self.rng.random() {
-                    let admission = self.sponsors(*id);
-                    self.machines[id].set_admission(admission);
+                    let mode = self.sponsors(*id);
+                    self.machines[id].set_join_mode(mode);
                 }
             }
             Fault::Foreign(id) => {

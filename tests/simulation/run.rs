@@ -12,7 +12,7 @@ use serde_json::{Value, json};
 use tenure_api::NodeRole;
 use tenure_checkers::floors;
 use tenure_checkers::history::Event;
-use tenure_network::{Admission, Config, Places};
+use tenure_network::{Config, JoinMode, Places};
 use turmoil::Sim;
 
 use crate::Defect;
@@ -129,9 +129,8 @@ impl Run {
         for id in &ids {
             let is_wild = defect == Some(Defect::WildClock) && *id == 1;
             let speed = if is_wild { WILD } else { 1.0 + drift * rng.random_range(-1.0..1.0) };
-            let admission = Admission::Bootstrap(first.clone());
-            let machine =
-                Arc::new(Machine::new(*id, speed, &config, &links, admission, max_version));
+            let mode = JoinMode::Bootstrap(first.clone());
+            let machine = Arc::new(Machine::new(*id, speed, &config, &links, mode, max_version));
             machine.disk.lie_about_syncs(defect == Some(Defect::LyingDisks));
             machines.insert(*id, Arc::clone(&machine));
             sim.host(host(*id), move || Arc::clone(&machine).main());

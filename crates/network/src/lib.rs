@@ -103,7 +103,9 @@ pub use config::{Config, Profile};
 pub use error::StartError;
 pub use listeners::places::Places;
 pub use membership::newcomer::Newcomer;
-pub use node::{Admission, Node, Setup};
+/// The name of [`JoinMode`] in earlier releases.
+pub use node::JoinMode as Admission;
+pub use node::{JoinMode, Node, Setup};
 pub use observe::metrics::{Process, ProcessUsage};
 pub use observe::spans::{Exporter, Span, TracedRequest, Tracing};
 pub use observe::stages::Stage;

@@ -49,7 +49,7 @@ const DRAIN: Duration = Duration::from_secs(10);
 
 /// How a node without a log becomes a member of a cluster.
 #[derive(Debug, Clone, Default)]
-pub enum Admission {
+pub enum JoinMode {
     /// It does not. The node must already have a log.
     #[default]
     None,
@@ -80,7 +80,7 @@ pub struct Setup {
     /// The opened HTTP port. None for a node without the HTTP API.
     pub http: Option<Box<dyn Listener>>,
     /// How the node becomes a member if it has no log.
-    pub admission: Admission,
+    pub admission: JoinMode,
     /// Keeps the audit. None for a node without one.
     pub audit: Option<Arc<dyn AuditLog>>,
     /// The process, for the metrics. None for a node that shares it with others.
@@ -107,7 +107,7 @@ pub struct Node {
 
 impl Node {
     /// Starts a node. It opens its ports at once. A node without a log takes part in Raft only
-    /// after it was admitted.
+    /// after its checks.
     ///
     /// # Errors
     /// [`StartError`]. The node is stopped before this returns.
@@ -119,7 +119,7 @@ impl Node {
 
     async fn start_parts(setup: Setup) -> Result<Self, StartError> {
         let Setup { storage, disk, config, clock, security, rpc, http, .. } = setup;
-        let Setup { net, admission, audit, process, tracing, .. } = setup;
+        let Setup { net, admission: mode, audit, process, tracing, .. } = setup;
         let core = Core::start(&storage, disk, config, clock, security, net).await?;
         let Storage { fail, lock, .. } = storage;
         let (roles_out, roles) = watch::channel(Roles::default());
@@ -160,7 +160,7 @@ impl Node {
         let entered = tokio::select! {
             biased;
             reason = node.fail.raised() => Err(StartError::Disk(reason)),
-            entered = node.enter(&core.dialler, admission) => entered,
+            entered = node.enter(&core.dialler, mode) => entered,
         };
         match entered {
             Ok(()) => Ok(node),

@@ -182,7 +182,9 @@ pub use data_dir::DirLock;
 pub use fail::FailStop;
 pub use log::{EntryTimes, LogStore, LogTimes};
 pub use observe::{Changes, LogCounters, Observer, StateCounters};
-pub use open::{Disk, Identity, OpenError, SeenVoters, Storage, hand_over, open, open_as};
+/// The name of [`reassign_node_id`] in earlier releases.
+pub use open::reassign_node_id as hand_over;
+pub use open::{Disk, Identity, OpenError, SeenVoters, Storage, open, open_as, reassign_node_id};
 pub use simulated::SimulatedDisk;
 pub use state::{Chunk, Page, Raft, Receiver, Snapshot, StateStore};
 pub use survivor::{RecoverError, Survey, finish_recovery, recover, survey};

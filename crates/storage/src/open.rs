@@ -19,7 +19,7 @@ use crate::log::{self, LogStore};
 use crate::state::StateStore;
 
 pub use error::OpenError;
-pub use identity::{Identity, hand_over};
+pub use identity::{Identity, reassign_node_id};
 pub(crate) use identity::{create_log, read_identity, read_lost_id};
 pub use medium::Disk;
 pub use seen::SeenVoters;
@@ -45,7 +45,7 @@ pub struct Storage {
 
 /// Opens the data directory of node `node_id`, and creates it if it does not exist. `cluster_id`
 /// may be none if the directory was used before. A node that has lost its disk may have another id now
-/// ([`hand_over`]): [`Storage::identity`] has it.
+/// ([`reassign_node_id`]): [`Storage::identity`] has it.
 ///
 /// # Errors
 /// [`OpenError`]. No record, entry or vote was changed.

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use rand::RngExt as _;
 use rand::seq::{IndexedRandom as _, SliceRandom as _};
 use tenure_api::frame::Change;
-use tenure_network::Admission;
+use tenure_network::JoinMode;
 use tenure_state_machine::ClusterVersion;
 use turmoil::Sim;
 
@@ -62,13 +62,13 @@ impl Nemesis {
         self.membership.joined += 1;
         let id = self.first + self.membership.joined;
         self.trace.note(sim.elapsed().as_millis(), format_args!("node {id} joins"));
-        let admission = self.sponsors(id);
+        let mode = self.sponsors(id);
         let machine = Arc::new(Machine::new(
             id,
             1.0,
             &self.config,
             &self.links,
-            admission,
+            mode,
             ClusterVersion::NEWEST,
         ));
         self.machines.insert(id, Arc::clone(&machine));
@@ -79,11 +79,11 @@ impl Nemesis {
     }
 
     /// Has the node ask all members, in random order: the first one may lag behind.
-    pub(super) fn sponsors(&mut self, id: u64) -> Admission {
+    pub(super) fn sponsors(&mut self, id: u64) -> JoinMode {
         let others = self.membership.members.iter().filter(|other| **other != id);
         let mut others: Vec<String> = others.map(|other| member(*other).rpc).collect();
         others.shuffle(&mut self.rng);
-        Admission::Join(others)
+        JoinMode::Join(others)
     }
 
     /// The node has become a member, or will never be one.

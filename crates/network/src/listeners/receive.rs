@@ -158,8 +158,8 @@ impl PeerService {
         if matches!(message, PeerMessage::HaveYouSeen { .. }) {
             return Ok(());
         }
-        if !self.identity.is_admitted() {
-            return Err("the node is not admitted to Raft yet".to_owned());
+        if !self.identity.is_active() {
+            return Err("the node takes no part in Raft yet".to_owned());
         }
         if let PeerMessage::Vote(candidacy) | PeerMessage::PreVote(candidacy) = message {
             self.identity.check_candidate(candidacy.last_log_id.map(Into::into)).map_err(text)?;

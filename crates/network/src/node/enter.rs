@@ -9,7 +9,7 @@ use tenure_api::NodeAddress;
 use tenure_storage::Member;
 use tokio::time::{sleep, timeout};
 
-use super::{Admission, Node};
+use super::{JoinMode, Node};
 use crate::error::StartError;
 use crate::listeners::app::App;
 use crate::membership::{copies, enter};
@@ -23,7 +23,7 @@ impl Node {
     pub(super) async fn enter(
         &self,
         dialler: &PeerDialler,
-        admission: Admission,
+        mode: JoinMode,
     ) -> Result<(), StartError> {
         let initialized = self.raft.is_initialized().await;
         if initialized.map_err(|error| StartError::Raft(error.to_string()))? {
@@ -39,17 +39,17 @@ impl Node {
             let app = Arc::clone(&self.shared);
             self.spawn(async move { moved::run(&app).await });
         } else {
-            self.enter_empty(dialler, &admission).await?;
+            self.enter_empty(dialler, &mode).await?;
         }
-        dialler.identity.admit();
+        dialler.identity.activate();
         self.raft.runtime_config().elect(true);
         let App { recorder, reporter, members, config, .. } = &*self.shared;
         if config.history {
             self.spawn(Arc::clone(recorder).run(Arc::clone(reporter), members.clone()));
         }
-        match admission {
-            Admission::Bootstrap(members) => self.initialize(members).await,
-            Admission::None | Admission::Join(_) => Ok(()),
+        match mode {
+            JoinMode::Bootstrap(members) => self.initialize(members).await,
+            JoinMode::None | JoinMode::Join(_) => Ok(()),
         }
     }
 
@@ -60,19 +60,15 @@ impl Node {
     }
 
     /// A node without a log gets leave from the leader (D6), or from the other first nodes (D5).
-    async fn enter_empty(
-        &self,
-        dialler: &PeerDialler,
-        admission: &Admission,
-    ) -> Result<(), StartError> {
-        match admission {
-            Admission::None => check(dialler, Facts::Empty),
-            Admission::Join(members) => {
+    async fn enter_empty(&self, dialler: &PeerDialler, mode: &JoinMode) -> Result<(), StartError> {
+        match mode {
+            JoinMode::None => check(dialler, Facts::Empty),
+            JoinMode::Join(members) => {
                 let (id, Member { http, rpc }) =
                     (dialler.identity.node_id, self.shared.config.address.clone());
                 enter::join(dialler, members, &NodeAddress { id, http, rpc }).await
             }
-            Admission::Bootstrap(first) => {
+            JoinMode::Bootstrap(first) => {
                 check(dialler, self.ask_first_nodes(dialler, first).await)
             }
         }

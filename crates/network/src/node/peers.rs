@@ -40,11 +40,11 @@ pub(crate) async fn recheck_members(raft: Raft, dialler: PeerDialler) {
     }
 }
 
-/// Keeps a spare connection to each other voter. A node that is not admitted to Raft has none.
+/// Keeps a spare connection to each other voter. A node that takes no part in Raft yet has none.
 pub(crate) async fn keep_spares(raft: Raft, dialler: PeerDialler) {
     let dialler = &dialler;
     loop {
-        if dialler.identity.is_admitted() {
+        if dialler.identity.is_active() {
             let mut due = others(&raft, dialler);
             due.retain(|(id, _)| {
                 raft.voter_ids().any(|voter| voter == *id) && dialler.spares.is_due(*id)

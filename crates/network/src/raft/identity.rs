@@ -145,14 +145,14 @@ pub(crate) struct Identity {
     pub(crate) seen: Arc<SeenVoters>,
     pub(crate) fail: FailStop,
     /// Whether this node takes part in Raft. Before that it sends and accepts no Raft message.
-    is_admitted: AtomicBool,
+    is_active: AtomicBool,
     /// Whether a caller has shown that this node's log is old: it has seen this node further ahead
     /// (D7), or it leads in a later term (D11).
     is_reported_behind: AtomicBool,
     /// Notified when another node says that this one is behind what it has seen, or has another
     /// incarnation.
     recheck: Notify,
-    /// The last call of a member with an incarnation, before this node was admitted: the ids of the
+    /// The last call of a member with an incarnation, before this node took part in Raft: the ids of the
     /// caller and of the node that it wanted (D5).
     last_call: watch::Sender<Option<[u64; 2]>>,
     /// Cancelled when this node has learned that it was removed (D9).
@@ -190,7 +190,7 @@ impl Identity {
             log: storage.log.clone(),
             seen: Arc::clone(&storage.seen),
             fail: storage.fail.clone(),
-            is_admitted: AtomicBool::new(false),
+            is_active: AtomicBool::new(false),
             is_reported_behind: AtomicBool::new(false),
             recheck: Notify::new(),
             last_call: watch::Sender::new(None),
@@ -204,12 +204,12 @@ impl Identity {
     }
 
     /// From now on this node takes part in Raft.
-    pub(crate) fn admit(&self) {
-        self.is_admitted.store(true, Ordering::Release);
+    pub(crate) fn activate(&self) {
+        self.is_active.store(true, Ordering::Release);
     }
 
-    pub(crate) fn is_admitted(&self) -> bool {
-        self.is_admitted.load(Ordering::Acquire)
+    pub(crate) fn is_active(&self) -> bool {
+        self.is_active.load(Ordering::Acquire)
     }
 
     /// The term of this node's vote.
@@ -254,7 +254,7 @@ impl Identity {
             if node_id == self.node_id {
                 return refused(format!("node {node_id} is this node itself"));
             }
-            if founding.is_some() && !self.is_admitted() {
+            if founding.is_some() && !self.is_active() {
                 self.last_call.send_replace(Some([node_id, called]));
             }
             if let Err(error) = check_called(called, self.node_id) {
@@ -387,7 +387,7 @@ impl Identity {
 
     /// D11: another node leads in this term. A node that is the only voter would have voted in it.
     pub(crate) fn note_leader(&self, term: u64) {
-        if !self.is_admitted() && term > self.term() {
+        if !self.is_active() && term > self.term() {
             self.is_reported_behind.store(true, Ordering::Release);
         }
     }
@@ -462,7 +462,7 @@ impl Identity {
             incarnation: self.state.founding().map(|founding| founding.incarnation),
             reached: self.log.reached(),
             has_entries: self.log.last().is_some(),
-            is_active: self.is_admitted(),
+            is_active: self.is_active(),
         };
         let decision = participation::decide(&own, facts);
         if let Decision::Refuse(Objection::Foreign { .. }) = decision {

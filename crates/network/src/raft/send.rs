@@ -231,8 +231,8 @@ impl Peer {
         let address =
             dialler.identity.addresses.rpc(target).unwrap_or_else(|| self.address.clone());
         async move {
-            if !dialler.identity.is_admitted() {
-                return Err(io::Error::other("this node is not admitted to Raft yet"));
+            if !dialler.identity.is_active() {
+                return Err(io::Error::other("this node takes no part in Raft yet"));
             }
             dialler.dial(target, &address).await
         }

@@ -31,7 +31,7 @@ pub(crate) async fn run(raft: Raft, dialler: PeerDialler, measured: Arc<Measured
         // Random, so that two followers rarely stand at the same time.
         let drawn = timeout.mul_f64(rand::random_range(1.0..2.0));
         let is_silent = time.silence().is_none_or(|silence| silence >= drawn);
-        raft.runtime_config().elect(is_silent && identity.is_admitted());
+        raft.runtime_config().elect(is_silent && identity.is_active());
         sleep(timeout / HEARTBEATS).await;
     }
 }

@@ -507,11 +507,11 @@ fn node_at(
     })
 }
 
-/// The command that starts a node. `entrance` contains the flags by which it enters the cluster.
+/// The command that starts a node. `joining` contains the flags by which it enters the cluster.
 fn command(
     node: &LocalNode,
     threads: usize,
-    entrance: impl IntoIterator<Item = (String, String)>,
+    joining: impl IntoIterator<Item = (String, String)>,
 ) -> anyhow::Result<Vec<String>> {
     let program = std::env::current_exe().context("cannot find this program")?;
     let mut command = vec![utf8(&program)?, "server".to_owned()];
@@ -524,7 +524,7 @@ fn command(
         ("--worker-threads", threads.to_string()),
     ];
     let flags = flags.into_iter().map(|(flag, value)| (flag.to_owned(), value));
-    for (flag, value) in flags.chain(entrance) {
+    for (flag, value) in flags.chain(joining) {
         command.extend([flag, value]);
     }
     Ok(command)

@@ -15,9 +15,9 @@ use super::ports::greet;
 use crate::cli::access::Keys;
 use crate::cli::http;
 use crate::cli::shell::quoted;
-use crate::node::config::{Config, Entrance};
-use crate::node::entrance::entrance;
+use crate::node::config::{Config, JoinSetting};
 use crate::node::join;
+use crate::node::join_mode::join_mode;
 
 const PEER: &str = "peer";
 const LEADER: &str = "leader";
@@ -64,10 +64,12 @@ impl Cluster {
         stored: Option<&Survey>,
     ) -> Self {
         let client = http::Client::new(keys.clone());
-        let cluster_id = match (own, stored, &config.entrance) {
+        let cluster_id = match (own, stored, &config.joining) {
             (Some(own), _, _) => Some(own.cluster_id().to_owned()),
             (None, Some(stored), _) => Some(stored.identity.cluster_id.clone()),
-            (None, None, Entrance::Bootstrap(_)) => entrance(config).await.ok().and_then(|it| it.0),
+            (None, None, JoinSetting::Bootstrap(_)) => {
+                join_mode(config).await.ok().and_then(|it| it.0)
+            }
             (None, None, _) => config.cluster_id.clone(),
         };
         let greet_all = async |mut members: Vec<(Option<u64>, String)>| {
@@ -85,7 +87,7 @@ impl Cluster {
         if status.is_none() {
             peers = greet_all(listed(config, stored)).await;
             let mut others = http_of(None, &peers);
-            if let Entrance::Join(address) = &config.entrance {
+            if let JoinSetting::Join(address) = &config.joining {
                 others.push(address.clone());
             }
             status = status_of(&client, others).await;
@@ -239,16 +241,18 @@ fn is_tls(error: &DialError) -> bool {
 
 /// The members on disk, or else those in the settings: their ids if known, and their RPC addresses.
 fn listed(config: &Config, stored: Option<&Survey>) -> Vec<(Option<u64>, String)> {
-    match (stored, &config.entrance) {
+    match (stored, &config.joining) {
         (Some(stored), _) => {
             stored.members.iter().map(|it| (Some(it.id), it.rpc.clone())).collect()
         }
-        (None, Entrance::Bootstrap(nodes)) => {
+        (None, JoinSetting::Bootstrap(nodes)) => {
             nodes.iter().map(|node| (Some(node.id), node.rpc.clone())).collect()
         }
-        (None, Entrance::Join(address)) => vec![(None, address.clone())],
-        (None, Entrance::Members(members)) => members.iter().map(|it| (None, it.clone())).collect(),
-        (None, Entrance::None) => Vec::new(),
+        (None, JoinSetting::Join(address)) => vec![(None, address.clone())],
+        (None, JoinSetting::Members(members)) => {
+            members.iter().map(|it| (None, it.clone())).collect()
+        }
+        (None, JoinSetting::None) => Vec::new(),
     }
 }
 

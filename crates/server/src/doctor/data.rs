@@ -7,7 +7,7 @@ use tenure_storage::{OpenError, Survey};
 
 use super::Finding;
 use super::cluster::Cluster;
-use crate::node::config::{Config, Entrance};
+use crate::node::config::{Config, JoinSetting};
 
 const CHECK: &str = "data";
 
@@ -70,11 +70,11 @@ fn empty(config: &Config, cluster: &Cluster) -> Finding {
         )
     };
     let new = |what: &str| Finding::ok(CHECK, format!("{dir} is empty: {what}"));
-    let is_first = matches!(config.entrance, Entrance::Bootstrap(_));
+    let is_first = matches!(config.joining, JoinSetting::Bootstrap(_));
     let members = cluster.status.as_ref().map(|status| &status.members);
     let is_here = |member: &&Member| member.rpc == config.node.rpc;
     match (members.map(|members| members.iter().rfind(is_here)), cluster.generation) {
-        _ if config.entrance == Entrance::None => Finding::problem(
+        _ if config.joining == JoinSetting::None => Finding::problem(
             CHECK,
             format!("{dir} is empty, and the settings name no cluster"),
             "if the node has had data, name or mount that. Otherwise give --join for a running \

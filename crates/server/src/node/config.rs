@@ -60,7 +60,7 @@ pub(crate) const ADMIN_SOCKET: &str = "admin.sock";
 
 /// How a node without a log enters a cluster.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) enum Entrance {
+pub(crate) enum JoinSetting {
     /// As one of these first nodes. The list may lack this node, or have it at other addresses.
     Bootstrap(Vec<NodeAddress>),
     /// By asking this member to add it. The value is the member's HTTP address, host:port.
@@ -86,7 +86,7 @@ pub(crate) struct Config {
     /// Directory for its log and state.
     pub(crate) data_dir: PathBuf,
     /// How it enters a cluster if it has no log.
-    pub(crate) entrance: Entrance,
+    pub(crate) joining: JoinSetting,
     /// All tokens of a cluster that this node begins are larger than this one.
     pub(crate) token_floor: u64,
     /// The cluster's id, if one is given.
@@ -196,15 +196,15 @@ impl Settings {
         let bind_http = bind("--bind-http", self.bind_http, &http)?;
         let bind_rpc = bind("--bind-rpc", self.bind_rpc, &rpc)?;
         let data_dir = self.data_dir.context("--data-dir is needed")?;
-        let entrance = match (self.bootstrap.is_empty(), self.join) {
+        let joining = match (self.bootstrap.is_empty(), self.join) {
             (false, Some(_)) => bail!("--bootstrap and --join exclude each other"),
-            (false, None) => Entrance::Bootstrap(nodes("--bootstrap", &self.bootstrap)?),
-            (true, Some(url)) => Entrance::Join(address("--join", &url)?),
-            (true, None) => Entrance::None,
+            (false, None) => JoinSetting::Bootstrap(nodes("--bootstrap", &self.bootstrap)?),
+            (true, Some(url)) => JoinSetting::Join(address("--join", &url)?),
+            (true, None) => JoinSetting::None,
         };
         let id = match id {
             GivenId::Number(id) => id,
-            GivenId::Word(IdWord::Auto) => listed(&entrance, &http, &rpc),
+            GivenId::Word(IdWord::Auto) => listed(&joining, &http, &rpc),
         };
         let node = NodeAddress { id, http, rpc };
         let peers = nodes("--peer", &self.peer)?;
@@ -255,7 +255,7 @@ impl Settings {
             bind_http,
             bind_rpc,
             data_dir,
-            entrance,
+            joining,
             token_floor,
             cluster_id: self.cluster_id,
             region: self.region,
@@ -316,8 +316,8 @@ fn first_admin(text: &str) -> anyhow::Result<Principal> {
 }
 
 /// The id of a node that does not say it: the one that it has in the list of first nodes.
-fn listed(entrance: &Entrance, http: &str, rpc: &str) -> u64 {
-    let Entrance::Bootstrap(nodes) = entrance else { return NEXT_ID };
+fn listed(joining: &JoinSetting, http: &str, rpc: &str) -> u64 {
+    let JoinSetting::Bootstrap(nodes) = joining else { return NEXT_ID };
     let this = nodes.iter().find(|node| node.http == http && node.rpc == rpc);
     this.map_or(NEXT_ID, |node| node.id)
 }
@@ -381,7 +381,7 @@ mod tests {
         assert_eq!(config.hosts, ["127.0.0.1"]);
         assert_eq!(config.min_free_disk_bytes, 256 * 1024 * 1024);
         assert_eq!(config.node, node(1));
-        assert_eq!(config.entrance, Entrance::None);
+        assert_eq!(config.joining, JoinSetting::None);
     }
 
     #[test]
@@ -403,18 +403,18 @@ mod tests {
     }
 
     #[test]
-    fn an_entrance_flag_replaces_the_one_in_the_file() {
+    fn a_join_flag_replaces_the_one_in_the_file() {
         for scheme in ["", "http://", "https://"] {
             let file = settings(&format!("{LEAST}join = '{scheme}127.0.0.1:7602/'\n"));
             let config = Settings::default().over(file).check(false).unwrap();
-            assert_eq!(config.entrance, Entrance::Join("127.0.0.1:7602".to_owned()));
+            assert_eq!(config.joining, JoinSetting::Join("127.0.0.1:7602".to_owned()));
         }
 
         let file = settings(&format!("{LEAST}join = 'http://127.0.0.1:7602'\n"));
         let bootstrap = vec!["1=127.0.0.1:7601,127.0.0.1:7701".to_owned()];
         let flags = Settings { bootstrap, ..Settings::default() };
         let config = flags.over(file).check(false).unwrap();
-        assert_eq!(config.entrance, Entrance::Bootstrap(vec![node(1)]));
+        assert_eq!(config.joining, JoinSetting::Bootstrap(vec![node(1)]));
     }
 
     #[test]
@@ -455,7 +455,7 @@ mod tests {
             let list =
                 ["1=127.0.0.1:7601, 127.0.0.1:7701", "2=http://127.0.0.1:7602,127.0.0.1:7702"];
             let config = read(&format!("bootstrap = \"{}\"", list.join(between)));
-            assert_eq!(config.entrance, Entrance::Bootstrap(vec![node(1), node(2)]));
+            assert_eq!(config.joining, JoinSetting::Bootstrap(vec![node(1), node(2)]));
         }
     }
 

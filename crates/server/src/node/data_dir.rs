@@ -2,12 +2,12 @@
 
 use anyhow::{Context as _, bail, ensure};
 use tenure_api::NEXT_ID;
-use tenure_network::{Admission, Security};
+use tenure_network::{JoinMode, Security};
 use tenure_storage::{Disk, OpenError, Storage};
 
 use crate::node::config::Config;
-use crate::node::entrance::entrance;
 use crate::node::identify;
+use crate::node::join_mode::join_mode;
 
 /// Opens the data directory. A node that has a log is a member of its cluster. Otherwise
 /// `--bootstrap` and `--join` say how it becomes one.
@@ -15,7 +15,7 @@ pub(super) async fn enter(
     disk: &Disk,
     config: &Config,
     security: &Security,
-) -> anyhow::Result<(Storage, Admission)> {
+) -> anyhow::Result<(Storage, JoinMode)> {
     let dir = &config.data_dir;
     let begun = match open(disk, config, None).await? {
         Ok(storage) => Some(storage),
@@ -26,17 +26,17 @@ pub(super) async fn enter(
         Err(error) => return Err(error.into()),
     };
     let named = match &begun {
-        Some(storage) if has_log(storage) => (config.cluster_id.clone(), Admission::None),
+        Some(storage) if has_log(storage) => (config.cluster_id.clone(), JoinMode::None),
         // It has another id than the settings say, and was about to join with that.
         Some(storage) if storage.identity.node_id != config.node.id => {
-            (config.cluster_id.clone(), Admission::Join(identify::members(config).await?))
+            (config.cluster_id.clone(), JoinMode::Join(identify::members(config).await?))
         }
-        Some(_) | None => entrance(config).await?,
+        Some(_) | None => join_mode(config).await?,
     };
-    let (cluster_id, admission) = named;
+    let (cluster_id, mode) = named;
     let Some(storage) = begun else {
-        let config = identify::with_id(config, security, &cluster_id, &admission).await?;
-        return Ok((open(disk, &config, cluster_id).await??, admission));
+        let config = identify::with_id(config, security, &cluster_id, &mode).await?;
+        return Ok((open(disk, &config, cluster_id).await??, mode));
     };
     let found = &storage.identity.cluster_id;
     if let Some(wanted) = cluster_id.filter(|wanted| wanted != found) {
@@ -50,7 +50,7 @@ pub(super) async fn enter(
             dir.display()
         );
     }
-    Ok((storage, admission))
+    Ok((storage, mode))
 }
 
 /// Whether the node has ever taken part in its cluster.

@@ -10,13 +10,13 @@ use std::time::Duration;
 
 use anyhow::bail;
 use tenure_api::{NEXT_ID, NodeAddress};
-use tenure_network::{Admission, Newcomer, Security, StartError};
-use tenure_storage::{Disk, OpenError, hand_over};
+use tenure_network::{JoinMode, Newcomer, Security, StartError};
+use tenure_storage::{Disk, OpenError, reassign_node_id};
 use tenure_transport::Tcp;
 use tokio::time::{Instant, sleep};
 
-use crate::node::config::{Config, Entrance};
-use crate::node::entrance::{entrance, member};
+use crate::node::config::{Config, JoinSetting};
+use crate::node::join_mode::{join_mode, member};
 
 /// Time for the first try to let go of the data directory.
 const CLOSES: Duration = Duration::from_secs(5);
@@ -41,12 +41,12 @@ pub(crate) async fn with_id(
     config: &Config,
     security: &Security,
     cluster_id: &Option<String>,
-    admission: &Admission,
+    mode: &JoinMode,
 ) -> anyhow::Result<Config> {
     if config.node.id != NEXT_ID {
         return Ok(config.clone());
     }
-    let Admission::Join(members) = admission else {
+    let JoinMode::Join(members) = mode else {
         let dir = config.data_dir.display();
         bail!("{dir} is empty: --id auto needs --join, to get an id from the cluster");
     };
@@ -73,7 +73,7 @@ pub(crate) async fn as_replacement(
     let until = Instant::now() + CLOSES;
     loop {
         let (dir, disk) = (config.data_dir.clone(), Disk::real());
-        match tokio::task::spawn_blocking(move || hand_over(&disk, &dir, id)).await? {
+        match tokio::task::spawn_blocking(move || reassign_node_id(&disk, &dir, id)).await? {
             Ok(()) => break,
             Err(OpenError::InUse { .. }) if Instant::now() < until => sleep(RETRY).await,
             // It has a log, so it is not the disk that was lost.
@@ -82,17 +82,17 @@ pub(crate) async fn as_replacement(
         }
     }
     tracing::info!(id, lost = config.node.id, "this node has lost its disk, and has a new id");
-    Ok(Some(Config { entrance: Entrance::Members(members), ..known_as(config, id) }))
+    Ok(Some(Config { joining: JoinSetting::Members(members), ..known_as(config, id) }))
 }
 
 /// The RPC addresses of the other members, as the settings say them.
 pub(crate) async fn members(config: &Config) -> anyhow::Result<Vec<String>> {
-    if let Entrance::Bootstrap(nodes) = &config.entrance {
+    if let JoinSetting::Bootstrap(nodes) = &config.joining {
         let others = nodes.iter().filter(|node| node.rpc != config.node.rpc);
         return Ok(others.map(|node| node.rpc.clone()).collect());
     }
-    match entrance(config).await?.1 {
-        Admission::Join(members) => Ok(members),
-        Admission::None | Admission::Bootstrap(_) => Ok(Vec::new()),
+    match join_mode(config).await?.1 {
+        JoinMode::Join(members) => Ok(members),
+        JoinMode::None | JoinMode::Bootstrap(_) => Ok(Vec::new()),
     }
 }

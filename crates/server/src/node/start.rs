@@ -13,8 +13,8 @@ use crate::node::audit::AuditFile;
 use crate::node::config::Config;
 use crate::node::data_dir::enter;
 use crate::node::descriptors::{connections, open_files, raise_descriptors};
-use crate::node::entrance::member;
 use crate::node::identify;
+use crate::node::join_mode::member;
 use crate::node::notify::{READY, notify};
 use crate::node::process::ThisProcess;
 use crate::node::security::check_secured;
@@ -59,7 +59,7 @@ async fn start_as(
         None => None,
     };
     let disk = Disk::real_with(open_files(descriptors));
-    let (storage, admission) = enter(&disk, config, security).await?;
+    let (storage, mode) = enter(&disk, config, security).await?;
     check_secured(config, &storage)?;
     let exporter = config.collector.clone().map(|it| it.start(&storage.identity, process));
     let setup = Setup {
@@ -70,7 +70,7 @@ async fn start_as(
         net: Arc::new(Tcp),
         rpc: Box::new(rpc),
         http: Some(Box::new(http)),
-        admission,
+        admission: mode,
         audit,
         process: Some(Arc::clone(process) as Arc<_>),
         tracing: exporter.map(|exporter| Tracing { exporter, one_in: config.trace_one_in }),

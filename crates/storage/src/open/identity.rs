@@ -17,11 +17,12 @@ use crate::types::LogId;
 /// The format of a data directory. A build reads its own format and older ones.
 const FORMAT: u32 = 1;
 const IDENTITY: &[u8] = b"identity";
-/// The key of the id that the node had when it lost its disk, if it got another one ([`hand_over`]).
+/// The key of the id that the node had when it lost its disk, if it got another one
+/// ([`reassign_node_id`]).
 const LOST: &[u8] = b"lost";
 
 /// The owner of a data directory. Written when the directory is first used. It changes only while
-/// there is no log ([`hand_over`]).
+/// there is no log ([`reassign_node_id`]).
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Identity {
     format: u32,
@@ -56,7 +57,7 @@ pub(super) fn claim(
 ///
 /// # Errors
 /// [`OpenError`]. The directory is unchanged.
-pub fn hand_over(disk: &Disk, dir: &Path, node_id: u64) -> Result<(), OpenError> {
+pub fn reassign_node_id(disk: &Disk, dir: &Path, node_id: u64) -> Result<(), OpenError> {
     let unusable = |source| OpenError::Unusable { dir: dir.to_owned(), source };
     let _lock = disk.lock(dir)?;
     let db = disk.files.open(&dir.join(LOG), Layout::Log).map_err(unusable)?;

@@ -23,7 +23,7 @@ use super::generate::{blank, log_id, normal};
 use super::node::{Node, dir};
 use crate::disk::{Batch, Disk as _, Durability, Layout};
 use crate::state::Meta;
-use crate::{Disk, LogEntry, Member, SimulatedDisk, Vote, hand_over, open};
+use crate::{Disk, LogEntry, Member, SimulatedDisk, Vote, open, reassign_node_id};
 
 /// Every kind of entry, and the commands of callers. After them the state has every kind of record.
 fn entries() -> Vec<LogEntry> {
@@ -167,7 +167,7 @@ async fn the_format_of_what_operators_and_leaders_write_has_not_changed() {
 async fn the_format_of_what_a_node_remembers_has_not_changed() {
     let disk = SimulatedDisk::default();
     drop(Node::open(&disk).unwrap());
-    hand_over(&Disk::simulated(&disk), &dir(), 4).unwrap();
+    reassign_node_id(&Disk::simulated(&disk), &dir(), 4).unwrap();
     let storage = open(&Disk::simulated(&disk), &dir(), 4, None).unwrap();
     for term in [1, 2] {
         storage.seen.insert(2, Reached { term, index: 3 }).unwrap();

@@ -9,7 +9,7 @@ use tenure_state_machine::{ClusterVersion, Command, Entry, Name, Reached, Versio
 use super::generate::{Entries, blank, log_id, normal};
 use super::node::{Node, dir};
 use crate::disk::{self, Batch, Durability, Family, Layout};
-use crate::{Disk, OpenError, SimulatedDisk, Vote, hand_over, open, open_as};
+use crate::{Disk, OpenError, SimulatedDisk, Vote, open, open_as, reassign_node_id};
 
 /// Every file below `dir`, with its bytes.
 fn files(dir: &Path) -> BTreeMap<PathBuf, Vec<u8>> {
@@ -51,7 +51,7 @@ fn a_directory_without_a_log_can_get_another_id_and_opens_with_both() {
         let dir = path.path().join("node");
         drop(open(&disk, &dir, 3, Some("one")).unwrap());
         for id in [5, 6] {
-            hand_over(&disk, &dir, id).unwrap();
+            reassign_node_id(&disk, &dir, id).unwrap();
             for given in [3, id] {
                 assert_eq!(open(&disk, &dir, given, None).unwrap().identity.node_id, id);
             }
@@ -65,7 +65,7 @@ fn a_directory_without_a_log_can_get_another_id_and_opens_with_both() {
         let node = Node::open_at(&real, &used).unwrap();
         node.append(vec![Entries::new(1).next(1, 0)]).await.unwrap();
     });
-    let refused = hand_over(&real, &used, 7);
+    let refused = reassign_node_id(&real, &used, 7);
     assert!(matches!(refused, Err(OpenError::OtherNode { found: 1, wanted: 7, .. })));
 }
 

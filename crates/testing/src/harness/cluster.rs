@@ -11,7 +11,7 @@ use std::time::Duration;
 use futures_util::future::join_all;
 use tenure_api::frame::Change;
 use tenure_api::{NodeAddress, NodeRole};
-use tenure_network::{Admission, Config, Node, Setup, StartError};
+use tenure_network::{Config, JoinMode, Node, Setup, StartError};
 use tenure_state_machine::{ClusterVersion, Versions};
 use tenure_storage::{Disk, Member, SimulatedDisk, Storage, open_as};
 use tenure_transport::Tcp;
@@ -127,8 +127,8 @@ impl Cluster {
 
     /// Starts nodes of the bootstrap list together.
     pub async fn start_nodes(&mut self, ids: &[u64]) -> Vec<Result<(), StartError>> {
-        let admission = Admission::Bootstrap(self.bootstrap.clone());
-        let starts = ids.iter().map(|id| self.start_node(*id, admission.clone()));
+        let mode = JoinMode::Bootstrap(self.bootstrap.clone());
+        let starts = ids.iter().map(|id| self.start_node(*id, mode.clone()));
         let started = join_all(starts).await;
         let mut results = Vec::new();
         for (id, started) in ids.iter().zip(started) {
@@ -141,17 +141,17 @@ impl Cluster {
         self.machines.get_mut(&id).unwrap().running = Some(running);
     }
 
-    async fn start_node(&self, id: u64, admission: Admission) -> Result<Running, StartError> {
+    async fn start_node(&self, id: u64, mode: JoinMode) -> Result<Running, StartError> {
         if !self.options.own_threads {
-            return self.start_node_here(id, admission).await;
+            return self.start_node_here(id, mode).await;
         }
         let thread = Thread::start(format!("node-{id}"));
-        let mut running = thread.run(self.start_node_here(id, admission)).await?;
+        let mut running = thread.run(self.start_node_here(id, mode)).await?;
         running.thread = Some(thread);
         Ok(running)
     }
 
-    async fn start_node_here(&self, id: u64, admission: Admission) -> Result<Running, StartError> {
+    async fn start_node_here(&self, id: u64, mode: JoinMode) -> Result<Running, StartError> {
         let machine = &self.machines[&id];
         let storage = self.open(id).await;
         let listen = async || {
@@ -172,7 +172,7 @@ impl Cluster {
             net: Arc::new(Tcp),
             rpc: Box::new(rpc),
             http: Some(Box::new(http)),
-            admission,
+            admission: mode,
             audit: Some(self.audit.clone()),
             process: None,
             tracing: self.options.tracing.clone(),
@@ -188,14 +188,14 @@ impl Cluster {
     /// # Panics
     /// When the others do not wait, or a node does not start.
     pub async fn start_with_one_late(&mut self, late: u64, pause: Duration) {
-        let admission = Admission::Bootstrap(self.bootstrap.clone());
+        let mode = JoinMode::Bootstrap(self.bootstrap.clone());
         let ids: Vec<u64> = self.machines.keys().copied().filter(|id| *id != late).collect();
         let started = {
-            let others = ids.iter().map(|id| self.start_node(*id, admission.clone()));
+            let others = ids.iter().map(|id| self.start_node(*id, mode.clone()));
             let mut others = std::pin::pin!(join_all(others));
             let waited = tokio::time::timeout(pause, &mut others).await;
             assert!(waited.is_err(), "they did not wait for node {late}");
-            let (mut others, last) = tokio::join!(others, self.start_node(late, admission));
+            let (mut others, last) = tokio::join!(others, self.start_node(late, mode));
             others.push(last);
             others
         };
@@ -215,8 +215,8 @@ impl Cluster {
     ) -> Result<(), StartError> {
         let listed = self.bootstrap.iter().filter(|(id, _)| first.contains(id));
         let bootstrap = listed.map(|(id, member)| (*id, member.clone())).collect();
-        let admission = Admission::Bootstrap(bootstrap);
-        let running = self.start_node(id, admission).await?;
+        let mode = JoinMode::Bootstrap(bootstrap);
+        let running = self.start_node(id, mode).await?;
         self.set_running(id, running);
         Ok(())
     }
@@ -253,8 +253,8 @@ impl Cluster {
     pub async fn join_through(&mut self, sponsors: &[u64], id: u64) -> Result<(), StartError> {
         self.machine_mut(id).await;
         let join = sponsors.iter().map(|id| self.address(*id).rpc).collect();
-        let admission = Admission::Join(join);
-        let running = self.start_node(id, admission).await?;
+        let mode = JoinMode::Join(join);
+        let running = self.start_node(id, mode).await?;
         self.set_running(id, running);
         Ok(())
     }

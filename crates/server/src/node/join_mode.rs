@@ -2,30 +2,30 @@
 
 use anyhow::{bail, ensure};
 use tenure_api::{NEXT_ID, NodeAddress};
-use tenure_network::Admission;
+use tenure_network::JoinMode;
 use tenure_storage::Member;
 
 use crate::cli::http;
-use crate::node::config::{Config, Entrance, Misconfigured};
+use crate::node::config::{Config, JoinSetting, Misconfigured};
 use crate::node::join;
 
 /// The id of the cluster, and how the node enters it. It has no log.
-pub(crate) async fn entrance(config: &Config) -> anyhow::Result<(Option<String>, Admission)> {
-    match &config.entrance {
-        Entrance::None => Ok((config.cluster_id.clone(), Admission::None)),
-        Entrance::Bootstrap(nodes) => {
+pub(crate) async fn join_mode(config: &Config) -> anyhow::Result<(Option<String>, JoinMode)> {
+    match &config.joining {
+        JoinSetting::None => Ok((config.cluster_id.clone(), JoinMode::None)),
+        JoinSetting::Bootstrap(nodes) => {
             check_listed(&config.node, nodes)?;
             let cluster_id = config.cluster_id.clone().unwrap_or_else(|| name(nodes));
             let first = nodes.iter().map(|node| (node.id, member(node))).collect();
-            Ok((Some(cluster_id), Admission::Bootstrap(first)))
+            Ok((Some(cluster_id), JoinMode::Bootstrap(first)))
         }
-        Entrance::Members(members) => {
-            Ok((config.cluster_id.clone(), Admission::Join(members.clone())))
+        JoinSetting::Members(members) => {
+            Ok((config.cluster_id.clone(), JoinMode::Join(members.clone())))
         }
-        Entrance::Join(address) => {
+        JoinSetting::Join(address) => {
             if let Some(tls) = &config.tls {
                 let members = join::secured_members(address, &tls.ca).await?;
-                return Ok((config.cluster_id.clone(), Admission::Join(members)));
+                return Ok((config.cluster_id.clone(), JoinMode::Join(members)));
             }
             let status = join::status(&http::Client::default(), address).await?;
             if let Some(wanted) = &config.cluster_id {
@@ -49,7 +49,7 @@ pub(crate) async fn entrance(config: &Config) -> anyhow::Result<(Option<String>,
             }
             let members = status.members.into_iter().filter(|member| member.id != config.node.id);
             let members = members.map(|member| member.rpc).collect();
-            Ok((Some(status.cluster_id), Admission::Join(members)))
+            Ok((Some(status.cluster_id), JoinMode::Join(members)))
         }
     }
 }
