@@ -358,7 +358,7 @@ pub(crate) const BUGS: [Bug; 49] = [
         rings: &[Ring::Fixed(
             TESTS,
             CLUSTERS,
-            "places::idle_clients_block_no_election_and_no_other_client",
+            "slots::idle_clients_block_no_election_and_no_other_client",
         )],
     },
     Bug { number: 36, name: "version-not-asked", rings: &[VERSIONS, SIMULATION] },

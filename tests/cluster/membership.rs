@@ -19,7 +19,7 @@ use tenure_api::greeting::{self, Hello, MAGIC, Role, Welcome};
 use tenure_api::{MemberRole, NodeAddress, NodeRole, Refusal, ViewState};
 use tenure_client::{AcquireOutcome, Client, CompleteOutcome};
 use tenure_network::messages::{PeerAnswer, PeerFrame, PeerMessage};
-use tenure_network::{Places, StartError};
+use tenure_network::{Slots, StartError};
 use tenure_state_machine::{Acquire, Command, Complete, Entry, Founding, Incarnation};
 use tenure_storage::{LogEntry, LogId, TypeConfig, Vote};
 use tenure_tests::{
@@ -847,7 +847,7 @@ async fn a_client_of_another_cluster_is_refused() {
 /// one.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_node_whose_disk_hangs_closes_abandoned_connections() {
-    let few = Places { peers: 16, ..Places::default() };
+    let few = Slots { peers: 16, ..Slots::default() };
     let options = Options::default().with(|config| config.places = few);
     let cluster = Cluster::start_with(options).await;
     let (leader, slow) = (cluster.leader().await, cluster.followers().await[0]);

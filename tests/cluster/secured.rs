@@ -11,7 +11,7 @@ use tenure_api::frame::{
 use tenure_api::greeting::{self, Hello, MAGIC, Role, Secret, Welcome};
 use tenure_api::{NEXT_ID, NodeAddress, Refusal};
 use tenure_client::Client;
-use tenure_network::{AuditOutcome, Places};
+use tenure_network::{AuditOutcome, Slots};
 use tenure_state_machine::{Acquire, ClusterVersion, Command, Complete, Name, Purge, Token};
 use tenure_tests::{
     Access, Ca, Cluster, FIRST_ADMIN, LIMIT, NoAnswer, Options, acquire, eventually, name, payload,
@@ -384,7 +384,7 @@ async fn a_node_takes_no_large_request_before_the_credential_has_counted() {
 
 #[tokio::test]
 async fn callers_without_a_credential_lock_out_neither_the_operator_nor_clients() {
-    let places = Places { strangers: 4, clients: 4, peers: 40, operators: 2, per_address: None };
+    let places = Slots { strangers: 4, clients: 4, peers: 40, operators: 2, per_address: None };
     let options = Options { nodes: 1, secured: true, ..Options::default() };
     let cluster = Cluster::start_with(options.with(|config| config.places = places)).await;
     let tls = access(&cluster, None).unwrap().tls;
@@ -415,7 +415,7 @@ async fn callers_without_a_credential_lock_out_neither_the_operator_nor_clients(
 
 #[tokio::test]
 async fn a_worker_cannot_keep_the_operator_from_revoking_it() {
-    let places = Places { strangers: 4, clients: 4, peers: 40, operators: 2, per_address: None };
+    let places = Slots { strangers: 4, clients: 4, peers: 40, operators: 2, per_address: None };
     let options = Options { nodes: 1, secured: true, ..Options::default() };
     let cluster = Cluster::start_with(options.with(|config| config.places = places)).await;
     let (id, worker) = create(&cluster, json!({"role": "worker:test"})).await;

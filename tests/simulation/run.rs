@@ -12,7 +12,7 @@ use serde_json::{Value, json};
 use tenure_api::NodeRole;
 use tenure_checkers::floors;
 use tenure_checkers::history::Event;
-use tenure_network::{Config, JoinMode, Places};
+use tenure_network::{Config, JoinMode, Slots};
 use turmoil::Sim;
 
 use crate::Defect;
@@ -35,8 +35,8 @@ const REST: Duration = Duration::from_secs(60);
 const REST_EVERY: u64 = 32;
 const AFTERMATH: Duration = Duration::from_secs(10);
 /// Connections that each port accepts. The crowd wants more. Clients get enough for every worker.
-const PLACES: Places =
-    Places { strangers: 6, clients: 10, peers: 40, operators: 4, per_address: None };
+const SLOTS: Slots =
+    Slots { strangers: 6, clients: 10, peers: 40, operators: 4, per_address: None };
 /// Most that a clock deviates from real time, as a fraction.
 const DRIFT: f64 = 0.09;
 /// The speed of the clock with [`Defect::WildClock`].
@@ -99,7 +99,7 @@ fn config(rng: &mut StdRng) -> Config {
         purge_interval: Duration::from_millis(rng.random_range(50..400)),
         snapshot_entries: rng.random_range(10..120),
         request_timeout: Duration::from_millis(rng.random_range(500..3000)),
-        places: PLACES,
+        places: SLOTS,
         local_replay: Duration::from_millis(rng.random_range(500..4000)),
         history: rng.random(),
         ..Config::default()

@@ -9,7 +9,7 @@ use serde::Deserialize;
 use tenure_state_machine::placement::Region;
 use tenure_storage::Member;
 
-use crate::listeners::places::Places;
+use crate::listeners::slots::Slots;
 
 /// Timing for the distances between the voters.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Deserialize)]
@@ -93,7 +93,7 @@ pub struct Config {
     /// Most bytes that all requests and their answers may take in memory.
     pub memory: usize,
     /// Most connections that each port keeps, for each role.
-    pub places: Places,
+    pub places: Slots,
     /// In bytes. With less free disk space than this, the node refuses commands that need more
     /// space.
     pub min_free_disk: u64,
@@ -135,7 +135,7 @@ impl Default for Config {
             max_waiters: 100_000,
             credential_rate: None,
             memory: 512 * 1024 * 1024,
-            places: Places::default(),
+            places: Slots::default(),
             min_free_disk: 256 * 1024 * 1024,
             hosts: Vec::new(),
             open_metrics: false,

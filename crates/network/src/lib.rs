@@ -50,7 +50,7 @@
 //! - **B1..B6** (`request::budget`): memory of requests and answers, and which are refused first.
 //! - **O1, O2** (`listeners::outbox`): answers that a client does not read, and their order.
 //! - **V1..V4** (`listeners::receive`): which messages of another node are accepted, and when.
-//! - **C1..C8** (`listeners::places`): which connections a port keeps when it has too many.
+//! - **C1..C8** (`listeners::slots`): which connections a port keeps when it has too many.
 //! - **K1..K10** (`security`, `leader::authorize`, `leader::first_admin`, `router::logins`,
 //!   `listeners::intake`, `router::lost_admin`): which connections are encrypted, and what their
 //!   callers may do.
@@ -101,7 +101,9 @@ mod security;
 
 pub use config::{Config, Profile};
 pub use error::StartError;
-pub use listeners::places::Places;
+pub use listeners::slots::Slots;
+/// The name of [`Slots`] in earlier releases.
+pub use listeners::slots::Slots as Places;
 pub use membership::newcomer::Newcomer;
 /// The name of [`JoinMode`] in earlier releases.
 pub use node::JoinMode as Admission;

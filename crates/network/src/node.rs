@@ -143,7 +143,7 @@ impl Node {
             identity: Arc::clone(&core.dialler.identity),
             security: shared.security.clone(),
             logins: Arc::clone(&shared.logins),
-            places: core.config.places,
+            slots: core.config.places,
             router,
             peers: core.peers(&shared, &measured, heard_out),
             drain: node.drain.clone(),

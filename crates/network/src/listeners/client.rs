@@ -24,7 +24,7 @@ use crate::leader::Caller;
 use crate::listeners::intake::{self, Received};
 use crate::listeners::outbox::Outbox;
 use crate::listeners::pending::{Pending, PendingRequest, Resources};
-use crate::listeners::places::{MAX_REQUESTS, Place, Role};
+use crate::listeners::slots::{MAX_REQUESTS, Role, Slot};
 use crate::observe::names::command_name;
 use crate::request::admitted::{Admitted, Deadlines};
 use crate::request::budget::{Priority, Reservation, Reservations, overloaded};
@@ -77,7 +77,7 @@ pub(crate) async fn serve(
     write: WriteHalf,
     router: Arc<Router>,
     drain: CancellationToken,
-    place: &Place,
+    slot: &Slot,
     session: Session,
 ) -> io::Result<()> {
     let Session { protocol, connected, login, from } = session;
@@ -86,7 +86,7 @@ pub(crate) async fn serve(
     let _end = CloseOnDrop(&client);
     let reading = async {
         tokio::select! {
-            read = read_requests(Arc::clone(&client), frames, drain, place, connected) => read,
+            read = read_requests(Arc::clone(&client), frames, drain, slot, connected) => read,
             never = client.answer_overdue() => never,
         }
     };
@@ -110,10 +110,10 @@ async fn read_requests(
     client: Arc<Client>,
     mut frames: Frames<ReadHalf>,
     drain: CancellationToken,
-    place: &Place,
+    slot: &Slot,
     connected: Connected,
 ) -> io::Result<Frames<ReadHalf>> {
-    let permits = place.requests();
+    let permits = slot.requests();
     let refusals = Arc::new(Semaphore::new(MAX_REQUESTS));
     let mut requests = JoinSet::new();
     let mut waiting = JoinMap::new();
@@ -158,11 +158,11 @@ async fn read_requests(
         // connection.
         let may_forward = if request.forwarded { connected.check_forwards() } else { Ok(()) };
         let may_ask = client.login.as_ref().map_or(Ok(()), Login::check);
-        let is_proven = client.login.as_ref().is_none_or(Login::is_proven);
+        let is_authenticated = client.login.as_ref().is_none_or(Login::is_authenticated);
         let accepted = may_ask
             .and_then(|()| may_forward.inspect_err(|refusal| client.forged(connected, refusal)))
-            .and_then(|()| accept(place, &permits, &request, is_proven));
-        place.check_operator(|| client.login.as_ref().is_none_or(Login::operates));
+            .and_then(|()| accept(slot, &permits, &request, is_authenticated));
+        slot.check_operator(|| client.login.as_ref().is_none_or(Login::operates));
         let permit = match accepted {
             Ok(permit) => permit,
             Err(refusal) => {
@@ -191,14 +191,14 @@ async fn read_requests(
     Ok(frames)
 }
 
-/// Gives a request a place for its connection, and a permit.
+/// Gives a request a slot for its connection, and a permit.
 fn accept(
-    place: &Place,
+    slot: &Slot,
     permits: &Arc<Semaphore>,
     request: &Request,
-    is_proven: bool,
+    is_authenticated: bool,
 ) -> Result<OwnedSemaphorePermit, Refusal> {
-    match place.take(role(request), is_proven) {
+    match slot.take(role(request), is_authenticated) {
         Err(refusal) if weight::priority(&request.ask) == Priority::Other => return Err(refusal),
         Ok(()) | Err(_) => {}
     }

@@ -18,12 +18,12 @@ use tokio::time::timeout;
 
 use crate::listeners::answers::send;
 use crate::listeners::app::App;
-use crate::listeners::intake::UNPROVEN;
+use crate::listeners::intake::UNAUTHENTICATED;
 use crate::request::origin::{Authority, Origin, Reach};
 use crate::router::logins::Login;
 
 /// Largest body that is read before the caller's credential has counted, in bytes.
-const UNPROVEN_BYTES: u64 = UNPROVEN as u64;
+const UNAUTHENTICATED_BYTES: u64 = UNAUTHENTICATED as u64;
 /// Time for the rest of a refused request to arrive.
 const DISCARD: Duration = Duration::from_secs(2);
 /// A client forbids forwarding with this header.
@@ -106,10 +106,14 @@ async fn log_in(app: &App, request: Request, next: Next) -> AxumResponse {
     let Some(login) = login.filter(|_| is_guarded) else {
         return next.run(request).await;
     };
-    let is_small = request.body().size_hint().upper().is_some_and(|bytes| bytes <= UNPROVEN_BYTES);
+    let is_small =
+        request.body().size_hint().upper().is_some_and(|bytes| bytes <= UNAUTHENTICATED_BYTES);
     // K8.
-    let checked =
-        if is_small || login.is_proven() { login.check() } else { app.router.prove(&login).await };
+    let checked = if is_small || login.is_authenticated() {
+        login.check()
+    } else {
+        app.router.authenticate(&login).await
+    };
     if let Err(refusal) = checked {
         if refusal == Refusal::Unauthenticated {
             login.failed();

@@ -1,4 +1,4 @@
-//! The HTTP port: its connections, and their places.
+//! The HTTP port: its connections, and their slots.
 //!
 //! The routes are in [`crate::listeners::routes`]. The api crate defines the bodies of requests and
 //! answers.
@@ -23,7 +23,7 @@ use tokio_util::sync::CancellationToken;
 use crate::listeners::answers::send;
 use crate::listeners::app::App;
 use crate::listeners::hangup::Incoming;
-use crate::listeners::places::{Place, Port, Role};
+use crate::listeners::slots::{Port, Role, Slot};
 use crate::listeners::{routes, socket};
 use crate::request::origin::Origin;
 use crate::router::logins::Login;
@@ -42,15 +42,15 @@ pub(crate) async fn listen(listener: Box<dyn Listener>, app: Arc<App>, drain: Ca
     let port = Port::new(app.config.places);
     let router = routes::router(Arc::clone(&app));
     let mut connections = JoinSet::new();
-    while let Some((socket, peer, place)) = socket::accept(&*listener, &port, &drain).await {
+    while let Some((socket, peer, slot)) = socket::accept(&*listener, &port, &drain).await {
         let (app, router, drain) = (Arc::clone(&app), router.clone(), drain.clone());
         connections.spawn(async move {
             let served = async {
                 let socket = timeout(HANDSHAKE, app.security.accept_http(socket)).await??;
-                let served = serve(socket, peer.ip(), &app, router, drain, &place).await;
+                let served = serve(socket, peer.ip(), &app, router, drain, &slot).await;
                 served.map_err(io::Error::other)
             };
-            match place.run_until_evicted(served).await {
+            match slot.run_until_evicted(served).await {
                 Some(Ok(())) => {}
                 Some(Err(error)) => tracing::debug!(%peer, %error, "connection closed"),
                 None => tracing::debug!(%peer, "connection closed for another one"),
@@ -70,7 +70,7 @@ async fn serve(
     app: &App,
     router: axum::Router,
     drain: CancellationToken,
-    place: &Place,
+    slot: &Slot,
 ) -> hyper::Result<()> {
     let mut http = http1::Builder::new();
     http.timer(TokioTimer::new()).header_read_timeout(HEAD).max_buf_size(HEAD_BYTES);
@@ -78,14 +78,14 @@ async fn serve(
     let service = service_fn(|mut request: hyper::Request<hyper::body::Incoming>| {
         let origin = Origin::of(request.headers(), from, app);
         let login = Login::new(&app.logins, from, origin.authority);
-        let is_proven = login.as_ref().is_none_or(Login::is_proven);
-        let begun = begin(place, &mut request, is_proven);
-        place.check_operator(|| login.as_ref().is_none_or(Login::operates));
+        let is_authenticated = login.as_ref().is_none_or(Login::is_authenticated);
+        let begun = begin(slot, &mut request, is_authenticated);
+        slot.check_operator(|| login.as_ref().is_none_or(Login::operates));
         request.extensions_mut().insert(origin);
         let router = &router;
         async move {
             match begun {
-                Ok(_place) => router.call(request).await,
+                Ok(_slot) => router.call(request).await,
                 Err(refusal) => Ok(send(Response::refused(&refusal))),
             }
         }
@@ -108,12 +108,12 @@ async fn serve(
     }
 }
 
-/// Gives the connection a place for this kind of request. Health checks and the files of the console
+/// Gives the connection a slot for this kind of request. Health checks and the files of the console
 /// need none, because they are answered at once.
 fn begin(
-    place: &Place,
+    slot: &Slot,
     request: &mut hyper::Request<hyper::body::Incoming>,
-    is_proven: bool,
+    is_authenticated: bool,
 ) -> Result<Option<OwnedSemaphorePermit>, Refusal> {
     let path = request.uri().path();
     let role = match path {
@@ -127,12 +127,12 @@ fn begin(
     };
     let holds = ["/v1/complete", "/v1/extend", "/v1/release", "/v1/abandon"]
         .contains(&path.trim_end_matches("_all"));
-    match place.take(role, is_proven) {
+    match slot.take(role, is_authenticated) {
         Err(_) if holds => {}
         Err(refusal) if path == "/v1/batch" => {
             drop(request.extensions_mut().insert(routes::NoPlace(refusal)))
         }
         taken => taken?,
     }
-    Ok(place.requests().try_acquire_owned().ok())
+    Ok(slot.requests().try_acquire_owned().ok())
 }

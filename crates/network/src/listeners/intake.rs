@@ -4,9 +4,9 @@
 //! them. If a request is too large, or if there is no memory for it, it is refused and its frame is
 //! skipped. The first bytes of a frame are enough to know the id of the request.
 //!
-//! - **K8** On a secured node, a client gets only about [`UNPROVEN`] bytes of memory for a request
-//!   until its credential has counted. For a larger one, the node first asks the leader about the
-//!   credential.
+//! - **K8** On a secured node, a client gets only about [`UNAUTHENTICATED`] bytes of memory for a
+//!   request until its credential has counted. For a larger one, the node first asks the leader
+//!   about the credential.
 
 use std::io;
 use std::time::Duration;
@@ -28,7 +28,7 @@ const FRAME: Duration = Duration::from_secs(30);
 const FREE: usize = 64 * 1024;
 
 /// K8. Every command without a payload fits.
-pub(crate) const UNPROVEN: usize = 8 * 1024;
+pub(crate) const UNAUTHENTICATED: usize = 8 * 1024;
 
 /// What was read.
 #[derive(Debug)]
@@ -54,14 +54,14 @@ pub(crate) async fn next(
         if let Some(frame) = frames.arrived().map_err(io::Error::other)? {
             return read(&frame);
         }
-        let unproven = login.filter(|login| !login.is_proven());
-        frames.read_at_once(unproven.map(|_| UNPROVEN));
-        if let Some(login) = unproven
+        let unauthenticated = login.filter(|login| !login.is_authenticated());
+        frames.read_at_once(unauthenticated.map(|_| UNAUTHENTICATED));
+        if let Some(login) = unauthenticated
             && let Some((_, received)) =
-                frames.arriving().filter(|(_, received)| received.len() >= UNPROVEN)
+                frames.arriving().filter(|(_, received)| received.len() >= UNAUTHENTICATED)
         {
             let id = id(received)?;
-            if let Err(refusal) = router.prove(login).await {
+            if let Err(refusal) = router.authenticate(login).await {
                 frames.give_up();
                 return Ok(Received::Refused { id, refusal });
             }

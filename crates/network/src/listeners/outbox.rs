@@ -1,6 +1,6 @@
 //! The answers of one connection that wait to be written.
 //!
-//! - **O1** A request keeps its place on the connection and its memory until its answer is written.
+//! - **O1** A request keeps its slot on the connection and its memory until its answer is written.
 //!   So a client that does not read its answers gets refusals first, and then its connection is
 //!   closed. If the client's machine is gone, the kernel closes the connection.
 //! - **O2** Small answers are written before large ones, and large ones one at a time. So a

@@ -16,8 +16,8 @@ use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
 use crate::listeners::client::{self, Session};
-use crate::listeners::places::{self, Place, Places, Port};
 use crate::listeners::receive::{self, PeerService};
+use crate::listeners::slots::{self, Port, Slot, Slots};
 use crate::listeners::socket;
 use crate::membership::copies;
 use crate::raft::identity::Identity;
@@ -36,7 +36,7 @@ pub(crate) struct Service {
     pub(crate) identity: Arc<Identity>,
     pub(crate) security: Security,
     pub(crate) logins: Arc<Logins>,
-    pub(crate) places: Places,
+    pub(crate) slots: Slots,
     pub(crate) router: Arc<Router>,
     pub(crate) peers: PeerService,
     /// Cancelled to close the client connections after their requests are answered.
@@ -51,12 +51,12 @@ pub(crate) async fn listen(
     service: Arc<Service>,
     cancel: CancellationToken,
 ) {
-    let port = Port::new(service.places);
+    let port = Port::new(service.slots);
     let mut connections = JoinSet::new();
-    while let Some((socket, peer, place)) = socket::accept(&*listener, &port, &cancel).await {
+    while let Some((socket, peer, slot)) = socket::accept(&*listener, &port, &cancel).await {
         let service = Arc::clone(&service);
         connections.spawn(async move {
-            match place.run_until_evicted(serve(socket, peer.ip(), service, &place)).await {
+            match slot.run_until_evicted(serve(socket, peer.ip(), service, &slot)).await {
                 Some(Ok(())) => {}
                 Some(Err(error)) => tracing::debug!(%peer, %error, "connection closed"),
                 None => tracing::debug!(%peer, "connection closed for another one"),
@@ -87,12 +87,7 @@ async fn greet(socket: Socket, from: IpAddr, security: &Security) -> io::Result<
     Ok(Greeted { frames, write, hello, is_peer })
 }
 
-async fn serve(
-    socket: Socket,
-    from: IpAddr,
-    service: Arc<Service>,
-    place: &Place,
-) -> io::Result<()> {
+async fn serve(socket: Socket, from: IpAddr, service: Arc<Service>, slot: &Slot) -> io::Result<()> {
     let greeted = timeout(GREETING, greet(socket, from, &service.security)).await;
     let greeted = greeted.map_err(|_| io::Error::from(io::ErrorKind::TimedOut))??;
     let Greeted { frames, mut write, hello, is_peer } = greeted;
@@ -124,7 +119,7 @@ async fn serve(
             Err(io::Error::other(format!("no protocol in common with {protocols}")))
         }
         (Welcome::Accepted { .. }, Role::Peer { node_id, founding, .. }) => {
-            place.take(places::Role::Peer, true).map_err(io::Error::other)?;
+            slot.take(slots::Role::Peer, true).map_err(io::Error::other)?;
             let allowed = service.identity.check_peer(node_id, founding);
             receive::serve(frames, write, &service.peers, node_id, allowed).await
         }
@@ -133,7 +128,7 @@ async fn serve(
             let login = Login::new(&service.logins, from, connected.authority());
             let (router, drain) = (Arc::clone(&service.router), service.drain.clone());
             let session = Session { protocol, connected, login, from };
-            let serving = client::serve(frames, write, router, drain, place, session);
+            let serving = client::serve(frames, write, router, drain, slot, session);
             service.clients.track_future(serving).await
         }
     }

@@ -10,24 +10,24 @@ use tenure_transport::{Listener, ReadHalf, Socket};
 use tokio::time::{sleep, timeout};
 use tokio_util::sync::CancellationToken;
 
-use crate::listeners::places::{Place, Port};
+use crate::listeners::slots::{Port, Slot};
 
 /// Time for a whole frame to arrive after its first byte.
 const FRAME: Duration = Duration::from_secs(30);
 /// Pause after a failed accept, for example because of too many open files.
 const PAUSE: Duration = Duration::from_millis(100);
 
-/// Accepts the next connection and gives it a place. None when it is cancelled.
+/// Accepts the next connection and gives it a slot. None when it is cancelled.
 pub(crate) async fn accept(
     listener: &dyn Listener,
     port: &Arc<Port>,
     cancel: &CancellationToken,
-) -> Option<(Socket, SocketAddr, Place)> {
+) -> Option<(Socket, SocketAddr, Slot)> {
     loop {
         let next = async {
             let (socket, peer) = listener.accept().await?;
-            let place = port.enter(peer.ip()).await?;
-            Ok::<_, io::Error>((place.watch(socket), peer, place))
+            let slot = port.enter(peer.ip()).await?;
+            Ok::<_, io::Error>((slot.watch(socket), peer, slot))
         };
         tokio::select! {
             () = cancel.cancelled() => return None,

@@ -30,7 +30,7 @@ impl Router {
     ///
     /// # Errors
     /// The refusal of the request.
-    pub(crate) async fn prove(&self, login: &Login) -> Result<(), Refusal> {
+    pub(crate) async fn authenticate(&self, login: &Login) -> Result<(), Refusal> {
         login.check()?;
         let deadline = Instant::now() + self.request_timeout;
         let origin = login.origin();

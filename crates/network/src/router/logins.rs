@@ -126,7 +126,7 @@ impl Login {
     }
 
     /// Whether the credential is valid by what this node has applied.
-    pub(crate) fn is_proven(&self) -> bool {
+    pub(crate) fn is_authenticated(&self) -> bool {
         self.logins.leader.check(None, self.authority).is_ok()
     }
 
@@ -142,13 +142,13 @@ impl Login {
     /// [`Refusal::Overloaded`], with the pause that is left.
     pub(crate) fn check(&self) -> Result<(), Refusal> {
         if let Authority::Client(Some(principal)) = &self.authority {
-            self.logins.usage.note(principal.id, || self.is_proven());
+            self.logins.usage.note(principal.id, || self.is_authenticated());
         }
         let mut failures = self.logins.failures.lock();
         if !failures.0.contains_key(&self.from) {
             return Ok(());
         }
-        if self.is_proven() {
+        if self.is_authenticated() {
             failures.0.remove(&self.from);
             return Ok(());
         }

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use anyhow::Context as _;
 use tenure_network::clock::RealClock;
-use tenure_network::{AuditLog, Node, Places, Security, Setup, Tracing};
+use tenure_network::{AuditLog, Node, Security, Setup, Slots, Tracing};
 use tenure_storage::Disk;
 use tenure_transport::Tcp;
 use tokio::net::TcpListener;
@@ -99,9 +99,9 @@ fn network(config: &Config, descriptors: usize) -> tenure_network::Config {
         local_replay: config.local_replay,
         max_waiters: config.max_waiters,
         credential_rate: config.credential_rate,
-        places: Places {
+        places: Slots {
             per_address: config.connections_per_address,
-            ..Places::within(connections(config.max_connections, descriptors))
+            ..Slots::within(connections(config.max_connections, descriptors))
         },
         min_free_disk: config.min_free_disk_bytes,
         hosts: config.hosts.clone(),

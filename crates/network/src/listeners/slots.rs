@@ -1,29 +1,29 @@
 //! Decides which connections a port keeps when it has more than it can keep.
 //!
-//! Each port has a fixed number of places for each role: clients, peers and operators. A new
-//! connection has no role yet, and is called a *stranger*. Its first request gives it a role. So
-//! any number of clients cannot take the places of peers or of the operator.
+//! Each port has a fixed number of slots for each role: clients, peers and operators. A new
+//! connection has no role yet, and is *unclassified*. Its first request gives it a role. So
+//! any number of clients cannot take the slots of peers or of the operator.
 //!
-//! - **C1** If all places of a role are taken, a new connection replaces the one of that role that
+//! - **C1** If all slots of a role are taken, a new connection replaces the one of that role that
 //!   was idle longest. A connection with a request in flight is not idle.
-//! - **C2** A stranger has no request in flight. So a new connection always gets a place, once the
-//!   port has read what the other strangers have sent. Requests that are answered at once, such as
-//!   the health checks of an orchestrator, do not need a role.
-//! - **C3** If a request finds no place, it is refused before any work is done for it. Heartbeats,
+//! - **C2** An unclassified connection has no request in flight. So a new connection always gets a
+//!   slot, once the port has read what the other new ones have sent. Requests that are answered at
+//!   once, such as the health checks of an orchestrator, do not need a role.
+//! - **C3** If a request finds no slot, it is refused before any work is done for it. Heartbeats,
 //!   completes and releases are not refused: a holder must not lose its lease because many others
-//!   wait. Their connection stays a stranger, but it is not idle while the request is in flight.
+//!   wait. Their connection stays unclassified, but it is not idle while the request is in flight.
 //! - **C4** A connection that is replaced is closed before the new one is served. So a port has at
-//!   most as many file descriptors as places, plus one for the connection that it is accepting.
-//! - **C5** If one address has more than a quarter of the strangers' places, its own strangers are
-//!   replaced first. So one machine that opens connections without end, or begins handshakes and
-//!   does not go on, costs itself its places, and not others.
-//! - **C6** A connection is *proven* if its caller needs no credential, or has one that this node
-//!   knows to be valid. An unproven one never gets the place of an operator. A request in flight
-//!   does not protect it, nor does an answer that it has not read, and it is replaced before proven
-//!   ones. So an outsider cannot take the places of those for whom the node works.
-//! - **C7** In the place of an operator, only a caller that may operate counts as proven. So no
+//!   most as many file descriptors as slots, plus one for the connection that it is accepting.
+//! - **C5** If one address has more than a quarter of the unclassified slots, its own connections are
+//!   replaced first. So one machine that opens connections without end, or begins TLS handshakes and
+//!   does not go on, costs itself its slots, and not others.
+//! - **C6** A connection is *authenticated* if its caller needs no credential, or has one that this node
+//!   knows to be valid. An unauthenticated one never gets the slot of an operator. A request in flight
+//!   does not protect it, nor does an answer that it has not read, and it is replaced before
+//!   authenticated ones. So an outsider cannot take the slots of those for whom the node works.
+//! - **C7** In the slot of an operator, only a caller that may operate counts as authenticated. So no
 //!   client can keep the operator from revoking its credential.
-//! - **C8** One address has at most [`Places::per_address`] places of clients. Beyond that, C1 and C3
+//! - **C8** One address has at most [`Slots::per_address`] slots of clients. Beyond that, C1 and C3
 //!   hold among its own connections.
 
 use std::collections::BTreeMap;
@@ -56,13 +56,13 @@ const ACTIVE: u8 = 0;
 const QUIET: u8 = 1;
 /// All data was read, and the last search for an idle connection has already passed it once.
 const IDLE: u8 = 2;
-/// Pause before the next try to find a place, when many connections arrive at once and none was
+/// Pause before the next try to find a slot, when many connections arrive at once and none was
 /// read yet.
 const RETRY: Duration = Duration::from_millis(1);
 
 /// Most connections that one port keeps, for each role. At least one for each role.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Places {
+pub struct Slots {
     /// Connections that have not sent a request yet.
     pub strangers: usize,
     /// Connections of clients.
@@ -76,13 +76,13 @@ pub struct Places {
     pub per_address: Option<NonZeroUsize>,
 }
 
-impl Default for Places {
+impl Default for Slots {
     fn default() -> Self {
         Self { strangers: 1000, clients: 10_000, peers: 500, operators: 100, per_address: None }
     }
 }
 
-impl Places {
+impl Slots {
     /// Divides this many connections among the roles. No role gets more than its default.
     #[must_use]
     pub fn within(connections: usize) -> Self {
@@ -95,31 +95,31 @@ impl Places {
     }
 
     fn of(&self, role: Role) -> usize {
-        let places = match role {
-            Role::Stranger => self.strangers,
+        let slots = match role {
+            Role::Unclassified => self.strangers,
             Role::Client => self.clients,
             Role::Peer => self.peers,
             Role::Operator => self.operators,
         };
-        places.max(1)
+        slots.max(1)
     }
 }
 
 /// What a connection is used for.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Role {
-    Stranger,
+    Unclassified,
     Client,
     Peer,
     Operator,
 }
 
-const ROLES: [Role; 4] = [Role::Stranger, Role::Client, Role::Peer, Role::Operator];
+const ROLES: [Role; 4] = [Role::Unclassified, Role::Client, Role::Peer, Role::Operator];
 
 /// The connections of one port.
 #[derive(Debug)]
 pub(crate) struct Port {
-    places: Places,
+    slots: Slots,
     connections: Mutex<Connections>,
     /// C4: each connection has a permit until it is closed.
     open: Arc<Semaphore>,
@@ -149,16 +149,16 @@ struct Connection {
     /// Whether an answer waits because the other side does not read.
     has_unread: AtomicBool,
     /// C6, as of the last request.
-    is_proven: AtomicBool,
+    is_authenticated: AtomicBool,
     /// Requests in flight hold its permits, [`MAX_REQUESTS`] at most.
     requests: Arc<Semaphore>,
-    /// Cancelled when another connection gets its place.
+    /// Cancelled when another connection gets its slot.
     evicted: CancellationToken,
 }
 
-/// The place of a connection. Dropping it frees the place.
+/// The slot of a connection. Dropping it frees the slot.
 #[derive(Debug)]
-pub(crate) struct Place {
+pub(crate) struct Slot {
     port: Arc<Port>,
     connection: Arc<Connection>,
     /// The role, and the number of the connection.
@@ -167,39 +167,35 @@ pub(crate) struct Place {
 }
 
 impl Port {
-    pub(crate) fn new(places: Places) -> Arc<Self> {
-        let all = ROLES.iter().map(|role| places.of(*role)).sum();
-        Arc::new(Self {
-            places,
-            connections: Mutex::default(),
-            open: Arc::new(Semaphore::new(all)),
-        })
+    pub(crate) fn new(slots: Slots) -> Arc<Self> {
+        let all = ROLES.iter().map(|role| slots.of(*role)).sum();
+        Arc::new(Self { slots, connections: Mutex::default(), open: Arc::new(Semaphore::new(all)) })
     }
 
-    /// Gives a new connection the place of a stranger. If it replaces another one, waits until that
+    /// Gives a new connection an unclassified slot. If it replaces another one, waits until that
     /// is closed (C2, C4).
-    pub(crate) async fn enter(self: &Arc<Self>, from: IpAddr) -> io::Result<Place> {
+    pub(crate) async fn enter(self: &Arc<Self>, from: IpAddr) -> io::Result<Slot> {
         let connection = Arc::new(Connection {
             from,
             state: AtomicU8::new(ACTIVE),
             has_unread: AtomicBool::new(false),
-            is_proven: AtomicBool::new(false),
+            is_authenticated: AtomicBool::new(false),
             requests: Arc::new(Semaphore::new(MAX_REQUESTS)),
             evicted: CancellationToken::new(),
         });
         let number = loop {
             if let Some(number) =
-                self.connections.lock().admit(Role::Stranger, &self.places, &connection)
+                self.connections.lock().admit(Role::Unclassified, &self.slots, &connection)
             {
                 break number;
             }
             sleep(RETRY).await;
         };
-        let at = Mutex::new((Role::Stranger, number));
-        let mut place = Place { port: Arc::clone(self), connection, at, open: None };
+        let at = Mutex::new((Role::Unclassified, number));
+        let mut slot = Slot { port: Arc::clone(self), connection, at, open: None };
         let open = Arc::clone(&self.open).acquire_owned().await;
-        place.open = Some(open.map_err(io::Error::other)?);
-        Ok(place)
+        slot.open = Some(open.map_err(io::Error::other)?);
+        Ok(slot)
     }
 }
 
@@ -208,21 +204,21 @@ impl Connections {
         self.roles.entry(role).or_default()
     }
 
-    /// Gives a connection a place of this role, and returns its number. It may replace an idle one
+    /// Gives a connection a slot of this role, and returns its number. It may replace an idle one
     /// (C1). None if there is no idle one.
-    fn admit(&mut self, role: Role, places: &Places, connection: &Arc<Connection>) -> Option<u64> {
+    fn admit(&mut self, role: Role, slots: &Slots, connection: &Arc<Connection>) -> Option<u64> {
         let number = self.last + 1;
         let role_group = self.role_group(role);
         let is_own = |other: &Connection| other.from == connection.from;
         let own = || role_group.connections.values().filter(|other| is_own(other)).count();
-        if role == Role::Client && places.per_address.is_some_and(|most| own() >= most.get()) {
+        if role == Role::Client && slots.per_address.is_some_and(|most| own() >= most.get()) {
             role_group.evict(role_group.idle(is_own)?);
-        } else if role_group.connections.len() >= places.of(role) {
-            let first = if role == Role::Stranger {
+        } else if role_group.connections.len() >= slots.of(role) {
+            let first = if role == Role::Unclassified {
                 let greedy = role_group.greedy();
                 greedy.and_then(|from| role_group.idle(|connection| connection.from == from))
             } else {
-                role_group.idle(|connection| !connection.is_proven())
+                role_group.idle(|connection| !connection.is_authenticated())
             };
             let idle = first.or_else(|| role_group.idle(|_| true))?;
             role_group.evict(idle);
@@ -266,8 +262,8 @@ impl SameRole {
 }
 
 impl Connection {
-    fn is_proven(&self) -> bool {
-        self.is_proven.load(Ordering::Relaxed)
+    fn is_authenticated(&self) -> bool {
+        self.is_authenticated.load(Ordering::Relaxed)
     }
 
     fn is_idle(&self) -> bool {
@@ -276,7 +272,7 @@ impl Connection {
             return self.change_state(QUIET, IDLE) == IDLE;
         }
         // C6. It may never become quiet: while an answer waits, the port does not read on.
-        !self.is_proven() && self.state.swap(IDLE, Ordering::Relaxed) == IDLE
+        !self.is_authenticated() && self.state.swap(IDLE, Ordering::Relaxed) == IDLE
     }
 
     /// Changes the state from `from` to `next`, if it is `from`. Returns the previous state.
@@ -286,24 +282,24 @@ impl Connection {
     }
 }
 
-impl Place {
-    /// Gives the connection a place of this role, or that of a client if its caller `is_proven` not
+impl Slot {
+    /// Gives the connection a slot of this role, or that of a client if its caller is not authenticated
     /// (C6). Called before each request.
     ///
     /// # Errors
     /// [`Refusal::Overloaded`] if all other connections of that role have requests in flight, or if
     /// this one is being closed (C3).
-    pub(crate) fn take(&self, role: Role, is_proven: bool) -> Result<(), Refusal> {
-        self.connection.is_proven.store(is_proven, Ordering::Relaxed);
-        let role = if is_proven { role } else { Role::Client };
+    pub(crate) fn take(&self, role: Role, is_authenticated: bool) -> Result<(), Refusal> {
+        self.connection.is_authenticated.store(is_authenticated, Ordering::Relaxed);
+        let role = if is_authenticated { role } else { Role::Client };
         let mut at = self.at.lock();
         if at.0 == role {
             return Ok(());
         }
         let mut connections = self.port.connections.lock();
         let is_open = connections.role_group(at.0).connections.contains_key(&at.1);
-        let places = &self.port.places;
-        let number = is_open.then(|| connections.admit(role, places, &self.connection)).flatten();
+        let slots = &self.port.slots;
+        let number = is_open.then(|| connections.admit(role, slots, &self.connection)).flatten();
         let Some(number) = number else {
             return Err(overloaded("all connections of this role have requests in flight"));
         };
@@ -312,11 +308,11 @@ impl Place {
         Ok(())
     }
 
-    /// C7. Called after each [`Place::take`], whatever it has returned.
+    /// C7. Called after each [`Slot::take`], whatever it has returned.
     pub(crate) fn check_operator(&self, operates: impl FnOnce() -> bool) {
         let (role, _) = *self.at.lock();
         if role == Role::Operator && !operates() {
-            self.connection.is_proven.store(false, Ordering::Relaxed);
+            self.connection.is_authenticated.store(false, Ordering::Relaxed);
         }
     }
 
@@ -325,7 +321,7 @@ impl Place {
         Arc::clone(&self.connection.requests)
     }
 
-    /// Serves the connection to its end. Returns none if another connection gets its place before
+    /// Serves the connection to its end. Returns none if another connection gets its slot before
     /// that.
     pub(crate) async fn run_until_evicted<T>(&self, serving: impl Future<Output = T>) -> Option<T> {
         tokio::select! {
@@ -343,7 +339,7 @@ impl Place {
     }
 }
 
-impl Drop for Place {
+impl Drop for Slot {
     fn drop(&mut self) {
         let (role, number) = *self.at.lock();
         self.port.connections.lock().role_group(role).connections.remove(&number);
@@ -419,39 +415,39 @@ mod tests {
     const HERE: IpAddr = IpAddr::V4(std::net::Ipv4Addr::LOCALHOST);
 
     fn port() -> Arc<Port> {
-        Port::new(Places { strangers: 2, clients: 3, peers: 1, operators: 1, per_address: None })
+        Port::new(Slots { strangers: 2, clients: 3, peers: 1, operators: 1, per_address: None })
     }
 
-    async fn stranger(port: &Arc<Port>) -> Place {
-        let place = port.enter(HERE).await.unwrap();
-        set(&place, QUIET);
-        place
+    async fn stranger(port: &Arc<Port>) -> Slot {
+        let slot = port.enter(HERE).await.unwrap();
+        set(&slot, QUIET);
+        slot
     }
 
-    async fn client(port: &Arc<Port>) -> Result<Place, Refusal> {
-        let place = stranger(port).await;
-        place.take(Role::Client, true).map(|()| place)
+    async fn client(port: &Arc<Port>) -> Result<Slot, Refusal> {
+        let slot = stranger(port).await;
+        slot.take(Role::Client, true).map(|()| slot)
     }
 
-    fn is_closed(place: &Place) -> bool {
-        place.run_until_evicted(std::future::pending::<()>()).now_or_never().is_some()
+    fn is_closed(slot: &Slot) -> bool {
+        slot.run_until_evicted(std::future::pending::<()>()).now_or_never().is_some()
     }
 
-    fn set(place: &Place, state: u8) {
-        place.connection.state.store(state, Ordering::Relaxed);
+    fn set(slot: &Slot, state: u8) {
+        slot.connection.state.store(state, Ordering::Relaxed);
     }
 
     #[tokio::test]
-    async fn the_longest_idle_stranger_is_closed_before_the_next_one_is_served() {
+    async fn the_longest_idle_new_connection_is_closed_before_the_next_one_is_served() {
         let port = port();
         let mut others = Vec::new();
         for _ in 0..3 {
             others.push(client(&port).await.unwrap());
         }
         for role in [Role::Peer, Role::Operator] {
-            let place = stranger(&port).await;
-            place.take(role, true).unwrap();
-            others.push(place);
+            let slot = stranger(&port).await;
+            slot.take(role, true).unwrap();
+            others.push(slot);
         }
         let (first, second) = (stranger(&port).await, stranger(&port).await);
         let mut third = std::pin::pin!(port.enter(HERE));
@@ -461,18 +457,18 @@ mod tests {
         drop(first);
         drop(third.await.unwrap());
         assert!(
-            others.iter().all(|place| !is_closed(place)),
+            others.iter().all(|slot| !is_closed(slot)),
             "C1: a stranger replaces only a stranger"
         );
         // The connection that was dropped before it was served has left no entry.
-        assert_eq!(port.connections.lock().role_group(Role::Stranger).connections.len(), 1);
+        assert_eq!(port.connections.lock().role_group(Role::Unclassified).connections.len(), 1);
         drop((second, others));
         assert_eq!(port.open.available_permits(), 7);
     }
 
     #[tokio::test]
     async fn an_address_at_its_limit_replaces_only_its_own_clients() {
-        let port = Port::new(Places { per_address: NonZeroUsize::new(1), ..Places::default() });
+        let port = Port::new(Slots { per_address: NonZeroUsize::new(1), ..Slots::default() });
         let first = client(&port).await.unwrap();
         let request = first.requests().try_acquire_owned().unwrap();
         let other = port.enter([10, 0, 0, 1].into()).await.unwrap();
@@ -485,8 +481,8 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn an_address_with_many_strangers_loses_its_own_first() {
-        let port = Port::new(Places {
+    async fn an_address_with_many_new_connections_loses_its_own_first() {
+        let port = Port::new(Slots {
             strangers: 4,
             clients: 1,
             peers: 1,
@@ -494,9 +490,9 @@ mod tests {
             per_address: None,
         });
         let enter = async |last: u8| {
-            let place = port.enter([10, 0, 0, last].into()).await.unwrap();
-            set(&place, QUIET);
-            place
+            let slot = port.enter([10, 0, 0, last].into()).await.unwrap();
+            set(&slot, QUIET);
+            slot
         };
         // The other one is the longest idle.
         let other = enter(1).await;
@@ -527,8 +523,8 @@ mod tests {
         let port = port();
         let mut clients = Vec::new();
         for _ in 0..3 {
-            let place = client(&port).await.unwrap();
-            clients.push((place.requests().try_acquire_owned().unwrap(), place));
+            let slot = client(&port).await.unwrap();
+            clients.push((slot.requests().try_acquire_owned().unwrap(), slot));
         }
         assert!(matches!(client(&port).await, Err(Refusal::Overloaded { .. })), "C3");
         let other = stranger(&port).await;
@@ -536,27 +532,27 @@ mod tests {
         other.take(Role::Peer, true).unwrap();
         drop(clients.pop());
         other.take(Role::Client, true).unwrap();
-        assert!(clients.iter().all(|(_, place)| !is_closed(place)));
+        assert!(clients.iter().all(|(_, slot)| !is_closed(slot)));
     }
 
     #[tokio::test]
-    async fn callers_without_a_credential_take_no_place_of_others() {
+    async fn callers_without_a_credential_take_no_slot_of_others() {
         let port = port();
         let (a, operator) = (client(&port).await.unwrap(), stranger(&port).await);
         operator.take(Role::Operator, true).unwrap();
         let mut outsiders = Vec::new();
         for _ in 0..2 {
-            let place = stranger(&port).await;
-            place.take(Role::Operator, false).unwrap();
+            let slot = stranger(&port).await;
+            slot.take(Role::Operator, false).unwrap();
             // The port does not read on, because the caller does not read its answers.
-            place.connection.has_unread.store(true, Ordering::Relaxed);
-            set(&place, ACTIVE);
-            outsiders.push((place.requests().try_acquire_owned().unwrap(), place));
+            slot.connection.has_unread.store(true, Ordering::Relaxed);
+            set(&slot, ACTIVE);
+            outsiders.push((slot.requests().try_acquire_owned().unwrap(), slot));
         }
         assert!(!is_closed(&operator) && !is_closed(&a), "C6");
         let (b, c) = (client(&port).await.unwrap(), client(&port).await.unwrap());
-        assert!(outsiders.iter().all(|(_, place)| is_closed(place)), "C6");
-        assert!([&a, &b, &c].into_iter().all(|place| !is_closed(place)));
+        assert!(outsiders.iter().all(|(_, slot)| is_closed(slot)), "C6");
+        assert!([&a, &b, &c].into_iter().all(|slot| !is_closed(slot)));
     }
 
     #[tokio::test(start_paused = true)]
@@ -574,9 +570,9 @@ mod tests {
 
     #[test]
     fn a_small_limit_is_divided_and_a_large_one_gives_the_defaults() {
-        assert_eq!(Places::within(1 << 20), Places::default());
+        assert_eq!(Slots::within(1 << 20), Slots::default());
         let few =
-            Places { strangers: 48, clients: 216, peers: 96, operators: 24, per_address: None };
-        assert_eq!(Places::within(384), few);
+            Slots { strangers: 48, clients: 216, peers: 96, operators: 24, per_address: None };
+        assert_eq!(Slots::within(384), few);
     }
 }

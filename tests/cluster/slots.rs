@@ -4,11 +4,11 @@ use std::time::Duration;
 
 use futures_util::future::join_all;
 use serde_json::json;
-use tenure_network::Places;
+use tenure_network::Slots;
 use tenure_tests::{Caller, Cluster, Options, acquire, eventually, name, token_of};
 use tokio::net::TcpStream;
 
-const FEW: Places = Places { strangers: 8, clients: 4, peers: 40, operators: 2, per_address: None };
+const FEW: Slots = Slots { strangers: 8, clients: 4, peers: 40, operators: 2, per_address: None };
 const CROWD: usize = 60;
 
 async fn cluster() -> Cluster {
@@ -51,7 +51,7 @@ async fn waiters_on_all_connections_do_not_lock_out_probes_and_the_operator() {
     let held = json!({ "scope": "s", "key": "k", "lease_ms": 60_000 });
     let held = http.post("/v1/acquire", held).await.unwrap().json();
     let wait = json!({ "scope": "s", "key": "k", "timeout_ms": 60_000 });
-    // One at a time: the connection of the acquire may still have one of the places.
+    // One at a time: the connection of the acquire may still have one of the slots.
     let mut waiters = Vec::new();
     for count in (1..).take(FEW.clients) {
         let (http, wait) = (http.clone(), wait.clone());
@@ -80,7 +80,7 @@ async fn waiters_on_all_connections_do_not_lock_out_probes_and_the_operator() {
         assert_eq!(answer.unwrap().unwrap().status, 200, "{path}");
     }
     waiters[0].abort();
-    eventually("there is a place for the next client", async || {
+    eventually("there is a slot for the next client", async || {
         let answer = http.get("/v1/scopes/s/keys/k").await?;
         (answer.status == 200).then_some(())
     })
