@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use serde_json::{Value, json};
 use tenure_api::frame::{Ask, ClientFrame, Consistency, Request};
-use tenure_api::greeting::{self, Hello, MAGIC, PROTOCOLS, Role, Welcome};
+use tenure_api::handshake::{self, Hello, MAGIC, PROTOCOLS, Role, Welcome};
 use tenure_jepsen::cluster::{Cluster, Node};
 use tenure_jepsen::http::{self, Answer, Connection, request};
 use tenure_jepsen::problem::assert_problem;
@@ -516,16 +516,16 @@ fn invalid_http_ends_the_connection_and_pipelined_requests_are_answered_in_order
     assert_unharmed(&mut cluster, memory);
 }
 
-fn greet(node: &Node, cluster_id: Option<&str>, role: Role) -> (TcpStream, Welcome) {
+fn shake_hands(node: &Node, cluster_id: Option<&str>, role: Role) -> (TcpStream, Welcome) {
     say_hello(node, &Hello::new(cluster_id.map(str::to_owned), role))
 }
 
 fn say_hello(node: &Node, hello: &Hello) -> (TcpStream, Welcome) {
     let mut stream = dial(&node.rpc);
     let mut bytes = MAGIC.to_vec();
-    greeting::push(&mut bytes, hello);
+    handshake::push(&mut bytes, hello);
     stream.write_all(&bytes).unwrap();
-    let welcome = greeting::read(&read_frame(&mut stream)).unwrap();
+    let welcome = handshake::read(&read_frame(&mut stream)).unwrap();
     (stream, welcome)
 }
 
@@ -540,7 +540,7 @@ fn read_frame(stream: &mut TcpStream) -> Vec<u8> {
 /// A native client that has sent a request. Before its first request, the node may close its
 /// connection to make room for a new one.
 fn client(node: &Node) -> TcpStream {
-    let (mut stream, _) = greet(node, None, Role::Client);
+    let (mut stream, _) = shake_hands(node, None, Role::Client);
     let ask = Ask::Get { name: Name::new("s", "k").unwrap(), consistency: Consistency::Stale };
     let request = Request { id: 1, budget_ms: 1000, forwarded: false, ask };
     let mut bytes = Vec::new();
@@ -595,7 +595,7 @@ fn the_rpc_port_closes_connections_with_another_protocol() {
     let cluster_id = cluster_id[place + 1].as_str().unwrap().to_owned();
 
     let refused = |cluster_id: Option<&str>, role| {
-        let (stream, welcome) = greet(&node, cluster_id, role);
+        let (stream, welcome) = shake_hands(&node, cluster_id, role);
         let Welcome::Refused { reason } = welcome else { panic!("{welcome:?}") };
         closes(stream);
         reason
@@ -608,7 +608,7 @@ fn the_rpc_port_closes_connections_with_another_protocol() {
     assert!(refused(Some("another"), Role::Client).contains(&cluster_id));
     assert!(refused(Some("another"), peer(2)).contains(&cluster_id));
     assert!(refused(Some(&cluster_id), peer(1)).contains("itself"));
-    let (_open, welcome) = greet(&node, Some(&cluster_id), Role::Client);
+    let (_open, welcome) = shake_hands(&node, Some(&cluster_id), Role::Client);
     assert!(matches!(welcome, Welcome::Accepted { node_id: 1, .. }), "{welcome:?}");
 
     let huge = u32::MAX.to_le_bytes();
@@ -626,12 +626,12 @@ fn the_rpc_port_closes_connections_with_another_protocol() {
     }
     for role in [Role::Client, peer(2), peer(77)] {
         for after_hello in [huge.as_slice(), &nonsense, &0_u32.to_le_bytes()] {
-            let (mut stream, _) = greet(&node, Some(&cluster_id), role);
+            let (mut stream, _) = shake_hands(&node, Some(&cluster_id), role);
             stream.write_all(after_hello).unwrap();
             assert!(closes(stream) < Duration::from_secs(4), "{role:?} {after_hello:?}");
         }
         // An incomplete frame. Then the client closes the connection.
-        let (mut stream, _) = greet(&node, Some(&cluster_id), role);
+        let (mut stream, _) = shake_hands(&node, Some(&cluster_id), role);
         stream.write_all(&endless).unwrap();
     }
     assert_unharmed(&mut cluster, memory);
@@ -711,7 +711,7 @@ fn slow_and_idle_connections_use_little_memory_and_are_closed() {
     let during = resident(&node);
     assert!(during < memory + GROWTH, "from {memory} to {during} bytes");
 
-    // The RPC port expects a greeting within five seconds.
+    // The RPC port expects a handshake within five seconds.
     for stream in [mute, slow_magic] {
         assert!(closes(stream) < Duration::from_secs(10));
     }

@@ -71,7 +71,7 @@ fn the_version_is_a_command_too_and_removing_has_both_names() {
     assert_eq!(printed(&mut tenure(&["version"])), printed(&mut tenure(&["--version"])));
     let known: Value =
         serde_json::from_str(&printed(&mut tenure(&["version", "-o", "json"]))).unwrap();
-    assert_eq!(known["protocols"]["max"], tenure_api::greeting::PROTOCOLS.max);
+    assert_eq!(known["protocols"]["max"], tenure_api::handshake::PROTOCOLS.max);
     for group in ["cluster", "quota", "credential"] {
         let help = |name: &str| printed(&mut tenure(&[group, name, "--help"]));
         assert_eq!(help("rm"), help("remove"));

@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use rustix::process::Signal;
 use serde_json::{Value, json};
-use tenure_api::greeting::{self, Build, PROTOCOLS, Welcome};
+use tenure_api::handshake::{self, Build, PROTOCOLS, Welcome};
 use tenure_api::{Refusal, Response};
 use tenure_client::{Client, Leased, blocking};
 use tenure_jepsen::cluster::{Cluster, READY_WITHIN};
@@ -225,7 +225,7 @@ fn play(answers: impl Iterator<Item = Vec<u8>> + Send + 'static) -> String {
 fn commands_show_both_ranges_and_exit_with_1_if_no_protocol_is_in_common() {
     let protocols = Versions { min: PROTOCOLS.max + 1, max: PROTOCOLS.max + 2 };
     let mut welcome = Vec::new();
-    greeting::push(&mut welcome, &Welcome::OtherProtocols { protocols, build: Build::this() });
+    handshake::push(&mut welcome, &Welcome::OtherProtocols { protocols, build: Build::this() });
     let node = play(std::iter::repeat(welcome));
     for line in ["acquire s k", "output s k", "run --scope=s --key=k -- true", "cluster status"] {
         let mut command = tenure(&line.split(' ').collect::<Vec<_>>());

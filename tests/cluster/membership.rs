@@ -15,7 +15,7 @@ use openraft::type_config::TypeConfigExt as _;
 use openraft::vote::RaftLeaderIdExt as _;
 use openraft::{EntryPayload, RaftLogReader as _};
 use tenure_api::frame::Change;
-use tenure_api::greeting::{self, Hello, MAGIC, Role, Welcome};
+use tenure_api::handshake::{self, Hello, MAGIC, Role, Welcome};
 use tenure_api::{MemberRole, NodeAddress, NodeRole, Refusal, ViewState};
 use tenure_client::{AcquireOutcome, Client, CompleteOutcome};
 use tenure_network::messages::{PeerAnswer, PeerFrame, PeerMessage};
@@ -333,18 +333,23 @@ impl Peer {
     /// Connects to node `id` with the identity of node `node_id`.
     async fn dial(cluster: &Cluster, id: u64, node_id: u64) -> Self {
         let founding = cluster.node(cluster.leader().await).state().founding();
-        Self::greet(cluster, id, node_id, founding).await
+        Self::shake_hands(cluster, id, node_id, founding).await
     }
 
-    async fn greet(cluster: &Cluster, id: u64, node_id: u64, founding: Option<Founding>) -> Self {
+    async fn shake_hands(
+        cluster: &Cluster,
+        id: u64,
+        node_id: u64,
+        founding: Option<Founding>,
+    ) -> Self {
         let address = cluster.address(id).rpc;
         let (read, write) = TcpStream::connect(address).await.unwrap().into_split();
         let mut peer = Self { frames: Frames::new(read), write };
         let role = Role::Peer { node_id, called: id, founding, seen: None };
         let hello = Hello::new(None, role);
         let mut bytes = MAGIC.to_vec();
-        greeting::push(&mut bytes, &hello);
-        let welcome: Welcome = greeting::read(&peer.answer(&bytes).await).unwrap();
+        handshake::push(&mut bytes, &hello);
+        let welcome: Welcome = handshake::read(&peer.answer(&bytes).await).unwrap();
         let Welcome::Accepted { http, .. } = welcome else { panic!("{welcome:?}") };
         assert_eq!(http, Some(cluster.address(id).http), "for clients that speak HTTP");
         peer
@@ -473,7 +478,7 @@ async fn a_leader_whose_disk_was_put_back_elects_no_log_without_its_entries() {
     cluster.settled().await;
     cluster.crash(leader).await;
     cluster.put_back(leader, &earlier);
-    // The only node with the record answers the greeting, and is gone before it can lead.
+    // The only node with the record answers the handshake, and is gone before it can lead.
     cluster.node(ahead).raft().runtime_config().elect(false);
     cluster.restart(leader).await;
     cluster.crash(ahead).await;
@@ -499,7 +504,7 @@ async fn a_copy_from_the_time_of_a_single_voter_is_refused_at_each_start() {
     cluster.settled().await;
     cluster.crash(1).await;
     cluster.put_back(1, &earlier);
-    // Time enough to elect itself before the answer to its greeting.
+    // Time enough to elect itself before the answer to its handshake.
     cluster.links.delay(End::Node(1), End::Node(2), ms(100));
     for _ in 0..2 {
         assert_lost_its_data(cluster.try_restart(1).await, 1);
@@ -803,7 +808,7 @@ async fn a_new_cluster_survives_the_death_of_its_first_leader() {
     for id in [2, 3] {
         eventually("it votes", async || {
             let founding = cluster.node(id).state().founding();
-            let mut peer = Peer::greet(&cluster, id, first, founding).await;
+            let mut peer = Peer::shake_hands(&cluster, id, first, founding).await;
             let request = VoteRequest::new(Vote::new(term, first), Some(last));
             let request = VoteRequest { leadership_transfer: true, ..request };
             let answer = peer.say(PeerMessage::Vote(request.into())).await;

@@ -9,7 +9,7 @@ use futures_util::future::join_all;
 use serde_json::{Value, json};
 use tenure_api::Refusal;
 use tenure_api::frame::{Ask, ClientFrame, Consistency, Reply, Request, ServerFrame};
-use tenure_api::greeting::{self, Hello, MAGIC, Role, Welcome};
+use tenure_api::handshake::{self, Hello, MAGIC, Role, Welcome};
 use tenure_state_machine::{Acquire, Command, Complete, Payload, Token};
 use tenure_tests::{Caller, Cluster, Http, LIMIT, Options, acquire, eventually, token_of, within};
 use tenure_transport::wire::{self, Frames};
@@ -183,9 +183,9 @@ async fn a_request_that_is_too_large_is_refused_without_being_read() {
     let mut frames = Frames::new(read);
     let mut bytes = MAGIC.to_vec();
     let hello = Hello::new(None, Role::Client);
-    greeting::push(&mut bytes, &hello);
+    handshake::push(&mut bytes, &hello);
     write.write_all(&bytes).await.unwrap();
-    let welcome: Welcome = frames.greeting().await.unwrap();
+    let welcome: Welcome = frames.handshake().await.unwrap();
     assert!(matches!(welcome, Welcome::Accepted { .. }));
 
     write.write_all(&garbage(1, 129, 10_000)).await.unwrap();

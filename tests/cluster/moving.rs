@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use tenure_api::frame::Change;
-use tenure_api::greeting::{Hello, Role};
+use tenure_api::handshake::{Hello, Role};
 use tenure_api::{MemberRole, NEXT_ID, NodeAddress, NodeRole, Refusal};
 use tenure_network::{Newcomer, Security, StartError};
 use tenure_state_machine::Reached;
@@ -234,7 +234,7 @@ async fn members_stop_no_process_with_the_newer_log_and_remember_no_timeout() {
     let (leader, id) = (cluster.leader().await, cluster.followers().await[0]);
     let applied = cluster.node(id).state().applied();
     let founding = cluster.node(id).state().founding();
-    let greet = async |process: &str, index| {
+    let shake_hands = async |process: &str, index| {
         let role = Role::Peer { node_id: id, called: leader, founding, seen: None };
         let (process, last) =
             (Some(process.to_owned()), Some(Reached { term: applied.term, index }));
@@ -243,13 +243,13 @@ async fn members_stop_no_process_with_the_newer_log_and_remember_no_timeout() {
         let timeouts = DialTimeouts { connect: SOON, hello: SOON };
         Connection::dial(&Tcp, &rpc, hello, timeouts).await.map(drop).map_err(|why| why.to_string())
     };
-    let refused = greet("newer", applied.index + 100).await.unwrap_err();
+    let refused = shake_hands("newer", applied.index + 100).await.unwrap_err();
     assert!(refused.contains("an older copy of node"), "{refused}");
 
     cluster.links.cut(End::Client, End::Node(id));
-    assert_eq!(greet("older", 0).await, Ok(()), "it may have moved");
+    assert_eq!(shake_hands("older", 0).await, Ok(()), "it may have moved");
     cluster.links.heal();
-    let refused = greet("older", 0).await.unwrap_err();
+    let refused = shake_hands("older", 0).await.unwrap_err();
     assert!(refused.contains("already runs at"), "{refused}");
 }
 

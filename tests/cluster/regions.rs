@@ -300,7 +300,7 @@ async fn measured_timing_serves_reads_and_elects_a_leader_over_long_links() {
         ..Config::default()
     };
     let mut cluster = in_regions(Options { config, ..Options::default() }).await;
-    // Greetings and a vote together take longer than openraft waits for the vote.
+    // Handshakes and a vote together take longer than openraft waits for the vote.
     for (from, to) in [(1, 2), (2, 1), (1, 3), (3, 1), (2, 3), (3, 2)] {
         cluster.links.delay(End::Node(from), End::Node(to), Duration::from_millis(130));
     }

@@ -8,7 +8,7 @@ use serde_json::{Value, json};
 use tenure_api::frame::{
     Ask, Change, ClientFrame, Consistency, List, Records, Reply, Request, ServerFrame,
 };
-use tenure_api::greeting::{self, Hello, MAGIC, Role, Secret, Welcome};
+use tenure_api::handshake::{self, Hello, MAGIC, Role, Secret, Welcome};
 use tenure_api::{NEXT_ID, NodeAddress, Refusal};
 use tenure_client::Client;
 use tenure_network::{AuditOutcome, Slots};
@@ -351,12 +351,12 @@ async fn answer_to_part(cluster: &Cluster, credential: Option<&str>, sent: usize
     let Socket { read, mut write } = tls.dial(&cluster.address(1).rpc).await.unwrap();
     let mut bytes = MAGIC.to_vec();
     let credential = credential.map(|text| Secret(text.to_owned()));
-    greeting::push(&mut bytes, &Hello { credential, ..Hello::new(None, Role::Client) });
+    handshake::push(&mut bytes, &Hello { credential, ..Hello::new(None, Role::Client) });
     bytes.extend_from_slice(&large(7)[..sent]);
     write.write_all(&bytes).await.unwrap();
     write.flush().await.unwrap();
     let mut frames = Frames::new(read);
-    let _: Welcome = frames.greeting().await.unwrap();
+    let _: Welcome = frames.handshake().await.unwrap();
     let frame = within(LIMIT, "an answer", frames.next()).await.unwrap();
     wire::decode(&frame).unwrap()
 }
@@ -478,16 +478,16 @@ async fn the_audit_has_a_forged_request_but_no_liveness_check() {
 }
 
 #[tokio::test]
-async fn a_client_that_greets_as_a_peer_is_refused() {
+async fn a_client_that_connects_as_a_peer_is_refused() {
     let cluster = secured(1).await;
     let tls = access(&cluster, None).unwrap().tls;
     let Socket { read, mut write } = tls.dial(&cluster.address(1).rpc).await.unwrap();
     let role = Role::Peer { node_id: 2, called: 1, founding: None, seen: None };
     let credential = Some(Secret(FIRST_ADMIN.to_owned()));
     let mut bytes = MAGIC.to_vec();
-    greeting::push(&mut bytes, &Hello { credential, ..Hello::new(None, role) });
+    handshake::push(&mut bytes, &Hello { credential, ..Hello::new(None, role) });
     write.write_all(&bytes).await.unwrap();
-    let welcome: Welcome = Frames::new(read).greeting().await.unwrap();
+    let welcome: Welcome = Frames::new(read).handshake().await.unwrap();
     assert!(matches!(welcome, Welcome::Refused { .. }), "{welcome:?}");
     assert!(cluster.audit.events().iter().any(|event| event.what == "raft"));
 }

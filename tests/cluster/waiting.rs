@@ -10,7 +10,7 @@ use rand::{RngExt, SeedableRng};
 use serde_json::json;
 use tenure_api::Refusal;
 use tenure_api::frame::{Ask, ClientFrame, Decided, IN_FLIGHT, Request, Waited};
-use tenure_api::greeting::{self, Hello, MAGIC, Role};
+use tenure_api::handshake::{self, Hello, MAGIC, Role};
 use tenure_client::AcquireOutcome;
 use tenure_state_machine::{Acquire, Answer, Command, LeaseLost, Token};
 use tenure_tests::{
@@ -234,7 +234,7 @@ async fn a_client_that_disconnects_is_noticed_behind_too_many_requests() {
     let _token = hold(&caller, "k").await;
     let mut bytes = MAGIC.to_vec();
     let hello = Hello::new(None, Role::Client);
-    greeting::push(&mut bytes, &hello);
+    handshake::push(&mut bytes, &hello);
     for id in 0..3 * u64::try_from(IN_FLIGHT).unwrap() {
         let ask = Ask::Command { command: Command::Acquire(acquire("k")), wait_ms: 60_000 };
         let request = Request { id, budget_ms: 90_000, forwarded: false, ask };

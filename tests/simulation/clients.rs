@@ -21,7 +21,7 @@ use rand::seq::IndexedRandom as _;
 use rand::{RngExt as _, SeedableRng as _};
 use tenure_api::erase::{EraseRequest, EraseWhat};
 use tenure_api::frame::{Ask, Change, Consistency, Decided, List, Reply, ServerFrame};
-use tenure_api::greeting::{Hello, Role};
+use tenure_api::handshake::{Hello, Role};
 use tenure_api::{Refusal, Response};
 use tenure_checkers::history::{Event, Op, Outcome};
 use tenure_checkers::load::{self, Generator, KeyLimits, Mix, Process, Request, SCOPE};

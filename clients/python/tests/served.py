@@ -61,17 +61,17 @@ class _Request(BaseHTTPRequestHandler):
 
 
 class RpcPort(socketserver.ThreadingTCPServer):
-    """Answers greetings, and closes every other connection as a node does."""
+    """Answers handshakes, and closes every other connection as a node does."""
 
     daemon_threads = True
 
     def __init__(self, welcome: dict[str, Any]) -> None:
-        super().__init__(("127.0.0.1", 0), _Greeting)
+        super().__init__(("127.0.0.1", 0), _Handshake)
         self.welcome = welcome
         self.hellos: list[dict[str, Any]] = []
 
 
-class _Greeting(socketserver.StreamRequestHandler):
+class _Handshake(socketserver.StreamRequestHandler):
     server: RpcPort
 
     def handle(self) -> None:

@@ -38,10 +38,10 @@ KINDS = pytest.mark.parametrize("kind", [Client, AsyncClient])
 def test_an_rpc_port_leads_to_the_http_port(kind: type[Client | AsyncClient]) -> None:
     node = HttpPort()
     with served(node) as http:
-        greeter = RpcPort(accepted(http=http))
-        with served(greeter) as rpc:
+        rpc_port = RpcPort(accepted(http=http))
+        with served(rpc_port) as rpc:
             assert isinstance(acquire(kind, rpc), Acquired)
-            assert greeter.hellos[0]["role"] == "client"
+            assert rpc_port.hellos[0]["role"] == "client"
     assert [path for path, _ in node.seen] == ["/v1/cluster", "/v1/acquire"]
 
 
@@ -55,14 +55,14 @@ def test_each_port_of_a_real_node_is_an_endpoint(
 
 
 def test_a_node_that_comes_back_with_another_http_port_is_found_again() -> None:
-    greeter = RpcPort({})
-    with served(greeter) as rpc, Client(rpc) as client:
+    rpc_port = RpcPort({})
+    with served(rpc_port) as rpc, Client(rpc) as client:
         for _ in range(2):
             with served(HttpPort()) as http:
-                greeter.welcome = accepted(http=http)
+                rpc_port.welcome = accepted(http=http)
                 assert isinstance(client.acquire("s", "k"), Acquired)
             client.close()
-    assert len(greeter.hellos) == 2
+    assert len(rpc_port.hellos) == 2
 
 
 SSH = Talker, b"SSH-2.0-OpenSSH_9.6\r\n"

@@ -264,12 +264,12 @@ class Delivery implements Send {
     let { why } = failed;
     if (failed.isNoHttp === true && route.mayBeRpc(address)) {
       const left = this.deadline - performance.now();
-      const greeted = await attend(http.greet(address, left), this.#limits.signal);
-      if ("http" in greeted && route.introduce(address, greeted.http)) {
+      const dialled = await attend(http.shakeHands(address, left), this.#limits.signal);
+      if ("http" in dialled && route.introduce(address, dialled.http)) {
         this.#obstacle = `${address} is an RPC port`;
         return;
       }
-      why = "why" in greeted ? greeted.why : `it names ${greeted.http} as its HTTP address`;
+      why = "why" in dialled ? dialled.why : `it names ${dialled.http} as its HTTP address`;
     }
     route.leave(address);
     // The last send may have had no time. Then an earlier obstacle says more.

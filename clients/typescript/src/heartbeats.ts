@@ -3,12 +3,12 @@
 import type { Cluster } from "./cluster.js";
 import { LeaseLost, OutcomeUnknown } from "./errors.js";
 import { extend } from "./operations.js";
-import { Term } from "./term.js";
+import { LeaseDeadline } from "./deadline.js";
 import { type Timer, inBackground } from "./timers.js";
 import type { Held, Slot } from "./wire/stand-in.js";
 
 export class Heartbeats {
-  readonly term: Term;
+  readonly deadline: LeaseDeadline;
   readonly #cluster: Cluster;
   readonly #held: Held;
   #isBeating = false;
@@ -21,16 +21,16 @@ export class Heartbeats {
   #alarm: Timer | undefined;
 
   constructor(cluster: Cluster, held: Held) {
-    this.term = new Term(held.leaseMs, held.sentAt);
+    this.deadline = new LeaseDeadline(held.leaseMs, held.sentAt);
     this.#cluster = cluster;
     this.#held = held;
   }
 
   start(): void {
-    if (!this.#isBeating && !this.term.concluded) {
+    if (!this.#isBeating && !this.deadline.concluded) {
       this.#isBeating = true;
       this.#slot = this.#cluster.standIn?.cover(this.#held);
-      this.#schedule(this.term.untilBeatMs());
+      this.#schedule(this.deadline.untilBeatMs());
     }
   }
 
@@ -45,12 +45,12 @@ export class Heartbeats {
   }
 
   /** Counts the heartbeats that the thread has sent. */
-  catchUp(): Term {
+  catchUp(): LeaseDeadline {
     const sentAt = this.#slot?.renewedAt();
     if (sentAt !== undefined) {
-      this.term.renew(sentAt);
+      this.deadline.renew(sentAt);
     }
-    return this.term;
+    return this.deadline;
   }
 
   /** A signal that is aborted when the action must stop. */
@@ -80,7 +80,7 @@ export class Heartbeats {
 
   /** The token holds nothing any more. */
   lose(lost: LeaseLost): void {
-    this.term.lose(lost);
+    this.deadline.lose(lost);
     this.look();
     this.stop();
   }
@@ -92,7 +92,7 @@ export class Heartbeats {
       }
     };
     this.#alarm?.cancel();
-    this.#alarm = inBackground(ring, Math.max(1, this.term.leftMs()));
+    this.#alarm = inBackground(ring, Math.max(1, this.deadline.leftMs()));
   }
 
   #schedule(ms: number): void {
@@ -103,19 +103,19 @@ export class Heartbeats {
 
   async #beat(): Promise<void> {
     const { key, leaseMs, scope, token } = this.#held;
-    const term = this.catchUp();
-    const limits = term.beatLimits(this.#cluster.sendTimeoutMs);
+    const deadline = this.catchUp();
+    const limits = deadline.beatLimits(this.#cluster.sendTimeoutMs);
     if (limits === undefined) {
-      this.#schedule(term.untilBeatMs());
+      this.#schedule(deadline.untilBeatMs());
       return;
     }
     const { signal } = (this.#sending = new AbortController());
     try {
       const beat = { do: "extend", scope, key, token, leaseMs } as const;
       const { sentAt } = await extend(this.#cluster, beat, { ...limits, waitMs: 0, signal });
-      term.renew(sentAt);
+      deadline.renew(sentAt);
       this.#slot?.renew(sentAt);
-      this.#schedule(term.untilBeatMs());
+      this.#schedule(deadline.untilBeatMs());
     } catch (error) {
       if (signal.aborted) {
         return;
@@ -123,7 +123,7 @@ export class Heartbeats {
       const lost = definiteLoss(error);
       if (lost === undefined) {
         this.#cluster.log.info(`no heartbeat for ${scope}: ${String(error)}`);
-        this.#schedule(term.pauseAfterFailureMs());
+        this.#schedule(deadline.pauseAfterFailureMs());
       } else {
         this.lose(lost);
       }

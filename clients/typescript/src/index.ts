@@ -17,7 +17,7 @@
  *   `completed`, `already_complete`, `extended`, `released` or `abandoned` settles it. If one of the
  *   last two is sent again, `absent` and `stolen` count as done. An answer that does not read as an
  *   outcome is none. All of this holds for each command of a shared batch.
- * - **P3** One deadline covers all sends, greetings and pauses of a call. It stands still while the
+ * - **P3** One deadline covers all sends, handshakes and pauses of a call. It stands still while the
  *   call waits for a connection behind others that are being answered.
  * - **P4** A send counts as *not sent* only if its connection was never opened.
  * - **P5** A client belongs to one cluster: the configured one, or else the first that it reaches. If

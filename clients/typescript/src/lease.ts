@@ -179,11 +179,11 @@ export class Lease implements AsyncDisposable {
       return;
     }
     this.#hasEnded = true;
-    const term = this.#beats.catchUp();
-    if (term.wasLost(this.token)) {
+    const deadline = this.#beats.catchUp();
+    if (deadline.wasLost(this.token)) {
       this.#cluster.happened("lost", this.scope);
     }
-    if (term.concluded || this.#recording !== undefined) {
+    if (deadline.concluded || this.#recording !== undefined) {
       return;
     }
     if (this.#mark !== undefined) {
@@ -193,14 +193,14 @@ export class Lease implements AsyncDisposable {
     const ending = chooseEnding(cause, {
       acquired: this.acquired,
       isKept: this.#isKept,
-      isLost: term.look() !== undefined,
+      isLost: deadline.look() !== undefined,
       onError: this.#grant.onError,
     });
     if (ending === "keep") {
       this.close();
       return;
     }
-    const done = this.#send(ending, Math.min(term.leftMs(), this.#cluster.timeoutMs));
+    const done = this.#send(ending, Math.min(deadline.leftMs(), this.#cluster.timeoutMs));
     this.#cluster.recordings.add({ done });
     await done;
   }
@@ -265,7 +265,7 @@ export class Lease implements AsyncDisposable {
       },
       (error: unknown) => {
         const goesOn = this.#mark === undefined || this.#hasEnded;
-        if (this.#recording === recording && goesOn && !this.#beats.term.concluded) {
+        if (this.#recording === recording && goesOn && !this.#beats.deadline.concluded) {
           this.#goOn(command, until);
         }
         this.#stopRecording(recording);
@@ -291,7 +291,7 @@ export class Lease implements AsyncDisposable {
 
   async #retry(command: Complete, until: number, signal: AbortSignal): Promise<void> {
     let why: unknown = "the time for it has passed";
-    while (performance.now() < until && !this.#beats.term.concluded) {
+    while (performance.now() < until && !this.#beats.deadline.concluded) {
       try {
         await sleep(PAUSE_MAX_MS * Math.random(), signal);
         const timeoutMs = Math.max(1, until - performance.now());
@@ -305,9 +305,9 @@ export class Lease implements AsyncDisposable {
         why = error;
       }
     }
-    if (this.#beats.term.lost?.currentToken !== this.token) {
+    if (this.#beats.deadline.lost?.currentToken !== this.token) {
       const what = `${this.scope}: an action ran, is not recorded, and may run again`;
-      this.#cluster.log.warn(`${what}: ${String(this.#beats.term.lost ?? why)}`);
+      this.#cluster.log.warn(`${what}: ${String(this.#beats.deadline.lost ?? why)}`);
     }
     this.close();
   }
@@ -323,16 +323,16 @@ export class Lease implements AsyncDisposable {
   }
 
   async #complete(command: Complete, limits: Limits): Promise<Completed> {
-    const { term } = this.#beats;
+    const { deadline } = this.#beats;
     this.#mark = undefined;
     let isCounted = false;
     try {
       checkSize(command);
-      term.completes += 1;
+      deadline.completes += 1;
       isCounted = true;
       this.#beats.look();
       const completed = await complete(this.#cluster, command, limits);
-      term.concluded = true;
+      deadline.concluded = true;
       this.#cluster.happened("ran", this.scope);
       this.close();
       return completed;
@@ -345,7 +345,7 @@ export class Lease implements AsyncDisposable {
         // The ttl may be what was refused.
         const ttlMs = seen instanceof PayloadTooLarge ? command.ttlMs : undefined;
         this.#mark = { ...command, payload: markOf(seen), ttlMs };
-        term.completes -= isCounted && seen === error ? 1 : 0;
+        deadline.completes -= isCounted && seen === error ? 1 : 0;
         this.#beats.look();
       }
       throw error;

@@ -84,8 +84,8 @@ function saying(banner: Buffer | string): Server {
   });
 }
 
-/** Answers greetings as the RPC port of a node does, and closes all other connections. */
-function greeting(welcome: object): Server {
+/** Answers handshakes as the RPC port of a node does, and closes all other connections. */
+function handshake(welcome: object): Server {
   return createNet((socket: Socket) => {
     socket
       .on("error", () => undefined)
@@ -123,7 +123,7 @@ test("an RPC port leads to the HTTP port", async () => {
   const { listener, seen } = granting();
   const http = await address(createHttp(listener));
   const accepted = { accepted: { protocol: 3, cluster_id: "c", node_id: 1, http } };
-  assert.equal(await acquire(await address(greeting(accepted))), "acquired");
+  assert.equal(await acquire(await address(handshake(accepted))), "acquired");
   assert.deepEqual(
     seen.map(([path]) => path),
     ["/v1/cluster", "/v1/acquire"],
@@ -131,7 +131,7 @@ test("an RPC port leads to the HTTP port", async () => {
 });
 
 test("what is no node is reported in one line", async () => {
-  const accepted = (more: object) => greeting({ accepted: { protocol: 3, ...more } });
+  const accepted = (more: object) => handshake({ accepted: { protocol: 3, ...more } });
   const cases: [Server, RegExp][] = [
     [saying("SSH-2.0-OpenSSH_9.6\r\n"), /it is no node of Tenure: give the address/],
     [saying(""), /if it is no node of Tenure, give the address/],
@@ -139,8 +139,8 @@ test("what is no node is reported in one line", async () => {
     [saying("HTTP/1.1 404 No\r\nContent-Length: 0\r\n\r\n"), /it answered 404/],
     [accepted({}), /does not tell the node's HTTP address/],
     [accepted({ http: "odd" }), /it names odd as its HTTP address/],
-    [greeting({ refused: { reason: "it shuts down" } }), /it shuts down/],
-    [greeting({ other_protocols: {} }), /other_protocols/],
+    [handshake({ refused: { reason: "it shuts down" } }), /it shuts down/],
+    [handshake({ other_protocols: {} }), /other_protocols/],
   ];
   for (const [server, words] of cases) {
     const endpoint = await address(server);

@@ -13,7 +13,7 @@ import {
   Unavailable,
   Unsure,
 } from "../src/index.js";
-import { Term } from "../src/term.js";
+import { LeaseDeadline } from "../src/deadline.js";
 import { until } from "./conditions.js";
 import {
   ACQUIRED,
@@ -52,15 +52,15 @@ test("the clock of leases goes on while the machine sleeps", () => {
 
 test("a lease is counted from before the send and ends early", () => {
   const sentAt = now();
-  const term = new Term(10_000, sentAt);
-  const left = () => Math.round((term.leftMs() + now() - sentAt) / 100) * 100;
+  const deadline = new LeaseDeadline(10_000, sentAt);
+  const left = () => Math.round((deadline.leftMs() + now() - sentAt) / 100) * 100;
   assert.equal(left(), 9000);
-  term.renew(sentAt + 2000);
+  deadline.renew(sentAt + 2000);
   assert.equal(left(), 11_000);
-  term.renew(sentAt + 1000);
+  deadline.renew(sentAt + 1000);
   assert.equal(left(), 11_000, "a late answer does not shorten it");
-  assert.equal(term.look(), undefined);
-  const old = new Term(10_000, sentAt - 9000);
+  assert.equal(deadline.look(), undefined);
+  const old = new LeaseDeadline(10_000, sentAt - 9000);
   const expired = old.look();
   assert.equal(expired?.reason, "expired");
   old.renew(now());

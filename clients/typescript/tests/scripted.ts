@@ -59,7 +59,7 @@ export interface Seen {
   readonly authorization: string | undefined;
 }
 
-/** Gives the steps one by one to all but greetings. After the last one, it grants every request. */
+/** Gives the steps one by one to all but handshakes. After the last one, it grants every request. */
 export class Node {
   readonly seen: Seen[] = [];
   readonly steps: Step[];

@@ -413,7 +413,7 @@ test("a node that does not even say its cluster leaves the outcome known", async
     const began = performance.now();
     const client = node.client({ dialTimeoutMs, timeoutMs: 200 });
     assert.ok((await failure(CALLS.acquire(client))) instanceof Unavailable);
-    assert.ok(performance.now() - began < 1000, "a greeting counts against the deadline, too");
+    assert.ok(performance.now() - began < 1000, "a handshake counts against the deadline, too");
   }
   assert.equal(node.seen.length, 0);
 });

@@ -5,7 +5,7 @@ use serde::{Deserialize, Serialize};
 use tenure_state_machine::ClusterVersion;
 use tenure_state_machine::placement::{Placement, Preference, Region};
 
-use crate::greeting::Build;
+use crate::handshake::Build;
 use crate::refusal::NodeAddress;
 
 /// A member is reported after this silence, in milliseconds. It is a few election timeouts.

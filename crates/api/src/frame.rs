@@ -1,7 +1,7 @@
 //! The frames of the native protocol. Rust clients use it, and nodes that forward requests of their
 //! clients. It has many requests in flight on a long-lived connection.
 //!
-//! A connection starts with a [greeting](crate::greeting). After that, everything is a frame: the
+//! A connection starts with a [handshake](crate::handshake). After that, everything is a frame: the
 //! length (u32, little-endian, at most [`FRAME_BYTES`]), and then one value, encoded by
 //! `tenure_state_machine::codec`. The client sends [`ClientFrame`]s, the node sends
 //! [`ServerFrame`]s. They can come in any order, and `id` connects an answer with its request.
@@ -20,7 +20,7 @@ use crate::body;
 use crate::cluster::ClusterStatus;
 use crate::credentials::ListedCredential;
 use crate::erase::{EraseRequest, Erased};
-use crate::greeting::{PROTOCOLS, protocol_of};
+use crate::handshake::{PROTOCOLS, protocol_of};
 use crate::quotas::ListedQuota;
 use crate::refusal::{NodeAddress, Refusal};
 use crate::trace::TraceParent;

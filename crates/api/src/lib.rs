@@ -72,7 +72,7 @@ pub mod defaults;
 pub mod erase;
 mod exit;
 pub mod frame;
-pub mod greeting;
+pub mod handshake;
 pub mod history;
 pub mod input;
 mod json;
@@ -91,6 +91,8 @@ pub use cluster::{
     SnapshotTaken,
 };
 pub use exit::exit_code;
+/// The name of [`handshake`] in earlier releases.
+pub use handshake as greeting;
 pub use json::Fields;
 pub use problem::{Code, Outcome, Row};
 pub use refusal::{NEXT_ID, NodeAddress, Refusal};

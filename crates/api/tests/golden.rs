@@ -13,7 +13,7 @@ use tenure_api::frame::{
     Ask, Change, ClientFrame, Consistency, Decided, List, Phase, Records, Reply, Request,
     ServerFrame, Waited,
 };
-use tenure_api::greeting::{self, Build, Hello, PROTOCOLS, Role};
+use tenure_api::handshake::{self, Build, Hello, PROTOCOLS, Role};
 use tenure_api::quotas::{self, ListedQuota};
 use tenure_api::{
     ClusterStatus, Code, Content, Listed, Member, MemberRole, NodeAddress, NodeRole, Outcome,
@@ -562,7 +562,7 @@ fn nothing_is_sent_on_a_connection_whose_protocol_lacks_it() {
     assert!(matches!(older, Reply::Answer(Decided { answer: Answer::AcquiredAll { .. }, .. })));
 }
 
-/// A changed or new line means a new protocol version. Raise `PROTOCOLS.max` in src/greeting.rs,
+/// A changed or new line means a new protocol version. Raise `PROTOCOLS.max` in src/handshake.rs,
 /// and keep support for the version before.
 #[test]
 fn frames_keep_the_bytes_of_their_protocol_version() {
@@ -621,9 +621,9 @@ fn frames_keep_the_bytes_of_their_protocol_version() {
         process: None,
         last: None,
     };
-    let mut greeting = Vec::new();
-    greeting::push(&mut greeting, &hello);
-    add("Hello", &greeting);
+    let mut handshake = Vec::new();
+    handshake::push(&mut handshake, &hello);
+    add("Hello", &handshake);
     let request = Request { id: 3, budget_ms: 1000, forwarded: true, ask: Ask::Grants };
     let forwarded = ClientFrame::Forwarded { request, client: Some(principal().0) };
     add("Forwarded", &codec::encode(&forwarded).unwrap());

@@ -9,7 +9,7 @@ use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
 use hyper::{Method, Response};
 use serde::Deserialize;
-use tenure_api::greeting::Secret;
+use tenure_api::handshake::Secret;
 use tenure_client::ClientTls;
 use tenure_transport::http;
 use tenure_transport::{Dialler, Tcp};

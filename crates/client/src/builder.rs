@@ -9,7 +9,7 @@ use crate::call::client::Client;
 use crate::call::config::{Config, Retry};
 use crate::events::{Events, Observer};
 use crate::lease::boottime::BootTime;
-use tenure_api::greeting::Secret;
+use tenure_api::handshake::Secret;
 use tenure_transport::tls::ClientTls;
 use tenure_transport::{DialTimeouts, Dialler};
 

@@ -5,7 +5,7 @@
 use std::fmt::Debug;
 use std::ops::Deref;
 
-use tenure_api::greeting::Hello;
+use tenure_api::handshake::Hello;
 use tenure_transport::{DialError, DialTimeouts, Dialler, Dialling};
 
 // Re-exports, because `use Acquisition::*` and the value `Tcp` do not work through a type alias.

@@ -25,7 +25,7 @@ pub enum Profile {
 }
 
 impl Profile {
-    /// Its name in settings and greetings.
+    /// Its name in settings and handshakes.
     #[must_use]
     pub fn name(self) -> &'static str {
         match self {

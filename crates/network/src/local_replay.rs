@@ -14,7 +14,7 @@
 //! - **L4** A tick counts only for [`Config::local_replay`](crate::Config::local_replay), measured from
 //!   `s`. So a node that has a bound knows of everything that was committed longer ago, for example
 //!   that a record was erased.
-//! - **L5** The leader has the same incarnation as this node. The greeting shows this (D2), so each
+//! - **L5** The leader has the same incarnation as this node. The handshake shows this (D2), so each
 //!   tick is asked for on a connection of its own.
 //!
 //! - **L6** A node answers by itself only if the record is COMPLETE in its state and its `expires` is

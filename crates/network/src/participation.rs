@@ -5,7 +5,7 @@
 
 use std::path::Path;
 
-use tenure_api::greeting::Build;
+use tenure_api::handshake::Build;
 use tenure_state_machine::{Founding, Incarnation, Reached};
 
 use crate::error::StartError;

@@ -11,7 +11,7 @@ use std::sync::Arc;
 
 use axum::http::HeaderValue;
 use tenure_api::Refusal;
-use tenure_api::greeting::{self, Hello, SPEAKS_TLS, Welcome};
+use tenure_api::handshake::{self, Hello, SPEAKS_TLS, Welcome};
 use tenure_state_machine::access::Principal;
 use tenure_transport::tls::{NodeTls, NotAccepted, NotAfter, turn_away};
 use tenure_transport::{Dialler, Socket};
@@ -123,14 +123,14 @@ impl Security {
             Err(NotAccepted::PlainText(socket)) => {
                 let reason = SPEAKS_TLS.to_owned();
                 let mut answer = Vec::new();
-                greeting::push(&mut answer, &Welcome::Refused { reason });
+                handshake::push(&mut answer, &Welcome::Refused { reason });
                 turn_away(socket, &answer).await;
                 Err(plain_text())
             }
         }
     }
 
-    /// What a client or a node that has greeted like one may do.
+    /// What a client or a node that has connected like one may do.
     pub(crate) fn connected(&self, hello: &Hello, is_peer: &IsPeer) -> Connected {
         match self {
             Self::Open => Connected::Openly,

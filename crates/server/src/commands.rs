@@ -11,7 +11,7 @@ use std::process::ExitCode;
 
 use anyhow::Context as _;
 use clap::{Arg, CommandFactory as _, FromArgMatches as _, Parser, Subcommand};
-use tenure_api::greeting::PROTOCOLS;
+use tenure_api::handshake::PROTOCOLS;
 use tenure_api::input::trim;
 use tenure_state_machine::Versions;
 

@@ -112,11 +112,11 @@ async fn examine_node(config: &Config) -> Vec<Finding> {
     let surveyed = survey(&Disk::real(), &config.data_dir);
     let (stored, is_in_use) =
         (surveyed.as_ref().ok(), matches!(surveyed, Err(OpenError::InUse { .. })));
-    let greeted = ports::greet(&keys, &config.node.rpc, config.cluster_id.clone()).await;
+    let dialled = ports::shake_hands(&keys, &config.node.rpc, config.cluster_id.clone()).await;
     // With `--id auto`, and after `cluster replace`, a node has a larger id than its settings.
     let is_own = |id: u64| id == config.node.id || id > config.node.id && is_in_use;
-    let own = greeted.as_ref().ok().filter(|connection| is_own(connection.node_id()));
-    if is_in_use && let Err(error) = &greeted {
+    let own = dialled.as_ref().ok().filter(|connection| is_own(connection.node_id()));
+    if is_in_use && let Err(error) = &dialled {
         let (why, _) = cluster::explain(error, &config.node.rpc);
         let advice = "correct what else is found here, a certificate for example, and read the \
                       node's log. If the node hangs or has other settings, restart it with its data";
@@ -126,7 +126,7 @@ async fn examine_node(config: &Config) -> Vec<Finding> {
             advice,
         ));
     }
-    let runs = own.is_some() || is_in_use && greeted.is_err();
+    let runs = own.is_some() || is_in_use && dialled.is_err();
     findings.extend(ports::own(config, runs).await);
     let id = own.map(|own| own.node_id()).or(stored.map(|stored| stored.identity.node_id));
     let known = known_as(config, id.unwrap_or(config.node.id));

@@ -1,4 +1,4 @@
-//! Certificates: a cluster's own CA, what it signs for the nodes, and what stands in a certificate.
+//! Certificates: a cluster's own CA, what it signs for the nodes, and a certificate's details.
 //!
 //! A node's certificate is valid for the host names and IP addresses of the node, and for this
 //! machine (`localhost`, `127.0.0.1`, `::1`), so that its own operator can use either. It also names

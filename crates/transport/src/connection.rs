@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use tenure_api::TraceParent;
 use tenure_api::frame::{Ask, REQUEST_BYTES, ServerFrame};
-use tenure_api::greeting::{Build, Hello};
+use tenure_api::handshake::{Build, Hello};
 use tenure_state_machine::placement::Region;
 use tenure_state_machine::{ClusterVersion, Incarnation};
 use tokio::sync::SemaphorePermit;
@@ -20,7 +20,7 @@ use tracing::debug;
 use crate::calls::{
     AnswerReceiver, Calls, Forget, Sender, Served, is_large, places, places_for, run,
 };
-use crate::dial::{DialError, DialTimeouts, Node, greet, welcomed};
+use crate::dial::{DialError, DialTimeouts, Node, shake_hands, welcomed};
 use crate::error::{ConnectionError, NotSent};
 use crate::net::{Dialler, Socket};
 use crate::wire::{Broken, Frames};
@@ -57,7 +57,7 @@ pub struct Connection {
 }
 
 impl Connection {
-    /// Connects to `address` (host:port) over `net` and exchanges greetings. The node then speaks
+    /// Connects to `address` (host:port) over `net` and exchanges handshakes. The node then speaks
     /// this protocol. If `hello` names a cluster, the node belongs to it.
     ///
     /// # Errors
@@ -79,7 +79,7 @@ impl Connection {
             .map_err(failed)?;
         let mut frames = Frames::new(read);
         let wanted = hello.cluster_id.clone();
-        let welcome = timeout(timeouts.hello, greet(&mut frames, &mut write, &hello))
+        let welcome = timeout(timeouts.hello, shake_hands(&mut frames, &mut write, &hello))
             .await
             .map_err(|_| late("greet", timeouts.hello))?
             .map_err(|source| DialError::Hello { address: address.to_owned(), source })?;
@@ -243,7 +243,7 @@ impl Connection {
         self.node.node_id
     }
 
-    /// The incarnation of the node's cluster at the time of the greeting. None if it had none yet.
+    /// The incarnation of the node's cluster at the time of the handshake. None if it had none yet.
     #[must_use]
     pub fn incarnation(&self) -> Option<Incarnation> {
         self.node.incarnation
@@ -261,7 +261,7 @@ impl Connection {
         self.node.last
     }
 
-    /// The cluster's version at the time of the greeting.
+    /// The cluster's version at the time of the handshake.
     #[must_use]
     pub fn version(&self) -> ClusterVersion {
         self.node.version

@@ -1,10 +1,10 @@
-//! The greeting that begins a connection, and the errors of a dial.
+//! The handshake that begins a connection, and the errors of a dial.
 
 use std::io;
 use std::time::Duration;
 
 use tenure_api::defaults::DIAL_TIMEOUT_MS;
-use tenure_api::greeting::{self, Build, Hello, MAGIC, PROTOCOLS, SPEAKS_TLS, Welcome};
+use tenure_api::handshake::{self, Build, Hello, MAGIC, PROTOCOLS, SPEAKS_TLS, Welcome};
 use tenure_state_machine::placement::Region;
 use tenure_state_machine::{ClusterVersion, Incarnation, Reached, Versions};
 use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt};
@@ -51,7 +51,7 @@ pub enum DialError {
         limit: Duration,
     },
     /// The other side is not a node of this protocol, or it closed the connection.
-    #[error("{address} did not greet")]
+    #[error("{address} did not complete the handshake")]
     Hello {
         /// The address dialled.
         address: String,
@@ -109,7 +109,7 @@ pub enum DialError {
     },
 }
 
-pub(crate) async fn greet<R, W>(
+pub(crate) async fn shake_hands<R, W>(
     frames: &mut Frames<R>,
     write: &mut W,
     hello: &Hello,
@@ -119,12 +119,12 @@ where
     W: AsyncWrite + Unpin,
 {
     let mut bytes = MAGIC.to_vec();
-    greeting::push(&mut bytes, hello);
+    handshake::push(&mut bytes, hello);
     write.write_all(&bytes).await?;
-    frames.greeting().await
+    frames.handshake().await
 }
 
-/// The node at the other end, as its greeting says.
+/// The node at the other end, as its handshake says.
 #[derive(Debug)]
 pub(crate) struct Node {
     pub(crate) build: Build,

@@ -1,17 +1,17 @@
 //! Connections that carry frames. Clients use them to reach nodes, and nodes to reach each other.
 //!
 //! A [`Dialler`] makes connections and a [`Listener`] accepts them: over TCP ([`Tcp`]), in memory
-//! ([`Memory`]), or over simulated links. Any of them can be encrypted ([`tls`]). Every connection begins with a greeting
-//! (`tenure_api::greeting`) and then carries frames ([`wire`]). A [`Connection`] can have many
-//! requests in flight, and their answers arrive in any order.
+//! ([`Memory`]), or over simulated links. Any of them can be encrypted ([`tls`]). Every connection
+//! begins with a handshake (`tenure_api::handshake`) and then carries frames ([`wire`]). A
+//! [`Connection`] can have many requests in flight, and their answers arrive in any order.
 //!
 //! # Invariants
 //!
 //! - **F1** The buffers of a connection grow with the bytes that arrive, not with the length that a
 //!   frame announces. This is why `tokio_util`'s length-delimited codec is not used here: it
 //!   reserves the whole length at once. An idle connection keeps no buffer over 256 KiB.
-//! - **F2** Before the greeting, no frame may be larger than
-//!   [`GREETING_BYTES`](tenure_api::greeting::GREETING_BYTES).
+//! - **F2** Before the handshake, no frame may be larger than
+//!   [`HANDSHAKE_BYTES`](tenure_api::handshake::HANDSHAKE_BYTES).
 //! - **F3** An error tells whether any byte of the request may have been sent
 //!   ([`ConnectionError::is_sent`]).
 //! - **F4** The requests in flight on a connection hold at most 16 MiB, even if the node does not

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use bytes::{Buf, Bytes, BytesMut};
 use tenure_api::frame::FRAME_BYTES;
-use tenure_api::greeting::{self, GREETING_BYTES, Unreadable};
+use tenure_api::handshake::{self, HANDSHAKE_BYTES, Unreadable};
 use tenure_state_machine::codec::{self, DecodeError, EncodeError};
 use tokio::io::{AsyncRead, AsyncReadExt};
 
@@ -32,17 +32,17 @@ pub enum Broken {
     /// The node announced a frame larger than [`FRAME_BYTES`].
     #[error("the node announced a frame of {0} bytes, which is over the limit")]
     Oversized(usize),
-    /// The other side answers a greeting in HTTP.
+    /// The other side answers a handshake in HTTP.
     #[error("it speaks HTTP, so it is not the RPC port of a node")]
     Http,
-    /// The other side answers a greeting in another protocol.
+    /// The other side answers a handshake in another protocol.
     #[error("it is no node of Tenure, or speaks TLS")]
     Foreign,
     /// The node sent bytes that are not a frame of this protocol.
     #[error("the node sent something that is no frame")]
     Malformed(#[source] Arc<DecodeError>),
-    /// The node sent bytes that are not a greeting of this protocol.
-    #[error("the node did not greet as this build understands it")]
+    /// The node sent bytes that are not a handshake of this protocol.
+    #[error("this build cannot read the node's handshake")]
     Ungreeted(#[source] Arc<Unreadable>),
     /// The node did not answer within its own time limit, so this side gave up the connection.
     #[error("the node did not answer in the time that it promises")]
@@ -180,15 +180,15 @@ impl<R: AsyncRead + Unpin> Frames<R> {
         }
     }
 
-    /// Waits for the greeting, which must be the first frame. Until then the other side is unknown,
-    /// so it gets only as much memory as a greeting needs. This future must not be dropped before
+    /// Waits for the handshake, which must be the first frame. Until then the other side is unknown,
+    /// so it gets only as much memory as a handshake needs. This future must not be dropped before
     /// it returns.
     ///
     /// # Errors
     /// [`Broken`]. After that, no more frames can be read.
-    pub async fn greeting<T: serde::de::DeserializeOwned>(&mut self) -> Result<T, Broken> {
-        self.limit = GREETING_BYTES;
-        self.read_at_once(Some(GREETING_BYTES));
+    pub async fn handshake<T: serde::de::DeserializeOwned>(&mut self) -> Result<T, Broken> {
+        self.limit = HANDSHAKE_BYTES;
+        self.read_at_once(Some(HANDSHAKE_BYTES));
         let foreign = |length| if length == HTTP { Broken::Http } else { Broken::Foreign };
         let frame = match self.next().await {
             Err(Broken::Oversized(length)) => return Err(foreign(length)),
@@ -196,7 +196,7 @@ impl<R: AsyncRead + Unpin> Frames<R> {
         };
         self.limit = FRAME_BYTES;
         self.read_at_once(None);
-        greeting::read(&frame).map_err(|error| Broken::Ungreeted(Arc::new(error)))
+        handshake::read(&frame).map_err(|error| Broken::Ungreeted(Arc::new(error)))
     }
 
     /// Waits for more bytes. When the future is dropped, no bytes are lost.

@@ -16,7 +16,7 @@ use tenure_api::Refusal;
 use tenure_api::frame::{
     Ask, ClientFrame, Consistency, FRAME_BYTES, IN_FLIGHT, Reply, Request, ServerFrame,
 };
-use tenure_api::greeting::{self, Build, Hello, MAGIC, PROTOCOLS, Role, Welcome};
+use tenure_api::handshake::{self, Build, Hello, MAGIC, PROTOCOLS, Role, Welcome};
 use tenure_state_machine::{Command, Complete, Name, Payload, Token, Versions};
 use tenure_transport::wire::{self, Broken, Frames};
 use tenure_transport::{
@@ -61,13 +61,13 @@ async fn a_dial_learns_cluster_and_node() {
 
 #[tokio::test]
 async fn a_dial_is_refused_by_reason_protocol_or_cluster() {
-    let node = PlayedNode::greeting(Welcome::Refused { reason: "full".to_owned() }).await;
+    let node = PlayedNode::handshake(Welcome::Refused { reason: "full".to_owned() }).await;
     let error = dial(&node.address).await.unwrap_err();
     assert!(matches!(error, DialError::Refused { reason, .. } if reason == "full"));
 
     let protocols = Versions { min: PROTOCOLS.max + 1, max: PROTOCOLS.max + 3 };
     let other = Welcome::OtherProtocols { protocols, build: Build::this() };
-    let node = PlayedNode::greeting(other).await;
+    let node = PlayedNode::handshake(other).await;
     let error = dial(&node.address).await.unwrap_err();
     assert!(matches!(&error, DialError::Protocol { found, .. } if *found == protocols));
     let message = error.to_string();
@@ -89,7 +89,7 @@ async fn a_closed_port_is_an_error_of_its_own() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_server_that_never_greets_is_given_up() {
+async fn a_server_that_never_sends_its_handshake_is_given_up() {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let address = listener.local_addr().unwrap().to_string();
     let error = dial(&address).await.unwrap_err();
@@ -223,15 +223,15 @@ fn large() -> Ask {
 async fn what_a_node_does_not_read_breaks_no_connection_and_takes_no_more_memory() {
     let net = Memory::default();
     let listener = net.listen("node");
-    let greets = async {
+    let welcomes = async {
         let (mut there, _) = listener.accept().await.unwrap();
         let mut bytes = Vec::new();
-        greeting::push(&mut bytes, &welcome(CLUSTER, 1));
+        handshake::push(&mut bytes, &welcome(CLUSTER, 1));
         there.write.write_all(&bytes).await.unwrap();
         there
     };
     let dialled = Connection::dial(&net, "node", hello(), DialTimeouts::default());
-    let (dialled, there) = tokio::join!(dialled, greets);
+    let (dialled, there) = tokio::join!(dialled, welcomes);
     let connection = std::sync::Arc::new(dialled.unwrap());
     let patient = std::sync::Arc::clone(&connection);
     let patient = tokio::spawn(async move { patient.call(get("a"), LONG, false).await });
@@ -250,7 +250,7 @@ async fn what_a_node_does_not_read_breaks_no_connection_and_takes_no_more_memory
     let Socket { mut read, mut write } = there;
     read.read_exact(&mut [0; MAGIC.len()]).await.unwrap();
     let mut frames = Frames::new(read);
-    let _: Hello = frames.greeting().await.unwrap();
+    let _: Hello = frames.handshake().await.unwrap();
     let node = async {
         loop {
             let frame: ClientFrame = wire::decode(&frames.next().await.unwrap()).unwrap();
@@ -279,7 +279,7 @@ async fn silence_counts_from_the_last_bytes_of_a_large_request() {
     let node = async {
         let (Socket { mut read, mut write }, _) = listener.accept().await.unwrap();
         let mut bytes = Vec::new();
-        greeting::push(&mut bytes, &welcome(CLUSTER, 1));
+        handshake::push(&mut bytes, &welcome(CLUSTER, 1));
         write.write_all(&bytes).await.unwrap();
         for _ in 0..5 {
             tokio::time::sleep(step).await;

@@ -6,7 +6,7 @@ use futures_util::FutureExt as _;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use tenure_api::frame::{Ask, ClientFrame, FRAME_BYTES, Request, ServerFrame};
-use tenure_api::greeting::{self, Hello, Welcome};
+use tenure_api::handshake::{self, Hello, Welcome};
 use tenure_network::messages::{PeerAnswer, PeerFrame};
 use tenure_state_machine::codec;
 use tenure_transport::wire::{Broken, Frames};
@@ -25,8 +25,8 @@ pub(crate) fn decoded<T: DeserializeOwned + Serialize + Debug>(bytes: &[u8]) -> 
 pub(crate) fn client(bytes: &[u8]) -> bool {
     let Some((kind, rest)) = bytes.split_first() else { return false };
     match kind % 4 {
-        0 => greeted::<Hello>(rest),
-        1 => greeted::<Welcome>(rest),
+        0 => read_handshake::<Hello>(rest),
+        1 => read_handshake::<Welcome>(rest),
         2 => match decoded::<ClientFrame>(rest) {
             Some(
                 ClientFrame::Request(Request { ask, .. })
@@ -39,13 +39,13 @@ pub(crate) fn client(bytes: &[u8]) -> bool {
     }
 }
 
-/// The same for a greeting, which is JSON.
-fn greeted<T: DeserializeOwned + Serialize + Debug + PartialEq>(bytes: &[u8]) -> bool {
-    let Ok(value) = greeting::read::<T>(bytes) else { return false };
+/// The same for a handshake, which is JSON.
+fn read_handshake<T: DeserializeOwned + Serialize + Debug + PartialEq>(bytes: &[u8]) -> bool {
+    let Ok(value) = handshake::read::<T>(bytes) else { return false };
     let mut frame = Vec::new();
-    greeting::push(&mut frame, &value);
+    handshake::push(&mut frame, &value);
     assert_eq!(
-        greeting::read::<T>(&frame[4..]).unwrap(),
+        handshake::read::<T>(&frame[4..]).unwrap(),
         value,
         "another value after its encoding"
     );

@@ -24,7 +24,7 @@ use rand::{Rng as _, SeedableRng as _};
 use serde::Serialize;
 use tenure_api::frame::{Ask, ClientFrame, List, Request};
 use tenure_api::frame::{Consistency, Decided, Records, Reply, ServerFrame};
-use tenure_api::greeting::{self, Build, Hello, PROTOCOLS, Role, Welcome};
+use tenure_api::handshake::{self, Build, Hello, PROTOCOLS, Role, Welcome};
 use tenure_api::{Refusal, body, credentials};
 use tenure_fuzz_targets::Chunks;
 use tenure_network::messages::{PeerAnswer, PeerFrame, PeerMessage};
@@ -113,14 +113,14 @@ fn entries() -> Vec<LogEntry> {
 
 fn client_frames() {
     let mut corpus = corpus("client_frame");
-    let mut greeting = |kind, frame: &dyn Fn(&mut Vec<u8>)| {
+    let mut handshake = |kind, frame: &dyn Fn(&mut Vec<u8>)| {
         let mut bytes = Vec::new();
         frame(&mut bytes);
         corpus.add(&[&[kind], &bytes[4..]].concat());
     };
     let role = Role::Peer { node_id: 2, called: 1, founding: None, seen: None };
     for hello in [Hello::new(None, Role::Client), Hello::new(Some("c".to_owned()), role)] {
-        greeting(0, &|bytes| greeting::push(bytes, &hello));
+        handshake(0, &|bytes| handshake::push(bytes, &hello));
     }
     let welcome = Welcome::Accepted {
         protocol: PROTOCOLS.max,
@@ -137,7 +137,7 @@ fn client_frames() {
         process: None,
         last: None,
     };
-    greeting(1, &|bytes| greeting::push(bytes, &welcome));
+    handshake(1, &|bytes| handshake::push(bytes, &welcome));
     let (principal, _) = Principal::draw(CredentialId::draw(7), &[7; 32]);
     let credential = credentials::create(br#"{"role":"worker:s"}"#, principal).unwrap();
     let name = || Name::new("s", "k").unwrap();

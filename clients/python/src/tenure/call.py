@@ -8,7 +8,7 @@ import random
 import time
 from typing import Any, Callable, NamedTuple
 
-from tenure import greeting
+from tenure import handshake
 from tenure.defaults import PAUSE_MAX, PAUSE_MIN, REQUEST_WAIT_MAX
 from tenure.errors import (
     Forbidden,
@@ -245,11 +245,11 @@ def _move_on(address: Address, failed: NoAnswer, route: Route, deadline: float) 
     another endpoint. Returns the obstacle."""
     why = failed.why
     if failed.is_no_http and route.may_be_rpc(address):
-        answer = yield Send(Kind.GREETING, address, "", "", None, deadline - time.monotonic())
+        answer = yield Send(Kind.HANDSHAKE, address, "", "", None, deadline - time.monotonic())
         if isinstance(answer, bytes):
             try:
-                route.introduce(address, greeting.http_address(answer))
-            except (greeting.NoNode, InvalidArgument) as error:
+                route.introduce(address, handshake.http_address(answer))
+            except (handshake.NoNode, InvalidArgument) as error:
                 why = str(error)
             else:
                 return f"{address} is an RPC port"

@@ -15,7 +15,7 @@ from typing import Generic, Protocol, TypeVar
 
 from tenure import native
 from tenure.cluster import Cluster
-from tenure.greeting import ADVICE
+from tenure.handshake import ADVICE
 from tenure.http1 import Response, request
 from tenure.route import Address
 from tenure.steps import Call, Kind, NoAnswer, Send

@@ -9,7 +9,7 @@ from __future__ import annotations
 
 import time
 
-from tenure import clock, greeting, http1
+from tenure import clock, handshake, http1
 from tenure.cluster import Cluster
 from tenure.http1 import Response
 from tenure.route import Address
@@ -21,7 +21,7 @@ ROOM = {
     Kind.LARGE: 4,
     Kind.WAIT: 32,
     Kind.PROBE: 1,
-    Kind.GREETING: 1,
+    Kind.HANDSHAKE: 1,
     Kind.OTHER: 16,
 }
 """Most requests in flight: for each node, and waits for all nodes together."""
@@ -54,8 +54,8 @@ class Bundle:
         for send in self.sends:
             send.sent_at = sent_at
         first, host = self.sends[0], self.address.authority
-        if first.kind is Kind.GREETING:
-            return greeting.hello(credential)
+        if first.kind is Kind.HANDSHAKE:
+            return handshake.hello(credential)
         if not self._is_batch:
             return http1.request(
                 first.method, host, first.path, first.body, credential, first.trace
@@ -114,7 +114,7 @@ class Lane:
         patience = least = min(first.budget, _credit(first, now) - now)
         del self.queue[first]
         sends = [first]
-        if self.queue and (first.op is not None or self.kind in (Kind.PROBE, Kind.GREETING)):
+        if self.queue and (first.op is not None or self.kind in (Kind.PROBE, Kind.HANDSHAKE)):
             size, passed = len(first.body or b""), 0
             for send in self.queue:
                 own = min(send.budget, _credit(send, now) - now)

@@ -28,8 +28,8 @@ class Kind(enum.IntEnum):
     WAIT = enum.auto()
     PROBE = enum.auto()
     """A question for a node's health."""
-    GREETING = enum.auto()
-    """The greeting of an RPC port. Its answer is bytes."""
+    HANDSHAKE = enum.auto()
+    """The handshake of an RPC port. Its answer is bytes."""
     OTHER = enum.auto()
 
 

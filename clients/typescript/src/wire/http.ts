@@ -11,7 +11,7 @@ import { isolatesRequests } from "../platform.js";
 import { type Body, asBody } from "../reading.js";
 import { type Timer, later, within } from "../timers.js";
 import { explain, isNoHttp, isUnsent } from "./failures.js";
-import { ADVICE, type Greeted, greet } from "./greeting.js";
+import { ADVICE, type Handshake, shakeHands } from "./handshake.js";
 import type { Address, Route } from "./route.js";
 import type { Flight, Request, Response, Transport } from "./transport.js";
 
@@ -93,13 +93,13 @@ export class Http {
     return obstacle ?? this.#get(address, "/livez", budgetMs);
   }
 
-  /** Greets an address as an RPC port. */
-  async greet(address: Address, budgetMs: number): Promise<Greeted> {
+  /** Tries an address as an RPC port. */
+  async shakeHands(address: Address, budgetMs: number): Promise<Handshake> {
     const { ca, credential, dialTimeoutMs } = this.#settings;
-    const greeting = this.#shared(`greet ${address}`, () =>
-      greet(address, { ca, credential, budgetMs: dialTimeoutMs }),
+    const handshake = this.#shared(`handshake ${address}`, () =>
+      shakeHands(address, { ca, credential, budgetMs: dialTimeoutMs }),
     );
-    return within(greeting, budgetMs, LATE);
+    return within(handshake, budgetMs, LATE);
   }
 
   /** Sends a request to a node that is known. The caller cancels it after `budgetMs`. */

@@ -60,15 +60,15 @@ export class Near {
     this.#node = await Promise.any(probes).catch(() => undefined);
   }
 
-  async #probe(endpoint: Address, mayGreet = true): Promise<Address> {
+  async #probe(endpoint: Address, mayHandshake = true): Promise<Address> {
     const address = this.#route.httpOf(endpoint);
     const answer = await this.#http.probe(address, PROBE_MS);
     if (answer.kind === "answered" && answer.region === this.#region) {
       return address;
     }
-    if (mayGreet && answer.kind === "failed" && answer.isNoHttp === true) {
-      const greeted = await this.#http.greet(endpoint, PROBE_MS);
-      if ("http" in greeted && this.#route.introduce(endpoint, greeted.http)) {
+    if (mayHandshake && answer.kind === "failed" && answer.isNoHttp === true) {
+      const dialled = await this.#http.shakeHands(endpoint, PROBE_MS);
+      if ("http" in dialled && this.#route.introduce(endpoint, dialled.http)) {
         return this.#probe(endpoint, false);
       }
     }

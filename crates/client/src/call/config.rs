@@ -6,7 +6,7 @@ use backon::{BackoffBuilder as _, ExponentialBackoff, ExponentialBuilder};
 use tenure_api::defaults::{
     PAUSE_MAX_MS, PAUSE_MIN_MS, RECORD_WITHIN_MS, SEND_TIMEOUT_MS, TIMEOUT_MS,
 };
-use tenure_api::greeting::Secret;
+use tenure_api::handshake::Secret;
 use tenure_api::input::{self, Address};
 use tenure_state_machine::placement::Region;
 use tenure_state_machine::{Holder, Invalid};

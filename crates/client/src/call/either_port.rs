@@ -4,7 +4,7 @@
 use std::io;
 
 use serde::Deserialize;
-use tenure_api::greeting::Secret;
+use tenure_api::handshake::Secret;
 use tenure_transport::{Dialler, Socket};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 

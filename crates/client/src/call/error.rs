@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use tenure_api::Refusal;
 use tenure_api::frame::Decided;
-use tenure_api::greeting::OTHER_CLUSTER;
+use tenure_api::handshake::OTHER_CLUSTER;
 
 use tenure_transport::{ConnectionError, DialError};
 

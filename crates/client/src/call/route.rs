@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use parking_lot::{Mutex, MutexGuard};
 use tenure_api::NodeAddress;
-use tenure_api::greeting::{Hello, Role};
+use tenure_api::handshake::{Hello, Role};
 use tenure_state_machine::Incarnation;
 use tokio::task::JoinHandle;
 use tokio::time::{Instant, timeout, timeout_at};

@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use tenure_api::frame::{Ask, Reply};
-use tenure_api::greeting::protocol_of;
+use tenure_api::handshake::protocol_of;
 use tenure_api::{Refusal, TraceParent};
 use tenure_state_machine::ClusterVersion;
 use tokio::time::Instant;

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use tenure_api::Refusal;
 use tenure_api::frame::{Ask, Consistency, Decided, Reply, ServerFrame};
-use tenure_api::greeting::Welcome;
+use tenure_api::handshake::Welcome;
 use tenure_client::{
     AcquireOutcome, CallError, Client, Config, Obstacle, ReleaseOutcome, new_acquire, new_attempt,
 };
@@ -124,7 +124,7 @@ async fn an_endpoint_that_is_down_is_passed_over() {
     assert_eq!(token_of(&answer.unwrap()), 1);
 }
 
-/// A node's HTTP port. It answers a greeting as a web server does, and every GET with `body`.
+/// A node's HTTP port. It answers a handshake as a web server does, and every GET with `body`.
 async fn http_port(body: String) -> String {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let address = listener.local_addr().unwrap().to_string();
@@ -188,11 +188,11 @@ async fn a_client_follows_a_restored_cluster_and_never_goes_back() {
             incarnation: Incarnation { generation, random },
             index: 1,
         });
-        let mut greeting = welcome(CLUSTER, 1);
-        if let Welcome::Accepted { founding: advertised, .. } = &mut greeting {
+        let mut handshake = welcome(CLUSTER, 1);
+        if let Welcome::Accepted { founding: advertised, .. } = &mut handshake {
             *advertised = founding;
         }
-        PlayedNode::greeting(greeting).await
+        PlayedNode::handshake(handshake).await
     };
     let mut first = start(Some((1, 7))).await;
     let (new, other) = (start(None).await, start(Some((1, 8))).await);
@@ -528,7 +528,7 @@ async fn an_answer_to_another_question_is_not_taken() {
 #[tokio::test]
 async fn nodes_of_another_cluster_are_refused() {
     let (mut ours, theirs) =
-        (PlayedNode::start().await, PlayedNode::greeting(welcome("c2", 2)).await);
+        (PlayedNode::start().await, PlayedNode::handshake(welcome("c2", 2)).await);
     let client = client(&[&ours, &theirs]).with_timeout(Duration::from_secs(1));
     let play = async {
         let (request, line) = ours.request().await;

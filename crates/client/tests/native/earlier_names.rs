@@ -4,7 +4,7 @@
 
 use std::time::Duration;
 
-use tenure_api::greeting::{Hello, Role};
+use tenure_api::handshake::{Hello, Role};
 use tenure_client::wire::{self, Broken, Frames, TooLarge};
 use tenure_client::{
     Acquisition, Client, Conclusion, Connecting, Connection, DialTimeouts, Extension, Name, Net,

@@ -126,8 +126,8 @@ impl LeaderService {
         Ok(true)
     }
 
-    /// Answers the duplicates, after a read index or an entry (Q2). Those that are none any more stay
-    /// open. One tick at most makes the clock recent enough for all of them (Q1).
+    /// Answers the duplicates, after a read index or an entry (Q2). Those that have ceased to be
+    /// duplicates stay open. One tick at most makes the clock recent enough for all of them (Q1).
     async fn read_open(
         &self,
         commands: &[Command],

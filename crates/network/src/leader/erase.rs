@@ -18,7 +18,7 @@ use futures_util::future::join_all;
 use tenure_api::Member;
 use tenure_api::erase::{EraseFrom, EraseRequest, EraseWhat, Erased};
 use tenure_api::frame::{Ask, Consistency, Decided, Phase, Reply};
-use tenure_api::greeting::{Hello, Role};
+use tenure_api::handshake::{Hello, Role};
 use tenure_state_machine::limits::ENTRY_NAMES;
 use tenure_state_machine::{
     Answer, ClusterVersion, Command, Erase, EraseMany, Name, Record, State, time, visible,

@@ -43,7 +43,7 @@ const LOCAL: u16 = 4;
 /// The oldest one that marks the local answers in a batch.
 const LOCAL_IN_BATCH: u16 = 6;
 
-/// What the greeting has declared about a connection.
+/// What the handshake has declared about a connection.
 #[derive(Debug)]
 pub(crate) struct Session {
     /// The protocol version for all further frames.

@@ -154,7 +154,7 @@ impl Recorder {
         let has_reported = self.recorded.lock().members.remove(&id).is_some();
         if let Err(error) = asked {
             tracing::debug!(id, %error, "no report of a member");
-            // Both sides log a refused greeting.
+            // Both sides log a refused handshake.
             if !has_reported && error.kind() != io::ErrorKind::ConnectionRefused {
                 sleep(RARELY).await;
             }

@@ -1,4 +1,4 @@
-//! The RPC port: it exchanges greetings, then serves a peer or a client.
+//! The RPC port: it exchanges handshakes, then serves a peer or a client.
 
 use std::io;
 use std::net::IpAddr;
@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use tenure_api::Refusal;
-use tenure_api::greeting::{self, Hello, MAGIC, Role, Welcome};
+use tenure_api::handshake::{self, Hello, MAGIC, Role, Welcome};
 use tenure_transport::wire::Frames;
 use tenure_transport::{ReadHalf, Socket, WriteHalf};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
@@ -27,8 +27,8 @@ use crate::router::logins::{Login, Logins};
 use crate::security::{IsPeer, Security};
 use tenure_transport::Listener;
 
-/// Time for the greeting to arrive, with the handshake of TLS before it.
-const GREETING: Duration = Duration::from_secs(5);
+/// Time for the handshake to arrive, with that of TLS before it.
+const HANDSHAKE: Duration = Duration::from_secs(5);
 
 /// What the port needs to serve its connections.
 #[derive(Debug)]
@@ -66,16 +66,16 @@ pub(crate) async fn listen(
     }
 }
 
-/// What is known of a connection after its greeting.
-struct Greeted {
+/// What is known of a connection after its handshake.
+struct Handshake {
     frames: Frames<ReadHalf>,
     write: WriteHalf,
     hello: Hello,
     is_peer: IsPeer,
 }
 
-/// Encrypts the connection if this node is secured, and reads the greeting.
-async fn greet(socket: Socket, from: IpAddr, security: &Security) -> io::Result<Greeted> {
+/// Encrypts the connection if this node is secured, and reads the handshake.
+async fn shake_hands(socket: Socket, from: IpAddr, security: &Security) -> io::Result<Handshake> {
     let (Socket { mut read, write }, is_peer) = security.accept_rpc(socket, from).await?;
     let mut magic = [0; MAGIC.len()];
     read.read_exact(&mut magic).await?;
@@ -83,14 +83,14 @@ async fn greet(socket: Socket, from: IpAddr, security: &Security) -> io::Result<
         return Err(io::Error::new(io::ErrorKind::InvalidData, "not this protocol"));
     }
     let mut frames = Frames::new(read);
-    let hello = frames.greeting().await.map_err(io::Error::other)?;
-    Ok(Greeted { frames, write, hello, is_peer })
+    let hello = frames.handshake().await.map_err(io::Error::other)?;
+    Ok(Handshake { frames, write, hello, is_peer })
 }
 
 async fn serve(socket: Socket, from: IpAddr, service: Arc<Service>, slot: &Slot) -> io::Result<()> {
-    let greeted = timeout(GREETING, greet(socket, from, &service.security)).await;
-    let greeted = greeted.map_err(|_| io::Error::from(io::ErrorKind::TimedOut))??;
-    let Greeted { frames, mut write, hello, is_peer } = greeted;
+    let dialled = timeout(HANDSHAKE, shake_hands(socket, from, &service.security)).await;
+    let dialled = dialled.map_err(|_| io::Error::from(io::ErrorKind::TimedOut))??;
+    let Handshake { frames, mut write, hello, is_peer } = dialled;
     let role = hello.role;
     let welcome = service.welcome(&hello, &is_peer).await;
     if let (Role::Peer { .. }, Err(_)) = (role, &is_peer) {
@@ -105,7 +105,7 @@ async fn serve(socket: Socket, from: IpAddr, service: Arc<Service>, slot: &Slot)
         service.router.audit.denied(&origin, "raft", &Refusal::Unauthenticated);
     }
     let mut bytes = Vec::new();
-    greeting::push(&mut bytes, &welcome);
+    handshake::push(&mut bytes, &welcome);
     write.write_all(&bytes).await?;
     match (welcome, role) {
         (

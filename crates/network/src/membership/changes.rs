@@ -9,7 +9,7 @@ use openraft::async_runtime::WatchReceiver;
 use openraft::errors::{ChangeMembershipError, ClientWriteError, RaftError};
 use openraft::{ChangeMembers, Instant as _, ServerState};
 use tenure_api::frame::{Change, Reply};
-use tenure_api::greeting::Build;
+use tenure_api::handshake::Build;
 use tenure_api::{
     ClusterStatus, Member as MemberStatus, MemberRole, NEXT_ID, NodeAddress, NodeRole, Refusal,
 };
@@ -339,11 +339,11 @@ impl Members {
     async fn finalize(&self, deadline: Instant) -> Result<(), Undecided> {
         let members = self.status().members;
         let others = members.iter().filter(|member| member.id != self.node_id());
-        let greeted = join_all(others.map(async |member| {
-            let greeted = timeout_at(deadline, self.dialler.dial(member.id, &member.rpc)).await;
-            matches!(greeted, Ok(Ok(_))).then_some(()).ok_or(member.id)
+        let dialled = join_all(others.map(async |member| {
+            let dialled = timeout_at(deadline, self.dialler.dial(member.id, &member.rpc)).await;
+            matches!(dialled, Ok(Ok(_))).then_some(()).ok_or(member.id)
         }));
-        if let Some(Err(id)) = greeted.await.into_iter().find(Result::is_err) {
+        if let Some(Err(id)) = dialled.await.into_iter().find(Result::is_err) {
             return Err(retry_later(format!(
                 "node {id} does not answer, and must say what it knows"
             )));
@@ -376,8 +376,8 @@ impl Members {
         check_version(PlacementChange::SINCE, self.state.version())?;
         let placement = self.state.placement();
         // A new cluster has not written its regions into the log yet.
-        let greeted = |id| self.dialler.identity.sites.of(id)?.region;
-        let region = |id| placement.regions.get(&id).cloned().or_else(|| greeted(id));
+        let advertised = |id| self.dialler.identity.sites.of(id)?.region;
+        let region = |id| placement.regions.get(&id).cloned().or_else(|| advertised(id));
         let known: BTreeSet<Region> = self.raft.voter_ids().filter_map(region).collect();
         if known.is_empty() && *prefer != Preference::None {
             return Err(invalid(

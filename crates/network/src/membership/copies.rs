@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use futures_util::future::join_all;
 use openraft::async_runtime::WatchReceiver;
-use tenure_api::greeting::{Hello, Role, Welcome};
+use tenure_api::handshake::{Hello, Role, Welcome};
 use tenure_state_machine::Reached;
 use tenure_storage::Raft;
 use tenure_transport::Connection;

@@ -7,7 +7,7 @@ use futures_util::StreamExt;
 use futures_util::future::join_all;
 use futures_util::stream::FuturesUnordered;
 use tenure_api::frame::{Ask, Change, Reply};
-use tenure_api::greeting::{Hello, Role};
+use tenure_api::handshake::{Hello, Role};
 use tenure_api::{NodeAddress, Refusal};
 use tenure_transport::{Connection, DialTimeouts, Dialler};
 use tokio::time::{sleep, timeout};
@@ -21,15 +21,15 @@ const RETRY: Duration = Duration::from_millis(100);
 /// Time for the leader to ask all members and to add the node.
 const JOIN: Duration = Duration::from_secs(5);
 
-/// Greets the `others`, given by id and RPC address. Returns when all have answered. If a greeting
+/// Dials the `others`, given by id and RPC address. Returns when all have answered. If a handshake
 /// shows that this node must stop, its `FailStop` is raised.
-pub(crate) async fn greet(dialler: &PeerDialler, others: Vec<(u64, String)>) {
-    let greeted = others.into_iter().map(|(id, address)| async move {
+pub(crate) async fn shake_hands(dialler: &PeerDialler, others: Vec<(u64, String)>) {
+    let dialled = others.into_iter().map(|(id, address)| async move {
         while dialler.dial(id, &address).await.is_err() {
             sleep(RETRY).await;
         }
     });
-    join_all(greeted).await;
+    join_all(dialled).await;
 }
 
 /// Whether one of the `others`, given by id and RPC address, has ever seen the node vote or

@@ -24,8 +24,8 @@ use crate::error::StartError;
 use crate::membership::enter;
 use crate::security::Security;
 
-/// Time for a member to greet.
-const GREET: Duration = Duration::from_secs(1);
+/// Time for the handshake with a member.
+const HANDSHAKE: Duration = Duration::from_secs(1);
 /// Time for the leader to add the node.
 const ANSWER: Duration = Duration::from_secs(5);
 /// Pause between two tries.
@@ -112,7 +112,8 @@ impl Newcomer {
     ) -> io::Result<Result<u64, Refusal>> {
         let Member { http, rpc } = &self.address;
         let node = NodeAddress { id: NEXT_ID, http: http.clone(), rpc: rpc.clone() };
-        let connection = enter::connect(&*self.net, member, self.cluster_id.clone(), GREET).await?;
+        let connection =
+            enter::connect(&*self.net, member, self.cluster_id.clone(), HANDSHAKE).await?;
         let answer = connection.call(Ask::Change(change(node)), ANSWER, false).await;
         let status = match answer.map_err(io::Error::other)?.reply {
             Ok(Reply::Changed(status)) => status,

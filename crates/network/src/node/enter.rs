@@ -29,7 +29,7 @@ impl Node {
         if initialized.map_err(|error| StartError::Raft(error.to_string()))? {
             // D12 comes first. D7 would call a copy out of date, and advise to remove the member.
             copies::check_runs_once(&self.raft, dialler).await?;
-            self.greet(dialler).await;
+            self.shake_hands(dialler).await;
             let identity = &dialler.identity;
             let is_only_voter = self.raft.voter_ids().eq([identity.node_id]);
             check(
@@ -54,9 +54,9 @@ impl Node {
     }
 
     /// D7. A member that is down now makes its check when it is back.
-    async fn greet(&self, dialler: &PeerDialler) {
-        let greeted = enter::greet(dialler, others(&self.raft, dialler));
-        drop(timeout(self.shared.config.election_max, greeted).await);
+    async fn shake_hands(&self, dialler: &PeerDialler) {
+        let dialled = enter::shake_hands(dialler, others(&self.raft, dialler));
+        drop(timeout(self.shared.config.election_max, dialled).await);
     }
 
     /// A node without a log gets leave from the leader (D6), or from the other first nodes (D5).

@@ -1,4 +1,4 @@
-//! Dials the other members in the background: to greet them again, and for spare connections.
+//! Dials the other members in the background: for a new handshake, and for spare connections.
 
 use std::time::Duration;
 
@@ -11,7 +11,7 @@ use crate::raft::send::PeerDialler;
 
 /// Time between two checks of the spare connections.
 const SPARES_CHECK: Duration = Duration::from_millis(500);
-/// Pause before the members are greeted again.
+/// Pause before the members are dialled again.
 const RECHECK_PAUSE: Duration = Duration::from_millis(100);
 
 /// The ids and RPC addresses of all other members.
@@ -21,18 +21,18 @@ pub(crate) fn others(raft: &Raft, dialler: &PeerDialler) -> Vec<(u64, String)> {
     others.map(|(id, member)| (*id, member.rpc.clone())).collect()
 }
 
-/// D4 and D7: greets all members again each time that another node gives a reason to.
+/// D4 and D7: dials all members again each time that another node gives a reason to.
 pub(crate) async fn recheck_members(raft: Raft, dialler: PeerDialler) {
-    let greet_all = || async {
+    let dial_all = || async {
         dialler.identity.clear_foreign();
         join_all(others(&raft, &dialler).iter().map(|(id, rpc)| dialler.dial(*id, rpc))).await;
     };
     loop {
         dialler.identity.recheck_requested().await;
-        greet_all().await;
+        dial_all().await;
         // The answers of one round may be far apart. Two rounds have a moment in between.
         if dialler.identity.foreign_majority().is_some() {
-            greet_all().await;
+            dial_all().await;
             dialler.identity.stop_if_foreign();
         }
         // Any caller can give such a reason, as often as it likes.

@@ -44,7 +44,7 @@ enum Change {
 }
 
 /// Compares the silence of each member with the one of those that were silent before. A member that
-/// is none any more is forgotten.
+/// was removed is forgotten.
 fn changes(silent: &mut BTreeMap<u64, u64>, now: &BTreeMap<u64, u64>) -> Vec<Change> {
     silent.retain(|node, _| now.contains_key(node));
     now.iter()

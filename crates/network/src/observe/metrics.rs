@@ -12,7 +12,7 @@ use prometheus_client::metrics::family::Family;
 use prometheus_client::metrics::gauge::{ConstGauge, Gauge};
 use prometheus_client::metrics::histogram::{Histogram, exponential_buckets};
 use prometheus_client::registry::Registry;
-use tenure_api::greeting::Build;
+use tenure_api::handshake::Build;
 use tenure_api::history::{OutcomeClass, Vitals};
 use tenure_state_machine::Via;
 use tenure_storage::{LogCounters, StateCounters};

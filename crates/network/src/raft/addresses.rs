@@ -13,7 +13,7 @@
 //!   leader first checks that the node answers there, with the data of this cluster, and that no other
 //!   process answers for it at the old address (D12).
 //! - **M4** While the log cannot say where a member is, other sources can: the member itself, each
-//!   time that it greets this node, and the operator (`--peer`). The member is dialled at all these
+//!   time that it dials this node, and the operator (`--peer`). The member is dialled at all these
 //!   addresses at the same time, and the first right answer counts. So one that is out of date does no
 //!   harm. Only if all nodes have moved at once does the operator have to say anything.
 //!
@@ -35,7 +35,7 @@ pub(crate) struct Addresses {
     given: BTreeMap<u64, Given>,
     /// By the newest membership that this node knows (M1).
     newest: RwLock<BTreeMap<u64, Member>>,
-    /// RPC addresses of members, by their last greetings (M4).
+    /// RPC addresses of members, by their last handshakes (M4).
     heard: RwLock<BTreeMap<u64, String>>,
 }
 
@@ -71,7 +71,7 @@ impl Addresses {
         *newest = members;
     }
 
-    /// Takes the RPC address that a node has advertised in its greeting. Only a member's counts.
+    /// Takes the RPC address that a node has advertised in its handshake. Only a member's counts.
     pub(crate) fn hear(&self, id: u64, rpc: Option<&str>) {
         let Some(rpc) = rpc.filter(|_| self.newest.read().contains_key(&id)) else { return };
         // A follower may never dial its leader, but it forwards requests there.
@@ -153,12 +153,12 @@ mod tests {
     }
 
     #[test]
-    fn a_given_address_does_not_count_once_the_member_greets_with_that_in_the_log() {
+    fn a_given_address_does_not_count_once_the_member_advertises_that_in_the_log() {
         let addresses = Addresses::new(BTreeMap::from([(2, member("given"))]));
         addresses.learn(&membership("old"));
-        for greeted in ["given:2", "old:2"] {
-            addresses.hear(2, Some(greeted));
-            assert_eq!(addresses.of(2, &member("old")).rpc, greeted);
+        for dialled in ["given:2", "old:2"] {
+            addresses.hear(2, Some(dialled));
+            assert_eq!(addresses.of(2, &member("old")).rpc, dialled);
         }
     }
 

@@ -1,13 +1,13 @@
 //! Which nodes may exchange Raft messages, and with which disks.
 //!
-//! Every connection between nodes begins with a greeting. Each side says its node id, its cluster
+//! Every connection between nodes begins with a handshake. Each side says its node id, its cluster
 //! id, and the *incarnation* of its log. The first leader of a new cluster draws the incarnation at
-//! random. It tells apart two clusters with the same id. The greeting decides what the connection
+//! random. It tells apart two clusters with the same id. The handshake decides what the connection
 //! may be used for. [`crate::participation`] has these rules as one pure function.
 //!
 //! - **D1** A node talks only to the node that it has called. An address can lead to another node,
 //!   for example by an old DNS name or a wrong proxy rule. The votes and acknowledgements of that
-//!   node would then count twice. Both sides check this, because a greeting also contains facts
+//!   node would then count twice. Both sides check this, because a handshake also contains facts
 //!   about the node that was called.
 //! - **D2** Nodes of different incarnations exchange no Raft messages, and forward no requests to
 //!   each other. A node that has not applied an incarnation yet accepts messages from any node
@@ -32,13 +32,13 @@
 //!   members.
 //! - **D7** A node whose disk was replaced by an older copy stops, like one that has lost its disk.
 //!   Each node remembers how far it has seen each other node come: its last term, and the last
-//!   entry of that term that it has acknowledged. It says so in every greeting within an
+//!   entry of that term that it has acknowledged. It says so in every handshake within an
 //!   incarnation, before any Raft message. So the node with the older copy learns of it at its
-//!   first contact with a node that knows more. A node that starts greets all other members before
+//!   first contact with a node that knows more. A node that starts dials all other members before
 //!   it takes part in Raft. It goes on when all have answered, or after the longest election
 //!   timeout: a member that is down must not keep the others from starting.
 //!   A machine that is put back together with its memory does not start. But its connections break,
-//!   because their sequence numbers are old. So the leader greets it before the next append, and never
+//!   because their sequence numbers are old. So the leader dials it before the next append, and never
 //!   meets a log conflict below what it has acknowledged.
 //! - **D8** A node stops if a member that it has called is of a later generation: the cluster was
 //!   restored from a backup, or recovered from one disk, and this node was left behind. Otherwise
@@ -46,12 +46,12 @@
 //!   the same reason, empty nodes do not begin a cluster if one of the first nodes is of a later
 //!   generation than the first.
 //! - **D9** A node that was removed stops. It finds this in its own log, or another member says so in
-//!   its greeting. A node that hears no leader greets all members now and then, so a removed one
+//!   its handshake. A node that hears no leader dials all members now and then, so a removed one
 //!   learns of it even if it never stands for election.
 //! - **D10** Builds whose newest cluster versions are three or more apart exchange no Raft messages,
 //!   because no test runs them together. A node that meets such a member while it starts stops, if it
 //!   is the newer one or has no log.
-//! - **D11** A node learns from greetings which entry is committed. While its log lacks that entry, it
+//! - **D11** A node learns from handshakes which entry is committed. While its log lacks that entry, it
 //!   supports no candidate that lacks it too, not even itself. With sound disks such a candidate
 //!   cannot win anyway. But D7 does not see an older copy of a leader's disk from the same term: a
 //!   leader acknowledges only to itself. Its vote is still right, so it can catch up as a follower.
@@ -59,10 +59,10 @@
 //!   term calls while it starts.
 //! - **D12** A node stops if another process runs with its id and its incarnation: one of the two has
 //!   a copy of the other's disk. Both would vote, so two majorities could exist. Each process draws a
-//!   random text and says it in its greeting. A node that starts with a log dials its own addresses
+//!   random text and says it in its handshake. A node that starts with a log dials its own addresses
 //!   before it takes part in Raft, and so does a node before it changes its address in the log. The
 //!   leader refuses that change while another process answers at the old address. A name can lead a copy
-//!   to itself. So a member that is greeted by a new process also dials that node's address in the log,
+//!   to itself. So a member that is dialled by a new process also dials that node's address in the log,
 //!   and refuses the caller if another process answers there. None of this stops the process with the
 //!   newer log: it waits until the other one is gone.
 //!
@@ -102,7 +102,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use parking_lot::Mutex;
-use tenure_api::greeting::{Build, Hello, OTHER_CLUSTER, Role, Welcome};
+use tenure_api::handshake::{Build, Hello, OTHER_CLUSTER, Role, Welcome};
 use tenure_state_machine::{
     ClusterVersion, Command, Founding, Incarnation, NameKey, Reached, Versions,
 };
@@ -118,7 +118,7 @@ use crate::raft::sites::{Site, Sites};
 
 /// Time for the incarnation to be committed. After that it is proposed again.
 const LIMIT: Duration = Duration::from_secs(10);
-/// The first protocol in which a greeting can say that a node was removed.
+/// The first protocol in which a handshake can say that a node was removed.
 const REMOVED_SINCE: u16 = 4;
 /// Pause before the incarnation is proposed again after a refusal.
 const PAUSE: Duration = Duration::from_millis(25);
@@ -163,9 +163,9 @@ pub(crate) struct Identity {
     pub(crate) met_successor: CancellationToken,
     /// The build of this node, with the cluster versions that it supports.
     pub(crate) build: Build,
-    /// The builds of the other nodes, by their last greetings.
+    /// The builds of the other nodes, by their last handshakes.
     builds: Mutex<BTreeMap<u64, Build>>,
-    /// The last entry that a greeting has called committed (D11).
+    /// The last entry that a handshake has called committed (D11).
     committed: Mutex<Option<Reached>>,
 }
 
@@ -222,7 +222,7 @@ impl Identity {
         self.log.last().map(position)
     }
 
-    /// The greeting of this node when it opens a connection.
+    /// The handshake of this node when it opens a connection.
     pub(crate) fn hello(&self, called: u64) -> Hello {
         let (node_id, founding) = (self.node_id, self.founding());
         let role = Role::Peer { node_id, called, founding, seen: self.seen.reached(called) };
@@ -239,7 +239,7 @@ impl Identity {
         }
     }
 
-    /// The answer of this node to a greeting.
+    /// The answer of this node to a handshake.
     pub(crate) fn welcome(&self, hello: &Hello) -> Welcome {
         let refused = |reason: String| Welcome::Refused { reason };
         let protocols = self.build.own_protocols();
@@ -301,7 +301,7 @@ impl Identity {
         }
     }
 
-    /// Checks the answer of the node `called` to a greeting, and returns the protocol version of the
+    /// Checks the answer of the node `called` to a handshake, and returns the protocol version of the
     /// connection. The error says why the connection cannot be used.
     pub(crate) fn check_welcome(&self, called: u64, welcome: Welcome) -> io::Result<u16> {
         match welcome {
@@ -547,11 +547,11 @@ fn other_protocols(called: u64, protocols: Versions, build: &Build, own: Version
 }
 
 /// D1: an error if the node that answers is not the one that was called.
-pub(crate) fn check_called(called: u64, greets: u64) -> io::Result<()> {
-    if greets == called {
+pub(crate) fn check_called(called: u64, answers: u64) -> io::Result<()> {
+    if answers == called {
         return Ok(());
     }
-    Err(io::Error::other(format!("node {called} was called, and node {greets} greets")))
+    Err(io::Error::other(format!("node {called} was called, and node {answers} answers")))
 }
 
 /// What raises the cluster's version. The secret for names in logs comes with the first version

@@ -1,4 +1,4 @@
-//! The messages between nodes. They are sent in frames after the greeting.
+//! The messages between nodes. They are sent in frames after the handshake.
 //!
 //! Votes, heartbeats, appends and snapshots use separate connections, so that a vote never waits
 //! behind a megabyte of entries.
@@ -239,7 +239,7 @@ impl PeerAnswer {
 mod tests {
     use std::io::Write as _;
 
-    use tenure_api::greeting::PROTOCOLS;
+    use tenure_api::handshake::PROTOCOLS;
     use tenure_state_machine::codec;
     use tenure_storage::Vote;
 

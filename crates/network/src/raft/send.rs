@@ -25,7 +25,7 @@ use openraft::raft::{
     TransferLeaderRequest, TransferLeaderResponse, VoteRequest, VoteResponse,
 };
 use openraft::{OptionalSend, alias::SnapshotOf};
-use tenure_api::greeting::{self, MAGIC, PROTOCOLS};
+use tenure_api::handshake::{self, MAGIC, PROTOCOLS};
 use tenure_state_machine::Reached;
 use tenure_storage::{Member, Snapshot, TypeConfig, Vote};
 use tenure_transport::wire::{self, Frames};
@@ -60,7 +60,7 @@ pub(crate) struct PeerDialler {
     pub(crate) time: Arc<LeaderTime>,
     pub(crate) waiters: Arc<Waiters>,
     pub(crate) net: Arc<dyn Dialler>,
-    /// Time to open a connection and exchange greetings.
+    /// Time to open a connection and exchange handshakes.
     pub(crate) timeout: Duration,
     /// Time for the next answer in a stream of appends.
     pub(crate) answer_within: Duration,
@@ -85,33 +85,33 @@ pub(crate) struct PeerConnection {
 }
 
 impl PeerDialler {
-    /// Connects to the node `called`, whose address in the log is `address`, and exchanges greetings.
+    /// Connects to the node `called`, whose address in the log is `address`, and exchanges handshakes.
     pub(crate) async fn dial(&self, called: u64, address: &str) -> io::Result<PeerConnection> {
         let others = self.identity.addresses.others(called, address);
-        let greeted = async {
+        let dialled = async {
             if others.is_empty() {
-                return self.greet(called, address).await;
+                return self.shake_hands(called, address).await;
             }
             // M4.
             let at_logged = async {
-                let connection = self.greet(called, address).await?;
+                let connection = self.shake_hands(called, address).await?;
                 self.identity.addresses.is_where_the_log_says(called);
                 Ok(connection)
             };
-            let at_others = others.iter().map(|other| self.greet(called, other).boxed());
-            let greeted = select_ok([at_logged.boxed()].into_iter().chain(at_others)).await;
-            greeted.map(|(connection, _)| connection)
+            let at_others = others.iter().map(|other| self.shake_hands(called, other).boxed());
+            let dialled = select_ok([at_logged.boxed()].into_iter().chain(at_others)).await;
+            dialled.map(|(connection, _)| connection)
         };
-        let greeted = timeout(self.timeout, greeted).await;
-        greeted.map_err(|_| io::Error::from(io::ErrorKind::TimedOut))?
+        let dialled = timeout(self.timeout, dialled).await;
+        dialled.map_err(|_| io::Error::from(io::ErrorKind::TimedOut))?
     }
 
-    async fn greet(&self, called: u64, address: &str) -> io::Result<PeerConnection> {
+    async fn shake_hands(&self, called: u64, address: &str) -> io::Result<PeerConnection> {
         let mut connection = PeerConnection::new(self.net.dial(address).await?);
         connection.bytes = MAGIC.to_vec();
-        greeting::push(&mut connection.bytes, &self.identity.hello(called));
+        handshake::push(&mut connection.bytes, &self.identity.hello(called));
         connection.flush().await?;
-        let welcome = connection.frames.greeting().await;
+        let welcome = connection.frames.handshake().await;
         connection.protocol =
             self.identity.check_welcome(called, welcome.map_err(io::Error::other)?)?;
         Ok(connection)
@@ -239,11 +239,11 @@ impl Peer {
         .boxed()
     }
 
-    /// The spare connection to this peer and the time of its greetings, if it is still open.
+    /// The spare connection to this peer and the time of its handshakes, if it is still open.
     fn spare(&self) -> Option<(PeerConnection, Instant)> {
-        let (mut connection, greeted) = self.dialler.spares.take(self.target)?;
+        let (mut connection, dialled) = self.dialler.spares.take(self.target)?;
         let is_open = connection.frames.next().now_or_never().is_none();
-        is_open.then_some((connection, greeted))
+        is_open.then_some((connection, dialled))
     }
 
     /// A call of an election. It borrows the spare connection, if there is one.
@@ -252,11 +252,11 @@ impl Peer {
         limit: Duration,
         message: impl FnOnce() -> PeerMessage,
     ) -> Result<PeerAnswer, Failed> {
-        let Some((spare, greeted)) = self.spare() else { return self.call(limit, message).await };
+        let Some((spare, dialled)) = self.spare() else { return self.call(limit, message).await };
         self.connection = Some(spare);
         let answer = self.call(limit, message).await;
         if let Some(answered) = self.connection.take() {
-            self.dialler.spares.put(self.target, answered, greeted);
+            self.dialler.spares.put(self.target, answered, dialled);
         }
         answer
     }

@@ -1,4 +1,4 @@
-//! The regions and the profiles that nodes have advertised in their greetings.
+//! The regions and the profiles that nodes have advertised in their handshakes.
 
 use std::collections::BTreeMap;
 
@@ -26,7 +26,7 @@ impl Sites {
         Self { node_id, known: Mutex::new(BTreeMap::from([(node_id, own.clone())])), own }
     }
 
-    /// Notes the greeting of a node. Returns a warning when it first says another profile.
+    /// Notes the handshake of a node. Returns a warning when it first says another profile.
     pub(crate) fn hear(&self, id: u64, site: Site) -> Option<String> {
         let before = self.known.lock().insert(id, site.clone());
         let is_news = before.is_none_or(|before| before.profile != site.profile);

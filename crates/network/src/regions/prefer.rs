@@ -48,7 +48,7 @@ async fn round(
     let deadline = Instant::now() + members.silent;
     for id in status.members.iter().map(|member| member.id) {
         if let Some(site) = members.dialler.identity.sites.of(id)
-            // The last greeting of a silent member may be older than what the log has.
+            // The last handshake of a silent member may be older than what the log has.
             && (id == status.id || members.is_responsive(id))
             && site.region.as_ref() != placement.regions.get(&id)
         {

@@ -8,7 +8,7 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use tenure_api::NodeAddress;
 use tenure_api::frame::{Ask, Reply};
-use tenure_api::greeting::{Hello, Role};
+use tenure_api::handshake::{Hello, Role};
 use tenure_transport::{Connection, DialTimeouts, Dialler, Sender};
 use tokio::time::{Instant, timeout_at};
 

@@ -7,7 +7,7 @@
 use std::time::Duration;
 
 use tenure_api::frame::{Ask, Change, Consistency, Reply};
-use tenure_api::greeting::Build;
+use tenure_api::handshake::Build;
 use tenure_api::{NodeAddress, Refusal};
 use tenure_state_machine::access::AccessChange;
 use tenure_state_machine::placement::PlacementChange;

@@ -3,7 +3,7 @@
 use std::ffi::OsStr;
 use std::path::{Path, PathBuf};
 
-use tenure_api::greeting::Secret;
+use tenure_api::handshake::Secret;
 use tenure_api::input::{list, trim};
 use tenure_client::ClientTls;
 use tenure_state_machine::Invalid;

@@ -428,7 +428,7 @@ mod tests {
             snapshot_index: None,
             clock_ms: 1,
             cluster_version: tenure_state_machine::ClusterVersion::FIRST,
-            version: tenure_api::greeting::Build::this(),
+            version: tenure_api::handshake::Build::this(),
         };
         assert_eq!(in_order(status), ["h:4", "h:1", "h:3", "h:2"]);
     }

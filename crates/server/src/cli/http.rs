@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use hyper::{Method, Response, StatusCode};
-use tenure_api::greeting::Secret;
+use tenure_api::handshake::Secret;
 use tenure_api::input::{Address, NotAnAddress};
 use tenure_transport::http::{self, Connection};
 use tenure_transport::{Dialler, Tcp};

@@ -11,7 +11,7 @@ use tenure_storage::Survey;
 use tenure_transport::{Connection, DialError};
 
 use super::Finding;
-use super::ports::greet;
+use super::ports::shake_hands;
 use crate::cli::access::Keys;
 use crate::cli::http;
 use crate::cli::shell::quoted;
@@ -23,7 +23,7 @@ const PEER: &str = "peer";
 const LEADER: &str = "leader";
 const BACKUP: &str = "backup";
 
-/// Time for a node that has just greeted to answer.
+/// Time for a node that has just connected to answer.
 const ANSWER: Duration = Duration::from_secs(3);
 /// The age of the last backup from which the rules for Prometheus alert, in seconds.
 const BACKUP_IS_OLD_S: f64 = 2.0 * 3600.0;
@@ -51,11 +51,11 @@ pub(super) struct Cluster {
 struct Peer {
     id: Option<u64>,
     rpc: String,
-    greeted: Result<Connection, DialError>,
+    dialled: Result<Connection, DialError>,
 }
 
 impl Cluster {
-    /// Greets the members as the cluster has them, or else as the node has them on disk, or else as the
+    /// Dials the members as the cluster has them, or else as the node has them on disk, or else as the
     /// settings do. `own` is a connection to the node, if it answers.
     pub(super) async fn find(
         config: &Config,
@@ -72,20 +72,20 @@ impl Cluster {
             }
             (None, None, _) => config.cluster_id.clone(),
         };
-        let greet_all = async |mut members: Vec<(Option<u64>, String)>| {
+        let dial_all = async |mut members: Vec<(Option<u64>, String)>| {
             members.retain(|(id, rpc)| *id != Some(config.node.id) && *rpc != config.node.rpc);
             let cluster_id = &cluster_id;
             join_all(members.into_iter().map(|(id, rpc)| async move {
                 let moved = config.peers.iter().find(|peer| Some(peer.id) == id);
                 let rpc = moved.map_or(rpc, |peer| peer.rpc.clone());
-                Peer { id, greeted: greet(keys, &rpc, cluster_id.clone()).await, rpc }
+                Peer { id, dialled: shake_hands(keys, &rpc, cluster_id.clone()).await, rpc }
             }))
             .await
         };
         let stored = stored.filter(|stored| !stored.members.is_empty());
         let (mut status, mut peers) = (status_of(&client, http_of(own, &[])).await, Vec::new());
         if status.is_none() {
-            peers = greet_all(listed(config, stored)).await;
+            peers = dial_all(listed(config, stored)).await;
             let mut others = http_of(None, &peers);
             if let JoinSetting::Join(address) = &config.joining {
                 others.push(address.clone());
@@ -94,12 +94,12 @@ impl Cluster {
         }
         if let Some(status) = &status {
             peers =
-                greet_all(status.members.iter().map(|it| (Some(it.id), it.rpc.clone())).collect())
+                dial_all(status.members.iter().map(|it| (Some(it.id), it.rpc.clone())).collect())
                     .await;
         }
         let answering = http_of(own, &peers);
         let ready = join_all(answering.iter().map(|http| text_of(&client, http, "/readyz"))).await;
-        let connections = own.into_iter().chain(peers.iter().flat_map(|peer| &peer.greeted));
+        let connections = own.into_iter().chain(peers.iter().flat_map(|peer| &peer.dialled));
         let incarnations = connections.filter_map(Connection::incarnation);
         Self {
             has_leader: ready.iter().any(Result::is_ok),
@@ -127,7 +127,7 @@ impl Cluster {
 
     /// The value of `--join` for this cluster. A node's certificate counts only at the RPC port.
     pub(super) fn join(&self, config: &Config) -> Option<&str> {
-        let peer = self.peers.iter().find_map(|peer| peer.greeted.as_ref().ok())?;
+        let peer = self.peers.iter().find_map(|peer| peer.dialled.as_ref().ok())?;
         if config.tls.is_some() { Some(peer.address()) } else { peer.http() }
     }
 
@@ -138,8 +138,8 @@ impl Cluster {
         findings
     }
 
-    fn judge(&self, Peer { id, rpc, greeted }: &Peer) -> Finding {
-        let error = match greeted {
+    fn judge(&self, Peer { id, rpc, dialled }: &Peer) -> Finding {
+        let error = match dialled {
             Ok(connection) => {
                 let found = connection.node_id();
                 // A node with a larger id than all in the settings has replaced a first node.
@@ -257,7 +257,7 @@ fn listed(config: &Config, stored: Option<&Survey>) -> Vec<(Option<u64>, String)
 }
 
 fn http_of(own: Option<&Connection>, peers: &[Peer]) -> Vec<String> {
-    let connections = own.into_iter().chain(peers.iter().flat_map(|peer| &peer.greeted));
+    let connections = own.into_iter().chain(peers.iter().flat_map(|peer| &peer.dialled));
     connections.filter_map(Connection::http).map(str::to_owned).collect()
 }
 

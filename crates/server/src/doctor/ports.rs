@@ -2,7 +2,7 @@
 
 use std::io::ErrorKind;
 
-use tenure_api::greeting::{Hello, Role};
+use tenure_api::handshake::{Hello, Role};
 use tenure_transport::{Connection, DialError, DialTimeouts, Dialler, Tcp};
 use tokio::net::TcpListener;
 
@@ -21,8 +21,8 @@ pub(super) fn keys(config: &Config) -> Result<Keys, Finding> {
     })
 }
 
-/// Greets a node as a client.
-pub(super) async fn greet(
+/// Dials a node as a client.
+pub(super) async fn shake_hands(
     keys: &Keys,
     address: &str,
     cluster_id: Option<String>,

@@ -6,7 +6,7 @@ use std::time::Duration;
 use anyhow::{Context as _, bail, ensure};
 use hyper::Method;
 use tenure_api::ClusterStatus;
-use tenure_api::greeting::{Hello, Role};
+use tenure_api::handshake::{Hello, Role};
 use tenure_transport::wire::Broken;
 use tenure_transport::{Connection, DialError, DialTimeouts};
 

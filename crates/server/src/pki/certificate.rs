@@ -1,4 +1,4 @@
-//! What stands in a certificate.
+//! The details of a certificate.
 
 use std::fmt;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};

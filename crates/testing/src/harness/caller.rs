@@ -5,7 +5,7 @@ use std::time::Duration;
 use tenure_api::Refusal;
 use tenure_api::View;
 use tenure_api::frame::{Ask, Change, Consistency, Decided, Reply, Waited};
-use tenure_api::greeting::{Hello, Role, Secret};
+use tenure_api::handshake::{Hello, Role, Secret};
 use tenure_state_machine::{Acquire, At, Command, Name};
 use tenure_transport::{Connection, DialError, DialTimeouts, Dialler, Tcp};
 

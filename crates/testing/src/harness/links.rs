@@ -2,10 +2,10 @@
 //! frame to learn which end has connected. It can cut, delay or sever connections.
 //!
 //! A cut link loses no data: bytes wait until the link is healed, as TCP would send them again. New
-//! connections over it get no greeting. So the other end looks silent, not closed. Severing closes
+//! connections over it get no handshake. So the other end looks silent, not closed. Severing closes
 //! connections, as a TCP reset does.
 //!
-//! The proxy cannot read encrypted greetings. So these connections count as those of clients.
+//! The proxy cannot read encrypted handshakes. So these connections count as those of clients.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
@@ -13,7 +13,7 @@ use std::net::{Ipv4Addr, SocketAddr};
 use std::sync::Arc;
 use std::time::Duration;
 
-use tenure_api::greeting::{self, GREETING_BYTES, Hello, MAGIC, Role};
+use tenure_api::handshake::{self, HANDSHAKE_BYTES, Hello, MAGIC, Role};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::tcp::{OwnedReadHalf, OwnedWriteHalf};
 use tokio::net::{TcpListener, TcpStream};
@@ -130,7 +130,7 @@ impl Links {
     ) -> io::Result<()> {
         socket.set_nodelay(true)?;
         let (mut read, write) = socket.into_split();
-        let (greeting, role) = read_greeting(&mut read).await?;
+        let (handshake, role) = read_handshake(&mut read).await?;
         let (from, to) = match role {
             Some(Role::Peer { node_id, .. }) => (End::Node(node_id), End::Node(id)),
             Some(Role::Client) | None => (End::Client, End::Node(id)),
@@ -139,7 +139,7 @@ impl Links {
         let there = TcpStream::connect(target).await?;
         there.set_nodelay(true)?;
         if let (Some(Role::Client), Some(ports)) = (role, &self.ports) {
-            return ports.carry_frames(greeting, (read, write), there.into_split()).await;
+            return ports.carry_frames(handshake, (read, write), there.into_split()).await;
         }
         let (there_read, there_write) = there.into_split();
         let mut rules = self.rules.subscribe();
@@ -150,7 +150,7 @@ impl Links {
         tokio::select! {
             done = async {
                 tokio::try_join!(
-                    asked.run(greeting, read, there_write),
+                    asked.run(handshake, read, there_write),
                     answered.run(Vec::new(), there_read, write),
                 )
             } => done.map(|_| ()),
@@ -160,8 +160,8 @@ impl Links {
 }
 
 /// What the dialler has sent first, and what the connection is for. None if it is encrypted or no
-/// greeting: then the node answers it.
-async fn read_greeting(read: &mut OwnedReadHalf) -> io::Result<(Vec<u8>, Option<Role>)> {
+/// handshake: then the node answers it.
+async fn read_handshake(read: &mut OwnedReadHalf) -> io::Result<(Vec<u8>, Option<Role>)> {
     let mut sent = vec![0; MAGIC.len()];
     read.read_exact(&mut sent).await?;
     if sent != MAGIC {
@@ -169,14 +169,14 @@ async fn read_greeting(read: &mut OwnedReadHalf) -> io::Result<(Vec<u8>, Option<
     }
     let length = read.read_u32_le().await?;
     sent.extend(length.to_le_bytes());
-    let Some(length) = usize::try_from(length).ok().filter(|length| *length <= GREETING_BYTES)
+    let Some(length) = usize::try_from(length).ok().filter(|length| *length <= HANDSHAKE_BYTES)
     else {
         return Ok((sent, None));
     };
     let mut hello = vec![0; length];
     read.read_exact(&mut hello).await?;
     sent.extend_from_slice(&hello);
-    let role = greeting::read(&hello).ok().map(|hello: Hello| hello.role);
+    let role = handshake::read(&hello).ok().map(|hello: Hello| hello.role);
     Ok((sent, role))
 }
 

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use tenure_api::Response;
 use tenure_api::frame::{ClientFrame, Request, ServerFrame};
-use tenure_api::greeting::{self, PROTOCOLS, Welcome};
+use tenure_api::handshake::{self, PROTOCOLS, Welcome};
 use tenure_state_machine::codec;
 use tenure_transport::wire::{self, Frames};
 use tokio::io::{AsyncWrite, AsyncWriteExt};
@@ -51,17 +51,17 @@ struct Connection {
 
 impl Ports {
     /// Carries the frames of a client until one side closes the connection, or a fault breaks it.
-    /// `greeting` is what the client has sent already.
+    /// `handshake` is what the client has sent already.
     pub(crate) async fn carry_frames(
         self: &Arc<Self>,
-        greeting: Vec<u8>,
+        handshake: Vec<u8>,
         client: Halves,
         mut node: Halves,
     ) -> io::Result<()> {
-        node.1.write_all(&greeting).await?;
+        node.1.write_all(&handshake).await?;
         let (mut asked, mut answered) = (Frames::new(client.0), Frames::new(node.0));
         let welcome = answered.next().await.map_err(io::Error::other)?;
-        let protocol = match greeting::read(&welcome) {
+        let protocol = match handshake::read(&welcome) {
             Ok(Welcome::Accepted { protocol, .. }) => protocol,
             // The node closes the connection.
             Ok(_) | Err(_) => PROTOCOLS.min,

@@ -1,11 +1,11 @@
-//! A node that a test plays. It greets by itself, and passes everything else to the test. The tests
-//! of the client crate use it, too.
+//! A node that a test plays. It does the handshake by itself, and passes everything else to the
+//! test. The tests of the client crate use it, too.
 #![allow(dead_code, reason = "each of the two test binaries uses a part")]
 
 use tenure_api::NodeAddress;
 use tenure_api::Refusal;
 use tenure_api::frame::{Ask, ClientFrame, Decided, Reply, Request, ServerFrame};
-use tenure_api::greeting::{self, Build, Hello, MAGIC, PROTOCOLS, Welcome};
+use tenure_api::handshake::{self, Build, Hello, MAGIC, PROTOCOLS, Welcome};
 use tenure_state_machine::{Answer, At, ClusterVersion, Command, Token, codec};
 use tenure_transport::{Listener, Memory, ReadHalf, Socket};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
@@ -59,7 +59,7 @@ impl Line {
     }
 }
 
-/// The greeting of a node that accepts its client.
+/// The handshake of a node that accepts its client.
 pub(crate) fn welcome(cluster_id: &str, node_id: u64) -> Welcome {
     Welcome::Accepted {
         protocol: PROTOCOLS.max,
@@ -107,10 +107,10 @@ pub(crate) struct PlayedNode {
 
 impl PlayedNode {
     pub(crate) async fn start() -> Self {
-        Self::greeting(welcome(CLUSTER, 1)).await
+        Self::handshake(welcome(CLUSTER, 1)).await
     }
 
-    pub(crate) async fn greeting(welcome: Welcome) -> Self {
+    pub(crate) async fn handshake(welcome: Welcome) -> Self {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let address = listener.local_addr().unwrap().to_string();
         Self::listening(Box::new(listener), address, welcome)
@@ -186,14 +186,14 @@ async fn serve(socket: Socket, welcome: Welcome, seen: UnboundedSender<Seen>) {
     let mut magic = [0; MAGIC.len()];
     read.read_exact(&mut magic).await.unwrap();
     assert_eq!(magic, MAGIC);
-    let _: Hello = greeting::read(&frame(&mut read).await.unwrap()).unwrap();
+    let _: Hello = handshake::read(&frame(&mut read).await.unwrap()).unwrap();
     let _ = seen.send(Seen::Connected);
 
     let (line, mut back) = unbounded_channel::<Option<Vec<u8>>>();
     let line = Line(line);
     let mut bytes = Vec::new();
-    greeting::push(&mut bytes, &welcome);
-    // The greeting is sent in two pieces, as a network may deliver it.
+    handshake::push(&mut bytes, &welcome);
+    // The handshake is sent in two pieces, as a network may deliver it.
     let body = bytes.split_off(4);
     line.raw(bytes);
     line.raw(body);

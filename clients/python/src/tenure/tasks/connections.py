@@ -15,7 +15,7 @@ from collections.abc import Coroutine
 from functools import partial
 from typing import Any, Callable, TypeVar, cast
 
-from tenure import greeting
+from tenure import handshake
 from tenure.cluster import Cluster
 from tenure.hello import SILENCE_SECONDS, Pool, Read, Reads, check, explain, hello, probe
 from tenure.http1 import NotHttp, Reader, Response
@@ -254,7 +254,7 @@ class Connections:
             bundle = lane.take(first)
             self._is_alone = len(bundle.sends) == 1 and not self._requests
             request = self._requests[bundle] = _Request(bundle, self._pool)
-            connection = None if lane.kind is Kind.GREETING else self._pool.take(bundle.address)
+            connection = None if lane.kind is Kind.HANDSHAKE else self._pool.take(bundle.address)
             if connection is None:
                 request.task = self._start(self._dial(request))
             else:
@@ -358,10 +358,10 @@ class Connections:
 
     async def _introduce(self, connection: _Connection, bundle: Bundle) -> Event | None:
         """The first exchange. None if the connection is for the request, else its result."""
-        if bundle.lane.kind is not Kind.GREETING:
+        if bundle.lane.kind is not Kind.HANDSHAKE:
             response = await connection.exchange(hello(bundle.address, self._cluster), Reader())
             return check(response, self._cluster)
         with contextlib.suppress(ConnectionError):
             data = bundle.request(self._cluster.credential)
-            return await connection.exchange(data, greeting.Reader())
+            return await connection.exchange(data, handshake.Reader())
         return b""

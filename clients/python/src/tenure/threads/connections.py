@@ -15,7 +15,7 @@ import threading
 import time
 from typing import Any, Callable, TypeVar
 
-from tenure import greeting, native
+from tenure import handshake, native
 from tenure.cluster import Cluster
 from tenure.hello import SILENCE_SECONDS, Pool, Read, Reads, check, explain, hello, probe
 from tenure.http1 import NotHttp, Reader, Response
@@ -219,8 +219,8 @@ class Connections:
     def _exchange(self, bundle: Bundle) -> Event:
         address, pool = bundle.address, self._pool
         data = bundle.request(self._cluster.credential)
-        if bundle.lane.kind is Kind.GREETING:
-            return self._greet(address, data, bundle.until)
+        if bundle.lane.kind is Kind.HANDSHAKE:
+            return self._shake_hands(address, data, bundle.until)
         connection = pool.take(address) or self._dial(address, bundle.until)
         if not isinstance(connection, _Connection):
             return connection
@@ -259,13 +259,13 @@ class Connections:
                 unless_good.pop_all()
             return obstacle or connection
 
-    def _greet(self, address: Address, data: bytes, until: float) -> bytes | NoAnswer:
-        """Greets an RPC port. Returns the answer."""
+    def _shake_hands(self, address: Address, data: bytes, until: float) -> bytes | NoAnswer:
+        """Sends the handshake to an RPC port. Returns the answer."""
         until = min(until, time.monotonic() + self._cluster.dial_timeout)
         try:
             with contextlib.closing(self._open(address, until)) as connection:
                 with contextlib.suppress(ConnectionError):
-                    return connection.exchange(data, greeting.Reader(), until, bool)
+                    return connection.exchange(data, handshake.Reader(), until, bool)
                 return b""
         except OSError as error:
             return NoAnswer(False, explain(error))

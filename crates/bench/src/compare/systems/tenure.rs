@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use anyhow::Context as _;
 use serde::Deserialize;
-use tenure_api::greeting::Secret;
+use tenure_api::handshake::Secret;
 use tenure_bench::{Native, Payloads};
 use tenure_client::{Client, ClientTls, Config};
 

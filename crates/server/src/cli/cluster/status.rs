@@ -129,7 +129,7 @@ fn seconds(ms: u64) -> String {
 
 #[cfg(test)]
 mod tests {
-    use tenure_api::greeting::Build;
+    use tenure_api::handshake::Build;
     use tenure_api::{Member, NodeAddress, NodeRole};
     use tenure_state_machine::ClusterVersion;
     use tenure_state_machine::placement::{Placement, Preference};

@@ -1,6 +1,6 @@
 //! The ways in which a test reaches the nodes of its cluster.
 
-use tenure_api::greeting::Secret;
+use tenure_api::handshake::Secret;
 use tenure_client::Client;
 use tenure_transport::DialError;
 
@@ -14,10 +14,10 @@ impl Cluster {
     /// A connection to a node that bypasses its proxy, so faults of links do not affect it.
     ///
     /// # Panics
-    /// When the node sends no greeting in time.
+    /// When the node sends no handshake in time.
     pub async fn caller(&self, id: u64) -> Caller {
         let rpc = &self.running(id).rpc;
-        eventually(&format!("node {id} greets"), async || {
+        eventually(&format!("node {id} accepts a connection"), async || {
             Caller::dial(rpc, None, self.access().as_ref()).await.ok()
         })
         .await

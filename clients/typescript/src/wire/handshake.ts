@@ -1,7 +1,7 @@
 /**
- * The greeting of RPC ports. It tells the client the HTTP address of a node.
+ * The handshake of RPC ports. It tells the client the HTTP address of a node.
  *
- * The dialler sends eight bytes and a greeting, and the node answers with one. Both are JSON after
+ * The dialler sends eight bytes and a handshake, and the node answers with one. Both are JSON after
  * their length, in all versions of the protocol. So a client that only speaks HTTP understands it.
  */
 
@@ -11,23 +11,23 @@ import type { Address } from "./route.js";
 import { dial } from "./sockets.js";
 
 const MAGIC = "tenure\r\n";
-/** Most bytes of a greeting. */
+/** Most bytes of a handshake. */
 const FRAME_BYTES = 4096;
 /** The first bytes of a server that expected TLS. */
 const TLS_ALERT = [0x15, 0x03];
 /** What to do about an endpoint that is no node. */
 export const ADVICE = "give the address of a node, such as 127.0.0.1:7601";
 
-/** The bytes of a greeting. No other frame follows, so any version of the protocol will do. */
+/** The bytes of a handshake. No other frame follows, so any version of the protocol will do. */
 function hello(credential: string | undefined): Uint8Array {
-  const greeting = JSON.stringify({
+  const handshake = JSON.stringify({
     protocols: { min: 3, max: 65535 },
     build: { build: "typescript", min: 1, max: 65535 },
     cluster_id: null,
     role: "client",
     credential: credential ?? null,
   });
-  const frame = new TextEncoder().encode(greeting);
+  const frame = new TextEncoder().encode(handshake);
   const whole = new Uint8Array(MAGIC.length + 4 + frame.length);
   whole.set(new TextEncoder().encode(MAGIC));
   new DataView(whole.buffer).setUint32(MAGIC.length, frame.length, true);
@@ -35,11 +35,11 @@ function hello(credential: string | undefined): Uint8Array {
   return whole;
 }
 
-/** The answer to a greeting: the node's HTTP address, or why there is none. */
-export type Greeted = { readonly http: string } | { readonly why: string };
+/** The answer to a handshake: the node's HTTP address, or why there is none. */
+export type Handshake = { readonly http: string } | { readonly why: string };
 
-/** Reads the answer to a greeting. */
-export function readGreeting(answer: Uint8Array): Greeted {
+/** Reads the answer to a handshake. */
+export function readHandshake(answer: Uint8Array): Handshake {
   if (answer.length === 0) {
     const why =
       "it closes connections without an answer: if it is no node of Tenure, " +
@@ -60,7 +60,7 @@ export function readGreeting(answer: Uint8Array): Greeted {
     const [refusal] = Object.entries(other);
     const { reason } = asBody(refusal?.[1]);
     const why = typeof reason === "string" ? reason : refusal?.[0];
-    return { why: `the node refused the greeting: ${why ?? "without a reason"}` };
+    return { why: `the node refused the handshake: ${why ?? "without a reason"}` };
   }
   const { http } = asBody(accepted);
   return typeof http === "string"
@@ -68,24 +68,27 @@ export function readGreeting(answer: Uint8Array): Greeted {
     : { why: "this RPC port does not tell the node's HTTP address: give that" };
 }
 
-export interface GreetSettings {
+export interface HandshakeSettings {
   readonly credential: string | undefined;
   /** PEM certificates to trust instead of the system's. */
   readonly ca: string | undefined;
   readonly budgetMs: number;
 }
 
-/** Greets an RPC port. Where the platform has no sockets, it is not asked. */
-export async function greet(address: Address, settings: GreetSettings): Promise<Greeted> {
+/** Sends the handshake to an RPC port. Where the platform has no sockets, it is not asked. */
+export async function shakeHands(
+  address: Address,
+  settings: HandshakeSettings,
+): Promise<Handshake> {
   const socket = dial(address, settings.ca);
   if (socket === undefined) {
     return { why: `it speaks no HTTP: ${ADVICE}` };
   }
   return new Promise((resolve) => {
     let received = new Uint8Array();
-    const end = (greeted: Greeted) => {
+    const end = (dialled: Handshake) => {
       socket.destroy();
-      resolve(greeted);
+      resolve(dialled);
     };
     socket.setTimeout(Math.max(1, settings.budgetMs), () => {
       end({ why: "timed out" });
@@ -98,12 +101,12 @@ export async function greet(address: Address, settings: GreetSettings): Promise<
       if (received.length >= 4) {
         const length = new DataView(received.buffer).getUint32(0, true);
         if (received.length >= 4 + Math.min(length, FRAME_BYTES)) {
-          end(readGreeting(received));
+          end(readHandshake(received));
         }
       }
     });
     socket.on("close", () => {
-      end(readGreeting(received));
+      end(readHandshake(received));
     });
     socket.write(hello(settings.credential));
   });

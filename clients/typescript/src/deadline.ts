@@ -18,7 +18,7 @@ const GRID_PART = 30;
 const LEAST_MS = 10;
 
 /** The lease of one token, as its holder sees it. */
-export class Term {
+export class LeaseDeadline {
   readonly leaseMs: number;
   #deadline = 0;
   #nextBeat = 0;

@@ -1,8 +1,8 @@
-//! The greeting: the first messages on a connection to an RPC port.
+//! The handshake: the first messages on a connection to an RPC port.
 //!
 //! The dialler sends the eight bytes of [`MAGIC`] and a [`Hello`]. The node answers with a
 //! [`Welcome`]. Both are JSON in a frame. Later builds may add members, but must not change the
-//! meaning of one. So any two builds understand each other's greeting, and can report why they do
+//! meaning of one. So any two builds understand each other's handshake, and can report why they do
 //! not fit together.
 
 use std::fmt;
@@ -16,16 +16,18 @@ use tenure_state_machine::{ClusterVersion, Founding, Reached, Versions};
 pub const MAGIC: [u8; 8] = *b"tenure\r\n";
 /// The versions of all other frames that this build supports, with clients and with peers.
 ///
-/// A new variant or field in a frame is a new version. Versions 1 and 2 had an older greeting.
+/// A new variant or field in a frame is a new version. Versions 1 and 2 had an older handshake.
 /// Version 4 has credentials and listings over all scopes. What is new in it is sent only to nodes
 /// that speak it ([`Ask::protocol`](crate::frame::Ask::protocol)).
 /// Version 5 has traces, reports for the history, and the commands of cluster version 4.
 /// Version 6 has the commands of cluster version 5. It tells that a grant of several records is manual,
 /// and which answers in a batch are local replays.
 pub const PROTOCOLS: Versions = Versions { min: 3, max: 6 };
-/// Largest greeting, in bytes.
-pub const GREETING_BYTES: usize = 4096;
-/// The reason with which a secured node refuses a greeting in plain text. Clients compare it, because
+/// Largest handshake, in bytes.
+pub const HANDSHAKE_BYTES: usize = 4096;
+/// The name of [`HANDSHAKE_BYTES`] in earlier releases.
+pub const GREETING_BYTES: usize = HANDSHAKE_BYTES;
+/// The reason with which a secured node refuses a handshake in plain text. Clients compare it, because
 /// no retry can help them.
 pub const SPEAKS_TLS: &str = "this node speaks only TLS: give the CA of its cluster";
 /// How the reason begins with which a node refuses a hello for another cluster.
@@ -74,7 +76,7 @@ impl Build {
     }
 
     /// The protocols of this build. If it pretends to know only older cluster versions, these are the
-    /// protocols of that time. Another node's protocols stand in its greeting.
+    /// protocols of that time. Another node's protocols stand in its handshake.
     #[must_use]
     pub fn own_protocols(&self) -> Versions {
         Versions { max: protocol_of(ClusterVersion(self.max)), ..PROTOCOLS }
@@ -107,7 +109,7 @@ pub struct Hello {
 }
 
 impl Hello {
-    /// A greeting of this build.
+    /// A handshake of this build.
     #[must_use]
     pub fn new(cluster_id: Option<String>, role: Role) -> Self {
         let (credential, rpc, process) = (None, None, None);
@@ -201,7 +203,7 @@ pub enum Welcome {
         /// The build of the node.
         build: Build,
     },
-    /// The dialler's greeting has shown the node that its own disk has lost data. The node stops.
+    /// The dialler's handshake has shown the node that its own disk has lost data. The node stops.
     LostItsData {
         /// What to do, for people.
         reason: String,
@@ -224,28 +226,28 @@ pub enum Welcome {
     },
 }
 
-/// Why bytes could not be read as a greeting.
+/// Why bytes could not be read as a handshake.
 #[derive(Debug, thiserror::Error)]
 pub enum Unreadable {
-    /// It is a greeting of protocol 1 or 2, which had another form.
+    /// It is a handshake of protocol 1 or 2, which had another form.
     #[error(
-        "a greeting of protocol {0}, and this build speaks {PROTOCOLS}: update the older build"
+        "a handshake of protocol {0}, and this build speaks {PROTOCOLS}: update the older build"
     )]
     Older(u16),
     /// It is something else.
-    #[error("not a greeting")]
+    #[error("not a handshake")]
     Malformed(#[source] serde_json::Error),
 }
 
-/// Appends a greeting as a frame.
-pub fn push<T: Serialize>(bytes: &mut Vec<u8>, greeting: &T) {
+/// Appends a handshake as a frame.
+pub fn push<T: Serialize>(bytes: &mut Vec<u8>, handshake: &T) {
     // This cannot fail: these types always have a JSON form.
-    let json = serde_json::to_vec(greeting).unwrap_or_default();
+    let json = serde_json::to_vec(handshake).unwrap_or_default();
     bytes.extend_from_slice(&u32::try_from(json.len()).unwrap_or(u32::MAX).to_le_bytes());
     bytes.extend_from_slice(&json);
 }
 
-/// Reads the bytes of a frame as a greeting.
+/// Reads the bytes of a frame as a handshake.
 ///
 /// # Errors
 /// [`Unreadable`].
@@ -263,7 +265,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn members_of_later_builds_are_ignored_and_an_older_greeting_is_reported() {
+    fn members_of_later_builds_are_ignored_and_an_older_handshake_is_reported() {
         let later = r#"{"protocols":{"min":3,"max":9},"build":{"build":"2.0","min":4,"max":9,
             "color":1},"cluster_id":null,"role":"client","credential":"x"}"#;
         let hello: Hello = read(later.as_bytes()).unwrap();
