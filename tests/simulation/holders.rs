@@ -1,7 +1,7 @@
 //! Workers that run actions once, through the client crate.
 //!
-//! - **X8** No two actions of one key hold its lease at the same time, by what each of them sees.
-//! - **X9** All callers of a key get the result of the same action.
+//! - **SIM8** No two actions of one key hold its lease at the same time, by what each of them sees.
+//! - **SIM9** All callers of a key get the result of the same action.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -89,7 +89,7 @@ impl Holders {
             begun.retain(|other| !other.is_lost());
             if let Some(other) = begun.first().filter(|_| !lease.is_lost()) {
                 let other = other.token();
-                self.wrong(format!("X8: {other} and {token} hold {key} at the same time"));
+                self.wrong(format!("SIM8: {other} and {token} hold {key} at the same time"));
             }
             begun.push(lease);
         }
@@ -100,7 +100,7 @@ impl Holders {
     fn result(&self, key: &str, token: u64) {
         let first = *self.0.results.lock().entry(key.to_owned()).or_insert(token);
         if first != token {
-            self.wrong(format!("X9: {key} has the results of {first} and {token}"));
+            self.wrong(format!("SIM9: {key} has the results of {first} and {token}"));
         }
     }
 
@@ -108,7 +108,7 @@ impl Holders {
         self.0.wrong.lock().push(what);
     }
 
-    /// Violations of X8 and X9.
+    /// Violations of SIM8 and SIM9.
     pub(crate) fn found(&self) -> Vec<String> {
         self.0.wrong.lock().clone()
     }

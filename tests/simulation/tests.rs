@@ -54,5 +54,5 @@ fn disks_that_lie_are_found() {
 
 #[test]
 fn a_clock_that_runs_wild_is_found() {
-    is_found("wild-clock", "X5");
+    is_found("wild-clock", "SIM5");
 }

@@ -42,7 +42,8 @@
 //! - **T1..T6** (`leader::cluster_time`): what a leader and a follower know of the cluster's time.
 //! - **W1..W5** (`leader::queue`): no missed wake-up, order of arrival, no waiter left behind.
 //! - **E1..E3** (`leader::erase`): what an erase deletes, and how it goes on after an error.
-//! - **U1..U3** (`leader::rates`, `leader::quotas`): rates of new records, and the counting of existing ones.
+//! - **UL1..UL3** (`leader::rates`, `leader::quotas`): rates of new records, and the counting of
+//!   existing ones.
 //! - **M1..M4** (`raft::addresses`): where members are reached when machines move.
 //! - **D1..D12** (`raft::identity`): which nodes may exchange Raft messages, and with which
 //!   disks.

@@ -70,7 +70,7 @@ impl Connected {
         }
     }
 
-    /// K1.
+    /// K1: only a node of this cluster may forward requests.
     ///
     /// # Errors
     /// [`Refusal::PermissionDenied`] if a client claims to forward a request.

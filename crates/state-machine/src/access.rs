@@ -8,15 +8,15 @@
 //! [`AccessChange`]s in the log change it. Whether a caller may do something is decided by
 //! [`Access::grants`] and [`Grants::allow`], from the applied table.
 //!
-//! - **G1** Everything is denied that no grant allows.
-//! - **G2** A credential whose deadline has passed on the cluster clock is absent, for logins and
+//! - **AC1** Everything is denied that no grant allows.
+//! - **AC2** A credential whose deadline has passed on the cluster clock is absent, for logins and
 //!   for every change. The next change removes it from the table.
-//! - **G3** A rotation gives a credential a new secret. All earlier ones end after the overlap at
+//! - **AC3** A rotation gives a credential a new secret. All earlier ones end after the overlap at
 //!   the latest.
-//! - **G4** Once there is an admin credential that never expires, there always is one.
+//! - **AC4** Once there is an admin credential that never expires, there always is one.
 //!   Some places of the table are for such credentials alone, so one can always be made.
-//! - **G5** A refused change changes nothing.
-//! - **G6** Sending the same creation or rotation again changes nothing and is no error.
+//! - **AC5** A refused change changes nothing.
+//! - **AC6** Sending the same creation or rotation again changes nothing and is no error.
 
 mod change;
 mod grants;
@@ -107,7 +107,7 @@ impl Credential {
         self.expires_ms.is_none_or(|expires_ms| !time::has_passed(expires_ms, clock_ms))
     }
 
-    /// Whether it is an admin credential that never expires (G4).
+    /// Whether it is an admin credential that never expires (AC4).
     fn is_lasting_admin(&self) -> bool {
         self.expires_ms.is_none() && self.grants.cluster.contains(&ClusterVerb::Admin)
     }

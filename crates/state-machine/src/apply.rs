@@ -226,7 +226,7 @@ fn apply_acquire<S: Store>(
     match judge_acquire(old, clock_ms, acquire) {
         AcquireVerdict::Settled(answer) => Ok(answer),
         AcquireVerdict::Grant(took_over) => {
-            // U3.
+            // U3: only a new record can exceed a quota.
             if old.is_none()
                 && let Some(exceeded) = counters.quotas.exceeded(acquire.name.scope())
             {
@@ -434,7 +434,7 @@ fn trace_until_ms(clock_ms: u64, ttl_ms: u64) -> u64 {
     time::after(clock_ms, ttl_ms.max(TTL_DEFAULT_MS))
 }
 
-/// H4.
+/// H4: an operator lets the next acquire take a lease over.
 fn apply_hand_over<S: Store>(
     counters: &mut Counters,
     store: &mut S,

@@ -5,12 +5,12 @@
 //! reports them as complete. All writes go through it, so their order on disk is the order of
 //! calls.
 //!
-//! - **L1** Entries are contiguous: from the purged index, exclusive, to the last.
-//! - **L2** An append is reported as complete only after the sync that covers it.
-//! - **L3** A vote is durable when `save_vote` returns.
-//! - **L4** An entry that is not durable yet is in memory.
-//! - **L5** After a failed write nothing more is written.
-//! - **L6** The log has no entry, and the node installs no state, that needs a newer build.
+//! - **SL1** Entries are contiguous: from the purged index, exclusive, to the last.
+//! - **SL2** An append is reported as complete only after the sync that covers it.
+//! - **SL3** A vote is durable when `save_vote` returns.
+//! - **SL4** An entry that is not durable yet is in memory.
+//! - **SL5** After a failed write nothing more is written.
+//! - **SL6** The log has no entry, and the node installs no state, that needs a newer build.
 
 use std::fmt::Debug;
 use std::io;
@@ -86,7 +86,7 @@ struct Shared {
 }
 
 impl LogStore {
-    /// Opens the log and checks that every entry is in its place and has the right checksum (L1).
+    /// Opens the log and checks that every entry is in its place and has the right checksum (SL1).
     pub(crate) fn open(
         db: Arc<dyn Database>,
         workers: &Workers,
@@ -252,7 +252,7 @@ impl LogStore {
         }
     }
 
-    /// Stops this node if its build does not know this cluster version (L6).
+    /// Stops this node if its build does not know this cluster version (SL6).
     ///
     /// # Errors
     /// If the build does not know it.
@@ -268,7 +268,7 @@ impl LogStore {
         Err(io::Error::other(reason))
     }
 
-    /// Stops this node if its build does not know the commands of an entry (L6).
+    /// Stops this node if its build does not know the commands of an entry (SL6).
     fn check_version(&self, entry: &LogEntry) -> io::Result<()> {
         let EntryPayload::Normal(normal) = &entry.payload else { return Ok(()) };
         normal.commands.iter().try_for_each(|command| self.must_know(command.needs()))

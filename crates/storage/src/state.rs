@@ -1,16 +1,16 @@
 //! The state of a node: records, deadline index and clock.
 //!
-//! - **A1** The state is flushed one memtable at a time, each as one batch. The batch holds all
+//! - **SA1** The state is flushed one memtable at a time, each as one batch. The batch holds all
 //!   changes since the batch before it, and `applied`. So the state on disk is always that of an
 //!   exact prefix of the log.
-//! - **A2** The state on disk is never ahead of the log on disk: before a step is applied, the log
+//! - **SA2** The state on disk is never ahead of the log on disk: before a step is applied, the log
 //!   is durable through the step's last entry.
-//! - **A3** Record, log id and clock of one read come from one version.
-//! - **A4** The observer is notified of a step after the step can be read, and before its answers
+//! - **SA3** Record, log id and clock of one read come from one version.
+//! - **SA4** The observer is notified of a step after the step can be read, and before its answers
 //!   are sent.
-//! - **A5** An installed snapshot replaces records, log id and clock together. One that is older
+//! - **SA5** An installed snapshot replaces records, log id and clock together. One that is older
 //!   than the state replaces nothing.
-//! - **A6** The directory of a replaced tree is removed when its last reader is dropped.
+//! - **SA6** The directory of a replaced tree is removed when its last reader is dropped.
 
 use std::collections::BTreeSet;
 use std::io;
@@ -218,7 +218,7 @@ impl StateStore {
         Arc::clone(&self.shared.live.read().meta.placement)
     }
 
-    /// The quotas, and the position at which they were read (A3).
+    /// The quotas, and the position at which they were read (SA3).
     #[must_use]
     pub fn quotas_at(&self) -> (Quotas, Applied) {
         let live = self.shared.live.read();
@@ -231,7 +231,7 @@ impl StateStore {
         Arc::clone(&self.shared.live.read().meta.counters.policies)
     }
 
-    /// The credentials, and the position at which they were read (A3).
+    /// The credentials, and the position at which they were read (SA3).
     #[must_use]
     pub fn access_at(&self) -> (Arc<Access>, Applied) {
         let live = self.shared.live.read();
@@ -276,7 +276,7 @@ impl StateStore {
         self.shared.live.read().meta.removed.clone()
     }
 
-    /// The stored record, and the position at which it was read (A3).
+    /// The stored record, and the position at which it was read (SA3).
     ///
     /// # Errors
     /// If the record cannot be read; then the node stops.
@@ -340,7 +340,7 @@ impl StateStore {
         page: Page<'_>,
         mut wanted: impl FnMut(&Record, Applied) -> bool,
     ) -> io::Result<(Vec<(Name, Record)>, Option<Name>, Applied)> {
-        // A3: nothing is written to the database while this lock is held.
+        // SA3: nothing is written to the database while this lock is held.
         let flushed = self.shared.flush()?;
         let reader = self.shared.live.read().tree.reader();
         let applied = flushed.applied();
@@ -371,7 +371,7 @@ impl StateStore {
         })
     }
 
-    /// Reads all of a snapshot, so that the database compares its checksums (S4). Blocks.
+    /// Reads all of a snapshot, so that the database compares its checksums (SS4). Blocks.
     ///
     /// # Errors
     /// If the disk fails. If the snapshot is damaged; then the node stops.
@@ -450,7 +450,7 @@ impl StateStore {
         let version = snapshot.version();
         self.log.must_know(version)?;
         self.log.set_installed_version(version)?;
-        // A2: the truncation that openraft made for this snapshot must be durable first, and so
+        // SA2: the truncation that openraft made for this snapshot must be durable first, and so
         // must the version that a build needs to read it.
         self.log.sync().await?;
         let snapshot_lock = Arc::clone(&self.shared.snapshot_lock).lock_owned().await;
@@ -464,7 +464,7 @@ impl StateStore {
     }
 }
 
-/// Checks A2 at the start: an applied entry that is not in the log was lost.
+/// Checks SA2 at the start: an applied entry that is not in the log was lost.
 fn check_not_ahead(meta: &Meta, log: &LogStore, current: Option<&Snapshot>) -> io::Result<()> {
     let Some(applied) = meta.applied else { return Ok(()) };
     let reached = log.last().is_some_and(|last| last >= applied && last.index >= applied.index);

@@ -5,10 +5,10 @@
 //! dialled ([`ClientTls`]). Nodes check the URI of each other ([`NodeTls`]), so the address of a node
 //! may change.
 //!
-//! - **S1** A connection is a peer's only if the other side has proved a certificate that the
+//! - **TT1** A connection is a peer's only if the other side has proved a certificate that the
 //!   cluster's CA has signed, and that has the URI of this cluster. Between nodes, only TLS 1.3 is
 //!   spoken.
-//! - **S2** A new certificate or CA counts for all connections that are made after
+//! - **TT2** A new certificate or CA counts for all connections that are made after
 //!   [`NodeTls::replace`]. Open connections go on. If the new files do not fit together, or are not
 //!   valid at the present time, the old ones stay.
 //!
@@ -203,7 +203,7 @@ impl NodeTls {
         Ok(Self(Arc::new(Shared { uri, hosts, live, failures: Failures::default() })))
     }
 
-    /// Uses other files from now on (S2).
+    /// Uses other files from now on (TT2).
     ///
     /// # Errors
     /// [`TlsError`]. Then the old files are still used.
@@ -238,13 +238,13 @@ impl NodeTls {
         Arc::clone(&self.0.live.read())
     }
 
-    /// Connects to other nodes, over the connections of `net` (S1).
+    /// Connects to other nodes, over the connections of `net` (TT1).
     #[must_use]
     pub fn dialler(&self, net: Arc<dyn Dialler>) -> Arc<dyn Dialler> {
         Arc::new(PeerDialler { tls: self.clone(), net })
     }
 
-    /// Accepts a connection to the RPC port. The second value says whether it is a peer's (S1), or
+    /// Accepts a connection to the RPC port. The second value says whether it is a peer's (TT1), or
     /// why it is not.
     ///
     /// # Errors
@@ -264,7 +264,7 @@ impl NodeTls {
         accept(&self.live().http, socket, |_| ()).await.map(|(socket, ())| socket)
     }
 
-    /// S1. The handshake has already checked that the CA has signed the certificate.
+    /// TT1. The handshake has already checked that the CA has signed the certificate.
     fn check_peer(&self, connection: &rustls::ServerConnection) -> Result<(), String> {
         let certificates = connection.peer_certificates().unwrap_or_default();
         let certificate = certificates.first().ok_or("it has shown no certificate")?;
@@ -455,7 +455,7 @@ impl Dialler for PeerDialler {
     }
 }
 
-/// Checks the certificate of another node: by its URI, and not by its address (S1).
+/// Checks the certificate of another node: by its URI, and not by its address (TT1).
 #[derive(Debug)]
 struct ClusterVerifier {
     uri: String,

@@ -125,7 +125,7 @@ pub(crate) fn received_snapshot(bytes: &[u8]) -> bool {
         let finished = state.finish_received(receiver, &meta);
         assert_eq!(fail.reason(), None, "a bad snapshot stops the node");
         let Ok(snapshot) = finished else { return false };
-        assert_eq!(snapshot.index(), meta.last_log_id.map_or(0, |id| id.index), "S1");
+        assert_eq!(snapshot.index(), meta.last_log_id.map_or(0, |id| id.index), "SS1");
         // Computing the hash reads the whole snapshot.
         let _hash = state.hash(&snapshot);
         is_whole

@@ -14,28 +14,28 @@ services the header field ``Idempotency-Key``.
 Invariants
 ----------
 
-- **P1** Each logical call has one attempt. All its sends carry the same attempt or token.
-- **P2** After a send whose outcome is unknown, a call stays unknown until ``acquired``, ``replay``,
+- **PY1** Each logical call has one attempt. All its sends carry the same attempt or token.
+- **PY2** After a send whose outcome is unknown, a call stays unknown until ``acquired``, ``replay``,
   ``completed``, ``already_complete``, ``extended``, ``released`` or ``abandoned`` settles it. If a
   release or an abandon is sent again, ``absent`` and ``stolen`` count as done.
-- **P3** One deadline covers all sends, dials and pauses of a call. Unless the call has its own
+- **PY3** One deadline covers all sends, dials and pauses of a call. Unless the call has its own
   ``timeout``, the time that it queues behind other calls of its client comes on top.
-- **P4** A send counts as *not sent* only if no byte of it was written to a socket.
-- **P5** A client belongs to one cluster: the configured one, or else the first that it reaches. If
+- **PY4** A send counts as *not sent* only if no byte of it was written to a socket.
+- **PY5** A client belongs to one cluster: the configured one, or else the first that it reaches. If
   this cluster is restored from a backup, the client follows, and never goes back. It never sends a
   token to another cluster.
-- **P6** ``Lease.lost`` is set before another caller can hold the record: at the lease's deadline,
+- **PY6** ``Lease.lost`` is set before another caller can hold the record: at the lease's deadline,
   and before a complete or a release is sent. The deadline is counted from before the send of the
   last heartbeat that was answered, on a clock that includes sleep, and a tenth of the lease is left
   as a margin. While the process sleeps, the event cannot be set, but ``lost.is_set()`` is
   right as soon as it wakes.
-- **P7** No heartbeat is begun or retried after a lease was closed, completed or given back.
-- **P8** A record whose action has returned is never released. Its result is recorded with
+- **PY7** No heartbeat is begun or retried after a lease was closed, completed or given back.
+- **PY8** A record whose action has returned is never released. Its result is recorded with
   heartbeats, also when the caller has left, and closing the client waits for that.
   :func:`tenure.ending.decide` says how every other lease ends.
-- **P9** A lease belongs to the process that entered its block. If a forked child leaves the block,
+- **PY9** A lease belongs to the process that entered its block. If a forked child leaves the block,
   or returns from the action, the record is neither released nor completed.
-- **P10** A credential is sent over TLS only, and is in no error, log or ``repr``.
+- **PY10** A credential is sent over TLS only, and is in no error, log or ``repr``.
 
 Caveats
 -------
@@ -45,14 +45,14 @@ Caveats
 - If the answer to an acquire was lost, the next one says ``resumed``, and no longer ``took_over``.
   So check :attr:`Held.may_have_run`, which covers both.
 - A credential that may not see the cluster's status (``observe``) cannot learn the cluster's id.
-  Then P5 rests on the credential: only the cluster that made it knows it, and, after a restore, the
+  Then PY5 rests on the credential: only the cluster that made it knows it, and, after a restore, the
   lost one.
 - The files of certificates and credentials are read once, when the client is made.
 - The resolution of a host name may take longer than any deadline. Use IP addresses if that matters.
 - If a caller is interrupted while its acquire waits, or while its own thread makes the request, the
   record may stay held for one lease.
 - Native code that holds the global interpreter lock stops the heartbeats.
-- P6 does not hold in a forked child. Its copy of a lease learns nothing of the parent's heartbeats,
+- PY6 does not hold in a forked child. Its copy of a lease learns nothing of the parent's heartbeats,
   complete or release, and reads as held until the deadline that it had at the fork. So wait for
   children, or end them, before the block ends.
 

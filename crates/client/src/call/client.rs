@@ -1,5 +1,5 @@
 //! The client and its logical calls. Each call has one deadline, is retried until then, and is
-//! settled by the rules C2 and C3.
+//! settled by the rules CC2 and CC3.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -200,7 +200,7 @@ impl Client {
     /// [`CallError`], which tells whether the command may have committed.
     ///
     /// # Dropping
-    /// The request is cancelled on the node. The command may still commit (C6).
+    /// The request is cancelled on the node. The command may still commit (CC6).
     pub async fn command(&self, command: Command, wait: Duration) -> Result<Decided, CallError> {
         let Decided { answer, at } = self.decide(command, wait).await?;
         Ok(Decided { answer: answer.without_policy(), at })
@@ -273,7 +273,7 @@ impl Client {
     /// [`CallError`], never `Unknown`.
     ///
     /// # Dropping
-    /// The request is cancelled on the node (C6).
+    /// The request is cancelled on the node (CC6).
     pub async fn get(
         &self,
         name: &Name,
@@ -294,7 +294,7 @@ impl Client {
     /// [`CallError`], never `Unknown`.
     ///
     /// # Dropping
-    /// The request is cancelled on the node (C6).
+    /// The request is cancelled on the node (CC6).
     pub async fn wait(&self, name: &Name, wait: Duration) -> Result<(Waited, At), CallError> {
         let ask = |left| Ask::Wait { name: name.clone(), timeout_ms: millis(left) };
         let Reply::Waited { waited, at } = self.deliver(ask, Repeat::Read, wait).await?.reply
@@ -311,7 +311,7 @@ impl Client {
     /// [`CallError`], never `Unknown`.
     ///
     /// # Dropping
-    /// The request is cancelled on the node (C6).
+    /// The request is cancelled on the node (CC6).
     pub async fn list(&self, page: List) -> Result<(Vec<Listed>, Option<String>, At), CallError> {
         let ask = |_| Ask::List(page.clone());
         let Reply::List { records, next, at } =
@@ -329,7 +329,7 @@ impl Client {
     /// [`CallError`], never `Unknown`. Nodes of an older build refuse this.
     ///
     /// # Dropping
-    /// The request is cancelled on the node (C6).
+    /// The request is cancelled on the node (CC6).
     pub async fn records(
         &self,
         page: Records,
@@ -375,7 +375,7 @@ impl Client {
         }
     }
 
-    /// Sends a request, with retries, until a reply settles the call or its deadline passes (C4).
+    /// Sends a request, with retries, until a reply settles the call or its deadline passes (CC4).
     /// For each send, `ask` makes the request from the wait that is left.
     async fn deliver(
         &self,

@@ -64,7 +64,7 @@ impl Near {
 
     fn search_if_due(self: &Arc<Self>, now: Instant) {
         let mut state = self.state.lock();
-        // C7: the other route may have met a later incarnation.
+        // CC7: the other route may have met a later incarnation.
         if state.current.take_if(|old| old.is_closed() || !self.route.is_current(old)).is_some() {
             debug!("the node of the region is gone");
         }

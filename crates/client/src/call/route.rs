@@ -34,10 +34,10 @@ pub(crate) struct Route {
     /// Locked while endpoints are dialled, so that callers without a connection share one round of
     /// dials.
     round: tokio::sync::Mutex<Option<FailedRound>>,
-    /// The configured cluster, or that of the first node reached. Other clusters are refused (C7).
+    /// The configured cluster, or that of the first node reached. Other clusters are refused (CC7).
     cluster_id: Arc<OnceLock<String>>,
     /// The latest incarnation of the cluster that was seen. Earlier and other ones are refused
-    /// (C7).
+    /// (CC7).
     incarnation: Arc<Mutex<Option<Incarnation>>>,
 }
 

@@ -1,4 +1,4 @@
-//! Decides which answers settle a call. It implements the rules C2 and C3, and nothing else.
+//! Decides which answers settle a call. It implements the rules CC2 and CC3, and nothing else.
 
 use tenure_api::Refusal;
 use tenure_api::frame::Decided;
@@ -63,7 +63,7 @@ enum Meaning {
     Settles,
     /// This send changed nothing, but an earlier one may have.
     Refuses,
-    /// As `Refuses`. But if there was an earlier send, the lease counts as ended with this answer (C3).
+    /// As `Refuses`. But if there was an earlier send, the lease counts as ended with this answer (CC3).
     EndedBefore(Answer),
     /// The answer belongs to another command.
     Foreign,

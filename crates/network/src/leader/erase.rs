@@ -153,7 +153,7 @@ impl LeaderService {
         let Progress { after, mut erased, .. } = progress;
         match ended {
             Ok(true) => Ok(Ok(erased)),
-            // E3.
+            // E3: the caller goes on from what was erased so far.
             Ok(false) | Err(_) if after != before => {
                 erased.next = after.map(|after| match self.state.version() >= TIMED_SINCE {
                     true => EraseFrom::timed(began.clock_ms, after),

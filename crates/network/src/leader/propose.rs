@@ -259,7 +259,7 @@ impl Task {
     }
 
     async fn propose(&self, batch: Batch) {
-        // P1.
+        // P1: only an anchored leader can stamp an entry.
         let Some(present) = self.time.present() else {
             return batch.callers.refuse(Undecided::NotProposed, &batch.commands);
         };
@@ -313,7 +313,7 @@ impl Batch {
 }
 
 impl Callers {
-    /// P2.
+    /// P2: gives each caller its answer, or says whether its command can still commit.
     fn distribute(self, result: Option<ClientWriteResult<TypeConfig>>, commands: &[Command]) {
         match result {
             Some(Ok(response)) => self.answer(response.log_id, response.data, commands),

@@ -1,9 +1,9 @@
 //! The rates of quotas, which the leader keeps.
 //!
-//! - **U1** A rate concerns requests that would add a record. It is checked when a request arrives,
+//! - **UL1** A rate concerns requests that would add a record. It is checked when a request arrives,
 //!   before the log. After a wait it is not checked again. A record is charged once, however many
 //!   requests ask for it before it exists.
-//! - **U2** Rates are not replicated. A new leader begins with all rates unused.
+//! - **UL2** Rates are not replicated. A new leader begins with all rates unused.
 
 use std::collections::{BTreeMap, HashSet};
 use std::sync::Arc;
@@ -114,7 +114,7 @@ impl<C: Caller> Caller for Charged<C> {
 }
 
 impl LeaderService {
-    /// U1: refuses an acquire that would add a record, if a rate of its scope is used up.
+    /// UL1: refuses an acquire that would add a record, if a rate of its scope is used up.
     pub(super) fn check_rates(&self, command: &Command) -> Outcome<Option<Charge>> {
         let Some(acquire) = command.acquire() else { return Ok(None) };
         let (quotas, _) = self.state.quotas_at();

@@ -139,7 +139,7 @@ impl LeaderService {
                 return Ok((waited, read_at(applied)));
             }
             self.wait_for_change(&place, true, record.as_deref(), until).await;
-            // K3.
+            // K3: the credential may have been revoked meanwhile.
             self.check(Some(&need), authority).map_err(Undecided::Refused)?;
             (record, applied) = self.read_current(name, deadlines.answer).await?;
         }

@@ -108,7 +108,7 @@ async fn log_in(app: &App, request: Request, next: Next) -> AxumResponse {
     };
     let is_small =
         request.body().size_hint().upper().is_some_and(|bytes| bytes <= UNAUTHENTICATED_BYTES);
-    // K8.
+    // K8: a large body is read only for a caller whose credential counts.
     let checked = if is_small || login.is_authenticated() {
         login.check()
     } else {

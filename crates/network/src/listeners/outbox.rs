@@ -87,11 +87,11 @@ impl<H> Outbox<H> {
                 std::mem::swap(&mut small, &mut queue.small);
                 queue.large.pop_front()
             };
-            // O2.
+            // O2: small answers go first.
             write.write_all(&small.bytes).await?;
             small.bytes.clear();
             small.bytes.shrink_to(KEPT_BYTES);
-            // O1.
+            // O1: their memory is free only once they are written.
             small.held.clear();
             if let Some(large) = large {
                 write.write_all(&large.bytes).await?;

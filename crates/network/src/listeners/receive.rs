@@ -103,7 +103,7 @@ pub(crate) async fn serve(
             let answer = tokio::select! {
                 biased;
                 answer = service.handle(message, &mut receiving) => answer,
-                // V4.
+                // V4: notices that the sender has hung up.
                 more = frames.next(), if may_hang_up => {
                     return Err(more.map_or_else(io::Error::other, |_| unexpected_frame()));
                 }

@@ -84,7 +84,7 @@ impl Ticks {
         let PeerAnswer::Ticked { index } = connection.call(&frame).await? else {
             return Err(io::Error::other("the leader answered something else"));
         };
-        // L3.
+        // L3: a tick counts only once this node has applied it.
         let is_there = |applied: &Applied| applied.index >= index;
         let mut applied = self.state.watch_applied();
         let applied = applied.wait_for(is_there).await;

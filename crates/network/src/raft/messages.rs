@@ -351,7 +351,6 @@ mod tests {
         ]
     }
 
-    /// T6.
     #[test]
     fn only_commands_and_snapshots_bring_stamps() {
         let blank = messages().into_iter().filter(PeerMessage::has_stamps).collect::<Vec<_>>();

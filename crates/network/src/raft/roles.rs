@@ -80,7 +80,7 @@ pub(crate) async fn follow(with: Follow) {
             time.step_down();
         }
         let is_anchored = time.present().is_some_and(|present| leads && present.term == term);
-        // D3.
+        // D3: no answers before the incarnation is committed.
         let serves = is_anchored && state.founding().is_some();
         if leader.is_some() && leader != last_leader {
             metrics.leader_changes.inc();

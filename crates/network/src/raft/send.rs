@@ -92,7 +92,7 @@ impl PeerDialler {
             if others.is_empty() {
                 return self.shake_hands(called, address).await;
             }
-            // M4.
+            // M4: the member may have moved, so all its addresses are dialled.
             let at_logged = async {
                 let connection = self.shake_hands(called, address).await?;
                 self.identity.addresses.is_where_the_log_says(called);
@@ -227,7 +227,7 @@ pub(crate) struct Peer {
 impl Peer {
     fn dial(&self) -> BoxFuture<'static, io::Result<PeerConnection>> {
         let (dialler, target) = (self.dialler.clone(), self.target);
-        // M1.
+        // M1: the address in the log counts.
         let address =
             dialler.identity.addresses.rpc(target).unwrap_or_else(|| self.address.clone());
         async move {
@@ -297,7 +297,7 @@ impl Peer {
         Ok(answer)
     }
 
-    /// N1.
+    /// N1: a voter counts only after this node has recorded that it has seen it.
     fn record_seen(&self, reached: Reached) -> Result<(), Failed> {
         record_seen(&self.dialler, self.target, reached)
     }
@@ -323,7 +323,7 @@ impl Peer {
                 }
             }
         }
-        // S4 of the storage. This comes last, because the files are in the page cache now.
+        // SS4. This comes last, because the files are in the page cache now.
         let checked =
             self.dialler.identity.state.blocking(move |state| state.check_snapshot(&files));
         checked.await.map_err(broken)?;

@@ -97,7 +97,7 @@ impl Pool {
     /// The permits for this many bytes. Less than one unit needs none: the reservation of the
     /// request covers it.
     fn units(&self, bytes: usize) -> u32 {
-        // B5.
+        // B5: a request that is larger than the pool takes all of it.
         u32::try_from(bytes / UNIT).unwrap_or(u32::MAX).min(self.units)
     }
 

@@ -140,7 +140,7 @@ impl Grants {
         }
     }
 
-    /// Whether the grants allow this (G1).
+    /// Whether the grants allow this (AC1).
     #[must_use]
     pub fn allow(&self, need: &Need<'_>) -> bool {
         let has = |verb| self.cluster.contains(&verb);

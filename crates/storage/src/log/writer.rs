@@ -63,7 +63,7 @@ pub(super) fn stopped() -> io::Error {
 }
 
 /// Writes one group after the other. Ends when the last handle of the log is dropped, or at the
-/// first failed write (L5).
+/// first failed write (SL5).
 struct GroupCommit(Arc<Shared>);
 
 impl Work for GroupCommit {
@@ -124,7 +124,7 @@ fn gather(first: Write, writes: &mut Queue<Write>) -> (Vec<Write>, Batch) {
     (group, batch)
 }
 
-/// Reports the result of a group to openraft and to waiting callers (L2).
+/// Reports the result of a group to openraft and to waiting callers (SL2).
 fn finish(shared: &Shared, group: Vec<Write>, written: &io::Result<()>) {
     let result = || match written {
         Ok(()) => Ok(()),

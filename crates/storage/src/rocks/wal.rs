@@ -5,11 +5,11 @@
 //! The record may be cut off if it was never synced, because then no entry in it was acknowledged.
 //! The file itself shows that:
 //!
-//! - **W1** A record is written only after the sync of the record before it has returned. So only
+//! - **SW1** A record is written only after the sync of the record before it has returned. So only
 //!   the last record can be unsynced.
-//! - **W2** RocksDB never reuses a log file. So a sector that did not reach the disk reads as
+//! - **SW2** RocksDB never reuses a log file. So a sector that did not reach the disk reads as
 //!   zeros.
-//! - **W3** No sector of a record is all zeros when it is written. [`crate::log`] breaks up long
+//! - **SW3** No sector of a record is all zeros when it is written. [`crate::log`] breaks up long
 //!   runs of zeros, a record ends with [`END`], and the header of each fragment has a type, which
 //!   is not zero. RocksDB pads at most the last six bytes of a block with zeros, and only before a
 //!   record.
@@ -223,7 +223,7 @@ fn checksum(bytes: &[u8]) -> [u8; 4] {
     crc32c::crc32c(bytes).rotate_right(15).wrapping_add(0xa282_ead8).to_le_bytes()
 }
 
-/// Whether a sector of the broken fragment at `at` was never written (W2, W3).
+/// Whether a sector of the broken fragment at `at` was never written (SW2, SW3).
 fn has_unwritten_sector(wal: &[u8], at: usize) -> bool {
     let end = header(wal, at).map_or(block_end(at), |(_, end)| end).min(wal.len());
     let fragment = wal.get(at..end).unwrap_or_default();
@@ -321,7 +321,7 @@ mod tests {
             }
             assert_eq!(unsynced_from(&image), Some(start), "seed {seed}: payloads are no records");
             let damaged = lose(&wal, ends[50], ends[50] / SECTOR..ends[51] / SECTOR);
-            assert_eq!(unsynced_from(&damaged), None, "W1: there is a record after it");
+            assert_eq!(unsynced_from(&damaged), None, "SW1: there is a record after it");
         }
         assert!(split_headers > 5, "{split_headers} headers in two sectors prove nothing");
     }

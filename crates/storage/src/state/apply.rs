@@ -92,7 +92,7 @@ impl Shared {
     ) -> io::Result<Answers> {
         let next = meta.applied.map_or(0, |applied| applied.index + 1);
         if entry.log_id.index != next || Some(entry.log_id) < meta.applied {
-            let why = format!("A1: {} instead of index {next}", entry.log_id);
+            let why = format!("SA1: {} instead of index {next}", entry.log_id);
             return Err(io::Error::new(io::ErrorKind::InvalidData, why));
         }
         meta.advance(entry.log_id);
@@ -112,7 +112,7 @@ impl Shared {
         }
     }
 
-    /// Flushes everything that is applied now (A1), and blocks until it is written. If the write
+    /// Flushes everything that is applied now (SA1), and blocks until it is written. If the write
     /// fails, the node stops. While the caller holds the returned lock, nothing else is flushed.
     pub(super) fn flush(&self) -> io::Result<MutexGuard<'_, Meta>> {
         let mut flushed = self.flushed.lock();
@@ -141,7 +141,7 @@ impl Shared {
         Ok(())
     }
 
-    /// Publishes the applied position and notifies the observer, if one is set (A4).
+    /// Publishes the applied position and notifies the observer, if one is set (SA4).
     pub(super) fn notify(&self, applied: Applied, names: Option<&[Name]>) {
         self.applied.send_replace(applied);
         if let Some(observer) = self.observer.get() {

@@ -1,12 +1,12 @@
 //! The LSM tree of the state: one database, and the memtables above it. An installed snapshot
 //! replaces it by a new tree, which has the next number.
 //!
-//! - **G1** A change in memory overrides the database. It leaves memory only after it was flushed.
-//! - **G2** Searches for due records start at `lower_bound` in the database's deadline index. Each
+//! - **ST1** A change in memory overrides the database. It leaves memory only after it was flushed.
+//! - **ST2** Searches for due records start at `lower_bound` in the database's deadline index. Each
 //!   index key before it belongs to a record with an unflushed change. A search moves the bound
 //!   forward, and no change leaves memory during the search. A flush moves the bound back if it
 //!   writes an earlier deadline.
-//! - **A6** The directory of a replaced tree is removed when its last reader is dropped.
+//! - SA6: The directory of a replaced tree is removed when its last reader is dropped.
 
 use std::io;
 use std::ops::ControlFlow;
@@ -28,7 +28,7 @@ pub(crate) struct Tree {
     pub(super) number: u64,
     files: Arc<Files>,
     memtables: Memtables,
-    /// The first key that a search for due records reads (G2). Without it each search would step
+    /// The first key that a search for due records reads (ST2). Without it each search would step
     /// over the tombstones of all purged records that are not compacted yet.
     lower_bound: Mutex<Vec<u8>>,
 }
@@ -41,7 +41,7 @@ struct Files {
 }
 
 /// A tree's database, for reads that continue while the tree changes or is replaced
-/// (A6).
+/// (SA6).
 #[derive(Debug)]
 pub(crate) struct Reader {
     files: Arc<Files>,
@@ -72,7 +72,7 @@ impl Tree {
         self.memtables.get(name)
     }
 
-    /// The record from memory or else from the database (G1).
+    /// The record from memory or else from the database (ST1).
     pub(crate) fn get(&self, name: &Name) -> io::Result<Option<Arc<Record>>> {
         self.get_in_memory(&name.into()).map_or_else(|| self.get_in_database(name), Ok)
     }
@@ -178,7 +178,7 @@ impl Tree {
         old
     }
 
-    /// Call this when the next tree has replaced this one (A6).
+    /// Call this when the next tree has replaced this one (SA6).
     pub(super) fn retire(&self) {
         self.files.dir.retire();
     }

@@ -85,7 +85,7 @@ async fn an_entry_that_would_leave_a_hole_stops_the_node() {
     node.append(blanks(0..3)).await.unwrap();
     assert!(node.append(blanks(4..6)).await.is_err());
     let reason = node.storage.fail.reason().unwrap();
-    assert_eq!(reason, "the log may not be written: L1: 4 instead of 3");
+    assert_eq!(reason, "the log may not be written: SL1: 4 instead of 3");
     drop(node);
     assert_eq!(Node::open(&disk).unwrap().storage.log.bounds(), (0, 2));
 }
@@ -267,7 +267,7 @@ async fn after_a_failed_write_no_part_of_the_node_writes() {
     node.storage.seen.insert(7, Reached::default()).unwrap_err();
     node.apply(blanks(2..3)).await.unwrap_err();
     node.build().await.unwrap_err();
-    assert_eq!(disk.writes(), writes, "L5");
+    assert_eq!(disk.writes(), writes, "SL5");
     assert_eq!(node.storage.fail.reason(), Some(reason), "only the first reason counts");
     assert_eq!(node.storage.state.applied().index, 1);
     assert_eq!(node.storage.seen.reached(7), None);

@@ -69,7 +69,7 @@ async fn walk(
             let from = node.storage.state.applied();
             let meta_applied = node.start().await.unwrap();
             let next = meta_applied.map_or(0, |id| usize::try_from(id.index).unwrap() + 1);
-            assert!(next <= applied, "A2");
+            assert!(next <= applied, "SA2");
             Reference::of(&entries[..next]).assert_agrees(&node);
             node.apply(entries[next..].to_vec()).await.unwrap();
             assert!(node.storage.state.applied().index >= from.index);
@@ -216,7 +216,7 @@ fn complete(token: u64, payload: &Arc<Payload>) -> Record {
     Record { token, holder: Holder::default(), fingerprint: None, acquired_ms: 1, state }
 }
 
-/// H1: large changes soon leave memory, and older cached records must leave it with them.
+/// SC1: large changes soon leave memory, and older cached records must leave it with them.
 #[test]
 fn a_read_returns_the_last_change_of_a_record() {
     let large = Arc::new(Payload::new(None, vec![0; 500_000], BTreeMap::new()).unwrap());
@@ -263,7 +263,7 @@ async fn an_entry_out_of_order_stops_the_node_and_changes_nothing() {
         node.apply(vec![blank(1, 0), blank(1, 1)]).await.unwrap();
         node.apply(vec![wrong]).await.unwrap_err();
         let reason = node.storage.fail.reason().unwrap();
-        assert!(reason.starts_with("an entry could not be applied: A1: "), "{reason}");
+        assert!(reason.starts_with("an entry could not be applied: SA1: "), "{reason}");
         assert_eq!(node.storage.state.applied().index, 1);
     }
 }
@@ -277,7 +277,7 @@ struct Witness {
 
 impl Observer for Witness {
     fn changed(&self, changes: &Changes<'_>) {
-        assert_eq!(self.state.applied(), changes.applied, "A4: the step must be readable");
+        assert_eq!(self.state.applied(), changes.applied, "SA4: the step must be readable");
         let names = changes.names.map(<[Name]>::len);
         self.steps.lock().unwrap().push((changes.applied.index, names));
     }
@@ -353,7 +353,7 @@ async fn a_page_shows_one_moment_and_does_not_block_apply() {
         (found.into_iter().map(|(name, _)| name).collect::<Vec<_>>(), more, at.index)
     });
     let listed = tokio::task::spawn_blocking(move || listed.join().unwrap()).await.unwrap();
-    assert_eq!(listed, (names[..2].to_vec(), None, 0), "A3");
+    assert_eq!(listed, (names[..2].to_vec(), None, 0), "SA3");
     assert_eq!(node.storage.state.applied().index, 1);
 }
 

@@ -165,7 +165,7 @@ impl Drop for Stop {
     }
 }
 
-/// A3: the listed records are exactly those of the returned position.
+/// SA3: the listed records are exactly those of the returned position.
 fn list(node: &Node, cluster: &Cluster) {
     let page = Page { prefix: b"", after: None, limit: 1000, looked_at: 1000 };
     let (records, more, at) = node.storage.state.list(page, |_, _| true).unwrap();
