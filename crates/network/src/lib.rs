@@ -1,5 +1,5 @@
 //! The network layer of a node: it listens on the node's ports, dials other nodes, and turns
-//! requests into log entries and reads. No other crate opens a socket for the server.
+//! requests into log entries and reads. The program that starts it opens the two ports.
 //!
 //! A node listens on two ports. The HTTP port takes JSON from people and from other languages. The
 //! RPC port takes binary frames from Rust clients and from other nodes. A client may ask any node.
@@ -14,15 +14,14 @@
 //!
 //! 1. **Decode.** `listeners` reads JSON (`routes`) or frames (`intake`). The other modules do not
 //!    know the format.
-//! 2. **Admit.** `router` checks the request, reserves memory for it, and sets its
-//!    deadline.
-//! 3. **Route.** The router answers on this node if it leads. If not, it forwards the request to
-//!    the leader (`forward`). A request is forwarded at most once.
-//! 4. **Decide.** `leader` reads the record. If the command would change nothing, a read index is
-//!    enough to answer it. If not, `propose` puts all queued commands into one entry, stamps it
-//!    with the time of `cluster_time`, and gives it to openraft. openraft replicates it from
-//!    `raft::send` on the leader to `listeners::receive` on the followers.
-//! 5. **Answer.** Once the entry is committed and applied, the caller gets its answer. An HTTP
+//! 2. **Admit.** `router::admit` checks the request, reserves memory for it, and sets its deadline.
+//! 3. **Route.** `router::route` finds the node that answers: this one, or the leader. A request is
+//!    forwarded at most once.
+//! 4. **Decide.** `router::decide` hands it to `leader`, which reads the record. If the command would
+//!    change nothing, a read index is enough to answer it. If not, `propose` puts all queued commands
+//!    into one entry, stamps it with the time of `cluster_time`, and gives it to openraft. openraft
+//!    replicates it from `raft::send` on the leader to `listeners::receive` on the followers.
+//! 5. **Answer.** Once the entry is committed and applied, `router::answer` counts the answer. An HTTP
 //!    request waits in a future. A command from a frame waits in a table (`listeners::pending`) and
 //!    needs no task, if the router says that this node decides it at once.
 //!
@@ -38,7 +37,8 @@
 //!
 //! - **P1..P4** (`leader::propose`): stamps, batches, and the difference between *refused* and
 //!   *unknown*.
-//! - **Q1..Q3** (`leader`): the time at which answers are judged, and linearizable reads.
+//! - **Q1..Q4** (`leader`, `leader::batch`): the time at which answers are judged, and linearizable
+//!   reads.
 //! - **T1..T6** (`leader::cluster_time`): what a leader and a follower know of the cluster's time.
 //! - **W1..W5** (`leader::queue`): no missed wake-up, order of arrival, no waiter left behind.
 //! - **E1..E3** (`leader::erase`): what an erase deletes, and how it goes on after an error.
