@@ -59,6 +59,9 @@ pub(crate) enum Facts<'a> {
     Caller { id: u64, founding: Option<Founding>, seen: Option<Reached>, was_removed: bool },
     /// A caller wants to send Raft messages.
     Sender { id: u64, founding: Option<Founding>, build: Option<&'a Build> },
+    /// A process begins to act as node `id`, and another one does so at `rpc` already. Each has said
+    /// where its log ends, unless it is of an earlier build. The decision is about the newcomer.
+    Copies { id: u64, rpc: &'a str, newcomer: Option<Reached>, running: Option<Reached> },
     /// All voters were called. A majority may have answered with another incarnation.
     Voters { foreign_majority: Option<Incarnation> },
 }
@@ -103,6 +106,11 @@ pub(crate) enum Objection {
     LostItsData { id: u64 },
     #[error("is a member already, under other addresses: use a new id")]
     IdTaken,
+    #[error(
+        "an older copy of node {id} runs at {rpc}: stop that process, and let the address lead to the \
+         one with the newer log"
+    )]
+    OlderCopy { id: u64, rpc: String },
     #[error(
         "node {id} runs build {} with cluster version {}, and this node build {} with {}: they are \
          too far apart, upgrade all nodes to a version between them first",
@@ -170,6 +178,12 @@ pub(crate) fn decide(own: &Own<'_>, facts: Facts<'_>) -> Decision {
                 .or_else(|| lacks_incarnation.then_some(Objection::NoIncarnation))
                 .map_or(Proceed, Refuse)
         }
+
+        // D12: the process with the newer log is kept out, but not stopped: it is the one to keep.
+        Facts::Copies { id, rpc, newcomer, running } if running.is_some() && newcomer > running => {
+            Refuse(Objection::OlderCopy { id, rpc: rpc.to_owned() })
+        }
+        Facts::Copies { id, rpc, .. } => Stop(StartError::RunsTwice { id, rpc: rpc.to_owned() }),
 
         Facts::Voters { foreign_majority } => {
             own.outnumbered(foreign_majority).map_or(Proceed, Stop)

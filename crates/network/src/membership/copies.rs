@@ -12,6 +12,7 @@ use tokio::time::{sleep, timeout};
 
 use crate::error::StartError;
 use crate::membership::enter;
+use crate::participation::{Decision, Facts};
 use crate::raft::send::PeerDialler;
 
 /// Pause before a process with an older log is looked for again.
@@ -22,12 +23,14 @@ const AGAIN: Duration = Duration::from_millis(500);
 /// the older log, this waits until it is gone.
 pub(crate) async fn check_runs_once(raft: &Raft, dialler: &PeerDialler) -> Result<(), StartError> {
     let (id, mut is_logged) = (dialler.identity.node_id, false);
-    while let Some((rpc, theirs)) = other_process(raft, dialler).await {
-        if !knows_more(dialler.identity.last_entry(), theirs) {
-            return Err(StartError::RunsTwice { id, rpc });
-        }
-        if !std::mem::replace(&mut is_logged, true) {
-            tracing::error!("{}", older_copy(id, &rpc));
+    while let Some((rpc, running)) = other_process(raft, dialler).await {
+        let newcomer = dialler.identity.last_entry();
+        match dialler.identity.decide(Facts::Copies { id, rpc: &rpc, newcomer, running }) {
+            Decision::Stop(why) => return Err(why),
+            Decision::Refuse(why) if !std::mem::replace(&mut is_logged, true) => {
+                tracing::error!("{why}")
+            }
+            _ => {}
         }
         sleep(AGAIN).await;
     }
@@ -48,18 +51,6 @@ async fn other_process(raft: &Raft, dialler: &PeerDialler) -> Option<(String, Op
             .then(|| (rpc.to_owned(), found.last_entry()))
     });
     join_all(asked).await.into_iter().flatten().next()
-}
-
-/// Whether a process has a newer log than another. Earlier builds do not say where theirs ends.
-fn knows_more(last: Option<Reached>, others: Option<Reached>) -> bool {
-    others.is_some() && last > others
-}
-
-fn older_copy(id: u64, rpc: &str) -> String {
-    format!(
-        "an older copy of node {id} runs at {rpc}: stop that process, and let the address lead to the \
-         one with the newer log"
-    )
 }
 
 /// The refusal of a caller that is a member, if another process answers at that member's address in the
@@ -85,14 +76,18 @@ pub(crate) async fn refuse_caller(dialler: &PeerDialler, hello: &Hello) -> Optio
         identity.processes.lock().insert(id, process.clone());
         return None;
     }
-    if knows_more(hello.last, found.last_entry()) {
-        let reason = older_copy(id, &rpc);
-        tracing::error!("{reason}");
-        return Some(Welcome::Refused { reason });
+    let (newcomer, running) = (hello.last, found.last_entry());
+    match identity.decide(Facts::Copies { id, rpc: &rpc, newcomer, running }) {
+        Decision::Refuse(why) => {
+            tracing::error!("{why}");
+            Some(Welcome::Refused { reason: why.to_string() })
+        }
+        Decision::Stop(why) => {
+            tracing::warn!("a copy of a member has called: {why}");
+            Some(Welcome::RunsTwice { reason: why.to_string() })
+        }
+        Decision::Proceed | Decision::AskMembers => None,
     }
-    let reason = StartError::RunsTwice { id, rpc }.to_string();
-    tracing::warn!("a copy of a member has called: {reason}");
-    Some(Welcome::RunsTwice { reason })
 }
 
 /// A connection to `rpc`, if node `id` of this node's incarnation answers there within `limit`.

@@ -52,6 +52,7 @@ fn the_facts_decide_whether_a_node_starts_joins_or_stops() {
     let caller =
         |of, seen, was_removed| Facts::Caller { id: 2, founding: founded(of), seen, was_removed };
     let sender = |founding, build| Facts::Sender { id: 2, founding, build };
+    let copies = |newcomer, running| Facts::Copies { id: 1, rpc: "a:1", newcomer, running };
     let voters = |foreign_majority| Facts::Voters { foreign_majority };
 
     let (proceed, lost) = ("proceed", "stop: node 1 was here before and lost its data:");
@@ -103,6 +104,10 @@ fn the_facts_decide_whether_a_node_starts_joins_or_stops() {
         (active, sender(founded(OTHER), None), foreign),
         (active, sender(None, None), "refuse: this node has an incarnation"),
         (empty, sender(None, None), proceed),
+        (starting, copies(HERE, HERE), "stop: node 1 already runs at a:1"),
+        (starting, copies(HERE, AHEAD), "stop: node 1 already runs at a:1"),
+        (starting, copies(AHEAD, None), "stop: node 1 already runs at a:1"),
+        (starting, copies(AHEAD, HERE), "refuse: an older copy of node 1 runs at a:1"),
         (active, voters(None), proceed),
         (active, voters(Some(OTHER)), "stop: d is from incarnation 2-00000007 of cluster c"),
         (empty, voters(Some(OTHER)), proceed),
