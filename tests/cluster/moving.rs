@@ -225,6 +225,28 @@ async fn a_copy_from_before_a_move_is_stopped_by_the_members() {
     assert!(refused.contains(&format!("already runs at {}", moved.rpc)), "{refused}");
 }
 
+#[tokio::test(flavor = "multi_thread")]
+async fn a_node_whose_address_leads_to_an_older_copy_waits_until_that_is_gone() {
+    let mut cluster = Cluster::start(3).await;
+    let id = cluster.followers().await[0];
+    let older = cluster.disk(id).copy();
+    write(&cluster).await;
+    cluster.settled().await;
+    cluster.crash(id).await;
+    let newer = cluster.disk(id).copy();
+    // No member can tell the copy that it is old.
+    cluster.isolate(id);
+    cluster.put_back(id, &older);
+    cluster.restart(id).await;
+    let copy = cluster.duplicate(id).await;
+    cluster.put_back(id, &newer);
+    let mut started = Box::pin(cluster.try_restart(id));
+    let early = tokio::time::timeout(Duration::from_secs(1), &mut started).await;
+    assert!(early.is_err(), "{early:?}");
+    drop(copy);
+    within(SOON, "it starts", started).await.unwrap();
+}
+
 /// The test greets the leader as a second process of a member, whose address leads to the first.
 #[tokio::test(flavor = "multi_thread")]
 async fn members_stop_no_process_with_the_newer_log_and_remember_no_timeout() {
