@@ -100,7 +100,7 @@ impl TlsFiles {
             let file = if link.is_in_bundle { &self.ca } else { &self.certificate };
             let how = match (Authority::has_name(&link.facts.issuer), link.is_in_bundle) {
                 (true, true) => "see `tenure cert ca --help`",
-                (true, false) => "see `tenure cert node --renew --help`",
+                (true, false) => "see --renew in `tenure cert node --help`",
                 (false, _) => "ask your CA for the next one",
             };
             let advice = format!("replace {}: {how}", file.display());
