@@ -78,7 +78,16 @@ java-futures:
   command: "{root}/drivers/java/run futures"
   cannot: *java
 
-<<<<<<< Updated upstream
+java-servlet:
+  language: java
+  command: "{root}/drivers/servlet/run"
+  frameworks: [servlet]
+  cannot:
+    once: &filter it is only the filter of the Spring Boot starter
+    lease: *filter
+    once_many: *filter
+    powertools: *filter
+
 go:
   language: go
   command: "{root}/drivers/go/driver"
@@ -90,17 +99,6 @@ go:
     coroutine: a goroutine has begun when it is made
     untyped-principal: a principal of another type does not compile
     model: a struct is the model
-=======
-java-servlet:
-  language: java
-  command: "{root}/drivers/servlet/run"
-  frameworks: [servlet]
-  cannot:
-    once: &filter it is only the filter of the Spring Boot starter
-    lease: *filter
-    once_many: *filter
-    powertools: *filter
->>>>>>> Stashed changes
 
 run:
   language: shell
