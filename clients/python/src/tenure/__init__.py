@@ -15,9 +15,9 @@ Invariants
 ----------
 
 - **PY1** Each logical call has one attempt. All its sends carry the same attempt or token.
-- **PY2** After a send whose outcome is unknown, a call stays unknown until ``acquired``, ``replay``,
-  ``completed``, ``already_complete``, ``extended``, ``released`` or ``abandoned`` settles it. If a
-  release or an abandon is sent again, ``absent`` and ``stolen`` count as done.
+- **PY2** After a send whose outcome is unknown, a call stays unknown until ``acquired``,
+  ``replay``, ``completed``, ``already_complete``, ``extended``, ``released`` or ``abandoned``
+  settles it. If a release or an abandon is sent again, ``absent`` and ``stolen`` count as done.
 - **PY3** One deadline covers all sends, dials and pauses of a call. Unless the call has its own
   ``timeout``, the time that it queues behind other calls of its client comes on top.
 - **PY4** A send counts as *not sent* only if no byte of it was written to a socket.
@@ -45,16 +45,16 @@ Caveats
 - If the answer to an acquire was lost, the next one says ``resumed``, and no longer ``took_over``.
   So check :attr:`Held.may_have_run`, which covers both.
 - A credential that may not see the cluster's status (``observe``) cannot learn the cluster's id.
-  Then PY5 rests on the credential: only the cluster that made it knows it, and, after a restore, the
-  lost one.
+  Then PY5 rests on the credential: only the cluster that made it knows it, and, after a restore,
+  the lost one.
 - The files of certificates and credentials are read once, when the client is made.
 - The resolution of a host name may take longer than any deadline. Use IP addresses if that matters.
 - If a caller is interrupted while its acquire waits, or while its own thread makes the request, the
   record may stay held for one lease.
 - Native code that holds the global interpreter lock stops the heartbeats.
-- PY6 does not hold in a forked child. Its copy of a lease learns nothing of the parent's heartbeats,
-  complete or release, and reads as held until the deadline that it had at the fork. So wait for
-  children, or end them, before the block ends.
+- PY6 does not hold in a forked child. Its copy of a lease learns nothing of the parent's
+  heartbeats, complete or release, and reads as held until the deadline that it had at the fork. So
+  wait for children, or end them, before the block ends.
 
 How it is built: calls are generators without I/O (``steps``). ``operations`` and ``call`` decide
 what to send and what an answer means; ``holding``, ``once`` and ``many`` build on them. ``lanes``
