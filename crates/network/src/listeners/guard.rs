@@ -2,13 +2,11 @@
 //! caller may not try credentials without end.
 
 use std::net::IpAddr;
-use std::sync::Arc;
 use std::time::Duration;
 
-use axum::extract::{Request, State};
+use axum::extract::Request;
 use axum::http::header::{AUTHORIZATION, EXPECT, HOST, ORIGIN};
 use axum::http::{Extensions, HeaderMap, HeaderName, HeaderValue, StatusCode};
-use axum::middleware::Next;
 use axum::response::Response as AxumResponse;
 use http_body_util::{BodyExt as _, Limited};
 use hyper::body::Body as _;
@@ -19,6 +17,7 @@ use tokio::time::timeout;
 use crate::listeners::answers::send;
 use crate::listeners::app::App;
 use crate::listeners::intake::UNAUTHENTICATED;
+use crate::listeners::routes::Routes;
 use crate::request::origin::{Authority, Origin, Reach};
 use crate::router::logins::Login;
 
@@ -63,11 +62,7 @@ impl Origin {
 
 /// Refuses requests that a web page of another site may have sent. Adds the address of the leader
 /// and the region of this node to each answer.
-pub(crate) async fn guard(
-    State(app): State<Arc<App>>,
-    request: Request,
-    next: Next,
-) -> AxumResponse {
+pub(crate) async fn guard(app: &App, request: Request, next: &Routes) -> AxumResponse {
     let span = Origin::noted(request.extensions()).span;
     let detail = forbidden(request.headers(), &app.config.hosts).or_else(|| other_site(&request));
     let mut response = match detail {
@@ -76,7 +71,7 @@ pub(crate) async fn guard(
             return next.run(request).await;
         }
         Some(detail) => send(Response::forbidden(detail)),
-        None => log_in(&app, request, next).await,
+        None => log_in(app, request, next).await,
     };
     if let Some(Ok(span)) = span.map(|span| HeaderValue::try_from(span.own.to_string())) {
         response.headers_mut().insert(TRACE, span);
@@ -97,7 +92,7 @@ pub(crate) async fn guard(
 }
 
 /// Answers a request unless its caller has to pause after failed logins (K7).
-async fn log_in(app: &App, request: Request, next: Next) -> AxumResponse {
+async fn log_in(app: &App, request: Request, next: &Routes) -> AxumResponse {
     let Origin { authority, from, .. } = Origin::noted(request.extensions());
     let from = from.unwrap_or(IpAddr::from([0, 0, 0, 0]));
     let path = request.uri().path();

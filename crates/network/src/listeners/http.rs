@@ -3,6 +3,7 @@
 //! The routes are in [`crate::listeners::routes`]. The api crate defines the bodies of requests and
 //! answers.
 
+use std::convert::Infallible;
 use std::io;
 use std::net::IpAddr;
 use std::pin::pin;
@@ -10,9 +11,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use hyper::server::conn::http1;
-use hyper::service::{Service as _, service_fn};
+use hyper::service::service_fn;
 use hyper_util::rt::{TokioIo, TokioTimer};
-use hyper_util::service::TowerToHyperService;
 use tenure_api::{Refusal, Response};
 use tenure_transport::{Listener, Socket};
 use tokio::sync::OwnedSemaphorePermit;
@@ -22,8 +22,10 @@ use tokio_util::sync::CancellationToken;
 
 use crate::listeners::answers::send;
 use crate::listeners::app::App;
+use crate::listeners::guard::guard;
 use crate::listeners::hangup::Incoming;
 use crate::listeners::slots::{Port, Role, Slot};
+use crate::listeners::routes::Routes;
 use crate::listeners::{routes, socket};
 use crate::request::origin::Origin;
 use crate::router::logins::Login;
@@ -40,7 +42,7 @@ const DRAIN: Duration = Duration::from_secs(10);
 /// Accepts connections until `drain` is cancelled, then waits for requests in flight.
 pub(crate) async fn listen(listener: Box<dyn Listener>, app: Arc<App>, drain: CancellationToken) {
     let port = Port::new(app.config.places);
-    let router = routes::router(Arc::clone(&app));
+    let router = Routes::new(&app);
     let mut connections = JoinSet::new();
     while let Some((socket, peer, slot)) = socket::accept(&*listener, &port, &drain).await {
         let (app, router, drain) = (Arc::clone(&app), router.clone(), drain.clone());
@@ -68,13 +70,12 @@ async fn serve(
     socket: Socket,
     from: IpAddr,
     app: &App,
-    router: axum::Router,
+    router: Routes,
     drain: CancellationToken,
     slot: &Slot,
 ) -> hyper::Result<()> {
     let mut http = http1::Builder::new();
     http.timer(TokioTimer::new()).header_read_timeout(HEAD).max_buf_size(HEAD_BYTES);
-    let router = TowerToHyperService::new(router);
     let service = service_fn(|mut request: hyper::Request<hyper::body::Incoming>| {
         let origin = Origin::of(request.headers(), from, app);
         let login = Login::new(&app.logins, from, origin.authority);
@@ -84,10 +85,13 @@ async fn serve(
         request.extensions_mut().insert(origin);
         let router = &router;
         async move {
-            match begun {
-                Ok(_slot) => router.call(request).await,
-                Err(refusal) => Ok(send(Response::refused(&refusal))),
-            }
+            Ok::<_, Infallible>(match begun {
+                // Boxed, so that an idle connection does not hold the memory of a request.
+                Ok(_slot) => {
+                    Box::pin(guard(app, request.map(axum::body::Body::new), router)).await
+                }
+                Err(refusal) => send(Response::refused(&refusal)),
+            })
         }
     });
     let incoming = Incoming::new(socket.read);

@@ -3,6 +3,7 @@
 mod cluster;
 mod console;
 mod credentials;
+mod dispatch;
 mod history;
 mod leases;
 mod quotas;
@@ -19,7 +20,6 @@ use axum::extract::{FromRequestParts, Path, RawQuery, Request, State};
 use axum::http::header::{ACCEPT, VARY};
 use axum::http::request::Parts;
 use axum::http::{StatusCode, Uri};
-use axum::middleware::{from_fn, from_fn_with_state};
 use axum::response::Response as AxumResponse;
 use axum::routing::{get, post};
 use http_body_util::{BodyExt, LengthLimitError, Limited};
@@ -34,15 +34,16 @@ use tenure_state_machine::{Attempt, ClusterVersion, Command, Name, Via};
 use tokio::time::{Instant, timeout};
 use uuid::Uuid;
 
-use crate::listeners::answers::{method_not_allowed, plain, send, send_held};
+use crate::listeners::answers::{plain, send, send_held};
 use crate::listeners::app::App;
-use crate::listeners::guard::guard;
 use crate::observe::exposition::Format;
 use crate::request::budget::{GrowingReservation, Priority, Reservations};
 use crate::request::origin::{Origin, Reach};
 use crate::request::undecided::Undecided;
 use crate::request::weight;
 use crate::router::Answered;
+
+pub(crate) use dispatch::Routes;
 
 /// Time for a body to arrive.
 const BODY: Duration = Duration::from_secs(30);
@@ -73,8 +74,7 @@ impl From<Response> for EncodedResponse {
     }
 }
 
-/// All routes, with the checks for every request.
-pub(crate) fn router(app: Arc<App>) -> Router {
+fn router(app: Arc<App>) -> Router {
     let record = "/v1/scopes/{scope}/keys/{key}";
     Router::new()
         .route("/v1/acquire", post(acquire))
@@ -124,22 +124,7 @@ pub(crate) fn router(app: Arc<App>) -> Router {
         .route("/openapi.json", get(openapi))
         .merge(console::router())
         .fallback(async || send(Response::not_found()))
-        .layer(from_fn(use_own_errors))
-        .layer(from_fn_with_state(Arc::clone(&app), guard))
         .with_state(app)
-}
-
-/// Answers errors of axum's router in the format of this API. A path or a query that cannot be
-/// decoded gets 400. A wrong method gets our own 405.
-async fn use_own_errors(request: Request, next: axum::middleware::Next) -> AxumResponse {
-    if let Err(refusal) = check_encoding(request.uri()) {
-        return send(Response::refused(&refusal));
-    }
-    let response = next.run(request).await;
-    if response.status() == StatusCode::METHOD_NOT_ALLOWED {
-        return method_not_allowed(response.headers().get(axum::http::header::ALLOW).cloned());
-    }
-    response
 }
 
 /// Checks that each `%` begins an escape, and that the decoded text is UTF-8. The decoders that run
