@@ -10,6 +10,8 @@ use http::HeaderMap;
 use http_body::{Body, Frame, SizeHint};
 use http_body_util::{BodyExt as _, LengthLimitError, Limited};
 
+use crate::problem::Problem;
+
 /// The body of a response. It consists of bytes that were already read, and of the rest of the
 /// handler's own body, if there is one. The rest is passed on frame by frame.
 #[derive(Debug)]
@@ -68,28 +70,19 @@ impl<B: Body<Data = Bytes>> Body for ReplyBody<B> {
     }
 }
 
-/// Why a request's body was not read.
-#[derive(Debug)]
-pub(crate) enum Unread {
-    /// The body is over the limit. Nothing was read beyond the limit.
-    TooLarge,
-    /// The body ended with an error.
-    Broken,
-}
-
-/// Reads a request's body to its end. Trailers are dropped.
-pub(crate) async fn read<B>(body: B, limit: usize) -> Result<Bytes, Unread>
+/// Reads a request's body to its end, and nothing beyond the limit. Trailers are dropped.
+pub(crate) async fn read<B>(body: B, limit: usize) -> Result<Bytes, Problem>
 where
     B: Body,
     B::Error: Into<Box<dyn std::error::Error + Send + Sync>>,
 {
     if body.size_hint().lower() > limit as u64 {
-        return Err(Unread::TooLarge);
+        return Err(Problem::BodyTooLarge { limit });
     }
     match Limited::new(body, limit).collect().await {
         Ok(collected) => Ok(collected.to_bytes()),
-        Err(error) if error.is::<LengthLimitError>() => Err(Unread::TooLarge),
-        Err(_) => Err(Unread::Broken),
+        Err(error) if error.is::<LengthLimitError>() => Err(Problem::BodyTooLarge { limit }),
+        Err(_) => Err(Problem::BodyBroken),
     }
 }
 
@@ -197,9 +190,12 @@ mod tests {
     #[tokio::test]
     async fn a_request_is_read_up_to_the_limit() {
         assert_eq!(&read(in_chunks(&["ab", "cd"]), 4).await.unwrap()[..], b"abcd");
-        assert!(matches!(read(in_chunks(&["ab", "cd"]), 3).await, Err(Unread::TooLarge)));
+        assert!(matches!(
+            read(in_chunks(&["ab", "cd"]), 3).await,
+            Err(Problem::BodyTooLarge { .. })
+        ));
         let frames = [Err::<Frame<Bytes>, _>(std::io::Error::other("cut"))];
         let broken = read(StreamBody::new(stream::iter(frames)), 9).await;
-        assert!(matches!(broken, Err(Unread::Broken)));
+        assert!(matches!(broken, Err(Problem::BodyBroken)));
     }
 }

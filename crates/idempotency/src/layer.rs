@@ -2,11 +2,15 @@
 
 use std::sync::Arc;
 
+use bytes::Bytes;
 use http::request::Parts;
+use http_body::Body;
 use tenure_client::{Client, Name};
 use tenure_state_machine::Invalid;
 use tower_layer::Layer;
 
+use crate::body;
+use crate::problem::Refusal;
 use crate::service::Idempotent;
 use crate::settings::{IdempotencyBuilder, Settings};
 
@@ -38,6 +42,17 @@ impl IdempotencyLayer {
     /// [`Invalid`] if the key is not valid.
     pub fn name_of(&self, principal: &str, key: &str) -> Result<Name, Invalid> {
         self.settings.name(principal, key)
+    }
+
+    /// Reads a body as the layer does, for a service outside of it that needs the body first.
+    ///
+    /// # Errors
+    /// The layer's refusal of a body that is over its limit, or has broken off.
+    pub async fn read_body<B>(&self, body: B) -> Result<Bytes, Refusal>
+    where
+        B: Body<Error: Into<Box<dyn std::error::Error + Send + Sync>>>,
+    {
+        body::read(body, self.settings.request_limit).await.map_err(|problem| problem.refusal())
     }
 
     /// Stops starting handlers: covered requests get 503. Returns when all running handlers have

@@ -68,7 +68,8 @@
 //!   421 and 425 the lease ends as if the handler had never begun. After 408, 429, 5xx, an error of
 //!   the service or a panic of the handler, it ends as after a failed action. The client decides
 //!   what that means (`tenure_client::Lease::ending`): no trace of an earlier holder is lost. Then
-//!   the response, error or panic is passed on.
+//!   the response, error or panic is passed on. A response with a `tenure_client::Cause` among its
+//!   extensions is never stored, and its lease ends for that cause.
 //! - **ID5** A replay has the status, the stored header fields and the body of the first response,
 //!   byte for byte, but decoded if the retry does not accept its compression. When the ttl of the record has passed, the key counts as new.
 //! - **ID6** If the lease is lost, the handler's future is dropped before another request can steal

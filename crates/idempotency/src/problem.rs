@@ -2,6 +2,7 @@
 
 use std::borrow::Cow;
 
+use bytes::Bytes;
 use http::header::{CONTENT_TYPE, RETRY_AFTER};
 use http::{HeaderValue, Response, StatusCode};
 use serde::Serialize;
@@ -167,37 +168,31 @@ impl Problem {
         }
     }
 
-    /// The problem as a response.
-    pub(crate) fn response<B>(&self, settings: &Settings) -> Response<ReplyBody<B>> {
+    pub(crate) fn refusal(&self) -> Refusal {
         let Row { status, code, title, retryable, outcome } = self.row();
-        let refusal = Refusal {
-            r#type: format!("urn:tenure:problem:{code}"),
-            title,
-            status: status.as_u16(),
-            detail: self.detail(),
-            code,
+        Refusal {
             retryable,
-            outcome,
             response_status: if let Self::NotKept { response_status } = self {
                 *response_status
             } else {
                 None
             },
             expired: matches!(self, Self::Expired { .. }),
-        };
-        let shaped = settings.refusal.as_ref().and_then(|shape| guarded(|| shape(&refusal)));
-        let (kind, body) = shaped.unwrap_or_else(|| {
-            let body = serde_json::to_vec(&refusal).unwrap_or_default();
-            (HeaderValue::from_static("application/problem+json"), body.into())
-        });
-        let mut response = Response::new(ReplyBody::whole(body));
-        *response.status_mut() = status;
-        let headers = response.headers_mut();
-        headers.insert(CONTENT_TYPE, kind);
-        if let Some(retry_after_s) = self.retry_after_s() {
-            headers.insert(RETRY_AFTER, HeaderValue::from(retry_after_s));
+            retry_after_s: self.retry_after_s(),
+            ..Refusal::new(status, code, title, outcome, self.detail())
         }
-        response
+    }
+
+    /// The problem as a response.
+    pub(crate) fn response<B>(&self, settings: &Settings) -> Response<ReplyBody<B>> {
+        let refusal = self.refusal();
+        let shaped = settings.refusal.as_ref().and_then(|shape| guarded(|| shape(&refusal)));
+        let mut response = refusal.into_response();
+        if let Some((kind, body)) = shaped {
+            response.headers_mut().insert(CONTENT_TYPE, kind);
+            *response.body_mut() = body;
+        }
+        response.map(ReplyBody::whole)
     }
 }
 
@@ -225,4 +220,44 @@ pub struct Refusal {
     /// With `in_progress`: whether the record waits for an operator.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub expired: bool,
+    #[serde(skip)]
+    retry_after_s: Option<u64>,
+}
+
+impl Refusal {
+    /// A problem of a service around the layer, in the same form. With a 5xx it is retryable.
+    #[must_use]
+    pub fn new(
+        status: StatusCode,
+        code: &'static str,
+        title: &'static str,
+        outcome: Outcome,
+        detail: impl Into<Cow<'static, str>>,
+    ) -> Self {
+        Self {
+            r#type: format!("urn:tenure:problem:{code}"),
+            title,
+            status: status.as_u16(),
+            detail: detail.into(),
+            code,
+            retryable: status.is_server_error(),
+            outcome,
+            response_status: None,
+            expired: false,
+            retry_after_s: (status == StatusCode::SERVICE_UNAVAILABLE).then_some(1),
+        }
+    }
+
+    /// The problem as a response, which has it among its extensions.
+    #[must_use]
+    pub fn into_response(self) -> Response<Bytes> {
+        let mut response = Response::new(serde_json::to_vec(&self).unwrap_or_default().into());
+        *response.status_mut() =
+            self.status.try_into().unwrap_or(StatusCode::INTERNAL_SERVER_ERROR);
+        let headers = response.headers_mut();
+        headers.insert(CONTENT_TYPE, HeaderValue::from_static("application/problem+json"));
+        headers.extend(self.retry_after_s.map(|seconds| (RETRY_AFTER, HeaderValue::from(seconds))));
+        response.extensions_mut().insert(self);
+        response
+    }
 }

@@ -95,8 +95,11 @@ async fn conclude<S, B, R>(
             let _ = answer.send(Ok(Ok(marked(response, recorded.is_ok()))));
         }
         Ended::Returned(Returned::Unstored(returned)) => {
-            let status = returned.as_ref().ok().map(Response::status);
-            end(lease, status.map_or(Cause::Failed, status::cause)).await;
+            let cause = returned.as_ref().map_or(Cause::Failed, |response| {
+                let given = response.extensions().get().copied();
+                given.unwrap_or_else(|| status::cause(response.status()))
+            });
+            end(lease, cause).await;
             let _ = answer.send(Ok(returned));
         }
         Ended::Panicked(panic) => {
@@ -154,7 +157,8 @@ async fn judge<R: Body<Data = Bytes>, E>(
     let mark = |why| stored::mark(head.status, why);
     // `None` if the user's function has panicked.
     let by_status = guarded(|| (settings.stores)(head.status));
-    if by_status == Some(false) && settings.stores_if.is_none() {
+    let has_cause = head.extensions.get::<Cause>().is_some();
+    if has_cause || (by_status == Some(false) && settings.stores_if.is_none()) {
         return Returned::Unstored(Ok(Response::from_parts(head, ReplyBody::through(body))));
     }
     let gathered = AssertUnwindSafe(gather(body, settings.response_limit)).catch_unwind();

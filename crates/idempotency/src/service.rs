@@ -16,7 +16,7 @@ use tokio::sync::{OwnedSemaphorePermit, TryAcquireError};
 use tower_service::Service;
 use tracing::{debug, error};
 
-use crate::body::{self, ReplyBody, Unread};
+use crate::body::{self, ReplyBody};
 use crate::coding::Coding;
 use crate::fingerprint;
 use crate::key;
@@ -92,8 +92,11 @@ fn covered(settings: &Settings, parts: &Parts) -> Result<Option<Name>, Problem> 
     if !settings.methods.contains(&parts.method) {
         return Ok(None);
     }
-    let Some(key) = key::read(&parts.headers, settings.is_strict).map_err(Problem::KeyMalformed)?
-    else {
+    let key = match &settings.key {
+        Some(key) => key(parts),
+        None => key::read(&parts.headers, settings.is_strict).map_err(Problem::KeyMalformed)?,
+    };
+    let Some(key) = key else {
         return if settings.is_required { Err(Problem::KeyMissing) } else { Ok(None) };
     };
     let principal = (settings.principal)(parts).filter(|principal| !principal.is_empty());
@@ -121,11 +124,7 @@ where
     B: Body,
     B::Error: Into<Box<dyn std::error::Error + Send + Sync>>,
 {
-    let limit = settings.request_limit;
-    let body = body::read(body, limit).await.map_err(|unread| match unread {
-        Unread::TooLarge => Problem::BodyTooLarge { limit },
-        Unread::Broken => Problem::BodyBroken,
-    })?;
+    let body = body::read(body, settings.request_limit).await?;
     let fingerprint = match &settings.identity {
         Some(identity) => fingerprint::of_identity(&identity(parts, &body)),
         None => fingerprint::of(parts, &body),

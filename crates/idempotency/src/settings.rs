@@ -31,6 +31,7 @@ pub const RUNNING: u32 = 1024;
 pub const RETRY_AFTER: Duration = Duration::from_secs(1);
 
 pub(crate) type Principal = dyn Fn(&Parts) -> Option<String> + Send + Sync;
+pub(crate) type Key = dyn Fn(&Parts) -> Option<String> + Send + Sync;
 pub(crate) type Stores = dyn Fn(StatusCode) -> bool + Send + Sync;
 pub(crate) type StoresIf = dyn Fn(&Response<Bytes>) -> bool + Send + Sync;
 pub(crate) type Strip = dyn Fn(&mut Response<Bytes>) + Send + Sync;
@@ -52,6 +53,7 @@ pub(crate) struct Settings {
     pub(crate) client: Client,
     service: String,
     pub(crate) principal: Box<Principal>,
+    pub(crate) key: Option<Box<Key>>,
     pub(crate) stores: Box<Stores>,
     pub(crate) stores_if: Option<Box<StoresIf>>,
     pub(crate) strip: Option<Box<Strip>>,
@@ -99,6 +101,7 @@ impl IdempotencyBuilder {
             client,
             service,
             principal,
+            key: None,
             stores: Box::new(status::is_final),
             stores_if: None,
             strip: None,
@@ -137,6 +140,13 @@ impl IdempotencyBuilder {
     /// takes a key without quotes, as most clients send it. Both forms of a key are the same key.
     pub fn strict(mut self) -> Self {
         self.0.is_strict = true;
+        self
+    }
+
+    /// Takes the key of a request from this function instead of `Idempotency-Key`, such as the id of a
+    /// webhook's delivery. It must be a valid key of a record.
+    pub fn key(mut self, key: impl Fn(&Parts) -> Option<String> + Send + Sync + 'static) -> Self {
+        self.0.key = Some(Box::new(key));
         self
     }
 
