@@ -15,7 +15,7 @@ use std::process::Command;
 use serde_json::Value;
 
 /// The crates of this workspace, each with those that it may depend on.
-const INNER: [(&str, &[&str]); 19] = [
+const INNER: [(&str, &[&str]); 20] = [
     ("tenure-state-machine", &[]),
     ("tenure-console", &[]),
     ("tenure-rocksdb", &[]),
@@ -25,6 +25,7 @@ const INNER: [(&str, &[&str]); 19] = [
     ("tenure-client", &["tenure-api", "tenure-state-machine", "tenure-transport"]),
     ("tenure-bench", &["tenure-api", "tenure-client", "tenure-state-machine", "tenure-transport"]),
     ("tenure-idempotency", &["tenure-client", "tenure-state-machine"]),
+    ("tenure-proxy", &["tenure-api", "tenure-client", "tenure-idempotency", "tenure-transport"]),
     (
         "tenure-network",
         &[
@@ -54,6 +55,7 @@ const INNER: [(&str, &[&str]); 19] = [
             "tenure-checkers",
             "tenure-client",
             "tenure-network",
+            "tenure-proxy",
             "tenure-state-machine",
             "tenure-storage",
             "tenure-testing",
@@ -132,7 +134,7 @@ const LAYERS: [(&str, &[&str]); 2] = [
             "node",
         ],
     ),
-    ("server", &["cli", "run", "pki", "node", "init", "doctor", "dev", "commands"]),
+    ("server", &["cli", "run", "pki", "node", "proxy", "init", "doctor", "dev", "commands"]),
 ];
 
 /// The files that use a higher layer: which one, and why.
@@ -167,6 +169,7 @@ const ONLY: [(&str, &[&str]); 10] = [
             "tenure-client",
             "tenure-idempotency",
             "tenure-network",
+            "tenure-proxy",
             "tenure",
             "tenure-bench",
             "tenure-testing",
@@ -178,7 +181,7 @@ const ONLY: [(&str, &[&str]); 10] = [
         ],
     ),
     ("turmoil", &["tenure-simulation"]),
-    ("prometheus-client", &["tenure-storage", "tenure-network"]),
+    ("prometheus-client", &["tenure-storage", "tenure-network", "tenure-proxy"]),
     ("libc", &["tenure-preload"]),
 ];
 

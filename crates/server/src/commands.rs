@@ -24,6 +24,7 @@ use crate::dev::{self, bench, chaos, demo, replay};
 use crate::doctor;
 use crate::init::{self, cert};
 use crate::node::{self, config, lost_admin};
+use crate::proxy;
 use crate::run::exec::{Become, become_command};
 use crate::run::watcher::{Watch, watch};
 use crate::run::{self, recorded};
@@ -116,6 +117,12 @@ pub(crate) enum Command {
     /// The result of another program is printed as it is.
     #[command(after_help = "Example:\n  tenure output cron report-2026-12-01")]
     Output(recorded::Args),
+    /// Run the requests of any HTTP service once: Idempotency-Key and webhooks, without code
+    ///
+    /// A reverse proxy before one upstream. The first request with a key is forwarded, and its
+    /// retries get the same response, through any proxy of the service. Other requests pass through.
+    /// SIGTERM drains it, and SIGHUP reads its settings, secrets and certificates again.
+    Proxy(Box<proxy::Args>),
     /// Start a command, and stop it when its lease ends; started by `tenure run`
     #[command(hide = true)]
     Watch(Watch),
@@ -232,6 +239,7 @@ impl Cli {
             Command::Record(command) => block_on(Threads::One, command.run(format)),
             Command::Run(args) => block_on(Threads::One, args.run()),
             Command::Output(args) => block_on(Threads::One, args.run()),
+            Command::Proxy(args) => block_on(Threads::Many, proxy::run(*args, format)),
             Command::Watch(job) => block_on(Threads::One, watch(job)),
             Command::Become(job) => Ok(become_command(&job)),
             Command::Status(status) => block_on(Threads::One, status.run(format)),

@@ -6,6 +6,7 @@
 //! - `run`: `tenure run`, which runs a command once
 //! - `pki`: certificates, and a cluster's own CA
 //! - `node`: `tenure server`, with its settings, TLS, log, audit and traces
+//! - `proxy`: `tenure proxy`, with its flags and its file
 //! - `init`: makes a secured cluster, and renews its certificates
 //! - `doctor`: checks a node and its machine
 //! - `dev`: clusters on one machine, for `dev`, `demo`, `chaos` and `bench`; and `replay`
@@ -28,6 +29,7 @@ mod doctor;
 mod init;
 mod node;
 mod pki;
+mod proxy;
 mod run;
 
 fn main() -> ExitCode {

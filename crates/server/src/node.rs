@@ -116,7 +116,7 @@ fn log_filter(config: &Config) -> anyhow::Result<EnvFilter> {
         .with_context(|| format!("log_level {:?} is no filter", config.log_level))
 }
 
-fn trace(filter: EnvFilter, format: LogFormat, log: &Arc<Log>) {
+pub(crate) fn trace(filter: EnvFilter, format: LogFormat, log: &Arc<Log>) {
     let lines = tracing_subscriber::fmt().with_env_filter(filter).with_writer(Arc::clone(log));
     match format {
         LogFormat::Text => lines.with_ansi(false).init(),

@@ -6,7 +6,7 @@ use clap::Command;
 
 const GROUPS: [(&str, &[&str]); 6] = [
     ("Commands to try it", &["dev", "demo"]),
-    ("Commands for scripts and cron", &["run", "output"]),
+    ("Commands for scripts, cron and HTTP services", &["run", "output", "proxy"]),
     (
         "Commands for records",
         &[

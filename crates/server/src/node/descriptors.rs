@@ -11,7 +11,7 @@ const EIGHTHS: usize = 8;
 
 /// Raises the limit of file descriptors to its maximum, and returns it. The default is low only
 /// because of programs that use `select`.
-pub(super) fn raise_descriptors() -> usize {
+pub(crate) fn raise_descriptors() -> usize {
     let limit = getrlimit(Resource::Nofile);
     // If this is not allowed, the old limit stays.
     let _ = setrlimit(Resource::Nofile, Rlimit { current: limit.maximum, ..limit });

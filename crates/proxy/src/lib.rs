@@ -1,0 +1,43 @@
+//! A reverse proxy that makes the requests of an HTTP service run once: `tenure proxy`.
+//!
+//! It is [`tenure_idempotency`]'s layer with a handler that forwards. So its answers and records are
+//! those of the middleware in every language. `docs/use/proxy.md` is its manual.
+//!
+//! A request passes these modules in turn:
+//!
+//! - `listen`: connections, their limits, TLS and the drain
+//! - `fields`: removes the header fields that the caller has no say in
+//! - `routes`: finds the route that covers it; without one, it passes through
+//! - `principal` or `webhook`: who has sent it, and for a webhook its key
+//! - `covered`: the layer, and what the upstream's answer means for the lease
+//! - `upstream`: the pooled client, and upgrades
+//!
+//! # Invariants
+//!
+//! - **X1** A request goes only to the configured upstream, whatever its target and Host say.
+//! - **X2** A path that an upstream may read as a covered route does not pass through.
+//! - **X3** Nothing is acquired or replayed before the caller is authenticated, or the signature of
+//!   a delivery is verified.
+//! - **X4** Once a byte of a request may have reached the upstream, only the upstream's own answer
+//!   can release the lease. After a timeout or a reset the lease is kept.
+
+mod admin;
+mod body;
+mod covered;
+mod fields;
+mod listen;
+mod metrics;
+mod principal;
+mod problem;
+mod proxy;
+mod routes;
+mod settings;
+mod upstream;
+mod webhook;
+
+pub use listen::CallerTls;
+pub use principal::Principal;
+pub use proxy::Proxy;
+pub use settings::{Mode, Route, Settings};
+pub use upstream::Url;
+pub use webhook::{Encoding, Hash, KeySource, Scheme, Webhook};

@@ -1,0 +1,182 @@
+//! The connections of callers: their limits, TLS, and their end.
+
+use std::convert::Infallible;
+use std::net::SocketAddr;
+use std::pin::pin;
+use std::sync::Arc;
+use std::time::Duration;
+
+use http::header::CONNECTION;
+use http::{HeaderValue, Request};
+use hyper::body::Incoming;
+use hyper::server::conn::http1;
+use hyper::service::service_fn;
+use hyper_util::rt::{TokioIo, TokioTimer};
+use prometheus_client::metrics::gauge::Gauge;
+use rustls::ServerConfig;
+use rustls::pki_types::pem::PemObject as _;
+use rustls::pki_types::{CertificateDer, PrivateKeyDer};
+use tenure_api::input;
+use tenure_client::Invalid;
+use tokio::io::{AsyncRead, AsyncWrite};
+use tokio::net::{TcpListener, TcpStream};
+use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+use tokio::time::{sleep, timeout};
+use tokio_rustls::TlsAcceptor;
+use tokio_util::task::TaskTracker;
+use tracing::{debug, warn};
+
+use crate::body::Body;
+use crate::fields::Caller;
+use crate::problem::Problem;
+use crate::proxy::Proxy;
+
+/// Time for the handshake of TLS, and for a connection over the limit to get its refusal.
+const HANDSHAKE: Duration = Duration::from_secs(5);
+/// Time for the head of a request, and the longest pause between two. Load balancers keep an idle
+/// connection for a minute, and should be the ones who close it.
+const HEAD: Duration = Duration::from_secs(75);
+/// Most bytes in the head of a request.
+const HEAD_BYTES: usize = 64 * 1024;
+/// Most connections over the limit that are being told so. Further ones are closed.
+const REFUSALS: usize = 128;
+/// Pause after a connection could not be accepted, as for want of descriptors.
+const PAUSE: Duration = Duration::from_millis(100);
+
+/// The certificate that callers are shown.
+#[derive(Debug, Clone)]
+pub struct CallerTls(Arc<ServerConfig>);
+
+impl CallerTls {
+    /// Takes a chain and its key, in PEM.
+    ///
+    /// # Errors
+    /// [`Invalid`] if one cannot be read, or they do not belong together.
+    pub fn new(chain: &[u8], key: &[u8]) -> Result<Self, Invalid> {
+        let chain = input::pem(chain);
+        let chain: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(chain.as_bytes()).collect();
+        let chain = chain.ok().filter(|chain| !chain.is_empty());
+        let chain =
+            chain.ok_or_else(|| Invalid::argument("tls_cert", "must have certificates in PEM"))?;
+        let key = PrivateKeyDer::from_pem_slice(input::pem(key).as_bytes());
+        let key = key.map_err(|_| {
+            Invalid::argument("tls_key", "must have a key in PEM, without a password")
+        })?;
+        let provider = Arc::new(rustls::crypto::aws_lc_rs::default_provider());
+        let mut config = ServerConfig::builder_with_provider(provider)
+            .with_safe_default_protocol_versions()
+            .and_then(|builder| builder.with_no_client_auth().with_single_cert(chain, key))
+            .map_err(|error| {
+                Invalid::argument("tls_key", format!("must belong to tls_cert: {error}"))
+            })?;
+        config.alpn_protocols = vec![b"http/1.1".to_vec()];
+        Ok(Self(Arc::new(config)))
+    }
+}
+
+/// The slot of a connection. A tunnel keeps it after its upgrade.
+#[derive(Debug)]
+pub(crate) struct Slot {
+    _permit: OwnedSemaphorePermit,
+    open: Gauge,
+}
+
+impl Drop for Slot {
+    fn drop(&mut self) {
+        self.open.dec();
+    }
+}
+
+pub(crate) async fn accept(listener: &TcpListener) -> (TcpStream, SocketAddr) {
+    loop {
+        match listener.accept().await {
+            Ok(accepted) => return accepted,
+            Err(error) => warn!(%error, "a connection cannot be accepted"),
+        }
+        sleep(PAUSE).await;
+    }
+}
+
+/// Serves callers until it is dropped. Their connections go on in `connections`.
+pub(crate) async fn listen(
+    listener: TcpListener,
+    limit: usize,
+    proxy: &Proxy,
+    connections: &TaskTracker,
+) -> Infallible {
+    let slots = Arc::new(Semaphore::new(limit.min(Semaphore::MAX_PERMITS)));
+    let refusals = Arc::new(Semaphore::new(REFUSALS));
+    loop {
+        let (stream, peer) = accept(&listener).await;
+        let proxy = proxy.clone();
+        if let Ok(permit) = Arc::clone(&slots).try_acquire_owned() {
+            let open = proxy.metrics.connections.clone();
+            open.inc();
+            connections.spawn(connect(
+                stream,
+                peer,
+                proxy,
+                Some(Arc::new(Slot { _permit: permit, open })),
+            ));
+            continue;
+        }
+        proxy.metrics.refused_connections.inc();
+        if let Ok(permit) = Arc::clone(&refusals).try_acquire_owned() {
+            connections.spawn(async move {
+                let _permit = permit;
+                let _ = timeout(HANDSHAKE, connect(stream, peer, proxy, None)).await;
+            });
+        }
+    }
+}
+
+async fn connect(stream: TcpStream, peer: SocketAddr, proxy: Proxy, slot: Option<Arc<Slot>>) {
+    // Without it, small answers are only slower.
+    let _ = stream.set_nodelay(true);
+    let tls = proxy.tls();
+    let caller = Caller { address: peer.ip(), has_tls: tls.is_some() };
+    let Some(CallerTls(config)) = tls else {
+        return Box::pin(serve(stream, caller, proxy, slot)).await;
+    };
+    let accepted = timeout(HANDSHAKE, Box::pin(TlsAcceptor::from(config).accept(stream))).await;
+    match accepted.unwrap_or_else(|late| Err(late.into())) {
+        Ok(stream) => Box::pin(serve(stream, caller, proxy, slot)).await,
+        Err(error) => debug!(%peer, %error, "a handshake has failed"),
+    }
+}
+
+/// Without a slot, the first request is refused.
+async fn serve(
+    stream: impl AsyncRead + AsyncWrite + Unpin + Send + 'static,
+    caller: Caller,
+    proxy: Proxy,
+    slot: Option<Arc<Slot>>,
+) {
+    let drain = proxy.drain.child_token();
+    let service = service_fn(move |request: Request<Incoming>| {
+        let request = request.map(Body::of_caller);
+        let (proxy, slot) = (proxy.clone(), slot.clone());
+        async move {
+            let Some(slot) = slot else {
+                let mut refusal = Problem::TooManyConnections.response();
+                refusal.headers_mut().insert(CONNECTION, HeaderValue::from_static("close"));
+                return Ok(refusal);
+            };
+            Ok::<_, Infallible>(proxy.answer(request, caller, slot).await)
+        }
+    });
+    let mut http = http1::Builder::new();
+    http.timer(TokioTimer::new()).header_read_timeout(HEAD).max_buf_size(HEAD_BYTES);
+    let mut connection = pin!(http.serve_connection(TokioIo::new(stream), service).with_upgrades());
+    let ended = tokio::select! {
+        biased;
+        ended = &mut connection => ended,
+        () = drain.cancelled() => {
+            connection.as_mut().graceful_shutdown();
+            connection.await
+        }
+    };
+    if let Err(error) = ended {
+        debug!(peer = %caller.address, %error, "connection closed");
+    }
+}

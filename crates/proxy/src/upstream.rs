@@ -1,0 +1,214 @@
+//! The pooled client of the upstream, and of the authentication service.
+
+use std::error::Error as _;
+use std::io;
+use std::pin::Pin;
+use std::str::FromStr;
+use std::sync::Arc;
+use std::task::{Context, Poll};
+use std::time::Duration;
+
+use http::header::UPGRADE;
+use http::uri::{Authority, PathAndQuery, Scheme};
+use http::{HeaderValue, Request, Response, StatusCode, Uri, Version};
+use hyper::rt::{Read, ReadBufCursor, Write};
+use hyper_util::client::legacy::connect::{Connected, Connection};
+use hyper_util::client::legacy::{Client, Error};
+use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
+use tenure_api::input::Address;
+use tenure_client::{ClientTls, Invalid};
+use tenure_transport::{Dialler, Dialling, Socket};
+use tokio::io::copy_bidirectional;
+use tokio::net::TcpStream;
+use tokio::time::timeout;
+use tracing::warn;
+
+use crate::body::Body;
+use crate::fields;
+use crate::problem::Problem;
+
+/// Time to open a connection, with its TLS.
+const CONNECT: Duration = Duration::from_secs(5);
+/// A request on a connection that the upstream is just closing has an unknown outcome. Servers close
+/// an idle one after two seconds or more, so the proxy does it first.
+const IDLE: Duration = Duration::from_secs(1);
+
+/// An `http` or `https` URL.
+#[derive(Debug, Clone)]
+pub struct Url {
+    scheme: Scheme,
+    /// With its port.
+    authority: Authority,
+    pub(crate) path: PathAndQuery,
+}
+
+impl FromStr for Url {
+    type Err = String;
+
+    fn from_str(text: &str) -> Result<Self, String> {
+        let text = tenure_api::input::trim(text);
+        let host_at = text.find("://").map_or(0, |at| at + 3);
+        let path_at = text.match_indices('/').map(|(at, _)| at).find(|at| *at >= host_at);
+        let (origin, path) = text.split_at(path_at.unwrap_or(text.len()));
+        let address = origin.parse::<Address>().map_err(|error| error.to_string())?;
+        let authority = format!("{}:{}", address.host, address.port);
+        Ok(Self {
+            scheme: if address.is_https { Scheme::HTTPS } else { Scheme::HTTP },
+            authority: authority.parse().map_err(|_| "its host is not valid")?,
+            path: (if path.is_empty() { "/" } else { path })
+                .parse()
+                .map_err(|_| "its path is not valid")?,
+        })
+    }
+}
+
+/// One server, and the connections to it.
+#[derive(Debug, Clone)]
+pub(crate) struct Upstream {
+    url: Url,
+    client: Client<Connector, Body>,
+}
+
+impl Upstream {
+    pub(crate) fn new(url: Url, tls: Option<&ClientTls>) -> Result<Self, Invalid> {
+        let net: Arc<dyn Dialler> = if url.scheme == Scheme::HTTPS {
+            let tls = tls.cloned().map_or_else(|| ClientTls::new(None), Ok);
+            let tls = tls.map_err(|error| Invalid::argument("upstream_ca", error.to_string()))?;
+            Arc::new(tls.over(Arc::new(PatientTcp)))
+        } else {
+            Arc::new(PatientTcp)
+        };
+        let client = Client::builder(TokioExecutor::new())
+            .pool_timer(TokioTimer::new())
+            .pool_idle_timeout(IDLE)
+            .build(Connector { net, address: url.authority.clone() });
+        Ok(Self { url, client })
+    }
+
+    /// Sends a request once. Of its target, only path and query count (X1).
+    pub(crate) async fn send(&self, mut request: Request<Body>) -> Result<Response<Body>, Problem> {
+        let mut target = std::mem::take(request.uri_mut()).into_parts();
+        target.scheme = Some(self.url.scheme.clone());
+        target.authority = Some(self.url.authority.clone());
+        *request.uri_mut() = Uri::from_parts(target).map_err(|_| Problem::TargetInvalid)?;
+        *request.version_mut() = Version::HTTP_11;
+        let mut response =
+            self.client.request(request).await.map_err(|error| self.failed(&error))?;
+        let protocol = response.headers().get(UPGRADE).cloned();
+        fields::outbound(response.headers_mut());
+        if let (StatusCode::SWITCHING_PROTOCOLS, Some(protocol)) = (response.status(), protocol) {
+            fields::upgrade_to(response.headers_mut(), protocol);
+        }
+        *response.version_mut() = Version::HTTP_11;
+        Ok(response.map(Body::new))
+    }
+
+    /// Sends a request that asks for another protocol. If the upstream agrees, the connections are
+    /// joined, and `slot` is held until they end.
+    pub(crate) async fn upgrade(
+        &self,
+        mut request: Request<Body>,
+        protocol: HeaderValue,
+        slot: impl Send + 'static,
+    ) -> Result<Response<Body>, Problem> {
+        fields::upgrade_to(request.headers_mut(), protocol);
+        let caller = hyper::upgrade::on(&mut request);
+        let mut response = self.send(request).await?;
+        if response.status() == StatusCode::SWITCHING_PROTOCOLS {
+            let upstream = hyper::upgrade::on(&mut response);
+            tokio::spawn(async move {
+                let _slot = slot;
+                if let Ok((caller, upstream)) = tokio::try_join!(caller, upstream) {
+                    let (mut caller, mut upstream) = (TokioIo::new(caller), TokioIo::new(upstream));
+                    // Both ends learn of an error by the end of their connection.
+                    drop(copy_bidirectional(&mut caller, &mut upstream).await);
+                }
+            });
+        }
+        Ok(response)
+    }
+
+    /// X4.
+    fn failed(&self, error: &Error) -> Problem {
+        let causes = std::iter::successors(error.source(), |cause| (*cause).source());
+        let cause = causes.last().map_or_else(|| error.to_string(), ToString::to_string);
+        warn!(server = %self.url.authority, cause, "a request has failed");
+        if error.is_connect() { Problem::UpstreamUnreachable } else { Problem::UpstreamBroke }
+    }
+}
+
+/// TCP without the time limits of a cluster's connections: a server may stop reading for long.
+#[derive(Debug)]
+struct PatientTcp;
+
+impl Dialler for PatientTcp {
+    fn dial<'a>(&'a self, address: &'a str) -> Dialling<'a> {
+        Box::pin(async move {
+            let stream = TcpStream::connect(address).await?;
+            stream.set_nodelay(true)?;
+            Ok(stream.into())
+        })
+    }
+}
+
+#[derive(Debug, Clone)]
+struct Connector {
+    net: Arc<dyn Dialler>,
+    address: Authority,
+}
+
+impl tower_service::Service<Uri> for Connector {
+    type Response = Stream;
+    type Error = io::Error;
+    type Future = Pin<Box<dyn Future<Output = io::Result<Stream>> + Send>>;
+
+    fn poll_ready(&mut self, _: &mut Context<'_>) -> Poll<io::Result<()>> {
+        Poll::Ready(Ok(()))
+    }
+
+    fn call(&mut self, _: Uri) -> Self::Future {
+        let Self { net, address } = self.clone();
+        Box::pin(async move {
+            let socket = timeout(CONNECT, net.dial(address.as_str())).await??;
+            Ok(Stream(TokioIo::new(socket)))
+        })
+    }
+}
+
+/// A socket as hyper's pool wants it.
+#[derive(Debug)]
+struct Stream(TokioIo<Socket>);
+
+impl Connection for Stream {
+    fn connected(&self) -> Connected {
+        Connected::new()
+    }
+}
+
+impl Read for Stream {
+    fn poll_read(
+        mut self: Pin<&mut Self>,
+        context: &mut Context<'_>,
+        buffer: ReadBufCursor<'_>,
+    ) -> Poll<io::Result<()>> {
+        Pin::new(&mut self.0).poll_read(context, buffer)
+    }
+}
+
+impl Write for Stream {
+    fn poll_write(
+        mut self: Pin<&mut Self>,
+        context: &mut Context<'_>,
+        bytes: &[u8],
+    ) -> Poll<io::Result<usize>> {
+        Pin::new(&mut self.0).poll_write(context, bytes)
+    }
+
+    fn poll_flush(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
+        Pin::new(&mut self.0).poll_flush(context)
+    }
+
+    fn poll_shutdown(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
+        Pin::new(&mut self.0).poll_shutdown(context)
+    }
+}

@@ -1,0 +1,243 @@
+//! Verifies the signature of a delivery, and finds its key (X3).
+
+use std::fmt;
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
+
+use aws_lc_rs::constant_time::verify_slices_are_equal;
+use aws_lc_rs::hmac;
+use base64::Engine as _;
+use base64::engine::general_purpose::{STANDARD_NO_PAD, URL_SAFE_NO_PAD};
+use http::{HeaderMap, HeaderName};
+use serde_json::Value;
+use tenure_client::Invalid;
+
+use crate::fields::only;
+use crate::problem::Problem;
+
+/// How far the time of a signature may be from the clock by default, as in the senders' libraries.
+const TOLERANCE: Duration = Duration::from_secs(5 * 60);
+
+/// How a sender signs its deliveries.
+#[derive(Debug, Clone)]
+#[non_exhaustive]
+pub enum Scheme {
+    /// Standard Webhooks, with a symmetric secret.
+    Standard,
+    /// Stripe.
+    Stripe,
+    /// An HMAC of the body alone.
+    Hmac {
+        /// The field with the signature. It may begin with the name of the hash and `=`.
+        header: HeaderName,
+        /// The hash of the HMAC.
+        hash: Hash,
+        /// How the signature is written.
+        encoding: Encoding,
+        /// Where the key is.
+        key: KeySource,
+    },
+}
+
+impl Scheme {
+    /// GitHub.
+    #[must_use]
+    pub fn github() -> Self {
+        Self::Hmac {
+            header: HeaderName::from_static("x-hub-signature-256"),
+            hash: Hash::Sha256,
+            encoding: Encoding::Hex,
+            key: KeySource::Header(HeaderName::from_static("x-github-delivery")),
+        }
+    }
+}
+
+/// The hash of an HMAC.
+#[derive(Debug, Clone, Copy)]
+#[non_exhaustive]
+#[expect(missing_docs, reason = "the names are the standard ones")]
+pub enum Hash {
+    Sha1,
+    Sha256,
+    Sha512,
+}
+
+impl Hash {
+    fn name_and_algorithm(self) -> (&'static str, hmac::Algorithm) {
+        match self {
+            Self::Sha1 => ("sha1=", hmac::HMAC_SHA1_FOR_LEGACY_USE_ONLY),
+            Self::Sha256 => ("sha256=", hmac::HMAC_SHA256),
+            Self::Sha512 => ("sha512=", hmac::HMAC_SHA512),
+        }
+    }
+}
+
+/// How a signature is written.
+#[derive(Debug, Clone, Copy)]
+#[non_exhaustive]
+pub enum Encoding {
+    /// In either case.
+    Hex,
+    /// In either alphabet, with or without padding.
+    Base64,
+}
+
+impl Encoding {
+    fn decode(self, text: &str) -> Option<Vec<u8>> {
+        match self {
+            Self::Hex => {
+                let digit = |digit: &u8| char::from(*digit).to_digit(16);
+                let byte = |pair: &[u8]| {
+                    u8::try_from(digit(pair.first()?)? * 16 + digit(pair.get(1)?)?).ok()
+                };
+                text.as_bytes().chunks(2).map(byte).collect()
+            }
+            Self::Base64 => {
+                let text = text.trim_end_matches('=');
+                STANDARD_NO_PAD.decode(text).or_else(|_| URL_SAFE_NO_PAD.decode(text)).ok()
+            }
+        }
+    }
+}
+
+/// Where a delivery has its key.
+#[derive(Debug, Clone)]
+#[non_exhaustive]
+pub enum KeySource {
+    /// In this header field.
+    Header(HeaderName),
+    /// At this JSON pointer in the body.
+    Json(String),
+}
+
+/// A sender's scheme, and its secrets.
+#[derive(Clone)]
+pub struct Webhook {
+    scheme: Scheme,
+    secrets: Vec<hmac::Key>,
+    tolerance: Duration,
+}
+
+impl fmt::Debug for Webhook {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Webhook").field("scheme", &self.scheme).finish_non_exhaustive()
+    }
+}
+
+/// What the header fields of a delivery claim.
+struct Claim<'a> {
+    /// What is signed before the body.
+    preamble: String,
+    signatures: Vec<Vec<u8>>,
+    /// Seconds since 1970.
+    time: Option<&'a str>,
+}
+
+impl Webhook {
+    /// A delivery may be signed with any of the secrets, so that they can be rotated.
+    ///
+    /// # Errors
+    /// [`Invalid`] if there is no secret, or one of another form. It does not show the secret.
+    pub fn new(
+        scheme: Scheme,
+        secrets: &[String],
+        tolerance: Option<Duration>,
+    ) -> Result<Self, Invalid> {
+        let hash = if let Scheme::Hmac { hash, .. } = scheme { hash } else { Hash::Sha256 };
+        let key = |secret: &String| {
+            let bytes = match scheme {
+                Scheme::Standard => Encoding::Base64.decode(secret.trim_start_matches("whsec_")),
+                Scheme::Stripe => secret.starts_with("whsec_").then(|| secret.as_bytes().to_vec()),
+                Scheme::Hmac { .. } => Some(secret.as_bytes().to_vec()),
+            };
+            let bytes = bytes.filter(|bytes| !bytes.is_empty())?;
+            Some(hmac::Key::new(hash.name_and_algorithm().1, &bytes))
+        };
+        let wrong = |reason| Invalid::argument("secret_file", reason);
+        let secrets: Vec<_> = secrets.iter().map(key).collect::<Option<_>>().ok_or_else(|| {
+            wrong("must have one secret on each line, as the sender shows it: whsec_...")
+        })?;
+        if secrets.is_empty() {
+            return Err(wrong("has no secret"));
+        }
+        Ok(Self { scheme, secrets, tolerance: tolerance.unwrap_or(TOLERANCE) })
+    }
+
+    /// The key of a delivery whose signature is right.
+    #[expect(clippy::disallowed_methods, reason = "senders sign the time of their wall clocks")]
+    pub(crate) fn verify(&self, fields: &HeaderMap, body: &[u8]) -> Result<String, Problem> {
+        let claim = self.claim(fields).ok_or(Problem::SignatureInvalid)?;
+        if !self.secrets.iter().any(|secret| claim.is_signed_with(secret, body)) {
+            return Err(Problem::SignatureInvalid);
+        }
+        let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_secs();
+        let is_recent = |time: u64| time.abs_diff(now) <= self.tolerance.as_secs();
+        if !claim.time.is_none_or(|time| time.parse().is_ok_and(is_recent)) {
+            return Err(Problem::SignatureExpired);
+        }
+        self.key(fields, body).ok_or(Problem::DeliveryIdMissing)
+    }
+
+    fn claim<'a>(&self, fields: &'a HeaderMap) -> Option<Claim<'a>> {
+        Some(match &self.scheme {
+            Scheme::Standard => {
+                let (id, time) = (only(fields, "webhook-id")?, only(fields, "webhook-timestamp")?);
+                let signatures = only(fields, "webhook-signature")?.split(' ');
+                let signatures =
+                    signatures.filter_map(|one| Encoding::Base64.decode(one.strip_prefix("v1,")?));
+                Claim {
+                    preamble: format!("{id}.{time}."),
+                    signatures: signatures.collect(),
+                    time: Some(time),
+                }
+            }
+            Scheme::Stripe => {
+                let items = only(fields, "stripe-signature")?.split(',').map(str::trim);
+                let time = items.clone().find_map(|item| item.strip_prefix("t="))?;
+                let signatures =
+                    items.filter_map(|item| Encoding::Hex.decode(item.strip_prefix("v1=")?));
+                Claim {
+                    preamble: format!("{time}."),
+                    signatures: signatures.collect(),
+                    time: Some(time),
+                }
+            }
+            Scheme::Hmac { header, hash, encoding, .. } => {
+                let text = only(fields, header.as_str())?;
+                let text = text.strip_prefix(hash.name_and_algorithm().0).unwrap_or(text);
+                Claim {
+                    preamble: String::new(),
+                    signatures: vec![encoding.decode(text)?],
+                    time: None,
+                }
+            }
+        })
+    }
+
+    fn key(&self, fields: &HeaderMap, body: &[u8]) -> Option<String> {
+        let in_field = |name| only(fields, name).map(str::to_owned);
+        match &self.scheme {
+            Scheme::Standard => in_field("webhook-id"),
+            Scheme::Stripe => in_json(body, "/id"),
+            Scheme::Hmac { key: KeySource::Header(name), .. } => in_field(name.as_str()),
+            Scheme::Hmac { key: KeySource::Json(pointer), .. } => in_json(body, pointer),
+        }
+    }
+}
+
+impl Claim<'_> {
+    fn is_signed_with(&self, secret: &hmac::Key, body: &[u8]) -> bool {
+        let mut context = hmac::Context::with_key(secret);
+        context.update(self.preamble.as_bytes());
+        context.update(body);
+        let right = context.sign();
+        self.signatures.iter().any(|given| verify_slices_are_equal(given, right.as_ref()).is_ok())
+    }
+}
+
+/// A text or an integer. Any other number may have lost digits, and two events would share it.
+fn in_json(body: &[u8], pointer: &str) -> Option<String> {
+    let document: Value = serde_json::from_slice(body).ok()?;
+    let value = document.pointer(pointer)?;
+    let integer = || value.as_number().filter(|number| !number.is_f64()).map(ToString::to_string);
+    value.as_str().map(str::to_owned).or_else(integer)
+}

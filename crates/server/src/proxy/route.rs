@@ -1,0 +1,265 @@
+//! The settings of one route of a proxy, as flags and as a table of its file.
+
+use std::fmt::Display;
+use std::path::PathBuf;
+use std::str::FromStr;
+use std::time::Duration;
+
+use hyper::Method;
+use hyper::header::HeaderName;
+use serde::{Deserialize, Deserializer};
+use tenure_api::input::{list, trim};
+use tenure_client::Invalid;
+use tenure_proxy::{Encoding, Hash, KeySource, Mode, Principal, Route, Scheme, Webhook};
+
+use crate::cli::durations::Millis;
+use crate::cli::input;
+
+#[derive(Debug, Clone, Default, PartialEq, Eq, clap::Args, Deserialize)]
+#[serde(default, deny_unknown_fields)]
+#[command(next_help_heading = "Route")]
+pub(super) struct RouteSettings {
+    /// Cover this path and all below it [default: /]
+    #[arg(long, value_name = "PREFIX")]
+    path: Option<String>,
+    /// Cover these methods [default: POST,PATCH; for webhooks also PUT]
+    #[arg(long, value_name = "METHOD,..")]
+    #[serde(deserialize_with = "input::texts")]
+    methods: Vec<String>,
+    /// How long retries wait after a crash of the proxy or an unknown outcome [default: 30s]
+    #[arg(long, value_name = "DURATION")]
+    lease: Option<String>,
+    /// How long a response is kept [default: 24h; for webhooks 7d]
+    #[arg(long, value_name = "DURATION")]
+    ttl: Option<String>,
+    /// How long a duplicate waits for the first response [default: 0s; for webhooks 8s]
+    #[arg(long, value_name = "DURATION")]
+    wait: Option<String>,
+    /// Time for the upstream's whole response [default: 60s]
+    #[arg(long, value_name = "DURATION")]
+    timeout: Option<String>,
+    /// Largest body of a request [default: 1048576]
+    #[arg(long, value_name = "BYTES")]
+    max_body: Option<usize>,
+    /// Most requests that run or wait at a time [default: 1024]
+    #[arg(long, value_name = "N")]
+    max_running: Option<u32>,
+
+    /// The caller is named in this field, by a gateway in front that has authenticated it
+    #[arg(long, value_name = "NAME", help_heading = "Idempotency-Key")]
+    principal_header: Option<String>,
+    /// The caller is named by this service, which is asked before each covered request
+    #[arg(long, value_name = "URL", help_heading = "Idempotency-Key")]
+    auth_url: Option<String>,
+    /// The field of its answer that names the caller [default: Tenure-Principal]
+    #[arg(long, value_name = "NAME", help_heading = "Idempotency-Key")]
+    auth_header: Option<String>,
+    /// All callers are one, and may read each other's responses
+    #[arg(long, help_heading = "Idempotency-Key")]
+    single_tenant: bool,
+    /// Let a request without a key pass through, instead of refusing it
+    #[arg(long, help_heading = "Idempotency-Key")]
+    optional: bool,
+
+    /// Requests are signed deliveries: standard, stripe, github or hmac
+    #[arg(long, value_name = "SENDER", help_heading = "Webhooks")]
+    webhook: Option<String>,
+    /// File with the signing secrets, one on each line; may be repeated
+    #[arg(long, value_name = "FILE", help_heading = "Webhooks")]
+    #[serde(deserialize_with = "paths")]
+    pub(super) secret_file: Vec<PathBuf>,
+    /// How far a signed time may be from the clock [default: 5m]
+    #[arg(long, value_name = "DURATION", help_heading = "Webhooks")]
+    tolerance: Option<String>,
+    /// With hmac: the field with the signature
+    #[arg(long, value_name = "NAME", help_heading = "Webhooks")]
+    signature_header: Option<String>,
+    /// With hmac: sha1, sha256 or sha512 [default: sha256]
+    #[arg(long, value_name = "HASH", help_heading = "Webhooks")]
+    signature_hash: Option<String>,
+    /// With hmac: hex or base64 [default: hex]
+    #[arg(long, value_name = "ENCODING", help_heading = "Webhooks")]
+    signature_encoding: Option<String>,
+    /// With hmac: the field with the id of the delivery
+    #[arg(long, value_name = "NAME", help_heading = "Webhooks")]
+    key_header: Option<String>,
+    /// With hmac: the JSON pointer to the id of the delivery, such as /id
+    #[arg(long, value_name = "POINTER", help_heading = "Webhooks")]
+    key_json: Option<String>,
+}
+
+fn paths<'de, D: Deserializer<'de>>(toml: D) -> Result<Vec<PathBuf>, D::Error> {
+    Ok(input::texts(toml)?.into_iter().map(PathBuf::from).collect())
+}
+
+/// The value of a setting. The error does not show its text, which may have a password.
+pub(super) fn parsed<T: FromStr<Err: Display>>(
+    setting: &'static str,
+    text: &Option<String>,
+) -> Result<Option<T>, Invalid> {
+    let value = text.as_deref().map(|text| trim(text).parse()).transpose();
+    value.map_err(|why| Invalid::argument(setting, format!("is not valid: {why}")))
+}
+
+fn duration(setting: &'static str, text: &Option<String>) -> Result<Option<Duration>, Invalid> {
+    Ok(parsed(setting, text)?.map(Millis::duration))
+}
+
+fn choice<T: Clone>(
+    setting: &'static str,
+    text: &Option<String>,
+    choices: &[(&str, T)],
+) -> Result<Option<T>, Invalid> {
+    let Some(text) = text else { return Ok(None) };
+    let found = choices.iter().find(|(name, _)| name.eq_ignore_ascii_case(trim(text)));
+    let names: Vec<_> = choices.iter().map(|(name, _)| *name).collect();
+    let wrong = || Invalid::argument(setting, format!("must be one of {}", names.join(", ")));
+    found.map(|(_, value)| Some(value.clone())).ok_or_else(wrong)
+}
+
+/// Refuses the first of these settings that is given, because it would have no effect.
+fn unused(settings: &[(&'static str, bool)], reason: &str) -> Result<(), Invalid> {
+    let given = settings.iter().find(|(_, is_given)| *is_given);
+    given.map_or(Ok(()), |(setting, _)| Err(Invalid::argument(*setting, reason)))
+}
+
+impl RouteSettings {
+    pub(super) fn check(&self, service: &str) -> Result<Route, Invalid> {
+        let mut route = Route::new(service.to_owned(), self.mode()?);
+        if !self.methods.is_empty() {
+            let names = self.methods.iter().flat_map(|names| list(names));
+            let methods: Result<_, _> =
+                names.map(|name| name.to_ascii_uppercase().parse::<Method>()).collect();
+            route.methods =
+                methods.map_err(|_| Invalid::argument("methods", "must be like POST,PATCH"))?;
+        }
+        route.path = self.path.as_deref().map_or(route.path, |path| trim(path).to_owned());
+        route.is_optional = self.optional;
+        route.lease = duration("lease", &self.lease)?.unwrap_or(route.lease);
+        route.ttl = duration("ttl", &self.ttl)?.unwrap_or(route.ttl);
+        route.wait = duration("wait", &self.wait)?.unwrap_or(route.wait);
+        route.timeout = duration("timeout", &self.timeout)?.unwrap_or(route.timeout);
+        route.max_body = self.max_body.unwrap_or(route.max_body);
+        route.max_running = self.max_running.unwrap_or(route.max_running);
+        Ok(route)
+    }
+
+    fn mode(&self) -> Result<Mode, Invalid> {
+        let choices = [
+            ("principal_header", self.principal_header.is_some()),
+            ("auth_url", self.auth_url.is_some()),
+            ("single_tenant", self.single_tenant),
+            ("webhook", self.webhook.is_some()),
+        ];
+        let mut chosen = choices.iter().filter(|(_, is_given)| *is_given).map(|(name, _)| *name);
+        let Some(first) = chosen.next() else {
+            let reason = "must be given, or auth_url, single_tenant or webhook: say who a caller is, so that none gets the response of another";
+            return Err(Invalid::argument("principal_header", reason));
+        };
+        if let Some(second) = chosen.next() {
+            return Err(Invalid::argument(second, format!("must not be given beside {first}")));
+        }
+        unused(
+            &[("auth_header", self.auth_header.is_some() && self.auth_url.is_none())],
+            "needs auth_url",
+        )?;
+        let Some(scheme) = self.scheme()? else {
+            let of_webhooks = [
+                ("secret_file", !self.secret_file.is_empty()),
+                ("tolerance", self.tolerance.is_some()),
+            ];
+            unused(&of_webhooks, "needs webhook")?;
+            return Ok(Mode::Key(self.principal()?));
+        };
+        unused(&[("optional", self.optional)], "is not for webhooks")?;
+        unused(
+            &[("tolerance", self.tolerance.is_some() && matches!(scheme, Scheme::Hmac { .. }))],
+            "needs a sender that signs its time",
+        )?;
+        let tolerance = duration("tolerance", &self.tolerance)?;
+        Ok(Mode::Webhook(Webhook::new(scheme, &self.secrets()?, tolerance)?))
+    }
+
+    fn principal(&self) -> Result<Principal, Invalid> {
+        if let Some(url) = parsed("auth_url", &self.auth_url)? {
+            let named = parsed("auth_header", &self.auth_header)?;
+            return Ok(Principal::Auth(
+                url,
+                named.unwrap_or(HeaderName::from_static("tenure-principal")),
+            ));
+        }
+        Ok(parsed("principal_header", &self.principal_header)?
+            .map_or(Principal::SingleTenant, Principal::Header))
+    }
+
+    fn scheme(&self) -> Result<Option<Scheme>, Invalid> {
+        let senders = [
+            ("standard", Some(Scheme::Standard)),
+            ("stripe", Some(Scheme::Stripe)),
+            ("github", Some(Scheme::github())),
+            ("hmac", None),
+        ];
+        let sender = choice("webhook", &self.webhook, &senders)?;
+        if let Some(None) = sender {
+            return self.hmac().map(Some);
+        }
+        let of_hmac = [
+            ("signature_header", self.signature_header.is_some()),
+            ("signature_hash", self.signature_hash.is_some()),
+            ("signature_encoding", self.signature_encoding.is_some()),
+            ("key_header", self.key_header.is_some()),
+            ("key_json", self.key_json.is_some()),
+        ];
+        unused(&of_hmac, "needs the webhook hmac")?;
+        Ok(sender.flatten())
+    }
+
+    fn hmac(&self) -> Result<Scheme, Invalid> {
+        let header = parsed("signature_header", &self.signature_header)?;
+        let header =
+            header.ok_or_else(|| Invalid::argument("signature_header", "must be given"))?;
+        let hashes = [("sha256", Hash::Sha256), ("sha512", Hash::Sha512), ("sha1", Hash::Sha1)];
+        let hash = choice("signature_hash", &self.signature_hash, &hashes)?;
+        let encodings = [("hex", Encoding::Hex), ("base64", Encoding::Base64)];
+        let encoding = choice("signature_encoding", &self.signature_encoding, &encodings)?;
+        let key =
+            match (parsed("key_header", &self.key_header)?, self.key_json.as_deref().map(trim)) {
+                (Some(name), None) => KeySource::Header(name),
+                (None, Some(pointer)) if pointer.starts_with('/') => {
+                    KeySource::Json(pointer.to_owned())
+                }
+                (None, Some(_)) => {
+                    return Err(Invalid::argument(
+                        "key_json",
+                        "must be a JSON pointer, such as /data/id",
+                    ));
+                }
+                (Some(_), Some(_)) | (None, None) => {
+                    return Err(Invalid::argument(
+                        "key_header",
+                        "must be given, or key_json, but not both",
+                    ));
+                }
+            };
+        Ok(Scheme::Hmac {
+            header,
+            hash: hash.unwrap_or(Hash::Sha256),
+            encoding: encoding.unwrap_or(Encoding::Hex),
+            key,
+        })
+    }
+
+    fn secrets(&self) -> Result<Vec<String>, Invalid> {
+        if self.secret_file.is_empty() {
+            return Err(Invalid::argument("secret_file", "must be given"));
+        }
+        let mut secrets = Vec::new();
+        for file in &self.secret_file {
+            let text =
+                input::read_text(file).map_err(|why| Invalid::argument("secret_file", why))?;
+            secrets
+                .extend(text.lines().map(trim).filter(|line| !line.is_empty()).map(str::to_owned));
+        }
+        Ok(secrets)
+    }
+}

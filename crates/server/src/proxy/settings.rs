@@ -1,0 +1,151 @@
+//! The settings of a whole proxy, as flags and as a file.
+
+use std::path::{Path, PathBuf};
+
+use serde::Deserialize;
+use tenure_client::{ClientTls, Invalid};
+use tenure_proxy::{CallerTls, Settings};
+
+use crate::cli::input;
+use crate::node::config::LogFormat;
+use crate::proxy::route::{RouteSettings, parsed};
+
+const CONNECTIONS: usize = 1024;
+
+#[derive(Debug, Clone, Default, clap::Args, Deserialize)]
+#[serde(default, deny_unknown_fields)]
+#[command(next_help_heading = "Proxy")]
+pub(super) struct ProxySettings {
+    /// Address for callers
+    #[arg(long, value_name = "HOST:PORT")]
+    listen: Option<String>,
+    /// The service behind the proxy
+    #[arg(long, value_name = "URL")]
+    upstream: Option<String>,
+    /// Name of the service: the start of its records' scopes, and the same on all its proxies
+    #[arg(long, value_name = "NAME")]
+    service: Option<String>,
+    /// Address for /livez, /readyz and /metrics
+    #[arg(long, value_name = "HOST:PORT")]
+    admin_listen: Option<String>,
+    /// Certificate chain for callers, in PEM [default: they speak plain HTTP]
+    #[arg(long, value_name = "FILE")]
+    tls_cert: Option<PathBuf>,
+    /// Its key, in PEM
+    #[arg(long, value_name = "FILE")]
+    tls_key: Option<PathBuf>,
+    /// CA of an upstream or an --auth-url with https [default: the CAs that this machine trusts]
+    #[arg(long, value_name = "FILE")]
+    upstream_ca: Option<PathBuf>,
+    /// Most connections of callers; further ones get 503 [default: 1024]
+    #[arg(long, value_name = "N")]
+    max_connections: Option<usize>,
+    /// Format of the log on standard error [default: text]
+    #[arg(long, value_enum)]
+    log_format: Option<LogFormat>,
+    #[arg(skip)]
+    #[serde(rename = "route")]
+    routes: Vec<RouteSettings>,
+}
+
+/// Settings that are complete, with their files read.
+#[derive(Debug)]
+pub(super) struct Checked {
+    pub(super) listen: String,
+    pub(super) admin_listen: Option<String>,
+    pub(super) max_connections: usize,
+    pub(super) log_format: LogFormat,
+    pub(super) settings: Settings,
+}
+
+impl ProxySettings {
+    /// These flags, above the settings of a file. Its relative paths begin at its folder.
+    fn above(self, file: &Path) -> Result<Self, Invalid> {
+        let mut below: Self =
+            input::read_toml(file).map_err(|why| Invalid::argument("config", why))?;
+        let own = [&mut below.tls_cert, &mut below.tls_key, &mut below.upstream_ca];
+        let secrets = below.routes.iter_mut().flat_map(|route| &mut route.secret_file);
+        for path in own.into_iter().flatten().chain(secrets) {
+            *path = file.with_file_name(&*path);
+        }
+        Ok(Self {
+            listen: self.listen.or(below.listen),
+            upstream: self.upstream.or(below.upstream),
+            service: self.service.or(below.service),
+            admin_listen: self.admin_listen.or(below.admin_listen),
+            tls_cert: self.tls_cert.or(below.tls_cert),
+            tls_key: self.tls_key.or(below.tls_key),
+            upstream_ca: self.upstream_ca.or(below.upstream_ca),
+            max_connections: self.max_connections.or(below.max_connections),
+            log_format: self.log_format.or(below.log_format),
+            routes: below.routes,
+        })
+    }
+
+    /// `route` is the route of the flags.
+    pub(super) fn check(
+        self,
+        file: Option<&Path>,
+        route: &RouteSettings,
+    ) -> Result<Checked, Invalid> {
+        let given = match file {
+            Some(file) => self.above(file)?,
+            None => self,
+        };
+        let missing = |setting| Invalid::argument(setting, "must be given");
+        let address = |setting, text: &Option<String>| {
+            let address = text.as_deref().map(input::host_port).transpose();
+            address.map_err(|why| Invalid::argument(setting, format!("is not valid: {why}")))
+        };
+        let listen = address("listen", &given.listen)?.ok_or_else(|| missing("listen"))?;
+        let upstream = parsed("upstream", &given.upstream)?.ok_or_else(|| missing("upstream"))?;
+        let service = given.service.as_deref().ok_or_else(|| missing("service"))?;
+        let routes = if given.routes.is_empty() {
+            vec![route.check(service)?]
+        } else if *route == RouteSettings::default() {
+            let check = |(number, route): (u32, &RouteSettings)| {
+                route
+                    .check(service)
+                    .map_err(|why| Invalid::argument(format!("route {number}"), why.to_string()))
+            };
+            (1..).zip(&given.routes).map(check).collect::<Result<_, _>>()?
+        } else {
+            return Err(Invalid::argument(
+                "config",
+                "has routes, so no flag of a route may be given",
+            ));
+        };
+        let mut settings = Settings::new(upstream, routes);
+        settings.tls = match (read("tls_cert", &given.tls_cert)?, read("tls_key", &given.tls_key)?)
+        {
+            (Some(chain), Some(key)) => Some(CallerTls::new(&chain, &key)?),
+            (Some(_), None) => return Err(missing("tls_key")),
+            (None, Some(_)) => return Err(missing("tls_cert")),
+            (None, None) => None,
+        };
+        let trusted = read("upstream_ca", &given.upstream_ca)?.map(|ca| ClientTls::new(Some(&ca)));
+        settings.upstream_tls = trusted
+            .transpose()
+            .map_err(|why| Invalid::argument("upstream_ca", format!("is not valid: {why}")))?;
+        let max_connections = given.max_connections.unwrap_or(CONNECTIONS);
+        if max_connections == 0 {
+            return Err(Invalid::argument("max_connections", "must be at least 1"));
+        }
+        let admin_listen = address("admin_listen", &given.admin_listen)?;
+        Ok(Checked {
+            listen,
+            admin_listen,
+            max_connections,
+            log_format: given.log_format.unwrap_or_default(),
+            settings,
+        })
+    }
+}
+
+fn read(setting: &'static str, file: &Option<PathBuf>) -> Result<Option<Vec<u8>>, Invalid> {
+    let read = |file: &PathBuf| {
+        let cannot = |error| format!("cannot read {}: {error}", file.display());
+        std::fs::read(file).map_err(|error| Invalid::argument(setting, cannot(error)))
+    };
+    file.as_ref().map(read).transpose()
+}
