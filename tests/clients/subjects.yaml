@@ -78,16 +78,6 @@ java-futures:
   command: "{root}/drivers/java/run futures"
   cannot: *java
 
-java-servlet:
-  language: java
-  command: "{root}/drivers/servlet/run"
-  frameworks: [servlet]
-  cannot:
-    once: &filter it is only the filter of the Spring Boot starter
-    lease: *filter
-    once_many: *filter
-    powertools: *filter
-
 go:
   language: go
   command: "{root}/drivers/go/driver"
@@ -99,6 +89,31 @@ go:
     coroutine: a goroutine has begun when it is made
     untyped-principal: a principal of another type does not compile
     model: a struct is the model
+
+java-servlet:
+  language: java
+  command: "{root}/drivers/servlet/run"
+  frameworks: [servlet]
+  cannot:
+    once: &filter it is only the filter of the Spring Boot starter
+    lease: *filter
+    once_many: *filter
+    powertools: *filter
+
+proxy:
+  language: proxy
+  command: "{python} {root}/drivers/proxy/driver.py {tenure} proxy"
+  frameworks: [proxy]
+  cannot:
+    once: &no-library it is no library
+    lease: *no-library
+    once_many: *no-library
+    powertools: *no-library
+    hooks: it runs no code of its user
+    outer: what stands before it is another process
+    untyped-principal: a header field is text
+    keep-and-answer: an upstream says "perhaps" by its status
+    stored-403: the upstream authorizes behind it, so a 403 counts like a 401
 
 run:
   language: shell

@@ -112,6 +112,7 @@ def _cases(scenario: Fields) -> Iterator[tuple[str, Fields]]:
             variables = VARIABLES | case | dict(zip(each, values))
             filled = _fill({**scenario, "cases": None}, variables)
             filled["needs"] = filled.get("needs", []) + case.get("needs", [])
+            filled["needs"] += ["hooks"] if "hooks" in filled.get("serve", {}) else []
             filled |= {name: case[name] for name in ("wrappers", "lacks") if name in case}
             parts = (scenario["name"], label, *values)
             yield ", ".join(str(part) for part in parts if part != ""), filled

@@ -192,6 +192,7 @@
     - lease: keep
 
 - name: the action calls keep and returns
+  needs: [keep-and-answer]
   wrappers: [once, lease, once_many, middleware]
   steps:
     - call: {action: {keep: true}}

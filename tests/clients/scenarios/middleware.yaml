@@ -21,12 +21,19 @@
 
 - name: any other status is stored
   wrappers: [middleware]
-  each: {status: [200, 303, 400, 403, 404, 409]}
-  steps:
+  each: {status: [200, 303, 400, 404, 409]}
+  steps: &stored
     - call: {action: {status: $status}}
     - call: {ended: {outcome: replayed, status: $status, value: '"k"'}}
 
+- name: a 403 of the handler is stored
+  wrappers: [middleware]
+  needs: [stored-403]
+  each: {status: [403]}
+  steps: *stored
+
 - name: keep overrides a status that asks for the request again
+  needs: [keep-and-answer]
   wrappers: [middleware]
   steps:
     - call: {action: {keep: true, status: 401}}
@@ -48,6 +55,7 @@
 
 - name: a replay has its own fields from outer middleware
   wrappers: [middleware]
+  needs: [outer]
   steps:
     - call:
         headers: {x-request-id: first, origin: "https://first.example"}

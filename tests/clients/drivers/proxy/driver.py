@@ -1,0 +1,147 @@
+"""`tenure proxy` as a middleware. This process is its upstream and its authentication service."""
+
+from __future__ import annotations
+
+import itertools
+import json
+import queue
+import subprocess
+import sys
+import threading
+from base64 import b64decode, b64encode
+from contextlib import suppress
+from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
+from typing import Any, Callable, ClassVar
+
+Line = dict[str, Any]
+FLAGS = {
+    "lease_ms": "--lease={}ms",
+    "wait_ms": "--wait={}ms",
+    "running_limit": "--max-running={}",
+    "timeout_ms": "--deadline={}ms",
+}
+
+clients: dict[str, Line] = {}
+running: dict[str, list[subprocess.Popen[bytes]]] = {}
+servers: dict[str, list[ThreadingHTTPServer]] = {}
+gates: dict[int, queue.SimpleQueue[Line]] = {}
+numbers = itertools.count(1)
+printing = threading.Lock()
+
+
+def report(step: Line, **fields: object) -> None:
+    with printing:
+        sys.stdout.write(json.dumps({"id": step["id"], **fields}) + "\n")
+        sys.stdout.flush()
+
+
+class Service(BaseHTTPRequestHandler):
+    protocol_version = "HTTP/1.1"
+    disable_nagle_algorithm = True
+    step: ClassVar[Line]
+
+    def log_message(self, *_: object) -> None:
+        pass
+
+    def do_GET(self) -> None:
+        """Authenticates."""
+        status, principal = 200, None
+        try:
+            principal = json.loads(self.headers.get("x-principal", "null"))
+        except ValueError:
+            status = 500
+        self.answer(status, [["tenure-principal", principal]] if principal else [], [])
+
+    def do_POST(self) -> None:
+        gate = next(numbers)
+        gates[gate] = queue.SimpleQueue()
+        seen = {
+            "method": self.command,
+            "target": self.path,
+            "body": b64encode(self.body()).decode(),
+        }
+        report(self.step, gate=gate, may_have_run="tenure-took-over" in self.headers, **seen)
+        how = gates[gate].get()
+        if how.get("keep"):
+            # So an upstream says "perhaps".
+            self.answer(504, [], [])
+        elif how["then"] == "return":
+            self.answer(how["status"], how["headers"], [b64decode(one) for one in how["chunks"]])
+        else:
+            self.answer(500, [], [])
+
+    def do_PATCH(self) -> None:
+        self.do_POST()
+
+    def body(self) -> bytes:
+        if "transfer-encoding" not in self.headers:
+            return self.rfile.read(int(self.headers.get("content-length", 0)))
+        body = b""
+        while chunk := self.rfile.read(int(self.rfile.readline(), 16) + 2)[:-2]:
+            body += chunk
+        return body
+
+    def answer(self, status: int, headers: list[list[str]], chunks: list[bytes]) -> None:
+        body = b"".join(chunks)
+        self.send_response(status)
+        for name, value in headers:
+            self.send_header(name, value)
+        if len(chunks) > 1:
+            self.send_header("transfer-encoding", "chunked")
+            pieces = [*filter(None, chunks), b""]
+            body = b"".join(b"%x\r\n%s\r\n" % (len(piece), piece) for piece in pieces)
+        elif status != 204:
+            self.send_header("content-length", str(len(body)))
+        with suppress(ConnectionError):
+            self.end_headers()
+            self.wfile.write(body)
+
+
+def client(step: Line) -> None:
+    clients[step["client"]] = step
+    report(step, outcome="ok")
+
+
+def serve(step: Line) -> None:
+    server = ThreadingHTTPServer(("127.0.0.1", 0), type("Served", (Service,), {"step": step}))
+    servers.setdefault(step["client"], []).append(server)
+    threading.Thread(target=server.serve_forever, daemon=True).start()
+    port = server.server_port
+    if not step.get("bare"):
+        settings = clients[step["client"]] | step
+        command = [*sys.argv[1:], "--output=json", "--listen=127.0.0.1:0"]
+        command += [f"--{flag}=http://127.0.0.1:{port}" for flag in ("upstream", "auth-url")]
+        command += [f"--service={step['service']}", f"--endpoints={','.join(settings['rpc'])}"]
+        command += [flag.format(settings[name]) for name, flag in FLAGS.items() if name in settings]
+        proxy = subprocess.Popen(command, stdin=subprocess.DEVNULL, stdout=subprocess.PIPE)
+        running.setdefault(step["client"], []).append(proxy)
+        assert proxy.stdout is not None
+        port = int(json.loads(proxy.stdout.readline())["listen"].rpartition(":")[2])
+    report(step, outcome="ok", port=port)
+
+
+def close(step: Line) -> None:
+    for proxy in running.get(step["client"], []):
+        proxy.terminate()
+        proxy.communicate()
+    report(step, outcome="ok")
+    for server in servers.pop(step["client"], []):
+        server.shutdown()
+        server.server_close()
+
+
+def main() -> None:
+    steps: dict[str, Callable[[Line], None]] = {"client": client, "serve": serve, "close": close}
+    for line in map(json.loads, sys.stdin):
+        if line["do"] == "open":
+            gates.get(line["gate"], queue.SimpleQueue()).put(line)
+        elif line["do"] in steps:
+            threading.Thread(target=steps[line["do"]], args=(line,), daemon=True).start()
+        elif "id" in line:
+            report(line, outcome="unsupported")
+    for proxy in itertools.chain(*running.values()):
+        proxy.kill()
+
+
+if __name__ == "__main__":
+    main()

@@ -1,0 +1,99 @@
+"""A wrong setting gives one line that names it, and the exit code 2."""
+
+import re
+import subprocess
+from pathlib import Path
+
+import pytest
+
+from rig import BINARY
+
+ROOT = Path(__file__).parents[2]
+BASE = {"--listen": "127.0.0.1:0", "--upstream": "http://127.0.0.1:1", "--service": "shop"}
+FILES = {
+    "secret": "sk_live_secret\n",
+    "empty": "\n",
+    "typo.toml": "[[route]]\nsingle_tenat = true\n",
+    "nobody.toml": "[[route]]\nsingle_tenant = true\n[[route]]\npath = '/a'\n",
+    "twice.toml": "[[route]]\nsingle_tenant = true\n" * 2,
+}
+WRONG = {
+    "": "--principal-header: must be given, or",
+    "--single-tenant --principal-header X-User": "--single-tenant",
+    "--principal-header Authorization": "--principal-header: must not be authorization",
+    "--principal-header X:User": "--principal-header",
+    "--single-tenant --path pay": "--path",
+    "--single-tenant --path /pay/*": "wildcards",
+    "--single-tenant --methods PO/ST": "--methods",
+    "--single-tenant --ttl 30M": "--ttl",
+    "--single-tenant --lease 0s": "--lease:",
+    "--single-tenant --timeout 0s": "--timeout",
+    "--single-tenant --max-running 0": "--max-running",
+    "--single-tenant --service a:b": "--service",
+    "--single-tenant --upstream http://127.0.0.1:1/api": "--upstream: must have no path",
+    "--single-tenant --upstream http://user:sk_live@127.0.0.1:1": "--upstream",
+    "--single-tenant --listen 8080": "--listen",
+    "--single-tenant --secret-file secret": "--secret-file: needs webhook",
+    "--single-tenant --tls-cert secret": "--tls-key",
+    "--single-tenant --tls-cert secret --tls-key secret": "--tls-cert",
+    "--webhook paypal": "--webhook: must be one of",
+    "--webhook stripe": "--secret-file",
+    "--webhook stripe --secret-file missing": "--secret-file: cannot read missing",
+    "--webhook stripe --secret-file secret": "--secret-file",
+    "--webhook github --secret-file empty": "--secret-file: has no secret",
+    "--webhook hmac --secret-file secret --signature-header X": "--key-header",
+    "--webhook hmac --secret-file secret --signature-header X --key-json id": "--key-json",
+    "--config typo.toml": "line 2: unknown field `single_tenat`",
+    "--config nobody.toml": "route 2: principal_header",
+    "--config twice.toml": "two routes",
+    "--config twice.toml --ttl 1h": "no flag of a route",
+}
+
+
+@pytest.mark.parametrize(("flags", "named"), WRONG.items())
+def test_a_wrong_setting_is_named(tmp_path, flags, named):
+    for name, text in FILES.items():
+        (tmp_path / name).write_text(text)
+    base = [f"{flag}={value}" for flag, value in BASE.items() if flag not in flags]
+    command = [BINARY, "proxy", *base, *flags.split()]
+    ran = subprocess.run(
+        command, cwd=tmp_path, capture_output=True, text=True, timeout=30, check=False
+    )
+    [line] = ran.stderr.splitlines()
+    assert (ran.returncode, ran.stdout) == (2, "")
+    assert named in line
+    assert "sk_live" not in line
+
+
+def blocks(language):
+    return re.findall(
+        rf"```{language}\n(.*?)```", (ROOT / "docs/use/proxy.md").read_text(), re.DOTALL
+    )
+
+
+@pytest.mark.parametrize("saved", ["utf-8", "utf-8-sig", "utf-16"])
+def test_the_file_of_the_manual_works_however_it_is_saved(start, upstream, tmp_path, saved):
+    (tmp_path / "proxy.toml").write_text(blocks("toml")[0].replace("\n", "\r\n"), saved)
+    (tmp_path / "stripe.secret").write_text("whsec_1\r\n", saved)
+    proxy = start("--config", tmp_path / "proxy.toml")
+    assert proxy.post("/hooks/stripe").code == "signature_invalid"
+    assert proxy.post("/payments").code == "no_principal"
+    assert (proxy.post("/other").status, len(upstream.seen)) == (200, 1)
+
+
+def test_the_commands_of_the_manual_work(start, upstream, tmp_path, monkeypatch):
+    monkeypatch.chdir(tmp_path)
+    monkeypatch.setenv("STRIPE_WEBHOOK_SECRET", "whsec_1")
+    printed = []
+    for line in "".join(blocks("sh")).replace("\\\n", "").splitlines():
+        if line.startswith("tenure proxy"):
+            own = re.sub(r"--(listen|upstream|service) \S+|#.*", "", line)
+            proxy = start(*own.split()[2:])
+        elif not line.startswith("tenure dev"):
+            command = line.replace("127.0.0.1:8080", proxy.address)
+            printed.append(subprocess.check_output(["sh", "-c", command], text=True))
+            if line.startswith("curl"):
+                printed.append(subprocess.check_output(["sh", "-c", command], text=True))
+    assert "idempotent-replayed: true" in printed[1]
+    assert "signature_invalid" in printed[-1]
+    assert len(upstream.seen) == 1

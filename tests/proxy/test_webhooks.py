@@ -1,0 +1,159 @@
+"""Deliveries that their senders' own libraries have signed."""
+
+import base64
+import hmac
+import json
+import signal
+import subprocess
+import threading
+import time
+from concurrent.futures import ThreadPoolExecutor
+from datetime import datetime, timezone
+from pathlib import Path
+
+import pytest
+import standardwebhooks
+import stripe
+
+from rig import until
+
+SECRET, OTHER = (f"whsec_{base64.b64encode(bytes([n]) * 32).decode()}" for n in (251, 2))
+OCTOKIT = """
+import { sign } from "@octokit/webhooks-methods";
+console.log(await sign(process.argv[1], process.argv[2]));
+"""
+
+
+def by_stripe(secret, _event, body, at):
+    return {"stripe-signature": stripe.WebhookSignature.generate_signature_header(body, secret, at)}
+
+
+def by_standard(secret, event, body, at):
+    signed = standardwebhooks.Webhook(secret).sign(
+        event, datetime.fromtimestamp(at, timezone.utc), body
+    )
+    return {"webhook-id": event, "webhook-timestamp": at, "webhook-signature": f"v1a,AAAA {signed}"}
+
+
+def by_github(secret, event, body, _at):
+    command = ["node", "--input-type=module", "--eval", OCTOKIT, secret, body]
+    signed = subprocess.check_output(command, cwd=Path(__file__).parents[2] / "clients/typescript")
+    return {"x-hub-signature-256": signed.strip(), "x-github-delivery": event}
+
+
+SENDERS = {"stripe": by_stripe, "standard": by_standard, "github": by_github}
+
+
+def deliver(proxy, sender="stripe", event="evt_1", secret=SECRET, age=0, path="/hook", **more):
+    body = json.dumps({"id": event, "note": "é", **more}, ensure_ascii=False)
+    headers = SENDERS[sender](secret, event, body, int(time.time()) - age)
+    return proxy.post(path, None, body.encode(), headers)
+
+
+@pytest.fixture
+def secrets(tmp_path):
+    (tmp_path / "whsec").write_text(f"{SECRET}\n")
+    return tmp_path / "whsec"
+
+
+@pytest.fixture
+def receive(start, secrets):
+    return lambda sender="stripe", *flags: start(
+        "--webhook", sender, "--secret-file", secrets, *flags
+    )
+
+
+@pytest.mark.parametrize("sender", SENDERS)
+def test_a_forged_delivery_does_not_use_up_the_key(receive, upstream, sender):
+    proxy = receive(sender)
+    assert deliver(proxy, sender, secret=OTHER).code == "signature_invalid"
+    assert proxy.post("/hook", body=b'{"id": "evt_1"}').code == "signature_invalid"
+    assert not upstream.seen
+    assert not deliver(proxy, sender).replayed
+    assert deliver(proxy, sender, attempt=2).replayed
+    assert deliver(proxy, sender, secret=OTHER).code == "signature_invalid"
+    assert not deliver(proxy, sender, "evt_2").replayed
+    assert [json.loads(seen.body)["id"] for seen in upstream.seen] == ["evt_1", "evt_2"]
+    assert 'requests_total{route="/",outcome="signature_invalid"} 3' in proxy.metrics()
+
+
+@pytest.mark.parametrize("sender", ["stripe", "standard"])
+def test_a_signature_of_another_time_is_refused(receive, upstream, sender):
+    proxy = receive(sender)
+    assert deliver(proxy, sender, age=400).code == "signature_expired"
+    assert deliver(proxy, sender, age=-400).code == "signature_expired"
+    assert not upstream.seen
+    assert deliver(proxy, sender, age=200).status == 200
+
+
+def test_the_id_of_a_standard_delivery_is_signed(receive):
+    headers = by_standard(SECRET, "evt_1", "{}", int(time.time())) | {"webhook-id": "evt_2"}
+    assert receive("standard").post("/", None, b"{}", headers).code == "signature_invalid"
+
+
+@pytest.mark.parametrize("status", [302, 400, 404, 500])
+def test_only_a_success_is_stored(receive, upstream, status):
+    proxy = receive()
+    upstream.handler = lambda exchange: exchange.answer(status if len(upstream.seen) == 1 else 202)
+    assert [deliver(proxy).status for _ in range(3)] == [status, 202, 202]
+    assert len(upstream.seen) == 2
+
+
+def test_a_duplicate_is_not_acknowledged_before_the_result(receive, upstream):
+    done = threading.Event()
+    upstream.handler = lambda exchange: done.wait() and exchange.answer()
+    proxy, impatient = receive(), receive("stripe", "--wait=100ms")
+    with ThreadPoolExecutor() as threads:
+        first = threads.submit(deliver, proxy)
+        until(lambda: upstream.seen)
+        second = threads.submit(deliver, proxy)
+        refused, waited = deliver(impatient), not second.done()
+        done.set()
+    assert (refused.code, waited) == ("in_progress", True)
+    assert (first.result().replayed, second.result().replayed) == (False, True)
+
+
+def test_a_delivery_whose_response_was_too_large_is_acknowledged(receive, upstream):
+    upstream.handler = lambda exchange: exchange.answer(body=bytes(2 << 20))
+    proxy = receive()
+    assert [deliver(proxy).status, deliver(proxy).status, len(upstream.seen)] == [200, 200, 1]
+
+
+def test_one_event_runs_on_each_of_its_routes(start, upstream, secrets):
+    route = '[[route]]\npath = "/{}"\nwebhook = "stripe"\nsecret_file = "whsec"\n'
+    secrets.with_name("proxy.toml").write_text(route.format("a") + route.format("b"))
+    proxy = start("--config", secrets.with_name("proxy.toml"))
+    replayed = [deliver(proxy, path=path).replayed for path in ("/a", "/b", "/a/x", "//B")]
+    assert (replayed, len(upstream.seen)) == ([False, False, True, True], 2)
+
+
+def test_secrets_are_rotated_by_a_reload_and_never_logged(receive, secrets):
+    proxy = receive()
+    secrets.write_bytes(f"\ufeff{SECRET} \r\n\r\n{OTHER}".encode())
+    proxy.process.send_signal(signal.SIGHUP)
+    until(lambda: deliver(proxy, secret=OTHER).status == 200)
+    assert deliver(proxy).replayed
+    secrets.write_text("sk_live_wrong")
+    proxy.process.send_signal(signal.SIGHUP)
+    until(lambda: "the old settings stay" in proxy.log.read_text())
+    assert deliver(proxy, secret=OTHER).replayed
+    assert not any(text in proxy.log.read_text() for text in (SECRET, "sk_live", "evt_1"))
+
+
+@pytest.mark.parametrize("name", ["sha1", "sha256", "sha512"])
+def test_a_plain_hmac_with_its_key_in_the_body(receive, upstream, name):
+    flags = ["--signature-header=X-Sig", "--signature-encoding=base64", "--key-json=/order/id"]
+    proxy = receive("hmac", f"--signature-hash={name}", *flags)
+
+    def send(order):
+        body = json.dumps({"order": order}).encode()
+        signed = base64.b64encode(hmac.digest(SECRET.encode(), body, name))
+        return proxy.post("/", None, body, {"x-sig": signed})
+
+    assert [send({"id": n}).replayed for n in (2**63, 2**63 + 1, 2**63)] == [False, False, True]
+    for order in [{}, {"id": None}, {"id": 1.5}, {"id": 2**70}, {"id": " "}, {"id": "x" * 256}]:
+        assert send(order).code == "key_missing"
+    assert send({"id": "é/1"}).status == 200
+    assert upstream.seen[-1].headers["tenure-record"].endswith("/%C3%A9%2F1")
+    assert send({"id": 1, "note": "x" * (1 << 20)}).code == "body_too_large"
+    assert len(upstream.seen) == 3
