@@ -198,7 +198,7 @@ impl Forward {
     }
 }
 
-/// Why the lease ends, where the proxy knows more than the status tells the layer (X4).
+/// Why the lease ends, where the proxy knows more than the status tells the layer (PX4).
 fn cause(answer: Result<StatusCode, Problem>) -> Option<Cause> {
     match answer {
         // The upstream authorizes behind the proxy, so its 403 is like a 401.

@@ -1,4 +1,4 @@
-//! Who has sent a request with an `Idempotency-Key` (X3).
+//! Who has sent a request with an `Idempotency-Key` (PX3).
 
 use std::time::Duration;
 

@@ -85,7 +85,7 @@ impl Upstream {
         Ok(Self { url, client })
     }
 
-    /// Sends a request once. Of its target, only path and query count (X1).
+    /// Sends a request once. Of its target, only path and query count (PX1).
     pub(crate) async fn send(&self, mut request: Request<Body>) -> Result<Response<Body>, Problem> {
         let mut target = std::mem::take(request.uri_mut()).into_parts();
         target.scheme = Some(self.url.scheme.clone());
@@ -128,7 +128,7 @@ impl Upstream {
         Ok(response)
     }
 
-    /// X4.
+    /// PX4.
     fn failed(&self, error: &Error) -> Problem {
         let causes = std::iter::successors(error.source(), |cause| (*cause).source());
         let cause = causes.last().map_or_else(|| error.to_string(), ToString::to_string);

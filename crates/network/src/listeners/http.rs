@@ -24,8 +24,8 @@ use crate::listeners::answers::send;
 use crate::listeners::app::App;
 use crate::listeners::guard::guard;
 use crate::listeners::hangup::Incoming;
-use crate::listeners::slots::{Port, Role, Slot};
 use crate::listeners::routes::Routes;
+use crate::listeners::slots::{Port, Role, Slot};
 use crate::listeners::{routes, socket};
 use crate::request::origin::Origin;
 use crate::router::logins::Login;
@@ -87,9 +87,7 @@ async fn serve(
         async move {
             Ok::<_, Infallible>(match begun {
                 // Boxed, so that an idle connection does not hold the memory of a request.
-                Ok(_slot) => {
-                    Box::pin(guard(app, request.map(axum::body::Body::new), router)).await
-                }
+                Ok(_slot) => Box::pin(guard(app, request.map(axum::body::Body::new), router)).await,
                 Err(refusal) => send(Response::refused(&refusal)),
             })
         }
