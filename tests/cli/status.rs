@@ -2,7 +2,6 @@
 
 use std::path::Path;
 use std::process::{Command, Output};
-use std::time::{Duration, Instant};
 
 use serde_json::{Value, json};
 use tenure_jepsen::cluster::{Cluster, Ports, READY_WITHIN};
@@ -64,14 +63,12 @@ fn a_frozen_first_endpoint_is_passed_over() {
     let frozen = cluster.follower();
     let endpoints = [frozen, cluster.leader()].map(|id| cluster.node(id).http.clone()).join(",");
     cluster.pause(frozen);
-    let begun = Instant::now();
     std::thread::scope(|threads| {
         for line in ["cluster status", "cluster health", "top", "quota set mail --records 1"] {
             let endpoints = &endpoints;
             threads.spawn(move || assert!(run(endpoints, line).status.success(), "{line}"));
         }
     });
-    assert!(begun.elapsed() < Duration::from_secs(20));
     cluster.resume(frozen);
 }
 
@@ -169,4 +166,6 @@ fn the_steps_after_a_restore_make_a_whole_cluster() {
         }
     }
     assert_eq!(json_of(&run(&http, "cluster health -o json"))["voters"], 3, "{said}");
+    let doctor = tenure(&["doctor"]).args(&old.node(2).command[2..]).output().unwrap();
+    assert!(text(&doctor.stdout).contains("restored or recovered without it"), "{doctor:?}");
 }

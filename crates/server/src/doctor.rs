@@ -114,7 +114,8 @@ async fn examine_node(config: &Config) -> Vec<Finding> {
         (surveyed.as_ref().ok(), matches!(surveyed, Err(OpenError::InUse { .. })));
     let dialled = ports::shake_hands(&keys, &config.node.rpc, config.cluster_id.clone()).await;
     // With `--id auto`, and after `cluster replace`, a node has a larger id than its settings.
-    let is_own = |id: u64| id == config.node.id || id > config.node.id && is_in_use;
+    let is_own =
+        |id: u64| id == config.node.id && stored.is_none() || id > config.node.id && is_in_use;
     let own = dialled.as_ref().ok().filter(|connection| is_own(connection.node_id()));
     if is_in_use && let Err(error) = &dialled {
         let (why, _) = cluster::explain(error, &config.node.rpc);

@@ -45,7 +45,7 @@ fn replace(config: &Config, id: u64, cluster: &Cluster) -> String {
             .to_owned();
     }
     let replace = cluster.command(config, &format!("cluster replace {id}"));
-    format!("run `{replace}`, and start the node with the settings that it has")
+    format!("as an operator, run `{replace}`, and start the node with the settings that it has")
 }
 
 /// How a node that is no member becomes one.
@@ -118,11 +118,12 @@ fn judge(config: &Config, survey: &Survey, cluster: &Cluster) -> Finding {
     }
     // A start that was refused leaves a directory without a log.
     let Some(last) = survey.last else { return empty(config, cluster) };
+    // The state of a later generation comes whole, so one that is not written yet is of the first.
     let generation = survey.incarnation.map_or(1, |it| u64::from(it.generation));
     let is_removed = cluster.status.as_ref().is_some_and(|status| {
         status.applied_index >= last.index && status.members.iter().all(|member| member.id != id)
     });
-    let gone = if survey.incarnation.is_some() && cluster.generation > Some(generation) {
+    let gone = if cluster.generation > Some(generation) {
         "was restored or recovered without it"
     } else if is_removed {
         "has removed it"

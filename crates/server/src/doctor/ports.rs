@@ -1,6 +1,7 @@
 //! Whether the node's ports are free or its own, and how to speak with a node.
 
 use std::io::ErrorKind;
+use std::time::Duration;
 
 use tenure_api::handshake::{Hello, Role};
 use tenure_transport::{Connection, DialError, DialTimeouts, Dialler, Tcp};
@@ -11,6 +12,8 @@ use crate::cli::access::{Access, Keys};
 use crate::node::config::Config;
 
 const PORT: &str = "port";
+/// Time for each step of a handshake. A node that is only far away or busy is no problem.
+const STEP: Duration = Duration::from_secs(5);
 
 /// What is needed to speak with the nodes: their CA, and the credential that the environment names.
 pub(super) fn keys(config: &Config) -> Result<Keys, Finding> {
@@ -30,7 +33,7 @@ pub(super) async fn shake_hands(
     let hello =
         Hello { credential: keys.credential.clone(), ..Hello::new(cluster_id, Role::Client) };
     let net: &dyn Dialler = keys.tls.as_ref().map_or(&Tcp, |tls| tls);
-    Connection::dial(net, address, hello, DialTimeouts::default()).await
+    Connection::dial(net, address, hello, DialTimeouts { connect: STEP, hello: STEP }).await
 }
 
 /// The two ports of the node.

@@ -57,7 +57,7 @@ fn print(format: Format, report: &ClusterReport, is_healthy: bool) -> anyhow::Re
     } else {
         output::line(match leader {
             Some(id) => format!("healthy: node {id} leads, and {answering} of {all} voters answer"),
-            None => format!("unhealthy: no majority of the {all} voters confirms a leader"),
+            None => "unhealthy: no majority of the voters confirms a leader".to_owned(),
         })?;
         status::warnings(status).into_iter().try_for_each(|line| output::line(warning(line)))?;
     }
