@@ -159,6 +159,7 @@ pub enum Role {
 /// The answer to a [`Hello`]. After a refusal the connection is closed.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
+#[expect(clippy::large_enum_variant, reason = "there is one for each connection")]
 pub enum Welcome {
     /// The connection is accepted.
     Accepted {
