@@ -7,6 +7,7 @@ import java.util.concurrent.CompletableFuture;
 import java.util.concurrent.Executor;
 import java.util.concurrent.ForkJoinPool;
 import java.util.concurrent.RejectedExecutionException;
+import java.util.concurrent.atomic.AtomicReference;
 import java.util.function.Consumer;
 import java.util.function.Supplier;
 import tenure.internal.Cancellation;
@@ -25,6 +26,12 @@ final class Cluster {
   final long timeout;
   final long sendTimeout;
   final long recordWithin;
+  private final Executor pool =
+      new ForkJoinPool(
+          Math.max(4, Runtime.getRuntime().availableProcessors()),
+          ForkJoinPool.defaultForkJoinWorkerThreadFactory,
+          null,
+          /* asyncMode= */ true);
   private final Executor executor;
   private final List<Consumer<Event>> listeners;
   private final Supplier<String> traceparent;
@@ -37,14 +44,7 @@ final class Cluster {
     sendTimeout = Time.nanos(settings.sendTimeout);
     recordWithin = Time.nanos(settings.recordWithin);
     pending = new Pending(timeout);
-    executor =
-        settings.executor == null
-            ? new ForkJoinPool(
-                Math.max(4, Runtime.getRuntime().availableProcessors()),
-                ForkJoinPool.defaultForkJoinWorkerThreadFactory,
-                null,
-                true)
-            : settings.executor;
+    executor = settings.executor == null ? pool : settings.executor;
     listeners = List.copyOf(settings.listeners);
     traceparent = settings.traceparent == null ? Trace.openTelemetry() : settings.traceparent;
   }
@@ -91,13 +91,24 @@ final class Cluster {
   }
 
   /**
-   * Runs the program's code off the client's threads. If the executor refuses, a spare one does.
+   * Runs the program's code, and never on this thread, which may have heartbeats to send. The
+   * client's pool takes a task that the program's executor refuses, or would run at once.
    */
   void dispatch(Runnable task) {
+    AtomicReference<Thread> submitter = new AtomicReference<>(Thread.currentThread());
     try {
-      executor.execute(task);
+      executor.execute(
+          () -> {
+            if (submitter.get() == Thread.currentThread()) {
+              pool.execute(task);
+            } else {
+              task.run();
+            }
+          });
     } catch (RejectedExecutionException refused) {
-      ForkJoinPool.commonPool().execute(task);
+      pool.execute(task);
+    } finally {
+      submitter.set(null);
     }
   }
 

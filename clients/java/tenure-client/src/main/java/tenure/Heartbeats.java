@@ -34,6 +34,7 @@ final class Heartbeats {
   private final Cancellation sending = new Cancellation();
   private long deadline;
   private Threads.Timer next = Threads.Timer.NONE;
+  private Threads.Timer alarm = Threads.Timer.NONE;
   private boolean isStopped;
 
   /** Why the token holds nothing, or may hold nothing. It stays, whatever a later answer says. */
@@ -94,7 +95,7 @@ final class Heartbeats {
 
   private synchronized void setAlarm() {
     if (!isLost() && !isConcluded) {
-      cluster.wire.threads().after(left(), this::setAlarm);
+      alarm = cluster.wire.threads().after(left(), this::setAlarm);
     }
   }
 
@@ -136,6 +137,9 @@ final class Heartbeats {
     synchronized (this) {
       isStopped = true;
       next.cancel();
+      if (isConcluded) {
+        alarm.cancel();
+      }
     }
     sending.cancel();
   }
@@ -145,8 +149,7 @@ final class Heartbeats {
     isLost = true;
     CompletableFuture<LeaseLostException> watched = loss;
     if (watched != null) {
-      // Not under this lock: the executor may run the program's callbacks at once.
-      cluster.wire.threads().after(0, () -> cluster.dispatch(() -> watched.complete(why)));
+      cluster.dispatch(() -> watched.complete(why));
     }
   }
 

@@ -14,13 +14,18 @@ import java.util.Map;
 import java.util.concurrent.CompletionStage;
 import java.util.concurrent.Future;
 import tools.jackson.core.JsonGenerator;
+import tools.jackson.core.JsonParser;
+import tools.jackson.core.JsonToken;
 import tools.jackson.core.json.JsonFactory;
 import tools.jackson.core.util.JsonGeneratorDelegate;
+import tools.jackson.core.util.JsonParserDelegate;
+import tools.jackson.databind.BeanDescription;
 import tools.jackson.databind.DeserializationFeature;
 import tools.jackson.databind.JavaType;
 import tools.jackson.databind.MapperFeature;
 import tools.jackson.databind.ObjectMapper;
 import tools.jackson.databind.ObjectWriter;
+import tools.jackson.databind.SerializationConfig;
 import tools.jackson.databind.SerializationContext;
 import tools.jackson.databind.SerializationFeature;
 import tools.jackson.databind.ValueSerializer;
@@ -30,7 +35,10 @@ import tools.jackson.databind.cfg.DateTimeFeature;
 import tools.jackson.databind.cfg.EnumFeature;
 import tools.jackson.databind.json.JsonMapper;
 import tools.jackson.databind.module.SimpleModule;
+import tools.jackson.databind.ser.ValueSerializerModifier;
+import tools.jackson.databind.ser.bean.BeanSerializerBase;
 import tools.jackson.databind.type.LogicalType;
+import tools.jackson.databind.util.ClassUtil;
 
 /** Results as JSON. */
 final class JsonCodec<T> implements Codec<T> {
@@ -59,7 +67,9 @@ final class JsonCodec<T> implements Codec<T> {
 
   @Override
   public T decode(Payload payload) {
-    return mapper.readValue(payload.body(), type);
+    try (JsonParser from = new Exact(mapper.createParser(payload.body()))) {
+      return mapper.readValue(from, type);
+    }
   }
 
   private static JsonMapper strict() {
@@ -71,6 +81,7 @@ final class JsonCodec<T> implements Codec<T> {
             Future.class,
             CompletionStage.class)
         .forEach(live -> exact.addSerializer(live, new Live()));
+    exact.setSerializerModifier(new NoHiddenState());
     return JsonMapper.builder(
             JsonFactory.builder().addDecorator((factory, to) -> new Finite(to)).build())
         .addModule(exact)
@@ -117,6 +128,46 @@ final class JsonCodec<T> implements Codec<T> {
     @Override
     public void serialize(Object value, JsonGenerator to, SerializationContext context) {
       throw new IllegalArgumentException("a " + value.getClass().getName() + " is no value");
+    }
+  }
+
+  /** Jackson sees no fields in a lambda or in a class of the JDK, and may write {@code {}}. */
+  private static final class NoHiddenState extends ValueSerializerModifier {
+    private static final long serialVersionUID = 1;
+
+    @Override
+    public ValueSerializer<?> modifySerializer(
+        SerializationConfig config, BeanDescription.Supplier bean, ValueSerializer<?> found) {
+      Class<?> type = bean.getBeanClass();
+      boolean isEmpty =
+          found instanceof BeanSerializerBase writer && !writer.properties().hasNext();
+      return isEmpty && (type.isSynthetic() || ClassUtil.isJDKClass(type)) ? new Live() : found;
+    }
+  }
+
+  /** Refuses a number that a double or a float cannot hold. */
+  private static final class Exact extends JsonParserDelegate {
+    Exact(JsonParser from) {
+      super(from);
+    }
+
+    @Override
+    public double getDoubleValue() {
+      return checked(super.getDoubleValue());
+    }
+
+    @Override
+    public float getFloatValue() {
+      return (float) checked(super.getFloatValue());
+    }
+
+    private double checked(double number) {
+      boolean isInteger = currentToken() == JsonToken.VALUE_NUMBER_INT;
+      if (!Double.isFinite(number)
+          || (isInteger && new BigDecimal(number).compareTo(new BigDecimal(getString())) != 0)) {
+        throw new IllegalArgumentException("a stored number would lose digits");
+      }
+      return number;
     }
   }
 

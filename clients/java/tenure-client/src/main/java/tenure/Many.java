@@ -142,9 +142,9 @@ final class Many<I, T> {
   }
 
   Outcomes<T> each(Action.ForItem<I, T> action) {
+    Futures.checkInterrupt();
     try {
       while (next < entries.size()) {
-        Futures.checkInterrupt();
         await(claimAhead());
         Entry entry = entries.get(next++);
         Lease lease = entry.lease();
@@ -348,9 +348,7 @@ final class Many<I, T> {
               if (call.isDone()) {
                 leave();
               } else {
-                // A loop through the timer, because an executor may run a task at once, on this
-                // stack.
-                cluster.wire.threads().after(0, () -> cluster.dispatch(goOn));
+                cluster.dispatch(goOn);
               }
             });
   }

@@ -93,7 +93,7 @@ final class Delivery {
   }
 
   private void send(Address to, long waitLeft) {
-    boolean waits = mustWait && waitLeft > 0 && !wire.waits.isFull();
+    boolean waits = mustWait && waitLeft > 0 && wire.roomToWait.tryAcquire();
     long wait = waits ? Math.min(waitLeft, Defaults.REQUEST_WAIT_MAX.toNanos()) : 0;
     Lane lane = waits ? wire.waits : wire.laneOf(call, to != null);
     boolean shares = mayShare && !waits && call.fitsBatch();
@@ -108,6 +108,7 @@ final class Delivery {
           @Override
           void ended(Lane.Sent sent, long moved) {
             deadline = moved;
+            freeRoom(waits);
             try {
               received(sent, wait, waitLeft);
             } catch (RuntimeException error) {
@@ -120,10 +121,17 @@ final class Delivery {
         .onCancel(
             () -> {
               if (lane.withdraw(ticket, call.lingers() && !waits)) {
+                freeRoom(waits);
                 reply.cancel(false);
               }
             });
     lane.send(ticket);
+  }
+
+  private void freeRoom(boolean hasWaited) {
+    if (hasWaited) {
+      wire.roomToWait.release();
+    }
   }
 
   private void received(Lane.Sent sent, long wait, long waitLeft) {
@@ -176,7 +184,7 @@ final class Delivery {
     if (waited > 0) {
       pause = Defaults.PAUSE_MIN.toNanos();
       send();
-    } else if (isFirst && !wire.waits.isFull()) {
+    } else if (isFirst && wire.roomToWait.availablePermits() > 0) {
       send();
     } else {
       sendAfter(Math.min(nextPause(POLL_MAX), waitLeft));

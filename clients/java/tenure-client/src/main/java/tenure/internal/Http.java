@@ -3,6 +3,7 @@ package tenure.internal;
 import static java.nio.charset.StandardCharsets.UTF_8;
 
 import java.io.IOException;
+import java.io.UncheckedIOException;
 import java.net.UnknownHostException;
 import java.net.http.HttpClient;
 import java.net.http.HttpRequest;
@@ -86,7 +87,7 @@ final class Http {
     if (obstacle instanceof Failed failed
         && failed.isNoHttp()
         && route.endpoints().contains(address)) {
-      obstacle = shared("greet " + address, () -> greet(address));
+      obstacle = shared("handshake " + address, () -> findHttpPort(address));
       if (obstacle == null) {
         Address http = route.httpOf(address);
         return new Reached(http, meet(http));
@@ -120,10 +121,13 @@ final class Http {
       return answer.code().equals("permission_denied") ? null : answer;
     }
     String cluster = Json.textOrEmpty(answer.body(), "cluster_id");
+    if (Json.textOrEmpty(answer.body(), "detail").contains("speaks only TLS")) {
+      return new Failed(false, Handshake.EXPECTS_TLS, false);
+    }
     if (cluster.isEmpty()) {
       return new Failed(
           false,
-          "it answered " + answer.status() + ", and is no node of Tenure: " + Greeting.ADVICE,
+          "it answered " + answer.status() + ", and is no node of Tenure: " + Handshake.ADVICE,
           false);
     }
     return route.belongs(cluster, Json.textOrEmpty(answer.body(), "incarnation"))
@@ -131,9 +135,9 @@ final class Http {
         : new Failed(false, OTHER_CLUSTER, false);
   }
 
-  private Exchange greet(Address rpc) {
+  private Exchange findHttpPort(Address rpc) {
     try {
-      String http = Greeting.ask(rpc, settings);
+      String http = Handshake.ask(rpc, settings);
       return route.introduce(rpc, http)
           ? null
           : new Failed(false, "it names " + http + " as its HTTP address", false);
@@ -161,8 +165,12 @@ final class Http {
 
   /** A question that a node answers at once. */
   Exchange get(Address address, String path) {
-    // Making the client takes long in a new JVM, and is not the node's fault.
-    client();
+    try {
+      // Making the client takes long in a new JVM, and is not the node's fault.
+      client();
+    } catch (UncheckedIOException error) {
+      return new Failed(false, error.getMessage(), false);
+    }
     Flight flight = new Flight();
     Threads.Timer timer =
         threads.after(Time.nanos(settings.dialTimeout()), () -> flight.cancel("timed out"));

@@ -108,11 +108,6 @@ final class Lane {
     this.connections = connections;
   }
 
-  /** Whether a further send that goes alone would have to queue. */
-  synchronized boolean isFull() {
-    return senders >= connections;
-  }
-
   void send(Ticket ticket) {
     boolean starts;
     synchronized (this) {

@@ -3,6 +3,7 @@ package tenure.internal;
 import java.util.List;
 import java.util.concurrent.CompletableFuture;
 import java.util.concurrent.CopyOnWriteArrayList;
+import java.util.concurrent.Semaphore;
 import java.util.function.Predicate;
 import tenure.Health;
 import tenure.internal.Exchange.Answered;
@@ -15,6 +16,11 @@ import tenure.internal.Exchange.Failed;
  * wait behind nothing else.
  */
 public final class Wire {
+  private static final int WAITS = 32;
+
+  /** A wait must not queue behind others, where it would miss its result. */
+  final Semaphore roomToWait = new Semaphore(WAITS);
+
   final Route route;
   final Near near;
   final Lane waits;
@@ -38,7 +44,7 @@ public final class Wire {
     endings = new Lane(route, http, threads, 8);
     heartbeats = new Lane(route, http, threads, 8);
     others = new Lane(route, http, threads, 16);
-    waits = new Lane(route, http, threads, 32);
+    waits = new Lane(route, http, threads, WAITS);
   }
 
   public Threads threads() {

@@ -16,17 +16,18 @@ import tools.jackson.databind.JsonNode;
 import tools.jackson.databind.node.ObjectNode;
 
 /**
- * The greeting of an RPC port, which tells the node's HTTP address. In all versions of the
+ * The handshake of an RPC port, which tells the node's HTTP address. In all versions of the
  * protocol, both sides send JSON after its length.
  */
-final class Greeting {
+final class Handshake {
   static final String ADVICE = "give the address of a node, such as 127.0.0.1:7601";
+  static final String EXPECTS_TLS = "it expects TLS: give a ca, or https:// in the endpoint";
 
   private static final byte[] MAGIC = "tenure\r\n".getBytes(UTF_8);
   private static final int FRAME_BYTES = 4096;
   private static final short TLS_ALERT = 0x0315;
 
-  private Greeting() {}
+  private Handshake() {}
 
   /** Returns the HTTP address, or throws why there is none. */
   static String ask(Address address, Settings settings)
@@ -79,7 +80,7 @@ final class Greeting {
               + "; if it expects TLS, give a ca");
     }
     if (head.getShort(0) == TLS_ALERT) {
-      throw new IOException("it expects TLS: give a ca, or https:// in the endpoint");
+      throw new IOException(EXPECTS_TLS);
     }
     int length = head.getInt(0);
     JsonNode answer =
@@ -91,7 +92,7 @@ final class Greeting {
       String refusal = answer.propertyNames().iterator().next();
       String reason = Json.textOrEmpty(answer.get(refusal), "reason");
       throw new IOException(
-          "the node refused the greeting: " + (reason.isEmpty() ? refusal : reason));
+          "the node refused the handshake: " + (reason.isEmpty() ? refusal : reason));
     }
     String http = Json.textOrEmpty(answer.get("accepted"), "http");
     if (http.isEmpty()) {
