@@ -80,6 +80,18 @@
   </dependencies>
 
   <build>
+    <resources>
+      <resource>
+        <directory>src/main/resources</directory>
+      </resource>
+      <resource>
+        <directory>..</directory>
+        <targetPath>META-INF</targetPath>
+        <includes>
+          <include>LICENSE</include>
+        </includes>
+      </resource>
+    </resources>
     <pluginManagement>
       <plugins>
         <plugin>
@@ -145,6 +157,13 @@
       </build>
     </profile>
 
+    <profile>
+      <id>bench</id>
+      <modules>
+        <module>bench</module>
+      </modules>
+    </profile>
+
     <!-- Not the default: a later JDK has further warnings, which must not fail a user's build. -->
     <profile>
       <id>lint</id>
@@ -159,7 +178,8 @@
                 <arg>-Werror</arg>
                 <arg>-XDcompilePolicy=simple</arg>
                 <arg>--should-stop=ifError=FLOW</arg>
-                <arg>-Xplugin:ErrorProne</arg>
+                <!-- Its errors are bugs. Its warnings include every use of whenComplete. -->
+                <arg>-Xplugin:ErrorProne -XepDisableAllWarnings</arg>
               </compilerArgs>
               <annotationProcessorPaths>
                 <path>

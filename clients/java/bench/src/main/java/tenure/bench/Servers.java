@@ -1,0 +1,104 @@
+package tenure.bench;
+
+import static java.nio.charset.StandardCharsets.UTF_8;
+import static java.util.Objects.requireNonNull;
+
+import java.io.BufferedReader;
+import java.io.IOException;
+import java.net.InetAddress;
+import java.net.ServerSocket;
+import java.nio.file.Files;
+import java.nio.file.Path;
+import java.util.Comparator;
+import java.util.List;
+import java.util.concurrent.CopyOnWriteArrayList;
+import java.util.concurrent.ThreadLocalRandom;
+import java.util.stream.IntStream;
+import java.util.stream.Stream;
+import tools.jackson.databind.json.JsonMapper;
+
+/** Three nodes of {@code TENURE_BIN}, and a Redis. Both sync each write, on the same disk. */
+final class Servers implements AutoCloseable {
+  private final Path folder = Files.createTempDirectory("tenure-bench-");
+  private final List<Process> processes = new CopyOnWriteArrayList<>();
+
+  Servers() throws IOException {
+    Runtime.getRuntime().addShutdownHook(new Thread(() -> processes.forEach(Process::destroy)));
+  }
+
+  List<String> startTenure() throws IOException {
+    BufferedReader output =
+        start(
+            System.getenv("TENURE_BIN"),
+            "dev",
+            "--output",
+            "json",
+            "--base-port",
+            Integer.toString(freeBase()),
+            "--data-dir",
+            folder.resolve("tenure").toString());
+    return new JsonMapper()
+        .readTree(requireNonNull(output.readLine(), "tenure dev has ended"))
+        .path("nodes")
+        .findValuesAsString("http");
+  }
+
+  int startRedis() throws IOException {
+    int port = freeBase() + 1;
+    BufferedReader output =
+        start(
+            "redis-server",
+            "--bind",
+            "127.0.0.1",
+            "--port",
+            Integer.toString(port),
+            "--dir",
+            folder.toString(),
+            "--save",
+            "",
+            "--appendonly",
+            "yes",
+            "--appendfsync",
+            "always");
+    if (output.lines().noneMatch(line -> line.contains("Ready to accept connections"))) {
+      throw new IOException("redis-server has ended before it was ready");
+    }
+    return port;
+  }
+
+  private BufferedReader start(String... command) throws IOException {
+    Process process =
+        new ProcessBuilder(command).redirectError(ProcessBuilder.Redirect.INHERIT).start();
+    processes.add(process);
+    return process.inputReader(UTF_8);
+  }
+
+  /** A base port whose three HTTP and three RPC ports are free. */
+  private static int freeBase() {
+    return ThreadLocalRandom.current()
+        .ints(1000, 23000, 24000)
+        .filter(
+            base -> IntStream.of(1, 2, 3, 101, 102, 103).allMatch(offset -> isFree(base + offset)))
+        .findFirst()
+        .orElseThrow();
+  }
+
+  private static boolean isFree(int port) {
+    try (ServerSocket probe = new ServerSocket(port, 1, InetAddress.getLoopbackAddress())) {
+      return probe.isBound();
+    } catch (IOException taken) {
+      return false;
+    }
+  }
+
+  @Override
+  public void close() throws IOException {
+    processes.forEach(Process::destroy);
+    processes.forEach(process -> process.onExit().join());
+    try (Stream<Path> files = Files.walk(folder)) {
+      for (Path file : files.sorted(Comparator.reverseOrder()).toList()) {
+        Files.delete(file);
+      }
+    }
+  }
+}
