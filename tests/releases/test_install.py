@@ -8,6 +8,7 @@ import re
 import shutil
 import subprocess
 import sys
+import zipfile
 from pathlib import Path
 
 import pytest
@@ -74,6 +75,32 @@ func main() {
         fmt.Println(result.Value)
     }
 }
+"""
+JAVA = """
+import tenure.*;
+
+class Main {
+  public static void main(String[] arguments) {
+    try (Tenure tenure = Tenure.connect()) {
+      for (int time = 0; time < 2; time++) {
+        Outcome<String> outcome = tenure.once(Name.of("installed", "java"), String.class, lease -> {
+          System.out.println("ran");
+          return "sent";
+        });
+        System.out.println(outcome.value());
+      }
+    }
+  }
+}
+"""
+POM = """
+<project>
+  <modelVersion>4.0.0</modelVersion>
+  <groupId>example</groupId><artifactId>outside</artifactId><version>1</version>
+  <dependencies><dependency>
+    <groupId>tenure</groupId><artifactId>tenure-client</artifactId><version>0-installed</version>
+  </dependency></dependencies>
+</project>
 """
 ONCE = "ran\nsent\nsent\n"
 
@@ -154,3 +181,23 @@ def test_rust(run, tmp_path):
     shutil.copy(ROOT / "Cargo.lock", tmp_path)
     (tmp_path / "src/main.rs").write_text(RUST)
     assert run("cargo", "run", "--quiet") == ONCE
+
+
+def test_java(run, tmp_path):
+    run("git", "clone", "--quiet", ROOT, "clone")
+    source = tmp_path / "clone/clients/java"
+    # Under a version of its own, so that it replaces no jar that the user has installed.
+    for pom in source.rglob("pom.xml"):
+        pom.write_text(pom.read_text().replace("<version>0.1.0<", "<version>0-installed<"))
+    maven = ["mvn", "--batch-mode", "--quiet"]
+    modules = ["--projects=tenure-client", "--also-make"]
+    run(*maven, "-f", source, *modules, "-Dmaven.test.skip", "install")
+    shutil.rmtree(tmp_path / "clone")
+    (tmp_path / "pom.xml").write_text(POM)
+    (tmp_path / "Main.java").write_text(JAVA)
+    plugin = "org.apache.maven.plugins:maven-dependency-plugin:3.8.1"
+    run(*maven, f"{plugin}:copy-dependencies", "-DoutputDirectory=jars")
+    [jar] = tmp_path.glob("jars/tenure-client-*.jar")
+    with zipfile.ZipFile(jar) as content:
+        assert "META-INF/LICENSE" in content.namelist()
+    assert run("java", "-XX:TieredStopAtLevel=1", "-cp", "jars/*", "Main.java") == ONCE

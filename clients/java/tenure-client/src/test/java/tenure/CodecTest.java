@@ -1,0 +1,186 @@
+package tenure;
+
+import static java.nio.charset.StandardCharsets.UTF_8;
+import static org.assertj.core.api.Assertions.assertThat;
+import static org.assertj.core.api.Assertions.assertThatThrownBy;
+
+import com.fasterxml.jackson.annotation.JsonIgnoreProperties;
+import com.fasterxml.jackson.annotation.JsonSubTypes;
+import com.fasterxml.jackson.annotation.JsonTypeInfo;
+import java.lang.reflect.Type;
+import java.math.BigDecimal;
+import java.math.BigInteger;
+import java.time.Duration;
+import java.time.LocalDate;
+import java.time.OffsetDateTime;
+import java.time.ZonedDateTime;
+import java.util.ArrayList;
+import java.util.List;
+import java.util.Map;
+import java.util.Optional;
+import java.util.UUID;
+import java.util.concurrent.CompletableFuture;
+import java.util.stream.Stream;
+import org.junit.jupiter.api.Test;
+import tools.jackson.core.type.TypeReference;
+
+class CodecTest {
+  enum Colour {
+    RED;
+
+    @Override
+    public String toString() {
+      return "not its name";
+    }
+  }
+
+  record All(
+      UUID id,
+      BigDecimal price,
+      BigInteger large,
+      OffsetDateTime local,
+      ZonedDateTime zoned,
+      LocalDate day,
+      Duration length,
+      Optional<String> note,
+      Map<Long, List<Colour>> colours,
+      float part) {}
+
+  @JsonTypeInfo(use = JsonTypeInfo.Id.SIMPLE_NAME)
+  @JsonSubTypes(@JsonSubTypes.Type(Paid.class))
+  sealed interface Payment {}
+
+  record Paid(long cents) implements Payment {}
+
+  @JsonIgnoreProperties(ignoreUnknown = true)
+  record Tolerant(long cents) {}
+
+  static class Account {
+    private final List<String> hidden = new ArrayList<>();
+
+    public int getSize() {
+      return hidden.size();
+    }
+  }
+
+  static final class Savings extends Account {
+    long rate = 3;
+  }
+
+  private static <T> T replay(Codec<T> codec, T value) {
+    return Results.decode(codec, codec.encode(value));
+  }
+
+  private static Object read(Type type, String json) {
+    return Results.decode(Codec.json(type), Payload.ofText(json));
+  }
+
+  @Test
+  void theTypesOfTheJdkComeBackEqual() {
+    All all =
+        new All(
+            UUID.randomUUID(),
+            new BigDecimal("1.10"),
+            BigInteger.TEN.pow(30),
+            OffsetDateTime.parse("2024-05-01T14:30:00.000000001+02:00"),
+            ZonedDateTime.parse("2024-05-01T14:30+02:00[Europe/Paris]"),
+            LocalDate.of(2024, 5, 1),
+            Duration.ofNanos(1),
+            Optional.empty(),
+            Map.of(Long.MAX_VALUE, List.of(Colour.RED)),
+            0.1f);
+    assertThat(replay(Codec.json(All.class), all)).isEqualTo(all);
+  }
+
+  @Test
+  void stateWithoutAGetterComesBack() {
+    Account account = new Account();
+    account.hidden.add("a");
+    assertThat(replay(Codec.json(Account.class), account).hidden).containsExactly("a");
+  }
+
+  @Test
+  void aSubclassDoesNotComeBackAsItsBase() {
+    assertThatThrownBy(() -> replay(Codec.json(Account.class), new Savings()))
+        .isInstanceOf(NoResultException.class);
+  }
+
+  @Test
+  void annotationsApply() {
+    assertThat(replay(Codec.json(Payment.class), new Paid(1))).isEqualTo(new Paid(1));
+    assertThat(replay(Codec.json(new TypeReference<List<Payment>>() {}), List.of(new Paid(1))))
+        .containsExactly(new Paid(1));
+    assertThat(read(Tolerant.class, "{\"cents\":1,\"gone\":2}")).isEqualTo(new Tolerant(1));
+  }
+
+  @Test
+  void aValueOfAnotherKindIsNotConverted() {
+    List.of(
+            Map.entry(Double.class, "9007199254740993"),
+            Map.entry(double[].class, "[9007199254740993]"),
+            Map.entry(Float.class, "1e99"),
+            Map.entry(Integer.class, "4294967296"),
+            Map.entry(Long.class, "\"1\""),
+            Map.entry(long.class, "1.5"),
+            Map.entry(String.class, "1"),
+            Map.entry(Boolean.class, "1"),
+            Map.entry(Colour.class, "0"),
+            Map.entry(UUID.class, "\"\""),
+            Map.entry(Tolerant.class, "{}"),
+            Map.entry(Object.class, "1 2"))
+        .forEach(
+            row ->
+                assertThatThrownBy(() -> read(row.getKey(), row.getValue()), "%s", row)
+                    .isInstanceOf(NoResultException.class));
+    assertThat(read(Double.class, "3")).isEqualTo(3.0);
+  }
+
+  @Test
+  void whatIsNoValueIsRefused() {
+    Runnable function = () -> {};
+    Stream.of(
+            new double[] {Double.NaN},
+            new float[] {Float.POSITIVE_INFINITY},
+            Stream.of(1),
+            List.of(1).iterator(),
+            Map.of("later", new CompletableFuture<>()),
+            function,
+            Thread.currentThread())
+        .forEach(
+            value ->
+                assertThatThrownBy(() -> Codec.json(Object.class).encode(value), "%s", value)
+                    .isInstanceOf(RuntimeException.class));
+  }
+
+  @Test
+  void aFingerprintHasNumbersAsEcmaScriptWritesThem() {
+    Map.of(
+            2e23,
+            "2e+23",
+            5e-324,
+            "5e-324",
+            1.7976931348623157e308,
+            "1.7976931348623157e+308",
+            0x1p-44,
+            "5.684341886080802e-14",
+            -1.5e-7,
+            "-1.5e-7",
+            1e15,
+            "1000000000000000",
+            0.1f,
+            "0.1")
+        .forEach(
+            (number, text) ->
+                assertThat(Fingerprints.portable(number))
+                    .as(text)
+                    .isEqualTo(Fingerprints.sha256(text.getBytes(UTF_8))));
+    assertThatThrownBy(() -> Fingerprints.portable(1e20))
+        .isInstanceOf(InvalidArgumentException.class);
+  }
+
+  @Test
+  void aRecordHasTheFingerprintOfItsJson() {
+    assertThat(Fingerprints.portable(new Tolerant(7)))
+        .isEqualTo(Fingerprints.portable(Map.of("cents", 7.0)));
+  }
+}

@@ -1,0 +1,81 @@
+package tenure;
+
+import static java.nio.charset.StandardCharsets.UTF_8;
+
+import com.sun.net.httpserver.HttpExchange;
+import com.sun.net.httpserver.HttpServer;
+import java.io.IOException;
+import java.net.InetAddress;
+import java.net.InetSocketAddress;
+import java.util.List;
+import java.util.Map;
+import java.util.Queue;
+import java.util.concurrent.ConcurrentHashMap;
+import java.util.concurrent.CopyOnWriteArrayList;
+import java.util.concurrent.LinkedBlockingQueue;
+import tools.jackson.databind.JsonNode;
+import tools.jackson.databind.json.JsonMapper;
+
+/** A node on loopback whose answers a test scripts. */
+final class FakeNode implements AutoCloseable {
+  static final String AT = "\"at\":{\"index\":1,\"slot\":0,\"term\":1,\"now_ms\":5000}";
+  static final String ACQUIRED =
+      "{\"outcome\":\"acquired\",\"token\":7,\"lease_until_ms\":1,\"ttl_until_ms\":1,\"resumed\":false,\"took_over\":null,"
+          + AT
+          + "}";
+
+  /** Each command that has arrived, with its body. */
+  final List<Map.Entry<String, JsonNode>> commands = new CopyOnWriteArrayList<>();
+
+  final Map<String, String> headers = new ConcurrentHashMap<>();
+  private final Map<String, Queue<Map.Entry<Integer, String>>> answers = new ConcurrentHashMap<>();
+  private final HttpServer server =
+      HttpServer.create(new InetSocketAddress(InetAddress.getLoopbackAddress(), 0), 0);
+
+  FakeNode() throws IOException {
+    answer("/v1/cluster", 200, "{\"cluster_id\":\"one\"}")
+        .answer("/livez", 200, "ok")
+        .answer("/v1/acquire", 200, ACQUIRED);
+    answer("/v1/release", 200, "{\"outcome\":\"released\"," + AT + "}");
+    server.createContext("/", this::serve);
+    server.start();
+  }
+
+  String address() {
+    return "127.0.0.1:" + server.getAddress().getPort();
+  }
+
+  FakeNode answer(String path, int status, String body) {
+    answers.put(path, new LinkedBlockingQueue<>());
+    return then(path, status, body);
+  }
+
+  /** The last answer for a path is repeated. */
+  FakeNode then(String path, int status, String body) {
+    answers.get(path).add(Map.entry(status, body));
+    return this;
+  }
+
+  List<String> paths() {
+    return commands.stream().map(Map.Entry::getKey).toList();
+  }
+
+  private void serve(HttpExchange exchange) throws IOException {
+    try (exchange) {
+      String path = exchange.getRequestURI().getPath();
+      if (exchange.getRequestMethod().equals("POST")) {
+        commands.add(Map.entry(path, new JsonMapper().readTree(exchange.getRequestBody())));
+      }
+      Queue<Map.Entry<Integer, String>> script = answers.get(path);
+      Map.Entry<Integer, String> answer = script.size() > 1 ? script.remove() : script.element();
+      headers.forEach(exchange.getResponseHeaders()::add);
+      exchange.sendResponseHeaders(answer.getKey(), 0);
+      exchange.getResponseBody().write(answer.getValue().getBytes(UTF_8));
+    }
+  }
+
+  @Override
+  public void close() {
+    server.stop(0);
+  }
+}

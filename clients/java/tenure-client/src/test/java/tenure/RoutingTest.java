@@ -1,0 +1,125 @@
+package tenure;
+
+import static org.assertj.core.api.Assertions.assertThat;
+import static org.assertj.core.api.Assertions.assertThatThrownBy;
+import static org.assertj.core.api.Assertions.catchThrowableOfType;
+
+import java.io.IOException;
+import java.time.Duration;
+import java.util.stream.Stream;
+import org.junit.jupiter.api.AutoClose;
+import org.junit.jupiter.api.Test;
+import org.junit.jupiter.api.Timeout;
+
+@Timeout(60)
+class RoutingTest {
+  private static final Name NAME = Name.of("s", "k");
+  private static final Options BRIEF = Options.defaults().timeout(Duration.ofMillis(500));
+
+  @AutoClose private final FakeNode one = new FakeNode();
+  @AutoClose private final FakeNode two = new FakeNode();
+
+  RoutingTest() throws IOException {}
+
+  private static TenureBuilder builder(FakeNode... nodes) {
+    return Tenure.builder()
+        .ignoreEnvironment()
+        .dialTimeout(Duration.ofSeconds(30))
+        .timeout(Duration.ofSeconds(50))
+        .endpoints(Stream.of(nodes).map(FakeNode::address).toList());
+  }
+
+  private static String refusal(String code) {
+    return "{\"outcome\":\"refused\",\"code\":\""
+        + code
+        + "\",\"detail\":\"why\","
+        + FakeNode.AT
+        + "}";
+  }
+
+  @Test
+  void requestsFollowTheLeader() {
+    one.headers.put("x-tenure-leader", two.address());
+    try (Tenure tenure = builder(one).build()) {
+      tenure.acquire(NAME);
+      tenure.release(NAME, 7);
+    }
+    assertThat(two.paths()).contains("/v1/release");
+  }
+
+  @Test
+  void acquiresGoToTheRegionUntilItFails() {
+    two.headers.put("x-tenure-region", "us");
+    two.then("/v1/acquire", 503, refusal("shutting_down"));
+    try (Tenure tenure = builder(one, two).region("us").build()) {
+      tenure.acquire(NAME);
+      tenure.release(NAME, 7);
+      tenure.acquire(NAME);
+      tenure.acquire(NAME);
+    }
+    assertThat(two.paths()).containsExactly("/v1/acquire", "/v1/acquire");
+    assertThat(one.paths()).containsExactly("/v1/release", "/v1/acquire", "/v1/acquire");
+  }
+
+  @Test
+  void nothingIsSentToAnotherCluster() {
+    two.answer("/v1/cluster", 200, "{\"cluster_id\":\"two\"}");
+    try (Tenure tenure = builder(two, one).clusterId("one").build()) {
+      tenure.release(NAME, 7);
+    }
+    assertThat(two.paths()).isEmpty();
+  }
+
+  @Test
+  void aRefusalAfterAGatewaysErrorSettlesNothing() {
+    one.answer("/v1/acquire", 502, "<html>").then("/v1/acquire", 507, refusal("storage_full"));
+    try (Tenure tenure = builder(one).build()) {
+      OutcomeUnknownException unknown =
+          catchThrowableOfType(OutcomeUnknownException.class, () -> tenure.acquire(NAME));
+      assertThat(one.commands)
+          .hasSize(2)
+          .allSatisfy(
+              sent ->
+                  assertThat(unknown.attempt())
+                      .contains(sent.getValue().get("attempt").stringValue()));
+      assertThatThrownBy(() -> tenure.acquire(NAME))
+          .isInstanceOf(RefusedException.class)
+          .hasMessage("storage_full: why");
+    }
+  }
+
+  @Test
+  void anAnswerThatIsNotUnderstoodIsNoSuccess() {
+    one.answer("/v1/acquire", 200, "{\"outcome\":\"acquired\"}");
+    try (Tenure tenure = builder(one).build()) {
+      assertThatThrownBy(() -> tenure.acquire(NAME))
+          .isInstanceOf(OutcomeUnknownException.class)
+          .hasMessageContaining("token");
+    }
+  }
+
+  @Test
+  void anAcquireHasADeadlineUnlessTheClockIsWrong() {
+    one.then("/v1/acquire", 409, refusal("too_late")).then("/v1/acquire", 200, FakeNode.ACQUIRED);
+    try (Tenure tenure = builder(one).build()) {
+      tenure.acquire(NAME);
+      tenure.acquire(NAME);
+    }
+    assertThat(one.commands)
+        .map(sent -> sent.getValue().has("not_after_ms"))
+        .containsExactly(false, true, false);
+  }
+
+  @Test
+  void anEndpointThatIsNoNodeIsNamed() {
+    one.answer("/v1/cluster", 404, "nothing here");
+    try (Tenure tenure = builder(one).build()) {
+      assertThat(tenure.health().detail()).contains("it answered 404, and is no node of Tenure");
+      one.close();
+      assertThatThrownBy(() -> tenure.acquire(NAME, BRIEF))
+          .isInstanceOf(UnavailableException.class)
+          .hasMessageContaining(one.address());
+      assertThat(tenure.health().ready()).isFalse();
+    }
+  }
+}
