@@ -150,13 +150,9 @@ def test_typescript(run, tmp_path, source):
 def test_go(run, tmp_path, source):
     """Runs the commands of the manual. For its git URL, git is sent to this checkout."""
     page = (ROOT / "docs/use/go.md").read_text()
-    edits = re.findall(r"(?m)^    (go mod edit .*)$", page)
-    edits = [edit for edit in edits if (".git/" in edit) == (source == "git")]
-    assert len(edits) == 2
+    edits = re.findall(r"(?m)^    (go mod edit .*\n.*)$", page)
+    [edit] = [edit for edit in edits if (".git/" in edit) == (source == "git")]
     commit = run("git", "-C", ROOT, "rev-parse", "HEAD").strip()
-    commands = [
-        edit.replace("../tenure", str(ROOT)).replace("@main", f"@{commit}") for edit in edits
-    ]
     (tmp_path / "main.go").write_text(GO)
     (tmp_path / "gitconfig").touch()
     script = [
@@ -164,7 +160,7 @@ def test_go(run, tmp_path, source):
         f"git config --global url.{ROOT.as_uri()}.insteadOf https://git.invalid/tenure",
         "export GOPRIVATE=git.invalid",
         "go mod init outside",
-        *commands,
+        edit.replace("../tenure", str(ROOT)).replace("@main", f"@{commit}"),
         "go mod tidy",
         f"go run . go-{source}",
     ]
