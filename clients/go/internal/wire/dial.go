@@ -26,7 +26,7 @@ var errOtherCluster = errors.New("the node belongs to another cluster than this 
 // A dialError means that there was no connection, and so that no byte of a command was sent.
 type dialError struct {
 	error
-	refusal *result // the node's answer to the handshake
+	refusal *result // the node's answer to the question for its cluster
 }
 
 // dial connects to a node, and asks on that connection for its cluster. So a token never reaches
@@ -43,11 +43,11 @@ func (c *Cluster) dial(ctx context.Context, node Address) (conn net.Conn, err er
 	if err != nil {
 		return nil, &dialError{error: err}
 	}
-	hello, closes, err := c.handshake(conn, node)
+	hello, closes, err := c.identify(conn, node)
 	switch {
 	case err != nil:
 		if !errors.Is(err, os.ErrDeadlineExceeded) && c.route.isEndpoint(node) {
-			err = c.greet(ctx, node)
+			err = c.handshake(ctx, node)
 		}
 	// Only the cluster that made a credential knows it well enough to deny it something.
 	case hello.answer.Code == "permission_denied":
@@ -104,7 +104,7 @@ func (c *Cluster) connect(ctx context.Context, node Address) (net.Conn, error) {
 	return secured, nil
 }
 
-func (c *Cluster) handshake(conn net.Conn, node Address) (hello result, closes bool, err error) {
+func (c *Cluster) identify(conn net.Conn, node Address) (hello result, closes bool, err error) {
 	request := c.newRequest(context.Background(), node, "/v1/cluster", nil)
 	if err := request.Write(conn); err != nil {
 		return result{}, false, err
@@ -118,16 +118,16 @@ func (c *Cluster) handshake(conn net.Conn, node Address) (hello result, closes b
 	return hello, response.Close, err
 }
 
-// greet takes an endpoint that speaks no HTTP for an RPC port, whose greeting names the HTTP address
+// handshake takes an endpoint that speaks no HTTP for an RPC port, whose handshake names the HTTP address
 // of its node. It returns what it has found out, as the reason why this dial has failed.
-func (c *Cluster) greet(ctx context.Context, node Address) error {
+func (c *Cluster) handshake(ctx context.Context, node Address) error {
 	conn, err := c.connect(ctx, node)
 	if err != nil {
 		return err
 	}
 	defer conn.Close()
-	// No frame follows the greeting, so any version of the protocol will do.
-	greeting := map[string]any{
+	// No frame follows the handshake, so any version of the protocol will do.
+	hello := map[string]any{
 		"protocols":  map[string]any{"min": 3, "max": 65535},
 		"build":      map[string]any{"build": "go", "min": 1, "max": 65535},
 		"role":       "client",
@@ -135,9 +135,9 @@ func (c *Cluster) greet(ctx context.Context, node Address) error {
 		"credential": nil,
 	}
 	if c.Credential != "" {
-		greeting["credential"] = c.Credential
+		hello["credential"] = c.Credential
 	}
-	frame, _ := json.Marshal(greeting)
+	frame, _ := json.Marshal(hello)
 	head := binary.LittleEndian.AppendUint32([]byte("tenure\r\n"), uint32(len(frame)))
 	if _, err := conn.Write(append(head, frame...)); err != nil {
 		return err
@@ -157,7 +157,7 @@ func (c *Cluster) greet(ctx context.Context, node Address) error {
 	}
 	for verdict, body := range answer {
 		if verdict != "accepted" {
-			return errors.New("the node refused the greeting: " + cmp.Or(body.Reason, verdict))
+			return errors.New("the node refused the handshake: " + cmp.Or(body.Reason, verdict))
 		}
 	}
 	behind, ok := named(node, answer["accepted"].HTTP)
