@@ -108,7 +108,8 @@ func (r *recorder) send() {
 	}
 	r.isSent = true
 	// What was set after the status counts only as a trailer.
-	last := r.Header().Clone()
+	late := r.Header().Clone()
+	maps.DeleteFunc(late, func(name string, values []string) bool { return slices.Equal(values, r.header[name]) })
 	r.setHeader(r.header)
 	r.ResponseWriter.WriteHeader(r.status)
 	rest := r.body
@@ -120,8 +121,7 @@ func (r *recorder) send() {
 	if len(rest) > 0 {
 		r.ResponseWriter.Write(rest)
 	}
-	// A writer that buffers, such as that of http.TimeoutHandler, reads all fields at the end.
-	maps.Copy(r.Header(), last)
+	maps.Copy(r.Header(), late)
 }
 
 // discard forgets all that the handler has written.
