@@ -33,6 +33,7 @@ record Invocation(MethodInvocation target, IdempotentMethod method, IdempotentMe
     return method.returnsFuture ? CompletableFuture.completedFuture(value) : value;
   }
 
+  @SuppressWarnings("FutureReturnValueIgnored") // The caller gets it, as the method's result.
   private Object runAlone(Lease lease) throws Throwable {
     Object value;
     try {

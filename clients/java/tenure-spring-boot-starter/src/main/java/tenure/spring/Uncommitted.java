@@ -127,6 +127,7 @@ final class Uncommitted implements TransactionSynchronization {
   }
 
   @Override
+  @SuppressWarnings("FutureReturnValueIgnored") // The next step unwraps the nested future.
   public void afterCompletion(int status) {
     if (status == STATUS_UNKNOWN || result == null) {
       lease.end(Cause.UNSURE);

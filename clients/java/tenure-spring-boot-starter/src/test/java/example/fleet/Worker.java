@@ -8,9 +8,10 @@ import java.util.concurrent.CompletableFuture;
 import net.javacrumbs.shedlock.spring.annotation.EnableSchedulerLock;
 import net.javacrumbs.shedlock.spring.annotation.SchedulerLock;
 import org.springframework.boot.SpringApplication;
-import org.springframework.boot.autoconfigure.SpringBootApplication;
-import org.springframework.boot.jdbc.autoconfigure.DataSourceAutoConfiguration;
-import org.springframework.boot.kafka.autoconfigure.KafkaAutoConfiguration;
+import org.springframework.boot.SpringBootConfiguration;
+import org.springframework.boot.autoconfigure.ImportAutoConfiguration;
+import org.springframework.boot.tomcat.autoconfigure.servlet.TomcatServletWebServerAutoConfiguration;
+import org.springframework.boot.webmvc.autoconfigure.DispatcherServletAutoConfiguration;
 import org.springframework.context.annotation.Bean;
 import org.springframework.scheduling.annotation.EnableScheduling;
 import org.springframework.scheduling.annotation.Scheduled;
@@ -24,6 +25,7 @@ import tenure.Lease;
 import tenure.shedlock.TenureLockProvider;
 import tenure.spring.CurrentLease;
 import tenure.spring.Idempotent;
+import tenure.spring.autoconfigure.TenureAutoConfiguration;
 import tenure.spring.web.IdempotencyFilter;
 import tenure.spring.web.IdempotencyFilterCustomizer;
 import tools.jackson.databind.json.JsonMapper;
@@ -31,9 +33,13 @@ import tools.jackson.databind.json.JsonMapper;
 /**
  * One of several instances. They share a working directory, where each effect is a line of a file.
  */
-@SpringBootApplication(
-    exclude = {DataSourceAutoConfiguration.class, KafkaAutoConfiguration.class},
-    proxyBeanMethods = false)
+@SpringBootConfiguration(proxyBeanMethods = false)
+// Only what it uses, because three of them start at once.
+@ImportAutoConfiguration({
+  TomcatServletWebServerAutoConfiguration.class,
+  DispatcherServletAutoConfiguration.class,
+  TenureAutoConfiguration.class
+})
 @EnableScheduling
 @EnableSchedulerLock(defaultLockAtMostFor = "3s")
 public class Worker {
@@ -65,7 +71,7 @@ public class Worker {
     Runtime.getRuntime().halt(0);
   }
 
-  private static long effect(String key, Acquired grant, boolean hangs, long askedMs)
+  private static String effect(String key, Acquired grant, boolean hangs, long askedMs)
       throws IOException {
     var effect =
         new Effect(
@@ -83,7 +89,7 @@ public class Worker {
     if (hangs) {
       new CompletableFuture<>().join();
     }
-    return grant.token();
+    return Long.toString(grant.token());
   }
 
   @Bean
@@ -94,7 +100,7 @@ public class Worker {
   @RestController
   public static class Requests {
     @PostMapping("/filter")
-    long byFilter(
+    String byFilter(
         @RequestAttribute(IdempotencyFilter.LEASE) Lease lease,
         @RequestHeader("X-Hang") boolean hangs)
         throws IOException {
@@ -103,7 +109,7 @@ public class Worker {
 
     @PostMapping("/method")
     @Idempotent(scope = "method", key = "#key", lease = "3s")
-    long byMethod(
+    String byMethod(
         @RequestHeader("Idempotency-Key") String key, @RequestHeader("X-Hang") boolean hangs)
         throws IOException {
       return effect(key, CurrentLease.get().acquired(), hangs, 0);

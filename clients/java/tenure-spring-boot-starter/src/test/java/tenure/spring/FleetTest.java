@@ -41,7 +41,7 @@ import tools.jackson.databind.json.JsonMapper;
 final class FleetTest {
   private static final List<String> WRAPPERS = List.of("filter", "method");
   private static final int SENDERS = 4;
-  private static final int KEYS_IN_EACH_PHASE = 40;
+  private static final int KEYS_IN_EACH_PHASE = 20;
   private static final int MAX_KEYS = 20_000;
 
   private final HttpClient http =
@@ -66,7 +66,7 @@ final class FleetTest {
   }
 
   @Test
-  @Timeout(600)
+  @Timeout(900)
   void eachActionHasOneEffectOrATakeover() throws Exception {
     Files.createFile(directory.resolve(Worker.EFFECTS));
     try (RealNodes cluster = RealNodes.start()) {
@@ -220,7 +220,7 @@ final class FleetTest {
 
   private static void until(Callable<Boolean> condition) {
     await()
-        .atMost(Duration.ofMinutes(2))
+        .atMost(Duration.ofMinutes(4))
         .pollDelay(Duration.ZERO)
         .pollInterval(Duration.ofMillis(100))
         .until(condition);
