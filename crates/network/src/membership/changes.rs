@@ -437,7 +437,7 @@ impl Members {
             let moved = async {
                 // Raft does not answer while it waits for its disk. If it has stopped, the second
                 // wait ends at once, too.
-                drop(self.raft.trigger().transfer_leader(to).await);
+                guards::transfer(&self.raft, to, self.silent).await;
                 self.leader_is(|leader| leader != Some(self.node_id())).await;
             };
             if timeout(limit, moved).await.is_ok() {
