@@ -124,8 +124,12 @@ impl Node {
         let Storage { fail, lock, .. } = storage;
         let (roles_out, roles) = watch::channel(Roles::default());
         let (heard_out, heard) = watch::channel(HeardLeader::default());
-        let (read_index, rounds) =
-            ReadIndex::new(core.raft.clone(), core.state.clone(), core.config.request_timeout);
+        let (read_index, rounds) = ReadIndex::new(
+            core.raft.clone(),
+            core.state.clone(),
+            core.config.request_timeout,
+            core.dialler.unconfirmed.clone(),
+        );
         let router = core.router(read_index, roles, audit, tracing);
         let shared = core.app(&router, process);
         let measured = Arc::<Measured>::default();

@@ -1,6 +1,7 @@
 //! Raft between nodes: its messages, who may exchange them, how they are sent, and which node leads.
 
 pub(crate) mod addresses;
+mod early_credit;
 pub(crate) mod guards;
 pub(crate) mod identity;
 pub mod messages;

@@ -6,6 +6,7 @@
 //! up to [`BATCH_DELAY`]. The limit matters when a majority is far away: a read would otherwise
 //! wait for two round trips.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::StreamExt;
@@ -43,15 +44,35 @@ impl ReadIndexCaller for oneshot::Sender<bool> {
     }
 }
 
+/// Whether a round waits for a majority to confirm it. Clones share that.
+#[derive(Debug, Clone, Default)]
+pub(crate) struct Unconfirmed(Arc<Arc<()>>);
+
+impl Unconfirmed {
+    /// A round waits as long as the result lives.
+    pub(crate) fn begin(&self) -> Arc<()> {
+        Arc::clone(&self.0)
+    }
+
+    pub(crate) fn any(&self) -> bool {
+        Arc::strong_count(&*self.0) > 1
+    }
+}
+
 /// A handle to the task that runs the [`Rounds`].
 #[derive(Debug, Clone)]
 pub(crate) struct ReadIndex(mpsc::UnboundedSender<Box<dyn ReadIndexCaller>>);
 
 impl ReadIndex {
     /// A round fails after `limit`.
-    pub(crate) fn new(raft: Raft, state: StateStore, limit: Duration) -> (Self, Rounds) {
+    pub(crate) fn new(
+        raft: Raft,
+        state: StateStore,
+        limit: Duration,
+        unconfirmed: Unconfirmed,
+    ) -> (Self, Rounds) {
         let (queue, requests) = mpsc::unbounded_channel();
-        (Self(queue), Rounds { raft, state, limit, requests })
+        (Self(queue), Rounds { raft, state, limit, unconfirmed, requests })
     }
 
     /// Requests a round that begins after this call.
@@ -75,13 +96,14 @@ pub(crate) struct Rounds {
     raft: Raft,
     state: StateStore,
     limit: Duration,
+    unconfirmed: Unconfirmed,
     requests: mpsc::UnboundedReceiver<Box<dyn ReadIndexCaller>>,
 }
 
 impl Rounds {
     /// Ends when the last [`ReadIndex`] is dropped.
     pub(crate) async fn run(self) {
-        let Self { raft, state, limit, mut requests } = self;
+        let Self { raft, state, limit, unconfirmed, mut requests } = self;
         let mut rounds = FuturesUnordered::new();
         let mut began = Instant::now();
         loop {
@@ -107,7 +129,7 @@ impl Rounds {
             callers.retain(|caller| caller.is_waiting());
             if !callers.is_empty() {
                 began = Instant::now();
-                rounds.push(round(&raft, &state, limit, callers));
+                rounds.push(round(&raft, &state, limit, &unconfirmed, callers));
             }
         }
     }
@@ -117,10 +139,13 @@ async fn round(
     raft: &Raft,
     state: &StateStore,
     limit: Duration,
+    unconfirmed: &Unconfirmed,
     callers: Vec<Box<dyn ReadIndexCaller>>,
 ) {
     let confirmed = async {
+        let waits = unconfirmed.begin();
         let linearizer = raft.get_read_linearizer(ReadPolicy::ReadIndex).await.ok()?;
+        drop(waits);
         let index = linearizer.read_log_id().index();
         state.watch_applied().wait_for(|applied| applied.index >= index).await.ok()?;
         Some(())

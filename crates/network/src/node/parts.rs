@@ -98,6 +98,7 @@ impl Core {
             answer_within: config.election_max * ELECTIONS_TO_ANSWER,
             heartbeat_within: config.election_min,
             spares: Arc::default(),
+            unconfirmed: Default::default(),
             waiters: Arc::clone(&waiters),
         };
         let raft = start_raft(identity, &config, &dialler, &log, &state).await?;

@@ -36,6 +36,8 @@ use tokio::time::{Instant, sleep_until, timeout};
 
 use crate::leader::cluster_time::LeaderTime;
 use crate::leader::queue::Waiters;
+use crate::leader::read_index::Unconfirmed;
+use crate::raft::early_credit::EarlyCredit;
 use crate::raft::identity::Identity;
 use crate::raft::messages::{self, PeerAnswer, PeerFrame, PeerMessage};
 use crate::raft::spares::Spares;
@@ -59,6 +61,7 @@ pub(crate) struct PeerDialler {
     pub(crate) identity: Arc<Identity>,
     pub(crate) time: Arc<LeaderTime>,
     pub(crate) waiters: Arc<Waiters>,
+    pub(crate) unconfirmed: Unconfirmed,
     pub(crate) net: Arc<dyn Dialler>,
     /// Time to open a connection and exchange handshakes.
     pub(crate) timeout: Duration,
@@ -463,6 +466,7 @@ impl RaftNetworkV2<TypeConfig> for Peer {
                 target: self.target,
                 input: Some(input),
                 held: None,
+                credit: EarlyCredit::default(),
                 given_up,
                 connection: &mut self.stream,
             };
@@ -498,6 +502,7 @@ struct Appends<'s, S> {
     input: Option<S>,
     /// An append without entries, and when it is sent at the latest (N3).
     held: Option<(Sent, Instant)>,
+    credit: EarlyCredit,
     /// Answers that arrive first. They belong to earlier streams, which were given up.
     given_up: usize,
     /// None after it has failed.
@@ -528,11 +533,17 @@ impl<S: Stream<Item = Sent> + Unpin> Appends<'_, S> {
                 frame = frames.next(), if *unanswered > 0 => {
                     *unanswered -= 1;
                     *answer_due = Instant::now() + self.dialler.answer_within;
-                    if self.given_up == 0 {
-                        return self.answered(frame).map(Some);
+                    if self.given_up > 0 {
+                        self.given_up -= 1;
+                        frame.map_err(|error| broken(io::Error::other(error)))?;
+                        continue;
                     }
-                    self.given_up -= 1;
-                    frame.map_err(|error| broken(io::Error::other(error)))?;
+                    let answer = self.answered(frame)?;
+                    let is_early = answer.as_ref().is_ok_and(|end| self.credit.is_early(*end));
+                    if !is_early || !self.dialler.unconfirmed.any() {
+                        return Ok(Some(answer));
+                    }
+                    self.send_held()?;
                 }
                 request = next => self.take(request)?,
                 () = sleep_until(held_until.unwrap_or(*answer_due)), if held_until.is_some() => {
@@ -556,6 +567,9 @@ impl<S: Stream<Item = Sent> + Unpin> Appends<'_, S> {
             self.input = None;
             return self.send_held();
         };
+        if request.entries.is_empty() {
+            self.credit.made_empty(request.prev_log_id);
+        }
         let replaced = self.held.take();
         if !request.entries.is_empty() || self.dialler.waiters.count() > 0 {
             return self.send(request);
@@ -579,6 +593,7 @@ impl<S: Stream<Item = Sent> + Unpin> Appends<'_, S> {
             connection.answer_due = Instant::now() + self.dialler.answer_within;
         }
         connection.unanswered += 1;
+        self.credit.sent();
         Ok(())
     }
 
@@ -633,6 +648,7 @@ mod tests {
             answer_within: Duration::from_secs(5),
             heartbeat_within: Duration::from_secs(5),
             spares: Arc::default(),
+            unconfirmed: Unconfirmed::default(),
         };
         let (here, there) = tokio::io::duplex(1024);
         let (read, write) = tokio::io::split(here);
@@ -737,5 +753,28 @@ mod tests {
         let (peer, there) = peer();
         let _waiter = peer.dialler.waiters.watch(&Name::new("s", "k").unwrap()).unwrap();
         assert_eq!(arrivals(peer, there, &[(0, true), (10, false)]).await, [(0, 0), (1, 10)]);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn an_answer_does_not_confirm_a_read_for_a_later_append_without_entries() {
+        for (has_read, passed_on_at) in [(false, 20), (true, 520)] {
+            let (mut peer, there) = peer();
+            let _read = has_read.then(|| peer.dialler.unconfirmed.begin());
+            tokio::spawn(answer(there, [20, 500]));
+            let entries = vec![RaftEntry::new_blank(log_id(0))];
+            let first = Sent { entries, ..append(Duration::ZERO).await };
+            let commit = Sent { prev_log_id: Some(log_id(0)), ..append(Duration::ZERO).await };
+            let input = stream::iter([first, commit]).chain(stream::pending());
+            let began = Instant::now();
+            peer.stream_append(input, option())
+                .await
+                .unwrap()
+                .next()
+                .await
+                .unwrap()
+                .unwrap()
+                .unwrap();
+            assert_eq!(began.elapsed().as_millis(), passed_on_at);
+        }
     }
 }
