@@ -466,6 +466,11 @@ impl Reply {
             Self::Answer(Decided { answer, at }) if protocol < 6 => {
                 Self::Answer(Decided { answer: answer.without_policy(), at })
             }
+            Self::Batch(results) if protocol < 4 => {
+                let known =
+                    |result: Result<_, Refusal>| result.map_err(|it| it.in_protocol(protocol));
+                Self::Batch(results.into_iter().map(known).collect())
+            }
             Self::Batch(results) if protocol >= 6 && results.iter().any(is_local) => {
                 let marks: Vec<bool> = results.iter().map(is_local).collect();
                 Self::Local(Known::Batch(results.into_iter().zip(marks).collect()))

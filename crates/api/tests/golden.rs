@@ -214,7 +214,9 @@ fn refusals() -> Vec<Refusal> {
 fn an_older_client_is_told_of_a_hold_in_words_that_it_knows() {
     let held = Refusal::Restoring { retry_after_ms: 7 };
     assert_eq!(held.clone().in_protocol(4), held);
+    let batch = Reply::Batch(vec![Err(held.clone())]).in_protocol(3);
     let older = held.in_protocol(3);
+    assert_eq!(batch, Reply::Batch(vec![Err(older.clone())]));
     assert!(matches!(older, Refusal::Overloaded { retry_after_ms: 7, .. }), "{older:?}");
 }
 
