@@ -25,6 +25,9 @@ const STEP: u64 = 1 << 44;
 const FIRST_TIMED: u32 = 1_000_000_000;
 /// The beginning of 2026, in seconds since 1970. No cluster is older.
 const ORIGIN_S: u64 = 1_767_225_600;
+/// The beginning of 2027. Until then, earlier builds set tokens by the time of a restore, which the
+/// clock of the restored cluster may be far behind.
+const COUNTED_UNTIL_S: u64 = 1_798_761_600;
 
 /// The place of a new cluster after all earlier ones.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -57,7 +60,7 @@ impl Epoch {
         // From a fixed moment, so that the same token gives the same lead at every restore.
         let origin = by_time.min(ORIGIN_S * TOKENS_PER_SECOND);
         let lead_above = |token: u64| token.saturating_sub(origin) / STEP + 2;
-        let by_clock = (old.clock_ms / 1000).saturating_mul(TOKENS_PER_SECOND);
+        let by_clock = (old.clock_ms / 1000).max(COUNTED_UNTIL_S).saturating_mul(TOKENS_PER_SECOND);
         let mut lead = if old_generation >= FIRST_TIMED {
             let began = u64::from(old_generation) * TOKENS_PER_SECOND;
             old.last_token.saturating_sub(began) / STEP + u64::from(generation != now)
@@ -102,10 +105,12 @@ mod tests {
     /// Earlier builds counted the generations, and each of their restores skipped 2^32 tokens more.
     #[test]
     fn restores_of_earlier_builds_come_before_all_others() {
-        let counted = state((NOW_MS << 11) + 9 * (1 << 32));
-        let second = Epoch::after(&counted, 10, NOW_MS + 1000, 0).unwrap();
-        let third = Epoch::after(&state(7), 1, NOW_MS + 2000, 0).unwrap();
-        assert!(counted.last_token < second.last_token && second.last_token < third.last_token);
+        for clock_ms in [NOW_MS, NOW_MS - 60 * 86_400_000] {
+            let counted = Counters { clock_ms, ..state((NOW_MS << 11) + 9 * (1 << 32)) };
+            let second = Epoch::after(&counted, 10, NOW_MS + 1000, 0).unwrap();
+            let third = Epoch::after(&state(7), 1, NOW_MS + 2000, 0).unwrap();
+            assert!(counted.last_token < second.last_token && second.last_token < third.last_token);
+        }
     }
 
     #[test]
