@@ -216,6 +216,8 @@ fn a_survivor_goes_on_after_the_majority_is_lost() {
     assert_eq!(code, 0, "{err}");
     let (code, _, err) = run(&[&recover[..], &["--accept-data-loss"]].concat());
     assert!(code == 0 && err.contains("already done"), "{code} {err}");
+    let (code, _, err) = run(&[&recover[..], &["--token-floor", "6000000000000000"]].concat());
+    assert!(code == 1 && err.contains("higher --token-floor"), "{code} {err}");
 
     let _first = serve(&first, &first.data_dir, &[]);
     let directory = tempfile::tempdir().unwrap();

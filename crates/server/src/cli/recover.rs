@@ -136,6 +136,12 @@ impl Recovery {
         let id = survey.identity.node_id;
         if let Some(incarnation) = self.done_before(&survey) {
             finish_recovery(&Disk::real(), &dir)?;
+            let last_token = survey.counters.last_token;
+            anyhow::ensure!(
+                beginning.token_floor <= last_token,
+                "the recovery is already done, with tokens from {last_token} on. For a higher \
+                 --token-floor, start the node, save a backup, and restore that with the floor"
+            );
             say(format_args!(
                 "The recovery is already done: node {id} goes on alone, as incarnation {incarnation}. \
                  Nothing was changed. Start the node."

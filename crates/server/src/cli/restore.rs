@@ -65,7 +65,7 @@ pub(super) struct Beginning {
     /// The largest token that any sink remembers, if you know it. Without it, tokens go on far
     /// above those in the old data
     #[arg(long, value_name = "N", default_value = "0", value_parser = token_floor)]
-    token_floor: u64,
+    pub(super) token_floor: u64,
 }
 
 fn hold(text: &str) -> Result<Millis, String> {
@@ -143,7 +143,8 @@ pub(super) fn report(
 ) -> anyhow::Result<()> {
     if u64::from(begun.incarnation.generation) > begin.unix_ms / 1000 {
         say(
-            "tenure: this machine's clock is behind, so tokens may go back: set it, and repeat this",
+            "tenure: this machine's clock is behind, so tokens may go back: set it, and restore a \
+             backup into a new directory",
         );
     }
     let valid = begun.access.credentials(begun.clock_ms);
