@@ -247,7 +247,7 @@ async fn a_node_whose_address_leads_to_an_older_copy_waits_until_that_is_gone() 
     within(SOON, "it starts", started).await.unwrap();
 }
 
-/// The test greets the leader as a second process of a member, whose address leads to the first.
+/// The test dials the leader as a second process of a member, whose address leads to the first.
 #[tokio::test(flavor = "multi_thread")]
 async fn members_stop_no_process_with_the_newer_log_and_remember_no_timeout() {
     let cluster = Cluster::start(3).await;
