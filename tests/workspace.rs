@@ -351,7 +351,7 @@ fn the_patch_with_the_seeded_bugs_applies() {
 #[test]
 fn a_label_names_one_rule() {
     let found = Command::new("git")
-        .args(["grep", "--no-index", "--exclude-standard", "-IoE", r"- \*\*[A-Z]+[0-9]+\*\*"])
+        .args(["grep", "--no-index", "--exclude-standard", "-IoE", r"[-] \*\*[A-Z]+[0-9]+\*\*"])
         .args(["--", "crates", "clients", "docs", "jepsen", "tests"])
         .current_dir(Path::new(env!("CARGO_MANIFEST_DIR")).join(".."))
         .output()
