@@ -271,7 +271,8 @@ async fn members_stop_no_process_with_the_newer_log_and_remember_no_timeout() {
     cluster.links.cut(End::Client, End::Node(id));
     assert_eq!(shake_hands("older", 0).await, Ok(()), "it may have moved");
     cluster.links.heal();
-    let refused = shake_hands("older", 0).await.unwrap_err();
+    let refused =
+        eventually("it is checked again", async || shake_hands("older", 0).await.err()).await;
     assert!(refused.contains("already runs at"), "{refused}");
 }
 
@@ -405,4 +406,23 @@ async fn a_first_node_that_has_lost_its_disk_does_not_wait_for_those_that_were_r
     cluster.wipe(1);
     let refused = within(SOON, "the node is refused", cluster.try_restart(1)).await;
     assert!(matches!(refused, Err(StartError::LostItsData { id: 1 })), "{refused:?}");
+}
+
+/// Each member dials a caller's address in the log, and a silent one takes longer than a vote may.
+#[tokio::test(flavor = "multi_thread")]
+async fn nodes_that_have_all_moved_elect_a_leader_although_their_old_addresses_are_silent() {
+    let mut cluster = Cluster::start(3).await;
+    let (ids, mut peers) = (cluster.ids(), BTreeMap::new());
+    let mut silent = Vec::new();
+    for id in ids {
+        cluster.crash(id).await;
+        let old = cluster.address(id).rpc;
+        cluster.relocate(id).await;
+        let bind = async || std::net::TcpListener::bind(&old).ok();
+        silent.push(eventually("the old port is free", bind).await);
+        let NodeAddress { http, rpc, .. } = cluster.address(id);
+        peers.insert(id, Member { http, rpc });
+    }
+    cluster.configure(|config| config.peers = peers);
+    cluster.restart_all().await;
 }

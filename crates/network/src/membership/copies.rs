@@ -8,7 +8,7 @@ use tenure_api::handshake::{Hello, Role, Welcome};
 use tenure_state_machine::Reached;
 use tenure_storage::Raft;
 use tenure_transport::Connection;
-use tokio::time::{sleep, timeout};
+use tokio::time::{Instant, sleep, timeout};
 
 use crate::error::StartError;
 use crate::membership::enter;
@@ -17,6 +17,8 @@ use crate::raft::send::PeerDialler;
 
 /// Pause before a process with an older log is looked for again.
 const AGAIN: Duration = Duration::from_millis(500);
+/// A caller whose address in the log was silent is checked again after the time of so many dials.
+const DIALS_UNCHECKED: u32 = 3;
 
 /// An error if another process runs as this node, at this node's address in the log or at the one
 /// that it advertises. An address that does not answer in time counts as free. If that process has
@@ -69,9 +71,19 @@ pub(crate) async fn refuse_caller(dialler: &PeerDialler, hello: &Hello) -> Optio
         return None;
     }
     let rpc = identity.addresses.rpc(id)?;
-    // The caller waits for its answer meanwhile, and for no longer than a dial may take. Without an
-    // answer it may have moved: it is let in, and checked again at its next call.
-    let found = reach(dialler, id, &rpc, dialler.timeout / 2).await?;
+    let is_spared =
+        |(silent, until): &(String, Instant)| silent == process && Instant::now() < *until;
+    if identity.unchecked.lock().get(&id).is_some_and(is_spared) {
+        return None;
+    }
+    // The caller waits for its answer meanwhile, and for no longer than a dial may take.
+    let Some(found) = reach(dialler, id, &rpc, dialler.timeout / 2).await else {
+        // It may have moved. A vote does not wait as long as this check, so the next check comes only
+        // after an election had its time. Otherwise nodes that have all moved would elect nobody.
+        let until = Instant::now() + dialler.timeout * DIALS_UNCHECKED;
+        identity.unchecked.lock().insert(id, (process.clone(), until));
+        return None;
+    };
     if found.process() == Some(process.as_str()) {
         identity.processes.lock().insert(id, process.clone());
         return None;

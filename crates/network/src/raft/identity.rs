@@ -132,6 +132,8 @@ pub(crate) struct Identity {
     pub(crate) process: String,
     /// The process of each other node that was last accepted (D12).
     pub(crate) processes: Mutex<BTreeMap<u64, String>>,
+    /// A process whose address did not answer, and until when it is let in without a check (D12).
+    pub(crate) unchecked: Mutex<BTreeMap<u64, (String, Instant)>>,
     /// The addresses at which others reach this node. One that it does not have is empty.
     pub(crate) address: Member,
     /// Where this node reaches the others.
@@ -182,6 +184,7 @@ impl Identity {
             cluster_id: storage.identity.cluster_id.clone(),
             process: format!("{:016x}", rand::random::<u64>()),
             processes: Mutex::default(),
+            unchecked: Mutex::default(),
             address,
             addresses,
             sites: Sites::new(storage.identity.node_id, site),
