@@ -74,6 +74,7 @@ def test_a_request_that_was_not_sent_or_not_allowed_leaves_no_trace(start, upstr
 def test_without_the_cluster_nothing_covered_runs(start, upstream, nobody):
     proxy = start("--single-tenant", "--deadline=200ms", endpoints=[nobody])
     assert proxy.post().code == "store_unreachable"
+    until(lambda: "no lease: nothing was run" in proxy.log.read_text())
     assert not upstream.seen
     assert ask(proxy.address, "GET", "/").status == ask(proxy.admin, "GET", "/readyz").status == 200
 
@@ -140,6 +141,7 @@ def test_tls_on_both_sides(start, tmp_path):
         proxy = start("--single-tenant", *flags, url=upstream.url)
         assert proxy.post(tls=ssl.create_default_context(cafile=cert)).status == 200
         assert "proto=https" in upstream.seen[0].headers["forwarded"]
+        assert upstream.seen[0].headers["x-forwarded-proto"] == "https"
         assert (
             start("--single-tenant", url=upstream.url).post(key="b").code == "upstream_unreachable"
         )

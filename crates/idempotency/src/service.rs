@@ -14,7 +14,7 @@ use http_body::Body;
 use tenure_client::{Cause, LeaseError, Leased, Name, Payload, TraceParent};
 use tokio::sync::{OwnedSemaphorePermit, TryAcquireError};
 use tower_service::Service;
-use tracing::{debug, error};
+use tracing::{debug, error, warn};
 
 use crate::body::{self, ReplyBody};
 use crate::coding::Coding;
@@ -202,7 +202,10 @@ fn refused(settings: &Settings, name: &Name, parts: &Parts, error: LeaseError) -
         }
         LeaseError::Invalid(invalid) => internal(&invalid),
         LeaseError::Call(_) | LeaseError::LeaseLost(_) | LeaseError::TooSlow | _ => {
-            debug!(record = %name, %error, "no lease: nothing was run");
+            // The caller cannot tell an outage from a wrong credential, so the log must.
+            if settings.may_warn() {
+                warn!(record = %name, %error, "no lease: nothing was run");
+            }
             Problem::StoreUnreachable { retry_after_s }
         }
     }

@@ -14,6 +14,7 @@ use tenure_client::{Client, Name};
 use tenure_state_machine::limits::BODY_BYTES;
 use tenure_state_machine::{Invalid, command};
 use tokio::sync::Semaphore;
+use tokio::time::Instant;
 use tracing::error;
 
 use crate::fingerprint;
@@ -72,6 +73,7 @@ pub(crate) struct Settings {
     /// Has a permit for each handler that may still start. It is closed when the layer shuts down.
     pub(crate) running: Arc<Semaphore>,
     pub(crate) running_limit: u32,
+    warned: tokio::sync::Mutex<Option<Instant>>,
 }
 
 impl fmt::Debug for Settings {
@@ -85,6 +87,16 @@ impl Settings {
     pub(crate) fn name(&self, principal: &str, key: &str) -> Result<Name, Invalid> {
         let scope = format!("{}.{}", self.service, fingerprint::of_principal(principal));
         Name::new(&scope, key)
+    }
+
+    /// True once a second at most, because in an outage every request fails.
+    pub(crate) fn may_warn(&self) -> bool {
+        let Ok(mut warned) = self.warned.try_lock() else { return false };
+        let is_due = warned.is_none_or(|at| at.elapsed() >= Duration::from_secs(1));
+        if is_due {
+            *warned = Some(Instant::now());
+        }
+        is_due
     }
 
     /// The `Retry-After` for a client, in seconds: what is `left` of the holder's lease, but at
@@ -119,6 +131,7 @@ impl IdempotencyBuilder {
             left_out: vec![SET_COOKIE],
             running: Arc::new(Semaphore::new(RUNNING as usize)),
             running_limit: RUNNING,
+            warned: Default::default(),
         })
     }
 

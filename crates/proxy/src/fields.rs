@@ -70,6 +70,10 @@ pub(crate) fn inbound(fields: &mut HeaderMap, caller: Caller) -> Option<HeaderVa
     for name in forged {
         fields.remove(name);
     }
+    // Most frameworks read only this field, and would redirect to plain HTTP.
+    if caller.has_tls {
+        fields.insert("x-forwarded-proto", HeaderValue::from_static("https"));
+    }
     if let Ok(hop) = HeaderValue::try_from(forwarded(fields, caller)) {
         fields.append(FORWARDED, hop);
     }

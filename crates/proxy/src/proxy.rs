@@ -32,7 +32,6 @@ const FLUSH: Duration = Duration::from_secs(1);
 /// A reverse proxy before one upstream. Clones share everything.
 #[derive(Debug, Clone)]
 pub struct Proxy {
-    client: Arc<Client>,
     table: Arc<RwLock<Arc<Table>>>,
     /// Also those from before a reload, whose requests may still run.
     layers: Arc<Mutex<Vec<IdempotencyLayer>>>,
@@ -88,11 +87,10 @@ impl Proxy {
     ///
     /// # Errors
     /// [`Invalid`], which names the setting.
-    pub fn new(client: Client, settings: Settings) -> Result<Self, Invalid> {
+    pub fn new(client: &Client, settings: Settings) -> Result<Self, Invalid> {
         let metrics = Metrics::new();
-        let table = Table::new(settings, &client, &metrics)?;
+        let table = Table::new(settings, client, &metrics)?;
         Ok(Self {
-            client: Arc::new(client),
             layers: Arc::new(Mutex::new(table.layers().collect())),
             table: Arc::new(RwLock::new(Arc::new(table))),
             metrics: Arc::new(metrics),
@@ -100,12 +98,12 @@ impl Proxy {
         })
     }
 
-    /// Uses other settings for later requests.
+    /// Uses another client and other settings for later requests.
     ///
     /// # Errors
     /// As [`Proxy::new`]. Then the old settings stay.
-    pub fn reload(&self, settings: Settings) -> Result<(), Invalid> {
-        let table = Table::new(settings, &self.client, &self.metrics)?;
+    pub fn reload(&self, client: &Client, settings: Settings) -> Result<(), Invalid> {
+        let table = Table::new(settings, client, &self.metrics)?;
         self.layers.lock().extend(table.layers());
         *self.table.write() = Arc::new(table);
         Ok(())

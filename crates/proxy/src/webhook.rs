@@ -146,7 +146,10 @@ impl Webhook {
         let key = |secret: &String| {
             let bytes = match scheme {
                 Scheme::Standard => Encoding::Base64.decode(secret.trim_start_matches("whsec_")),
-                Scheme::Stripe => secret.starts_with("whsec_").then(|| secret.as_bytes().to_vec()),
+                // Two secrets on one line would be a third, which nobody has.
+                Scheme::Stripe => {
+                    (secret.rfind("whsec_") == Some(0)).then(|| secret.as_bytes().to_vec())
+                }
                 Scheme::Hmac { .. } => Some(secret.as_bytes().to_vec()),
             };
             let bytes = bytes.filter(|bytes| !bytes.is_empty())?;

@@ -34,7 +34,7 @@ use crate::proxy::settings::{Checked, ProxySettings};
   tenure proxy --config /etc/tenure/proxy.toml"
 )]
 pub(crate) struct Args {
-    /// A TOML file with the settings below, and a [[route]] for each route; flags override it
+    /// A TOML file with the settings below, and a [[route]] for each route; flags of the proxy override it
     #[arg(long = "config", value_name = "FILE")]
     file: Option<PathBuf>,
     #[command(flatten)]
@@ -64,7 +64,7 @@ impl Args {
 /// Serves until SIGTERM or Ctrl-C. A second one ends the drain.
 pub(crate) async fn run(args: Args, format: Format) -> anyhow::Result<ExitCode> {
     let made = args.checked().and_then(|checked| {
-        Ok((Proxy::new(args.connect.client()?, checked.settings.clone())?, checked))
+        Ok((Proxy::new(&args.connect.client()?, checked.settings.clone())?, checked))
     });
     let (proxy, checked) = match made {
         Ok(made) => made,
@@ -94,13 +94,13 @@ pub(crate) async fn run(args: Args, format: Format) -> anyhow::Result<ExitCode> 
         loop {
             tokio::select! {
                 () = stop.asked() => break,
-                _ = hangups.recv() => match args.checked().and_then(|new| proxy.reload(new.settings)) {
+                _ = hangups.recv() => match args.checked().and_then(|new| proxy.reload(&args.connect.client()?, new.settings)) {
                     Ok(()) => info!("the settings are reloaded"),
                     Err(invalid) => error!(reason = args.explain(&invalid), "the old settings stay"),
                 },
             }
         }
-        info!("draining");
+        info!("draining: requests finish, and their responses are recorded");
         let _ = drain.send(());
         stop.asked().await;
     };

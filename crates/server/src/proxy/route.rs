@@ -128,10 +128,14 @@ impl RouteSettings {
         let mut route = Route::new(service.to_owned(), self.mode()?);
         if !self.methods.is_empty() {
             let names = self.methods.iter().flat_map(|names| list(names));
-            let methods: Result<_, _> =
-                names.map(|name| name.to_ascii_uppercase().parse::<Method>()).collect();
-            route.methods =
-                methods.map_err(|_| Invalid::argument("methods", "must be like POST,PATCH"))?;
+            // A mistyped method would cover nothing.
+            let known = [Method::POST, Method::PUT, Method::PATCH, Method::DELETE, Method::GET];
+            let find = |name: &str| {
+                known.iter().find(|it| it.as_str().eq_ignore_ascii_case(name)).cloned()
+            };
+            let wrong =
+                || Invalid::argument("methods", "must be of POST, PUT, PATCH, DELETE and GET");
+            route.methods = names.map(find).collect::<Option<_>>().ok_or_else(wrong)?;
         }
         route.path = self.path.as_deref().map_or(route.path, |path| trim(path).to_owned());
         route.is_optional = self.optional;
