@@ -3,6 +3,7 @@ package tenure.bench;
 import static java.util.concurrent.CompletableFuture.completedFuture;
 
 import java.io.IOException;
+import java.time.Duration;
 import java.util.ArrayList;
 import java.util.List;
 import java.util.Locale;
@@ -40,6 +41,7 @@ public final class Bench {
   private static final int POLL = 500;
 
   private static final Codec<Integer> CODEC = Codec.json(Integer.class);
+  private static final Duration PATIENCE = Duration.ofMinutes(1);
 
   private final AtomicInteger effects = new AtomicInteger();
   private final int divisor;
@@ -55,7 +57,12 @@ public final class Bench {
     Bench bench = new Bench(arguments.length == 0 ? 1 : Integer.parseInt(arguments[0]));
     try (Servers servers = new Servers();
         Tenure tenure =
-            Tenure.builder().ignoreEnvironment().endpoints(servers.startTenure()).build();
+            Tenure.builder()
+                .ignoreEnvironment()
+                .endpoints(servers.startTenure())
+                .dialTimeout(PATIENCE)
+                .timeout(PATIENCE)
+                .build();
         OnRedis redis = new OnRedis(servers.startRedis())) {
       bench.compare(tenure, redis);
     }

@@ -25,6 +25,7 @@ public final class Driver {
   private final Map<Long, Step> running = new ConcurrentHashMap<>();
   private final Gates gates = new Gates();
   private final Calls calls;
+  private volatile boolean isWarm;
 
   private Driver(String subject) {
     calls = subject.equals("futures") ? new WithFutures(gates) : new Blocking(gates);
@@ -94,7 +95,12 @@ public final class Driver {
     TenureBuilder builder = Tenure.builder().endpoints(step.texts("http"));
     step.duration("timeout_ms").ifPresent(builder::timeout);
     step.duration("record_ms").ifPresent(builder::recordWithin);
-    clients.put(step.text("client"), builder.build());
+    Tenure client = builder.build();
+    // A JVM's first request loads many classes. Only this step has the time for that.
+    for (int tries = 0; !isWarm && tries < 10; tries++) {
+      isWarm = client.health().ready();
+    }
+    clients.put(step.text("client"), client);
     return Reports.of("ok");
   }
 
