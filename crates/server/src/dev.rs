@@ -40,7 +40,7 @@ pub(crate) struct Args {
     /// Keep the data here, and start again as it was [default: a temporary directory]
     #[arg(long, value_name = "DIR")]
     data_dir: Option<PathBuf>,
-    /// HTTP ports are base + id, RPC ports base + 100 + id [default: 7600]
+    /// HTTP ports are base + id, RPC ports base + 100 + id; 0 takes free ones [default: 7600]
     #[arg(long, value_name = "PORT")]
     base_port: Option<u16>,
     /// Give the nodes certificates, and make an admin credential, as `tenure init` does

@@ -404,7 +404,7 @@ fn describe(options: &LocalOptions, directory: &Path) -> anyhow::Result<Descript
         Err(error) => return Err(error).with_context(|| format!("cannot read {}", path.display())),
     };
     let fits = options.nodes.is_none_or(|nodes| nodes == kept.nodes)
-        && options.base_port.is_none_or(|port| port == kept.base_port)
+        && options.base_port.is_none_or(|port| [0, kept.base_port].contains(&port))
         && (kept.secure || !options.secure);
     ensure!(
         fits,
@@ -418,6 +418,14 @@ fn describe(options: &LocalOptions, directory: &Path) -> anyhow::Result<Descript
     Ok(kept)
 }
 
+/// A base port whose ports are free now. They are below those that the kernel gives to clients.
+fn free_base_port(nodes: u64) -> Option<u16> {
+    let is_free = |port| std::net::TcpListener::bind(("127.0.0.1", port)).is_ok();
+    let ids = (1..RPC_ABOVE).take_while(|id| u64::from(*id) <= nodes);
+    let mut bases = std::iter::repeat_with(|| rand::random_range(10_000..30_000)).take(20);
+    bases.find(|base| ids.clone().all(|id| is_free(base + id) && is_free(base + RPC_ABOVE + id)))
+}
+
 /// Describes a new cluster, in an empty directory.
 fn new_description(options: &LocalOptions, directory: &Path) -> anyhow::Result<Description> {
     let mut entries =
@@ -427,10 +435,14 @@ fn new_description(options: &LocalOptions, directory: &Path) -> anyhow::Result<D
         "{} is not empty, and holds no {DESCRIPTION}: take another directory",
         directory.display()
     );
+    let nodes = options.nodes.unwrap_or(3);
     let description = Description {
         cluster_id: new_cluster_id(),
-        nodes: options.nodes.unwrap_or(3),
-        base_port: options.base_port.unwrap_or(options.default_port),
+        nodes,
+        base_port: match options.base_port.unwrap_or(options.default_port) {
+            0 => free_base_port(nodes).context("no free ports were found")?,
+            given => given,
+        },
         secure: options.secure,
     };
     let nodes = plan(&description, directory)?;
@@ -644,5 +656,14 @@ mod tests {
         let alone = worker_threads(1);
         assert!(worker_threads(2) * 2 >= alone && worker_threads(2) <= alone);
         assert_eq!(worker_threads(10_000), 1);
+    }
+
+    #[test]
+    fn the_base_port_0_takes_free_ports_and_keeps_them() {
+        let directory = tempfile::tempdir().unwrap();
+        let options = options(directory.path(), None, Some(0));
+        let first = describe(&options, directory.path()).unwrap();
+        assert!(first.base_port >= 1024, "{first:?}");
+        assert_eq!(describe(&options, directory.path()).unwrap().base_port, first.base_port);
     }
 }
