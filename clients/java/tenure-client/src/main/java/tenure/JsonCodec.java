@@ -131,7 +131,7 @@ final class JsonCodec<T> implements Codec<T> {
     }
   }
 
-  /** Jackson sees no fields in a lambda or in a class of the JDK, and may write {@code {}}. */
+  /** Jackson sees no fields in a lambda or in a class of the JDK, and would lose them. */
   private static final class NoHiddenState extends ValueSerializerModifier {
     private static final long serialVersionUID = 1;
 
@@ -139,9 +139,8 @@ final class JsonCodec<T> implements Codec<T> {
     public ValueSerializer<?> modifySerializer(
         SerializationConfig config, BeanDescription.Supplier bean, ValueSerializer<?> found) {
       Class<?> type = bean.getBeanClass();
-      boolean isEmpty =
-          found instanceof BeanSerializerBase writer && !writer.properties().hasNext();
-      return isEmpty && (type.isSynthetic() || ClassUtil.isJDKClass(type)) ? new Live() : found;
+      boolean isHidden = type.isSynthetic() || ClassUtil.isJDKClass(type);
+      return isHidden && found instanceof BeanSerializerBase ? new Live() : found;
     }
   }
 
