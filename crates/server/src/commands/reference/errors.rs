@@ -81,7 +81,8 @@ An error is an RFC 9457 problem with `code`, `status`, `detail`, `outcome` and `
 
 {codes}
 The [middleware](../use/middleware.md) has its own answers. The clients for [Rust](../use/rust.md),
-[Python](../../clients/python/README.md) and [TypeScript](../../clients/typescript/README.md) list their
+[Python](../../clients/python/README.md), [TypeScript](../../clients/typescript/README.md),
+[Java](../use/java.md) and [Go](../use/go.md) list their
 error types.
 
 ## Exit codes

@@ -71,7 +71,8 @@ and a longer deadline. `tenure COMMAND --help` has the flags of each.
 ## Clients
 
 The settings of the [middleware](../use/middleware.md) and of the clients for [Rust](../use/rust.md),
-[Python](../../clients/python/README.md) and [TypeScript](../../clients/typescript/README.md) are on their
+[Python](../../clients/python/README.md), [TypeScript](../../clients/typescript/README.md),
+[Java](../use/java.md) and [Go](../use/go.md) are on their
 pages. They share [their defaults](limits.md#clients).
 "
     );
