@@ -180,3 +180,19 @@ def test_duplicates_through_two_proxies_while_one_and_the_leader_are_killed(star
     for each in runs.values():
         each.sort(key=lambda headers: int(headers["tenure-token"]))
         assert all(headers["tenure-took-over"] == "true" for headers in each[1:])
+
+
+def test_a_response_that_is_too_large_to_store_is_not_cut_off_by_the_timeout(start, upstream):
+    proxy = start("--single-tenant", "--timeout=1s")
+
+    def large(exchange):
+        if len(upstream.seen) == 1:
+            exchange.wfile.write(b"HTTP/1.1 200 OK\r\ncontent-length: %d\r\n\r\n" % (2 << 20))
+            # The timeout of a later request shows that this one's has passed.
+            assert proxy.post(key="later").code == "upstream_timeout"
+            exchange.wfile.write(bytes(2 << 20))
+        else:
+            exchange.rfile.read()
+
+    upstream.handler = large
+    assert len(proxy.post().body) == 2 << 20

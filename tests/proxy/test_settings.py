@@ -42,6 +42,7 @@ WRONG = {
     "--webhook stripe --secret-file missing": "--secret-file: cannot read missing",
     "--webhook stripe --secret-file secret": "--secret-file",
     "--webhook stripe --secret-file joined": "one secret on each line",
+    "--webhook stripe --secret-file whsec_sk_live": "not the secret",
     "--webhook github --secret-file empty": "--secret-file: has no secret",
     "--webhook hmac --secret-file secret --signature-header X": "--key-header",
     "--webhook hmac --secret-file secret --signature-header X --key-json id": "--key-json",

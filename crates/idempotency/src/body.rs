@@ -5,7 +5,7 @@ use std::future::poll_fn;
 use std::pin::Pin;
 use std::task::{Context, Poll};
 
-use bytes::Bytes;
+use bytes::{BufMut as _, Bytes};
 use http::HeaderMap;
 use http_body::{Body, Frame, SizeHint};
 use http_body_util::{BodyExt as _, LengthLimitError, Limited};
@@ -79,11 +79,19 @@ where
     if body.size_hint().lower() > limit as u64 {
         return Err(Problem::BodyTooLarge { limit });
     }
-    match Limited::new(body, limit).collect().await {
-        Ok(collected) => Ok(collected.to_bytes()),
-        Err(error) if error.is::<LengthLimitError>() => Err(Problem::BodyTooLarge { limit }),
-        Err(_) => Err(Problem::BodyBroken),
+    // Each frame is copied, because a small one keeps a whole read buffer alive.
+    let (mut body, mut bytes) = (std::pin::pin!(Limited::new(body, limit)), Vec::new());
+    while let Some(frame) = body.frame().await {
+        match frame.map(Frame::into_data) {
+            Ok(Ok(data)) => bytes.put(data),
+            Ok(Err(_)) => {}
+            Err(error) if error.is::<LengthLimitError>() => {
+                return Err(Problem::BodyTooLarge { limit });
+            }
+            Err(_) => return Err(Problem::BodyBroken),
+        }
     }
+    Ok(bytes.into())
 }
 
 /// The result of reading a response's body.

@@ -3,6 +3,7 @@
 use std::error::Error;
 use std::io;
 use std::pin::Pin;
+use std::sync::Arc;
 use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
@@ -11,6 +12,7 @@ use http_body::{Body as _, Frame, SizeHint};
 use http_body_util::combinators::UnsyncBoxBody;
 use http_body_util::{BodyExt as _, Full};
 use hyper::body::Incoming;
+use parking_lot::Mutex;
 use tokio::time::{Instant, Sleep, sleep_until, timeout};
 
 pub(crate) type BoxError = Box<dyn Error + Send + Sync>;
@@ -18,11 +20,31 @@ pub(crate) type BoxError = Box<dyn Error + Send + Sync>;
 /// Time for the rest of a request that is answered early.
 const LINGER: Duration = Duration::from_secs(5);
 
+/// A time limit that can be lifted. Clones share that.
+#[derive(Debug, Clone)]
+pub(crate) struct Deadline(Arc<Mutex<Option<Instant>>>);
+
+impl From<Instant> for Deadline {
+    fn from(at: Instant) -> Self {
+        Self(Arc::new(Mutex::new(Some(at))))
+    }
+}
+
+impl Deadline {
+    fn at(&self) -> Option<Instant> {
+        *self.0.lock()
+    }
+
+    pub(crate) fn lift(&self) {
+        *self.0.lock() = None;
+    }
+}
+
 /// A stream or bytes. It may have a deadline, at which it ends with an error.
 #[derive(Debug)]
 pub(crate) struct Body {
     frames: UnsyncBoxBody<Bytes, BoxError>,
-    deadline: Option<Instant>,
+    deadline: Option<Deadline>,
     /// Made when the body first has to wait, which most never do.
     timer: Option<Pin<Box<Sleep>>>,
 }
@@ -40,8 +62,8 @@ impl Body {
         Self::new(Lingering(Some(body)))
     }
 
-    pub(crate) fn until(self, deadline: Instant) -> Self {
-        Self { deadline: Some(deadline), ..self }
+    pub(crate) fn until(self, deadline: impl Into<Deadline>) -> Self {
+        Self { deadline: Some(deadline.into()), ..self }
     }
 }
 
@@ -60,7 +82,11 @@ impl http_body::Body for Body {
         context: &mut Context<'_>,
     ) -> Poll<Option<Result<Frame<Bytes>, BoxError>>> {
         let polled = Pin::new(&mut self.frames).poll_frame(context);
-        let Some(deadline) = self.deadline.filter(|_| polled.is_pending()) else { return polled };
+        let Some(deadline) =
+            self.deadline.as_ref().filter(|_| polled.is_pending()).and_then(Deadline::at)
+        else {
+            return polled;
+        };
         let timer = self.timer.get_or_insert_with(|| Box::pin(sleep_until(deadline)));
         timer
             .as_mut()

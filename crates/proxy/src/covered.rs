@@ -18,7 +18,7 @@ use tokio::time::{Instant, timeout_at};
 use tower_layer::Layer as _;
 use tower_service::Service;
 
-use crate::body::Body;
+use crate::body::{Body, Deadline};
 use crate::fields;
 use crate::metrics::Metrics;
 use crate::principal::Authenticator;
@@ -38,9 +38,9 @@ struct Sender(String);
 #[derive(Debug, Clone)]
 struct DeliveryId(String);
 
-/// Marks a response of the upstream to this very request.
-#[derive(Debug, Clone, Copy)]
-struct Ran;
+/// Marks a response of the upstream to this very request, and has the deadline of its body.
+#[derive(Debug, Clone)]
+struct Ran(Deadline);
 
 #[derive(Debug)]
 enum Gate {
@@ -158,6 +158,10 @@ impl Covered {
 
     async fn run_once(&self, request: Request<Body>) -> Response<Body> {
         let Ok(response) = self.service.clone().call(request).await;
+        // What is left is too large to be stored, so nobody could have it if it were cut off.
+        if let Some(Ran(deadline)) = response.extensions().get() {
+            deadline.lift();
+        }
         response.map(Body::new)
     }
 }
@@ -188,9 +192,11 @@ impl Forward {
         let sent = sent.unwrap_or(Err(Problem::UpstreamTimeout));
         self.seconds.observe(began.elapsed().as_secs_f64());
         let cause = cause(sent.as_ref().map(Response::status).map_err(|problem| *problem));
-        let mut response = sent
-            .map_or_else(Problem::response, |response| response.map(|body| body.until(deadline)));
-        response.extensions_mut().insert(Ran);
+        let deadline = Deadline::from(deadline);
+        let mut response = sent.map_or_else(Problem::response, |response| {
+            response.map(|body| body.until(deadline.clone()))
+        });
+        response.extensions_mut().insert(Ran(deadline));
         if let Some(cause) = cause {
             response.extensions_mut().insert(cause);
         }

@@ -16,6 +16,7 @@ use prometheus_client::metrics::gauge::Gauge;
 use rustls::ServerConfig;
 use rustls::pki_types::pem::PemObject as _;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
+use socket2::{SockRef, TcpKeepalive};
 use tenure_api::input;
 use tenure_client::Invalid;
 use tokio::io::{AsyncRead, AsyncWrite};
@@ -133,6 +134,8 @@ pub(crate) async fn listen(
 async fn connect(stream: TcpStream, peer: SocketAddr, proxy: Proxy, slot: Option<Arc<Slot>>) {
     // Without it, small answers are only slower.
     let _ = stream.set_nodelay(true);
+    // A quiet stream has no time limit, so a caller that has vanished would keep its slot.
+    let _ = SockRef::from(&stream).set_tcp_keepalive(&TcpKeepalive::new().with_time(HEAD));
     let tls = proxy.tls();
     let caller = Caller { address: peer.ip(), has_tls: tls.is_some() };
     let Some(CallerTls(config)) = tls else {

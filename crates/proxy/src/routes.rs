@@ -4,7 +4,7 @@
 //! and `;parameters`, take `\` for `/`, and route `/orders.json` like `/orders`. So a path is
 //! compared in a form in which all of that has happened. It is forwarded as it came.
 //!
-//! What `..` removes depends on the order of these steps, and after a leading `//` some servers take
+//! What `..` or a parameter with an escaped slash removes depends on the order of these steps, and after a leading `//` some servers take
 //! the first segment for a host. Both only remove segments. So such a path may mean any route whose
 //! segments it has in their order.
 
@@ -56,6 +56,8 @@ impl Pattern {
 
     /// The covered method that some server would take this one for.
     pub(crate) fn method(&self, given: &Method) -> Option<&Method> {
+        // Frameworks run the handler of GET for HEAD.
+        let given = if given == Method::HEAD { &Method::GET } else { given };
         self.methods.iter().find(|own| own.as_str().eq_ignore_ascii_case(given.as_str()))
     }
 
@@ -89,7 +91,10 @@ impl Path {
         let segments = segments.map(|segment| segment.trim_matches(is_blank));
         let segments: Vec<_> =
             segments.filter(|segment| !["", "."].contains(segment)).map(str::to_owned).collect();
-        let is_ambiguous = text.starts_with("//") || segments.iter().any(|segment| segment == "..");
+        let hides_slash =
+            text.contains(';') && text.matches('/').count() > path.matches('/').count();
+        let is_ambiguous =
+            hides_slash || text.starts_with("//") || segments.iter().any(|segment| segment == "..");
         Self { segments, is_ambiguous }
     }
 }
@@ -149,6 +154,7 @@ mod tests {
             "/x%2Fy/../v1/pay",
             "/v1/pay/../x",
             "//host/v1/pay",
+            "/v1;x%2Fy/pay",
         ] {
             assert_eq!(found(&["/v1/pay"], path), Ok(Some("/v1/pay")), "{path}");
         }

@@ -259,6 +259,13 @@ impl RouteSettings {
         }
         let mut secrets = Vec::new();
         for file in &self.secret_file {
+            // The error would show it as the name of a file.
+            if file.to_string_lossy().contains("whsec_") && !file.exists() {
+                return Err(Invalid::argument(
+                    "secret_file",
+                    "must name a file that exists, not the secret",
+                ));
+            }
             let text =
                 input::read_text(file).map_err(|why| Invalid::argument("secret_file", why))?;
             secrets
