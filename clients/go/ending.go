@@ -37,6 +37,13 @@ func Unsure(err error) error {
 	return fmt.Errorf("%w: %w", ErrUnsure, err)
 }
 
+// spent is an error without its ErrNotBegun, which speaks of one action only. An outer action that
+// passes the error on may have had its effect.
+type spent struct{ error }
+
+func (e spent) Is(target error) bool { return target != ErrNotBegun && errors.Is(e.error, target) }
+func (e spent) As(target any) bool   { return errors.As(e.error, target) }
+
 // errFailed stands for an error that is not known, and errCutOff for one that must leave a trace.
 var (
 	errFailed = errors.New("the action has failed")

@@ -100,6 +100,9 @@ func checkValue(v reflect.Value, needsTextKeys bool, depth int) error {
 	if depth++; depth > maxDepth {
 		return errors.New("the value is nested too deeply")
 	}
+	if v.Kind() == reflect.Struct && losesEmbedded(v) {
+		return fmt.Errorf("JSON would lose a field of %v: give its embedded fields names", v.Type())
+	}
 	if !v.IsValid() || marshalsItself(v) {
 		return nil
 	}
@@ -149,6 +152,41 @@ func checkFields(v reflect.Value, needsTextKeys bool, depth int) error {
 		}
 	}
 	return nil
+}
+
+// losesEmbedded reports whether embedding hides a field from encoding/json. That drops fields with one
+// name, and uses the MarshalJSON of an embedded type for the whole struct.
+func losesEmbedded(v reflect.Value) bool {
+	embeds := false
+	for i := range v.NumField() {
+		embeds = embeds || v.Type().Field(i).Anonymous
+	}
+	if !embeds || !v.CanInterface() {
+		return false
+	}
+	sent, back := reflect.New(v.Type()), reflect.New(v.Type())
+	sent.Elem().Set(v)
+	text, err := json.Marshal(sent.Interface())
+	return err == nil && json.Unmarshal(text, back.Interface()) == nil && lacksField(back.Elem(), v)
+}
+
+// lacksField reports whether a field that is set in sent is zero in back.
+func lacksField(back, sent reflect.Value) bool {
+	for i := range sent.NumField() {
+		field, was, is := sent.Type().Field(i), sent.Field(i), back.Field(i)
+		isList := was.Kind() == reflect.Slice || was.Kind() == reflect.Map
+		switch {
+		case field.Tag.Get("json") == "-" || was.IsZero() || isList && was.Len() == 0:
+		case !field.IsExported() && !field.Anonymous:
+		case is.IsZero():
+			return true
+		case field.Anonymous && reflect.Indirect(was).Kind() == reflect.Struct:
+			if lacksField(reflect.Indirect(is), reflect.Indirect(was)) {
+				return true
+			}
+		}
+	}
+	return false
 }
 
 func marshalsItself(v reflect.Value) bool {

@@ -14,6 +14,8 @@ import (
 
 type inner struct{ Shown int }
 
+type twin struct{ Shown int }
+
 type bomb struct{}
 
 func (bomb) MarshalJSON() ([]byte, error) { panic("boom") }
@@ -28,6 +30,14 @@ func TestJSONRefusesWhatItWouldLose(t *testing.T) {
 		"\xff",
 		map[string]int{"\xff": 1},
 		map[string]big.Int{"not addressable": *big.NewInt(1)},
+		struct {
+			inner
+			twin
+		}{inner{1}, twin{2}},
+		struct {
+			time.Time
+			ID string
+		}{time.Unix(1, 0), "lost"},
 		make(chan int),
 		loop,
 		bomb{},

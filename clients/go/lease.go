@@ -269,6 +269,9 @@ func (l *Lease) run(action func() error) error {
 		}
 	}()
 	err = action()
+	if errors.Is(err, ErrNotBegun) {
+		return spent{explain(l.ctx, err)}
+	}
 	return explain(l.ctx, err)
 }
 

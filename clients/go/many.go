@@ -124,9 +124,11 @@ func OnceMany[Item, T any, K Key](ctx context.Context, c *Client, scope string, 
 
 // OnceTogether is [OnceMany] with one action for all new items, such as a bulk insert. The action
 // returns one result for each of them, or nil. Its context is cancelled when any of their leases is
-// lost. If it fails, all are abandoned, because nothing tells for which it has had its effect.
+// lost. If it fails, all are abandoned, because nothing tells for which it has had its effect. It
+// never waits for another holder.
 func OnceTogether[Item, T any, K Key](ctx context.Context, c *Client, scope string, items []Item, key func(Item) K, action func(context.Context, []Item, []*Lease) ([]T, error), opts ...Option) (Outcomes[T], error) {
-	m := plan[T](c, scope, items, key, opts)
+	// Two callers that each hold a part of the items would wait for each other.
+	m := plan[T](c, scope, items, key, append(slices.Clip(opts), WithWait(0)))
 	each(m.entries, func(_ int, e *entry[T]) { m.acquire(ctx, e) })
 	each(m.entries, func(_ int, e *entry[T]) {
 		if e.lease == nil {
@@ -155,7 +157,7 @@ func OnceTogether[Item, T any, K Key](ctx context.Context, c *Client, scope stri
 			if err != nil {
 				err = explain(shared, err)
 				cause := errCutOff
-				if errors.Is(err, ErrUnsure) || errors.Is(err, ErrNotBegun) {
+				if errors.Is(err, ErrUnsure) {
 					cause = err
 				}
 				each(held, func(_ int, e *entry[T]) { m.fail(e, err, cause) })

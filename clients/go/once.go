@@ -56,7 +56,8 @@ func perform[T any](lease *Lease, action func(context.Context, *Lease) (T, error
 		return err
 	})
 	if err == nil && isIterator(value) {
-		lease.End(ErrNotBegun)
+		// The action's own body has run, and may have done more than to make the iterator.
+		lease.End(errCutOff)
 		err = invalid("action", "it has returned an iterator, whose body has not run")
 	}
 	return value, err

@@ -32,7 +32,12 @@ func TestTheWayAnActionStopsDecidesHowItsLeaseEnds(t *testing.T) {
 		"its own deadline":  {func() error { return fmt.Errorf("charging: %w", context.DeadlineExceeded) }, "abandoned"},
 		"a timeout of I/O":  {func() error { return &url.Error{Err: fmt.Errorf("read: %w", os.ErrDeadlineExceeded)} }, "abandoned"},
 		"unsure, as a part": {func() error { return errors.Join(own, tenure.Unsure(own)) }, "held"},
-		"not begun":         {func() error { return errors.Join(context.Canceled, tenure.ErrNotBegun) }, "absent"},
+		"inner not begun": {func() error {
+			return errOf(tenure.Once(t.Context(), c, "inner", "k", func(context.Context, *tenure.Lease) (int, error) {
+				return 0, errors.Join(context.Canceled, tenure.ErrNotBegun)
+			}))
+		}, "abandoned"},
+		"not begun": {func() error { return errors.Join(context.Canceled, tenure.ErrNotBegun) }, "absent"},
 	} {
 		ended := make(chan any)
 		go func() {
