@@ -70,6 +70,7 @@ java-blocking:
       middleware: the servlet filter is a subject of its own
       released-fingerprint: the client has only the portable one
       fork: a JVM does not fork
+      lazy-body: a function has run when it returns a publisher
       coroutine: a future has begun when it is made
     lease/see-exit: close() does not learn how its block was left
 
@@ -86,6 +87,7 @@ go:
     powertools: Powertools has no Go edition
     released-fingerprint: the client has only the portable one
     fork: a Go process cannot fork
+    lazy-body: a function has run when it returns an iterator
     coroutine: a goroutine has begun when it is made
     untyped-principal: a principal of another type does not compile
     model: a struct is the model

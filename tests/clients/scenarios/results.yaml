@@ -116,11 +116,12 @@
   wrappers: [once]
   needs: [unstarted]
   cases:
-    generator: {type: generator}
-    coroutine: {type: coroutine, needs: [coroutine]}
+    generator: {type: generator, needs: [lazy-body], ending: release}
+    coroutine: {type: coroutine, needs: [coroutine], ending: release}
+    an iterator of a body that ran: {type: generator, lacks: lazy-body, ending: abandon}
   steps:
     - call: {type: $type, action: {}, ended: {outcome: refused}}
-    - lease: release
+    - lease: $ending
 
 - name: heartbeats go on while the action blocks its thread
   wrappers: [once, lease, run]

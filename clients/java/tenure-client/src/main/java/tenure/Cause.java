@@ -48,6 +48,8 @@ public enum Cause {
       if (one instanceof InterruptedException
           || one instanceof InterruptedIOException
           || one instanceof ClosedByInterruptException
+          // Those of JDBC, NIO, Netty and Kafka have only their names in common.
+          || one.getClass().getSimpleName().endsWith("TimeoutException")
           || one instanceof HttpTimeoutException
           || one instanceof CallInterruptedException) {
         cause = CUT_OFF;

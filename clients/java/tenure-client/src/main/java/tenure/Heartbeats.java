@@ -103,10 +103,13 @@ final class Heartbeats {
   void refused(LeaseLostException refusal) {
     synchronized (this) {
       // A heartbeat may hear of the holder's own complete, or cross its release.
-      if (!isConcluded && !refusal.currentToken().equals(OptionalLong.of(token))) {
+      boolean isOwn = refusal.currentToken().equals(OptionalLong.of(token));
+      // An abandoned record keeps the token, which can still complete it.
+      boolean isAbandoned = isOwn && !refusal.reason().equals("completed");
+      if (!isConcluded && (!isOwn || isAbandoned)) {
         lose(refusal);
       }
-      isConcluded = true;
+      isConcluded |= !isAbandoned;
     }
     stop();
   }

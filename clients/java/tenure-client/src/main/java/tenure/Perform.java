@@ -30,7 +30,8 @@ final class Perform {
       throw error;
     }
     if (Results.isUnstarted(value)) {
-      lease.end(Cause.NOT_BEGUN);
+      // The action's own body has run, and may have done more than to make this value.
+      lease.end(Cause.CUT_OFF);
       throw Results.unstarted();
     }
     return value;
@@ -61,7 +62,7 @@ final class Perform {
                 return Perform.<T>fail(lease, Cause.of(error, call.isDone()), error);
               }
               return Results.isUnstarted(value)
-                  ? Perform.<T>fail(lease, Cause.NOT_BEGUN, Results.unstarted())
+                  ? Perform.<T>fail(lease, Cause.CUT_OFF, Results.unstarted())
                   : completedFuture(value);
             })
         .thenCompose(Function.identity());

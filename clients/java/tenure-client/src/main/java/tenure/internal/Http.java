@@ -13,6 +13,7 @@ import java.time.Duration;
 import java.util.Map;
 import java.util.concurrent.CompletableFuture;
 import java.util.concurrent.ConcurrentHashMap;
+import java.util.concurrent.atomic.AtomicInteger;
 import java.util.function.Supplier;
 import tenure.internal.Exchange.Answered;
 import tenure.internal.Exchange.Failed;
@@ -38,6 +39,10 @@ final class Http {
           + " restart of `tenure dev`, make a new client or restart this program; else check"
           + " endpoints and clusterId";
 
+  /** Until a JVM has had its first answer, it loads classes, which is not the node's fault. */
+  private static volatile boolean isWarm;
+
+  private final AtomicInteger coldTries = new AtomicInteger();
   private final Settings settings;
   private final Route route;
   private final Threads threads;
@@ -172,8 +177,9 @@ final class Http {
       return new Failed(false, error.getMessage(), false);
     }
     Flight flight = new Flight();
-    Threads.Timer timer =
-        threads.after(Time.nanos(settings.dialTimeout()), () -> flight.cancel("timed out"));
+    int doublings = isWarm ? 0 : Math.min(2, coldTries.getAndIncrement());
+    long limit = Time.nanos(settings.dialTimeout().multipliedBy(1L << doublings));
+    Threads.Timer timer = threads.after(limit, () -> flight.cancel("timed out"));
     Exchange exchange = send(address, new Request(path, null, null), flight, 0);
     timer.cancel();
     return exchange;
@@ -188,6 +194,7 @@ final class Http {
       HttpResponse<byte[]> response =
           client().send(build(address, request), HttpResponse.BodyHandlers.ofByteArray());
       flight.land();
+      isWarm = true;
       knownUntil.replace(address, Time.now() + KNOWN_FOR);
       response.headers().firstValue("x-tenure-leader").ifPresent(route::heard);
       return answered(response);

@@ -14,6 +14,7 @@ import tenure.Codec;
 import tenure.FingerprintMismatchException;
 import tenure.Lease;
 import tenure.Name;
+import tenure.UnsureException;
 
 /** A lease that is held until its transaction ends. Only the transaction's thread calls this. */
 final class Uncommitted implements TransactionSynchronization {
@@ -25,6 +26,7 @@ final class Uncommitted implements TransactionSynchronization {
   private final List<Object> laterSavepoints = new ArrayList<>();
 
   private boolean isUndone;
+  private boolean isCommitting;
   private String fingerprint;
 
   /** Null while the method runs. */
@@ -72,6 +74,13 @@ final class Uncommitted implements TransactionSynchronization {
   /** The method runs, perhaps again after an error. */
   void begin(String given) {
     check(given);
+    if (result != null && result.isCompletedExceptionally()) {
+      // The lease would not tell the method that it may have run.
+      Throwable before = result.handle((value, thrown) -> thrown).join();
+      if (Cause.of(before) != Cause.FAILED) {
+        throw new UnsureException("an earlier call in this transaction may have run", before);
+      }
+    }
     if (result != null) {
       // A later attempt does not take back the "perhaps" of this one.
       var unused =
@@ -124,12 +133,15 @@ final class Uncommitted implements TransactionSynchronization {
     if (!isUndone && lease.isLost()) {
       lease.check();
     }
+    isCommitting = true;
   }
 
   @Override
   @SuppressWarnings("FutureReturnValueIgnored") // The next step unwraps the nested future.
   public void afterCompletion(int status) {
-    if (status == STATUS_UNKNOWN || result == null) {
+    // Spring reports a rollback also after a commit whose answer was lost.
+    boolean hasCommitFailed = isCommitting && status != STATUS_COMMITTED;
+    if (status == STATUS_UNKNOWN || hasCommitFailed || result == null) {
       lease.end(Cause.UNSURE);
       return;
     }
