@@ -386,7 +386,10 @@ fn every_node_shows_the_cluster_status_and_the_same_state_hash() {
         .map(|node| {
             let status = eventually("the node has applied it", Duration::from_secs(10), || {
                 let status = http::get(&node.http, "/v1/cluster").ok()?.body();
-                (status["applied_index"].as_u64()? >= index).then_some(status)
+                // A follower hears of the other one with its first report.
+                let is_heard = |member: &Value| member["silent_ms"].is_u64();
+                let has_heard = status["members"].as_array()?.iter().all(is_heard);
+                (has_heard && status["applied_index"].as_u64()? >= index).then_some(status)
             });
             assert_members(&status, &STATUS);
             let leads = node.id == leader;
@@ -405,7 +408,6 @@ fn every_node_shows_the_cluster_status_and_the_same_state_hash() {
                 );
                 assert_eq!(member["role"], if known.id == leader { "leader" } else { "voter" });
                 assert_eq!(member["matched_index"].is_u64(), leads, "{status}");
-                assert!(member["silent_ms"].is_u64(), "{status}");
             }
             assert_eq!(http::get(&node.http, "/livez").unwrap().status, 200);
             assert_eq!(http::get(&node.http, "/readyz").unwrap().status, 200);

@@ -123,10 +123,10 @@ fn requests_are_counted_by_the_node_that_received_them() {
     // 21 commands went through the log: 10 of them in one entry, and each other in its own.
     // Ticks came with some of the reads.
     assert_eq!(grew("commands_per_entry_sum"), 21.0);
-    let ticks = grew("commands_per_entry_bucket{le=\"1.0\"}") - 11.0;
+    let ticks = grew("commands_per_entry_bucket{le=\"1\"}") - 11.0;
     assert!((0.0..20.0).contains(&ticks), "{ticks} ticks");
     assert_eq!(grew("commands_per_entry_count"), 12.0 + ticks);
-    assert_eq!(grew("commands_per_entry_bucket{le=\"16.0\"}"), 12.0 + ticks);
+    assert_eq!(grew("commands_per_entry_bucket{le=\"16\"}"), 12.0 + ticks);
     assert_eq!(grew("apply_commands_total"), 21.0);
     assert_eq!(grew("apply_entries_total"), 12.0 + ticks);
     assert_eq!(grew("log_entries_total"), 12.0 + ticks);

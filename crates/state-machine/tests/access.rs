@@ -58,7 +58,7 @@ fn a_role_allows_what_it_says_and_nothing_else() {
             needs.iter().map(|need| if grants.allow(need) { 'x' } else { '-' }).collect();
         assert_eq!(found, allowed.replace(' ', ""), "{role}");
     }
-    for wrong in ["", "Admin", "worker", "worker:", "worker:a:b", "admin:mail", "reader "] {
+    for wrong in ["", "Admin", "worker", "worker:", "worker:a:b", "admin:mail", "read er"] {
         assert!(Grants::of_role(wrong).is_err(), "{wrong}");
     }
 }
