@@ -7,6 +7,7 @@
 //! wait for two round trips.
 
 use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
 use futures_util::StreamExt;
@@ -44,18 +45,27 @@ impl ReadIndexCaller for oneshot::Sender<bool> {
     }
 }
 
-/// Whether a round waits for a majority to confirm it. Clones share that.
+/// Counts the rounds that wait for a majority to confirm them. Clones share the count.
 #[derive(Debug, Clone, Default)]
-pub(crate) struct Unconfirmed(Arc<Arc<()>>);
+pub(crate) struct Unconfirmed(Arc<AtomicUsize>);
+
+/// Counts as one of them until it is dropped.
+pub(crate) struct Waits(Unconfirmed);
 
 impl Unconfirmed {
-    /// A round waits as long as the result lives.
-    pub(crate) fn begin(&self) -> Arc<()> {
-        Arc::clone(&self.0)
+    pub(crate) fn begin(&self) -> Waits {
+        self.0.fetch_add(1, Ordering::SeqCst);
+        Waits(self.clone())
     }
 
     pub(crate) fn any(&self) -> bool {
-        Arc::strong_count(&*self.0) > 1
+        self.0.load(Ordering::SeqCst) > 0
+    }
+}
+
+impl Drop for Waits {
+    fn drop(&mut self) {
+        self.0.0.fetch_sub(1, Ordering::SeqCst);
     }
 }
 
