@@ -7,8 +7,10 @@ import example.shop.Actions;
 import example.shop.Orders;
 import example.shop.Orders.Order;
 import example.shop.Reports;
+import com.zaxxer.hikari.HikariDataSource;
 import java.io.IOException;
 import java.sql.Connection;
+import java.sql.SQLTimeoutException;
 import java.time.Duration;
 import java.util.ArrayList;
 import java.util.List;
@@ -225,7 +227,16 @@ final class IdempotentTest extends InShop {
         };
     assertThatThrownBy(() -> actions.transactional(key, disconnect))
         .isInstanceOfAny(TransactionException.class, DataAccessException.class);
+    // The pool would hand the closed connection to the next test.
+    ((HikariDataSource) database).getHikariPoolMXBean().softEvictConnections();
     assertThat(state(ofAction)).isEqualTo(State.HELD);
+  }
+
+  @Test
+  void aTimeoutOfJdbcLeavesATrace() {
+    assertThatThrownBy(() -> actions.plain(key, throwing(new SQLTimeoutException())))
+        .isInstanceOf(SQLTimeoutException.class);
+    assertThat(state(ofAction)).isEqualTo(State.ABANDONED);
   }
 
   @Test
