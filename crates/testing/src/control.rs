@@ -188,8 +188,9 @@ async fn make(
     match fault {
         LeaderFault::Crash => {
             ports.nodes.stopped(leader);
-            cluster.disk(leader).power_cut();
+            // In this order, or the node would still answer, with the errors of its disk.
             cluster.crash(leader).await;
+            cluster.disk(leader).power_cut();
         }
         LeaderFault::Isolate => cluster.isolate(leader),
         LeaderFault::Pause => cluster.pause(leader, time),
