@@ -129,7 +129,7 @@
   steps:
     - start: {lease_ms: 1800}
     - began
-    - open: {block_ms: 3000}
+    - open: {block_ms: 4500}
     - heartbeats: 2
     - ended: {outcome: ran}
 
