@@ -38,7 +38,7 @@ def commands(binary: str, *path: str) -> Iterator[str]:
         if long not in ("--help", "--version"):
             yield from (f"command {name} {flag}" for flag in (short, long) if flag)
     yield from (f"command {name} ${found}" for found in re.findall(r"\[env: (\w+)", text))
-    listed = "".join(re.findall(r"(?ms)^Commands[ \w]*:\n(.*?)^$", text))
+    listed = "".join(re.findall(r"(?ms)^Commands[ ,\w]*:\n(.*?)^$", text))
     for below in re.findall(r"(?m)^  ([a-z][\w-]*)", listed):
         if below != "help":
             yield from commands(binary, *path, below)
