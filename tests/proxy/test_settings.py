@@ -88,7 +88,7 @@ def test_the_commands_of_the_manual_work(start, upstream, tmp_path, monkeypatch)
     monkeypatch.chdir(tmp_path)
     monkeypatch.setenv("STRIPE_WEBHOOK_SECRET", "whsec_1")
     printed = []
-    for line in "".join(blocks("sh")).replace("\\\n", "").splitlines():
+    for line in "".join(blocks("bash")).replace("\\\n", "").splitlines():
         if line.startswith("tenure proxy"):
             own = re.sub(r"--(listen|upstream|service) \S+|#.*", "", line)
             proxy = start(*own.split()[2:])
