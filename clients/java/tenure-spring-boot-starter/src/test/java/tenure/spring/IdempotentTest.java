@@ -3,11 +3,11 @@ package tenure.spring;
 import static org.assertj.core.api.Assertions.assertThat;
 import static org.assertj.core.api.Assertions.assertThatThrownBy;
 
+import com.zaxxer.hikari.HikariDataSource;
 import example.shop.Actions;
 import example.shop.Orders;
 import example.shop.Orders.Order;
 import example.shop.Reports;
-import com.zaxxer.hikari.HikariDataSource;
 import java.io.IOException;
 import java.sql.Connection;
 import java.sql.SQLTimeoutException;

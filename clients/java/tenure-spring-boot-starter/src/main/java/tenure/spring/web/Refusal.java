@@ -34,7 +34,7 @@ final class Refusal extends Exception {
     String detail =
         held.expired()
             ? "it may have run, and is not run again until an operator of the service has settled"
-                  + " it"
+                + " it"
             : code.detail;
     Problem problem = new Problem(code, detail, OptionalInt.empty(), held.expired());
     return new Refusal(code, problem, held.expired() ? null : held.retryAfter());
