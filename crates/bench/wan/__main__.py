@@ -1,115 +1,326 @@
-"""Latencies of a cluster over three regions, beside etcd on the same links. Takes three minutes."""
+"""A cluster over three regions, beside etcd on the same links. It takes about four minutes."""
 
 import argparse
 import itertools
+import json
+import multiprocessing
+import resource
 import shutil
 import signal
 import statistics
+import subprocess
 import sys
 import time
 import uuid
-from concurrent.futures import ThreadPoolExecutor
+from collections.abc import Callable, Iterable, Sequence
+from concurrent.futures import ProcessPoolExecutor, ThreadPoolExecutor
+from typing import TypeVar
 
 from links import Links
-from stores import REGIONS, Etcd, Tenure, until
+from steady import steady
+from stores import REGIONS, Etcd, Store, Tenure, until
 
-SAMPLES = 31
+T = TypeVar("T")
+
+SAMPLES = 15
 DUPLICATES = 10_000
+SECONDS = 4
+"""The length of one measurement under load."""
+ROUNDS = 3
+CLIENTS = (1024, 8192)
+"""A long commit needs many clients, and a short one may be faster with fewer."""
 
 
-def row(name, cells):
+def row(name: str, cells: Iterable[str]) -> None:
     print("|", " | ".join([name, *cells]), "|", flush=True)
 
 
-def header(name, cells):
+def header(name: str, cells: Sequence[str]) -> None:
     print()
     row(name, cells)
     row("---", ["---" for _ in cells])
 
 
-def ms(seconds):
+def ms(seconds: float) -> str:
     return f"{seconds * 1000:.1f}"
 
 
-def new_key():
-    return uuid.uuid4().hex
-
-
-def p50(call, region, key):
-    """The median time of a call that must succeed each time, once it has succeeded at all."""
-    until(f"{call.__name__} in {region}", lambda: call(region, key()))
-    times = []
-    for _ in range(SAMPLES):
-        began = time.monotonic()
-        if not call(region, key()):
-            sys.exit(f"a {call.__name__} in {region} got another answer")
-        times.append(time.monotonic() - began)
+def p50(times: Iterable[float]) -> str:
     return ms(statistics.median(times))
 
 
-def latencies(name, store):
-    store.store("done")
-    row(f"{name}: first attempt", [p50(store.first_attempt, at, new_key) for at in REGIONS])
-    row(f"{name}: duplicate", [p50(store.duplicate, at, lambda: "done") for at in REGIONS])
+def new_key() -> str:
+    return uuid.uuid4().hex
 
 
-def woken(tenure, region):
+def timed(call: Callable[..., T], region: str, *more: object) -> tuple[float, T]:
+    """The time and the result of a call that must succeed."""
+    began = time.monotonic()
+    if not (result := call(region, *more)):
+        sys.exit(f"a {call.__name__} in {region} got another answer")
+    return time.monotonic() - began, result
+
+
+def ready(store: Store, region: str) -> None:
+    until(f"a first attempt in {region}", lambda: store.first_attempt(region, new_key()))
+
+
+def cycles(store: Store, region: str) -> tuple[str, str]:
+    """The median times of acquire and of complete."""
+    ready(store, region)
+    acquires, completes = [], []
+    for _ in range(SAMPLES):
+        key = new_key()
+        took, token = timed(store.first_attempt, region, key)
+        acquires.append(took)
+        completes.append(timed(store.complete, region, key, token)[0])
+    return p50(acquires), p50(completes)
+
+
+def duplicate(store: Store, region: str) -> str:
+    key, leader = new_key(), store.leader.region
+    store.complete(leader, key, store.first_attempt(leader, key))
+    until(f"a duplicate in {region}", lambda: store.duplicate(region, key))
+    return p50(timed(store.duplicate, region, key)[0] for _ in range(SAMPLES))
+
+
+def woken(tenure: Tenure, links: Links, region: str) -> float:
     """Seconds from the holder's answer to that of a waiter."""
-    key = new_key()
-    token = tenure.acquire("eu", key)["token"]
+    key, leader = new_key(), tenure.leader.region
+    token = tenure.first_attempt(leader, key)
     with ThreadPoolExecutor() as pool:
         waiter = pool.submit(tenure.acquire, region, key, wait_ms=10_000)
-        time.sleep(2 * tenure.links.round_trip("eu", region))
-        tenure.complete(key, token)
+        time.sleep(2 * links.round_trip(leader, region))
+        tenure.complete(leader, key, token)
         committed = time.monotonic()
         if waiter.result()["outcome"] != "replay":
             sys.exit(f"a waiter in {region} got no result")
         return time.monotonic() - committed
 
 
-def traffic(tenure):
-    """The bytes that a far region sends during many duplicates, and in the same time without any."""
-    until("ap answers by itself", lambda: tenure.duplicate("ap", "done"))
-    began, before = time.monotonic(), tenure.links.sent["ap"]
-    if not all(tenure.duplicate("ap", "done") for _ in range(DUPLICATES)):
-        sys.exit("a duplicate in ap was forwarded")
-    busy = tenure.links.sent["ap"] - before
+def traffic(is_local: Callable[[], bool], links: Links, far: str) -> tuple[int, int]:
+    """The bytes that a far region sends during many duplicates, and in as long a time without."""
+    until(f"{far} answers by itself", is_local)
+    began, before = time.monotonic(), links.sent[far]
+    if not all(is_local() for _ in range(DUPLICATES)):
+        sys.exit(f"a duplicate in {far} was forwarded")
+    busy = links.sent[far] - before
     time.sleep(time.monotonic() - began)
-    return busy, tenure.links.sent["ap"] - before - busy
+    return busy, links.sent[far] - before - busy
 
 
-def cut_off(tenure):
+def cut_off(is_local: Callable[[], bool], links: Links, far: str) -> float:
     """For how many seconds a region answers duplicates after it was cut off."""
-    until("ap answers by itself", lambda: tenure.duplicate("ap", "done"))
-    tenure.links.cut.add("ap")
+    until(f"{far} answers by itself", is_local)
+    links.cut.add(far)
     began = last = time.monotonic()
-    while last < began + 60 and tenure.duplicate("ap", "done"):
+    while last < began + 60 and is_local():
         last = time.monotonic()
         time.sleep(0.02)
     return last - began
 
 
-def without_leader(tenure):
+def without_leader(tenure: Tenure, links: Links, region: str) -> str:
     """Seconds from the loss of the leader's region until a write and a read have succeeded."""
     # The profile auto measures meanwhile.
     time.sleep(3)
-    tenure.links.cut.add("eu")
+    links.cut.add(tenure.leader.region)
 
-    def serves():
-        leader = tenure.ask("us", "/v1/cluster")["leader"]
-        if leader is None or leader["id"] == 1 or not tenure.first_attempt("us", new_key()):
+    def serves() -> bool:
+        leader = tenure.near[region].ask("/v1/cluster")["leader"]
+        if (
+            leader is None
+            or leader["id"] == tenure.leader.id
+            or not tenure.first_attempt(region, new_key())
+        ):
             return False
-        return tenure.ask("us", "/v1/scopes/wan/keys/none")["code"] == "absent"
+        return bool(tenure.near[region].ask("/v1/scopes/wan/keys/none")["code"] == "absent")
 
     try:
-        return f"{until('another region serves', serves, 20):.1f}"
+        return f"{until('another region serves', serves, 15):.1f}"
     except TimeoutError:
-        return "over 20"
+        return "over 15"
 
 
-def main():
-    parser = argparse.ArgumentParser("scripts/bench --wan", description=__doc__)
-    parser.add_argument("--tenure", required=True, help="the binary")
+def closed_loop(tenure: Tenure, clients: int) -> tuple[float, float]:
+    """The operations a second at the leader, and the cores that the links took meanwhile."""
+    flags = [
+        f"--endpoints={tenure.leader.bound}",
+        f"--concurrency={clients}",
+        f"--seconds={SECONDS}",
+    ]
+    began, used = time.monotonic(), time.process_time()
+    ran = subprocess.run(
+        [tenure.program, "bench", "-o", "json", *flags],
+        capture_output=True,
+        text=True,
+        check=False,
+    )
+    if ran.returncode != 0:
+        sys.exit(f"tenure bench has failed: {ran.stderr}{ran.stdout}")
+    return json.loads(ran.stdout)["ops_per_s"], (time.process_time() - used) / (
+        time.monotonic() - began
+    )
+
+
+class Parts:
+    def __init__(self, args: argparse.Namespace) -> None:
+        self.tenure, self.etcd, self.rate, self.leader = (
+            args.tenure,
+            args.etcd,
+            args.rate,
+            args.leader,
+        )
+        pairs = map(frozenset, itertools.combinations(REGIONS, 2))
+        self.round_trips = {pair: rtt / 1000 for pair, rtt in zip(pairs, args.rtt, strict=True)}
+        self.three = sorted(
+            REGIONS,
+            key=lambda at: self.round_trips.get(frozenset((self.leader, at)), 0),
+        )
+        """The regions by their distance from the leader."""
+
+    def links(self) -> Links:
+        return Links(self.round_trips)
+
+    def stores(self, voters: Sequence[str]) -> Iterable[tuple[str, Store]]:
+        yield "Tenure", Tenure(self.tenure, self.links(), voters)
+        if shutil.which(self.etcd):
+            yield "etcd", Etcd(self.etcd, self.links(), voters)
+        else:
+            print("etcd is not installed: skipped", file=sys.stderr)
+
+    def first_attempts(self, name: str, voters: Sequence[str]) -> None:
+        header(f"p50 in ms; {name}; the leader is in {self.leader}", REGIONS)
+        nearest = (
+            min(rtt for pair, rtt in self.round_trips.items() if at in pair) for at in REGIONS
+        )
+        row("the round trip to the nearest other region", map(ms, nearest))
+        for system, store in self.stores(voters):
+            with store:
+                acquires, completes = zip(*(cycles(store, at) for at in REGIONS), strict=True)
+                row(f"{system}: acquire", acquires)
+                row(f"{system}: complete", completes)
+                if len(voters) == len(REGIONS):
+                    row(f"{system}: duplicate", [duplicate(store, at) for at in REGIONS])
+
+    def latency(self) -> None:
+        """acquire, complete and a duplicate from each region, with three voters"""
+        self.first_attempts("three voters", self.three)
+
+    def five(self) -> None:
+        """acquire and complete with five voters as 2 + 2 + 1"""
+        self.first_attempts("five voters", self.three + self.three[:2])
+
+    def load(self) -> None:
+        """p50 and p99 at a fixed rate, from each region in turn"""
+        header(
+            f"ms at {self.rate} commands a second; the leader is in {self.leader}",
+            REGIONS,
+        )
+        # Another process, so that the load does not hold up the links.
+        with (
+            Tenure(self.tenure, self.links(), self.three) as tenure,
+            ProcessPoolExecutor(1, multiprocessing.get_context("spawn")) as pool,
+        ):
+            runs = []
+            for at in REGIONS:
+                ready(tenure, at)
+                runs.append(pool.submit(steady, tenure.near[at].http, self.rate, SECONDS).result())
+        row("p50", (p50(run) if run else "not carried" for run in runs))
+        row(
+            "p99",
+            (ms(statistics.quantiles(run, n=100)[-1]) if run else "" for run in runs),
+        )
+
+    def throughput(self) -> None:
+        """operations a second at the leader, in turns with a cluster without any links"""
+        with (
+            Tenure(self.tenure, None, [self.leader] * 3, "lan") as one,
+            Tenure(self.tenure, self.links(), self.three) as three,
+        ):
+            cells = [("one region", one, clients) for clients in CLIENTS] + [
+                ("three regions", three, CLIENTS[-1])
+            ]
+            rounds = [
+                [closed_loop(tenure, clients) for _, tenure, clients in cells]
+                for _ in range(ROUNDS)
+            ]
+        header(
+            "operations a second",
+            ["clients", "median", "each round", "cores for the links"],
+        )
+        medians = []
+        for (name, _, clients), runs in zip(cells, zip(*rounds, strict=True), strict=True):
+            rates, cores = zip(*runs, strict=True)
+            medians.append(statistics.median(rates))
+            each = ", ".join(f"{rate:.0f}" for rate in rates)
+            row(name, [str(clients), f"{medians[-1]:.0f}", each, f"{max(cores):.2f}"])
+        part = medians[-1] / max(medians[:-1])
+        print(f"\nThree regions carry {part:.2f} of the best in one region.")
+
+    def local(self) -> None:
+        """waiters, the traffic of duplicates, and a region that is cut off"""
+        links, far = self.links(), self.three[-1]
+        with Tenure(self.tenure, links, self.three) as tenure:
+            tenure.complete(self.leader, "done", tenure.first_attempt(self.leader, "done"))
+            header(f"p50 in ms; the leader is in {self.leader}", self.three[1:])
+            row(
+                "a waiter, after the commit",
+                [p50(woken(tenure, links, at) for _ in range(7)) for at in self.three[1:]],
+            )
+            busy, idle = traffic(lambda: tenure.duplicate(far, "done"), links, far)
+            alone = cut_off(lambda: tenure.duplicate(far, "done"), links, far)
+        print(
+            f"\nDuring {DUPLICATES} duplicates, {far} sent {busy} bytes; idle for as long, {idle}."
+        )
+        print(f"A region that was cut off answered duplicates for {alone:.1f} s.")
+
+    def failover(self) -> None:
+        """the time without service after the loss of the leader's region"""
+        header("profile", [f"seconds without service after the loss of {self.leader}"])
+        for profile in ("wan", "auto"):
+            links = self.links()
+            with Tenure(self.tenure, links, self.three, profile) as tenure:
+                row(profile, [without_leader(tenure, links, self.three[1])])
+
+
+PARTS = {
+    part.__name__: part
+    for part in (
+        Parts.latency,
+        Parts.five,
+        Parts.load,
+        Parts.throughput,
+        Parts.local,
+        Parts.failover,
+    )
+}
+
+
+def main() -> None:
+    parser = argparse.ArgumentParser(
+        "scripts/bench --wan",
+        description=__doc__,
+        epilog="parts:\n" + "\n".join(f"  {name:12}{part.__doc__}" for name, part in PARTS.items()),
+        formatter_class=argparse.RawDescriptionHelpFormatter,
+    )
+    parser.add_argument("--tenure", required=True, metavar="BIN", help="the binary")
+    parser.add_argument(
+        "--etcd",
+        default="etcd",
+        metavar="BIN",
+        help="the binary of etcd; skipped if there is none",
+    )
+    parser.add_argument(
+        "--parts", default=",".join(PARTS), metavar="PART,..", help="(default: all)"
+    )
+    parser.add_argument("--leader", default="us", choices=REGIONS, help="(default: us)")
+    parser.add_argument(
+        "--rate",
+        type=int,
+        default=5000,
+        help="commands a second in the part load (default: 5000)",
+    )
     parser.add_argument(
         "--rtt",
         nargs=3,
@@ -119,34 +330,22 @@ def main():
         help="round trips in milliseconds (default: 80 150 120)",
     )
     args = parser.parse_args()
+    chosen = args.parts.split(",")
+    if unknown := [name for name in chosen if name not in PARTS]:
+        parser.error(f"there is no part {unknown[0]!r}: choose from {', '.join(PARTS)}")
+    if args.rate < 1:
+        parser.error("--rate must be at least 1")
     signal.signal(signal.SIGTERM, lambda *_: sys.exit(1))
-    pairs = map(frozenset, itertools.combinations(REGIONS, 2))
-    round_trips = {pair: rtt / 1000 for pair, rtt in zip(pairs, args.rtt)}
-
-    header("p50 in ms; the leader is in eu", REGIONS)
-    with Tenure(args.tenure, Links(round_trips), "wan") as tenure:
-        to_leader = [tenure.links.round_trip("eu", at) for at in REGIONS]
-        row("to the leader, its quorum and back", [ms(t + min(to_leader[1:])) for t in to_leader])
-        latencies("Tenure", tenure)
-        waits = [statistics.median(woken(tenure, at) for _ in range(9)) for at in REGIONS[1:]]
-        row("Tenure: waiter, after the commit", ["", *map(ms, waits)])
-        busy, idle = traffic(tenure)
-        alone = cut_off(tenure)
-    if shutil.which("etcd"):
-        with Etcd("etcd", Links(round_trips)) as etcd:
-            latencies("etcd", etcd)
-    else:
-        print("etcd is not installed: skipped", file=sys.stderr)
-    print(f"\nDuring {DUPLICATES} duplicates, ap sent {busy} bytes; in the same time idle, {idle}.")
-    print(f"A region that was cut off answered duplicates for {alone:.1f} s.")
-
-    header("profile", ["seconds without service after the loss of eu"])
-    for profile in ("lan", "wan", "auto"):
-        with Tenure(args.tenure, Links(round_trips), profile) as tenure:
-            row(profile, [without_leader(tenure)])
+    # The open loop has a connection for each command in flight.
+    _, most = resource.getrlimit(resource.RLIMIT_NOFILE)
+    resource.setrlimit(resource.RLIMIT_NOFILE, (most, most))
+    parts = Parts(args)
+    for name in chosen:
+        PARTS[name](parts)
 
 
-try:
-    main()
-except (TimeoutError, OSError) as error:
-    sys.exit(f"bench: {error}")
+if __name__ == "__main__":
+    try:
+        main()
+    except OSError as error:
+        sys.exit(f"bench: {error}")

@@ -10,6 +10,7 @@ import contextlib
 import os
 import random
 import threading
+from asyncio import StreamReader, StreamWriter
 from pathlib import Path
 
 JITTER = 0.02
@@ -18,44 +19,46 @@ JITTER = 0.02
 class Links:
     """`round_trips` has the seconds between each pair of regions."""
 
-    def __init__(self, round_trips):
+    def __init__(self, round_trips: dict[frozenset[str], float]) -> None:
         self._round_trips = round_trips
-        self.pids = {}
-        """The process of each region."""
-        self.cut = set()
+        self.pids: dict[int, str] = {}
+        """The region of each node, by its process."""
+        self.cut: set[str] = set()
         """Regions whose links pass nothing."""
-        self.sent = collections.Counter()
+        self.sent: collections.Counter[str] = collections.Counter()
         """The bytes that each region has sent to the others."""
         self._loop = asyncio.new_event_loop()
-        self._tasks = set()
+        self._tasks: set[asyncio.Task[None]] = set()
         threading.Thread(target=self._loop.run_forever, daemon=True).start()
 
-    def round_trip(self, one, other):
+    def round_trip(self, one: str, other: str) -> float:
         return self._round_trips.get(frozenset((one, other)), 0.0)
 
-    def proxy(self, region, port):
+    def proxy(self, region: str, port: int) -> int:
         """Opens a proxy before `port`, and returns its own port."""
 
-        def accept(*caller):
-            task = self._loop.create_task(self._serve(region, port, *caller))
+        def accept(reader: StreamReader, writer: StreamWriter) -> None:
+            task = self._loop.create_task(self._serve(region, port, reader, writer))
             self._tasks.add(task)
             task.add_done_callback(self._tasks.discard)
 
         opening = asyncio.start_server(accept, "127.0.0.1", 0)
         server = asyncio.run_coroutine_threadsafe(opening, self._loop).result()
-        return server.sockets[0].getsockname()[1]
+        return int(server.sockets[0].getsockname()[1])
 
-    def _region_of(self, port):
+    def _region_of(self, port: int) -> str:
         rows = [row.split() for row in Path("/proc/net/tcp").read_text().splitlines()]
         sockets = {f"socket:[{row[9]}]" for row in rows if row[1].endswith(f":{port:04X}")}
-        for region, pid in list(self.pids.items()):
+        for pid, region in list(self.pids.items()):
             for descriptor in Path(f"/proc/{pid}/fd").glob("*"):
                 with contextlib.suppress(OSError):
                     if os.readlink(descriptor) in sockets:
                         return region
         raise OSError("the caller has gone")
 
-    async def _serve(self, region, port, from_caller, to_caller):
+    async def _serve(
+        self, region: str, port: int, from_caller: StreamReader, to_caller: StreamWriter
+    ) -> None:
         with contextlib.suppress(OSError), contextlib.closing(to_caller):
             began, caller = self._loop.time(), to_caller.get_extra_info("peername")[1]
             # The lookup is slow, and must not hold up the other connections.
@@ -64,19 +67,22 @@ class Links:
             await asyncio.sleep(began + self.round_trip(*ends) - self._loop.time())
             from_node, to_node = await asyncio.open_connection("127.0.0.1", port)
             await asyncio.gather(
-                self._carry(ends[::-1], from_caller, to_node), self._carry(ends, from_node, to_caller)
+                self._carry(ends[::-1], from_caller, to_node),
+                self._carry(ends, from_node, to_caller),
             )
 
-    async def _carry(self, ends, reader, writer):
+    async def _carry(
+        self, ends: tuple[str, str], reader: StreamReader, writer: StreamWriter
+    ) -> None:
         """`ends` has the sender first."""
 
-        def arrive(data):
+        def arrive(data: bytes) -> None:
             if not writer.is_closing():
                 writer.write(data)
 
         due = 0.0
         with contextlib.suppress(OSError):
-            while data := await reader.read(1 << 16):
+            while data := await reader.read(1 << 20):
                 self.sent[ends[0]] += len(data)
                 while self.cut.intersection(ends):
                     await asyncio.sleep(0.05)
