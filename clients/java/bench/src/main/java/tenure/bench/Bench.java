@@ -3,6 +3,7 @@ package tenure.bench;
 import static java.util.concurrent.CompletableFuture.completedFuture;
 
 import java.io.IOException;
+import java.lang.management.ManagementFactory;
 import java.time.Duration;
 import java.util.ArrayList;
 import java.util.List;
@@ -28,13 +29,18 @@ import tenure.Tenure;
  *
  * <p>Half of the messages are duplicates, and the action is empty. The runs are interleaved, and
  * each figure is the median of three, after rounds that warm the JVM up. An argument divides the
- * number of messages, for a first impression.
+ * number of messages and the time for warming up, for a first impression.
  */
 public final class Bench {
-  private static final int WARM_UP = 3;
+  /** For all rows together. The first needs most of it, because they share their code. */
+  private static final Duration WARM_UP_AT_MOST = Duration.ofSeconds(100);
+
+  /** The JVM is warm when its compilers work for less than this part of a round. */
+  private static final double COMPILING_AT_MOST = 0.1;
+
   private static final int ROUNDS = 3;
-  private static final int MESSAGES = 60_000;
-  private static final int SERIAL_MESSAGES = 1500;
+  private static final int MESSAGES = 30_000;
+  private static final int SERIAL_MESSAGES = 1000;
   private static final int AT_ONCE = 256;
 
   /** What a poll of Kafka gives at most, by default. */
@@ -46,6 +52,7 @@ public final class Bench {
   private final AtomicInteger effects = new AtomicInteger();
   private final int divisor;
   private int runs;
+  private long warmUpNanosLeft = WARM_UP_AT_MOST.toNanos();
 
   private record Run(double rate, double cpuMicros) {}
 
@@ -160,11 +167,15 @@ public final class Bench {
 
   private void row(
       String name, int messages, Consumer<List<String>> ours, Consumer<List<String>> theirs) {
+    int distinct = messages / divisor / 2;
+    if (!warmUp(() -> List.of(ours, theirs).forEach(job -> measure(job, distinct)))) {
+      name += " (the JVM was still compiling)";
+    }
     List<Run> tenure = new ArrayList<>();
     List<Run> redis = new ArrayList<>();
-    for (int round = 0; round < WARM_UP + ROUNDS; round++) {
-      tenure.add(measure(ours, messages / divisor / 2));
-      redis.add(measure(theirs, messages / divisor / 2));
+    for (int round = 0; round < ROUNDS; round++) {
+      tenure.add(measure(ours, distinct));
+      redis.add(measure(theirs, distinct));
     }
     System.out.printf(
         Locale.ROOT,
@@ -175,6 +186,25 @@ public final class Bench {
         median(redis, Run::rate),
         median(redis, Run::cpuMicros),
         median(tenure, Run::rate) / median(redis, Run::rate));
+  }
+
+  /** On few cores the compilers need a minute, and take more CPU meanwhile than the client. */
+  private boolean warmUp(Runnable round) {
+    do {
+      long compiled = compilingNanos();
+      long began = System.nanoTime();
+      round.run();
+      long took = System.nanoTime() - began;
+      warmUpNanosLeft -= took * divisor;
+      if (compilingNanos() - compiled < took * COMPILING_AT_MOST) {
+        return true;
+      }
+    } while (warmUpNanosLeft > 0);
+    return false;
+  }
+
+  private static long compilingNanos() {
+    return ManagementFactory.getCompilationMXBean().getTotalCompilationTime() * 1_000_000;
   }
 
   private Run measure(Consumer<List<String>> job, int distinct) {
@@ -198,6 +228,6 @@ public final class Bench {
   }
 
   private static double median(List<Run> runs, ToDoubleFunction<Run> figure) {
-    return runs.stream().skip(WARM_UP).mapToDouble(figure).sorted().toArray()[ROUNDS / 2];
+    return runs.stream().mapToDouble(figure).sorted().toArray()[ROUNDS / 2];
   }
 }
