@@ -26,6 +26,8 @@ const (
 	atOnce = 256
 	// poll is the size of one OnceMany: what a poll of Kafka gives at most, by default.
 	poll = 500
+	// roundSeconds limits a round, at the speed of the one that warms up. A disk may be very slow.
+	roundSeconds = 4
 )
 
 var ctx = context.Background()
@@ -60,6 +62,7 @@ var runs int
 
 func (f *figures) measure(run job, messages int) error {
 	runs++
+	messages -= messages % 2
 	keys := make([]string, messages)
 	for i := range keys {
 		keys[i] = fmt.Sprintf("%d-%d", runs, i%(messages/2))
@@ -89,10 +92,10 @@ func median(all []float64) float64 {
 }
 
 func main() {
-	messages := flag.Int("messages", 40_000, "messages in a round; a serial one has a twentieth")
+	messages := flag.Int("messages", 20_000, "most messages in a round; a serial one has a twentieth")
 	flag.Parse()
-	if *messages < 40 {
-		log.Fatal("-messages must be at least 40")
+	if *messages < 400 {
+		log.Fatal("-messages must be at least 400")
 	}
 	if err := compare(*messages); err != nil {
 		log.Fatal(err)
@@ -150,10 +153,12 @@ func compare(messages int) error {
 		{"Once, serial", each(1, once), each(1, redis.once), messages / 20},
 	} {
 		var ours, theirs figures
+		size := row.messages / 10
 		for range 1 + rounds {
-			if err := errors.Join(ours.measure(row.ours, row.messages), theirs.measure(row.theirs, row.messages)); err != nil {
+			if err := errors.Join(ours.measure(row.ours, size), theirs.measure(row.theirs, size)); err != nil {
 				return err
 			}
+			size = max(2, min(row.messages, int(roundSeconds*min(ours.rates[0], theirs.rates[0]))))
 		}
 		fmt.Printf("| %s | %.0f | %.0f us | %.0f | %.0f us | %.2f |\n", row.name, median(ours.rates), median(ours.cpuMicros),
 			median(theirs.rates), median(theirs.cpuMicros), median(ours.rates)/median(theirs.rates))
