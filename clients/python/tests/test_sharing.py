@@ -35,10 +35,13 @@ from tenure import (
     Replayed,
     ResultNotSerializable,
     Unavailable,
+    operations,
 )
+from tenure.call import Limits
+from tenure.commands import Acquire
 from tenure.lanes import ROOM, Lanes
 from tenure.route import Address
-from tenure.steps import Kind, Returned, Send
+from tenure.steps import Call, Kind, Returned, Send, together
 from tenure.testing import Cluster
 
 
@@ -79,6 +82,24 @@ def test_tasks_share_batches_in_which_acquires_are_apart(proxy: Proxy, key: str)
         frozenset(["acquire"]),
         frozenset(["complete"]),
     }
+
+
+def test_a_full_batch_leaves_before_the_next_is_made(store: Cluster, key: str) -> None:
+    async def run() -> None:
+        async with AsyncClient(store.endpoints) as client:
+            connections = client._connections()
+            flying: list[int] = []
+
+            def acquire(number: int) -> Call[object]:
+                flying.append(len(connections._requests))
+                cluster = client._cluster
+                return (yield from operations.acquire(cluster, Acquire(key, number), Limits(9, 9)))
+
+            answers = await connections.drive(together(map(acquire, range(130))))
+            assert all(isinstance(answer, Acquired) for answer in answers)
+            assert flying == [0] * 128 + [1] * 2
+
+    asyncio.run(run())
 
 
 def test_threads_that_queue_share_a_batch_and_keep_their_deadlines(proxy: Proxy, key: str) -> None:

@@ -7,9 +7,10 @@ Threads and asyncio run the same generators. If a caller is interrupted, its gen
 from __future__ import annotations
 
 import enum
+import itertools
 import math
 import time
-from collections.abc import Generator, Iterable
+from collections.abc import Generator, Iterable, Iterator
 from dataclasses import dataclass
 from typing import Any, Callable, TypeVar, Union
 
@@ -116,7 +117,8 @@ class Pause:
 
 
 T = TypeVar("T")
-Step = Union[Send, list[Send], Pause]
+Step = Union[Send, Iterator[Send], Pause]
+"""An iterator makes its sends as they are taken, so the first may leave before the last exists."""
 Call = Generator[Step, Any, T]
 
 
@@ -127,25 +129,32 @@ def together(calls: Iterable[Call[T]]) -> Call[list[T | TenureError]]:
     results: list[Any] = [None] * len(running)
     ready: dict[int, Event | None] = dict.fromkeys(running)
     paused: dict[int, float] = {}
+    sends: dict[int, Send] = {}
+
+    def advance() -> Iterator[Send]:
+        for place, event in ready.items():
+            try:
+                step = running[place].send(event)
+            except (StopIteration, TenureError) as end:
+                results[place] = end.value if isinstance(end, StopIteration) else end
+                del running[place]
+                continue
+            if isinstance(step, Pause):
+                paused[place] = time.monotonic() + step.seconds
+            else:
+                assert isinstance(step, Send)
+                sends[place] = step
+                yield step
+
     try:
         while True:
-            sends: dict[int, Send] = {}
-            for place, event in ready.items():
-                try:
-                    step = running[place].send(event)
-                except (StopIteration, TenureError) as end:
-                    results[place] = end.value if isinstance(end, StopIteration) else end
-                    del running[place]
-                    continue
-                if isinstance(step, Pause):
-                    paused[place] = time.monotonic() + step.seconds
-                else:
-                    assert isinstance(step, Send)
-                    sends[place] = step
+            sends.clear()
+            rest = advance()
+            first = next(rest, None)
             if not running:
                 return results
-            if sends:
-                yield list(sends.values())
+            if first is not None:
+                yield itertools.chain([first], rest)
                 now = time.monotonic()
             else:
                 now = min(paused.values(), default=math.inf)

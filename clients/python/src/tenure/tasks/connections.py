@@ -6,12 +6,13 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import contextvars
+import itertools
 import math
 import os
 import socket
 import ssl
 import time
-from collections.abc import Coroutine
+from collections.abc import Coroutine, Iterator
 from functools import partial
 from typing import Any, Callable, TypeVar, cast
 
@@ -19,7 +20,7 @@ from tenure import handshake
 from tenure.cluster import Cluster
 from tenure.hello import SILENCE_SECONDS, Pool, Read, Reads, check, explain, hello, probe
 from tenure.http1 import NotHttp, Reader, Response
-from tenure.lanes import Bundle, Lane, Lanes, wake
+from tenure.lanes import BATCH_COMMANDS, Bundle, Lane, Lanes, wake
 from tenure.route import Address
 from tenure.steps import Call, Event, Kind, NoAnswer, Pause, Send
 
@@ -180,9 +181,12 @@ class Connections:
                     event = None
                     await self._pause(step)
                     continue
-                sends = [step] if isinstance(step, Send) else step
+                sends = [step] if isinstance(step, Send) else []
                 try:
-                    self._enter(sends)
+                    if isinstance(step, Send):
+                        self._enter(sends)
+                    else:
+                        self._stream(step, sends)
                     for send in sends:
                         if send.event is None:
                             woken = self._loop.create_future()
@@ -219,6 +223,15 @@ class Connections:
             self._dispatch(lane)
         else:
             self._flush_soon()
+
+    def _stream(self, made: Iterator[Send], sends: list[Send]) -> None:
+        """Adds to ``sends``. A full batch leaves at once, so the node works while the next one is
+        made."""
+        while batch := list(itertools.islice(made, BATCH_COMMANDS)):
+            sends += batch
+            self._enter(batch)
+            if len(batch) == BATCH_COMMANDS:
+                self._dispatch(self._lanes.of(batch[0]))
 
     def _leave(self, sends: list[Send]) -> None:
         if self._loop.is_closed():

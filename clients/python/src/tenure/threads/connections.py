@@ -25,6 +25,9 @@ from tenure.steps import Call, Event, Kind, NoAnswer, Pause, Send
 
 T = TypeVar("T")
 
+TICK = 0.005
+"""By how many seconds a socket may wait too long."""
+
 
 class _Connection:
     """A socket. TLS is done in memory, because a context that was made before monkey-patching
@@ -95,7 +98,10 @@ class _Connection:
         left = until - time.monotonic()
         if left <= 0:
             raise socket.timeout("timed out")
-        self._socket.settimeout(min(left, most))
+        # Setting it is a system call. In whole ticks, it is mostly what it was.
+        timeout = math.ceil(min(left, most) / TICK) * TICK
+        if timeout != self._socket.gettimeout():
+            self._socket.settimeout(timeout)
 
 
 class _Bell:
@@ -159,7 +165,7 @@ class Connections:
                         woken.wait(step.seconds)
                 else:
                     event = None
-                    self._send(step)
+                    self._send(list(step))
         except StopIteration as done:
             value: T = done.value
             return value
