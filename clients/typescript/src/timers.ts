@@ -10,9 +10,13 @@ export interface Timer {
 // A test's fake timers replace the global ones, and would take the shared timer with them.
 const native = builtin("node:timers");
 
+/** Calls `run` when the running code has returned, before any I/O. */
+export function afterThisCode(run: () => void): void {
+  void Promise.resolve().then(run);
+}
+
 /** Calls `run` when all that is ready has run: after the pending I/O, where the runtime tells. */
-export const soon: (run: () => void) => void =
-  native?.setImmediate ?? ((run) => void Promise.resolve().then(run));
+export const soon: (run: () => void) => void = native?.setImmediate ?? afterThisCode;
 
 class Deadline implements Timer {
   /** Its place in the heap, or -1. */

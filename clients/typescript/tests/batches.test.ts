@@ -36,6 +36,21 @@ test("commands share batches, and acquires share none with holders", async () =>
   assert.deepEqual(kinds.sort(), ["10 complete,release", "128 acquire", "2 acquire", "5 extend"]);
 });
 
+test("a lone command and a full batch do not wait for the event loop", async () => {
+  const node = new Node();
+  const client = node.client();
+  await client.acquire("s", "first");
+  const lone = client.acquire("s", "lone");
+  await Promise.resolve();
+  assert.equal(node.seen.length, 2);
+  await lone;
+  const burst = acquires(client, 130);
+  const sizes = () => node.batches.map((batch) => batch.length);
+  assert.deepEqual(sizes(), [128]);
+  await Promise.all(burst);
+  assert.deepEqual(sizes(), [128, 2]);
+});
+
 test("a batch that is refused as a whole is sent again command by command", async () => {
   for (const code of ["invalid_argument", "version_not_finalized", "no_leader", "overloaded"]) {
     const node = new Node(respond(400, { code, outcome: "refused" }));

@@ -8,7 +8,7 @@
 import { now } from "../clock.js";
 import { isolatesRequests } from "../platform.js";
 import { asBody } from "../reading.js";
-import { type Timer, later, onAbort, soon } from "../timers.js";
+import { type Timer, afterThisCode, later, onAbort, soon } from "../timers.js";
 import { type Answered, type Failed, type Http, LATE } from "./http.js";
 import type { Address, Route } from "./route.js";
 import type { Flight } from "./transport.js";
@@ -104,6 +104,8 @@ export class Lane {
   #flying = 0;
   #isScheduled = false;
   #isMeeting = false;
+  /** Whether the latest request had one send, and no other request beside it. */
+  #wasAlone = false;
   /** Until when the sends in the queue have waited for this process, and not for a cluster in trouble. */
   #movedAt = 0;
 
@@ -148,6 +150,10 @@ export class Lane {
       this.#last = ticket;
       this.#queued += 1;
       this.#schedule(isNext);
+      // A full batch waits for no company: the node works while the next one gathers.
+      if (this.#queued === BATCH_COMMANDS) {
+        this.#flush();
+      }
     });
   }
 
@@ -181,7 +187,8 @@ export class Lane {
       return;
     }
     this.#isScheduled = true;
-    soon(() => {
+    // A turn of the event loop costs a lone caller much, and would bring it no company.
+    (this.#wasAlone && this.#flying === 0 ? afterThisCode : soon)(() => {
       this.#isScheduled = false;
       if (isNext) {
         this.#movedAt = performance.now();
@@ -288,6 +295,7 @@ export class Lane {
     for (const ticket of tickets) {
       ticket.trip = trip;
     }
+    this.#wasAlone = tickets.length === 1 && this.#flying === 0;
     this.#flying += 1;
     void flight.answer.then((event) => {
       this.#flying -= 1;
