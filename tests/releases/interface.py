@@ -20,7 +20,8 @@ from pathlib import Path
 from typing import Any
 
 HERE = Path(__file__).resolve().parent
-RUST_CRATES = ["tenure_client", "tenure_idempotency", "tenure_testing"]
+# The binary is no library, and the benchmarks and checkers are tools of this repository.
+RUST_CRATES = "api client idempotency network proxy state_machine storage testing transport"
 PYTHON_MODULES = ["", ".asgi", ".idempotency", ".powertools", ".testing", ".wsgi"]
 INTERNAL = re.compile(r"tenure:(Async)?Lease\(")
 """Only the client constructs a lease."""
@@ -116,7 +117,7 @@ def typescript(checkout: Path) -> list[str]:
 
 def rust(rustdoc: Path) -> Iterator[str]:
     """Items and their members, from the pages of rustdoc: its JSON needs a nightly compiler."""
-    for crate in filter(Path.exists, map(rustdoc.joinpath, RUST_CRATES)):
+    for crate in filter(Path.exists, (rustdoc / f"tenure_{it}" for it in RUST_CRATES.split())):
         for page in re.findall(
             r'<li><a href="([\w/]+\.\w+\.html)"', (crate / "all.html").read_text()
         ):

@@ -13,8 +13,9 @@
 //!   first, and then that of the longest prefix. `auto` is kept only while it is an exception to a
 //!   manual prefix.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;
+use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
@@ -43,6 +44,10 @@ pub struct SetPolicy {
     /// Its policy from now on.
     pub steal: Steal,
 }
+
+/// The scopes whose own policy is [`Steal::Manual`].
+#[deprecated(note = "use `Policies`, which also has prefixes")]
+pub type ManualScopes = Arc<BTreeSet<String>>;
 
 /// All policies (H5). This is a stored form: a change of its fields is a format change.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]

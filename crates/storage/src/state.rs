@@ -25,7 +25,7 @@ use openraft::{OptionalSend, RaftSnapshotBuilder};
 use parking_lot::{Mutex, RwLock};
 use tenure_state_machine::access::Access;
 use tenure_state_machine::placement::Placement;
-use tenure_state_machine::policy::Policies;
+use tenure_state_machine::policy::{self, Policies, Steal};
 use tenure_state_machine::{
     ClusterVersion, Founding, Name, NameKey, Quotas, Record, snapshot, time,
 };
@@ -229,6 +229,14 @@ impl StateStore {
     #[must_use]
     pub fn policies(&self) -> Arc<Policies> {
         Arc::clone(&self.shared.live.read().meta.counters.policies)
+    }
+
+    /// The scopes with a manual steal policy of their own, as of the last applied entry.
+    #[must_use]
+    #[deprecated(note = "use `policies`, which also has prefixes")]
+    #[allow(deprecated, reason = "its type is as old")]
+    pub fn manual_scopes(&self) -> policy::ManualScopes {
+        Arc::new(self.policies().scopes(Steal::Manual).into_iter().map(str::to_owned).collect())
     }
 
     /// The credentials, and the position at which they were read (SA3).

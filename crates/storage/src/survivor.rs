@@ -154,7 +154,7 @@ fn succeed(
     let cluster = (storage.identity.cluster_id.as_str(), storage.identity.node_id);
     std::thread::scope(|scope| {
         let saved = scope.spawn(move || {
-            storage.state.save_backup(snapshot, cluster, false, &mut |part| writer.write_all(&part))
+            storage.state.save_backup(snapshot, cluster, &mut |part| writer.write_all(&part))
         });
         let begun = Reader::new(reader)
             .map_err(BeginError::from)

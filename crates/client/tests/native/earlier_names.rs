@@ -4,7 +4,7 @@
 
 use std::time::Duration;
 
-use tenure_api::handshake::{Hello, Role};
+use tenure_api::greeting::{self, Hello, Role};
 use tenure_client::wire::{self, Broken, Frames, TooLarge};
 use tenure_client::{
     Acquisition, Client, Conclusion, Connecting, Connection, DialTimeouts, Extension, Name, Net,
@@ -52,4 +52,8 @@ async fn a_program_with_the_earlier_names_works() {
     pushed.unwrap();
     let frame: Result<_, Broken> = Frames::new(&bytes[..]).next().await;
     assert_eq!(wire::decode::<u8>(&frame.unwrap()).unwrap(), 7);
+
+    let (hello, mut bytes) = (Hello::new(None, Role::Client), Vec::new());
+    greeting::push(&mut bytes, &hello);
+    assert_eq!(Frames::new(&bytes[..]).greeting::<Hello>().await.unwrap(), hello);
 }

@@ -36,7 +36,7 @@ async fn saved(node: &Node) -> Vec<u8> {
     let mut file = Vec::new();
     let snapshot = node.build().await.unwrap();
     let mut sink = |part: Vec<u8>| file.write_all(&part);
-    node.storage.state.save_backup(&snapshot, ("test", 1), false, &mut sink).unwrap();
+    node.storage.state.save_backup(&snapshot, ("test", 1), &mut sink).unwrap();
     file
 }
 
