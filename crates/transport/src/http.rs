@@ -7,9 +7,17 @@ use hyper::body::Incoming;
 use hyper::client::conn::http1::{SendRequest, handshake};
 use hyper::header::{AUTHORIZATION, HOST, HeaderValue};
 use hyper::{Method, Request, Response};
+use hyper_util::client::legacy::connect;
 use hyper_util::rt::TokioIo;
 
 use crate::Socket;
+
+/// For hyper's pooled client.
+impl connect::Connection for Socket {
+    fn connected(&self) -> connect::Connected {
+        connect::Connected::new()
+    }
+}
 
 /// Why there is no answer. The request may have had its effect.
 #[derive(Debug, thiserror::Error)]
