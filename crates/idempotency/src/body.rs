@@ -5,7 +5,7 @@ use std::future::poll_fn;
 use std::pin::Pin;
 use std::task::{Context, Poll};
 
-use bytes::{BufMut as _, Bytes};
+use bytes::{Buf as _, BufMut as _, Bytes};
 use http::HeaderMap;
 use http_body::{Body, Frame, SizeHint};
 use http_body_util::{BodyExt as _, LengthLimitError, Limited};
@@ -79,10 +79,13 @@ where
     if body.size_hint().lower() > limit as u64 {
         return Err(Problem::BodyTooLarge { limit });
     }
-    // Each frame is copied, because a small one keeps a whole read buffer alive.
     let (mut body, mut bytes) = (std::pin::pin!(Limited::new(body, limit)), Vec::new());
     while let Some(frame) = body.frame().await {
         match frame.map(Frame::into_data) {
+            Ok(Ok(mut all)) if bytes.is_empty() && body.is_end_stream() => {
+                return Ok(all.copy_to_bytes(all.remaining()));
+            }
+            // Each of many small frames would keep a whole read buffer alive.
             Ok(Ok(data)) => bytes.put(data),
             Ok(Err(_)) => {}
             Err(error) if error.is::<LengthLimitError>() => {
@@ -193,6 +196,12 @@ mod tests {
             [Ok(Frame::data(Bytes::from_static(b"ab"))), Err(std::io::Error::other("cut"))];
         let gathered = gather(StreamBody::new(stream::iter(frames)), 9).await;
         assert!(matches!(gathered, Gathered::Broken));
+    }
+
+    #[tokio::test]
+    async fn a_request_that_is_in_memory_is_not_copied() {
+        let bytes = Bytes::from(vec![7; 4]);
+        assert_eq!(read(Full::new(bytes.clone()), 4).await.unwrap().as_ptr(), bytes.as_ptr());
     }
 
     #[tokio::test]
