@@ -179,6 +179,7 @@ impl Problem {
             },
             expired: matches!(self, Self::Expired { .. }),
             retry_after_s: self.retry_after_s(),
+            is_done: matches!(self, Self::NotKept { .. } | Self::CodingNotAccepted(_)),
             ..Refusal::new(status, code, title, outcome, self.detail())
         }
     }
@@ -222,6 +223,8 @@ pub struct Refusal {
     pub expired: bool,
     #[serde(skip)]
     retry_after_s: Option<u64>,
+    #[serde(skip)]
+    is_done: bool,
 }
 
 impl Refusal {
@@ -245,7 +248,15 @@ impl Refusal {
             response_status: None,
             expired: false,
             retry_after_s: (status == StatusCode::SERVICE_UNAVAILABLE).then_some(1),
+            is_done: false,
         }
+    }
+
+    /// Whether an earlier request with this key has run to its end, and only its response cannot be
+    /// sent.
+    #[must_use]
+    pub fn is_done(&self) -> bool {
+        self.is_done
     }
 
     /// The problem as a response, which has it among its extensions.

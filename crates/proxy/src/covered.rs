@@ -151,8 +151,7 @@ impl Covered {
         parts.extensions.insert(Sender(self.path.clone()));
         parts.extensions.insert(DeliveryId(id));
         let response = self.run_once(Request::from_parts(parts, body.into())).await;
-        let refusal = response.extensions().get::<Refusal>();
-        let is_done = refusal.is_some_and(|refusal| refusal.code == "response_not_kept");
+        let is_done = response.extensions().get::<Refusal>().is_some_and(Refusal::is_done);
         Ok(if is_done { acknowledgement() } else { response })
     }
 
@@ -166,7 +165,7 @@ impl Covered {
     }
 }
 
-/// A sender needs no stored response, and would retry a 409 for days.
+/// A sender needs no stored response, and would retry a refusal for days.
 fn acknowledgement() -> Response<Body> {
     let mut response = Response::new(Body::from(Bytes::new()));
     response.headers_mut().insert(IDEMPOTENT_REPLAYED, HeaderValue::from_static("true"));
