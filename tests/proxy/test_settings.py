@@ -10,13 +10,17 @@ from rig import BINARY
 
 ROOT = Path(__file__).parents[2]
 BASE = {"--listen": "127.0.0.1:0", "--upstream": "http://127.0.0.1:1", "--service": "shop"}
+SECOND = "[[route]]\nsingle_tenant = true\n" * 2
 FILES = {
     "secret": "sk_live_secret\n",
     "empty": "\n",
     "joined": "whsec_awhsec_b\n",
     "typo.toml": "[[route]]\nsingle_tenat = true\n",
     "nobody.toml": "[[route]]\nsingle_tenant = true\n[[route]]\npath = '/a'\n",
-    "twice.toml": "[[route]]\nsingle_tenant = true\n" * 2,
+    "twice.toml": SECOND,
+    "path.toml": f"{SECOND}path = 'pay'\n",
+    "lease.toml": f"{SECOND}path = '/a'\nlease = '0s'\n",
+    "running.toml": f"{SECOND}path = '/a'\nmax_running = 0\n",
 }
 WRONG = {
     "": "--principal-header: must be given, or",
@@ -48,7 +52,10 @@ WRONG = {
     "--webhook hmac --secret-file secret --signature-header X --key-json id": "--key-json",
     "--config typo.toml": "line 2: unknown field `single_tenat`",
     "--config nobody.toml": "route 2: principal_header",
-    "--config twice.toml": "two routes",
+    "--config twice.toml": 'route 2: path: "/" has two routes',
+    "--config path.toml": "route 2: path:",
+    "--config lease.toml": "route 2: lease:",
+    "--config running.toml": "route 2: max_running:",
     "--config twice.toml --ttl 1h": "no flag of a route",
 }
 

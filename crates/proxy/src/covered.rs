@@ -71,9 +71,6 @@ impl Covered {
         if route.timeout.is_zero() || route.timeout > TIMEOUT_MAX {
             return Err(Invalid::argument("timeout", "must be 1 ms to 24 h"));
         }
-        if route.max_running == 0 {
-            return Err(Invalid::argument("max_running", "must be at least 1"));
-        }
         let sender = |parts: &Parts| parts.extensions.get().map(|Sender(name)| name.clone());
         let builder = IdempotencyLayer::builder(client, route.service, sender)
             .methods(route.methods)
@@ -93,7 +90,7 @@ impl Covered {
                 (Gate::Webhook(webhook), builder.stores(|status| status.is_success()))
             }
         };
-        let layer = builder.build()?;
+        let layer = builder.build().map_err(as_setting)?;
         let seconds = metrics.upstream_seconds(&path);
         let service = layer.layer(Forward { upstream, timeout: route.timeout, seconds });
         Ok(Self { path, gate, is_optional: route.is_optional, layer, service })
@@ -163,6 +160,13 @@ impl Covered {
         }
         response.map(Body::new)
     }
+}
+
+/// An error of the layer, with the name that a route has for the setting.
+fn as_setting(invalid: Invalid) -> Invalid {
+    let Invalid::Argument { field, reason } = invalid else { return invalid };
+    let field = field.trim_end_matches("_ms").replace("running_limit", "max_running");
+    Invalid::argument(field, reason)
 }
 
 /// A sender needs no stored response, and would retry a refusal for days.

@@ -21,7 +21,7 @@ use crate::listen::{self, CallerTls, Slot};
 use crate::metrics::Metrics;
 use crate::problem::Problem;
 use crate::routes::{self, Pattern};
-use crate::settings::Settings;
+use crate::settings::{Route, Settings};
 use crate::upstream::Upstream;
 
 /// Time for connections to end by themselves in a drain. Streams may never do so.
@@ -58,21 +58,23 @@ impl Table {
         let upstream_tls = settings.upstream_tls.as_ref();
         let upstream = Upstream::new(settings.upstream, upstream_tls)?;
         let mut routes: Vec<(Pattern, Covered)> = Vec::new();
-        for route in settings.routes {
+        let mut add = |route: Route| {
             let pattern = Pattern::new(&route.methods, &route.path)?;
             if routes.iter().any(|(other, _)| other.collides_with(&pattern)) {
                 let reason = format!("{:?} has two routes for one method", route.path);
                 return Err(Invalid::argument("path", reason));
             }
-            let covered = Covered::new(
-                route,
-                pattern.path(),
-                client.clone(),
-                upstream.clone(),
-                upstream_tls,
-                metrics,
-            )?;
+            let (path, client, upstream) = (pattern.path(), client.clone(), upstream.clone());
+            let covered = Covered::new(route, path, client, upstream, upstream_tls, metrics)?;
             routes.push((pattern, covered));
+            Ok(())
+        };
+        for mut route in settings.routes {
+            let label = route.label.take();
+            add(route).map_err(|why| match label {
+                Some(label) => Invalid::argument(label, why.to_string()),
+                None => why,
+            })?;
         }
         Ok(Self { upstream, tls: settings.tls, routes })
     }

@@ -54,6 +54,8 @@ pub enum Mode {
 #[derive(Debug, Clone)]
 #[non_exhaustive]
 pub struct Route {
+    /// What the errors of its settings begin with, such as `route 2`.
+    pub label: Option<String>,
     /// The start of their records' scopes.
     pub service: String,
     /// Where their keys come from.
@@ -91,6 +93,7 @@ impl Route {
             }
         };
         Self {
+            label: None,
             service,
             mode,
             methods,

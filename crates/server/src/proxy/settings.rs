@@ -104,11 +104,13 @@ impl ProxySettings {
             vec![route.check(service)?]
         } else if *route == RouteSettings::default() {
             let check = |(number, route): (u32, &RouteSettings)| {
-                route
-                    .check(service)
-                    .map_err(|why| Invalid::argument(format!("route {number}"), why.to_string()))
+                let label = format!("route {number}");
+                let wrong = |why: Invalid| Invalid::argument(label.clone(), why.to_string());
+                let mut route = route.check(service).map_err(wrong)?;
+                route.label = Some(label);
+                Ok(route)
             };
-            (1..).zip(&given.routes).map(check).collect::<Result<_, _>>()?
+            (1..).zip(&given.routes).map(check).collect::<Result<_, Invalid>>()?
         } else {
             return Err(Invalid::argument(
                 "config",
