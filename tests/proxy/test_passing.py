@@ -2,11 +2,12 @@
 
 import hashlib
 import os
+import socket
 import threading
 
 import pytest
 
-from rig import Upstream, ask, read_answer
+from rig import Upstream, ask, read_answer, until
 
 
 @pytest.fixture
@@ -69,7 +70,7 @@ def test_a_large_upload_arrives_whole(proxy, upstream, method):
     )
 
 
-def test_an_upgrade_joins_the_connections(proxy, upstream):
+def test_an_upgrade_joins_the_connections_and_a_drain_waits_for_them(proxy, upstream):
     def echo(exchange):
         exchange.wfile.write(
             b"HTTP/1.1 101 OK\r\nConnection: Upgrade\r\nUpgrade: websocket\r\n\r\n"
@@ -83,8 +84,12 @@ def test_an_upgrade_joins_the_connections(proxy, upstream):
         )
         connection.sendall(head + b"\r\n\r\n")
         assert b"upgrade: websocket" in read_until(connection, b"\r\n\r\n")
+        proxy.process.terminate()
+        until(lambda: ask(proxy.admin, "GET", "/readyz").status == 503)
         connection.sendall(b"ping\n")
         assert read_until(connection, b"\n") == b"PING\n"
+        connection.shutdown(socket.SHUT_WR)
+        assert proxy.process.wait() == 0
     assert upstream.seen[0].headers["upgrade"] == "websocket"
 
 

@@ -25,6 +25,7 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::time::{sleep, timeout};
 use tokio_rustls::TlsAcceptor;
 use tokio_util::task::TaskTracker;
+use tokio_util::task::task_tracker::TaskTrackerToken;
 use tracing::{debug, warn};
 
 use crate::body::Body;
@@ -75,10 +76,11 @@ impl CallerTls {
     }
 }
 
-/// The slot of a connection. A tunnel keeps it after its upgrade.
+/// The slot of a connection. A tunnel keeps it after its upgrade, and a drain waits for it.
 #[derive(Debug)]
 pub(crate) struct Slot {
     _permit: OwnedSemaphorePermit,
+    _drain: TaskTrackerToken,
     open: Gauge,
 }
 
@@ -113,12 +115,8 @@ pub(crate) async fn listen(
         if let Ok(permit) = Arc::clone(&slots).try_acquire_owned() {
             let open = proxy.metrics.connections.clone();
             open.inc();
-            connections.spawn(connect(
-                stream,
-                peer,
-                proxy,
-                Some(Arc::new(Slot { _permit: permit, open })),
-            ));
+            let slot = Slot { _permit: permit, _drain: connections.token(), open };
+            tokio::spawn(connect(stream, peer, proxy, Some(Arc::new(slot))));
             continue;
         }
         proxy.metrics.refused_connections.inc();
