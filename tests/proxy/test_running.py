@@ -1,6 +1,8 @@
 """Principals, limits, TLS, outages and the drain."""
 
 import itertools
+import os
+import signal
 import socket
 import ssl
 import subprocess
@@ -12,8 +14,10 @@ from http.client import HTTPException
 
 import pytest
 
-from rig import Upstream, ask, until
+from rig import Upstream, ask, read_answer, until
 from tenure.testing import Cluster
+
+POST = b"POST /pay HTTP/1.1\r\nIdempotency-Key: k\r\nContent-Length: 3\r\n"
 
 
 @pytest.fixture
@@ -98,20 +102,50 @@ def test_limits_have_clear_refusals(start, upstream):
     until(lambda: ask(proxy.address, "GET", "/").status == 200)
 
 
-def test_a_drain_records_a_request_whose_caller_has_left(start, upstream):
+@pytest.mark.parametrize("reloads", [0, 2])
+def test_a_drain_records_a_request_whose_caller_has_left(start, upstream, reloads):
     done = threading.Event()
     upstream.handler = lambda exchange: done.wait() and exchange.answer()
     proxy = start("--single-tenant")
     with proxy.connect() as connection:
-        connection.sendall(
-            b"POST /pay HTTP/1.1\r\nIdempotency-Key: k\r\nContent-Length: 3\r\n\r\n500"
-        )
+        connection.sendall(POST + b"\r\n500")
         until(lambda: upstream.seen)
+    for _ in range(reloads):
+        reload(proxy)
     proxy.process.terminate()
     until(lambda: ask(proxy.admin, "GET", "/readyz").status == 503)
     done.set()
     assert proxy.process.wait() == 0
     assert start("--single-tenant").post().replayed
+
+
+def reload(proxy):
+    before = proxy.log.read_text().count("reloaded")
+    proxy.process.send_signal(signal.SIGHUP)
+    until(lambda: proxy.log.read_text().count("reloaded") > before)
+
+
+def test_a_reload_lets_go_of_the_old_connections(start):
+    proxy = start("--single-tenant")
+
+    def descriptors():
+        return len(os.listdir(f"/proc/{proxy.process.pid}/fd"))
+
+    unused = descriptors()
+    for key in "abc":
+        assert proxy.post(key=key).status == 200
+        reload(proxy)
+    until(lambda: descriptors() <= unused)
+
+
+def test_a_request_from_before_a_reload_still_runs(start, upstream):
+    proxy = start("--single-tenant")
+    with proxy.connect() as connection:
+        connection.sendall(POST + b"Expect: 100-continue\r\n\r\n")
+        assert connection.recv(100).startswith(b"HTTP/1.1 100")
+        reload(proxy)
+        connection.sendall(b"500")
+        assert (read_answer(connection).status, len(upstream.seen)) == (200, 1)
 
 
 def test_a_lost_lease_is_logged_without_its_key(start, upstream, cluster):

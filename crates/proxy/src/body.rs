@@ -10,7 +10,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use http_body::{Body as _, Frame, SizeHint};
 use http_body_util::combinators::UnsyncBoxBody;
-use http_body_util::{BodyExt as _, Full};
+use http_body_util::{BodyExt as _, Empty, Full};
 use hyper::body::Incoming;
 use parking_lot::Mutex;
 use tokio::time::{Instant, Sleep, sleep_until, timeout};
@@ -59,7 +59,11 @@ impl Body {
 
     /// The body of a caller's request.
     pub(crate) fn of_caller(body: Incoming) -> Self {
-        Self::new(Lingering(Some(body)))
+        if body.is_end_stream() {
+            Self::new(Empty::new())
+        } else {
+            Self::new(Lingering(Some(body)))
+        }
     }
 
     pub(crate) fn until(self, deadline: impl Into<Deadline>) -> Self {

@@ -2,10 +2,8 @@
 
 use std::net::IpAddr;
 
-use http::header::{
-    CONNECTION, CONTENT_LENGTH, EXPECT, FORWARDED, HOST, PROXY_AUTHENTICATE, PROXY_AUTHORIZATION,
-    TE, TRANSFER_ENCODING, UPGRADE,
-};
+use bytes::Bytes;
+use http::header::{CONNECTION, EXPECT, FORWARDED, GetAll, HOST, TE, TRANSFER_ENCODING, UPGRADE};
 use http::{HeaderMap, HeaderName, HeaderValue};
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 use tenure_client::LeaseHandle;
@@ -17,64 +15,81 @@ const TOOK_OVER: &str = "tenure-took-over";
 const ESCAPED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'.').remove(b'_').remove(b'~');
 
 /// The other end of a connection.
-#[derive(Debug, Clone, Copy)]
+#[derive(Debug)]
 pub(crate) struct Caller {
     pub(crate) address: IpAddr,
-    pub(crate) has_tls: bool,
+    has_tls: bool,
+    /// Its element of `Forwarded`, without the host.
+    hop: String,
+}
+
+impl Caller {
+    pub(crate) fn new(address: IpAddr, has_tls: bool) -> Self {
+        let proto = if has_tls { "https" } else { "http" };
+        let hop = match address.to_canonical() {
+            IpAddr::V4(address) => format!("for={address};proto={proto}"),
+            IpAddr::V6(address) => format!("for=\"[{address}]\";proto={proto}"),
+        };
+        Self { address, has_tls, hop }
+    }
 }
 
 /// The items of a field that is a list.
-fn items(fields: &HeaderMap, name: HeaderName) -> impl Iterator<Item = &[u8]> {
-    let lines = fields.get_all(name).into_iter();
+fn items<'a>(lines: &GetAll<'a, HeaderValue>) -> impl Iterator<Item = &'a [u8]> + use<'a> {
+    let lines = lines.iter();
     lines.flat_map(|line| line.as_bytes().split(|byte| *byte == b',')).map(<[u8]>::trim_ascii)
 }
 
-fn has_item(fields: &HeaderMap, name: HeaderName, wanted: &str) -> bool {
-    items(fields, name).any(|item| item.eq_ignore_ascii_case(wanted.as_bytes()))
+fn has_item(lines: &GetAll<'_, HeaderValue>, wanted: &str) -> bool {
+    items(lines).any(|item| item.eq_ignore_ascii_case(wanted.as_bytes()))
 }
 
-/// Removes the fields of one connection.
-fn remove_hop_by_hop(fields: &mut HeaderMap) {
-    if fields.contains_key(TRANSFER_ENCODING) {
-        fields.remove(CONTENT_LENGTH);
-    }
-    let named = items(fields, CONNECTION).filter_map(|name| HeaderName::from_bytes(name).ok());
-    let named: Vec<_> = named.collect();
-    let always = [CONNECTION, TE, UPGRADE, PROXY_AUTHENTICATE, PROXY_AUTHORIZATION];
-    let unnamed = ["keep-alive", "proxy-connection"].map(HeaderName::from_static);
-    for name in named.into_iter().chain(always).chain(unnamed) {
+/// Removes the fields of one connection, and those that `is_unwanted`. Most messages have none or
+/// one, so it goes through their names instead of looking each of ours up.
+fn remove_hop_by_hop(fields: &mut HeaderMap, is_unwanted: impl Fn(&HeaderName) -> bool) {
+    let (named, is_chunked) = (fields.get_all(CONNECTION), fields.contains_key(TRANSFER_ENCODING));
+    let is_of_the_hop = |name: &HeaderName| match name.as_str() {
+        "connection"
+        | "keep-alive"
+        | "proxy-authenticate"
+        | "proxy-authorization"
+        | "proxy-connection"
+        | "te"
+        | "upgrade" => true,
+        "content-length" if is_chunked => true,
+        name => has_item(&named, name),
+    };
+    let removed = fields.keys().filter(|name| is_of_the_hop(name) || is_unwanted(name));
+    let removed: Vec<_> = removed.cloned().collect();
+    for name in removed {
         fields.remove(name);
     }
 }
 
 /// Makes the fields of a request those for the upstream. Returns the protocol to which it asks to
 /// upgrade. Its framing and its trace context stay.
-pub(crate) fn inbound(fields: &mut HeaderMap, caller: Caller) -> Option<HeaderValue> {
+pub(crate) fn inbound(fields: &mut HeaderMap, caller: &Caller) -> Option<HeaderValue> {
     // In a tunnel of HTTP/2, requests would pass unseen (PX2).
-    let is_http = items(fields, UPGRADE).any(|name| {
+    let is_http = |name: &[u8]| {
         let name = name.to_ascii_lowercase();
         [&b"h2"[..], b"http/", b"tls/"].iter().any(|start| name.starts_with(start))
+    };
+    let upgrade = fields.get(UPGRADE).cloned().filter(|_| {
+        has_item(&fields.get_all(CONNECTION), "upgrade")
+            && !items(&fields.get_all(UPGRADE)).any(is_http)
     });
-    let upgrades = has_item(fields, CONNECTION, "upgrade") && !is_http;
-    let upgrade = fields.get(UPGRADE).filter(|_| upgrades).cloned();
-    let takes_trailers = has_item(fields, TE, "trailers");
-    remove_hop_by_hop(fields);
+    let takes_trailers = has_item(&fields.get_all(TE), "trailers");
+    // The proxy has answered this expectation when it reads the body.
+    let is_answered = has_item(&fields.get_all(EXPECT), "100-continue");
+    remove_hop_by_hop(fields, |name| is_about_the_lease(name) || (is_answered && name == EXPECT));
     if takes_trailers {
         fields.insert(TE, HeaderValue::from_static("trailers"));
-    }
-    // The proxy has answered this expectation when it reads the body.
-    if has_item(fields, EXPECT, "100-continue") {
-        fields.remove(EXPECT);
-    }
-    let forged: Vec<_> = fields.keys().filter(|name| is_about_the_lease(name)).cloned().collect();
-    for name in forged {
-        fields.remove(name);
     }
     // Most frameworks read only this field, and would redirect to plain HTTP.
     if caller.has_tls {
         fields.insert("x-forwarded-proto", HeaderValue::from_static("https"));
     }
-    if let Ok(hop) = HeaderValue::try_from(forwarded(fields, caller)) {
+    if let Ok(hop) = HeaderValue::from_maybe_shared(Bytes::from(forwarded(fields, caller))) {
         fields.append(FORWARDED, hop);
     }
     upgrade
@@ -87,23 +102,17 @@ fn is_about_the_lease(name: &HeaderName) -> bool {
         && [RECORD, TOKEN, TOOK_OVER].contains(&&*name.replace(['_', '.'], "-"))
 }
 
-fn forwarded(fields: &HeaderMap, caller: Caller) -> String {
-    let proto = if caller.has_tls { "https" } else { "http" };
-    let mut hop = match caller.address.to_canonical() {
-        IpAddr::V4(address) => format!("for={address};proto={proto}"),
-        IpAddr::V6(address) => format!("for=\"[{address}]\";proto={proto}"),
-    };
+fn forwarded(fields: &HeaderMap, caller: &Caller) -> String {
     let host = fields.get(HOST).and_then(|host| host.to_str().ok());
-    if let Some(host) = host.filter(|host| !host.contains(['"', '\\'])) {
-        hop.extend([";host=\"", host, "\""]);
+    match host.filter(|host| !host.contains(['"', '\\'])) {
+        Some(host) => [caller.hop.as_str(), ";host=\"", host, "\""].concat(),
+        None => caller.hop.clone(),
     }
-    hop
 }
 
 /// Makes the fields of a response those for the caller, whose connection has its own framing.
 pub(crate) fn outbound(fields: &mut HeaderMap) {
-    remove_hop_by_hop(fields);
-    fields.remove(TRANSFER_ENCODING);
+    remove_hop_by_hop(fields, |name| name == TRANSFER_ENCODING);
 }
 
 /// Asks for an upgrade, or agrees to it.

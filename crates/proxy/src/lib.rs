@@ -7,7 +7,7 @@
 //!
 //! - `listen`: connections, their limits, TLS and the drain
 //! - `fields`: removes the header fields that the caller has no say in
-//! - `routes`: finds the route that covers it; without one, it passes through
+//! - `table` and `routes`: find the route that covers it; without one, it passes through
 //! - `principal` or `webhook`: who has sent it, and for a webhook its key
 //! - `covered`: the layer, and what the upstream's answer means for the lease
 //! - `upstream`: the pooled client, and upgrades
@@ -32,6 +32,7 @@ mod problem;
 mod proxy;
 mod routes;
 mod settings;
+mod table;
 mod upstream;
 mod webhook;
 

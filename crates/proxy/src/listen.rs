@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use http::header::CONNECTION;
-use http::{HeaderValue, Request};
+use http::{HeaderValue, Request, Response};
 use hyper::body::Incoming;
 use hyper::server::conn::http1;
 use hyper::service::service_fn;
@@ -31,7 +31,8 @@ use tracing::{debug, warn};
 use crate::body::Body;
 use crate::fields::Caller;
 use crate::problem::Problem;
-use crate::proxy::Proxy;
+use crate::proxy::Shared;
+use crate::table::Way;
 
 /// Time for the handshake of TLS, and for a connection over the limit to get its refusal.
 const HANDSHAKE: Duration = Duration::from_secs(5);
@@ -76,9 +77,18 @@ impl CallerTls {
     }
 }
 
-/// The slot of a connection. A tunnel keeps it after its upgrade, and a drain waits for it.
+/// What the requests of a connection share. A tunnel keeps it after its upgrade.
 #[derive(Debug)]
-pub(crate) struct Slot {
+struct Connection {
+    proxy: Arc<Shared>,
+    caller: Caller,
+    /// Without one, the first request is refused.
+    slot: Option<Slot>,
+}
+
+/// Counts a connection against the limit, and makes a drain wait for it.
+#[derive(Debug)]
+struct Slot {
     _permit: OwnedSemaphorePermit,
     _drain: TaskTrackerToken,
     open: Gauge,
@@ -104,19 +114,19 @@ pub(crate) async fn accept(listener: &TcpListener) -> (TcpStream, SocketAddr) {
 pub(crate) async fn listen(
     listener: TcpListener,
     limit: usize,
-    proxy: &Proxy,
+    proxy: &Arc<Shared>,
     connections: &TaskTracker,
 ) -> Infallible {
     let slots = Arc::new(Semaphore::new(limit.min(Semaphore::MAX_PERMITS)));
     let refusals = Arc::new(Semaphore::new(REFUSALS));
     loop {
         let (stream, peer) = accept(&listener).await;
-        let proxy = proxy.clone();
+        let proxy = Arc::clone(proxy);
         if let Ok(permit) = Arc::clone(&slots).try_acquire_owned() {
             let open = proxy.metrics.connections.clone();
             open.inc();
             let slot = Slot { _permit: permit, _drain: connections.token(), open };
-            tokio::spawn(connect(stream, peer, proxy, Some(Arc::new(slot))));
+            tokio::spawn(connect(stream, peer, proxy, Some(slot)));
             continue;
         }
         proxy.metrics.refused_connections.inc();
@@ -129,42 +139,55 @@ pub(crate) async fn listen(
     }
 }
 
-async fn connect(stream: TcpStream, peer: SocketAddr, proxy: Proxy, slot: Option<Arc<Slot>>) {
+async fn connect(stream: TcpStream, peer: SocketAddr, proxy: Arc<Shared>, slot: Option<Slot>) {
     // Without it, small answers are only slower.
     let _ = stream.set_nodelay(true);
     // A quiet stream has no time limit, so a caller that has vanished would keep its slot.
     let _ = SockRef::from(&stream).set_tcp_keepalive(&TcpKeepalive::new().with_time(HEAD));
-    let tls = proxy.tls();
-    let caller = Caller { address: peer.ip(), has_tls: tls.is_some() };
+    let tls = proxy.table().tls.clone();
+    let connection = Connection { proxy, caller: Caller::new(peer.ip(), tls.is_some()), slot };
     let Some(CallerTls(config)) = tls else {
-        return Box::pin(serve(stream, caller, proxy, slot)).await;
+        return Box::pin(serve(stream, connection)).await;
     };
     let accepted = timeout(HANDSHAKE, Box::pin(TlsAcceptor::from(config).accept(stream))).await;
     match accepted.unwrap_or_else(|late| Err(late.into())) {
-        Ok(stream) => Box::pin(serve(stream, caller, proxy, slot)).await,
+        Ok(stream) => Box::pin(serve(stream, connection)).await,
         Err(error) => debug!(%peer, %error, "a handshake has failed"),
     }
 }
 
-/// Without a slot, the first request is refused.
-async fn serve(
-    stream: impl AsyncRead + AsyncWrite + Unpin + Send + 'static,
-    caller: Caller,
-    proxy: Proxy,
-    slot: Option<Arc<Slot>>,
-) {
-    let drain = proxy.drain.child_token();
-    let service = service_fn(move |request: Request<Incoming>| {
-        let request = request.map(Body::of_caller);
-        let (proxy, slot) = (proxy.clone(), slot.clone());
-        async move {
-            let Some(slot) = slot else {
-                let mut refusal = Problem::TooManyConnections.response();
-                refusal.headers_mut().insert(CONNECTION, HeaderValue::from_static("close"));
-                return Ok(refusal);
-            };
-            Ok::<_, Infallible>(proxy.answer(request, caller, slot).await)
+async fn answer(
+    connection: Arc<Connection>,
+    mut request: Request<Body>,
+) -> Result<Response<Body>, Infallible> {
+    let Connection { proxy, caller, slot } = &*connection;
+    if slot.is_none() {
+        let mut refusal = Problem::TooManyConnections.response();
+        refusal.headers_mut().insert(CONNECTION, HeaderValue::from_static("close"));
+        return Ok(refusal);
+    }
+    let (table, metrics) = (proxy.table(), &proxy.metrics);
+    // The larger futures are boxed, because this one is moved for each request.
+    let sent = match table.route(&mut request, caller) {
+        Ok(Way::Covered(covered)) => return Ok(Box::pin(covered.answer(request, metrics)).await),
+        Ok(Way::Upgrade(protocol)) => {
+            metrics.passed.inc();
+            Box::pin(table.upstream.upgrade(request, protocol, Arc::clone(&connection))).await
         }
+        Ok(Way::Through) => {
+            metrics.passed.inc();
+            table.upstream.send(request).await
+        }
+        Err(problem) => Err(problem),
+    };
+    Ok(sent.unwrap_or_else(Problem::response))
+}
+
+async fn serve(stream: impl AsyncRead + AsyncWrite + Unpin + Send + 'static, shared: Connection) {
+    let (drain, peer) = (shared.proxy.drain.child_token(), shared.caller.address);
+    let shared = Arc::new(shared);
+    let service = service_fn(move |request: Request<Incoming>| {
+        answer(Arc::clone(&shared), request.map(Body::of_caller))
     });
     let mut http = http1::Builder::new();
     http.timer(TokioTimer::new()).header_read_timeout(HEAD).max_buf_size(HEAD_BYTES);
@@ -178,6 +201,6 @@ async fn serve(
         }
     };
     if let Err(error) = ended {
-        debug!(peer = %caller.address, %error, "connection closed");
+        debug!(%peer, %error, "connection closed");
     }
 }

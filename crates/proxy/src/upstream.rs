@@ -84,21 +84,31 @@ impl Upstream {
     }
 
     /// Sends a request once. Of its target, only path and query count (PX1).
-    pub(crate) async fn send(&self, mut request: Request<Body>) -> Result<Response<Body>, Problem> {
+    pub(crate) fn send(
+        &self,
+        mut request: Request<Body>,
+    ) -> impl Future<Output = Result<Response<Body>, Problem>> {
         let mut target = std::mem::take(request.uri_mut()).into_parts();
         target.scheme = Some(self.url.scheme.clone());
         target.authority = Some(self.url.authority.clone());
-        *request.uri_mut() = Uri::from_parts(target).map_err(|_| Problem::TargetInvalid)?;
         *request.version_mut() = Version::HTTP_11;
-        let mut response =
-            self.client.request(request).await.map_err(|error| self.failed(&error))?;
-        let protocol = response.headers().get(UPGRADE).cloned();
-        fields::outbound(response.headers_mut());
-        if let (StatusCode::SWITCHING_PROTOCOLS, Some(protocol)) = (response.status(), protocol) {
-            fields::upgrade_to(response.headers_mut(), protocol);
+        // Outside of the future, which would otherwise be as large as two requests.
+        let sent = Uri::from_parts(target).map(|target| {
+            *request.uri_mut() = target;
+            self.client.request(request)
+        });
+        async move {
+            let sent = sent.map_err(|_| Problem::TargetInvalid)?;
+            let mut response = sent.await.map_err(|error| self.failed(&error))?;
+            let switches = response.status() == StatusCode::SWITCHING_PROTOCOLS;
+            let protocol = switches.then(|| response.headers().get(UPGRADE).cloned()).flatten();
+            fields::outbound(response.headers_mut());
+            if let Some(protocol) = protocol {
+                fields::upgrade_to(response.headers_mut(), protocol);
+            }
+            *response.version_mut() = Version::HTTP_11;
+            Ok(response.map(Body::new))
         }
-        *response.version_mut() = Version::HTTP_11;
-        Ok(response.map(Body::new))
     }
 
     /// Sends a request that asks for another protocol. If the upstream agrees, the connections are

@@ -1,0 +1,117 @@
+//! What is made of the settings, and the way of a request through it.
+
+use http::header::HOST;
+use http::{HeaderValue, Method, Request};
+use tenure_client::{Client, Invalid};
+use tokio_util::sync::CancellationToken;
+
+use crate::body::Body;
+use crate::covered::Covered;
+use crate::fields::{self, Caller};
+use crate::listen::CallerTls;
+use crate::metrics::Metrics;
+use crate::problem::Problem;
+use crate::routes::{self, Pattern};
+use crate::settings::{Route, Settings};
+use crate::upstream::Upstream;
+
+/// Where a request goes.
+pub(crate) enum Way<'a> {
+    Covered(&'a Covered),
+    /// It passes through, and asks for this protocol.
+    Upgrade(HeaderValue),
+    Through,
+}
+
+/// The routes and the upstream, until a reload replaces them.
+#[derive(Debug)]
+pub(crate) struct Table {
+    pub(crate) upstream: Upstream,
+    pub(crate) tls: Option<CallerTls>,
+    routes: Vec<(Pattern, Covered)>,
+    /// Cancelled when it is dropped: then no request can reach its layers any more.
+    dropped: CancellationToken,
+}
+
+impl Drop for Table {
+    fn drop(&mut self) {
+        self.dropped.cancel();
+    }
+}
+
+impl Table {
+    pub(crate) fn new(
+        settings: Settings,
+        client: &Client,
+        metrics: &Metrics,
+    ) -> Result<Self, Invalid> {
+        if settings.upstream.path != "/" {
+            return Err(Invalid::argument(
+                "upstream",
+                "must have no path: paths are not rewritten",
+            ));
+        }
+        let upstream_tls = settings.upstream_tls.as_ref();
+        let upstream = Upstream::new(settings.upstream, upstream_tls)?;
+        let mut routes: Vec<(Pattern, Covered)> = Vec::new();
+        let mut add = |route: Route| {
+            let pattern = Pattern::new(&route.methods, &route.path)?;
+            if routes.iter().any(|(other, _)| other.collides_with(&pattern)) {
+                let reason = format!("{:?} has two routes for one method", route.path);
+                return Err(Invalid::argument("path", reason));
+            }
+            let (path, client, upstream) = (pattern.path(), client.clone(), upstream.clone());
+            let covered = Covered::new(route, path, client, upstream, upstream_tls, metrics)?;
+            routes.push((pattern, covered));
+            Ok(())
+        };
+        for mut route in settings.routes {
+            let label = route.label.take();
+            add(route).map_err(|why| match label {
+                Some(label) => Invalid::argument(label, why.to_string()),
+                None => why,
+            })?;
+        }
+        Ok(Self { upstream, tls: settings.tls, routes, dropped: CancellationToken::new() })
+    }
+
+    /// Makes a request the one for the upstream, and finds its way.
+    pub(crate) fn route(
+        &self,
+        request: &mut Request<Body>,
+        caller: &Caller,
+    ) -> Result<Way<'_>, Problem> {
+        if request.uri().path_and_query().is_none() || request.method() == Method::CONNECT {
+            return Err(Problem::TargetInvalid);
+        }
+        // The host of an absolute target replaces the field (RFC 9112 section 3.2.2).
+        if let Some(Ok(host)) =
+            request.uri().authority().map(|host| HeaderValue::from_str(host.as_str()))
+        {
+            request.headers_mut().insert(HOST, host);
+        }
+        let upgrade = fields::inbound(request.headers_mut(), caller);
+        let found = routes::find(&self.routes, request.method(), request.uri().path())?;
+        if let Some((pattern, covered)) = found
+            && let Some(method) = pattern.method(request.method())
+            && !covered.lets_pass(request.headers())
+        {
+            *request.method_mut() = method.clone();
+            return Ok(Way::Covered(covered));
+        }
+        Ok(upgrade.map_or(Way::Through, Way::Upgrade))
+    }
+
+    /// Ends when the requests of its routes have ended and are recorded. It lets new ones run until
+    /// the table is dropped or the proxy is `closed`.
+    pub(crate) fn drain(&self, closed: CancellationToken) -> impl Future<Output = ()> + use<> {
+        let layers: Vec<_> = self.routes.iter().map(|(_, covered)| covered.layer.clone()).collect();
+        let dropped = self.dropped.clone();
+        async move {
+            closed.run_until_cancelled(dropped.cancelled()).await;
+            for layer in layers {
+                layer.drain().await;
+            }
+        }
+    }
+}
