@@ -113,8 +113,9 @@ def test_a_duplicate_is_not_acknowledged_before_the_result(receive, upstream):
     assert (first.result().replayed, second.result().replayed) == (False, True)
 
 
-def test_a_delivery_whose_response_was_too_large_is_acknowledged(receive, upstream):
-    upstream.handler = lambda exchange: exchange.answer(body=bytes(2 << 20))
+@pytest.mark.parametrize(("size", "headers"), [(2 << 20, []), (9, [("content-encoding", "gzip")])])
+def test_a_delivery_is_acknowledged_without_its_response(receive, upstream, size, headers):
+    upstream.handler = lambda exchange: exchange.answer(200, bytes(size), headers)
     proxy = receive()
     assert [deliver(proxy).status, deliver(proxy).status, len(upstream.seen)] == [200, 200, 1]
 

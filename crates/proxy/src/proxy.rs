@@ -23,7 +23,7 @@ const FLUSH: Duration = Duration::from_secs(1);
 
 /// A reverse proxy before one upstream. Clones share everything.
 #[derive(Debug, Clone)]
-pub struct Proxy(pub(crate) Arc<Shared>);
+pub struct Proxy(Arc<Shared>);
 
 #[derive(Debug)]
 pub(crate) struct Shared {

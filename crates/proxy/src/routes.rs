@@ -4,9 +4,9 @@
 //! and `;parameters`, take `\` for `/`, and route `/orders.json` like `/orders`. So a path is
 //! compared in a form in which all of that has happened. It is forwarded as it came.
 //!
-//! What `..` or a parameter with an escaped slash removes depends on the order of these steps, and after a leading `//` some servers take
-//! the first segment for a host. Both only remove segments. So such a path may mean any route whose
-//! segments it has in their order.
+//! What `..` or a parameter with an escaped slash removes depends on the order of these steps, and
+//! after a leading `//` some servers take the first segment for a host. Both only remove segments.
+//! So such a path may mean any route whose segments it has in their order.
 
 use http::Method;
 use percent_encoding::percent_decode;
