@@ -15,7 +15,6 @@ mod verdict;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ffi::OsString;
-use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 use std::time::Duration;
@@ -43,11 +42,8 @@ Example:
   tenure chaos --seconds 30 --effects effects.jsonl -- ./worker --lease 2s";
 /// Exit code if there is no verdict.
 const NOT_TESTED: u8 = 2;
-/// Base ports to try.
-const BASE_PORTS: std::ops::Range<u16> = 20_000..32_000;
-/// Ports that one cluster takes, from its base port on: those of the nodes are this half above
-/// those that they tell others.
-const PORTS: u16 = 400;
+/// Distance from the ports that the nodes tell others to those on which they listen.
+const BIND_ABOVE: u16 = 200;
 /// Time for the service to finish after the last fault. Then it is stopped.
 const FINISH: Duration = Duration::from_secs(60);
 /// Time between SIGTERM and SIGKILL.
@@ -190,31 +186,14 @@ async fn play(args: &Args, effects: &Path) -> anyhow::Result<Ended> {
 
 /// Starts three nodes and the ports before them, on free ports.
 async fn start() -> anyhow::Result<(Front, LocalCluster)> {
-    let mut last = None;
-    for _ in 0..20 {
-        let base = rand::random_range(BASE_PORTS);
-        let address = |above: u16| SocketAddr::from(([127, 0, 0, 1], base + above));
-        let behind = (1..=3_u16).map(|id| Behind {
-            id: id.into(),
-            http: (address(id), address(PORTS / 2 + id)),
-            rpc: (address(100 + id), address(PORTS / 2 + 100 + id)),
-        });
-        match Front::open(&behind.collect::<Vec<_>>()).await {
-            Ok(front) => {
-                let options = LocalOptions {
-                    nodes: Some(3),
-                    data_dir: None,
-                    base_port: Some(base),
-                    default_port: base,
-                    secure: false,
-                    bind_above: PORTS / 2,
-                };
-                return Ok((front, LocalCluster::start(&options)?));
-            }
-            Err(error) => last = Some(error),
-        }
-    }
-    Err(last.context("no ports")?).context("no free ports were found")
+    let options = LocalOptions { bind_above: BIND_ABOVE, ..LocalOptions::default() };
+    let cluster = LocalCluster::start(&options)?;
+    let ports = |told: &str| anyhow::Ok((told.parse()?, above(told, BIND_ABOVE)?.parse()?));
+    let behind = |node: &LocalNode| {
+        anyhow::Ok(Behind { id: node.id, http: ports(&node.http)?, rpc: ports(&node.rpc)? })
+    };
+    let behind = cluster.nodes().iter().map(behind).collect::<anyhow::Result<Vec<_>>>()?;
+    Ok((Front::open(&behind).await.context("cannot listen before the nodes")?, cluster))
 }
 
 /// What the cluster has in the end, for each record that was asked for or had an effect. For
@@ -228,7 +207,7 @@ async fn left(
     let written = effects.iter().map(|one| (one.effect.scope.clone(), one.effect.key.clone()));
     let names: BTreeSet<Name> = asked.chain(written).collect();
     // Past the ports, so that this is no part of the history.
-    let endpoints = cluster.nodes().iter().map(|node| above(&node.rpc, PORTS / 2));
+    let endpoints = cluster.nodes().iter().map(|node| above(&node.rpc, BIND_ABOVE));
     let endpoints = endpoints.collect::<anyhow::Result<Vec<_>>>()?;
     let client = Client::builder().endpoints(endpoints).timeout(FINISH).build()?;
     let mut left = last_heard(exchanges);

@@ -4,7 +4,7 @@
 //! the child stops when the pipe closes. Each child has its own process group. So Ctrl-C reaches
 //! only this process, which then shuts the nodes down gracefully.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fs::{self, File, OpenOptions, TryLockError};
 use std::io;
 use std::net::SocketAddr;
@@ -418,12 +418,15 @@ fn describe(options: &LocalOptions, directory: &Path) -> anyhow::Result<Descript
     Ok(kept)
 }
 
-/// A base port whose ports are free now. They are below those that the kernel gives to clients.
-fn free_base_port(nodes: u64) -> Option<u16> {
+/// A base port whose ports are free now, also those `bind_above` them. They are below those that the
+/// kernel gives to clients.
+fn free_base_port(nodes: u64, bind_above: u16) -> Option<u16> {
     let is_free = |port| std::net::TcpListener::bind(("127.0.0.1", port)).is_ok();
     let ids = (1..RPC_ABOVE).take_while(|id| u64::from(*id) <= nodes);
-    let mut bases = std::iter::repeat_with(|| rand::random_range(10_000..30_000)).take(20);
-    bases.find(|base| ids.clone().all(|id| is_free(base + id) && is_free(base + RPC_ABOVE + id)))
+    let told = ids.flat_map(|id| [id, RPC_ABOVE + id]);
+    let offsets: BTreeSet<u16> = told.flat_map(|port| [port, port + bind_above]).collect();
+    let mut bases = std::iter::repeat_with(|| rand::random_range(10_000..30_000_u16)).take(20);
+    bases.find(|base| offsets.iter().all(|offset| is_free(base + offset)))
 }
 
 /// Describes a new cluster, in an empty directory.
@@ -440,7 +443,7 @@ fn new_description(options: &LocalOptions, directory: &Path) -> anyhow::Result<D
         cluster_id: new_cluster_id(),
         nodes,
         base_port: match options.base_port.unwrap_or(options.default_port) {
-            0 => free_base_port(nodes).context("no free ports were found")?,
+            0 => free_base_port(nodes, options.bind_above).context("no free ports were found")?,
             given => given,
         },
         secure: options.secure,
