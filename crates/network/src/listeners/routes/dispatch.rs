@@ -34,12 +34,12 @@ impl Routes {
         if let Err(refusal) = check_encoding(request.uri()) {
             return send(Response::refused(&refusal));
         }
-        let (app, origin) = (State(Arc::clone(&self.app)), Origin::noted(request.extensions()));
+        let (app, origin) = (|| State(Arc::clone(&self.app)), Origin::noted(request.extensions()));
         match (request.method() == Method::POST).then(|| request.uri().path()) {
-            Some("/v1/acquire") => acquire(app, origin, request.into_body()).await,
-            Some("/v1/complete") => complete(app, origin, request.into_body()).await,
-            Some("/v1/extend") => extend(app, origin, request.into_body()).await,
-            Some("/v1/batch") => batch(app, origin, request).await,
+            Some("/v1/acquire") => acquire(app(), origin, request.into_body()).await,
+            Some("/v1/complete") => complete(app(), origin, request.into_body()).await,
+            Some("/v1/extend") => extend(app(), origin, request.into_body()).await,
+            Some("/v1/batch") => batch(app(), origin, request).await,
             _ => {
                 let Ok(response) = self.router.call(request).await;
                 if response.status() == StatusCode::METHOD_NOT_ALLOWED {
