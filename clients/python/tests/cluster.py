@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import json
 import os
-import random
 import signal
 import socket
 import subprocess
@@ -15,8 +14,6 @@ from typing import Any, Callable, TypeVar
 
 T = TypeVar("T")
 
-BASES = range(21000, 21890)
-"""Base ports to try."""
 PATIENCE = 20.0
 """How many seconds a test waits for a condition."""
 
@@ -42,15 +39,6 @@ def wait_for(condition: Callable[[], T], what: str) -> T:
     raise AssertionError(f"not within {PATIENCE} s: {what}")
 
 
-def free_base() -> int:
-    """A base port whose six ports are free."""
-    for base in random.sample(BASES, len(BASES)):
-        ports = [base + offset + node for offset in (0, 100) for node in (1, 2, 3)]
-        if all(is_free(port) for port in ports):
-            return base
-    raise AssertionError("no six ports are free")
-
-
 def is_free(port: int) -> bool:
     with socket.socket() as probe:
         # The nodes set this option, too. Old connections to a port then do not block it.
@@ -74,7 +62,7 @@ class Cluster:
         self.restarted: dict[int, subprocess.Popen[bytes]] = {}
 
     def __enter__(self) -> Cluster:
-        command = [self.binary, "dev", "-o", "json", "--base-port", str(free_base())]
+        command = [self.binary, "dev", "-o", "json", "--base-port", "0"]
         command += ["--data-dir", str(self.folder / "data"), *self.flags]
         self.log = (self.folder / "dev.log").open("wb")
         self.dev = subprocess.Popen(command, stdout=subprocess.PIPE, stderr=self.log, env=self.env)
