@@ -32,7 +32,9 @@ import redis.asyncio
 import redis.utils
 
 sys.path.insert(0, str(Path(__file__).parents[1] / "src"))
+sys.path.append(str(Path(__file__).parents[1] / "tests"))
 import tenure
+from cluster import Cluster
 from tenure.testing import find_binary
 
 ACQUIRE = """
@@ -199,12 +201,8 @@ def servers(nodes: int) -> Iterator[tuple[str, int]]:
         assert server.stdout is not None
         if not any(b"Ready to accept connections" in line for line in server.stdout):
             sys.exit("redis-server did not start")
-        dev = [find_binary(), "dev", "--output=json", "--base-port=0", f"--nodes={nodes}"]
-        dev.append(f"--data-dir={folder}/tenure")
-        cluster = stack.enter_context(running(dev, stdout=subprocess.PIPE))
-        assert cluster.stdout is not None
-        ready = json.loads(cluster.stdout.readline() or sys.exit("tenure dev did not start"))
-        yield ",".join(node["http"] for node in ready["nodes"]), port
+        cluster = stack.enter_context(Cluster(find_binary(), Path(folder), f"--nodes={nodes}"))
+        yield ",".join(cluster.endpoints), port
 
 
 def main() -> None:

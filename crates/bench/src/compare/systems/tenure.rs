@@ -12,9 +12,7 @@ use tenure_bench::{Native, Payloads};
 use tenure_client::{Client, ClientTls, Config};
 
 use super::{Peer, Programs};
-use crate::processes::{Processes, ports_are_free};
-
-const BASE_PORT: u16 = 17_600;
+use crate::processes::Processes;
 
 /// With `SECURE`, all connections speak TLS, and the clients have a credential.
 #[derive(Debug)]
@@ -55,10 +53,9 @@ impl<const SECURE: bool> Peer for Tenure<SECURE> {
     const CONNECTIONS: usize = 1;
 
     async fn start(programs: &Programs, directory: &Path) -> anyhow::Result<Self> {
-        ports_are_free((1..=3).flat_map(|id| [BASE_PORT + id, BASE_PORT + 100 + id]))?;
         let mut processes = Processes::new(directory)?;
         let mut dev = Command::new(&programs.tenure);
-        dev.args(["-o", "json", "dev", "--base-port", &BASE_PORT.to_string(), "--data-dir"]);
+        dev.args(["-o", "json", "dev", "--base-port", "0", "--data-dir"]);
         dev.arg(directory.join("data"));
         if SECURE {
             dev.arg("--secure");

@@ -12,8 +12,6 @@ import java.nio.file.Path;
 import java.util.Comparator;
 import java.util.List;
 import java.util.concurrent.CopyOnWriteArrayList;
-import java.util.concurrent.ThreadLocalRandom;
-import java.util.stream.IntStream;
 import java.util.stream.Stream;
 import tools.jackson.databind.json.JsonMapper;
 
@@ -34,7 +32,7 @@ final class Servers implements AutoCloseable {
             "--output",
             "json",
             "--base-port",
-            Integer.toString(freeBase()),
+            "0",
             "--data-dir",
             folder.resolve("tenure").toString());
     return new JsonMapper()
@@ -44,7 +42,10 @@ final class Servers implements AutoCloseable {
   }
 
   int startRedis() throws IOException {
-    int port = freeBase() + 1;
+    int port;
+    try (ServerSocket probe = new ServerSocket(0, 1, InetAddress.getLoopbackAddress())) {
+      port = probe.getLocalPort();
+    }
     BufferedReader output =
         start(
             "redis-server",
@@ -71,24 +72,6 @@ final class Servers implements AutoCloseable {
         new ProcessBuilder(command).redirectError(ProcessBuilder.Redirect.INHERIT).start();
     processes.add(process);
     return process.inputReader(UTF_8);
-  }
-
-  /** A base port whose three HTTP and three RPC ports are free. */
-  private static int freeBase() {
-    return ThreadLocalRandom.current()
-        .ints(1000, 23000, 24000)
-        .filter(
-            base -> IntStream.of(1, 2, 3, 101, 102, 103).allMatch(offset -> isFree(base + offset)))
-        .findFirst()
-        .orElseThrow();
-  }
-
-  private static boolean isFree(int port) {
-    try (ServerSocket probe = new ServerSocket(port, 1, InetAddress.getLoopbackAddress())) {
-      return probe.isBound();
-    } catch (IOException taken) {
-      return false;
-    }
   }
 
   @Override
