@@ -136,7 +136,7 @@ impl Upstream {
         Ok(response)
     }
 
-    /// PX4.
+    /// Only a failure to connect shows that no byte was sent (PX4).
     fn failed(&self, error: &Error) -> Problem {
         let causes = std::iter::successors(error.source(), |cause| (*cause).source());
         let cause = causes.last().map_or_else(|| error.to_string(), ToString::to_string);

@@ -57,7 +57,7 @@ const NAME_KEY_SINCE: ClusterVersion = ClusterVersion(3);
 
 type Shared = State<Arc<App>>;
 
-/// Noted with a batch whose connection has got no place. It is refused so, unless it comes from
+/// Noted with a batch whose connection has got no slot. It gets this refusal, unless it comes from
 /// holders (C3).
 #[derive(Clone)]
 pub(super) struct NoPlace(pub(super) Refusal);
