@@ -1,7 +1,7 @@
 //! A cluster over several regions: where the leader is, and timing from measured round trips.
 //!
 //! Each node says its region in its handshakes ([`crate::raft::sites`]). A node with a region, or
-//! with the profile `auto`, probes the other members once a second ([`probes`]). A probe measures
+//! another profile than `lan`, probes the other members once a second ([`probes`]). A probe measures
 //! the round trip, and brings the number of first attempts at the other node.
 //!
 //! - **G1** Nothing here decides an answer. A wrong region or a wrong measurement costs time only.

@@ -9,8 +9,9 @@
 //!
 //! - While other entries are in flight, the next one collects commands. It is sent when it is full,
 //!   when no entry is in flight any more, or after [`BATCH_DELAY`]. So with far followers a command
-//!   does not wait for the round trip of the entry before its own. With [`IN_FLIGHT`] entries in
-//!   flight, nothing is sent.
+//!   does not wait for the round trip of the entry before its own.
+//! - **Y6** Nothing is sent while the *window* is full. It has enough entries to cover the round trip
+//!   to the quorum.
 //! - When the last entry in flight is finished, its callers usually send their next requests at
 //!   once. An entry that is sent immediately would miss them. The callers would then split into two
 //!   groups that wait for each other's entries. So the next entry *lingers* for up to [`LINGER`]
@@ -25,10 +26,14 @@ use tenure_state_machine::limits::{ENTRY_BYTES, ENTRY_COMMANDS};
 use tokio::sync::Notify;
 use tokio::time::{Instant, sleep_until};
 
-/// Most entries in flight. Enough for 40 000 commands a second with a round trip of 50 ms to the
-/// nearest follower. It is not more, because a partitioned leader cannot tell the outcome of the
-/// entries in flight.
-const IN_FLIGHT: usize = 8;
+/// The window within one region. It is not larger, because a partitioned leader cannot tell the
+/// outcome of the entries in flight.
+const MIN_WINDOW: usize = 8;
+/// The largest window.
+const MAX_WINDOW: usize = 64;
+/// The window grows by one entry for this much of the round trip. Full entries at this interval are
+/// 128 000 commands a second.
+const ENTRY_INTERVAL: Duration = Duration::from_millis(2);
 /// Longest time that an entry collects commands while others are in flight.
 const BATCH_DELAY: Duration = Duration::from_millis(5);
 /// An entry that lingers is sent when it has the weight of 64 commands. With more callers than
@@ -40,8 +45,7 @@ const LINGER: Duration = Duration::from_millis(1);
 /// Upper limit of [`Linger::skip`].
 const MAX_BACKOFF: u32 = 1024;
 
-/// If [`IN_FLIGHT`] entries are in flight and none was sent or finished for this long, no majority
-/// answers.
+/// If the window is full and no entry was sent or finished for this long, no majority answers.
 const STUCK: Duration = Duration::from_secs(1);
 
 /// Smallest weight of a command, in bytes. [`ENTRY_COMMANDS`] commands of this weight fill an
@@ -56,6 +60,8 @@ pub(crate) struct Flow {
     /// `changed` is notified when the queued weight reaches this.
     notify_weight: AtomicUsize,
     in_flight: AtomicUsize,
+    /// The entries that the window has beyond [`MIN_WINDOW`].
+    for_round_trip: AtomicUsize,
     changed: Notify,
     linger: Mutex<Linger>,
 }
@@ -134,9 +140,22 @@ impl Flow {
         self.changed.notify_one();
     }
 
-    /// Whether [`IN_FLIGHT`] entries are in flight, and none was sent or finished for [`STUCK`].
+    /// Y6: sizes the window for this round trip to the quorum.
+    pub(crate) fn set_round_trip(&self, round_trip: Duration) {
+        let entries = usize::try_from(round_trip.as_micros() / ENTRY_INTERVAL.as_micros());
+        let entries = entries.unwrap_or(usize::MAX).min(MAX_WINDOW - MIN_WINDOW);
+        self.for_round_trip.store(entries, Ordering::Release);
+        self.changed.notify_one();
+    }
+
+    fn window_is_full(&self) -> bool {
+        let window = MIN_WINDOW + self.for_round_trip.load(Ordering::Acquire);
+        self.in_flight.load(Ordering::Acquire) >= window
+    }
+
+    /// Whether the window is full, and no entry was sent or finished for [`STUCK`].
     pub(crate) fn is_stuck(&self) -> bool {
-        self.in_flight.load(Ordering::Acquire) >= IN_FLIGHT
+        self.window_is_full()
             && self.linger.lock().last_progress.is_some_and(|at| at.elapsed() >= STUCK)
     }
 
@@ -144,7 +163,7 @@ impl Flow {
     pub(crate) async fn ready(&self) {
         let send_by = Instant::now() + BATCH_DELAY;
         while self.in_flight.load(Ordering::Acquire) > 0 {
-            let at_limit = self.in_flight.load(Ordering::Acquire) >= IN_FLIGHT;
+            let at_limit = self.window_is_full();
             if !at_limit && (self.queued_weight() >= ENTRY_BYTES || Instant::now() >= send_by) {
                 return;
             }
@@ -231,20 +250,23 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_full_entry_is_sent_at_once_unless_too_many_are_in_flight() {
-        let flow = Arc::new(Flow::default());
-        for _ in 0..IN_FLIGHT {
+    async fn a_full_entry_is_sent_at_once_unless_the_window_is_full() {
+        for (round_trip_ms, window) in [(0, 8), (1, 8), (80, 48), (5000, 64)] {
+            let flow = Arc::new(Flow::default());
+            flow.set_round_trip(Duration::from_millis(round_trip_ms));
+            for _ in 0..window {
+                queue(&flow, ENTRY_COMMANDS);
+                let next = Next::new(&flow);
+                assert!(next.is_ready().await, "{round_trip_ms} ms");
+                next.proposed(ENTRY_COMMANDS);
+            }
             queue(&flow, ENTRY_COMMANDS);
             let next = Next::new(&flow);
+            advance(BATCH_DELAY * 2).await;
+            assert!(!next.is_ready().await, "{round_trip_ms} ms");
+            flow.entry_finished(ENTRY_BYTES);
             assert!(next.is_ready().await);
-            next.proposed(ENTRY_COMMANDS);
         }
-        queue(&flow, ENTRY_COMMANDS);
-        let next = Next::new(&flow);
-        advance(BATCH_DELAY * 2).await;
-        assert!(!next.is_ready().await);
-        flow.entry_finished(ENTRY_BYTES);
-        assert!(next.is_ready().await);
     }
 
     #[tokio::test(start_paused = true)]
@@ -253,7 +275,7 @@ mod tests {
         flow.entry_proposed();
         advance(STUCK).await;
         assert!(!flow.is_stuck(), "more entries may be sent");
-        (1..IN_FLIGHT).for_each(|_| flow.entry_proposed());
+        (1..MIN_WINDOW).for_each(|_| flow.entry_proposed());
         assert!(!flow.is_stuck(), "they were only just sent");
         advance(STUCK).await;
         assert!(flow.is_stuck());

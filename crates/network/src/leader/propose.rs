@@ -13,6 +13,7 @@
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU8, Ordering};
+use std::time::Duration;
 
 use openraft::errors::ClientWriteError;
 use openraft::impls::ProgressResponder;
@@ -189,6 +190,11 @@ impl Proposer {
     /// finished for a while.
     pub(crate) fn is_stuck(&self) -> bool {
         self.flow.is_stuck()
+    }
+
+    /// Sizes the window of entries in flight for this round trip to the quorum.
+    pub(crate) fn set_round_trip(&self, round_trip: Duration) {
+        self.flow.set_round_trip(round_trip);
     }
 
     /// Proposes commands that must share an entry, and waits until the entry is applied.

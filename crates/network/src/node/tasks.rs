@@ -60,9 +60,10 @@ impl Node {
         if config.profile == Profile::Auto {
             self.spawn(timing::run(raft.clone(), dialler.clone(), Arc::clone(&measured)));
         }
-        if config.profile == Profile::Auto || config.region.is_some() {
+        if config.profile != Profile::Lan || config.region.is_some() {
             let (metrics, heartbeat) = (Arc::clone(metrics), config.heartbeat);
-            self.spawn(Probes { dialler, metrics, measured, bound, heartbeat }.run());
+            let proposer = members.proposer.clone();
+            self.spawn(Probes { dialler, metrics, measured, bound, proposer, heartbeat }.run());
         }
     }
 

@@ -9,6 +9,7 @@ use futures_util::future::join_all;
 use parking_lot::Mutex;
 use tokio::time::{Instant, sleep, timeout};
 
+use crate::leader::propose::Proposer;
 use crate::local_replay::bound::Bound;
 use crate::observe::metrics::Metrics;
 use crate::raft::messages::{PeerAnswer, PeerMessage};
@@ -94,6 +95,7 @@ pub(crate) struct Probes {
     pub(crate) metrics: Arc<Metrics>,
     pub(crate) measured: Arc<Measured>,
     pub(crate) bound: Arc<Bound>,
+    pub(crate) proposer: Proposer,
     pub(crate) heartbeat: Duration,
 }
 
@@ -123,6 +125,7 @@ impl Probes {
             self.measured.0.lock().retain(|id, _| *id == this || answers(id));
             if let Some(round_trip) = self.measured.to_quorum(members.voter_ids()) {
                 self.bound.set_quorum_is_far(round_trip >= FAR);
+                self.proposer.set_round_trip(round_trip);
             }
             sleep(EVERY).await;
         }
