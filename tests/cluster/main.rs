@@ -14,6 +14,7 @@ mod batches;
 mod blocking;
 mod credentials;
 mod durability;
+mod early;
 mod erase;
 mod faults;
 mod holders;

@@ -347,6 +347,47 @@ pub struct ServerFrame {
     pub reply: Result<Reply, Refusal>,
 }
 
+/// A frame from the leader to a [forwarding node](crate::handshake::Forwarder), before the answer to a
+/// request: that node's acknowledgement would commit the request's entry. Protocol 7.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Offer {
+    /// Stands where a [`ServerFrame`] has its id.
+    mark: u64,
+    /// The request's id.
+    pub id: u64,
+    /// Where the request is in the log.
+    pub position: Position,
+}
+
+impl Offer {
+    /// A forwarding node gives no request this id.
+    const MARK: u64 = 0;
+
+    /// The offer for the request `id`.
+    #[must_use]
+    pub fn new(id: u64, position: Position) -> Self {
+        Self { mark: Self::MARK, id, position }
+    }
+
+    /// Reads a frame from a node. None if it is no offer.
+    #[must_use]
+    pub fn of(frame: &[u8]) -> Option<Self> {
+        let mark: u64 = codec::decode_beginning(frame).ok()?;
+        (mark == Self::MARK).then(|| codec::decode(frame).ok())?
+    }
+}
+
+/// Where the commands of a request are in the log.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Position {
+    /// The term of their entry.
+    pub term: u64,
+    /// Its index.
+    pub index: u64,
+    /// The slot of the first command. The others follow it.
+    pub slot: u32,
+}
+
 /// The answer to a request.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Reply {

@@ -22,7 +22,8 @@ pub const MAGIC: [u8; 8] = *b"tenure\r\n";
 /// Version 5 has traces, reports for the history, and the commands of cluster version 4.
 /// Version 6 has the commands of cluster version 5. It tells that a grant of several records is manual,
 /// and which answers in a batch are local replays.
-pub const PROTOCOLS: Versions = Versions { min: 3, max: 6 };
+/// Version 7 has [offers](crate::frame::Offer), for nodes that forward from another region.
+pub const PROTOCOLS: Versions = Versions { min: 3, max: 7 };
 /// Largest handshake, in bytes.
 pub const HANDSHAKE_BYTES: usize = 4096;
 /// The name of [`HANDSHAKE_BYTES`] in earlier releases.
@@ -79,6 +80,9 @@ impl Build {
     /// protocols of that time. Another node's protocols stand in its handshake.
     #[must_use]
     pub fn own_protocols(&self) -> Versions {
+        if self.max >= Versions::CLUSTER.max {
+            return PROTOCOLS;
+        }
         Versions { max: protocol_of(ClusterVersion(self.max)), ..PROTOCOLS }
     }
 }
@@ -106,6 +110,30 @@ pub struct Hello {
     /// The last entry in the dialler's log, if it is a node. None from earlier builds.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub last: Option<Reached>,
+    /// Who the dialler is, if it is a node that forwards requests and has a region. Protocol 7.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub forwarder: Option<Forwarder>,
+}
+
+/// A node that takes [offers](crate::frame::Offer) for the requests that it forwards.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Forwarder {
+    /// Its id.
+    pub node_id: u64,
+    /// Its region.
+    pub region: Region,
+}
+
+impl Forwarder {
+    /// The oldest protocol version that has offers.
+    pub const PROTOCOL: u16 = 7;
+
+    /// Whether a connection of this protocol to a node of this region has offers. Within a region the
+    /// leader's answer is as fast.
+    #[must_use]
+    pub fn gets_offers(&self, protocol: u16, leader: Option<&Region>) -> bool {
+        protocol >= Self::PROTOCOL && leader.is_some_and(|region| *region != self.region)
+    }
 }
 
 impl Hello {
@@ -122,6 +150,7 @@ impl Hello {
             rpc,
             process,
             last: None,
+            forwarder: None,
         }
     }
 }

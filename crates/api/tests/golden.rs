@@ -622,6 +622,7 @@ fn frames_keep_the_bytes_of_their_protocol_version() {
         rpc: None,
         process: None,
         last: None,
+        forwarder: None,
     };
     let mut handshake = Vec::new();
     handshake::push(&mut handshake, &hello);
@@ -631,5 +632,10 @@ fn frames_keep_the_bytes_of_their_protocol_version() {
     add("Forwarded", &codec::encode(&forwarded).unwrap());
     let reply = Ok(Reply::Grants(Some(Grants::of_role("worker:mail").unwrap())));
     add("Grants", &codec::encode(&ServerFrame { id: 3, leader: None, reply }).unwrap());
+    let position = tenure_api::frame::Position { term: 2, index: 8, slot: 5 };
+    let offer = tenure_api::frame::Offer::new(3, position);
+    let bytes = codec::encode(&offer).unwrap();
+    assert_eq!(tenure_api::frame::Offer::of(&bytes), Some(offer));
+    add("Offer", &bytes);
     compare("tests/golden/frames.txt", &text);
 }

@@ -20,6 +20,7 @@ pub(crate) mod cluster_time;
 pub(crate) mod erase;
 pub(crate) mod first_admin;
 mod flow;
+pub(crate) mod offers;
 pub(crate) mod propose;
 pub(crate) mod purge;
 pub(crate) mod queue;
@@ -50,8 +51,8 @@ use crate::leader::propose::{FutureCaller, ProposalCaller, Proposer};
 use crate::leader::queue::Waiters;
 use crate::leader::rates::{Charged, Rates};
 use crate::leader::read_index::{ReadIndex, ReadIndexCaller};
-use crate::observe::stages::Stopwatch;
-use crate::request::admitted::Deadlines;
+use crate::request::admitted::Admitted;
+use crate::request::offeree::MaybeOfferee;
 use crate::request::origin::Authority;
 use crate::request::undecided::{Undecided, check_version, internal};
 use crate::request::weight;
@@ -128,6 +129,7 @@ impl<C: Caller> ProposalCaller for AwaitingEntry<C> {
 struct AwaitingReadIndex<C> {
     leader: Arc<LeaderService>,
     command: Command,
+    offeree: MaybeOfferee,
     caller: C,
 }
 
@@ -137,13 +139,13 @@ impl<C: Caller> ReadIndexCaller for AwaitingReadIndex<C> {
     }
 
     fn answer(self: Box<Self>, confirmed: bool) {
-        let Self { leader, command, caller } = *self;
+        let Self { leader, command, offeree, caller } = *self;
         let answer =
             if confirmed { leader.answer_by_read(&command) } else { Err(Undecided::NotProposed) };
         match answer.transpose() {
             Some(decided) => caller.answer(decided, &command),
             // A read cannot decide the command after all.
-            None => leader.propose(command, caller),
+            None => leader.propose(command, offeree, caller),
         }
     }
 }
@@ -175,7 +177,7 @@ impl<C: Caller> ProposalCaller for AwaitingTick<C> {
 }
 
 /// A record over a quota is a refusal for the caller, with a place in the log.
-fn within_quota(decided: Decided) -> Result<Decided, Refusal> {
+pub(crate) fn within_quota(decided: Decided) -> Result<Decided, Refusal> {
     let Decided { answer: Answer::QuotaExceeded(exceeded), at } = decided else {
         return Ok(decided);
     };
@@ -194,15 +196,21 @@ pub(crate) fn read_at(applied: Applied) -> At {
 
 impl LeaderService {
     /// Decides a command: by a read if it would change nothing, else through the log.
-    pub(crate) fn decide(self: &Arc<Self>, command: Command, caller: impl Caller) {
+    pub(crate) fn decide(
+        self: &Arc<Self>,
+        command: Command,
+        offeree: MaybeOfferee,
+        caller: impl Caller,
+    ) {
         match self.read_may_answer(&command) {
             Ok(true) => {
                 let leader = Arc::clone(self);
-                self.read_index.request(Box::new(AwaitingReadIndex { leader, command, caller }));
+                let awaiting = AwaitingReadIndex { leader, command, offeree, caller };
+                self.read_index.request(Box::new(awaiting));
             }
             Ok(false) => match self.check_rates(&command) {
-                Ok(None) => self.propose(command, caller),
-                Ok(Some(charge)) => self.propose(command, Charged(caller, charge)),
+                Ok(None) => self.propose(command, offeree, caller),
+                Ok(Some(charge)) => self.propose(command, offeree, Charged(caller, charge)),
                 Err(refused) => caller.answer(Err(refused), &command),
             },
             Err(error) => caller.answer(Err(error.into()), &command),
@@ -210,33 +218,29 @@ impl LeaderService {
     }
 
     /// Decides a command through the log, if it may go there.
-    fn propose(self: &Arc<Self>, command: Command, caller: impl Caller) {
+    fn propose(self: &Arc<Self>, command: Command, offeree: MaybeOfferee, caller: impl Caller) {
         match self.check_may_propose(std::slice::from_ref(&command)) {
-            Ok(()) => self.proposer.submit(vec![command], Box::new(AwaitingEntry(caller))),
+            Ok(()) => self.proposer.submit(vec![command], offeree, Box::new(AwaitingEntry(caller))),
             // Neither stops reads. The tick makes the read linearizable, and its clock recent.
             Err(Undecided::Refused(
                 refusal @ (Refusal::StorageFull | Refusal::Restoring { .. }),
             )) if matches!(self.answer_despite(&refusal, &command), Ok(Some(_))) => {
                 let awaiting = AwaitingTick { leader: Arc::clone(self), command, refusal, caller };
-                self.proposer.submit(Vec::new(), Box::new(awaiting));
+                self.proposer.submit(Vec::new(), None, Box::new(awaiting));
             }
             Err(refused) => caller.answer(Err(refused), &command),
         }
     }
 
     /// Answers a request that only a leader can answer.
-    pub(crate) async fn answer(
-        self: &Arc<Self>,
-        ask: &Ask,
-        deadlines: Deadlines,
-        authority: Authority,
-        stopwatch: &Stopwatch,
-    ) -> Outcome<Reply> {
+    pub(crate) async fn answer(self: &Arc<Self>, admitted: &Admitted) -> Outcome<Reply> {
+        let Admitted { ask, stopwatch, offeree, .. } = admitted;
+        let (deadlines, authority) = (admitted.deadlines, admitted.origin.authority);
         self.authorize(ask, authority).map_err(Undecided::Refused)?;
         match ask {
             Ask::Command { command, .. } => {
                 let (asked, answer) = (command.clone(), deadlines.answer);
-                let ask = |caller: FutureCaller<_>| self.decide(asked, caller);
+                let ask = |caller: FutureCaller<_>| self.decide(asked, offeree.clone(), caller);
                 let decided = FutureCaller::outcome(answer, ask).await?;
                 if let Answer::InProgress { .. } = decided.answer {
                     stopwatch.waits_until(deadlines.wait);
@@ -250,7 +254,7 @@ impl LeaderService {
             // Rare requests are boxed. Otherwise every future would be as large as the largest of
             // them.
             Ask::Batch(commands) => {
-                Box::pin(self.batch(commands, deadlines.answer, authority)).await
+                Box::pin(self.batch(commands, deadlines.answer, authority, offeree.clone())).await
             }
             Ask::Get { name, .. } => {
                 let (record, applied) =

@@ -56,6 +56,8 @@
 //!   `listeners::intake`, `router::lost_admin`): which connections are encrypted, and what their
 //!   callers may do.
 //! - **L1..L8** (`local_replay`): how late the present of any leader can be, as a follower knows it.
+//! - **Y1..Y6** (`leader::offers`, `router::early`, `leader::flow`): how a voter in another region
+//!   knows a commit before the leader.
 //! - **G1..G5** (`regions`): where the leader is, and timing from measured round trips.
 //! - **A1..A3** (`router::audit`): which requests the audit has, and what it never has.
 //! - **S1..S4** (`observe`): what metrics, traces and the history count, and what they never have.
@@ -65,7 +67,7 @@
 //! # Durability
 //!
 //! - A command that changed a record is answered after its entry is on the disks of a majority and
-//!   is applied on this node.
+//!   is applied on the node that answers.
 //! - A read is answered after a majority has confirmed that this node leads. The confirmation is
 //!   always newer than the request.
 //! - A vote or an acknowledgement from a voter counts only after this node has recorded on disk

@@ -129,6 +129,7 @@ impl Node {
             core.state.clone(),
             core.config.request_timeout,
             core.dialler.unconfirmed.clone(),
+            Arc::clone(&core.offers),
         );
         let router = core.router(read_index, roles, audit, tracing);
         let shared = core.app(&router, process);
@@ -273,6 +274,12 @@ impl Node {
     #[must_use]
     pub fn latest_ms(&self) -> Option<u64> {
         self.shared.router.bound.latest_ms()
+    }
+
+    /// For tests: the forwarded requests that this node has answered before its leader.
+    #[must_use]
+    pub fn early_answers(&self) -> u64 {
+        self.shared.metrics.early_answers.get()
     }
 
     /// For tests: the node's Raft.

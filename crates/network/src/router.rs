@@ -2,13 +2,15 @@
 //! [`route`], [`decide`] and [`answer`].
 //!
 //! A route ends at [`stale`] for listings, at [`replay`] for duplicates, and at [`forward`] if another
-//! node leads. [`grants`] and [`logins`] check callers. [`monitor`] and [`audit`] see the answers.
+//! node leads. That may end in an [`early`] answer.
+//! [`grants`] and [`logins`] check callers. [`monitor`] and [`audit`] see the answers.
 
 mod admit;
 mod answer;
 pub(crate) mod audit;
 pub(crate) mod catch_up;
 mod decide;
+pub(crate) mod early;
 pub(crate) mod forward;
 mod grants;
 pub(crate) mod logins;

@@ -189,5 +189,6 @@ pub use simulated::SimulatedDisk;
 pub use state::{Chunk, Page, Raft, Receiver, Snapshot, StateStore};
 pub use survivor::{RecoverError, Survey, finish_recovery, recover, survey};
 pub use types::{
-    Applied, LogEntry, LogId, Member, SnapshotMeta, StoredMembership, TypeConfig, Vote,
+    Applied, AppliedAnswers, LogEntry, LogId, Member, SnapshotMeta, StoredMembership, TypeConfig,
+    Vote,
 };

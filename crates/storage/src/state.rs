@@ -29,7 +29,7 @@ use tenure_state_machine::policy::{self, Policies, Steal};
 use tenure_state_machine::{
     ClusterVersion, Founding, Name, NameKey, Quotas, Record, snapshot, time,
 };
-use tokio::sync::watch;
+use tokio::sync::{broadcast, watch};
 use tokio::time::Instant;
 
 use crate::data_dir::{DirLock, SNAPSHOTS, STATE};
@@ -38,7 +38,8 @@ use crate::fail::FailStop;
 use crate::log::LogStore;
 use crate::observe::{Observer, StateCounters};
 use crate::types::{
-    Applied, LogId, SnapshotMeta, StoredMembership, TypeConfig, command_bytes, founding,
+    Applied, AppliedAnswers, LogId, SnapshotMeta, StoredMembership, TypeConfig, command_bytes,
+    founding,
 };
 use crate::work::Workers;
 
@@ -104,6 +105,7 @@ struct Shared {
     snapshots: Snapshots,
     current: Mutex<Option<Arc<Snapshot>>>,
     applied: watch::Sender<Applied>,
+    answers: broadcast::Sender<AppliedAnswers>,
     /// Entries below this index were applied before an older snapshot, and openraft sends them again.
     repeated_below: AtomicU64,
     observer: OnceLock<Arc<dyn Observer>>,
@@ -150,6 +152,7 @@ impl StateStore {
             snapshots,
             current: Mutex::new(current),
             applied,
+            answers: broadcast::Sender::new(apply::STEP_ENTRIES),
             repeated_below: AtomicU64::new(0),
             observer: OnceLock::new(),
             counters: StateCounters::default(),
@@ -186,6 +189,13 @@ impl StateStore {
     #[must_use]
     pub fn watch_applied(&self) -> watch::Receiver<Applied> {
         self.shared.applied.subscribe()
+    }
+
+    /// The answers to the entries of other leaders that are applied from now on, each once its changes
+    /// can be read. A receiver that is 256 entries behind misses some.
+    #[must_use]
+    pub fn watch_answers(&self) -> broadcast::Receiver<AppliedAnswers> {
+        self.shared.answers.subscribe()
     }
 
     /// The cluster version, as of the last applied entry.

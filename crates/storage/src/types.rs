@@ -31,6 +31,9 @@ pub type StoredMembership = openraft::alias::StoredMembershipOf<TypeConfig>;
 /// The last log id and the membership of a snapshot.
 pub type SnapshotMeta = openraft::alias::SnapshotMetaOf<TypeConfig>;
 
+/// The id of an applied entry, and the answers to its commands.
+pub type AppliedAnswers = (LogId, Arc<Answers>);
+
 /// The addresses of a member of the cluster.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Member {

@@ -9,7 +9,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use parking_lot::{Mutex, MutexGuard};
 use tenure_api::TraceParent;
-use tenure_api::frame::{Ask, ClientFrame, IN_FLIGHT, Request, ServerFrame};
+use tenure_api::frame::{Ask, ClientFrame, IN_FLIGHT, Offer, Position, Request, ServerFrame};
 use tenure_state_machine::access::Principal;
 use tenure_state_machine::{Command, codec};
 use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt};
@@ -124,9 +124,8 @@ where
                 continue;
             }
         };
-        match frame.and_then(|frame| wire::decode::<ServerFrame>(&frame)) {
-            Ok(frame) => calls.answer(frame.opened()),
-            Err(broken) => return broken,
+        if let Err(broken) = frame.and_then(|frame| calls.receive(&frame)) {
+            return broken;
         }
         has_answered = true;
     }
@@ -226,7 +225,11 @@ struct InFlight {
     /// Where the frame starts in the stream of all sent bytes.
     starts_at: u64,
     answer: oneshot::Sender<Result<ServerFrame, ConnectionError>>,
+    /// Gets the node's offer, if the call wants one.
+    offered: Offered,
 }
+
+pub(crate) type Offered = Option<oneshot::Sender<Position>>;
 
 pub(crate) type AnswerReceiver = oneshot::Receiver<Result<ServerFrame, ConnectionError>>;
 
@@ -246,10 +249,11 @@ impl Calls {
         budget_ms: u64,
         sender: Sender,
         trace: Option<TraceParent>,
+        offered: Offered,
     ) -> Result<(u64, AnswerReceiver), ConnectionError> {
         let mut state = self.lock();
         let idle = state.unsent.is_empty();
-        let sent = state.send(ask, budget_ms, sender, trace)?;
+        let sent = state.send(ask, budget_ms, sender, trace, offered)?;
         drop(state);
         if idle {
             self.pushed.notify_one();
@@ -274,7 +278,7 @@ impl Calls {
         }
         let budget_ms = u64::try_from(LOOK.as_millis()).unwrap_or(u64::MAX);
         // As if forwarded, so that no node counts it as a request of a client.
-        let sent = state.send(Ask::Batch(Vec::new()), budget_ms, Sender::Forwarded, None);
+        let sent = state.send(Ask::Batch(Vec::new()), budget_ms, Sender::Forwarded, None, None);
         state.question = sent.ok().map(|(id, _)| id);
         drop(state);
         self.pushed.notify_one();
@@ -308,12 +312,21 @@ impl Calls {
         state.taken = state.taken.saturating_add(bytes.len() as u64);
     }
 
-    fn answer(&self, frame: ServerFrame) {
+    /// Gives a frame to its call. There is none if it was dropped while the frame was on the way.
+    fn receive(&self, frame: &[u8]) -> Result<(), Broken> {
+        if let Some(Offer { id, position, .. }) = Offer::of(frame) {
+            let offered = self.lock().in_flight.get_mut(&id).and_then(|call| call.offered.take());
+            if let Some(offered) = offered {
+                let _ = offered.send(position);
+            }
+            return Ok(());
+        }
+        let frame = wire::decode::<ServerFrame>(frame)?.opened();
         let in_flight = self.lock().in_flight.remove(&frame.id);
-        // There is no call if it was dropped while its answer was on the way.
         if let Some(call) = in_flight {
             let _ = call.answer.send(Ok(frame));
         }
+        Ok(())
     }
 
     /// Ends all calls, including those that wait for places.
@@ -334,6 +347,7 @@ impl State {
         budget_ms: u64,
         sender: Sender,
         trace: Option<TraceParent>,
+        offered: Offered,
     ) -> Result<(u64, AnswerReceiver), ConnectionError> {
         if let Some(broken) = &self.broken {
             return Err(ConnectionError::NotSent(NotSent::Broken(broken.clone())));
@@ -354,7 +368,7 @@ impl State {
         wire::push(&mut self.unsent, &frame)
             .map_err(|_| ConnectionError::NotSent(NotSent::TooLarge))?;
         let (answer, receiver) = oneshot::channel();
-        self.in_flight.insert(id, InFlight { starts_at, answer });
+        self.in_flight.insert(id, InFlight { starts_at, answer, offered });
         Ok((id, receiver))
     }
 

@@ -8,17 +8,17 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use tenure_api::TraceParent;
-use tenure_api::frame::{Ask, REQUEST_BYTES, ServerFrame};
+use tenure_api::frame::{Ask, Position, REQUEST_BYTES, ServerFrame};
 use tenure_api::handshake::{Build, Hello};
 use tenure_state_machine::placement::Region;
 use tenure_state_machine::{ClusterVersion, Incarnation};
-use tokio::sync::SemaphorePermit;
+use tokio::sync::{SemaphorePermit, oneshot};
 use tokio::task::AbortHandle;
 use tokio::time::{Instant, timeout, timeout_at};
 use tracing::debug;
 
 use crate::calls::{
-    AnswerReceiver, Calls, Forget, Sender, Served, is_large, places, places_for, run,
+    AnswerReceiver, Calls, Forget, Offered, Sender, Served, is_large, places, places_for, run,
 };
 use crate::dial::{DialError, DialTimeouts, Node, shake_hands, welcomed};
 use crate::error::{ConnectionError, NotSent};
@@ -98,6 +98,12 @@ impl Connection {
         &self.node.build
     }
 
+    /// The protocol version of the connection.
+    #[must_use]
+    pub fn protocol(&self) -> u16 {
+        self.node.protocol
+    }
+
     /// The region of the node, if it has one.
     #[must_use]
     pub fn region(&self) -> Option<&Region> {
@@ -134,8 +140,21 @@ impl Connection {
         ask: Ask,
         budget: impl Into<Budget>,
     ) -> Result<ServerFrame, ConnectionError> {
+        self.call_offered(sender, trace, ask, budget, None).await
+    }
+
+    /// As [`Connection::call_as`]. `offered` gets the [`Offer`](tenure_api::frame::Offer) for the
+    /// request, if the node makes one.
+    pub async fn call_offered(
+        &self,
+        sender: Sender,
+        trace: Option<TraceParent>,
+        ask: Ask,
+        budget: impl Into<Budget>,
+        offered: Option<oneshot::Sender<Position>>,
+    ) -> Result<ServerFrame, ConnectionError> {
         let places = places(&ask);
-        let made = self.exchange(places, || Some(ask), budget, sender, trace).await?;
+        let made = self.exchange(places, || Some(ask), budget, sender, trace, offered).await?;
         // `make` always gives a request here, so there is an answer.
         made.ok_or(ConnectionError::NotSent(NotSent::Full))
     }
@@ -148,7 +167,7 @@ impl Connection {
         make: impl FnOnce() -> Option<Ask>,
         budget: impl Into<Budget>,
     ) -> Result<Option<ServerFrame>, ConnectionError> {
-        self.exchange(places, make, budget, Sender::Own, None).await
+        self.exchange(places, make, budget, Sender::Own, None, None).await
     }
 
     async fn exchange(
@@ -158,6 +177,7 @@ impl Connection {
         budget: impl Into<Budget>,
         sender: Sender,
         trace: Option<TraceParent>,
+        offered: Offered,
     ) -> Result<Option<ServerFrame>, ConnectionError> {
         let Budget { silence, whole } = budget.into();
         let deadline = Instant::now() + whole.min(BUDGET_MAX);
@@ -172,7 +192,7 @@ impl Connection {
             return Err(ConnectionError::NotSent(NotSent::TooNew { spoken, needed }));
         }
         let trace = trace.filter(|_| spoken >= TraceParent::PROTOCOL);
-        let (id, answer) = self.calls.send(ask, budget_ms, sender, trace)?;
+        let (id, answer) = self.calls.send(ask, budget_ms, sender, trace, offered)?;
         let is_large = is_large(places.num_permits());
         let _forget = Forget { calls: &self.calls, id, places: Some(places) };
         let moved = || self.calls.lock().moved(id, is_large);

@@ -14,7 +14,9 @@ use tenure_api::frame::{Decided, Reply};
 use tenure_state_machine::Command;
 use tokio::time::Instant;
 
+use super::propose::FutureCaller;
 use super::{LeaderService, Outcome, tick_failed, within_quota};
+use crate::request::offeree::MaybeOfferee;
 use crate::request::origin::Authority;
 use crate::request::undecided::Undecided;
 
@@ -27,6 +29,7 @@ impl LeaderService {
         commands: &[Command],
         deadline: Instant,
         authority: Authority,
+        offeree: MaybeOfferee,
     ) -> Outcome<Reply> {
         let allowed = self.authorize_all(commands, authority).map_err(Undecided::Refused)?;
         let mut results: Vec<_> =
@@ -55,7 +58,9 @@ impl LeaderService {
             }
         }
         let has_entry = !must_read_first
-            && self.propose_open(commands, &mut results, is_read.iter().copied(), deadline).await?;
+            && self
+                .propose_open(commands, &mut results, is_read.iter().copied(), offeree, deadline)
+                .await?;
         let rest = async {
             if !read.is_empty() {
                 if !has_entry {
@@ -63,7 +68,8 @@ impl LeaderService {
                 }
                 self.read_open(commands, &mut results, &is_read, deadline).await?;
             }
-            self.propose_open(commands, &mut results, std::iter::repeat(false), deadline).await
+            self.propose_open(commands, &mut results, std::iter::repeat(false), None, deadline)
+                .await
         };
         let open = match rest.await {
             Ok(_) => Refusal::OutcomeUnknown,
@@ -106,6 +112,7 @@ impl LeaderService {
         commands: &[Command],
         results: &mut Results,
         left_out: impl Iterator<Item = bool>,
+        offeree: MaybeOfferee,
         deadline: Instant,
     ) -> Outcome<bool> {
         let (mut proposed, mut open) = (Vec::new(), Vec::new());
@@ -119,7 +126,12 @@ impl LeaderService {
             return Ok(false);
         }
         self.check_may_propose(&proposed)?;
-        let decided = self.proposer.propose(proposed, deadline).await?;
+        // Y4: a position stands for all commands of a request.
+        let offeree = offeree.filter(|_| proposed.len() == commands.len());
+        let submit = |caller: FutureCaller<Vec<Decided>>| {
+            self.proposer.submit(proposed, offeree, Box::new(caller))
+        };
+        let decided = FutureCaller::outcome(deadline, submit).await?;
         for (result, decided) in open.into_iter().zip(decided) {
             *result = Some(within_quota(decided));
         }

@@ -29,8 +29,10 @@ use tokio::time::{Instant, timeout_at};
 
 use crate::leader::cluster_time::LeaderTime;
 use crate::leader::flow::{COMMAND_WEIGHT, Flow};
+use crate::leader::offers::{Offers, Wanted};
 use crate::observe::metrics::Metrics;
 use crate::request::budget::{Priority, overloaded};
+use crate::request::offeree::{MaybeOfferee, Offeree};
 use crate::request::undecided::Undecided;
 use crate::request::weight;
 
@@ -62,6 +64,7 @@ struct Proposal {
     commands: Vec<Command>,
     /// How much of an entry it takes. [`ENTRY_BYTES`] is a full entry.
     weight: usize,
+    offeree: MaybeOfferee,
     caller: Box<dyn ProposalCaller>,
 }
 
@@ -146,6 +149,7 @@ impl Proposer {
         time: Arc<LeaderTime>,
         metrics: Arc<Metrics>,
         times: Arc<LogTimes>,
+        offers: Arc<Offers>,
     ) -> Self {
         let (queue, proposals) = mpsc::channel(QUEUE);
         let flow = Arc::new(Flow::default());
@@ -154,6 +158,7 @@ impl Proposer {
             time,
             metrics,
             times,
+            offers,
             proposals,
             flow: Arc::clone(&flow),
             left_over: None,
@@ -164,7 +169,12 @@ impl Proposer {
 
     /// Queues commands that must share an entry. If they cannot be queued, the caller gets the
     /// reason at once.
-    pub(crate) fn submit(&self, commands: Vec<Command>, caller: Box<dyn ProposalCaller>) {
+    pub(crate) fn submit(
+        &self,
+        commands: Vec<Command>,
+        offeree: MaybeOfferee,
+        caller: Box<dyn ProposalCaller>,
+    ) {
         // While no majority answers, a queued proposal would keep its payload in memory even after
         // its caller has timed out.
         if self.flow.is_stuck() {
@@ -177,7 +187,9 @@ impl Proposer {
         let bytes: usize = commands.iter().map(Command::size).sum();
         let weight = bytes.max(commands.len() * COMMAND_WEIGHT);
         self.flow.queued(weight);
-        let Err(error) = self.queue.try_send(Proposal { commands, weight, caller }) else { return };
+        let Err(error) = self.queue.try_send(Proposal { commands, weight, offeree, caller }) else {
+            return;
+        };
         self.flow.dequeued(weight);
         let (proposal, why) = match error {
             TrySendError::Full(proposal) => (proposal, too_many()),
@@ -203,7 +215,8 @@ impl Proposer {
         commands: Vec<Command>,
         deadline: Instant,
     ) -> Result<Vec<Decided>, Undecided> {
-        FutureCaller::outcome(deadline, |caller| self.submit(commands, Box::new(caller))).await
+        FutureCaller::outcome(deadline, |caller| self.submit(commands, None, Box::new(caller)))
+            .await
     }
 
     /// Moves the cluster clock to the leader's present. Ticks that are queued together share one
@@ -222,6 +235,7 @@ struct Task {
     time: Arc<LeaderTime>,
     metrics: Arc<Metrics>,
     times: Arc<LogTimes>,
+    offers: Arc<Offers>,
     proposals: mpsc::Receiver<Proposal>,
     flow: Arc<Flow>,
     /// A proposal that did not fit into the last entry. It goes into the next one.
@@ -276,6 +290,11 @@ impl Task {
         let leader = CommittedLeaderId::new(present.term);
         self.flow.entry_proposed();
         let (proposed, proposed_at) = (Arc::clone(&entry), Instant::now());
+        let offers = (!batch.offerees.is_empty()).then(|| {
+            let (entry, from) = (Arc::clone(&entry), self.offers.next_index());
+            let wanted = Wanted { entry, term: present.term, from, offerees: batch.offerees };
+            (Arc::clone(&self.offers), wanted)
+        });
         let handed = self.raft.write(entry).with_leader(leader).responder(responder).await;
         let callers = batch.callers;
         if handed.is_err() {
@@ -284,7 +303,17 @@ impl Task {
         }
         let (flow, times) = (Arc::clone(&self.flow), Arc::clone(&self.times));
         tokio::spawn(async move {
-            let result: Option<ClientWriteResult<TypeConfig>> = answer.await.ok();
+            let offered = async {
+                if let Some((offers, wanted)) = offers {
+                    offers.make(wanted).await;
+                }
+                std::future::pending().await
+            };
+            let result: Option<ClientWriteResult<TypeConfig>> = tokio::select! {
+                biased;
+                answer = answer => answer.ok(),
+                never = offered => never,
+            };
             flow.entry_finished(weight);
             if let Some(Ok(response)) = &result {
                 times.proposed(response.log_id.index, proposed_at);
@@ -300,6 +329,8 @@ struct Batch {
     commands: Vec<Command>,
     weight: usize,
     callers: Callers,
+    /// Each with the first slot of its request.
+    offerees: Vec<(u32, Arc<dyn Offeree>)>,
 }
 
 /// Each caller with its number of commands.
@@ -313,6 +344,7 @@ impl Batch {
 
     fn push(&mut self, proposal: Proposal) {
         self.weight += proposal.weight;
+        self.offerees.extend(u32::try_from(self.commands.len()).ok().zip(proposal.offeree));
         self.callers.0.push((proposal.commands.len(), proposal.caller));
         self.commands.extend(proposal.commands);
     }

@@ -1,8 +1,8 @@
 //! Linearizable reads by read index (Raft thesis, section 6.4).
 //!
 //! Reads are confirmed in *rounds*. In a round, a majority confirms that this node still leads, and
-//! then the state catches up with what was committed at that moment. A round answers only reads
-//! that arrived before it began. While a round is in flight, new reads wait for the next one, for
+//! then the state catches up with what was committed or offered (Y3) at that moment. A round answers
+//! only reads that arrived before it began. While a round is in flight, new reads wait for the next one, for
 //! up to [`BATCH_DELAY`]. The limit matters when a majority is far away: a read would otherwise
 //! wait for two round trips.
 
@@ -17,6 +17,8 @@ use tenure_storage::{Raft, StateStore};
 use tokio::sync::{mpsc, oneshot};
 use tokio::task::consume_budget;
 use tokio::time::{Instant, sleep_until, timeout};
+
+use crate::leader::offers::{self, Offers};
 
 /// Longest time that reads wait for the next round while others are in flight.
 const BATCH_DELAY: Duration = Duration::from_millis(5);
@@ -80,9 +82,10 @@ impl ReadIndex {
         state: StateStore,
         limit: Duration,
         unconfirmed: Unconfirmed,
+        offers: Arc<Offers>,
     ) -> (Self, Rounds) {
         let (queue, requests) = mpsc::unbounded_channel();
-        (Self(queue), Rounds { raft, state, limit, unconfirmed, requests })
+        (Self(queue), Rounds { raft, state, limit, unconfirmed, offers, requests })
     }
 
     /// Requests a round that begins after this call.
@@ -107,13 +110,14 @@ pub(crate) struct Rounds {
     state: StateStore,
     limit: Duration,
     unconfirmed: Unconfirmed,
+    offers: Arc<Offers>,
     requests: mpsc::UnboundedReceiver<Box<dyn ReadIndexCaller>>,
 }
 
 impl Rounds {
     /// Ends when the last [`ReadIndex`] is dropped.
     pub(crate) async fn run(self) {
-        let Self { raft, state, limit, unconfirmed, mut requests } = self;
+        let Self { raft, state, limit, unconfirmed, offers, mut requests } = self;
         let mut rounds = FuturesUnordered::new();
         let mut began = Instant::now();
         loop {
@@ -139,7 +143,7 @@ impl Rounds {
             callers.retain(|caller| caller.is_waiting());
             if !callers.is_empty() {
                 began = Instant::now();
-                rounds.push(round(&raft, &state, limit, &unconfirmed, callers));
+                rounds.push(round(&raft, &state, limit, &unconfirmed, &offers, callers));
             }
         }
     }
@@ -150,13 +154,16 @@ async fn round(
     state: &StateStore,
     limit: Duration,
     unconfirmed: &Unconfirmed,
+    offers: &Offers,
     callers: Vec<Box<dyn ReadIndexCaller>>,
 ) {
     let confirmed = async {
+        let offered = offers.last();
         let waits = unconfirmed.begin();
         let linearizer = raft.get_read_linearizer(ReadPolicy::ReadIndex).await.ok()?;
         drop(waits);
-        let index = linearizer.read_log_id().index();
+        let read = linearizer.read_log_id();
+        let index = offers::read_index(read.committed_leader_id().term, read.index(), offered);
         state.watch_applied().wait_for(|applied| applied.index >= index).await.ok()?;
         Some(())
     };

@@ -78,7 +78,7 @@ impl LeaderService {
                 }
                 None if over || place.is_front() || holds(seen.0.as_deref(), acquire) => {
                     let command = Command::Acquire(acquire.clone());
-                    let ask = |caller: FutureCaller<_>| self.propose(command, caller);
+                    let ask = |caller: FutureCaller<_>| self.propose(command, None, caller);
                     match FutureCaller::outcome(deadline, ask).await {
                         Ok(Decided { answer: Answer::InProgress { .. }, .. }) if !over => {}
                         // W5: no majority answers this leader, for example because its process was

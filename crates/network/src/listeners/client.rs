@@ -8,7 +8,9 @@ use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use tenure_api::frame::{Ask, ClientFrame, Decided, FRAME_BYTES, Reply, Request, ServerFrame};
+use tenure_api::frame::{
+    Ask, ClientFrame, Decided, FRAME_BYTES, Offer, Position, Reply, Request, ServerFrame,
+};
 use tenure_api::{Refusal, TraceParent};
 use tenure_state_machine::{Command, Via};
 use tenure_transport::wire::{self, Frames};
@@ -28,6 +30,7 @@ use crate::listeners::slots::{MAX_REQUESTS, Role, Slot};
 use crate::observe::names::command_name;
 use crate::request::admitted::{Admitted, Deadlines};
 use crate::request::budget::{Priority, Reservation, Reservations, overloaded};
+use crate::request::offeree::{MaybeOfferee, Offeree, may_be_offered};
 use crate::request::origin::{Authority, Origin, Reach};
 use crate::request::undecided::Undecided;
 use crate::request::weight;
@@ -53,6 +56,8 @@ pub(crate) struct Session {
     pub(crate) login: Option<Login>,
     /// The address of the other side.
     pub(crate) from: IpAddr,
+    /// The id of the other side, if it is a node that gets offers.
+    pub(crate) offers_to: Option<u64>,
 }
 
 /// What the requests of one connection share.
@@ -65,6 +70,7 @@ struct Client {
     from: IpAddr,
     /// The protocol version of the connection.
     protocol: u16,
+    offers_to: Option<u64>,
     pending: Pending,
     outbox: Outbox<Resources>,
 }
@@ -80,9 +86,9 @@ pub(crate) async fn serve(
     slot: &Slot,
     session: Session,
 ) -> io::Result<()> {
-    let Session { protocol, connected, login, from } = session;
+    let Session { protocol, connected, login, from, offers_to } = session;
     let (pending, outbox) = (Pending::default(), Outbox::default());
-    let client = Arc::new(Client { router, login, from, protocol, pending, outbox });
+    let client = Arc::new(Client { router, login, from, protocol, offers_to, pending, outbox });
     let _end = CloseOnDrop(&client);
     let reading = async {
         tokio::select! {
@@ -247,6 +253,26 @@ impl Drop for CloseOnDrop<'_> {
     }
 }
 
+/// The [`Offeree`] of a forwarded request.
+#[derive(Debug)]
+struct ForwardedRequest {
+    client: Arc<Client>,
+    node_id: u64,
+    id: u64,
+}
+
+impl Offeree for ForwardedRequest {
+    fn node_id(&self) -> u64 {
+        self.node_id
+    }
+
+    fn offer(&self, position: Position) {
+        let offer = Offer::new(self.id, position);
+        // An offer is never too large for a frame.
+        self.client.outbox.add_interim(|bytes| drop(wire::push(bytes, &offer)));
+    }
+}
+
 /// The [`Caller`] of a command in the table.
 struct PendingCommand {
     client: Arc<Client>,
@@ -303,8 +329,16 @@ impl PendingCommand {
             // The table holds the reservation.
             let reservation = Reservation::default();
             let is_authorized = false;
-            let admitted =
-                Admitted { ask, deadlines, origin, stopwatch, is_authorized, reservation, has_run };
+            let admitted = Admitted {
+                ask,
+                deadlines,
+                origin,
+                stopwatch,
+                is_authorized,
+                reservation,
+                has_run,
+                offeree: None,
+            };
             let answered = client.router.run(admitted).await;
             if let Some(PendingRequest { id, resources, .. }) = client.pending.take(number) {
                 client.push_answered(id, answered, resources.permit);
@@ -367,6 +401,10 @@ impl Client {
                 return None;
             }
         };
+        let offers_to = self.offers_to.filter(|_| forwarded && may_be_offered(&admitted.ask));
+        let offeree: MaybeOfferee = offers_to.map(|node_id| {
+            Arc::new(ForwardedRequest { client: Arc::clone(self), node_id, id }) as _
+        });
         let needs_no_task = self.router.decides_at_once(&admitted);
         let command = match admitted.ask {
             Ask::Command { command, .. } if needs_no_task => command,
@@ -380,7 +418,7 @@ impl Client {
             | Ask::Grants
             | Ask::Records(_)
             | Ask::Erase(_)
-            | Ask::Quotas) => return Some((Admitted { ask, ..admitted }, permit)),
+            | Ask::Quotas) => return Some((Admitted { ask, offeree, ..admitted }, permit)),
         };
         let Admitted { deadlines, origin, stopwatch, reservation, .. } = admitted;
         let operation = command_name(&command);
@@ -394,7 +432,8 @@ impl Client {
             operation,
             resources,
         });
-        self.router.leader.decide(command, PendingCommand { client: Arc::clone(self), number });
+        let caller = PendingCommand { client: Arc::clone(self), number };
+        self.router.leader.decide(command, offeree, caller);
         None
     }
 

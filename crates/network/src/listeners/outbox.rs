@@ -63,6 +63,12 @@ impl<H> Outbox<H> {
         self.more.notify_one();
     }
 
+    /// Adds a small frame that precedes an answer. That answer's request holds what both need.
+    pub(crate) fn add_interim(&self, encode: impl FnOnce(&mut Vec<u8>)) {
+        encode(&mut self.queue.lock().small.bytes);
+        self.more.notify_one();
+    }
+
     /// Adds a large answer.
     pub(crate) fn add_large(&self, bytes: Vec<u8>, held: H) {
         self.queue.lock().large.push_back(Answers { bytes, held: vec![held] });

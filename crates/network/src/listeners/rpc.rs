@@ -127,7 +127,10 @@ async fn serve(socket: Socket, from: IpAddr, service: Arc<Service>, slot: &Slot)
             let connected = service.security.connected(&hello, &is_peer);
             let login = Login::new(&service.logins, from, connected.authority());
             let (router, drain) = (Arc::clone(&service.router), service.drain.clone());
-            let session = Session { protocol, connected, login, from };
+            let region = service.identity.sites.own.region.as_ref();
+            let forwarder = hello.forwarder.filter(|node| node.gets_offers(protocol, region));
+            let offers_to = forwarder.map(|node| node.node_id);
+            let session = Session { protocol, connected, login, from, offers_to };
             let serving = client::serve(frames, write, router, drain, slot, session);
             service.clients.track_future(serving).await
         }

@@ -15,6 +15,7 @@ use crate::config::{Config, Profile};
 use crate::error::StartError;
 use crate::leader::LeaderService;
 use crate::leader::cluster_time::LeaderTime;
+use crate::leader::offers::Offers;
 use crate::leader::propose::Proposer;
 use crate::leader::queue::Waiters;
 use crate::leader::rates::Rates;
@@ -39,6 +40,7 @@ use crate::request::budget::Budget;
 use crate::request::usage::Usage;
 use crate::router::Router;
 use crate::router::audit::{Audit, AuditLog};
+use crate::router::early::Early;
 use crate::router::forward::Forwarder;
 use crate::router::logins::Logins;
 use crate::router::monitor::Monitor;
@@ -64,6 +66,7 @@ pub(super) struct Core {
     metrics: Arc<Metrics>,
     pub(super) dialler: PeerDialler,
     pub(super) raft: Raft,
+    pub(super) offers: Arc<Offers>,
     proposer: Proposer,
     disk_full: Arc<AtomicBool>,
 }
@@ -102,8 +105,14 @@ impl Core {
             waiters: Arc::clone(&waiters),
         };
         let raft = start_raft(identity, &config, &dialler, &log, &state).await?;
-        let proposer =
-            Proposer::start(raft.clone(), Arc::clone(&time), Arc::clone(&metrics), log.times());
+        let offers = Arc::new(Offers::new(raft.clone(), log.clone(), Arc::clone(&storage.seen)));
+        let proposer = Proposer::start(
+            raft.clone(),
+            Arc::clone(&time),
+            Arc::clone(&metrics),
+            log.times(),
+            Arc::clone(&offers),
+        );
         let disk_full = Arc::new(AtomicBool::new(false));
         Ok(Self {
             config,
@@ -117,6 +126,7 @@ impl Core {
             metrics,
             dialler,
             raft,
+            offers,
             proposer,
             disk_full,
         })
@@ -160,6 +170,7 @@ impl Core {
                 Arc::clone(&dialler.identity),
                 Arc::clone(&dialler.net),
                 DIAL,
+                Early::new(raft.clone(), Arc::clone(&dialler.identity), Arc::clone(metrics)),
             ),
             roles,
             monitor: Monitor {

@@ -68,6 +68,8 @@ pub(crate) struct Metrics {
     pub(crate) leader_changes: Counter,
     /// Requests that this node has forwarded to the leader.
     pub(crate) forwarded: Counter,
+    /// Those of them that it has answered from its own apply.
+    pub(crate) early_answers: Counter,
 }
 
 type Label<V = &'static str> = [(&'static str, V); 1];
@@ -161,6 +163,10 @@ impl Metrics {
             commands_per_entry,
             leader_changes: counter("leader_changes", "Leaders seen"),
             forwarded: counter("forwarded", "Requests sent on to the leader"),
+            early_answers: counter(
+                "early_answers",
+                "Forwarded requests answered before the leader",
+            ),
             registry: r,
         }
     }

@@ -7,6 +7,7 @@ use tokio::time::Instant;
 
 use crate::observe::stages::Stopwatch;
 use crate::request::budget::Reservation;
+use crate::request::offeree::MaybeOfferee;
 use crate::request::origin::Origin;
 
 /// A request that was checked, with its memory and its deadlines.
@@ -22,6 +23,8 @@ pub(crate) struct Admitted {
     pub(crate) reservation: Reservation,
     /// The command was already decided, but there was not enough memory for the answer.
     pub(crate) has_run: bool,
+    /// The node that has forwarded it, if that can answer it early.
+    pub(crate) offeree: MaybeOfferee,
 }
 
 /// The moments at which a request must end.

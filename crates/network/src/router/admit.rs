@@ -49,6 +49,7 @@ impl Router {
                     is_authorized,
                     reservation,
                     has_run,
+                    offeree: None,
                 })
             }
             Err(refusal) => {

@@ -23,7 +23,7 @@ impl Router {
             let erased = erase::run(&self.leader, &self.members, request, deadlines.answer);
             return Box::pin(erased).await;
         }
-        self.leader.answer(ask, *deadlines, origin.authority, &admitted.stopwatch).await
+        self.leader.answer(admitted).await
     }
 
     /// Whether all that [`Router::run`] would do with this request is to call

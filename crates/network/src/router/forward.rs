@@ -8,13 +8,14 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use tenure_api::NodeAddress;
 use tenure_api::frame::{Ask, Reply};
-use tenure_api::handshake::{Hello, Role};
+use tenure_api::handshake::{self, Hello, Role};
 use tenure_transport::{Connection, DialTimeouts, Dialler, Sender};
 use tokio::time::{Instant, timeout_at};
 
 use crate::raft::identity::{self, Identity};
 use crate::request::origin::{Authority, Origin};
 use crate::request::undecided::Undecided;
+use crate::router::early::Early;
 
 /// Most connections to the leader. Each carries some thousand requests, including long waits.
 const CONNECTIONS: usize = 32;
@@ -25,6 +26,9 @@ pub(crate) struct Forwarder {
     identity: Arc<Identity>,
     timeouts: DialTimeouts,
     net: Arc<dyn Dialler>,
+    /// How this node asks for offers. None if it has no region.
+    introduction: Option<handshake::Forwarder>,
+    early: Early,
     connections: Mutex<Vec<Arc<Connection>>>,
     dials: Mutex<HashMap<String, Arc<Dial>>>,
 }
@@ -34,8 +38,18 @@ pub(crate) struct Forwarder {
 type Dial = tokio::sync::Mutex<Option<Instant>>;
 
 impl Forwarder {
-    pub(crate) fn new(identity: Arc<Identity>, net: Arc<dyn Dialler>, timeout: Duration) -> Self {
+    pub(crate) fn new(
+        identity: Arc<Identity>,
+        net: Arc<dyn Dialler>,
+        timeout: Duration,
+        early: Early,
+    ) -> Self {
+        let has_offers = identity.build.own_protocols().include(handshake::Forwarder::PROTOCOL);
+        let region = identity.sites.own.region.clone().filter(|_| has_offers);
         Self {
+            introduction: region
+                .map(|region| handshake::Forwarder { node_id: identity.node_id, region }),
+            early,
             identity,
             timeouts: DialTimeouts { connect: timeout, hello: timeout },
             net,
@@ -59,7 +73,23 @@ impl Forwarder {
             Authority::Full | Authority::Open => Sender::Forwarded,
             Authority::Client(client) => Sender::ForwardedFor(client),
         };
-        match connection.call_as(sender, origin.span.map(|span| span.own), ask, budget).await {
+        let gets_offers = self
+            .introduction
+            .as_ref()
+            .is_some_and(|this| this.gets_offers(connection.protocol(), connection.region()));
+        let (offered, expected) = gets_offers.then(|| self.early.expect(&ask)).flatten().unzip();
+        let call =
+            connection.call_offered(sender, origin.span.map(|span| span.own), ask, budget, offered);
+        let answered = match expected {
+            None => call.await,
+            // Y5: the first answer counts.
+            Some(expected) => tokio::select! {
+                biased;
+                answered = call => answered,
+                early = Box::pin(self.early.answer(leader.id, expected)) => return early.map_err(Undecided::Refused),
+            },
+        };
+        match answered {
             Ok(frame) => frame.reply.map_err(Undecided::from),
             Err(error) if error.is_sent() => Err(Undecided::Unknown),
             Err(_) => Err(Undecided::NotProposed),
@@ -106,6 +136,7 @@ impl Forwarder {
             return None;
         }
         let hello = Hello::new(Some(self.identity.cluster_id.clone()), Role::Client);
+        let hello = Hello { forwarder: self.introduction.clone(), ..hello };
         let dialled = Connection::dial(&*self.net, &leader.rpc, hello, self.timeouts).await;
         let dialled = dialled
             .map_err(io::Error::other)

@@ -48,6 +48,7 @@ impl Router {
             return Ok(None);
         }
         let asked = Admitted {
+            offeree: None,
             ask: Ask::Grants,
             deadlines: Deadlines { wait: None, answer: deadline },
             origin: Origin {

@@ -43,6 +43,7 @@ impl Router {
             stopwatch: Stopwatch::since(Instant::now()),
             // The whole batch holds the reservation.
             reservation: Reservation::default(),
+            offeree: None,
             ..*admitted
         };
         let decided = match self.ask_leader(&rest).await {

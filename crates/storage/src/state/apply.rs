@@ -1,6 +1,7 @@
 //! Applying entries: one step at a time in memory, then by flushes to the database.
 
 use std::io;
+use std::sync::Arc;
 
 use openraft::EntryPayload;
 use openraft::storage::{ApplyResponder, EntryResponder};
@@ -62,6 +63,7 @@ impl Shared {
     ) -> io::Result<(Vec<Answered>, usize)> {
         self.fail.check()?;
         let mut answered = Vec::with_capacity(step.len());
+        let (is_watched, mut watched) = (self.answers.receiver_count() > 0, Vec::new());
         let (meta, changes) = {
             let live = self.live.read();
             let mut meta = live.meta.clone();
@@ -69,7 +71,11 @@ impl Shared {
             txn.prefetch(&names(step.iter().map(|(entry, _)| entry)))?;
             for (entry, responder) in step {
                 let answers = self.apply_entry(&mut meta, &mut txn, &entry)?;
-                answered.extend(responder.map(|responder| (responder, answers)));
+                match responder {
+                    Some(responder) => answered.push((responder, answers)),
+                    None if is_watched => watched.push((entry.log_id, Arc::new(answers))),
+                    None => {}
+                }
             }
             (meta, txn.into_changes())
         };
@@ -81,6 +87,8 @@ impl Shared {
             live.tree.merge(changes)
         };
         self.notify(applied, Some(&names));
+        // An error means that the last receiver is gone.
+        watched.into_iter().for_each(|answers| drop(self.answers.send(answers)));
         Ok((answered, active_bytes))
     }
 

@@ -1,0 +1,36 @@
+//! The node that has forwarded a request, if it can answer it early.
+
+use std::fmt::Debug;
+use std::sync::Arc;
+
+use tenure_api::frame::{Ask, Position};
+use tenure_state_machine::Command;
+
+/// Takes the offer of the entry that a request is in (Y1 of [`crate::leader::offers`]).
+pub(crate) trait Offeree: Debug + Send + Sync {
+    /// The id of the node.
+    fn node_id(&self) -> u64;
+    /// Sends it the offer.
+    fn offer(&self, position: Position);
+}
+
+/// None for a request that only the leader answers.
+pub(crate) type MaybeOfferee = Option<Arc<dyn Offeree>>;
+
+/// Y5: whether a request may be answered early. What operators ask is the leader's to answer.
+pub(crate) fn may_be_offered(ask: &Ask) -> bool {
+    match ask {
+        Ask::Command { command, .. } => matches!(
+            command,
+            Command::Acquire(_)
+                | Command::Complete(_)
+                | Command::Release(_)
+                | Command::Abandon(_)
+                | Command::Extend(_)
+                | Command::All(_)
+        ),
+        // A batch has no other commands.
+        Ask::Batch(_) => true,
+        _ => false,
+    }
+}
