@@ -84,6 +84,8 @@
 //! - Nodes keep what they have seen in memory, and write it to disk with each new term and each
 //!   thousand entries. So after an outage of all nodes, a loss of fewer than a thousand entries of
 //!   the last term is not noticed.
+//! - A voter answers early before the leader has counted its acknowledgement (Y2). If its disk is put
+//!   back in that moment, no node notices.
 //! - D11 covers only entries that a member knows to be committed, and only if that member answers
 //!   before an election. A restart forgets the member's answer. A copy from before any other node
 //!   had joined knows no member to ask, and waits for no call.
