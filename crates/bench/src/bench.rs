@@ -1,5 +1,6 @@
 //! One run against a Tenure cluster: a load, and the time windows in which it is measured.
 
+use std::num::NonZeroU32;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -137,6 +138,12 @@ impl Bench {
         };
         sleep(warm_up).await;
         Ok(Self { running, waiters, meters, windows: Vec::new() })
+    }
+
+    /// Turns the load into an open loop of this many operations a second, and lets it settle.
+    pub async fn pace(&self, per_second: NonZeroU32) {
+        self.running.pace(per_second);
+        sleep(2 * WARM_UP).await;
     }
 
     /// Opens a window and runs `meanwhile` in it. The window closes after `length`, or earlier if

@@ -2,7 +2,8 @@
 //!
 //! The load is a *closed loop*. Each concurrent client sends a request, waits for the answer, and
 //! sends the next one, until the time window closes. So when the cluster gets slower, the load gets
-//! smaller. The loop works with any store that implements [`System`]: Tenure over its native
+//! smaller. With `--rate` it is an *open loop*, whose requests are due at fixed times.
+//! The loop works with any store that implements [`System`]: Tenure over its native
 //! protocol, over HTTP or in batches, and in the binary `tenure-compare` also etcd, Redis and
 //! others.
 //!

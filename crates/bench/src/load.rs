@@ -1,17 +1,22 @@
 //! The closed loop: each client sends a request, waits for the answer, and sends the next one.
 //!
+//! With a [pace](Running::pace) it is an open loop instead: requests are due at a fixed rate, and a
+//! latency counts from then. A closed loop falls into step with the commits, and so hides how long a
+//! command waits for its turn.
+//!
 //! The clients run all the time. The caller opens and closes *windows*. A call belongs to the
 //! window in which it began, so a stall at the end of a window is in its latencies.
 
-use std::sync::Arc;
+use std::num::NonZeroU32;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use anyhow::{Context as _, bail, ensure};
 use parking_lot::Mutex;
 use serde::Serialize;
 use tokio::task::JoinHandle;
-use tokio::time::{Instant, sleep};
+use tokio::time::{Instant, sleep, sleep_until};
 
 use crate::system::{Acquired, System, fresh_key};
 use crate::tally::Tally;
@@ -80,6 +85,24 @@ struct Shared {
     /// The tallies of all windows, in several lanes. Clients share the lanes, because a tally for
     /// each client would not fit into the CPU cache, and would change the result.
     lanes: [Mutex<Vec<Tally>>; LANES],
+    pace: OnceLock<Pace>,
+}
+
+/// The schedule of an open loop.
+#[derive(Debug)]
+struct Pace {
+    began: Instant,
+    per_second: NonZeroU32,
+    /// The operations that have their time.
+    scheduled: AtomicU64,
+}
+
+impl Pace {
+    /// When the next call of `width` operations is due.
+    fn next(&self, width: u64) -> Instant {
+        let before = self.scheduled.fetch_add(width, Ordering::Relaxed);
+        self.began + Duration::from_secs(before) / self.per_second.get()
+    }
 }
 
 /// More lanes than threads that count at the same time.
@@ -105,6 +128,7 @@ impl Running {
             window: AtomicUsize::new(0),
             ops: AtomicU64::new(0),
             lanes: Default::default(),
+            pace: OnceLock::new(),
         });
         let clients = clients_of(&connections, load).enumerate().map(|(number, connection)| {
             let client = Client {
@@ -118,6 +142,13 @@ impl Running {
         });
         let clients = clients.collect();
         Ok(Self { shared, clients })
+    }
+
+    /// From now on all clients together begin this many operations a second, if they are enough. Only
+    /// the first call has an effect.
+    pub fn pace(&self, per_second: NonZeroU32) {
+        let began = Instant::now();
+        self.shared.pace.get_or_init(|| Pace { began, per_second, scheduled: AtomicU64::new(0) });
     }
 
     /// Opens window `number` (from 1 on) and closes the one before. 0 only closes.
@@ -269,8 +300,12 @@ impl<S: System> Client<S> {
         width: u64,
         call: impl Future<Output = anyhow::Result<T>>,
     ) -> anyhow::Result<Option<T>> {
+        let due = self.shared.pace.get().filter(|_| self.goes_on()).map(|pace| pace.next(width));
+        if let Some(due) = due {
+            sleep_until(due).await;
+        }
         let window = self.shared.window.load(Ordering::Relaxed);
-        let began = Instant::now();
+        let began = due.unwrap_or_else(Instant::now);
         let result = call.await;
         let latency = began.elapsed();
         let error = match result {
@@ -361,6 +396,22 @@ mod tests {
             assert!((1500..=1604).contains(&second.ops()), "{workload:?} {}", second.ops());
             assert!(first.quantile_ms(0.5) >= 1.0, "{}", first.quantile_ms(0.5));
         }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_pace_sets_the_rate_and_a_late_call_counts_from_when_it_was_due() {
+        let paced = async |per_second| {
+            let load = Load { workload: Workload::Cycle, clients: 4, payload: 4 };
+            let running = Running::start(vec![Arc::new(Memory::default())], load).await.unwrap();
+            running.pace(NonZeroU32::new(per_second).unwrap());
+            running.open(1);
+            sleep(Duration::from_secs(1)).await;
+            running.stop().await.unwrap().remove(0)
+        };
+        let carried = paced(100).await;
+        assert!((99..=101).contains(&carried.ops()), "{}", carried.ops());
+        assert!(carried.quantile_ms(0.99) < 3.0);
+        assert!(paced(8000).await.quantile_ms(0.99) > 400.0, "four clients do 4 000 a second");
     }
 
     #[tokio::test(start_paused = true)]

@@ -3,7 +3,6 @@
 import argparse
 import itertools
 import json
-import multiprocessing
 import resource
 import shutil
 import signal
@@ -13,11 +12,10 @@ import sys
 import time
 import uuid
 from collections.abc import Callable, Iterable, Sequence
-from concurrent.futures import ProcessPoolExecutor, ThreadPoolExecutor
-from typing import TypeVar
+from concurrent.futures import ThreadPoolExecutor
+from typing import Any, TypeVar
 
 from links import Links
-from steady import steady
 from stores import REGIONS, Etcd, Store, Tenure, until
 
 T = TypeVar("T")
@@ -142,25 +140,21 @@ def without_leader(tenure: Tenure, links: Links, region: str) -> str:
         return "over 15"
 
 
+def bench(tenure: Tenure, region: str, *flags: str) -> Any:
+    """The results of `tenure bench` at the node of a region."""
+    near = [f"--endpoints={tenure.near[region].bound}", f"--region={region}"]
+    command = [tenure.program, "bench", "-o", "json", f"--seconds={SECONDS}", *near, *flags]
+    ran = subprocess.run(command, capture_output=True, text=True, check=False)
+    if ran.returncode != 0 or (results := json.loads(ran.stdout))["errors"]:
+        sys.exit(f"tenure bench has failed: {ran.stderr}{ran.stdout}")
+    return results
+
+
 def closed_loop(tenure: Tenure, clients: int) -> tuple[float, float]:
     """The operations a second at the leader, and the cores that the links took meanwhile."""
-    flags = [
-        f"--endpoints={tenure.leader.bound}",
-        f"--concurrency={clients}",
-        f"--seconds={SECONDS}",
-    ]
     began, used = time.monotonic(), time.process_time()
-    ran = subprocess.run(
-        [tenure.program, "bench", "-o", "json", *flags],
-        capture_output=True,
-        text=True,
-        check=False,
-    )
-    if ran.returncode != 0:
-        sys.exit(f"tenure bench has failed: {ran.stderr}{ran.stdout}")
-    return json.loads(ran.stdout)["ops_per_s"], (time.process_time() - used) / (
-        time.monotonic() - began
-    )
+    results = bench(tenure, tenure.leader.region, f"--concurrency={clients}")
+    return results["ops_per_s"], (time.process_time() - used) / (time.monotonic() - began)
 
 
 class Parts:
@@ -217,20 +211,15 @@ class Parts:
             f"ms at {self.rate} commands a second; the leader is in {self.leader}",
             REGIONS,
         )
-        # Another process, so that the load does not hold up the links.
-        with (
-            Tenure(self.tenure, self.links(), self.three) as tenure,
-            ProcessPoolExecutor(1, multiprocessing.get_context("spawn")) as pool,
-        ):
-            runs = []
+        # Enough clients for answers that take 300 ms.
+        flags = [f"--rate={self.rate}", f"--concurrency={max(1, self.rate * 3 // 10)}"]
+        with Tenure(self.tenure, self.links(), self.three) as tenure:
             for at in REGIONS:
                 ready(tenure, at)
-                runs.append(pool.submit(steady, tenure.near[at].http, self.rate, SECONDS).result())
-        row("p50", (p50(run) if run else "not carried" for run in runs))
-        row(
-            "p99",
-            (ms(statistics.quantiles(run, n=100)[-1]) if run else "" for run in runs),
-        )
+            rounds = [[bench(tenure, at, *flags) for at in REGIONS] for _ in range(ROUNDS)]
+        for name in ("p50", "p99"):
+            each = zip(*rounds, strict=True)
+            row(name, (p50(run[f"{name}_ms"] / 1000 for run in runs) for runs in each))
 
     def throughput(self) -> None:
         """operations a second at the leader, in turns with a cluster without any links"""

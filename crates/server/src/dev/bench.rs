@@ -1,6 +1,7 @@
 //! `tenure bench`: its flags, the cluster that it can start, and the order of a run. The crate
 //! tenure-bench does the measuring.
 
+use std::num::NonZeroU32;
 use std::path::PathBuf;
 use std::process::ExitCode;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -123,6 +124,10 @@ pub(crate) struct Args {
     /// Number of clients
     #[arg(long, default_value_t = 256, value_parser = clap::value_parser!(u32).range(1..=i64::from(CLIENTS_MAX)))]
     concurrency: u32,
+    /// Begin this many operations a second, however long the answers take, and count each latency from
+    /// when its operation was due; needs enough clients
+    #[arg(long, value_name = "N")]
+    rate: Option<NonZeroU32>,
     /// Length of the measurement in seconds; 0 only fills; a purge, a backup or an erase is
     /// measured until it is done
     #[arg(long, default_value_t = 10)]
@@ -209,6 +214,9 @@ async fn measured(args: &Args) -> anyhow::Result<Results> {
             meters: target.meters.clone(),
         };
         let mut bench = Bench::start(settings).await?;
+        if let Some(rate) = args.rate {
+            bench.pace(rate).await;
+        }
         let length = Duration::from_secs(args.seconds);
         let quiet = if args.during.is_some() { "quiet: " } else { "" };
         bench.window(quiet, length, std::future::pending()).await?;
@@ -247,6 +255,11 @@ async fn measured(args: &Args) -> anyhow::Result<Results> {
 /// Rejects flags that do not fit together.
 fn check(args: &Args) -> anyhow::Result<()> {
     ensure!(args.seconds > 0 || args.fill > 0, "0 seconds without --fill is nothing to do");
+    let is_enough = |rate: NonZeroU32| args.concurrency <= rate.get().saturating_mul(5);
+    ensure!(
+        args.rate.is_none_or(is_enough),
+        "at this --rate each client would rest for over 5 s between its calls: lower --concurrency"
+    );
     let http = args.dev || !args.http.is_empty();
     ensure!(http || args.via == Protocol::Native, "this --via needs --http or --dev");
     ensure!(args.client == Caller::Raw || args.via == Protocol::Native, "--client once is native");
