@@ -90,12 +90,16 @@ impl RocksDisk {
         options.get_options_from_string("max_bgerror_resume_count=0").map_err(error)
     }
 
-    fn family(&self, family: Family) -> ColumnFamilyDescriptor {
+    fn family(&self, family: Family) -> io::Result<ColumnFamilyDescriptor> {
         let mut options = Options::default();
         let mut table = BlockBasedOptions::default();
         table.set_block_cache(&self.cache);
         match family {
             Family::Records | Family::Deadlines => {
+                // Our batches are sorted, so each insert searches from the one before it, not from the
+                // top of the skip list. That search is most of what a purge costs.
+                let hinted = "memtable_insert_with_hint_prefix_extractor=capped:1";
+                options = options.get_options_from_string(hinted).map_err(error)?;
                 options.set_write_buffer_size(MEMTABLE_BYTES);
                 options.set_compression_type(DBCompressionType::Lz4);
             }
@@ -115,10 +119,10 @@ impl RocksDisk {
             options.set_memtable_whole_key_filtering(true);
         }
         options.set_block_based_table_factory(&table);
-        ColumnFamilyDescriptor::new(family.name(), options)
+        Ok(ColumnFamilyDescriptor::new(family.name(), options))
     }
 
-    fn families(&self, layout: Layout) -> Vec<ColumnFamilyDescriptor> {
+    fn families(&self, layout: Layout) -> io::Result<Vec<ColumnFamilyDescriptor>> {
         layout.families().iter().map(|family| self.family(*family)).collect()
     }
 }
@@ -145,7 +149,7 @@ impl Disk for RocksDisk {
             wal::check_present(self, dir)?;
             wal::check_types(self, dir)?;
         }
-        let open = || DB::open_cf_descriptors(&options, dir, self.families(layout)).map_err(error);
+        let open = || DB::open_cf_descriptors(&options, dir, self.families(layout)?).map_err(error);
         let db = match open() {
             Err(damaged)
                 if damaged.kind() == io::ErrorKind::InvalidData
@@ -167,7 +171,8 @@ impl Disk for RocksDisk {
         // A checkpoint is read from its first record to its last, so let the kernel read ahead.
         options.set_advise_random_on_open(false);
         let open = |options: &Options| {
-            DB::open_cf_descriptors_read_only(options, dir, self.families(layout), false)
+            DB::open_cf_descriptors_read_only(options, dir, self.families(layout)?, false)
+                .map_err(error)
         };
         let mut db = open(&options);
         if db.is_err() && layout == Layout::Log && wal::ends_unsynced(self, dir)? {
@@ -175,7 +180,7 @@ impl Disk for RocksDisk {
             options.set_wal_recovery_mode(DBRecoveryMode::PointInTime);
             db = open(&options);
         }
-        Ok(Arc::new(Rocks { db: db.map_err(error)?, layout }))
+        Ok(Arc::new(Rocks { db: db?, layout }))
     }
 
     fn list(&self, dir: &Path) -> io::Result<Vec<String>> {
