@@ -131,11 +131,14 @@ def test_a_reload_lets_go_of_the_old_connections(start):
     def descriptors():
         return len(os.listdir(f"/proc/{proxy.process.pid}/fd"))
 
-    unused = descriptors()
+    # The first request also starts the thread of heartbeats, which all clients share.
+    assert proxy.post().status == 200
+    with_one_client = descriptors()
     for key in "abc":
-        assert proxy.post(key=key).status == 200
         reload(proxy)
-    until(lambda: descriptors() <= unused)
+        assert proxy.post(key=key).status == 200
+    reload(proxy)
+    until(lambda: descriptors() < with_one_client)
 
 
 def test_a_request_from_before_a_reload_still_runs(start, upstream):
