@@ -19,11 +19,10 @@ import (
 	"strings"
 	"sync/atomic"
 	"time"
-	"unicode"
-	"unicode/utf8"
 
 	"tenure"
 	"tenure/internal/defaults"
+	"tenure/internal/input"
 	"tenure/internal/tally"
 )
 
@@ -114,18 +113,16 @@ func New(client *tenure.Client, service string, principal func(*http.Request) st
 	if o.Store == nil {
 		o.Store = func(r *Response) bool { return IsFinal(r.Status) }
 	}
-	isService := utf8.ValidString(service) && utf8.RuneCountInString(service) <= 63 && strings.TrimSpace(service) != "" &&
-		!strings.ContainsFunc(service, func(r rune) bool { return r == ':' || unicode.IsControl(r) })
 	for _, rule := range []struct {
 		field  string
 		holds  bool
 		detail string
 	}{
 		{"client", client != nil, "must not be nil"},
-		{"service", isService, "must have 1 to 63 characters and no ':'"},
+		{"service", input.IsScope(service, 63), "must have 1 to 63 characters and no ':'"},
 		{"principal", principal != nil, "must not be nil"},
-		{"Lease", o.Lease >= 2*time.Millisecond && o.Lease <= 24*time.Hour, "must be 2ms to 24h"},
-		{"TTL", o.TTL >= time.Millisecond && o.TTL <= 3650*24*time.Hour, "must be 1ms to 3650 days"},
+		{"Lease", o.Lease >= defaults.LeaseMin && o.Lease <= defaults.LeaseMax, "must be 2ms to 24h"},
+		{"TTL", o.TTL >= time.Millisecond && o.TTL <= defaults.TTLMax, "must be 1ms to 3650 days"},
 		{"Wait", o.Wait >= 0 && o.Wait <= defaults.WaitMax, "must be 0 to 24h"},
 		{"RetryAfter", o.RetryAfter > 0, "must not be negative"},
 		{"RequestLimit", o.RequestLimit > 0, "must not be negative"},
@@ -190,6 +187,12 @@ func (m *Middleware) serve(w http.ResponseWriter, r *http.Request, keyFields []s
 	if principal == "" {
 		return problem("no_principal")
 	}
+	name := m.Name(principal, key)
+	// Behind a second Wrap, a request would find its own record in progress.
+	if outer := LeaseFrom(r.Context()); outer != nil && outer.Name() == name && outer.Err() == nil {
+		next.ServeHTTP(w, r)
+		return nil
+	}
 	body, refusal := m.readBody(w, r)
 	if refusal != nil {
 		return refusal
@@ -209,7 +212,7 @@ func (m *Middleware) serve(w http.ResponseWriter, r *http.Request, keyFields []s
 	ctx, cancel := context.WithCancel(context.WithoutCancel(r.Context()))
 	defer cancel()
 	detach := context.AfterFunc(r.Context(), cancel)
-	lease, err := m.acquire(ctx, m.Name(principal, key), id)
+	lease, err := m.acquire(ctx, name, id)
 	if !detach() && err == nil {
 		lease.End(tenure.ErrNotBegun)
 		err = r.Context().Err()

@@ -234,6 +234,13 @@ func TestABodyThatWasReadOutsideIsADefect(t *testing.T) {
 	})), "amount=500").has(t, "internal")
 }
 
+func TestAHandlerThatIsWrappedTwiceRunsOnce(t *testing.T) {
+	m := middleware(tenuretest.Start(t).Client(), idempotency.Options{})
+	server := listen(t, m.Wrap(m.Wrap(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) { io.Copy(w, r.Body) }))))
+	equal(t, post(server, "paid").Body, "paid")
+	equal(t, post(server, "paid").Header.Get("Idempotent-Replayed"), "true")
+}
+
 func TestBadOptionsAreRefused(t *testing.T) {
 	anyone := func(*http.Request) string { return "ada" }
 	for service, o := range map[string]idempotency.Options{"a:b": {}, " ": {}, "ttl": {TTL: 3600}, "limit": {ResponseLimit: 2 << 20}} {

@@ -3,7 +3,6 @@ package tenuregocron
 import (
 	"context"
 	"errors"
-	"slices"
 	"sync/atomic"
 
 	"tenure"
@@ -14,6 +13,7 @@ import (
 type Elector struct {
 	client     *tenure.Client
 	scope, key string
+	attempt    string // after an outage, it gets its own lease back without waiting for that to run out
 	options    options
 	lease      atomic.Pointer[tenure.Lease]
 	turn       chan struct{} // held by the one who acquires or releases
@@ -22,10 +22,7 @@ type Elector struct {
 
 // NewElector returns an elector for the instances that share this record.
 func NewElector(client *tenure.Client, scope, key string, opts ...Option) *Elector {
-	e := &Elector{client: client, scope: scope, key: key, options: newOptions(opts), turn: make(chan struct{}, 1)}
-	// After an outage, the same attempt gets its own lease back without waiting for that to run out.
-	e.options.lease = append(slices.Clip(e.options.lease), tenure.WithAttempt(tenure.NewAttempt()))
-	return e
+	return &Elector{client: client, scope: scope, key: key, attempt: tenure.NewAttempt(), options: newOptions(opts), turn: make(chan struct{}, 1)}
 }
 
 // IsLeader returns nil if this instance leads, and tries to become the leader if it does not. The
@@ -49,7 +46,7 @@ func (e *Elector) IsLeader(ctx context.Context) error {
 	// The context is that of one job, which ends the acquire and not the leadership.
 	leading, cancel := context.WithCancel(context.WithoutCancel(ctx))
 	detach := context.AfterFunc(ctx, cancel)
-	lease, err := e.client.Lease(leading, e.scope, e.key, e.options.lease...)
+	lease, err := e.client.Lease(leading, e.scope, e.key, tenure.WithLease(e.options.lease), tenure.WithAttempt(e.attempt))
 	if !detach() && err == nil {
 		lease.End(tenure.ErrNotBegun)
 		err = ctx.Err()

@@ -3,6 +3,7 @@ package tenuregocron_test
 import (
 	"context"
 	"errors"
+	"math"
 	"testing"
 	"time"
 
@@ -123,9 +124,71 @@ func TestOutagesAreReportedApart(t *testing.T) {
 	}
 }
 
-func TestAGapIsNeeded(t *testing.T) {
-	_, err := tenuregocron.NewLocker(nil, "cron", 50)
-	is(t, err, tenure.ErrInvalidArgument)
+// On the manual clock, each record outlasts its gap, as it does in an outage.
+func TestARunIsNotSkippedInSilenceForTheRunBefore(t *testing.T) {
+	t.Parallel()
+	const gap = 300 * time.Millisecond
+	for _, unlock := range []string{"done", "slow"} {
+		cluster := tenuretest.Start(t, tenuretest.ManualClock())
+		var reported error
+		report := tenuregocron.OnOutage(func(_ string, err error) { reported = err })
+		locker := must(tenuregocron.NewLocker(cluster.Client(), "cron", gap, report))
+		lock := must(locker.Lock(t.Context(), "report"))
+		nextPeriod := time.After(gap)
+		if unlock == "slow" {
+			cluster.Inject(tenuretest.Refuse("storage_full"), tenuretest.On{Op: "complete", Times: tenuretest.Always})
+		} else {
+			locker = must(tenuregocron.NewLocker(cluster.Client(), "cron", gap, report))
+		}
+		lock.Unlock(t.Context())
+		<-nextPeriod
+		if _, err := locker.Lock(t.Context(), "report"); err == nil || err != reported {
+			t.Errorf("%s: got %v, and %v was reported", unlock, err, reported)
+		}
+	}
+}
+
+func TestARunWaitsForTheRecordOfTheRunBefore(t *testing.T) {
+	t.Parallel()
+	cluster := tenuretest.Start(t, tenuretest.ManualClock())
+	before := must(tenuregocron.NewLocker(cluster.Client(), "cron", time.Millisecond))
+	is(t, must(before.Lock(t.Context(), "report")).Unlock(t.Context()), nil)
+	<-time.After(2 * time.Millisecond) // its gap
+
+	refused := make(chan struct{}, 100)
+	client := cluster.ClientWith(tenure.Config{Observe: func(tenure.Event) { refused <- struct{}{} }})
+	locked := make(chan error)
+	go func() {
+		_, err := must(tenuregocron.NewLocker(client, "cron", time.Hour, noOutage(t))).Lock(t.Context(), "report")
+		locked <- err
+	}()
+	<-refused
+	cluster.Advance(time.Second)
+	is(t, <-locked, nil)
+}
+
+func TestARecordWithoutATimeMeansTaken(t *testing.T) {
+	t.Parallel()
+	client := tenuretest.Start(t).Client()
+	is(t, must(client.Lease(t.Context(), "cron", "report")).Complete(t.Context(), nil), nil)
+	_, err := must(tenuregocron.NewLocker(client, "cron", time.Millisecond, noOutage(t))).Lock(t.Context(), "report")
+	is(t, err, tenuregocron.ErrTaken)
+}
+
+func TestBadSettingsAreRefusedAtOnce(t *testing.T) {
+	errOf := func(_ *tenuregocron.Locker, err error) error { return err }
+	client := new(tenure.Client)
+	for _, err := range []error{
+		errOf(tenuregocron.NewLocker(client, "cron", 50)),
+		errOf(tenuregocron.NewLocker(client, "cron", math.MaxInt64)),
+		errOf(tenuregocron.NewLocker(client, "a:b", time.Minute)),
+		errOf(tenuregocron.NewLocker(client, "", time.Minute)),
+		errOf(tenuregocron.NewLocker(client, "cron", time.Minute, tenuregocron.WithLease(30))),
+		errOf(tenuregocron.NewLocker(client, "cron", time.Minute, tenuregocron.WithLease(48*time.Hour))),
+		errOf(tenuregocron.NewLocker(nil, "cron", time.Minute)),
+	} {
+		is(t, err, tenure.ErrInvalidArgument)
+	}
 }
 
 func TestOneInstanceLeadsUntilItClosesOrLosesItsLease(t *testing.T) {

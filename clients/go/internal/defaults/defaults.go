@@ -30,5 +30,12 @@ const (
 	RecordWithin = 5 * time.Minute
 )
 
+// The limits of a node for a lease and a ttl.
+const (
+	LeaseMin = 2 * time.Millisecond
+	LeaseMax = 24 * time.Hour
+	TTLMax   = 3650 * 24 * time.Hour
+)
+
 // PayloadBytes is the most that the body of a payload may have.
 const PayloadBytes = 1 << 20

@@ -129,3 +129,9 @@ func fromUTF16(file []byte, order binary.ByteOrder) []byte {
 	text := strings.ReplaceAll(string(utf16.Decode(units)), string(unicode.ReplacementChar), undecodable)
 	return []byte(text + strings.Repeat(undecodable, len(file)%2))
 }
+
+// IsScope reports whether a node takes text as a scope, and it has at most so many characters.
+func IsScope(text string, most int) bool {
+	return utf8.ValidString(text) && utf8.RuneCountInString(text) <= most && strings.TrimSpace(text) != "" &&
+		!strings.ContainsFunc(text, func(r rune) bool { return r == ':' || unicode.IsControl(r) })
+}
