@@ -87,7 +87,7 @@ func (c *Config) fill() error {
 		{"DialTimeout", &c.DialTimeout, defaults.DialTimeout},
 		{"RecordWithin", &c.RecordWithin, defaults.RecordWithin},
 	} {
-		if *limit.value = cmp.Or(*limit.value, limit.fallback); *limit.value < time.Millisecond {
+		if *limit.value = min(cmp.Or(*limit.value, limit.fallback), forever); *limit.value < time.Millisecond {
 			return invalid(limit.name, "must be at least 1ms, and is %v", *limit.value)
 		}
 	}

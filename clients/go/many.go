@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"runtime/debug"
 	"slices"
 	"sync"
 	"sync/atomic"
@@ -56,7 +57,8 @@ func (all Outcomes[T]) Committable() int {
 // A failure does not stop the later items: where order matters, cancel ctx in the action that fails.
 // An item whose lease is lost, or whose turn comes after the end of ctx, fails without beginning.
 //
-// The actions run on the caller's goroutine, and with [WithConcurrency] on further ones.
+// The actions run on the caller's goroutine, and with [WithConcurrency] on further ones. A panic on
+// any of them stops the call, and goes on in the caller's.
 func OnceMany[Item, T any, K Key](ctx context.Context, c *Client, scope string, items []Item, key func(Item) K, action func(context.Context, Item, *Lease) (T, error), opts ...Option) (Outcomes[T], error) {
 	m := plan[T](c, scope, items, key, opts)
 	ctx, cancel := context.WithCancel(ctx)
@@ -89,6 +91,7 @@ func OnceMany[Item, T any, K Key](ctx context.Context, c *Client, scope string, 
 			end = func() { m.fail(e, err, ErrNotBegun) }
 			return
 		}
+		m.outcomes[e.index] = Outcome[T]{Status: Failed, Err: errFailed} // stays after runtime.Goexit
 		value, err := perform(e.lease, func(ctx context.Context, lease *Lease) (T, error) {
 			return action(ctx, items[e.index], lease)
 		})
@@ -110,15 +113,27 @@ func OnceMany[Item, T any, K Key](ctx context.Context, c *Client, scope string, 
 		work()
 		running.Wait()
 	}()
+	var panicked atomic.Pointer[any]
 	for range min(m.concurrency, len(m.entries)) - 1 {
 		running.Add(1)
 		go func() {
 			defer running.Done()
+			// Nobody could recover it here, and the process would end with its results unrecorded.
+			defer func() {
+				if cause := recover(); cause != nil {
+					c.log().Error("tenure: an action has panicked", "scope", scope, "panic", cause, "stack", string(debug.Stack()))
+					panicked.CompareAndSwap(nil, &cause)
+					cancel()
+				}
+			}()
 			work()
 		}()
 	}
 	work()
 	running.Wait()
+	if cause := panicked.Load(); cause != nil {
+		panic(*cause)
+	}
 	return m.conclude()
 }
 

@@ -3,13 +3,17 @@ package tenure_test
 // What is particular to Go. tests/clients has the scenarios of all clients.
 
 import (
+	"bytes"
 	"context"
 	"errors"
 	"fmt"
 	"log/slog"
+	"math"
 	"net/url"
 	"os"
 	"runtime"
+	"runtime/debug"
+	"slices"
 	"sync"
 	"sync/atomic"
 	"testing"
@@ -152,6 +156,40 @@ func TestAPanicInOnceManyGivesTheOtherRecordsBack(t *testing.T) {
 		}
 		return item, nil
 	})
+}
+
+func TestOnceManyOutlivesAnyOfItsGoroutines(t *testing.T) {
+	// Each of the two items has a goroutine, and the one that is not the caller's stops.
+	run := func(scope string, stop func()) (cause any, err error) {
+		defer func() { cause = recover() }()
+		var both sync.WaitGroup
+		both.Add(2)
+		_, err = tenure.OnceMany(ctx, client, scope, []int{0, 1}, tenure.KeyOf, func(context.Context, int, *tenure.Lease) (int, error) {
+			both.Done()
+			both.Wait()
+			if !bytes.Contains(debug.Stack(), []byte("testing.tRunner")) {
+				stop()
+			}
+			return 0, nil
+		}, tenure.WithConcurrency(2))
+		return nil, err
+	}
+	scope := newScope()
+	cause, _ := run(scope, func() { panic("broken") })
+	equal(t, cause, "broken")
+	states := []string{stateOf(client, scope, "0"), stateOf(client, scope, "1")}
+	slices.Sort(states)
+	equal(t, states, []string{"absent", "complete"})
+	_, err := run(newScope(), runtime.Goexit)
+	says(t, err, "the action has failed")
+}
+
+func TestTheLongestDurationMeansNoLimit(t *testing.T) {
+	const longest = math.MaxInt64
+	patient := tenuretest.Start(t).ClientWith(tenure.Config{Timeout: longest, SendTimeout: longest, DialTimeout: longest, RecordWithin: longest})
+	for key, opts := range [][]tenure.Option{nil, {tenure.WithWait(time.Second)}, {tenure.WithTimeout(longest)}} {
+		is(t, errOf(tenure.Once(ctx, patient, "s", key, returns(1), opts...)), nil)
+	}
 }
 
 func TestOnceManyRunsActionsAtOnceAndComparesFingerprints(t *testing.T) {

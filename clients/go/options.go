@@ -6,6 +6,9 @@ import (
 	"tenure/internal/defaults"
 )
 
+// forever caps time limits, so that sums with math.MaxInt64 do not overflow.
+const forever = defaults.TTLMax
+
 // An Option changes one call. A call ignores those that do not concern it. Durations count in whole
 // milliseconds.
 type Option func(*options)
@@ -73,7 +76,7 @@ func (o options) with(given []Option) (*options, error) {
 	for _, change := range given {
 		change(&o)
 	}
-	o.lease = o.lease.Truncate(time.Millisecond)
+	o.lease, o.timeout = o.lease.Truncate(time.Millisecond), min(o.timeout, forever)
 	switch {
 	case o.lease < 0:
 		return nil, invalid("lease_ms", "must not be negative")
