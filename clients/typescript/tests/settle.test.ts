@@ -316,7 +316,7 @@ test("no token goes to a node of another cluster", async () => {
 
 test("a client follows a restored cluster and never goes back", async () => {
   const node = new Node();
-  const client = node.client({ timeoutMs: 200 });
+  const client = node.client();
   for (const [incarnation, isRight] of [
     [null, true],
     ["1-9f2c04e1", true],
@@ -329,7 +329,8 @@ test("a client follows a restored cluster and never goes back", async () => {
     node.hello = () => respond(200, { cluster_id: "c", incarnation });
     // After a failed send, the client asks both nodes again.
     node.steps.splice(0, Infinity, "lost", "lost");
-    const isAnswered = await CALLS.extend(client).then(
+    const limits = isRight ? {} : { timeoutMs: 200 };
+    const isAnswered = await client.extend("s", "k", 7, 1000, limits).then(
       () => true,
       () => false,
     );
