@@ -1,6 +1,7 @@
 package tenure;
 
 import static java.util.Objects.requireNonNull;
+import static java.util.concurrent.CompletableFuture.failedFuture;
 
 import java.lang.System.Logger.Level;
 import java.time.Duration;
@@ -135,6 +136,7 @@ public final class Lease implements Leased, AutoCloseable {
    * mark, and ends the lease.
    *
    * @throws NotRecordedException if duplicates will not get this value, or not yet
+   * @throws InvalidArgumentException if a future, a stream or a publisher is to be stored as JSON
    */
   public <T> void record(Codec<T> codec, T value) {
     awaitRecorded(save(codec, value, false), value);
@@ -228,6 +230,11 @@ public final class Lease implements Leased, AutoCloseable {
    * @param mayShrink whether the caller gets time to replace a result that is too large
    */
   <T> CompletableFuture<Payload> save(Codec<T> codec, T value, boolean mayShrink) {
+    // A program's own codec may wait for such a value, or collect it.
+    Cause unfinished = codec instanceof JsonCodec ? Results.unfinished(value) : null;
+    if (unfinished != null) {
+      return finish(unfinished).thenCompose(ended -> failedFuture(Results.notAResult()));
+    }
     CompletableFuture<Payload> saved = new CompletableFuture<>();
     Payload payload;
     try {

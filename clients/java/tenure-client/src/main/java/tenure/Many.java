@@ -83,6 +83,10 @@ final class Many<I, T> {
       saved.whenComplete(
           (payload, error) -> {
             Optional<Throwable> failure = Optional.ofNullable(error).map(Futures::unwrap);
+            if (failure.orElse(null) instanceof InvalidArgumentException noResult) {
+              fail(noResult);
+              return;
+            }
             boolean isRecorded = lease.isCompleted();
             if (failure.isEmpty()) {
               ofTwin = () -> replayed(payload);

@@ -1,7 +1,10 @@
 package tenure;
 
 import java.util.Arrays;
+import java.util.concurrent.CompletionStage;
 import java.util.concurrent.Flow;
+import java.util.concurrent.Future;
+import java.util.stream.BaseStream;
 
 /** What every wrapper does with a result. */
 final class Results {
@@ -29,6 +32,21 @@ final class Results {
         "action",
         "it returned a publisher, which does not run before it is subscribed to: return a future of"
             + " its result to async().once");
+  }
+
+  /** How the lease ends if a value stands for work that is not over. Null if it is a result. */
+  static Cause unfinished(Object value) {
+    if (value instanceof Future || value instanceof CompletionStage) {
+      return Cause.UNSURE;
+    }
+    return value instanceof BaseStream || isUnstarted(value) ? Cause.CUT_OFF : null;
+  }
+
+  static InvalidArgumentException notAResult() {
+    return new InvalidArgumentException(
+        "action",
+        "its result is a future, a stream or a publisher, whose work may not be over: wait for it"
+            + " or collect it, or return a future of the result to async().once");
   }
 
   static <T> T decode(Codec<T> codec, Payload payload) {

@@ -83,7 +83,10 @@ public final class Tenure implements AutoCloseable {
     return once(name, type, Options.defaults(), action);
   }
 
-  /** For an action without a result. */
+  /**
+   * For an action without a result. Java discards the value of the lambda, so the action itself
+   * must wait for a future or a publisher that it makes.
+   */
   public <X extends Throwable> Outcome<Void> once(
       Name name, Options options, Action.Plain<X> action) throws X {
     requireNonNull(action, "action");

@@ -4,6 +4,7 @@ import static java.util.concurrent.CompletableFuture.completedFuture;
 import static java.util.concurrent.TimeUnit.SECONDS;
 import static org.assertj.core.api.Assertions.assertThat;
 import static org.assertj.core.api.Assertions.assertThatThrownBy;
+import static org.assertj.core.api.Assertions.catchThrowable;
 import static org.assertj.core.api.Assertions.catchThrowableOfType;
 
 import io.opentelemetry.api.trace.Span;
@@ -21,11 +22,15 @@ import java.util.concurrent.CopyOnWriteArrayList;
 import java.util.concurrent.Executor;
 import java.util.concurrent.ExecutorService;
 import java.util.concurrent.Executors;
+import java.util.concurrent.Flow;
+import java.util.concurrent.FutureTask;
 import java.util.concurrent.RejectedExecutionException;
 import java.util.concurrent.TimeoutException;
 import java.util.concurrent.atomic.AtomicInteger;
+import java.util.function.Function;
 import java.util.function.Supplier;
 import java.util.stream.IntStream;
+import java.util.stream.Stream;
 import org.junit.jupiter.api.AfterEach;
 import org.junit.jupiter.api.BeforeAll;
 import org.junit.jupiter.api.Test;
@@ -33,6 +38,9 @@ import org.junit.jupiter.api.Timeout;
 import org.junit.jupiter.api.condition.EnabledForJreRange;
 import org.junit.jupiter.api.condition.JRE;
 import org.junit.jupiter.api.extension.ExtendWith;
+import org.junit.jupiter.params.ParameterizedTest;
+import org.junit.jupiter.params.provider.Arguments;
+import org.junit.jupiter.params.provider.MethodSource;
 import tenure.Acquired;
 import tenure.AcquiredAll;
 import tenure.Action;
@@ -225,6 +233,77 @@ class ClientTest {
     assertThatThrownBy(() -> tenure.once(name, lease -> new CompletableFuture<>().get(0, SECONDS)))
         .isInstanceOf(TimeoutException.class);
     assertThat(leaseLeft()).isPositive();
+  }
+
+  static Stream<Arguments> unfinished() {
+    Flow.Publisher<String> publisher = subscriber -> {};
+    return Stream.of(
+        Arguments.of(publisher, false),
+        Arguments.of(Stream.of("lazy"), false),
+        Arguments.of(IntStream.of(1), false),
+        Arguments.of(new FutureTask<>(() -> "later"), true),
+        Arguments.of(new CompletableFuture<>().minimalCompletionStage(), true));
+  }
+
+  @ParameterizedTest(autoCloseArguments = false)
+  @MethodSource("unfinished")
+  void workThatMayNotBeOverIsNoResult(Object work, boolean mayGoOn) {
+    Codec<Object> json = Codec.json(Object.class);
+    Function<Outcomes<Object>, Throwable> failure =
+        outcomes -> {
+          assertThat(outcomes.items().get(0).status()).isEqualTo(ItemOutcome.Status.FAILED);
+          return outcomes.items().get(0).error().orElseThrow();
+        };
+    Items<Name> items = Items.of(List.of(name), item -> item);
+    List<Supplier<Throwable>> wrappers =
+        List.of(
+            () -> catchThrowable(() -> tenure.once(name, Object.class, lease -> work)),
+            () -> catchThrowable(() -> tenure.lease(name).record(json, work)),
+            () ->
+                tenure
+                    .async()
+                    .once(name, Object.class, lease -> completedFuture(work))
+                    .handle((outcome, error) -> error)
+                    .join(),
+            () -> failure.apply(tenure.onceMany(items, json, DEFAULTS, (item, lease) -> work)),
+            () ->
+                failure.apply(
+                    tenure.onceTogether(items, json, DEFAULTS, (all, leases) -> List.of(work))));
+    for (Supplier<Throwable> wrapper : wrappers) {
+      assertThat(wrapper.get()).isInstanceOf(InvalidArgumentException.class);
+      assertThat(leaseLeft().isZero()).isNotEqualTo(mayGoOn);
+      tenure.release(name, tenure.get(name).orElseThrow().token());
+    }
+  }
+
+  @Test
+  void aCodecOfTheProgramMayWaitForAFuture() {
+    Codec<CompletableFuture<String>> waiting =
+        new Codec<>() {
+          @Override
+          public Payload encode(CompletableFuture<String> value) {
+            return TEXT.encode(value.join());
+          }
+
+          @Override
+          public CompletableFuture<String> decode(Payload payload) {
+            return completedFuture(TEXT.decode(payload));
+          }
+        };
+    tenure.once(name, waiting, DEFAULTS, lease -> completedFuture("sent"));
+    assertThat(((Replay) tenure.acquire(name)).value(TEXT)).isEqualTo("sent");
+  }
+
+  @Test
+  void aLeaseThatAnotherAbandonsIsLostAndCanStillComplete() {
+    try (Lease lease = tenure.lease(name, DEFAULTS.lease(Duration.ofSeconds(3)))) {
+      tenure.abandon(name, lease.token());
+      LeaseLostException loss = lease.lost().toCompletableFuture().orTimeout(30, SECONDS).join();
+      // Only a node names the token, so the heartbeat has told this, and not the holder's clock.
+      assertThat(loss.currentToken()).hasValue(lease.token());
+      lease.record(TEXT, "late");
+    }
+    assertThat(((Replay) tenure.acquire(name)).value(TEXT)).isEqualTo("late");
   }
 
   @Test
