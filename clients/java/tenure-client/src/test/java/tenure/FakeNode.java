@@ -12,6 +12,7 @@ import java.util.Map;
 import java.util.Queue;
 import java.util.concurrent.ConcurrentHashMap;
 import java.util.concurrent.CopyOnWriteArrayList;
+import java.util.concurrent.Executor;
 import java.util.concurrent.LinkedBlockingQueue;
 import tools.jackson.databind.JsonNode;
 import tools.jackson.databind.json.JsonMapper;
@@ -33,6 +34,12 @@ final class FakeNode implements AutoCloseable {
       HttpServer.create(new InetSocketAddress(InetAddress.getLoopbackAddress(), 0), 0);
 
   FakeNode() throws IOException {
+    this(null);
+  }
+
+  /** {@code handlers} runs the work for each request. With null, the server's thread does. */
+  FakeNode(Executor handlers) throws IOException {
+    server.setExecutor(handlers);
     answer("/v1/cluster", 200, "{\"cluster_id\":\"one\"}")
         .answer("/livez", 200, "ok")
         .answer("/v1/acquire", 200, ACQUIRED);

@@ -21,11 +21,16 @@ import java.util.concurrent.TimeUnit;
 import java.util.concurrent.atomic.AtomicLong;
 import javax.sql.DataSource;
 import org.junit.jupiter.api.Test;
+import org.junit.jupiter.params.ParameterizedTest;
+import org.junit.jupiter.params.provider.CsvSource;
 import org.springframework.beans.factory.annotation.Autowired;
 import org.springframework.dao.DataAccessException;
+import org.springframework.dao.DataAccessResourceFailureException;
+import org.springframework.jdbc.datasource.DataSourceTransactionManager;
 import org.springframework.jdbc.datasource.DataSourceUtils;
 import org.springframework.transaction.TransactionException;
 import org.springframework.transaction.interceptor.TransactionAspectSupport;
+import org.springframework.transaction.support.DefaultTransactionStatus;
 import org.springframework.transaction.support.TransactionCallback;
 import org.springframework.transaction.support.TransactionTemplate;
 import tenure.Acquired;
@@ -230,6 +235,44 @@ final class IdempotentTest extends InShop {
     // The pool would hand the closed connection to the next test.
     ((HikariDataSource) database).getHikariPoolMXBean().softEvictConnections();
     assertThat(state(ofAction)).isEqualTo(State.HELD);
+  }
+
+  @Test
+  void aCommitThatFailsAfterItsEffectKeepsTheLease() {
+    // Spring rolls back after this exception, and reports that.
+    @SuppressWarnings("serial")
+    var losesAnswer =
+        new DataSourceTransactionManager(database) {
+          @Override
+          protected void doCommit(DefaultTransactionStatus status) {
+            super.doCommit(status);
+            throw new DataAccessResourceFailureException("the connection broke");
+          }
+        };
+    assertThatThrownBy(
+            () -> new TransactionTemplate(losesAnswer).execute(status -> orders.place(order)))
+        .isInstanceOf(DataAccessResourceFailureException.class);
+    assertThat(orders.rows(order)).isOne();
+    assertThat(state(ofOrder)).isEqualTo(State.HELD);
+  }
+
+  @ParameterizedTest
+  @CsvSource({
+    "java.util.concurrent.TimeoutException, HELD",
+    "java.sql.SQLTimeoutException, ABANDONED"
+  })
+  void itDoesNotRunAgainInTheTransactionOfACallThatMayHaveRun(
+      Class<? extends Exception> first, State ending) throws Exception {
+    Exception error = first.getConstructor().newInstance();
+    transaction.executeWithoutResult(
+        status -> {
+          assertThatThrownBy(() -> actions.plain(key, throwing(error))).isSameAs(error);
+          assertThatThrownBy(() -> actions.plain(key, never()))
+              .isInstanceOf(UnsureException.class)
+              .hasCause(error);
+          status.setRollbackOnly();
+        });
+    assertThat(state(ofAction)).isEqualTo(ending);
   }
 
   @Test
