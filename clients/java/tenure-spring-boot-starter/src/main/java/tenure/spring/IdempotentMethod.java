@@ -135,10 +135,13 @@ final class IdempotentMethod {
   private static Options options(Idempotent annotation, UnaryOperator<String> placeholders) {
     Options options = Options.defaults();
     if (!annotation.lease().isEmpty()) {
-      options = options.lease(Durations.parse("lease", placeholders.apply(annotation.lease())));
+      options =
+          options.lease(
+              Durations.lease(Durations.parse("lease", placeholders.apply(annotation.lease()))));
     }
     if (!annotation.ttl().isEmpty()) {
-      options = options.ttl(Durations.parse("ttl", placeholders.apply(annotation.ttl())));
+      options =
+          options.ttl(Durations.ttl(Durations.parse("ttl", placeholders.apply(annotation.ttl()))));
     }
     if (!annotation.waitUpTo().isEmpty()) {
       options =

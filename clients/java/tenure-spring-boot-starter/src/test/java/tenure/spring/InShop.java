@@ -23,6 +23,11 @@ import tenure.testing.TestCluster;
 public abstract class InShop {
   public static final TestCluster CLUSTER = TestCluster.builder().manualTime().start();
 
+  @DynamicPropertySource
+  static void cluster(DynamicPropertyRegistry settings) {
+    settings.add("tenure.endpoints", () -> String.join(",", CLUSTER.endpoints()));
+  }
+
   /** What a record says about how its lease has ended. */
   public enum State {
     ABSENT,
@@ -33,11 +38,6 @@ public abstract class InShop {
 
   protected final String key = UUID.randomUUID().toString();
   @Autowired protected Tenure client;
-
-  @DynamicPropertySource
-  static void cluster(DynamicPropertyRegistry settings) {
-    settings.add("tenure.endpoints", () -> String.join(",", CLUSTER.endpoints()));
-  }
 
   @AfterEach
   void heal() {

@@ -21,7 +21,7 @@ final class ManualTest {
   void eachSnippetRuns() throws IOException {
     StringBuilder sources =
         new StringBuilder(Files.readString(Path.of("src/test/resources/shop.yaml")));
-    try (Stream<Path> files = Files.walk(Path.of("src/test/java/example"))) {
+    try (Stream<Path> files = Files.walk(Path.of("src/test/java"))) {
       for (Path file : files.filter(Files::isRegularFile).toList()) {
         sources.append(Files.readString(file));
       }

@@ -5,6 +5,7 @@ import static org.assertj.core.api.Assertions.assertThat;
 import java.util.concurrent.Future;
 import java.util.stream.Stream;
 import org.junit.jupiter.api.Test;
+import org.junit.jupiter.api.extension.ExtendWith;
 import org.junit.jupiter.params.ParameterizedTest;
 import org.junit.jupiter.params.provider.Arguments;
 import org.junit.jupiter.params.provider.CsvSource;
@@ -14,6 +15,8 @@ import org.springframework.boot.health.contributor.HealthIndicator;
 import org.springframework.boot.health.contributor.Status;
 import org.springframework.boot.test.context.FilteredClassLoader;
 import org.springframework.boot.test.context.runner.WebApplicationContextRunner;
+import org.springframework.boot.test.system.CapturedOutput;
+import org.springframework.boot.test.system.OutputCaptureExtension;
 import org.springframework.http.ResponseEntity;
 import tenure.Tenure;
 import tenure.spring.autoconfigure.TenureAutoConfiguration;
@@ -74,11 +77,15 @@ final class StartTest {
           """
           endpoints=localhost               | port
           timeout=10                        | tenure.timeout: must be a number with a unit
+          timeout=0s                        | tenure.timeout: must be more than 0
+          idempotency.lease=2d              | tenure.idempotency.lease: must be 2 ms to 1 d
+          idempotency.lease=1ms             | tenure.idempotency.lease: must be 2 ms to 1 d
+          idempotency.ttl=0s                | tenure.idempotency.ttl: must be 1 ms to 3650 d
           idempotency.ttl=1M                | tenure.idempotency.ttl: must be a number with a unit
           idempotency.service=a:b           | service: must have 1 to 63 characters
           idempotency.url-patterns=/api/**  | takes servlet patterns
           idempotency.response-limit=2MB    | tenure.idempotency.response-limit
-          idempotency.running-limit=0       | must be at least 1
+          idempotency.running-limit=0       | tenure.idempotency.running-limit: must be at least 1
           credential-file=no-such-file      | no-such-file
           ca=no-such-file                   | no-such-file
           shedlock.scope=a:b                | scope: must have 1 to 128 characters
@@ -90,6 +97,29 @@ final class StartTest {
         .run(context -> assertThat(context).getFailure().hasStackTraceContaining(error));
   }
 
+  @ParameterizedTest
+  @ExtendWith(OutputCaptureExtension.class)
+  @CsvSource(
+      delimiter = '|',
+      textBlock =
+          """
+          credentail=tnr_a_secret       | tenure.credentail is no setting
+          idempotency.servce=shop       | tenure.idempotency.servce is no setting
+          idempotency.url-patterns=/a/* | the filter needs tenure.idempotency.service
+          idempotency.service=shop      |
+          recordWithin=1m               |
+          """)
+  void aSettingWithoutEffectIsReported(String setting, String warning, CapturedOutput log) {
+    application
+        .withPropertyValues("tenure." + setting)
+        .run(context -> assertThat(context).hasNotFailed());
+    if (warning == null) {
+      assertThat(log).doesNotContain("ignored");
+    } else {
+      assertThat(log).contains(warning).doesNotContain("tnr_a_secret");
+    }
+  }
+
   static Stream<Arguments> mistakes() {
     return Stream.of(
         Arguments.of(Typo.class, "Typo.run: key: names #idd, which is no parameter"),
@@ -98,6 +128,8 @@ final class StartTest {
         Arguments.of(Unfinished.class, "may begin only after it has returned"),
         Arguments.of(Response.class, "use the filter"),
         Arguments.of(Untyped.class, "needs the type of the result"),
+        Arguments.of(LongLease.class, "lease: must be 2 ms to 1 d"),
+        Arguments.of(LongTtl.class, "ttl: must be 1 ms to 3650 d"),
         Arguments.of(NoUnit.class, "ttl: must be a number with a unit"));
   }
 
@@ -145,6 +177,16 @@ final class StartTest {
     Object run(String id) {
       return id;
     }
+  }
+
+  static class LongLease {
+    @Idempotent(scope = "s", key = "#id", lease = "25h")
+    void run(String id) {}
+  }
+
+  static class LongTtl {
+    @Idempotent(scope = "s", key = "#id", ttl = "3651d")
+    void run(String id) {}
   }
 
   static class NoUnit {

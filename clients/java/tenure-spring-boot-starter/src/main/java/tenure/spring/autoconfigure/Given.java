@@ -15,7 +15,10 @@ final class Given {
     try {
       to.accept(value);
     } catch (InvalidArgumentException e) {
-      throw new InvalidArgumentException("tenure." + name, e.getMessage());
+      String builders = e.field().map(field -> field + ": ").orElse("");
+      String detail = e.getMessage();
+      throw new InvalidArgumentException(
+          "tenure." + name, detail.substring(detail.startsWith(builders) ? builders.length() : 0));
     }
   }
 }

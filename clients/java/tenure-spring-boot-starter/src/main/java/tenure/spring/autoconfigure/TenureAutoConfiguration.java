@@ -20,6 +20,7 @@ import org.springframework.context.annotation.Bean;
 import org.springframework.context.annotation.Import;
 import org.springframework.context.annotation.Role;
 import org.springframework.core.env.Environment;
+import tenure.InvalidArgumentException;
 import tenure.Tenure;
 import tenure.TenureBuilder;
 import tenure.spring.Durations;
@@ -33,7 +34,8 @@ import tenure.spring.IdempotentPostProcessor;
   HealthConfiguration.class,
   KafkaConfiguration.class,
   MetricsConfiguration.class,
-  ShedLockConfiguration.class
+  ShedLockConfiguration.class,
+  UnusedSettings.class
 })
 public final class TenureAutoConfiguration {
   @Bean
@@ -57,10 +59,18 @@ public final class TenureAutoConfiguration {
     Given.apply("region", settings.region(), client::region);
     Given.apply("holder", settings.holder(), client::holder);
     Given.apply("cluster-id", settings.clusterId(), client::clusterId);
-    Given.apply("timeout", settings.timeout(), client::timeout);
+    Given.apply("timeout", settings.timeout(), timeout -> client.timeout(positive(timeout)));
     Given.apply("record-within", settings.recordWithin(), client::recordWithin);
     customizers.orderedStream().forEach(customizer -> customizer.customize(client));
     return client.build();
+  }
+
+  /** To many libraries zero means no limit. Here each call would fail. */
+  private static Duration positive(Duration timeout) {
+    if (timeout.isZero()) {
+      throw new InvalidArgumentException("timeout", "must be more than 0");
+    }
+    return timeout;
   }
 
   /** Boot binds {@code TENURE_CA} to the setting, and that variable may hold the PEM itself. */

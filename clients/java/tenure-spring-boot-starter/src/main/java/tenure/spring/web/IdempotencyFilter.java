@@ -32,6 +32,7 @@ import tenure.Name;
 import tenure.Options;
 import tenure.Payload;
 import tenure.Tenure;
+import tenure.spring.Durations;
 
 /**
  * Runs the handler for the first request with an {@code Idempotency-Key}, and gives its response to
@@ -175,13 +176,13 @@ public final class IdempotencyFilter implements Filter, ServletRequestListener, 
 
     /** How long a handler is protected without a heartbeat: 30 s. */
     public Builder lease(Duration lease) {
-      options = options.lease(lease);
+      options = options.lease(Durations.lease(lease));
       return this;
     }
 
     /** How long a response is kept: 24 h. A later retry runs again. */
     public Builder ttl(Duration ttl) {
-      options = options.ttl(ttl);
+      options = options.ttl(Durations.ttl(ttl));
       return this;
     }
 
