@@ -93,15 +93,54 @@ class Main {
   }
 }
 """
+SPRING = """
+package outside;
+
+import java.time.*;
+import net.javacrumbs.shedlock.core.*;
+import org.springframework.boot.SpringApplication;
+import org.springframework.boot.autoconfigure.EnableAutoConfiguration;
+import tenure.spring.Idempotent;
+import tenure.testing.TestCluster;
+
+@EnableAutoConfiguration
+public class Main {
+  @Idempotent(scope = "installed", key = "#p0")
+  public String send(String key) {
+    System.out.println("ran");
+    return "sent";
+  }
+
+  public static void main(String[] arguments) {
+    try (var cluster = TestCluster.start();
+        var context = SpringApplication.run(
+            Main.class,
+            "--tenure.endpoints=" + cluster.endpoints().get(0),
+            "--spring.main.banner-mode=off",
+            "--logging.level.root=warn")) {
+      var job = new LockConfiguration(Instant.now(), "job", Duration.ofHours(1), Duration.ZERO);
+      for (int time = 0; time < 2; time++) {
+        System.out.println(context.getBean(Main.class).send("spring"));
+        System.out.println(context.getBean(LockProvider.class).lock(job).isPresent());
+      }
+    }
+  }
+}
+"""
 POM = """
 <project>
   <modelVersion>4.0.0</modelVersion>
   <groupId>example</groupId><artifactId>outside</artifactId><version>1</version>
-  <dependencies><dependency>
-    <groupId>tenure</groupId><artifactId>tenure-client</artifactId><version>0-installed</version>
-  </dependency></dependencies>
+  <dependencies>{}</dependencies>
 </project>
 """
+DEPENDENCY = """
+<dependency>
+  <groupId>tenure</groupId><artifactId>{}</artifactId><version>0-installed</version>
+</dependency>
+"""
+QUICK_JVM = ["-XX:TieredStopAtLevel=1", "-XX:+UseSerialGC"]
+MAVEN = ["env", f"MAVEN_OPTS={' '.join(QUICK_JVM)}", "mvn", "--batch-mode", "--quiet"]
 ONCE = "ran\nsent\nsent\n"
 
 
@@ -179,21 +218,39 @@ def test_rust(run, tmp_path):
     assert run("cargo", "run", "--quiet") == ONCE
 
 
-def test_java(run, tmp_path):
-    run("git", "clone", "--quiet", ROOT, "clone")
-    source = tmp_path / "clone/clients/java"
+@pytest.fixture(scope="module")
+def installed_jars(tmp_path_factory):
+    clone = tmp_path_factory.mktemp("clone")
+    subprocess.check_call(["git", "clone", "--quiet", ROOT, clone])
+    source = clone / "clients/java"
     # Under a version of its own, so that it replaces no jar that the user has installed.
     for pom in source.rglob("pom.xml"):
         pom.write_text(pom.read_text().replace("<version>0.1.0<", "<version>0-installed<"))
-    maven = ["mvn", "--batch-mode", "--quiet"]
-    modules = ["--projects=tenure-client", "--also-make"]
-    run(*maven, "-f", source, *modules, "-Dmaven.test.skip", "install")
-    shutil.rmtree(tmp_path / "clone")
-    (tmp_path / "pom.xml").write_text(POM)
-    (tmp_path / "Main.java").write_text(JAVA)
+    subprocess.check_call([*MAVEN, "-f", source, "-Dmaven.test.skip", "install"])
+    shutil.rmtree(clone)
+
+
+@pytest.mark.usefixtures("installed_jars")
+@pytest.mark.parametrize(
+    ("artifacts", "program", "main", "output"),
+    [
+        pytest.param(["tenure-client"], JAVA, "Main", ONCE, id="client"),
+        pytest.param(
+            ["tenure-spring-boot-starter", "tenure-shedlock", "tenure-testing"],
+            SPRING,
+            "outside.Main",
+            "ran\nsent\ntrue\nsent\nfalse\n",
+            id="spring",
+        ),
+    ],
+)
+def test_java(run, tmp_path, artifacts, program, main, output):
+    (tmp_path / "pom.xml").write_text(POM.format("".join(map(DEPENDENCY.format, artifacts))))
+    (tmp_path / "Main.java").write_text(program)
     plugin = "org.apache.maven.plugins:maven-dependency-plugin:3.8.1"
-    run(*maven, f"{plugin}:copy-dependencies", "-DoutputDirectory=jars")
-    [jar] = tmp_path.glob("jars/tenure-client-*.jar")
-    with zipfile.ZipFile(jar) as content:
-        assert "META-INF/LICENSE" in content.namelist()
-    assert run("java", "-XX:TieredStopAtLevel=1", "-cp", "jars/*", "Main.java") == ONCE
+    run(*MAVEN, f"{plugin}:copy-dependencies", "-DoutputDirectory=jars")
+    for artifact in artifacts:
+        with zipfile.ZipFile(tmp_path / f"jars/{artifact}-0-installed.jar") as content:
+            assert "META-INF/LICENSE" in content.namelist()
+    run("javac", *(f"-J{flag}" for flag in QUICK_JVM), "-cp", "jars/*", "-d", ".", "Main.java")
+    assert run("java", *QUICK_JVM, "-cp", ".:jars/*", main) == output
