@@ -27,8 +27,12 @@ pub(crate) const READY_WITHIN: Duration = Duration::from_secs(60);
 const LOOK_EVERY: Duration = Duration::from_millis(50);
 /// Selects a seeded bug, if the binary was built with them. It is passed on to every node.
 const SEEDED_BUG: &str = "TENURE_SEEDED_BUG";
-/// The regions of the hosts, in turn. The leader should be in the first.
+/// The regions of the hosts, in turn.
 const REGIONS: [&str; 3] = ["ap", "eu", "us"];
+/// The round trips between them in milliseconds, with `--wan`.
+const ROUND_TRIPS: [[u64; 3]; 3] = [[0, 150, 120], [150, 0, 80], [120, 80, 0]];
+/// Where the leader should be. Of five voters, the first region has two, as early answers need.
+const PREFERRED: [&str; 3] = ["us", "eu", "ap"];
 
 /// Calls `look` until it returns a value, for at most `limit`.
 pub(crate) fn until<T>(limit: Duration, mut look: impl FnMut() -> Option<T>) -> Option<T> {
@@ -103,6 +107,8 @@ pub(crate) struct Needs {
     pub(crate) switch: bool,
     /// Nodes in [`REGIONS`], with measured timing.
     pub(crate) regions: bool,
+    /// The switch delays all packets between regions, by [`ROUND_TRIPS`].
+    pub(crate) wan: bool,
     /// The seed of that switch.
     pub(crate) seed: u64,
     /// Hosts without a node at the start.
@@ -125,6 +131,15 @@ impl Fleet {
             true => Links::build(hosts, needs.switch, needs.seed)?,
             false => Links::None,
         };
+        if needs.wan {
+            let Links::Switch(switch) = &links else {
+                return Err(io::Error::other("--wan needs network namespaces and TAP devices"));
+            };
+            for (from, to) in (1..=hosts).flat_map(|from| (1..=hosts).map(move |to| (from, to))) {
+                let ms = ROUND_TRIPS[from % REGIONS.len()][to % REGIONS.len()];
+                switch.set_distance((from, to), Duration::from_millis(ms) / 2);
+            }
+        }
         if needs.disks && isolation.has_disks() {
             for host in 1..=hosts {
                 disks.insert(host, Disk::make(&store.join("disks"), host)?);
@@ -166,7 +181,7 @@ impl Fleet {
 
     /// Says where the leader should be, if the nodes have regions.
     pub(crate) fn prefer_regions(&self) -> io::Result<()> {
-        let body = serde_json::json!({ "regions": REGIONS }).to_string();
+        let body = serde_json::json!({ "regions": PREFERRED }).to_string();
         let prefer = || {
             http::ask(&self.http(1), "POST", "/v1/cluster/prefer", body.as_bytes())
                 .ok()
@@ -176,6 +191,19 @@ impl Fleet {
             return Err(io::Error::other("the cluster takes no preference for regions"));
         }
         Ok(())
+    }
+
+    /// The early answers that the nodes have given since they last started.
+    pub(crate) fn early_answers(&self) -> u64 {
+        let count = |address: &String| {
+            let metrics = http::ask(address, "GET", "/metrics", b"").ok()?.body;
+            let metrics = String::from_utf8_lossy(&metrics);
+            let mut lines = metrics.lines();
+            lines.find_map(|line| {
+                line.strip_prefix("tenure_early_answers_total ")?.parse::<u64>().ok()
+            })
+        };
+        self.endpoints.read().unwrap().iter().filter_map(count).sum()
     }
 
     /// Makes a certificate for each host, and lets this process send its requests as the first admin.

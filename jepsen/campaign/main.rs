@@ -45,7 +45,7 @@ use tenure_checkers::history::{self, History};
 use fleet::{Fleet, Needs, READY_WITHIN, until};
 use isolation::Isolation;
 use nemesis::Nemesis;
-use tenure_jepsen::workload::{Load, Workload};
+use tenure_jepsen::workload::{Load, Spread, Workload};
 use verdict::{Report, Verdict};
 
 /// The number of requests that the cluster must answer after all faults have healed.
@@ -76,6 +76,9 @@ struct Arguments {
     /// Secure the cluster: TLS on all connections, and a credential in each request
     #[arg(long)]
     secure: bool,
+    /// Three regions that are 80 to 150 ms apart; each worker sends to the node of its own
+    #[arg(long)]
+    wan: bool,
     /// Directory for the results
     #[arg(long, default_value = "jepsen/store/last")]
     store: PathBuf,
@@ -150,9 +153,11 @@ fn run(arguments: &Arguments, isolation: Isolation) -> io::Result<ExitCode> {
         preloaded: arguments.nemesis.iter().any(|nemesis| nemesis.is_preloaded()),
         // Without snapshots the state database is seldom synced.
         snapshots: has(Nemesis::Snapshot) || churns || fails,
-        switch: arguments.nemesis.iter().any(|nemesis| nemesis.disturbance().is_some()),
+        switch: arguments.wan
+            || arguments.nemesis.iter().any(|nemesis| nemesis.disturbance().is_some()),
         seed,
-        regions: arguments.workload == Workload::Regions,
+        wan: arguments.wan,
+        regions: arguments.wan || arguments.workload == Workload::Regions,
         spare: if churns { 1 } else { 0 },
         secure: arguments.secure,
     };
@@ -174,7 +179,9 @@ fn run(arguments: &Arguments, isolation: Isolation) -> io::Result<ExitCode> {
 
     let history = Arc::new(History::default());
     let (workload, endpoints) = (arguments.workload, Arc::clone(&fleet.endpoints));
-    let load = Load::start(workload, Arc::clone(&history), endpoints, arguments.workers, seed);
+    let spread = if arguments.wan { Spread::OwnNode } else { Spread::AllNodes };
+    let load =
+        Load::start(workload, spread, Arc::clone(&history), endpoints, arguments.workers, seed);
     let length = Duration::from_secs(arguments.seconds);
     let mut faults = schedule::run(&mut fleet, &history, &arguments.nemesis, seed, length);
 
@@ -182,7 +189,7 @@ fn run(arguments: &Arguments, isolation: Isolation) -> io::Result<ExitCode> {
     let mut report = Report::new(serde_json::json!({
         "workload": workload.name(), "nemesis": names, "seed": seed, "seconds": arguments.seconds,
         "nodes": arguments.nodes, "workers": arguments.workers, "isolation": isolation.name(),
-        "secure": arguments.secure,
+        "secure": arguments.secure, "wan": arguments.wan,
     }));
     let from = load.acknowledged();
     let goes_on =
@@ -216,6 +223,9 @@ fn run(arguments: &Arguments, isolation: Isolation) -> io::Result<ExitCode> {
     let mut seen = floors::seen(&events);
     seen.count("effects", left.effects);
     seen.count("effects fenced", left.effects_fenced);
+    if arguments.wan {
+        seen.count("early answers", fleet.early_answers());
+    }
     // A disturbance of links that affected no packet was no test.
     for nemesis in &arguments.nemesis {
         let met = nemesis.disturbance().and_then(|what| fleet.links.affected_packets(what));

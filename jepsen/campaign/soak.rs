@@ -105,6 +105,9 @@ fn one(
     if arguments.secure {
         run.arg("--secure");
     }
+    if arguments.wan {
+        run.arg("--wan");
+    }
     if let Some(isolation) = arguments.isolation.map(Isolation::word) {
         run.args(["--isolation", isolation]);
     }

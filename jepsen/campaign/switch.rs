@@ -70,6 +70,8 @@ pub(crate) struct Switch {
 #[derive(Debug, Default)]
 struct Shared {
     links: Mutex<BTreeMap<Direction, Strengths>>,
+    /// How long a frame takes on a link without any disturbance.
+    distances: Mutex<BTreeMap<Direction, Duration>>,
     /// The number of frames that each disturbance has affected.
     affected: Mutex<BTreeMap<Disturbance, u64>>,
     stop: AtomicBool,
@@ -97,6 +99,10 @@ impl Switch {
         };
         let thread = Some(std::thread::spawn(move || worker.run()));
         Ok(Self { shared, thread })
+    }
+
+    pub(crate) fn set_distance(&self, direction: Direction, one_way: Duration) {
+        self.shared.distances.lock().unwrap().insert(direction, one_way);
     }
 
     pub(crate) fn disturb(&self, what: Disturbance, strength: f64, directions: &[Direction]) {
@@ -257,7 +263,8 @@ impl Worker {
             frame.get_mut(place).into_iter().for_each(|byte| *byte ^= bit);
         }
         let now = Instant::now();
-        let mut at = now;
+        let distance = self.shared.distances.lock().unwrap().get(&direction).copied();
+        let mut at = now + distance.unwrap_or_default();
         if let Some(ms) = link.get(&Disturbance::Delay) {
             self.count(Disturbance::Delay);
             at += Duration::from_secs_f64(ms * self.rng.random_range(0.5..1.5) / 1000.0);

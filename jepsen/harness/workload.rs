@@ -103,9 +103,19 @@ impl Workload {
     }
 }
 
+/// To which nodes a worker sends.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Spread {
+    /// Each request goes to a random node.
+    AllNodes,
+    /// As a client with a region: to one node, and after a request without an answer to any.
+    OwnNode,
+}
+
 #[derive(Debug)]
 struct Shared {
     workload: Workload,
+    spread: Spread,
     history: Arc<History>,
     endpoints: Endpoints,
     sink: Sink,
@@ -152,6 +162,7 @@ impl Load {
     /// Starts `workers` threads. The requests of each are drawn from `seed`.
     pub fn start(
         workload: Workload,
+        spread: Spread,
         history: Arc<History>,
         endpoints: Endpoints,
         workers: u64,
@@ -159,6 +170,7 @@ impl Load {
     ) -> Self {
         let shared = Arc::new(Shared {
             workload,
+            spread,
             history,
             endpoints,
             sink: Sink::default(),
@@ -254,6 +266,9 @@ struct Worker {
     client: Client,
     rng: StdRng,
     process: Process,
+    /// Workers take the nodes in turn, by this number.
+    seat: usize,
+    was_answered: bool,
 }
 
 impl Worker {
@@ -263,6 +278,8 @@ impl Worker {
             client: Client::default(),
             rng: StdRng::seed_from_u64(seed),
             process: Process::new(shared.next_process()),
+            seat: usize::try_from(seed % 1000).unwrap_or_default(),
+            was_answered: true,
         }
     }
 
@@ -302,11 +319,15 @@ impl Worker {
         requests: &[Request],
         send: impl FnOnce(&mut Client, &mut StdRng) -> Vec<Outcome>,
     ) -> Vec<Outcome> {
-        self.client.set_nodes(&self.shared.endpoints.read().unwrap());
+        let nodes = self.shared.endpoints.read().unwrap().clone();
+        let own = nodes.chunks(1).cycle().nth(self.seat);
+        let own = own.filter(|_| self.shared.spread == Spread::OwnNode && self.was_answered);
+        self.client.set_nodes(own.unwrap_or(&nodes));
         let started = self.shared.history.now();
         let outcomes = send(&mut self.client, &mut self.rng);
         let ended = self.shared.history.now();
         let answered = outcomes.iter().filter(|outcome| outcome.body().is_some()).count();
+        self.was_answered = answered > 0;
         self.shared.acknowledged.fetch_add(answered as u64, Ordering::Relaxed);
         let times = (started, ended);
         let next = || self.shared.next_process();

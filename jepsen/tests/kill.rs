@@ -24,7 +24,7 @@ use tenure_jepsen::cluster::{Cluster, Ports, READY_WITHIN};
 use tenure_jepsen::http::{self, Connection};
 use tenure_jepsen::problem::assert_problem;
 use tenure_jepsen::process::{Process, output, tenure};
-use tenure_jepsen::workload::{Load, Workload};
+use tenure_jepsen::workload::{Load, Spread, Workload};
 use tenure_jepsen::{eventually, seed};
 use tenure_state_machine::ClusterVersion;
 
@@ -51,7 +51,8 @@ impl Run {
         let history = Arc::new(History::default());
         let nodes = cluster.nodes().iter().map(|node| node.http.clone()).collect();
         let endpoints = Arc::new(RwLock::new(nodes));
-        let load = Load::start(workload, Arc::clone(&history), endpoints, WORKERS, seed);
+        let load =
+            Load::start(workload, Spread::AllNodes, Arc::clone(&history), endpoints, WORKERS, seed);
         Self { cluster, history, load }
     }
 
