@@ -185,6 +185,13 @@ fn the_leader_goes_to_the_preferred_region_and_another_region_answers_its_duplic
     eventually("the leader moves", READY_WITHIN, || (cluster.leader() == wanted).then_some(()));
     assert_eq!(prefer("auto"), "auto");
     assert_eq!(prefer("none"), "none");
+    // A best region is named only if the round trip between the two followers is known, too.
+    let expected = eventually("all nodes have measured", READY_WITHIN, || {
+        let expected = run(&cluster, "cluster status").1["expected"].clone();
+        let has_all = expected["first_attempt_ms"].as_object()?.len() == 3;
+        (has_all && expected["best_leader"].is_object()).then_some(expected)
+    });
+    assert!(expected["best_leader"]["first_attempt_ms"]["r1"].is_u64(), "{expected}");
 
     // The first duplicates go to the leader: the follower asks for a tick only when it gets one.
     let near = cluster.node(cluster.follower());

@@ -1,5 +1,7 @@
 //! The status of a cluster, as a node reports it.
 
+use std::collections::BTreeMap;
+
 use serde::{Deserialize, Serialize};
 
 use tenure_state_machine::ClusterVersion;
@@ -24,6 +26,21 @@ pub struct ClusterReport {
     /// Whether the node is open to every caller that reaches it.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub insecure: bool,
+}
+
+/// What a node that measures its distance to the other members adds to a [`ClusterReport`].
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct RoundTrips {
+    /// The round trip to each member that answers, by its id, in milliseconds.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub round_trips_ms: BTreeMap<u64, u32>,
+}
+
+impl FromIterator<(u64, u32)> for RoundTrips {
+    fn from_iter<I: IntoIterator<Item = (u64, u32)>>(each: I) -> Self {
+        Self { round_trips_ms: each.into_iter().collect() }
+    }
 }
 
 /// A member and its region.

@@ -87,8 +87,8 @@ mod trace;
 mod view;
 
 pub use cluster::{
-    ClusterReport, ClusterStatus, Member, MemberRole, NodeRole, PlacedMember, SILENT_MS, Scrubbed,
-    SnapshotTaken,
+    ClusterReport, ClusterStatus, Member, MemberRole, NodeRole, PlacedMember, RoundTrips,
+    SILENT_MS, Scrubbed, SnapshotTaken,
 };
 pub use exit::exit_code;
 /// The name of [`handshake`] in earlier releases.

@@ -36,7 +36,6 @@ use crate::node::parts::Core;
 use crate::observe::metrics::Process;
 use crate::observe::spans::Tracing;
 use crate::raft::roles::{self, HeardLeader, Roles};
-use crate::regions::probes::Measured;
 use crate::router::audit::AuditLog;
 use crate::router::lost_admin::LostAdmin;
 use crate::security::Security;
@@ -133,7 +132,7 @@ impl Node {
         );
         let router = core.router(read_index, roles, audit, tracing);
         let shared = core.app(&router, process);
-        let measured = Arc::<Measured>::default();
+        let measured = Arc::clone(&shared.measured);
         let node = Self {
             raft: core.raft.clone(),
             fail,

@@ -17,6 +17,7 @@ use crate::listeners::scrub::Scrubs;
 use crate::membership::changes::Members;
 use crate::observe::metrics::{GaugeValues, Metrics, Process};
 use crate::raft::vitals::Reporter;
+use crate::regions::probes::Measured;
 use crate::request::undecided::internal;
 use crate::router::Router;
 use crate::router::logins::Logins;
@@ -30,6 +31,7 @@ pub(crate) struct App {
     pub(crate) metrics: Arc<Metrics>,
     pub(crate) reporter: Arc<Reporter>,
     pub(crate) recorder: Arc<Recorder>,
+    pub(crate) measured: Arc<Measured>,
     pub(crate) process: Option<Arc<dyn Process>>,
     /// Locked while the log is searched for a record, so that such searches take one core at most.
     pub(crate) searching: Arc<tokio::sync::Mutex<()>>,

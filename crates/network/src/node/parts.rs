@@ -212,6 +212,7 @@ impl Core {
                 from_disk: parking_lot::Mutex::default(),
             }),
             recorder: Arc::new(Recorder::new(time.unix_ms())),
+            measured: Arc::default(),
             process,
             searching: Arc::default(),
             state: state.clone(),

@@ -1,5 +1,6 @@
 //! `tenure cluster`: changes and shows the cluster, over HTTP.
 
+mod expected;
 mod health;
 mod status;
 
@@ -11,6 +12,7 @@ use tenure_api::{ClusterReport, Code};
 use tenure_state_machine::placement::Region;
 use tokio::time::sleep;
 
+use self::expected::Expected;
 use super::http::{self, Answer, HttpError};
 use super::input::{List, host_port, items, list};
 use super::nodes::{self, Nodes};
@@ -196,6 +198,9 @@ impl Action {
         loop {
             let (method, path, body) = self.request();
             let answer = client.request(address, method, &path, body, limit).await?;
+            if let Self::Status { .. } = self {
+                return Ok(Expected::add_to(answer, client, limit).await);
+            }
             let is_behind = answer.status == Code::Overloaded.row().status;
             if !(is_behind && matches!(self, Self::Promote { .. })) {
                 return Ok(answer);
@@ -247,7 +252,7 @@ impl Args {
 fn print(format: Format, answer: &Answer) -> anyhow::Result<ExitCode> {
     match serde_json::from_slice::<ClusterReport>(&answer.body) {
         Ok(status) if format == Format::Table => {
-            output::line(status::table(&status))?;
+            output::line(status::table(&status, Expected::of(answer).as_ref()))?;
             Ok(ExitCode::SUCCESS)
         }
         Ok(_) | Err(_) => nodes::print(format, answer),

@@ -8,7 +8,7 @@ use axum::http::header::{CONTENT_TYPE, X_CONTENT_TYPE_OPTIONS};
 use axum::http::{HeaderName, HeaderValue, StatusCode};
 use axum::response::{IntoResponse as _, Response as AxumResponse};
 use tenure_api::frame::{Ask, Change, Consistency};
-use tenure_api::{Refusal, Response, SILENT_MS, Scrubbed, body, query};
+use tenure_api::{ClusterReport, Refusal, Response, RoundTrips, SILENT_MS, Scrubbed, body, query};
 use tenure_state_machine::access::{ClusterVerb, Need};
 
 use super::{NO_BUDGET, Shared, allow, answer, ask, borrowed, invalid, observe, pairs, read};
@@ -42,7 +42,11 @@ pub(super) async fn status(
         for member in &mut status.members {
             member.silent_ms = member.silent_ms.or_else(|| app.recorder.silent_ms(member.id));
         }
-        Ok(Response::cluster(status, &app.state.placement(), app.config.insecure))
+        let others = status.members.iter().map(|member| member.id).filter(|id| *id != status.id);
+        let ms = |id| u32::try_from(app.measured.round_trip(id)?.as_millis()).ok();
+        let round_trips: RoundTrips = others.filter_map(|id| Some((id, ms(id)?))).collect();
+        let report = ClusterReport::new(status, &app.state.placement(), app.config.insecure);
+        Ok(Response::measured(&report, &round_trips))
     };
     let mut response = answer(answered.await);
     // A worker may not see the cluster, but has to find the port for native clients.

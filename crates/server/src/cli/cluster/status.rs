@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 use tenure_api::{ClusterReport, ClusterStatus, MemberRole, PlacedMember, SILENT_MS};
 use tenure_state_machine::placement::Region;
 
+use super::expected::Expected;
 use crate::cli::terminal::warning;
 use crate::cli::{output, shell};
 
@@ -29,7 +30,7 @@ fn version(status: &ClusterStatus<PlacedMember>) -> String {
     }
 }
 
-pub(super) fn table(report: &ClusterReport) -> String {
+pub(super) fn table(report: &ClusterReport, expected: Option<&Expected>) -> String {
     let status = &report.status;
     let leader = status.leader.as_ref().map_or("none".to_owned(), |leader| leader.id.to_string());
     let snapshot = status.snapshot_index.map_or("none".to_owned(), |index| index.to_string());
@@ -66,7 +67,9 @@ pub(super) fn table(report: &ClusterReport) -> String {
     }
     let warnings: String =
         warnings(status).into_iter().map(|line| format!("\n{}", warning(line))).collect();
-    let regions: String = regions(report).into_iter().map(|line| format!("\n{line}")).collect();
+    let expected = expected.into_iter().flat_map(Expected::lines);
+    let regions: String =
+        regions(report).into_iter().chain(expected).map(|line| format!("\n{line}")).collect();
     format!("{facts}\n\n{members}{regions}{warnings}")
 }
 
@@ -197,7 +200,7 @@ mod tests {
         assert!(stuck[2].starts_with("no majority of the voters answers"), "{stuck:?}");
         let lost = ClusterStatus { leader: None, ..status([90, 90]) };
         assert_eq!(warnings(&lost), ["this node hears no leader: requests through it wait"]);
-        let table = super::table(&report([90, 12_345], &Placement::default()));
+        let table = super::table(&report([90, 12_345], &Placement::default()), None);
         assert!(table.contains("12.3 s") && table.contains("silent for 12.3 s"), "{table}");
     }
 }
