@@ -24,8 +24,8 @@ type Config struct {
 	// Endpoints are the HTTP or RPC addresses of some nodes, as host:port, or the URL of a gateway.
 	// The default is TENURE_ENDPOINTS, with commas.
 	Endpoints []string
-	// Region sends acquires, gets and waits to the nearest endpoint of this region, which answers
-	// duplicates by itself. The default is TENURE_REGION.
+	// Region sends calls to the nearest endpoint of this region. It answers duplicates by itself, and
+	// other commands sooner than a far leader. The default is TENURE_REGION.
 	Region string
 	// ClusterID is the only cluster that is talked to. The default is the first one reached.
 	ClusterID string

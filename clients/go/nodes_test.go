@@ -106,7 +106,7 @@ func TestRequestsFollowTheLeader(t *testing.T) {
 	equal(t, leader.paths(), []string{"/v1/release"})
 }
 
-func TestAcquiresGoToTheRegionUntilItFails(t *testing.T) {
+func TestCommandsGoToTheRegionUntilItFails(t *testing.T) {
 	far, near := start(t, &node{region: "eu"}), start(t, &node{region: "us"})
 	var c *tenure.Client
 	// On a busy machine the node may be too slow to count as near.
@@ -119,7 +119,7 @@ func TestAcquiresGoToTheRegionUntilItFails(t *testing.T) {
 	is(t, c.Release(ctx, "s", "k", 1), nil)
 	near.Close()
 	must(c.Acquire(ctx, "s", "k"))
-	equal(t, far.paths()[before:], []string{"/v1/release", "/v1/acquire"})
+	equal(t, far.paths()[before:], []string{"/v1/acquire"})
 }
 
 func TestNoCommandReachesAnotherCluster(t *testing.T) {

@@ -313,7 +313,7 @@ async fn measured_timing_serves_reads_and_elects_a_leader_over_long_links() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_client_asks_its_region_for_duplicates_and_the_leader_when_its_region_cannot_answer() {
+async fn a_client_asks_its_region_and_the_leader_when_its_region_cannot_answer() {
     let cluster = in_regions(options()).await;
     cluster.transfer(1).await;
     let endpoints = [1, 2, 3].map(|id| cluster.address(id).rpc);
@@ -324,7 +324,7 @@ async fn a_client_asks_its_region_for_duplicates_and_the_leader_when_its_region_
     let is_replayed_nearby = async || is_local(run(Command::Acquire(acquire("k"))).await.at);
     eventually("node 3 answers", async || is_replayed_nearby().await.then_some(())).await;
     let metrics = cluster.http(3).get("/metrics").await.unwrap().text;
-    assert!(metrics.contains(r#"via="local""#) && !metrics.contains(r#"operation="complete""#));
+    assert!(metrics.contains(r#"via="local""#) && metrics.contains(r#"operation="complete""#));
 
     cluster.isolate(3);
     assert!(is_replayed_nearby().await, "a node that is cut off goes on");

@@ -8,6 +8,7 @@ import pytest
 
 from scripted import LOST, Node, respond
 from tenure import Client, InvalidArgument, OutcomeUnknown
+from tenure.defaults import SEND_TIMEOUT
 from tenure.near import REST
 from tenure.steps import Event, Send
 
@@ -29,7 +30,7 @@ class Regions(Node):
         return [send.address.host for send in self.sends if send.path == path]
 
 
-def test_acquires_go_to_the_region_until_it_fails_and_completes_to_the_leader() -> None:
+def test_commands_go_to_the_region_until_it_fails() -> None:
     nodes = Regions()
     nodes.of_us.acquire("s", "k")
     nodes.of_us.complete("s", "k", 7)
@@ -37,7 +38,7 @@ def test_acquires_go_to_the_region_until_it_fails_and_completes_to_the_leader() 
     nodes.of_us.acquire("s", "k")
     nodes.of_us.acquire("s", "k")
     assert nodes.hosts("/v1/acquire") == ["us", "us", "eu", "eu"]
-    assert nodes.hosts("/v1/complete") == ["eu"]
+    assert nodes.hosts("/v1/complete") == ["us"]
 
 
 def test_a_region_that_is_down_is_searched_once() -> None:
@@ -80,6 +81,18 @@ def test_a_search_goes_on_where_the_last_one_ran_out(monkeypatch: pytest.MonkeyP
     nodes.now += REST
     nodes.of_us.acquire("s", "k", timeout=1)
     assert nodes.hosts("/livez")[:2] == ["eu", "us"]
+
+
+def test_a_heartbeat_spends_little_time_on_its_region(monkeypatch: pytest.MonkeyPatch) -> None:
+    nodes = Slow(monkeypatch)
+    nodes.of_us.extend("s", "k", 7, 30)
+    assert not nodes.hosts("/livez")
+    nodes.of_us.acquire("s", "k")
+    nodes.down.add("us")
+    began = nodes.now
+    nodes.of_us.extend("s", "k", 7, 30)
+    assert nodes.hosts("/v1/extend") == ["eu", "us", "eu"]
+    assert nodes.now - began == pytest.approx(SEND_TIMEOUT / 2)
 
 
 def test_a_wrong_name_is_refused() -> None:

@@ -17,7 +17,7 @@ import {
 import type { Body } from "./reading.js";
 import { attend, sleep } from "./timers.js";
 import type { Answered, Failed } from "./wire/http.js";
-import type { Send, Sent } from "./wire/lane.js";
+import type { Lane, Send, Sent } from "./wire/lane.js";
 import type { Address } from "./wire/route.js";
 
 /** Most bytes of a request's body. A node does not read more, and closes the connection. */
@@ -48,8 +48,8 @@ export interface Call {
   /** Whether a send that is on its way, and does not wait, gets its answer in spite of an abort. */
   readonly lingers?: boolean;
   readonly repeat: Repeat;
-  /** Whether a node that does not lead may know the answer. */
-  readonly near?: boolean;
+  /** An operator's request is not for the node of the client's region. */
+  readonly ofOperator?: boolean;
   /**
    * Whether the call must go on after this answer. `waits` tells whether it may still wait after
    * this send.
@@ -127,8 +127,8 @@ class Delivery implements Send {
   }
 
   async run(): Promise<Reply> {
-    const { lanes, route } = this.#cluster;
-    const region = this.#call.near === true ? this.#cluster.near : undefined;
+    const { route } = this.#cluster;
+    const region = this.#call.ofOperator === true ? undefined : this.#cluster.near;
     const { timeoutMs, signal } = this.#limits;
     const near = region && (await attend(region.node(timeoutMs / 2), signal));
     for (;;) {
@@ -136,7 +136,7 @@ class Delivery implements Send {
       let restMs = this.to === undefined ? route.restMs(route.pick()) : 0;
       if (restMs === 0) {
         const waitLeftMs = this.#limits.waitMs && Math.max(0, this.#waitsUntil - performance.now());
-        const sent = await lanes[this.#prepare(waitLeftMs)].send(this);
+        const sent = await this.#prepare(waitLeftMs).send(this);
         const { address, event, sentAt } = sent;
         if (event.kind === "failed") {
           await this.#moveOn(address, event);
@@ -179,17 +179,18 @@ class Delivery implements Send {
   }
 
   /** Sets up the next send, and returns its lane. */
-  #prepare(waitLeftMs: number): LaneName {
+  #prepare(waitLeftMs: number): Lane {
     const { command, lane, lingers } = this.#call;
-    const waits = this.#mustWait && waitLeftMs > 0 && !this.#cluster.lanes.waits.isFull;
+    const { lanes, nearLanes } = this.#cluster;
+    const isNear = this.to !== undefined;
+    const waits = this.#mustWait && waitLeftMs > 0 && !this.#cluster.waits.isFull;
     this.#waitMs = waits ? Math.min(waitLeftMs, REQUEST_WAIT_MAX_MS) : 0;
-    this.budgetMs = this.#waitMs + this.#limits.sendTimeoutMs;
+    // The lease must last for a new connection to a far leader, too.
+    const part = isNear && lane === "heartbeats" ? 0.5 : 1;
+    this.budgetMs = this.#waitMs + this.#limits.sendTimeoutMs * part;
     this.command = this.#mayShare && !waits ? command : undefined;
     this.lingers = lingers === true && !waits;
-    if (waits) {
-      return "waits";
-    }
-    return lane === "acquires" && this.to !== undefined ? "nearAcquires" : lane;
+    return waits ? this.#cluster.waits : (isNear ? nearLanes : lanes)[lane];
   }
 
   /** Pauses before a further look at a held record, unless a node can do the waiting. */
@@ -198,7 +199,7 @@ class Delivery implements Send {
     this.#mustWait = true;
     if (this.#waitMs > 0) {
       this.#pauseMs = PAUSE_MIN_MS;
-    } else if (!isFirst || this.#cluster.lanes.waits.isFull) {
+    } else if (!isFirst || this.#cluster.waits.isFull) {
       await sleep(Math.min(this.#pause(POLL_MAX_MS), waitLeftMs), this.signal);
     }
   }

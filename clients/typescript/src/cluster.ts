@@ -14,8 +14,11 @@ import type { StandIn } from "./wire/stand-in.js";
  * The lanes of a client, with the most connections of each. A node refuses the commands of holders
  * last, so they share no batch with acquires. Heartbeats wait behind nothing else.
  */
-const LANES = { acquires: 8, nearAcquires: 8, endings: 8, heartbeats: 8, others: 16, waits: 32 };
+const LANES = { acquires: 8, endings: 8, heartbeats: 8, others: 16 };
 export type LaneName = keyof typeof LANES;
+type Lanes = Readonly<Record<LaneName, Lane>>;
+/** Most sends that wait at a node. */
+const WAITS = 32;
 
 /**
  * Something that a service may want to count: `what` has happened to a record of `scope`.
@@ -77,7 +80,10 @@ export interface ClusterSettings {
 export class Cluster {
   readonly clock = new ClusterClock();
   readonly recordings = new Recordings();
-  readonly lanes: Readonly<Record<LaneName, Lane>>;
+  readonly lanes: Lanes;
+  /** The region's node has its own, so that neither it nor the leader holds up the other. */
+  readonly nearLanes: Lanes;
+  readonly waits: Lane;
   readonly standIn: StandIn | undefined;
   readonly recordWithinMs: number;
   readonly route: Route;
@@ -93,11 +99,12 @@ export class Cluster {
     this.route = settings.route;
     this.http = settings.http;
     this.near = settings.near;
-    const lanes = Object.entries(LANES).map(([name, connections]) => [
-      name,
-      new Lane(this.route, this.http, connections),
-    ]);
-    this.lanes = Object.fromEntries(lanes) as Record<LaneName, Lane>;
+    const lane = (connections: number) => new Lane(this.route, this.http, connections);
+    const lanes = () =>
+      Object.fromEntries(Object.entries(LANES).map(([name, most]) => [name, lane(most)])) as Lanes;
+    this.lanes = lanes();
+    this.nearLanes = lanes();
+    this.waits = lane(WAITS);
     this.standIn = settings.standIn;
     this.recordWithinMs = duration(settings.recordWithinMs, "recordWithinMs");
     this.holder = settings.holder;

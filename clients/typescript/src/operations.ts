@@ -105,7 +105,6 @@ export async function acquire(
     command: "acquire",
     lingers,
     repeat: "named",
-    near: true,
     goesOn,
   };
   try {
@@ -281,11 +280,7 @@ export async function get(
   const record = `/v1/scopes/${segment(name.scope, "scope")}/keys/${segment(name.key, "key")}`;
   const path = `${record}${isStale ? "?consistency=stale" : ""}`;
   return reading(
-    await deliver(
-      { method: "GET", path, lane: "others", repeat: "read", near: true },
-      cluster,
-      limits,
-    ),
+    await deliver({ method: "GET", path, lane: "others", repeat: "read" }, cluster, limits),
     read.record,
   );
 }
@@ -301,7 +296,6 @@ export async function wait(
     method: "POST",
     path: "/v1/wait",
     lane: "others",
-    near: true,
     body: (waitMs) => ({ scope, key, timeout_ms: waitMs }),
     repeat: "read",
     goesOn: (answer, waits) => answer["outcome"] === "timeout" && waits,
@@ -325,6 +319,7 @@ export async function purge(
     body,
     lane: "others",
     repeat: "nameless",
+    ofOperator: true,
   };
   const reply = await deliver(call, cluster, limits);
   try {

@@ -40,8 +40,8 @@ export interface ClientOptions {
    */
   readonly followLeader?: boolean;
   /**
-   * Acquires, gets and waits go to the nearest endpoint of this region, which answers duplicates by
-   * itself. By default TENURE_REGION.
+   * Calls go to the nearest endpoint of this region. It answers duplicates by itself, and other
+   * commands sooner than a far leader. By default TENURE_REGION.
    */
   readonly region?: string;
   /** Turns the results of `once` into payloads: {@link json} by default. */

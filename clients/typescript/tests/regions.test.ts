@@ -27,7 +27,7 @@ function regions(failure: Step = "lost"): {
   return { client: new Client("eu:1,us:1,ap:1", { fetch, region: "us" }), down, hosts };
 }
 
-test("acquires go to the region until it fails, and completes to the leader", async () => {
+test("commands go to the region until it fails", async () => {
   const { client, down, hosts } = regions();
   await client.acquire("s", "k");
   await client.complete("s", "k", 7);
@@ -35,7 +35,7 @@ test("acquires go to the region until it fails, and completes to the leader", as
   await client.acquire("s", "k");
   await client.acquire("s", "k");
   assert.deepEqual(hosts("/v1/acquire"), ["us", "us", "eu", "eu"]);
-  assert.deepEqual(hosts("/v1/complete"), ["eu"]);
+  assert.deepEqual(hosts("/v1/complete"), ["us"]);
 });
 
 test("a region that is down is searched once", async () => {

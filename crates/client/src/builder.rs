@@ -77,9 +77,10 @@ impl ClientBuilder {
         self
     }
 
-    /// The region of the client, as in `tenure server --region`. Acquires, gets and waits then go to the
-    /// nearest endpoint of this region, which answers duplicates by itself. All other requests go to the
-    /// leader, and so do these while no such endpoint answers.
+    /// The region of the client, as in `tenure server --region`. Calls and heartbeats then go to the
+    /// nearest endpoint of this region. It answers duplicates by itself, and other commands sooner than a
+    /// far leader. Lists and operators' commands go to the leader, and so does everything while no such
+    /// endpoint answers.
     pub fn region(mut self, region: impl Into<String>) -> Self {
         self.region = Some(region.into());
         self

@@ -36,6 +36,7 @@ FLAGS = {
     "ttl_ms": "--ttl={}ms",
     "wait_ms": "--wait={}ms",
     "timeout_ms": "--deadline={}ms",
+    "region": "--region={}",
     "stop_after_ms": "--timeout={}ms",
     "fingerprint": "--fingerprint={}",
     "on_error": "--on-failure={}",

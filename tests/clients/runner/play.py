@@ -14,6 +14,7 @@ from runner.catalog import Trial
 from runner.inbox import Inbox, Report, dismiss
 from runner.judge import Failure, Fields, Silence, brief, expect, matches, polls
 from runner.middleware import Middleware
+from runner.regions import Regions
 from runner.stage import Stage
 from runner.wrappers import KEY, LEASE_MS, Caller, Client
 
@@ -36,6 +37,7 @@ class Play:
         self.calls: dict[str, tuple[Caller, Fields]] = {}
         self.gates: dict[str, Report] = {}
         self.fault = 0
+        self.leased_until: dict[str, int] = {}
 
     def run(self) -> None:
         try:
@@ -74,8 +76,11 @@ class Play:
         """The program under test, or another one, with a client of its own."""
         if by not in self.callers:
             wrapper = self.trial.other if by else self.trial.wrapper
+            cluster = (
+                self.cluster.seen_by(by) if isinstance(self.cluster, Regions) else self.cluster
+            )
             self.callers[by] = self.stage.caller(
-                wrapper, self.cluster, self.inbox, self.scope, self.trial.scenario
+                wrapper, cluster, self.inbox, self.scope, self.trial.scenario
             )
         return self.callers[by]
 
@@ -308,6 +313,29 @@ class Play:
 
     def do_heal(self, _: Fields) -> None:
         self.cluster.heal()
+
+    # The node of the client's region.
+
+    def do_near_answered(self, operations: list[str]) -> None:
+        assert isinstance(self.cluster, Regions)
+        if not any(self.cluster.answered() >= set(operations) for _ in polls()):
+            raise Failure(f"the region's node has answered only {sorted(self.cluster.answered())}")
+
+    def do_near_fails(self, how: str) -> None:
+        """It is ``down``, ``frozen`` or ``cut off``, for the caller, call and key of this name."""
+        assert isinstance(self.cluster, Regions)
+        self.cluster.fail(how, how)
+        self.leased_until[how] = self.record(self.callers[how].name(how))["lease_until_ms"]
+
+    def do_extended_in_time(self, _: Fields) -> None:
+        """Each of these leases gets a heartbeat before its holder has to give it up."""
+        for call, before in self.leased_until.items():
+            name, usable_ms = self.callers[call].name(call), self.calls[call][1]["lease_ms"] * 0.9
+            for _poll in polls():
+                if after_ms := self.record(name).get("lease_until_ms", NEVER_MS) - before:
+                    break
+            if not 0 < after_ms < usable_ms:
+                raise Failure(f"no heartbeat came in time with a node that is {call}")
 
     # A client times its heartbeats by its own clock, which no test can move.
 

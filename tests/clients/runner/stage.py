@@ -14,6 +14,7 @@ from runner.driver import Driver
 from runner.inbox import Inbox
 from runner.judge import Fields
 from runner.middleware import Middleware
+from runner.regions import Regions
 from runner.wrappers import Caller, Client, OnceMany, Powertools
 
 CLIENTS = {"once_many": OnceMany, "powertools": Powertools}
@@ -39,6 +40,12 @@ class Stage:
         # Idle nodes cost time, too, and few scenarios need three.
         if "three nodes" in self._clusters:
             self._clusters.pop("three nodes").stop()
+        if kind == "regions":
+            known = self._clusters.get(kind)
+            regions = self._clusters[kind] = (
+                known if isinstance(known, Regions) else Regions(self.binary)
+            )
+            regions.begin()
         if kind not in self._clusters:
             binary = os.environ["TENURE_RELEASED_BIN"] if kind == "released" else self.binary
             self._clusters[kind] = Cluster(binary, 3 if kind == "three nodes" else 1)

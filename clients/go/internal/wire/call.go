@@ -77,7 +77,7 @@ func (c *Cluster) Do(ctx context.Context, call *Call) (Reply, *Failure) {
 	d.mustWait = call.Op == OpWait
 	d.mayShare = true
 	d.expires = call.Op == OpAcquire && call.Command.NotAfterMs == 0
-	if d.isRead() || call.Op == OpAcquire && call.Command.Names == nil {
+	if call.Op != OpPurge {
 		d.nearNode = c.near.find(ctx, call.Timeout/2)
 	}
 	for ctx.Err() == nil {
@@ -173,8 +173,12 @@ func (d *delivery) prepare() (*ticket, *lane) {
 		patience:    d.waited + call.SendTimeout,
 		deadline:    d.deadline,
 	}
-	if !d.isRetry {
-		t.to = d.nearNode
+	lanes := &d.far
+	if !d.isRetry && d.nearNode != (Address{}) {
+		t.to, lanes = d.nearNode, &d.nearby
+		if call.Op == OpExtend {
+			t.patience /= 2 // the lease must last for a new connection to a far leader, too
+		}
 	}
 	if ms := d.waited.Milliseconds(); call.Op == OpWait {
 		t.command.TimeoutMs = &ms
@@ -189,18 +193,16 @@ func (d *delivery) prepare() (*ticket, *lane) {
 	case d.waited > 0:
 		return t, &d.waits
 	case d.isRead() || call.Op == OpPurge || call.Command.size() > sharedBytes:
-		return t, &d.others
+		return t, &lanes.others
 	}
 	t.shares = d.mayShare && isSingle
-	switch {
-	case call.Op == OpExtend:
-		return t, &d.heartbeats
-	case call.Op != OpAcquire:
-		return t, &d.endings
-	case t.to != Address{}:
-		return t, &d.nearAcquires
+	switch call.Op {
+	case OpAcquire:
+		return t, &lanes.acquires
+	case OpExtend:
+		return t, &lanes.heartbeats
 	}
-	return t, &d.acquires
+	return t, &lanes.endings
 }
 
 // judge decides whether a result ends the call, and if not, how long to pause.

@@ -45,11 +45,17 @@ type Cluster struct {
 	route     *route
 	near      *near // nil without a region
 	transport *http.Transport
-	// A node refuses the commands of holders last, so they share no batch with acquires. Heartbeats
-	// wait behind nothing else.
-	acquires, nearAcquires, endings, heartbeats, others, waits lane
+	// The region's node has its own lanes, so that neither it nor the leader holds up the other.
+	nearby, far lanes
+	waits       lane
 	// ahead is cluster time less [clock.Now], in milliseconds, or nil if it is not known.
 	ahead atomic.Pointer[int64]
+}
+
+// A node refuses the commands of holders last, so they share no batch with acquires. Heartbeats wait
+// behind nothing else.
+type lanes struct {
+	acquires, endings, heartbeats, others lane
 }
 
 // New makes a Cluster. It connects at the first call.
@@ -66,11 +72,12 @@ func New(settings Settings) *Cluster {
 	if settings.Region != "" {
 		c.near = &near{cluster: c, searched: make(chan struct{})}
 	}
-	connections := 0
-	for l, limit := range map[*lane]int{
-		&c.acquires: batchConnections, &c.nearAcquires: batchConnections, &c.endings: batchConnections,
-		&c.heartbeats: batchConnections, &c.others: otherConnections, &c.waits: waitConnections,
-	} {
+	limits, connections := map[*lane]int{&c.waits: waitConnections}, 0
+	for _, to := range []*lanes{&c.nearby, &c.far} {
+		limits[&to.acquires], limits[&to.endings] = batchConnections, batchConnections
+		limits[&to.heartbeats], limits[&to.others] = batchConnections, otherConnections
+	}
+	for l, limit := range limits {
 		l.cluster, l.limit = c, limit
 		connections += limit
 	}

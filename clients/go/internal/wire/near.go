@@ -13,7 +13,8 @@ const (
 	searchPause = 10 * time.Second
 )
 
-// near knows the nearest node of the client's region, which may answer a duplicate by itself.
+// near knows the nearest node of the client's region. That node may know the result of a duplicate,
+// and learns of a commit before the leader could tell it. So it gets the first send of a call.
 type near struct {
 	cluster  *Cluster
 	searched chan struct{} // closed after the first search

@@ -61,19 +61,27 @@ class Limits(NamedTuple):
 
 
 class Request:
-    """A request whose body is the same for each send."""
+    """A request whose body is the same for each send. An operator's is not ``near``: it is not for
+    the node of the client's region."""
 
-    near = False
-    """Whether a node that does not lead may know the answer."""
     op: str | None = None
     """The name of the command in a batch, if it may share one."""
     unwanted: Callable[[Send], None] | None = None
 
-    def __init__(self, method: str, path: str, body: dict[str, Any] | None, repeat: Repeat) -> None:
+    def __init__(
+        self,
+        method: str,
+        path: str,
+        body: dict[str, Any] | None,
+        repeat: Repeat,
+        *,
+        near: bool = True,
+    ) -> None:
         self.method = method
         self.path = path
         self.members = body
         self.repeat = repeat
+        self.near = near
 
     def body(self, wait: float) -> dict[str, Any] | None:
         """The body of a send that may wait for this many seconds."""
@@ -113,7 +121,9 @@ def deliver(request: Request, route: Route, limits: Limits) -> Call[Reply]:
     defects = 0
     obstacle: str | None = None
     trace = traceparent()
-    if request.near and route.near.begin_search():
+    is_heartbeat = request.op == "extend"
+    # A search may take longer than a lease has.
+    if request.near and not is_heartbeat and route.near.begin_search():
         yield from _search(route, time.monotonic() + limits.timeout / 2)
     near = first = route.near.node if request.near else None
     while True:
@@ -123,7 +133,9 @@ def deliver(request: Request, route: Route, limits: Limits) -> Call[Reply]:
             now = time.monotonic()
             whole_wait = max(0.0, waits_until - now)
             wait = min(whole_wait, REQUEST_WAIT_MAX) if parks else 0.0
-            budget = min(wait + limits.send_timeout, deadline - now)
+            # The lease must last for a new connection to a far leader, too.
+            patience = limits.send_timeout / (2 if was_near and is_heartbeat else 1)
+            budget = min(wait + patience, deadline - now)
             if budget <= 0:
                 break
             body = _encode(request.body(wait))

@@ -78,7 +78,7 @@ class _Acquiring(Request):
     """An acquire. It has a deadline in cluster time, so that a delayed send does not take the
     record after the call has ended."""
 
-    near, op = True, "acquire"
+    op = "acquire"
     members: dict[str, Any]
 
     def __init__(self, cluster: Cluster, command: Acquire, limits: Limits) -> None:
@@ -104,7 +104,6 @@ class _Acquiring(Request):
 
 
 class _Waiting(Request):
-    near = True
     members: dict[str, Any]
 
     def body(self, wait: float) -> dict[str, Any]:
@@ -225,7 +224,6 @@ def get(cluster: Cluster, scope: str, key: Key, stale: bool, limits: Limits) -> 
     path = f"/v1/scopes/{_segment(scope, 'scope')}/keys/{_segment(key_text(key), 'key')}"
     path += "?consistency=stale" if stale else ""
     request = Request("GET", path, None, Repeat.READ)
-    request.near = True
     reply = yield from deliver(request, cluster.route, limits)
     return _read(reply, _record)
 
@@ -241,7 +239,7 @@ def purge(cluster: Cluster, limit: int | None, limits: Limits) -> Call[Purged]:
     """Deletes purgeable records. After an unknown outcome it is not sent again, because it has
     neither attempt nor token."""
     body = {} if limit is None else {"limit": limit}
-    request = Request("POST", "/v1/purge", body, Repeat.NAMELESS)
+    request = Request("POST", "/v1/purge", body, Repeat.NAMELESS, near=False)
     reply = yield from deliver(request, cluster.route, limits)
     try:
         deleted, more = reply.body["deleted"], reply.body["more"]
@@ -258,14 +256,14 @@ def page(
     given = {name: value for name, value in query.items() if value is not None}
     # The node refuses what is not UTF-8, in its own words.
     path += "?" + urlencode(given, errors="surrogatepass", quote_via=quote)
-    request = Request("GET", path, None, Repeat.READ)
+    request = Request("GET", path, None, Repeat.READ, near=False)
     reply = yield from deliver(request, cluster.route, limits)
     return _read(reply, _page)
 
 
 def status(cluster: Cluster, limits: Limits) -> Call[ClusterStatus]:
     """Asks one node what it knows of its cluster."""
-    request = Request("GET", "/v1/cluster", None, Repeat.READ)
+    request = Request("GET", "/v1/cluster", None, Repeat.READ, near=False)
     reply = yield from deliver(request, cluster.route, limits)
     return _read(reply, _status)
 
@@ -277,7 +275,7 @@ def erase(cluster: Cluster, what: dict[str, Any], limits: Limits) -> Call[Erased
     a later run. The others may be, because their page token says when the erase began.
     """
     body = dict(what)
-    request = Request("POST", "/v1/erase", body, Repeat.NAMELESS)
+    request = Request("POST", "/v1/erase", body, Repeat.NAMELESS, near=False)
     deleted = kept = 0
     while True:
         try:

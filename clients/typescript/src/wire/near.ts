@@ -1,8 +1,8 @@
 /**
  * The nearest node of the client's region.
  *
- * That node may know the result of a duplicate. So it gets the first send of each acquire, get and
- * wait. Retries and all other requests go to the leader.
+ * That node may know the result of a duplicate, and learns of a commit before the leader could tell
+ * it. So it gets the first send of each call, except an operator's. Retries go to the leader.
  */
 
 import { InvalidArgument } from "../errors.js";

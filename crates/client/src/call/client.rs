@@ -63,6 +63,7 @@ pub(crate) struct Shared {
     /// The route of background work. It is not that of the heartbeats, which a large result would
     /// hold up.
     behind: Arc<Route>,
+    near_behind: Option<Arc<Near>>,
     pub(crate) holder: Holder,
     pub(crate) clock: Arc<dyn BootTime>,
     pub(crate) time: Arc<ClusterTime>,
@@ -124,8 +125,19 @@ impl Client {
         let route = Arc::new(Route::new(config, net));
         let clock = clock.unwrap_or_else(|| Arc::new(RealBootTime));
         let time = Arc::<ClusterTime>::default();
+        let near = region.map(|region| Near::new(region, Arc::clone(&route)));
+        // A connection lives in the runtime that has made it.
+        let for_thread = || {
+            if !has_thread {
+                return (Arc::clone(&route), near.clone());
+            }
+            let route = Arc::new(route.beside());
+            let near = near.as_ref().map(|near| near.beside(&route));
+            (route, near)
+        };
+        let (behind, near_behind) = for_thread();
         let keeper = Keeper::new(
-            &route,
+            for_thread(),
             has_thread,
             Arc::clone(&clock),
             Arc::clone(&time),
@@ -138,7 +150,8 @@ impl Client {
             waits: Semaphore::new(WAITS),
             record_for: record_for.min(CALL_MAX),
             background: Background::default(),
-            behind: if has_thread { Arc::new(route.beside()) } else { Arc::clone(&route) },
+            behind,
+            near_behind,
             holder,
             clock,
             time,
@@ -147,7 +160,6 @@ impl Client {
             queues: Arc::default(),
             events,
         };
-        let near = region.map(|region| Near::new(region, Arc::clone(&route)));
         Ok(Self { shared: Arc::new(shared), route, near, timeout, trace: None, has_left: None })
     }
 
@@ -174,7 +186,8 @@ impl Client {
 
     /// The same client for background work, on a connection that outlives the caller's runtime.
     pub(crate) fn behind(&self) -> Self {
-        Self { route: Arc::clone(&self.shared.behind), near: None, ..self.clone() }
+        let Shared { behind, near_behind, .. } = &*self.shared;
+        Self { route: Arc::clone(behind), near: near_behind.clone(), ..self.clone() }
     }
 
     /// Runs background work, for which [`Client::close`] waits. It runs beside the heartbeats,
@@ -391,7 +404,7 @@ impl Client {
         let trace = trace::current().or(self.trace);
         let mut before = None;
         let near = match &self.near {
-            Some(near) if may_be_duplicate(&ask(wait)) => near.connection(deadline).await,
+            Some(near) if !is_of_operator(&ask(wait), repeat) => near.connection(deadline).await,
             Some(_) | None => None,
         };
         loop {
@@ -432,11 +445,14 @@ impl Client {
                         (obstacle, pause)
                     }
                 };
-            // With so little time left, the leader may never get to show that it answers.
-            if let (Some(region), Some(failed), None) = (&self.near, &near, &before)
-                && deadline.saturating_duration_since(Instant::now()) < self.timeout() / 2
-            {
-                region.leave(failed);
+            if let (Some(region), Some(failed), None) = (&self.near, &near, &before) {
+                if asked_pause.is_zero() {
+                    self.route.avoid(failed.address());
+                }
+                // With so little time left, the leader may never get to show that it answers.
+                if deadline.saturating_duration_since(Instant::now()) < self.timeout() / 2 {
+                    region.leave(failed);
+                }
             }
             // If the deadline ends the last try, the obstacle before it says more.
             let obstacle = match (obstacle, before.take()) {
@@ -458,12 +474,9 @@ impl Client {
     }
 }
 
-/// Whether a node that does not lead may know the answer.
-fn may_be_duplicate(ask: &Ask) -> bool {
-    let acquires = |command: &Command| matches!(command, Command::Acquire(_));
-    matches!(ask, Ask::Get { .. } | Ask::Wait { .. })
-        || matches!(ask, Ask::Command { command, .. } if acquires(command))
-        || matches!(ask, Ask::Batch(commands) if commands.iter().all(acquires))
+/// Such a request gains nothing from the node of the region.
+fn is_of_operator(ask: &Ask, repeat: Repeat) -> bool {
+    repeat == Repeat::Nameless || matches!(ask, Ask::List(_) | Ask::Records(_) | Ask::Erase(_))
 }
 
 /// Whether a reply only means that the wait of this one send is over.

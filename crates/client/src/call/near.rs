@@ -1,7 +1,7 @@
 //! The connection to the nearest node of the client's region.
 //!
-//! That node may know the result of a duplicate. So it gets the first send of each acquire, batch
-//! of acquires, get and wait. Retries and all other requests go to the leader.
+//! That node may know the result of a duplicate, and learns of a commit before the leader could tell
+//! it. So it gets the first send of each call, except an operator's. Retries go to the leader.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -28,6 +28,8 @@ pub(crate) struct Near {
     state: Mutex<State>,
     /// Calls wait for the first search only. So a region that is down costs one timeout, once.
     has_searched: watch::Sender<bool>,
+    /// The region gets nothing before this time. All connections of a client share it.
+    left_until: Arc<Mutex<Option<Instant>>>,
 }
 
 #[derive(Debug, Default)]
@@ -39,18 +41,32 @@ struct State {
 
 impl Near {
     pub(crate) fn new(region: Region, route: Arc<Route>) -> Arc<Self> {
-        Arc::new(Self {
-            region,
-            route,
-            state: Mutex::default(),
-            has_searched: watch::Sender::new(false),
-        })
+        Self::sharing(region, route, Arc::default())
+    }
+
+    /// The same with its own connection, for a route that [`Route::beside`] has made.
+    pub(crate) fn beside(&self, route: &Arc<Route>) -> Arc<Self> {
+        Self::sharing(self.region.clone(), Arc::clone(route), Arc::clone(&self.left_until))
+    }
+
+    fn sharing(
+        region: Region,
+        route: Arc<Route>,
+        left_until: Arc<Mutex<Option<Instant>>>,
+    ) -> Arc<Self> {
+        let (state, has_searched) = (Mutex::default(), watch::Sender::new(false));
+        Arc::new(Self { region, route, state, has_searched, left_until })
     }
 
     /// The connection, if there is one with room. If there is none, a search begins in the background.
     /// A call spends at most half of its time on it.
     pub(crate) async fn connection(self: &Arc<Self>, deadline: Instant) -> Option<Arc<Connection>> {
         let now = Instant::now();
+        let left_until = *self.left_until.lock();
+        if left_until.is_some_and(|until| now < until) {
+            self.state.lock().current = None;
+            return None;
+        }
         self.search_if_due(now);
         if !*self.has_searched.borrow() {
             let until = now + FIRST_SEARCH.min(deadline.saturating_duration_since(now) / 2);
@@ -85,7 +101,7 @@ impl Near {
             if let Ok(Ok(connection)) = dialled
                 && connection.region() == Some(&self.region)
             {
-                debug!(address = connection.address(), "duplicates go to a node of the region");
+                debug!(address = connection.address(), "calls go to a node of the region");
                 self.state.lock().current = Some(connection);
                 break;
             }
@@ -99,7 +115,7 @@ impl Near {
     pub(crate) fn leave(&self, connection: &Arc<Connection>) {
         let mut state = self.state.lock();
         if state.current.take_if(|current| Arc::ptr_eq(current, connection)).is_some() {
-            state.rests_until = Some(Instant::now() + REST);
+            *self.left_until.lock() = Some(Instant::now() + REST);
         }
     }
 }

@@ -283,11 +283,24 @@ impl Route {
         let mut state = self.lock();
         if state.current.as_ref().is_some_and(|current| Arc::ptr_eq(current, connection)) {
             state.current = None;
-            state.full.clear();
-            let endpoints = &self.config.endpoints;
-            if endpoints.get(state.next).is_some_and(|next| next == connection.address()) {
-                state.next = state.next.wrapping_add(1) % endpoints.len();
-            }
+            self.pass_over(&mut state, connection.address());
+        }
+    }
+
+    /// Sends the next call elsewhere, after a node has failed on a connection that is not the route's.
+    pub(crate) fn avoid(&self, address: &str) {
+        let mut state = self.lock();
+        state.current.take_if(|current| current.address() == address);
+        if state.current.is_none() {
+            self.pass_over(&mut state, address);
+        }
+    }
+
+    fn pass_over(&self, state: &mut State, address: &str) {
+        state.full.clear();
+        let endpoints = &self.config.endpoints;
+        if endpoints.get(state.next).is_some_and(|next| next == address) {
+            state.next = state.next.wrapping_add(1) % endpoints.len();
         }
     }
 

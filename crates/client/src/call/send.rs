@@ -86,19 +86,22 @@ pub(crate) async fn send(
     }
 }
 
-/// Sends a request that `make` builds right before the send. If `make` returns `None`, nothing is
-/// sent. A new connection may take up to `connect`, and the answer up to `budget`. If there is no
-/// answer in time, the next send uses another node. The connection stays open, because other calls
-/// may have more time.
+/// As [`send`], for a request that `make` builds right before the send. If `make` returns `None`,
+/// nothing is sent. A new connection may take up to `connect`, and the answer up to `budget`. If
+/// there is no answer in time, the next send uses another node. The connection stays open, because
+/// other calls may have more time.
 pub(crate) async fn send_late(
     route: &Arc<Route>,
+    near: Option<Arc<Connection>>,
     places: u32,
     make: impl FnOnce() -> Option<Ask>,
     connect: Duration,
     budget: Duration,
 ) -> Result<Option<Reply>, Failure> {
-    let deadline = Instant::now() + connect;
-    let connection = route.connection(deadline).await.map_err(Failure::unsent)?;
+    let connection = match near {
+        Some(near) => near,
+        None => route.connection(Instant::now() + connect).await.map_err(Failure::unsent)?,
+    };
     match connection.call_late(places, make, budget).await {
         Ok(None) => Ok(None),
         Ok(Some(frame)) => {

@@ -16,16 +16,18 @@ use tenure_state_machine::{Answer, Command, LeaseLost};
 use tokio::runtime::Handle;
 use tokio::sync::Notify;
 use tokio::task::JoinSet;
+use tokio::time::Instant;
 use tracing::warn;
 
 use crate::call::cluster_time::ClusterTime;
 use crate::call::config::Retry;
+use crate::call::near::Near;
 use crate::call::route::Route;
 use crate::call::send::{Failure, send_late};
 use crate::lease::boottime::BootTime;
 use crate::lease::held::{Held, Lost};
 use crate::lease::thread;
-use tenure_transport::places_for;
+use tenure_transport::{Connection, places_for};
 
 /// A heartbeat is sent early, in the frame of another one, if it is due within this fraction of its
 /// interval (1/8), and within [`ALONG_MAX`]. So leases that once shared a frame keep sharing it.
@@ -37,6 +39,7 @@ const ALONG_MAX: Duration = Duration::from_secs(1);
 #[derive(Debug)]
 pub(crate) struct Keeper {
     route: Arc<Route>,
+    near: Option<Arc<Near>>,
     /// Whether heartbeats run on their own thread.
     has_thread: bool,
     clock: Arc<dyn BootTime>,
@@ -55,6 +58,8 @@ struct State {
     last_id: u64,
     /// When the heartbeat task wakes up. `None` if there is no task.
     sleeps_until: Option<Duration>,
+    /// The region's node, if it has failed a heartbeat and no other node has answered one since.
+    failed_near: Option<Arc<Connection>>,
 }
 
 /// A lease that gets heartbeats.
@@ -117,19 +122,16 @@ impl State {
 }
 
 impl Keeper {
-    /// Heartbeats use `route`. If they run on their own thread, they get their own connection
-    /// instead.
     pub(crate) fn new(
-        route: &Arc<Route>,
+        (route, near): (Arc<Route>, Option<Arc<Near>>),
         has_thread: bool,
         clock: Arc<dyn BootTime>,
         time: Arc<ClusterTime>,
         send_timeout: Duration,
         retry: Retry,
     ) -> Arc<Self> {
-        let route = if has_thread { Arc::new(route.beside()) } else { Arc::clone(route) };
         let (wake, state) = (Arc::default(), Mutex::default());
-        Arc::new(Self { route, has_thread, clock, time, send_timeout, retry, wake, state })
+        Arc::new(Self { route, near, has_thread, clock, time, send_timeout, retry, wake, state })
     }
 
     /// The runtime for heartbeats, and for what goes on behind calls. It is that of the
@@ -217,9 +219,43 @@ impl Keeper {
         }
         let mut beat = Beat { keeper: &self, ids, sent: Vec::new(), sent_at: Duration::ZERO };
         let make = || beat.make();
-        let reply =
-            send_late(&self.route, places_for(bytes), make, connect.max(patience), patience).await;
+        let (connect, until) = (connect.max(patience), Instant::now() + patience);
+        let (near, places) = (self.near(until).await, places_for(bytes));
+        if near.is_some() {
+            // The search for the node counts, so that the leader has the rest of the lease.
+            patience = until.saturating_duration_since(Instant::now());
+        }
+        let reply = send_late(&self.route, near.clone(), places, make, connect, patience).await;
+        self.judge_near(near, &reply);
         beat.settle(reply);
+    }
+
+    /// The connection to the region's node, unless that has just failed.
+    async fn near(&self, deadline: Instant) -> Option<Arc<Connection>> {
+        let near = self.near.as_ref().filter(|_| self.lock().failed_near.is_none())?;
+        near.connection(deadline).await
+    }
+
+    /// After a failure of the region's node, heartbeats go to the leader. Calls follow once it has
+    /// answered: until then the whole region may be cut off, whose node still answers duplicates.
+    fn judge_near(&self, used: Option<Arc<Connection>>, reply: &Result<Option<Reply>, Failure>) {
+        let Some(near) = &self.near else { return };
+        let is_answered = match reply {
+            Ok(None) => return,
+            Ok(Some(Reply::Batch(answers))) => answers.iter().any(Result::is_ok),
+            Ok(Some(_)) | Err(_) => false,
+        };
+        match used {
+            Some(failed) if !is_answered => {
+                self.route.avoid(failed.address());
+                self.lock().failed_near = Some(failed);
+            }
+            None if is_answered => {
+                let failed = self.lock().failed_near.take();
+                failed.iter().for_each(|failed| near.leave(failed));
+            }
+            Some(_) | None => {}
+        }
     }
 
     fn held(&self, id: u64) -> Option<Arc<Held>> {

@@ -26,7 +26,7 @@ pub(crate) struct Connect {
     /// Time limit for a call with all its retries, not counting a wait
     #[arg(long, env = "TENURE_DEADLINE", value_name = "DURATION", default_value = "10s")]
     deadline: Millis,
-    /// The region of this machine: the nearest endpoint there answers duplicates
+    /// The region of this machine: commands go to the nearest endpoint there
     #[arg(long, env = "TENURE_REGION", value_name = "NAME")]
     region: Option<Region>,
     #[command(flatten)]

@@ -24,7 +24,7 @@ type line struct {
 	Do, Client, Scope, Key     string
 	HTTP, Keys                 []string
 	Fingerprint, Attempt, Type string
-	Value, Less, Then          string
+	Value, Less, Then, Region  string
 	KeyType                    string `json:"key_type"`
 	OnError                    string `json:"on_error"`
 	Stubborn, Together, Keep   bool
@@ -114,7 +114,7 @@ func (l *line) program() *program {
 func (l *line) perform(ctx context.Context) report {
 	switch l.Do {
 	case "client":
-		client, err := tenure.NewClient(tenure.Config{Endpoints: l.HTTP, Timeout: l.TimeoutMs.duration(), RecordWithin: l.RecordMs.duration()})
+		client, err := tenure.NewClient(tenure.Config{Endpoints: l.HTTP, Region: l.Region, Timeout: l.TimeoutMs.duration(), RecordWithin: l.RecordMs.duration()})
 		programs.Store(l.Client, &program{Client: client})
 		return outcome(err)
 	case "close":

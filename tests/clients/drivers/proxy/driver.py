@@ -19,6 +19,7 @@ FLAGS = {
     "wait_ms": "--wait={}ms",
     "running_limit": "--max-running={}",
     "timeout_ms": "--deadline={}ms",
+    "region": "--region={}",
 }
 
 clients: dict[str, Line] = {}

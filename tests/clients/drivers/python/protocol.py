@@ -48,7 +48,10 @@ def arguments(step: Fields, *names: str, **renamed: str) -> Fields:
 
 
 def of_client(step: Fields) -> Fields:
-    return {"endpoints": step["http"], **arguments(step, "timeout_ms", record_within="record_ms")}
+    return {
+        "endpoints": step["http"],
+        **arguments(step, "timeout_ms", "region", record_within="record_ms"),
+    }
 
 
 def of_lease(step: Fields) -> Fields:

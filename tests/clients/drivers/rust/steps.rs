@@ -81,6 +81,9 @@ fn client(driver: &Driver, step: &Line) -> Performed {
     if let Some(limit) = step.millis("record_ms") {
         builder = builder.record_for(limit);
     }
+    if let Some(region) = step.text("region") {
+        builder = builder.region(region);
+    }
     driver.clients.lock().insert(step.need("client")?.to_owned(), builder.build()?);
     Ok(plain("ok"))
 }

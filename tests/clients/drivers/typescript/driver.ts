@@ -50,6 +50,7 @@ const STEPS: Record<string, Perform | undefined> = {
     const client = new Client(step.http, {
       ...(step.timeout_ms !== undefined && { timeoutMs: step.timeout_ms }),
       ...(step.record_ms !== undefined && { recordWithinMs: step.record_ms }),
+      ...(step.region !== undefined && { region: step.region }),
     });
     clients.set(step.client, { client, stops: [] });
     return { outcome: "ok" };

@@ -9,6 +9,7 @@ export interface Step {
   readonly http: string[];
   readonly timeout_ms?: number;
   readonly record_ms?: number;
+  readonly region?: string;
   readonly scope: string;
   readonly key: string;
   readonly keys: string[];

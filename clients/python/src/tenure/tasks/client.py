@@ -72,8 +72,8 @@ class AsyncClient(Settings):
     turns the results of :meth:`once` into payloads. The default is JSON. ``record_within`` is how
     long the client goes on trying to record a result.
 
-    With ``region`` (or TENURE_REGION), acquires, gets and waits go to the nearest endpoint of this
-    region, which answers duplicates by itself.
+    With ``region`` (or TENURE_REGION), calls go to the nearest endpoint of this region. It answers
+    duplicates by itself, and other commands sooner than a far leader.
 
     ``observer`` is called with each :class:`Event` of :meth:`once` and :meth:`lease`, for the
     metrics of a service. It is called where they happen, in any thread, and must not block.

@@ -100,7 +100,7 @@ public final class TenureBuilder {
     return this;
   }
 
-  /** The nearest node of this region answers duplicates. By default {@code TENURE_REGION}. */
+  /** Calls go to the nearest endpoint of this region. By default {@code TENURE_REGION}. */
   public TenureBuilder region(String region) {
     this.region = region;
     return this;

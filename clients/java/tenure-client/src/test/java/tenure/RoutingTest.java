@@ -48,7 +48,7 @@ class RoutingTest {
   }
 
   @Test
-  void acquiresGoToTheRegionUntilItFails() {
+  void commandsGoToTheRegionUntilItFails() {
     two.headers.put("x-tenure-region", "us");
     two.then("/v1/acquire", 503, refusal("shutting_down"));
     try (Tenure tenure = builder(one, two).region("us").build()) {
@@ -57,8 +57,8 @@ class RoutingTest {
       tenure.acquire(NAME);
       tenure.acquire(NAME);
     }
-    assertThat(two.paths()).containsExactly("/v1/acquire", "/v1/acquire");
-    assertThat(one.paths()).containsExactly("/v1/release", "/v1/acquire", "/v1/acquire");
+    assertThat(two.paths()).containsExactly("/v1/acquire", "/v1/release", "/v1/acquire");
+    assertThat(one.paths()).containsExactly("/v1/acquire", "/v1/acquire");
   }
 
   @Test

@@ -67,16 +67,12 @@ final class Delivery {
   }
 
   CompletableFuture<Reply> start() {
-    if (call.kind() == Call.Kind.ACQUIRE || call.kind() == Call.Kind.READ) {
-      wire.near.find(
-          limits.timeout() / 2,
-          node -> {
-            near = node;
-            send();
-          });
-    } else {
-      send();
-    }
+    wire.near.find(
+        limits.timeout() / 2,
+        node -> {
+          near = node;
+          send();
+        });
     return reply;
   }
 
@@ -97,9 +93,11 @@ final class Delivery {
     long wait = waits ? Math.min(waitLeft, Defaults.REQUEST_WAIT_MAX.toNanos()) : 0;
     Lane lane = waits ? wire.waits : wire.laneOf(call, to != null);
     boolean shares = mayShare && !waits && call.fitsBatch();
+    // The lease must last for a new connection to a far leader, too.
+    long patience =
+        limits.sendTimeout() / (to != null && call.kind() == Call.Kind.HEARTBEAT ? 2 : 1);
     Lane.Ticket ticket =
-        new Lane.Ticket(
-            call, to, shares, wait + limits.sendTimeout(), deadline, limits.traceparent()) {
+        new Lane.Ticket(call, to, shares, wait + patience, deadline, limits.traceparent()) {
           @Override
           JsonNode body(long left) {
             return call.body((wait + Time.MS - 1) / Time.MS, left);

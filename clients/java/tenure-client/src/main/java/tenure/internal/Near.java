@@ -5,8 +5,8 @@ import java.util.function.Consumer;
 import tenure.InvalidArgumentException;
 
 /**
- * The nearest node of the client's region. It may know the result of a duplicate, so it gets the
- * first send of each acquire and read.
+ * The nearest node of the client's region. It may know the result of a duplicate, and learns of a
+ * commit before the leader could tell it. So it gets the first send of each call.
  */
 final class Near {
   /** The time between two searches. */

@@ -26,11 +26,13 @@ public final class Wire {
   final Lane waits;
   private final Threads threads = new Threads();
   private final Http http;
-  private final Lane acquires;
-  private final Lane nearAcquires;
-  private final Lane endings;
-  private final Lane heartbeats;
-  private final Lane others;
+
+  /** The region's node has its own lanes, so that neither it nor the leader holds up the other. */
+  private final Lanes nearby;
+
+  private final Lanes far;
+
+  private record Lanes(Lane acquires, Lane endings, Lane heartbeats, Lane others) {}
 
   /** The first node that gave the wanted answer; or null, and what each has said instead. */
   record Found(Address node, String obstacles) {}
@@ -39,12 +41,17 @@ public final class Wire {
     route = new Route(settings);
     http = new Http(settings, route, threads);
     near = new Near(settings.region(), this);
-    acquires = new Lane(route, http, threads, 8);
-    nearAcquires = new Lane(route, http, threads, 8);
-    endings = new Lane(route, http, threads, 8);
-    heartbeats = new Lane(route, http, threads, 8);
-    others = new Lane(route, http, threads, 16);
-    waits = new Lane(route, http, threads, WAITS);
+    nearby = lanes();
+    far = lanes();
+    waits = lane(WAITS);
+  }
+
+  private Lanes lanes() {
+    return new Lanes(lane(8), lane(8), lane(8), lane(16));
+  }
+
+  private Lane lane(int connections) {
+    return new Lane(route, http, threads, connections);
   }
 
   public Threads threads() {
@@ -70,13 +77,14 @@ public final class Wire {
   }
 
   Lane laneOf(Call call, boolean isNear) {
+    Lanes lanes = isNear ? nearby : far;
     if (!call.fitsBatch()) {
-      return others;
+      return lanes.others();
     }
     return switch (call.kind()) {
-      case ACQUIRE -> isNear ? nearAcquires : acquires;
-      case HEARTBEAT -> heartbeats;
-      default -> endings;
+      case ACQUIRE -> lanes.acquires();
+      case HEARTBEAT -> lanes.heartbeats();
+      default -> lanes.endings();
     };
   }
 

@@ -14,7 +14,7 @@ import org.springframework.util.unit.DataSize;
  * @param credentialFile A file with the credential.
  * @param ca A PEM file with the cluster's certificate authority.
  * @param sslBundle An SSL bundle that trusts the cluster, in place of a PEM file.
- * @param region This instance's region, whose nodes answer its duplicates.
+ * @param region This instance's region, whose nearest endpoint gets its calls.
  * @param holder This instance's name in records. By default, host and process id.
  * @param clusterId The id of the only cluster that this instance may use.
  * @param timeout The time limit for a call with all its retries. By default, 10s.

@@ -95,6 +95,9 @@ public final class Driver {
     TenureBuilder builder = Tenure.builder().endpoints(step.texts("http"));
     step.duration("timeout_ms").ifPresent(builder::timeout);
     step.duration("record_ms").ifPresent(builder::recordWithin);
+    if (step.has("region")) {
+      builder.region(step.text("region"));
+    }
     Tenure client = builder.build();
     // A JVM's first request loads many classes. Only this step has the time for that.
     for (int tries = 0; !isWarm && tries < 10; tries++) {

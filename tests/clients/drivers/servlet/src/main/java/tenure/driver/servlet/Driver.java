@@ -86,6 +86,7 @@ public final class Driver {
         Tenure.builder().endpoints(step.get("http").valueStream().map(JsonNode::asString).toList());
     step.optional("timeout_ms").ifPresent(ms -> client.timeout(Duration.ofMillis(ms.asLong())));
     step.optional("record_ms").ifPresent(ms -> client.recordWithin(Duration.ofMillis(ms.asLong())));
+    step.optional("region").ifPresent(region -> client.region(region.asString()));
     return client.build();
   }
 

@@ -1,0 +1,126 @@
+"""A cluster over two regions, in real time: the leader in eu, and a learner in us."""
+
+from __future__ import annotations
+
+import copy
+import json
+import os
+import random
+import re
+import socket
+import subprocess
+import tempfile
+from collections import Counter
+from contextlib import ExitStack, suppress
+from pathlib import Path
+from urllib.request import urlopen
+
+from runner import judge
+from runner.cluster import Cluster
+from runner.judge import Failure, polls
+from runner.relay import Relay
+
+PORTS = range(21_000, 22_000)
+
+
+class Regions(Cluster):
+    def __init__(self, binary: str) -> None:
+        self._stack = ExitStack()
+        self._folder = self._stack.enter_context(tempfile.TemporaryDirectory())
+        self._binary = binary
+        self._fronts: dict[str, list[Relay]] = {}
+        with self._stack:
+            http, rpc, near_http, near_rpc = _free_addresses(4)
+            self.http, self.rpc, self._near = [http], [rpc], (near_http, near_rpc)
+            # The learner reaches the leader only through this.
+            self._link = Relay(rpc)
+            self._stack.callback(self._link.close)
+            behind = (f"--rpc={self._link.address}", f"--bind-rpc={rpc}")
+            self._start(1, "eu", http, *behind, f"--bootstrap=1={http},{self._link.address}")
+            self._await(http)
+            self._start(2, "us", near_http, f"--rpc={near_rpc}", f"--join={http}")
+            self.begin()
+            self._stack = self._stack.pop_all()
+
+    def _start(self, number: int, region: str, http: str, *flags: str) -> None:
+        data = Path(self._folder, region)
+        own = (f"--id={number}", f"--region={region}", f"--http={http}", f"--data-dir={data}")
+        command = [self._binary, "server", *own, *flags]
+        node = subprocess.Popen(
+            command, env={"PATH": os.environ["PATH"]}, stderr=subprocess.DEVNULL
+        )
+        self._stack.enter_context(node)
+        self._stack.callback(node.kill)
+
+    def _await(self, http: str) -> None:
+        for _ in polls(judge.START_UP):
+            with suppress(OSError):
+                if json.loads(_get(http, "/v1/cluster"))["leader"] and _get(http, "/readyz"):
+                    return
+        raise Failure(f"{http} has no leader")
+
+    def begin(self) -> None:
+        """Waits until the learner follows, and counts its answers from here on."""
+        self._await(self._near[0])
+        learner = copy.copy(self)
+        learner.http = [self._near[0]]
+        # This opens its connection for forwarding, before any client has one.
+        assert any(learner.ask("GET", "scopes/s/keys/none")[0] == 404 for _ in polls())
+        self._of_learner = self._link.connections()
+        self._before = self._answers()
+
+    def stop(self) -> None:
+        self.heal()
+        self._stack.close()
+
+    def advance(self, ms: int) -> None:
+        """Time passes by itself."""
+
+    def heal(self) -> None:
+        self._link.thaw()
+        for relays in self._fronts.values():
+            for relay in relays:
+                relay.close()
+        self._fronts = {}
+
+    def seen_by(self, caller: str) -> Cluster:
+        """The endpoints of one caller: the learner, behind relays of its own, and the leader."""
+        seen = copy.copy(self)
+        http, rpc = self._fronts[caller] = [Relay(address) for address in self._near]
+        seen.http, seen.rpc = [http.address, *self.http], [rpc.address, *self.rpc]
+        return seen
+
+    def fail(self, caller: str, how: str) -> None:
+        """The learner is ``down`` or ``frozen`` for one caller, or ``cut off`` from the leader."""
+        if how == "cut off":
+            self._link.freeze(self._of_learner)
+            return
+        for relay in self._fronts[caller]:
+            {"down": relay.close, "frozen": relay.freeze}[how]()
+
+    def answered(self) -> set[str]:
+        """The operations that the learner has answered."""
+        return set(self._answers() - self._before)
+
+    def _answers(self) -> Counter[str]:
+        pattern = r'^tenure_operations_total\{operation="(\w+)".* (\d+)$'
+        counts: Counter[str] = Counter()
+        for operation, count in re.findall(pattern, _get(self._near[0], "/metrics"), re.MULTILINE):
+            counts[operation] += int(count)
+        return counts
+
+
+def _get(address: str, path: str) -> str:
+    with urlopen(f"http://{address}{path}", timeout=judge.PATIENCE) as answer:
+        return str(answer.read().decode())
+
+
+def _free_addresses(count: int) -> list[str]:
+    """Below the ephemeral ports, so that no connection takes one before its node does."""
+    found: list[str] = []
+    for port in random.sample(PORTS, len(PORTS)):
+        with suppress(OSError), socket.create_server(("127.0.0.1", port)):
+            found.append(f"127.0.0.1:{port}")
+        if len(found) == count:
+            return found
+    raise Failure("too few ports are free")

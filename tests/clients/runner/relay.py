@@ -1,0 +1,73 @@
+"""A TCP relay that can behave like a frozen process, or a dead one."""
+
+from __future__ import annotations
+
+import socket
+import threading
+from contextlib import suppress
+
+
+class Relay:
+    def __init__(self, target: str) -> None:
+        host, _, port = target.rpartition(":")
+        self._target = (host, int(port))
+        self._listener = socket.create_server(("127.0.0.1", 0))
+        self.address = f"127.0.0.1:{self._listener.getsockname()[1]}"
+        self._sockets = [self._listener]
+        self._lock = threading.Lock()
+        self._only: set[socket.socket] | None = None
+        self._passes = threading.Event()
+        self._passes.set()
+        threading.Thread(target=self._accept, daemon=True).start()
+
+    def connections(self) -> set[socket.socket]:
+        with self._lock:
+            return set(self._sockets)
+
+    def freeze(self, only: set[socket.socket] | None = None) -> None:
+        """Accepts connections, and passes nothing: on all, or on some ``connections``."""
+        self._only = only
+        self._passes.clear()
+
+    def thaw(self) -> None:
+        self._passes.set()
+
+    def close(self) -> None:
+        """Ends all connections, and refuses further ones."""
+        with self._lock:
+            sockets, self._sockets = self._sockets, []
+        for one in sockets:
+            _end(one)
+            one.close()
+        self.thaw()
+
+    def _accept(self) -> None:
+        with suppress(OSError):
+            while True:
+                self._connect(self._listener.accept()[0])
+
+    def _connect(self, caller: socket.socket) -> None:
+        node = socket.socket()
+        with self._lock:
+            if not self._sockets or node.connect_ex(self._target) != 0:
+                caller.close()
+                node.close()
+                return
+            self._sockets += [caller, node]
+        for source, sink in ((caller, node), (node, caller)):
+            threading.Thread(target=self._carry, args=(source, sink), daemon=True).start()
+
+    def _carry(self, source: socket.socket, sink: socket.socket) -> None:
+        with suppress(OSError):
+            sink.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
+            while data := source.recv(1 << 16):
+                if self._only is None or source in self._only:
+                    self._passes.wait()
+                sink.sendall(data)
+        _end(sink)
+
+
+def _end(connection: socket.socket) -> None:
+    """Unlike a close, this wakes a thread that waits on it."""
+    with suppress(OSError):
+        connection.shutdown(socket.SHUT_RDWR)

@@ -1,0 +1,42 @@
+# A client in us, whose leader is in eu.
+
+- name: commands go to the node of the region
+  wrappers: all
+  cluster: regions
+  client: {region: us}
+  steps:
+    - call: {action: {}}
+    - near_answered: [acquire, complete]
+    - call: {key: thrown, action: {then: throw}, ended: {outcome: failed}}
+    - near_answered: [release]
+
+- name: heartbeats go to the node of the region
+  wrappers: [once, run]
+  cluster: regions
+  client: {region: us}
+  steps:
+    - start: {lease_ms: 1500}
+    - began: {}
+    - near_answered: [extend]
+
+- name: leases outlive the node of the region
+  wrappers: [once, run]
+  cluster: regions
+  client: {region: us}
+  steps:
+    - start: {call: down, by: down, key: down, lease_ms: 4500}
+    - began: {call: down}
+    - near_fails: down
+    - start: {call: frozen, by: frozen, key: frozen, lease_ms: 4500}
+    - began: {call: frozen}
+    - near_fails: frozen
+    - start: {call: cut off, by: cut off, key: cut off, lease_ms: 4500}
+    - began: {call: cut off}
+    - near_fails: cut off
+    - extended_in_time
+    - open: {call: down}
+    - open: {call: frozen}
+    - open: {call: cut off}
+    - ended: {call: down, outcome: ran}
+    - ended: {call: frozen, outcome: ran}
+    - ended: {call: cut off, outcome: ran}
