@@ -180,7 +180,7 @@ mod work;
 
 pub use data_dir::DirLock;
 pub use fail::FailStop;
-pub use log::{EntryTimes, LogStore, LogTimes};
+pub use log::{EntryTimes, LogStore, LogTimes, SyncedLog};
 pub use observe::{Changes, LogCounters, Observer, StateCounters};
 /// The name of [`reassign_node_id`] in earlier releases.
 pub use open::reassign_node_id as hand_over;

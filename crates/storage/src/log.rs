@@ -37,6 +37,7 @@ use crate::work::Workers;
 
 mod memory;
 mod stored;
+mod synced;
 mod times;
 mod weight;
 mod writer;
@@ -44,6 +45,7 @@ mod writer;
 use memory::{Memory, Reading};
 pub(crate) use stored::required_version;
 use stored::{PURGED, REQUIRED_VERSION, VOTE, key};
+pub use synced::SyncedLog;
 pub use times::{EntryTimes, LogTimes};
 use writer::{Completion, Writer};
 

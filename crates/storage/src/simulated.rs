@@ -6,12 +6,15 @@
 //! [`SimulatedDisk::fail_writes`] and [`SimulatedDisk::fail_writes_after`] make writes fail. With
 //! the latter a test can stop a node at each of its writes.
 
+use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
+use crate::data_dir::LOG;
 use crate::disk::{Batch, Database, Disk, Durability, Family, Layout, Visit};
+use crate::log::SyncedLog;
 
 mod contents;
 
@@ -172,6 +175,17 @@ impl SimulatedDisk {
         self.inner().writes
     }
 
+    /// What a power cut would leave of the log in the data directory `dir`, from index `from` on.
+    ///
+    /// # Errors
+    /// If the log is damaged.
+    pub fn synced_log(&self, dir: &Path, from: u64) -> io::Result<SyncedLog> {
+        match self.inner().databases.get(&dir.join(LOG)) {
+            Some(data) => SyncedLog::read(&Checkpoint(Cow::Borrowed(data.durable())), from),
+            None => Ok(SyncedLog::default()),
+        }
+    }
+
     /// Sets the free space that the disk reports, in bytes. Writes do not fail because of it.
     pub fn set_free_bytes(&self, bytes: u64) {
         self.inner().free_bytes = Some(bytes);
@@ -258,7 +272,7 @@ impl Disk for SimulatedDisk {
     }
 
     fn open_checkpoint(&self, dir: &Path, _layout: Layout) -> io::Result<Arc<dyn Database>> {
-        Ok(Arc::new(Checkpoint(self.checkpoint_in(dir)?)))
+        Ok(Arc::new(Checkpoint(Cow::Owned(self.checkpoint_in(dir)?))))
     }
 
     fn list(&self, dir: &Path) -> io::Result<Vec<String>> {
@@ -418,9 +432,9 @@ impl std::fmt::Debug for Simulated {
 
 /// A checkpoint. It never changes.
 #[derive(Debug)]
-struct Checkpoint(Contents);
+struct Checkpoint<'a>(Cow<'a, Contents>);
 
-impl Database for Checkpoint {
+impl Database for Checkpoint<'_> {
     fn get(&self, family: Family, key: &[u8]) -> io::Result<Option<Vec<u8>>> {
         Ok(contents::get(&self.0, family, key))
     }

@@ -27,6 +27,10 @@ impl Data {
         Self::new(self.layout, self.durable.clone())
     }
 
+    pub(super) fn durable(&self) -> &Contents {
+        &self.durable
+    }
+
     /// How many batches are not durable.
     pub(super) fn pending(&self) -> usize {
         self.pending.len()
