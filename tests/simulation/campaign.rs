@@ -5,17 +5,16 @@ use std::process::Command;
 use std::sync::Mutex;
 use std::time::Duration;
 
-use clap::ValueEnum as _;
 use serde_json::Value;
 use tokio::time::Instant;
 
-use crate::Defect;
+use crate::Variant;
 
 /// Time between two progress lines.
 const PROGRESS: Duration = Duration::from_secs(10);
 /// Minimum counts for each 100 seeds, summed over all runs. Below them the campaign has tested too
 /// little.
-const FLOORS: [(&str, u64); 39] = [
+const FLOORS: [(&str, u64); 40] = [
     ("abandons", 120),
     ("actions of the client", 500),
     ("blackout", 5),
@@ -48,6 +47,7 @@ const FLOORS: [(&str, u64); 39] = [
     ("slow disk", 40),
     ("slow link", 40),
     ("snapshots installed", 20),
+    ("stalled connections", 10),
     ("steals", 500),
     ("stop", 15),
     ("suspension", 40),
@@ -71,14 +71,15 @@ pub(crate) enum Extent {
 struct Sum {
     next: u64,
     done: u64,
-    failed: Vec<u64>,
+    /// The commands that repeat the wrong runs.
+    failed: Vec<String>,
     seen: BTreeMap<String, u64>,
     printed: Option<Instant>,
 }
 
 /// Runs seeds from `first` on, `jobs` at a time. Returns the exit code: 0 if all runs were correct,
 /// 1 if one was not, 2 if they have tested too little.
-pub(crate) fn run(first: u64, extent: Extent, jobs: usize, defect: Option<Defect>) -> u8 {
+pub(crate) fn run(first: u64, extent: Extent, jobs: usize, variant: Variant) -> u8 {
     let started = Instant::now();
     let sum = Mutex::new(Sum::default());
     let goes_on = |next: u64| match extent {
@@ -95,8 +96,8 @@ pub(crate) fn run(first: u64, extent: Extent, jobs: usize, defect: Option<Defect
                 sum.next += 1;
                 first.wrapping_add(sum.next - 1)
             };
-            let result = run_seed(seed, defect);
-            sum.lock().unwrap().add(seed, result, started);
+            let result = run_seed(seed, variant);
+            sum.lock().unwrap().add(seed, variant, result, started);
         }
     };
     std::thread::scope(|scope| {
@@ -108,14 +109,10 @@ pub(crate) fn run(first: u64, extent: Extent, jobs: usize, defect: Option<Defect
 }
 
 /// Runs one seed in its own process. Returns its report, or how the process ended without one.
-fn run_seed(seed: u64, defect: Option<Defect>) -> Result<Value, String> {
+fn run_seed(seed: u64, variant: Variant) -> Result<Value, String> {
     let me = std::env::current_exe().expect("this process has a file");
-    let mut run = Command::new(me);
-    run.arg("--seed").arg(seed.to_string());
-    if let Some(defect) = defect.and_then(|defect| defect.to_possible_value()) {
-        run.arg("--defect").arg(defect.get_name());
-    }
-    let output = run.output().map_err(|error| format!("cannot run: {error}"))?;
+    let output = Command::new(me).args(variant.args(seed)).output();
+    let output = output.map_err(|error| format!("cannot run: {error}"))?;
     serde_json::from_slice(&output.stdout).map_err(|_| {
         let stderr = String::from_utf8_lossy(&output.stderr);
         format!("no report: {}: {}", output.status, stderr.trim())
@@ -123,7 +120,13 @@ fn run_seed(seed: u64, defect: Option<Defect>) -> Result<Value, String> {
 }
 
 impl Sum {
-    fn add(&mut self, seed: u64, result: Result<Value, String>, started: Instant) {
+    fn add(
+        &mut self,
+        seed: u64,
+        variant: Variant,
+        result: Result<Value, String>,
+        started: Instant,
+    ) {
         self.done += 1;
         let wrong: Vec<String> = match &result {
             Ok(report) => {
@@ -139,12 +142,13 @@ impl Sum {
             Err(error) => vec![error.clone()],
         };
         if !wrong.is_empty() {
-            self.failed.push(seed);
             eprintln!("\nseed {seed} is wrong:");
             for wrong in wrong.iter().take(3) {
                 eprintln!("  {}", wrong.chars().take(600).collect::<String>());
             }
-            eprintln!("  again: tests/simulate --seed {seed} --trace");
+            let again = format!("tests/simulate {} --trace", variant.args(seed).join(" "));
+            eprintln!("  again: {again}");
+            self.failed.push(again);
         }
         if self.printed.is_none_or(|printed| printed.elapsed() >= PROGRESS) {
             self.printed = Some(Instant::now());
@@ -160,8 +164,8 @@ impl Sum {
     fn verdict(self, started: Instant) -> u8 {
         self.print_progress(started);
         println!("{}", serde_json::to_string(&self.seen).expect("counts are JSON"));
-        for seed in &self.failed {
-            println!("wrong: tests/simulate --seed {seed} --trace");
+        for again in &self.failed {
+            println!("wrong: {again}");
         }
         let short: Vec<String> = FLOORS
             .iter()

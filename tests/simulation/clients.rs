@@ -9,7 +9,7 @@
 //! `tenure_checkers::load` draws the workers' requests. After an unknown outcome a worker goes on as
 //! a new process, as the checkers demand.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::VecDeque;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
@@ -19,12 +19,12 @@ use parking_lot::Mutex;
 use rand::rngs::StdRng;
 use rand::seq::IndexedRandom as _;
 use rand::{RngExt as _, SeedableRng as _};
+use tenure_api::Refusal;
 use tenure_api::erase::{EraseRequest, EraseWhat};
-use tenure_api::frame::{Ask, Change, Consistency, Decided, List, Reply, ServerFrame};
+use tenure_api::frame::{Ask, Change, Consistency, Decided, Reply, ServerFrame};
 use tenure_api::handshake::{Hello, Role};
-use tenure_api::{Refusal, Response};
-use tenure_checkers::history::{Event, Op, Outcome};
-use tenure_checkers::load::{self, Generator, KeyLimits, Mix, Process, Request, SCOPE};
+use tenure_checkers::history::Event;
+use tenure_checkers::load::{Generator, KeyLimits, Mix, SCOPE};
 use tenure_client::new_acquire;
 use tenure_state_machine::access::ScopePattern;
 use tenure_state_machine::policy::{SetPolicy, Steal};
@@ -32,14 +32,21 @@ use tenure_state_machine::quota::{QuotaChange, QuotaLimits};
 use tenure_state_machine::{Answer, Command, Complete, Name, Release};
 use tenure_transport::{Connection, ConnectionError, DialTimeouts};
 use tokio::task::JoinSet;
-use tokio::time::{sleep, timeout};
+use tokio::time::sleep;
 
 use crate::holders::Holders;
+use crate::invariants::Exchange;
 use crate::links::{Links, address};
 use crate::machine::FOREIGN;
 use crate::trace::Trace;
 
+mod worker;
+
+use worker::Worker;
+
 const WORKERS: u64 = 4;
+/// The same with distant regions: two in each.
+const DISTANT_WORKERS: u64 = 6;
 /// The scope whose records the operator erases.
 const ERASED: &str = "erased";
 /// Additional workers that use the client crate.
@@ -52,12 +59,8 @@ const CROWD_EVERY: u32 = 5;
 /// Limits for each key. The checkers run once for each seed, so there are fewer requests than in a
 /// run of real processes.
 const LIMITS: KeyLimits = KeyLimits { requests: 60, long_requests: 300, unknown: 4 };
-/// Longest pause of a worker between two requests, in milliseconds.
-const PAUSE_MS: u64 = 60;
 /// A request's timeout, sent with it.
 const BUDGET: Duration = Duration::from_secs(3);
-/// Time limit for the first write after a rest. All connections between nodes are still open then.
-const FIRST_WRITE: Duration = Duration::from_millis(250);
 /// Tries of one final read before it counts as unanswered.
 const TRIES: usize = 20;
 
@@ -71,6 +74,8 @@ struct Shared {
     /// Nodes that receive requests.
     nodes: Mutex<Vec<u64>>,
     history: Mutex<Vec<Event>>,
+    /// All answered requests of workers, and the commands of the operator.
+    exchanges: Mutex<Vec<Exchange>>,
     generator: Mutex<Generator>,
     processes: AtomicU64,
     /// Set when the load ends.
@@ -92,10 +97,6 @@ fn elapsed() -> Duration {
     turmoil::sim_elapsed().expect("a client's task runs on a host")
 }
 
-fn now_ns() -> u64 {
-    u64::try_from(elapsed().as_nanos()).unwrap_or(u64::MAX)
-}
-
 impl Clients {
     pub(crate) fn new(trace: Trace, links: Links, nodes: Vec<u64>, rng: &mut StdRng) -> Self {
         let mixes = [Mix::MIXED, Mix::GRANTS, Mix::EXPIRIES, Mix::COMPLETIONS];
@@ -105,6 +106,7 @@ impl Clients {
             links,
             nodes: Mutex::new(nodes),
             history: Mutex::default(),
+            exchanges: Mutex::default(),
             generator: Mutex::new(Generator::new(mix, LIMITS)),
             processes: AtomicU64::new(0),
             stop: AtomicBool::new(false),
@@ -166,6 +168,11 @@ impl Clients {
         self.0.history.lock().clone()
     }
 
+    /// The requests that were answered since the last call.
+    pub(crate) fn exchanges(&self) -> Vec<Exchange> {
+        std::mem::take(&mut *self.0.exchanges.lock())
+    }
+
     /// Errors that the clients found themselves.
     pub(crate) fn wrong(&self) -> Vec<String> {
         let mut wrong = self.0.wrong.lock().clone();
@@ -185,12 +192,13 @@ impl Clients {
         let size = if has_crowd { CROWD * self.0.nodes.lock().len() } else { 0 };
         let mut crowd = JoinSet::new();
         (0..size).for_each(|_| drop(crowd.spawn(idle(Arc::clone(&self.0)))));
-        let workers = (0..WORKERS).map(|number| {
+        let count = if self.0.links.wan.is_some() { DISTANT_WORKERS } else { WORKERS };
+        let workers = (0..count).map(|number| {
             tokio::spawn(Worker::new(&self.0, seed.wrapping_mul(1000) + number).run())
         });
         let holders = (0..HOLDERS).map(|number| {
             let (shared, nodes) = (Arc::clone(&self.0), self.0.nodes.lock().clone());
-            let seed = seed.wrapping_mul(1000) + WORKERS + number;
+            let seed = seed.wrapping_mul(1000) + count + number;
             tokio::spawn(async move {
                 let stops = || shared.stop.load(Ordering::Relaxed);
                 shared.holders.clone().run(shared.links.clone(), nodes, seed, stops).await;
@@ -217,6 +225,20 @@ impl Shared {
     /// The number of a new process.
     fn next_process(&self) -> u64 {
         self.processes.fetch_add(1, Ordering::Relaxed)
+    }
+
+    /// Sends a request, and keeps its answer for the checks.
+    async fn call(
+        &self,
+        connection: &Connection,
+        ask: Ask,
+    ) -> Result<ServerFrame, ConnectionError> {
+        let sent = elapsed();
+        let frame = connection.call(ask.clone(), BUDGET, false).await?;
+        if let Ok(reply) = frame.reply.clone() {
+            self.exchanges.lock().push(Exchange { sent, ask, reply });
+        }
+        Ok(frame)
     }
 
     async fn dial(&self, node: u64) -> Option<Arc<Connection>> {
@@ -290,7 +312,7 @@ impl Shared {
     async fn erase(&self, rng: &mut StdRng) {
         let node = *self.nodes.lock().choose(rng).expect("there are nodes");
         let Some(connection) = self.dial(node).await else { return };
-        let send = async |ask| connection.call(ask, BUDGET, false).await.ok()?.reply.ok();
+        let send = async |ask| self.call(&connection, ask).await.ok()?.reply.ok();
         let command = async |command| send(Ask::Command { command, wait_ms: 0 }).await;
         let scope = || ScopePattern::Exact(ERASED.to_owned());
         let change = match rng.random_range(0..8) {
@@ -324,187 +346,5 @@ impl Shared {
         let in_progress = rng.random();
         let request = EraseRequest { what, in_progress, from: None, not_after_ms: None };
         send(Ask::Erase(request)).await;
-    }
-}
-
-struct Worker {
-    shared: Arc<Shared>,
-    rng: StdRng,
-    connections: BTreeMap<u64, Arc<Connection>>,
-    process: Process,
-}
-
-impl Worker {
-    fn new(shared: &Arc<Shared>, seed: u64) -> Self {
-        Self {
-            shared: Arc::clone(shared),
-            rng: StdRng::seed_from_u64(seed),
-            connections: BTreeMap::new(),
-            process: Process::new(shared.next_process()),
-        }
-    }
-
-    async fn run(mut self) {
-        while !self.shared.stop.load(Ordering::Relaxed) {
-            self.send_random().await;
-            self.pause().await;
-        }
-    }
-
-    async fn pause(&mut self) {
-        sleep(Duration::from_millis(self.rng.random_range(1..=PAUSE_MS))).await;
-    }
-
-    /// The first write after a rest. It must succeed within [`FIRST_WRITE`].
-    async fn write_at_once(&mut self) {
-        let (mut outcome, mut took) = self.write().await;
-        // The crowd may take the place of a new connection before its first request arrives. The
-        // connections between nodes are counted separately.
-        if self.connections.is_empty() && took <= FIRST_WRITE {
-            (outcome, took) = self.write().await;
-        }
-        if !matches!(outcome, Outcome::Answered(_)) || took > FIRST_WRITE {
-            let wrong = format!("the first write after a rest took {took:?}: {outcome:?}");
-            self.shared.wrong.lock().push(wrong);
-        }
-    }
-
-    /// Acquires a new key. Returns how long that took, too.
-    async fn write(&mut self) -> (Outcome, Duration) {
-        let key = self.shared.generator.lock().new_key();
-        let acquire = self.process.acquire(&key, 10..100, 100..200, &mut self.rng);
-        let started = elapsed();
-        (self.send(&key, acquire).await, elapsed() - started)
-    }
-
-    /// Reads every key once more: with a get, and with an acquire.
-    async fn read_all(mut self) {
-        let keys = self.shared.generator.lock().keys();
-        for key in keys {
-            let mut tries = 0;
-            while !matches!(self.send(&key, Op::Get).await, Outcome::Answered(_)) {
-                tries += 1;
-                if tries == TRIES {
-                    let wrong = format!("a quiet cluster does not answer a read of {key}");
-                    self.shared.wrong.lock().push(wrong);
-                    return;
-                }
-                self.pause().await;
-            }
-            let attempt = format!("last of {key}");
-            let last = self.process.acquire(attempt, 10..100, 100..200, &mut self.rng);
-            self.send(&key, last).await;
-        }
-    }
-
-    /// Sends a random request or batch.
-    async fn send_random(&mut self) {
-        let requests = self.shared.generator.lock().draw(&mut self.process, &mut self.rng);
-        let outcomes = self.send_all(&requests).await;
-        let mut generator = self.shared.generator.lock();
-        requests.iter().zip(&outcomes).for_each(|(request, outcome)| {
-            generator.learn(request, outcome);
-        });
-    }
-
-    async fn send(&mut self, key: &str, op: Op) -> Outcome {
-        self.send_all(&[Request::new(key, op)]).await.remove(0)
-    }
-
-    /// Sends one request, or several commands as a batch.
-    async fn send_all(&mut self, requests: &[Request]) -> Vec<Outcome> {
-        let started = now_ns();
-        let may_give_up = requests.iter().any(|request| request.wait_ms > 0);
-        let called = self.ask(ask_of(requests), may_give_up).await;
-        let outcomes: Vec<Outcome> = requests
-            .iter()
-            .enumerate()
-            .map(|(place, one)| outcome_of(one, place, &called))
-            .collect();
-        let (times, next) = ((started, now_ns()), || self.shared.next_process());
-        for event in load::events(&mut self.process, requests, &outcomes, times, next) {
-            let Event { process, key, op, outcome, .. } = &event;
-            let line = format_args!("{process} {key} {} {outcome:?}", op.name());
-            self.shared.trace.note(elapsed().as_millis(), line);
-            self.shared.history.lock().push(event);
-        }
-        outcomes
-    }
-
-    async fn ask(&mut self, ask: Ask, may_give_up: bool) -> Called {
-        let node = *self.shared.nodes.lock().choose(&mut self.rng).expect("there are nodes");
-        let open = self.connections.get(&node).filter(|open| !open.is_closed()).cloned();
-        let connection = match open {
-            Some(open) => open,
-            None => match self.shared.dial(node).await {
-                Some(connection) => connection,
-                None => return Called::NotConnected,
-            },
-        };
-        let patience = match may_give_up && self.rng.random_range(0..6) == 0 {
-            true => Duration::from_millis(self.rng.random_range(1..100)),
-            false => BUDGET + BUDGET,
-        };
-        let called = timeout(patience, connection.call(ask, BUDGET, false)).await;
-        let Ok(called) = called else { return Called::GivenUp };
-        if called.is_ok() {
-            self.connections.insert(node, connection);
-        } else {
-            self.connections.remove(&node);
-        }
-        Called::Ended(called)
-    }
-}
-
-/// How a call ended.
-enum Called {
-    NotConnected,
-    GivenUp,
-    Ended(Result<ServerFrame, ConnectionError>),
-}
-
-/// The frame for one request, or for several commands.
-fn ask_of(requests: &[Request]) -> Ask {
-    let [Request { key, op, wait_ms, .. }] = requests else {
-        return Ask::Batch(requests.iter().filter_map(Request::command).collect());
-    };
-    let name = Name::new(SCOPE, key).expect("keys are names");
-    match (requests[0].command(), op) {
-        (Some(command), _) => Ask::Command { command, wait_ms: *wait_ms },
-        (None, Op::Wait { timeout_ms }) => Ask::Wait { name, timeout_ms: *timeout_ms },
-        (None, Op::List) => {
-            let (scope, prefix) = (SCOPE.to_owned(), key.clone());
-            Ask::List(List { scope, prefix, state: None, page_size: 1, after: None })
-        }
-        (None, _) => Ask::Get { name, consistency: Consistency::Linearizable },
-    }
-}
-
-/// The outcome of the request at `place` in a batch, or of a single one.
-fn outcome_of(request: &Request, place: usize, called: &Called) -> Outcome {
-    let answered = |response: Response| {
-        let body = serde_json::from_slice(&response.body).expect("a body is JSON");
-        Outcome::Answered(request.answer(body))
-    };
-    let reply = match called {
-        Called::NotConnected => return Outcome::Refused("not connected".to_owned()),
-        Called::GivenUp => return Outcome::Unknown("given up".to_owned()),
-        Called::Ended(Err(error)) if error.is_sent() => return Outcome::Unknown(error.to_string()),
-        Called::Ended(Err(error)) => return Outcome::Refused(error.to_string()),
-        Called::Ended(Ok(frame)) => &frame.reply,
-    };
-    let refusal = match reply {
-        Ok(Reply::Batch(results)) => match &results[place] {
-            Ok(decided) => return answered(Response::decided(decided)),
-            Err(refusal) => refusal,
-        },
-        Ok(reply) => return answered(Response::reply(reply, SCOPE)),
-        Err(refusal) => refusal,
-    };
-    let row = refusal.code().row();
-    match row.outcome {
-        // Without the details: the request id of an internal error depends on the wall clock.
-        tenure_api::Outcome::Unknown => Outcome::Unknown(row.code.to_owned()),
-        tenure_api::Outcome::Refused => Outcome::Refused(format!("{refusal:?}")),
     }
 }

@@ -16,6 +16,7 @@ use tokio::time::sleep;
 
 use crate::clock::ClientClock;
 use crate::links::{Links, address};
+use crate::wan::{region, region_name};
 
 /// The scope of these keys. The other workers use another scope.
 const SCOPE: &str = "once";
@@ -51,7 +52,11 @@ impl Holders {
         stops: impl Fn() -> bool,
     ) {
         let mut rng = StdRng::seed_from_u64(seed);
-        let client = Client::builder()
+        let mut client = Client::builder();
+        if links.wan.is_some() {
+            client = client.region(region_name(region(seed)));
+        }
+        let client = client
             .endpoints(nodes.into_iter().map(address))
             .timeout(TIMEOUT)
             .clock(Arc::new(ClientClock::default()))

@@ -17,6 +17,15 @@
 //!   crate).
 //! - **SIM11** A node with a bound has applied everything that was committed longer ago than a tick
 //!   counts (L3, L4).
+//! - **SIM12** What any node has applied is committed: a quorum of the voters has synced it, or a later
+//!   entry, in that entry's term (Raft, 5.4.2).
+//!
+//! Two more are checked at the end, for each answer:
+//!
+//! - **SIM13** A read sees every entry that any node had applied when it was sent, and a command comes
+//!   after them. Listings and local replays may be older.
+//! - **SIM14** The slot that an answer names holds its command, and the pure state machine has given
+//!   the same answer there.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -27,11 +36,19 @@ use openraft::entry::RaftEntry as _;
 use openraft::{EntryPayload, RaftLogReader as _};
 use tenure_checkers::floors::Seen;
 use tenure_checkers::history::{Event, Op, Outcome};
-use tenure_state_machine::{Command, Counters, MemoryStore, Name, Record, Store as _, apply};
+use tenure_state_machine::{
+    Answers, Command, Counters, MemoryStore, Name, Record, Store as _, apply,
+};
 use tenure_storage::{Applied, LogEntry, StateStore};
 
 use crate::clock::{BLACKOUT, LeaderTime, birth_ms};
 use crate::machine::{Bound, Machine, Running, Status};
+
+mod answers;
+mod disks;
+
+pub(crate) use answers::Exchange;
+use disks::Disks;
 
 /// Records of each node that are checked in one step.
 const LOOKED_AT: usize = 4;
@@ -55,6 +72,13 @@ pub(crate) struct Checker {
     seen_at: Vec<Duration>,
     /// The cluster clock after each entry.
     clocks: Vec<u64>,
+    /// The answers to each entry.
+    answers: Vec<Answers>,
+    disks: Disks,
+    /// The node that was the first to apply the last entry.
+    first_to_apply: u64,
+    /// Set for the step in which there was one.
+    pub(crate) early: Option<EarlyCommit>,
     counters: Counters,
     store: MemoryStore,
     names: Vec<Name>,
@@ -72,6 +96,13 @@ pub(crate) struct Checker {
     pub(crate) new_leaders: Vec<String>,
     pub(crate) seen: Seen,
     pub(crate) wrong: Vec<String>,
+}
+
+/// A follower has applied an entry, and its leader does not know yet that it is committed.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct EarlyCommit {
+    pub(crate) leader: u64,
+    pub(crate) follower: u64,
 }
 
 /// What was last seen of a running node.
@@ -99,6 +130,10 @@ impl Checker {
             terms: BTreeMap::new(),
             log: Vec::new(),
             clocks: Vec::new(),
+            answers: Vec::new(),
+            disks: Disks::default(),
+            first_to_apply: 0,
+            early: None,
             counters: Counters::default(),
             store: MemoryStore::default(),
             names: Vec::new(),
@@ -116,6 +151,11 @@ impl Checker {
         self.last_seen.remove(&id);
     }
 
+    /// The disk of the node is wiped, or put back to an earlier copy.
+    pub(crate) fn disk_replaced(&mut self, id: u64) {
+        self.disks.replaced(id);
+    }
+
     /// The number of committed entries that were seen.
     pub(crate) fn committed(&self) -> usize {
         self.log.len()
@@ -124,6 +164,7 @@ impl Checker {
     /// Checks every running node.
     pub(crate) fn step(&mut self, machines: &BTreeMap<u64, Arc<Machine>>, elapsed: Duration) {
         let (mut leaders, mut bounds) = (Vec::new(), Vec::new());
+        let committed = self.log.len();
         for (id, machine) in machines {
             let Some(running) = machine.running() else { continue };
             let status = running.status();
@@ -142,12 +183,30 @@ impl Checker {
             bounds.extend(running.bound.map(|bound| (*id, bound, running.state.applied())));
             leaders.extend(status.zip(running.leader_time));
         }
+        self.wrong.extend(self.disks.check(machines).err());
+        self.early = if self.log.len() > committed { self.early_commit(machines) } else { None };
+        if self.early.is_some() {
+            self.seen.count("early commits", 1);
+        }
         leaders.retain(|(status, time)| self.may_commit(status, *time));
         for (id, bound, applied) in bounds {
             if let Err(wrong) = self.check_bound(bound, applied, &leaders) {
                 self.wrong.push(format!("node {id}: {wrong}"));
             }
         }
+    }
+
+    /// Whether the last entry was applied while its leader still waits for a quorum.
+    fn early_commit(&self, machines: &BTreeMap<u64, Arc<Machine>>) -> Option<EarlyCommit> {
+        let last = self.log.last()?.log_id;
+        let term = last.committed_leader_id().term;
+        let leader = *self.leaders.get(&term)?;
+        let running = machines.get(&leader)?.running()?;
+        let leads = running.status().is_some_and(|status| status.leads && status.term == term);
+        let is_early = leads && running.log.committed() < Some(last);
+        // A later leader may have committed it.
+        let is_last_term = self.terms.values().all(|other| *other <= term);
+        (is_early && is_last_term).then_some(EarlyCommit { leader, follower: self.first_to_apply })
     }
 
     /// Checks SIM10 and SIM11.
@@ -182,7 +241,6 @@ impl Checker {
         last: &mut LastSeen,
         elapsed: Duration,
     ) -> Result<(), String> {
-        self.count_snapshots(&running.state, last);
         let applied = running.state.applied();
         if let Some(Status { leads: true, term, .. }) = status {
             let leader = *self.leaders.entry(*term).or_insert_with(|| {
@@ -194,7 +252,7 @@ impl Checker {
         if let Some((status, time)) = status.zip(running.leader_time) {
             self.check_present(status, time, elapsed)?;
         }
-        self.compare_log(running, applied, last, elapsed)?;
+        self.compare_log(id, running, applied, last, elapsed)?;
         let before = last.applied;
         last.applied = applied;
         holds(before.index <= applied.index && before.clock_ms <= applied.clock_ms, || {
@@ -202,6 +260,7 @@ impl Checker {
         })?;
         self.check_applied(applied, elapsed)?;
         if before != applied {
+            self.count_snapshots(&running.state, last);
             self.check_records(&running.state, LOOKED_AT, last)?;
         }
         Ok(())
@@ -215,7 +274,8 @@ impl Checker {
         status.leads
             && status.term == time.term
             && self.leaders.range(time.term + 1..).next().is_none()
-            && 2 * voters().filter(is_later).count() < voters().count()
+            && (!self.terms.keys().any(is_later)
+                || 2 * voters().filter(is_later).count() < voters().count())
     }
 
     /// Checks SIM5 for a leader's current time.
@@ -243,6 +303,7 @@ impl Checker {
     /// (Log Matching, Raft, 5.3).
     fn compare_log(
         &mut self,
+        id: u64,
         running: &Running,
         applied: Applied,
         last: &mut LastSeen,
@@ -275,6 +336,7 @@ impl Checker {
                 None if at == self.log.len() => {
                     self.extend(entry);
                     self.seen_at.push(elapsed);
+                    self.first_to_apply = id;
                 }
                 None => return Err(format!("SIM2: {index} is committed after an unseen entry")),
             }
@@ -286,6 +348,7 @@ impl Checker {
     /// Applies the next committed entry to the pure state machine.
     fn extend(&mut self, entry: LogEntry) {
         let index = entry.index();
+        let mut answers = Answers::default();
         if let EntryPayload::Normal(normal) = &entry.payload {
             let term = entry.log_id().committed_leader_id().term;
             if let Some(time) = self.leader_times.get(&term) {
@@ -294,7 +357,7 @@ impl Checker {
                 self.start_ms = self.start_ms.min(start_ms);
             }
             let applied = apply(&mut self.counters, &mut self.store, normal);
-            applied.unwrap_or_else(|never| match never {});
+            answers = applied.unwrap_or_else(|never| match never {});
             let purges = normal.commands.iter().any(|c| matches!(c, Command::Purge(_)));
             let mut touched: Vec<Name> =
                 normal.commands.iter().flat_map(Command::names).cloned().collect();
@@ -304,6 +367,8 @@ impl Checker {
             touched.into_iter().for_each(|name| self.remember(name, index));
         }
         self.clocks.push(self.counters.clock_ms);
+        self.answers.push(answers);
+        self.disks.applied(&entry);
         self.log.push(entry);
     }
 

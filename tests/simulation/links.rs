@@ -18,6 +18,8 @@ use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::sync::watch;
 use turmoil::net::{TcpListener, TcpStream};
 
+use crate::wan::Wan;
+
 const PORT: u16 = 7700;
 
 /// The host of all clients.
@@ -27,8 +29,12 @@ pub(crate) const LATENCY: RangeInclusive<Duration> =
     Duration::from_millis(1)..=Duration::from_millis(10);
 
 /// Opens connections over the simulated network. Clones share their state.
-#[derive(Debug, Clone, Default)]
-pub(crate) struct Links(Arc<Mutex<BTreeMap<Ends, Link>>>);
+#[derive(Debug, Clone)]
+pub(crate) struct Links {
+    links: Arc<Mutex<BTreeMap<Ends, Link>>>,
+    /// None if all nodes are close to each other.
+    pub(crate) wan: Option<Wan>,
+}
 
 /// The addresses of two hosts, the smaller one first.
 type Ends = (IpAddr, IpAddr);
@@ -72,7 +78,16 @@ pub(crate) fn address(id: u64) -> String {
     format!("{}:{PORT}", host(id))
 }
 
+/// The node on a host. None for the clients' host.
+fn node_at(ip: IpAddr) -> Option<u64> {
+    turmoil::reverse_lookup(ip)?.strip_prefix("node-")?.parse().ok()
+}
+
 impl Links {
+    pub(crate) fn new(wan: Option<Wan>) -> Self {
+        Self { links: Arc::default(), wan }
+    }
+
     /// Breaks all connections between two hosts.
     pub(crate) fn break_between(&self, a: IpAddr, b: IpAddr) {
         let ends = (a.min(b), a.max(b));
@@ -81,22 +96,28 @@ impl Links {
 
     /// How many connections have ended between all other hosts.
     pub(crate) fn ended_without(&self, host: IpAddr) -> u64 {
-        let links = self.0.lock();
+        let links = self.links.lock();
         let others = links.iter().filter(|((a, b), _)| *a != host && *b != host);
         others.map(|(_, link)| link.ended).sum()
     }
 
     fn between<R>(&self, ends: Ends, act: impl FnOnce(&mut Link) -> R) -> R {
-        let mut links = self.0.lock();
+        let mut links = self.links.lock();
         act(links.entry(ends).or_default())
     }
 
     fn socket(&self, stream: TcpStream) -> io::Result<Socket> {
         let (a, b) = (stream.local_addr()?.ip(), stream.peer_addr()?.ip());
+        let has_dialled = stream.peer_addr()?.port() == PORT;
         let (read, write) = stream.into_split();
         let ends = (a.min(b), a.max(b));
         let open = Arc::new(Open { links: self.clone(), ends });
-        Ok(Socket::new(Half::new(read, &open), Half::new(write, &open)))
+        let write = Half::new(write, &open);
+        let (Some(wan), Some(this), Some(other)) = (&self.wan, node_at(a), node_at(b)) else {
+            return Ok(Socket::new(Half::new(read, &open), write));
+        };
+        let read = wan.delay(read, other, this, if has_dialled { this } else { other });
+        Ok(Socket::new(Half::new(read, &open), write))
     }
 
     /// Opens the port of the host that this runs on.

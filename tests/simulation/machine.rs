@@ -21,15 +21,18 @@ use tokio::time::sleep;
 
 use crate::clock::{DriftingClock, LeaderTime, Stops};
 use crate::links::{Links, address};
+use crate::wan::{region, region_name};
 
 /// The cluster id of all runs.
 pub(crate) const CLUSTER: &str = "simulated";
+/// The data directory of each node.
+pub(crate) const DIR: &str = "node";
 /// The incarnation of the cluster that the foreign disks come from.
 pub(crate) const FOREIGN: Incarnation = Incarnation { generation: 1, random: 0 };
 /// The oldest build that may run together with this one.
 pub(crate) const OLDER: ClusterVersion = ClusterVersion(ClusterVersion::NEWEST.0 - 2);
 /// Longest time of one operation on a healthy disk, in microseconds.
-const DISK_MAX_US: u64 = 3_000;
+pub(crate) const DISK_MAX_US: u64 = 3_000;
 /// The same on a slow disk.
 const SLOW_DISK_MAX_US: u64 = 300_000;
 
@@ -49,6 +52,8 @@ pub(crate) struct Machine {
     config: Config,
     links: Links,
     disk_max_us: Arc<AtomicU64>,
+    /// The same while no fault makes the disk slow.
+    usual_max_us: AtomicU64,
     /// Asks the node to shut down gracefully.
     stop: Notify,
     running: Mutex<Option<Running>>,
@@ -119,11 +124,12 @@ impl Machine {
             stops: Stops::default(),
             config: Config {
                 address: member(id),
-                region: format!("r{}", id % 3).parse().ok(),
+                region: config.region.clone().or_else(|| region_name(region(id)).parse().ok()),
                 ..config.clone()
             },
             links: links.clone(),
             disk_max_us: Arc::new(AtomicU64::new(DISK_MAX_US)),
+            usual_max_us: AtomicU64::new(DISK_MAX_US),
             stop: Notify::new(),
             running: Mutex::default(),
             ended: Mutex::default(),
@@ -134,8 +140,15 @@ impl Machine {
 
     /// Makes the disk slow, or normal again.
     pub(crate) fn slow_disk(&self, is_slow: bool) {
-        let most = if is_slow { SLOW_DISK_MAX_US } else { DISK_MAX_US };
+        let most =
+            if is_slow { SLOW_DISK_MAX_US } else { self.usual_max_us.load(Ordering::Relaxed) };
         self.disk_max_us.store(most, Ordering::Relaxed);
+    }
+
+    /// Sets the longest time of one operation on the disk, in microseconds.
+    pub(crate) fn set_disk_max_us(&self, most: u64) {
+        self.usual_max_us.store(most, Ordering::Relaxed);
+        self.slow_disk(false);
     }
 
     /// Marks the disk as that of another cluster, or as its own.
@@ -206,7 +219,7 @@ impl Machine {
     }
 
     async fn run(&self) -> Result<(), String> {
-        let dir = PathBuf::from("node");
+        let dir = PathBuf::from(DIR);
         let disk = self.timed_disk();
         let versions = Versions { max: self.max_version().0, ..Versions::CLUSTER };
         let storage = open_as(&disk, &dir, self.id, Some(CLUSTER), versions);

@@ -17,6 +17,8 @@
 //!   while their machine is suspended. Their wall clocks are hours apart at bootstrap.
 //! - *Randomness* is one stream: see `entropy`.
 //! - *Clients* send single commands over frames to any node, and record a history: see `clients`.
+//! - *Regions* are distant in one run of three, or with `--regions` in all: see `wan`. Such a run also
+//!   has uneven disks, clients with a region, and faults of its own.
 //! - *Faults* begin and end on a schedule that is drawn from the seed: see `nemesis`.
 //!
 //! # What is checked
@@ -57,6 +59,7 @@ mod machine;
 mod nemesis;
 mod run;
 mod trace;
+mod wan;
 
 use std::path::PathBuf;
 use std::process::ExitCode;
@@ -88,9 +91,8 @@ struct Args {
     /// Writes the clients' history to this file, as JSON lines.
     #[arg(long, requires = "seed", value_name = "FILE")]
     history: Option<PathBuf>,
-    /// Adds a defect to the simulated machines. The checks must find it.
-    #[arg(long)]
-    defect: Option<Defect>,
+    #[command(flatten)]
+    variant: Variant,
     /// Number of seeds to run.
     #[arg(long, default_value_t = 100, conflicts_with = "minutes")]
     seeds: u64,
@@ -103,6 +105,28 @@ struct Args {
     /// Number of processes at the same time [default: one for each processor].
     #[arg(long)]
     jobs: Option<usize>,
+}
+
+// What decides a run, besides its seed.
+#[derive(Debug, Clone, Copy, clap::Args)]
+struct Variant {
+    /// Gives every run distant regions, instead of one run in three.
+    #[arg(long)]
+    regions: bool,
+    /// Adds a defect to the simulated machines. The checks must find it.
+    #[arg(long)]
+    defect: Option<Defect>,
+}
+
+impl Variant {
+    /// The arguments that repeat a run.
+    fn args(self, seed: u64) -> Vec<String> {
+        let defect = self.defect.and_then(|defect| defect.to_possible_value());
+        let mut args = vec!["--seed".to_owned(), seed.to_string()];
+        args.extend(self.regions.then(|| "--regions".to_owned()));
+        args.extend(defect.map(|defect| format!("--defect={}", defect.get_name())));
+        args
+    }
 }
 
 /// A defect of the simulated machines, to test that the checks find it.
@@ -124,7 +148,7 @@ fn main() -> ExitCode {
         };
         let first = args.from.unwrap_or_else(entropy::unknown);
         let jobs = args.jobs.unwrap_or(processors).max(1);
-        return campaign::run(first, extent, jobs, args.defect).into();
+        return campaign::run(first, extent, jobs, args.variant).into();
     };
     std::thread::spawn(|| {
         std::thread::sleep(HANGS);
@@ -137,7 +161,7 @@ fn main() -> ExitCode {
     }
     entropy::begin(seed);
     // Random state that this thread already has does not depend on the seed: run in a new thread.
-    let run = std::thread::spawn(move || run::run(seed, args.defect, args.trace)).join();
+    let run = std::thread::spawn(move || run::run(seed, args.variant, args.trace)).join();
     let report = run.expect("the simulation itself does not panic");
     if let Some(path) = args.history {
         let file = std::fs::File::create(path).expect("the history can be written");

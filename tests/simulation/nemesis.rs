@@ -21,15 +21,18 @@ use crate::clients::Clients;
 use crate::clock::{BLACKOUT, Stop};
 use crate::invariants::Checker;
 use crate::links::{CLIENTS, LATENCY, Links, host};
-use crate::machine::Machine;
+use crate::machine::{DISK_MAX_US, Machine};
 use crate::trace::Trace;
+use crate::wan::Stall;
 
 mod builds;
 mod foreign;
 mod orders;
+mod regions;
 
 use builds::Upgrade;
 use orders::Membership;
+use regions::Plan;
 
 /// Most faults at the same time.
 const AT_ONCE: usize = 2;
@@ -63,6 +66,12 @@ enum Fault {
     SlowLink {
         a: u64,
         b: u64,
+        ms: u64,
+    },
+    /// A share of the connections that a node has opened to other regions deliver nothing.
+    Stalled {
+        id: u64,
+        share: f64,
         ms: u64,
     },
     SlowDisk(u64),
@@ -104,6 +113,9 @@ pub(crate) struct Nemesis {
     pace_ms: u64,
     membership: Membership,
     upgrade: Upgrade,
+    /// The newest cluster version that the older build knows.
+    older: ClusterVersion,
+    plan: Option<Plan>,
     /// Directions in which messages pass although the link is held.
     open: BTreeSet<(IpAddr, IpAddr)>,
     /// The node whose disk was wiped or put back.
@@ -130,6 +142,7 @@ impl Fault {
             Self::Still(_, Stop::Suspension) => "suspension",
             Self::Still(_, Stop::Blackout) => "blackout",
             Self::SlowLink { .. } => "slow link",
+            Self::Stalled { .. } => "stalled connections",
             Self::SlowDisk(_) => "slow disk",
             Self::FailingDisk(_) => "failing disk",
             Self::FullDisk(_) => "full disk",
@@ -147,8 +160,11 @@ impl Fault {
 
     /// When it ends, if it would else end at `until`.
     fn ends(&self, now: Duration, until: Duration) -> Duration {
-        let is_blackout = matches!(self, Self::Still(_, Stop::Blackout));
-        if is_blackout { until.min(now + BLACKOUT) } else { until }
+        match self {
+            Self::Still(_, Stop::Blackout) => until.min(now + BLACKOUT),
+            Self::Stalled { ms, .. } => now + Duration::from_millis(*ms),
+            _ => until,
+        }
     }
 }
 
@@ -162,8 +178,8 @@ impl Nemesis {
     ) -> Self {
         let mut rng = StdRng::seed_from_u64(seed);
         let members = machines.keys().copied().collect();
-        let is_old =
-            machines.values().any(|machine| machine.max_version() < ClusterVersion::NEWEST);
+        let older = machines.values().map(|machine| machine.max_version()).min();
+        let older = older.expect("there are nodes");
         Self {
             pace_ms: *[300, 1000, 2500].choose(&mut rng).expect("three"),
             rng,
@@ -175,7 +191,9 @@ impl Nemesis {
             active: Vec::new(),
             next: Duration::from_millis(1500),
             membership: Membership { members, ..Membership::default() },
-            upgrade: if is_old { Upgrade::Open } else { Upgrade::Done },
+            upgrade: if older < ClusterVersion::NEWEST { Upgrade::Open } else { Upgrade::Done },
+            older,
+            plan: None,
             open: BTreeSet::new(),
             wiped: None,
             copy: SimulatedDisk::default(),
@@ -223,6 +241,9 @@ impl Nemesis {
             let (_, fault) = self.active.remove(at);
             self.undo(sim, checker, &fault);
         }
+        if let Some(fault) = self.planned(now, checker.early) {
+            self.begin(sim, checker, fault);
+        }
         if now < self.next {
             return;
         }
@@ -232,21 +253,32 @@ impl Nemesis {
         }
         if self.rng.random_range(0..5) == 0 {
             self.order(sim, clients);
-        } else if self.active.len() < AT_ONCE
-            && let Some(fault) = self.draw()
-        {
-            let most = if self.rng.random_range(0..4) == 0 { 4000 } else { 1200 };
-            let until = now + Duration::from_millis(self.rng.random_range(50..most));
-            let until = fault.ends(now, until);
-            self.install(sim, checker, &fault);
-            self.active.push((until, fault));
+        } else if self.active.len() < AT_ONCE {
+            let is_for_regions = self.links.wan.is_some() && self.rng.random_ratio(2, 5);
+            let fault = if is_for_regions { self.draw_for_regions(now) } else { self.draw() };
+            if let Some(fault) = fault {
+                self.begin(sim, checker, fault);
+            }
         }
+    }
+
+    /// Injects a fault for a random time.
+    fn begin(&mut self, sim: &mut Sim<'_>, checker: &mut Checker, fault: Fault) {
+        let now = sim.elapsed();
+        let most = if self.rng.random_range(0..4) == 0 { 4000 } else { 1200 };
+        let until = fault.ends(now, now + Duration::from_millis(self.rng.random_range(50..most)));
+        self.install(sim, checker, &fault);
+        self.active.push((until, fault));
     }
 
     /// Heals all faults.
     pub(crate) fn heal(&mut self, sim: &mut Sim<'_>, checker: &mut Checker) {
         for (_, fault) in std::mem::take(&mut self.active) {
             self.undo(sim, checker, &fault);
+        }
+        if let Some(wan) = &self.links.wan {
+            wan.heal();
+            self.machines.values().for_each(|machine| machine.set_disk_max_us(DISK_MAX_US));
         }
     }
 
@@ -372,6 +404,11 @@ impl Nemesis {
             Fault::SlowLink { a, b, ms } => {
                 sim.set_link_latency(host(*a), host(*b), Duration::from_millis(*ms));
             }
+            Fault::Stalled { id, share, ms } => {
+                let until = sim.elapsed() + Duration::from_millis(*ms);
+                let wan = self.links.wan.as_ref().expect("it is drawn for distant regions");
+                wan.stall(Stall { dialler: *id, share: *share, until });
+            }
             Fault::SlowDisk(id) => self.machines[id].slow_disk(true),
             Fault::FailingDisk(id) => {
                 let writes = self.rng.random_range(0..LAST_WRITES);
@@ -380,6 +417,7 @@ impl Nemesis {
             Fault::FullDisk(id) => self.machines[id].disk.set_free_bytes(0),
             Fault::Wiped(id) => {
                 self.down(sim, checker, &[*id], Loss::All);
+                checker.disk_replaced(*id);
                 self.machines[id].disk.wipe();
                 self.wiped = Some(*id);
                 if *id > self.first || self.rng.random() {
@@ -456,7 +494,7 @@ impl Nemesis {
                 self.restart(sim, *id);
             }
             Fault::PutBack(id) => self.put_back(sim, checker, *id),
-            Fault::Broken(..) => {}
+            Fault::Stalled { .. } | Fault::Broken(..) => {}
         }
     }
 
@@ -483,6 +521,7 @@ impl Nemesis {
             return;
         }
         self.down(sim, checker, &[id], Loss::All);
+        checker.disk_replaced(id);
         self.machines[&id].disk.put_back(&self.copy);
         self.wiped = Some(id);
         self.restart(sim, id);
@@ -526,6 +565,7 @@ impl Nemesis {
             | Fault::OneWay { .. }
             | Fault::Still(..)
             | Fault::SlowLink { .. }
+            | Fault::Stalled { .. }
             | Fault::SlowDisk(_)
             | Fault::FullDisk(_)
             | Fault::PutBack(_)

@@ -7,6 +7,7 @@ use std::time::Duration;
 use tenure_state_machine::ClusterVersion;
 
 use rand::rngs::StdRng;
+use rand::seq::IndexedRandom as _;
 use rand::{RngExt as _, SeedableRng as _};
 use serde_json::{Value, json};
 use tenure_api::NodeRole;
@@ -15,13 +16,14 @@ use tenure_checkers::history::Event;
 use tenure_network::{Config, JoinMode, Slots};
 use turmoil::Sim;
 
-use crate::Defect;
 use crate::clients::Clients;
 use crate::invariants::Checker;
 use crate::links::{CLIENTS, LATENCY, Links, host};
-use crate::machine::{Machine, OLDER, member};
+use crate::machine::{DISK_MAX_US, Machine, OLDER, member};
 use crate::nemesis::Nemesis;
 use crate::trace::Trace;
+use crate::wan::Wan;
+use crate::{Defect, Variant};
 
 /// How long load and faults last.
 const LOAD: Duration = Duration::from_secs(10);
@@ -41,6 +43,31 @@ const SLOTS: Slots =
 const DRIFT: f64 = 0.09;
 /// The speed of the clock with [`Defect::WildClock`].
 const WILD: f64 = 1.5;
+
+/// With distant regions, each disk has one of these as its longest time of an operation, in
+/// microseconds.
+const UNEVEN_DISKS_US: [u64; 4] = [DISK_MAX_US, DISK_MAX_US, 30_000, 100_000];
+
+/// Where the nodes of a run are.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Spread {
+    OneRegion,
+    /// In three regions, with the links of a local network.
+    Close,
+    /// In three regions, with delays and losses: see `wan`.
+    Distant,
+}
+
+impl Spread {
+    fn of(seed: u64, variant: Variant) -> Self {
+        match seed % 9 {
+            _ if variant.regions => Self::Distant,
+            0 | 3 | 6 => Self::Distant,
+            1 => Self::OneRegion,
+            _ => Self::Close,
+        }
+    }
+}
 
 /// The result of a run.
 pub(crate) struct Report {
@@ -72,14 +99,15 @@ struct Run {
     wrong: Vec<String>,
     is_over: bool,
     links: Links,
+    spread: Spread,
 }
 
 /// Runs a seed.
-pub(crate) fn run(seed: u64, defect: Option<Defect>, shows: bool) -> Report {
+pub(crate) fn run(seed: u64, variant: Variant, shows: bool) -> Report {
     std::panic::set_hook(Box::new(|panic| {
         PANICS.lock().push(panic.to_string());
     }));
-    let mut run = Run::new(seed, defect, shows);
+    let mut run = Run::new(seed, variant, shows);
     run.load();
     if let Some((leader, members)) = run.settle() {
         if seed.is_multiple_of(REST_EVERY) {
@@ -91,11 +119,14 @@ pub(crate) fn run(seed: u64, defect: Option<Defect>, shows: bool) -> Report {
     run.judge(seed)
 }
 
-fn config(rng: &mut StdRng) -> Config {
+fn config(spread: Spread, rng: &mut StdRng) -> Config {
+    let timing_ms = if spread == Spread::Distant { [100, 300, 600] } else { [50, 250, 500] };
+    let [heartbeat, election_min, election_max] = timing_ms.map(Duration::from_millis);
     Config {
-        heartbeat: Duration::from_millis(50),
-        election_min: Duration::from_millis(250),
-        election_max: Duration::from_millis(500),
+        region: "only".parse().ok().filter(|_| spread == Spread::OneRegion),
+        heartbeat,
+        election_min,
+        election_max,
         purge_interval: Duration::from_millis(rng.random_range(50..400)),
         snapshot_entries: rng.random_range(10..120),
         request_timeout: Duration::from_millis(rng.random_range(500..3000)),
@@ -107,7 +138,9 @@ fn config(rng: &mut StdRng) -> Config {
 }
 
 impl Run {
-    fn new(seed: u64, defect: Option<Defect>, shows: bool) -> Self {
+    fn new(seed: u64, variant: Variant, shows: bool) -> Self {
+        let (spread, defect) = (Spread::of(seed, variant), variant.defect);
+        let is_distant = spread == Spread::Distant;
         let mut rng = StdRng::seed_from_u64(seed);
         let mut sim = turmoil::Builder::new();
         sim.rng_seed(seed)
@@ -119,19 +152,27 @@ impl Run {
             .enable_random_order();
         let mut sim = sim.build();
         let trace = Trace::new(shows);
-        let config = config(&mut rng);
-        let ids: Vec<u64> = (1..=if rng.random_range(0..4) == 0 { 5 } else { 3 }).collect();
+        let config = config(spread, &mut rng);
+        let has_five = rng.random_range(0..4) == 0 || is_distant && rng.random_ratio(1, 4);
+        let ids: Vec<u64> = (1..=if has_five { 5 } else { 3 }).collect();
         let first: BTreeMap<_, _> = ids.iter().map(|id| (*id, member(*id))).collect();
         let drift = if rng.random() { DRIFT } else { 0.0 };
         let is_old = rng.random_range(0..3) == 0;
-        let max_version = if is_old { OLDER } else { ClusterVersion::NEWEST };
-        let (links, mut machines) = (Links::default(), BTreeMap::new());
+        let older = ClusterVersion(OLDER.0 + u16::from(is_distant && rng.random()));
+        let links = Links::new(is_distant.then(|| Wan::new(&mut rng)));
+        let mut machines = BTreeMap::new();
         for id in &ids {
+            // Distant regions are in the middle of their upgrade.
+            let is_new = !is_old || is_distant && rng.random_ratio(2, 3);
+            let max_version = if is_new { ClusterVersion::NEWEST } else { older };
             let is_wild = defect == Some(Defect::WildClock) && *id == 1;
             let speed = if is_wild { WILD } else { 1.0 + drift * rng.random_range(-1.0..1.0) };
             let mode = JoinMode::Bootstrap(first.clone());
             let machine = Arc::new(Machine::new(*id, speed, &config, &links, mode, max_version));
             machine.disk.lie_about_syncs(defect == Some(Defect::LyingDisks));
+            if is_distant {
+                machine.set_disk_max_us(*UNEVEN_DISKS_US.choose(&mut rng).expect("four"));
+            }
             machines.insert(*id, Arc::clone(&machine));
             sim.host(host(*id), move || Arc::clone(&machine).main());
         }
@@ -139,7 +180,8 @@ impl Run {
         sim.client(CLIENTS, clients.clone().main(rng.random()));
         let checker = Checker::new(drift, first.len() as u64, config.local_replay);
         let nemesis = Nemesis::new(machines, config, links.clone(), trace.clone(), rng.random());
-        Self { sim, trace, clients, nemesis, checker, wrong: Vec::new(), is_over: false, links }
+        let wrong = Vec::new();
+        Self { sim, trace, clients, nemesis, checker, wrong, is_over: false, links, spread }
     }
 
     /// Runs one step of the simulation and all checks. Returns false if anything was wrong.
@@ -268,8 +310,10 @@ impl Run {
         let events = self.clients.events();
         let mut seen = floors::seen(&events);
         if self.wrong.is_empty() {
+            self.checker.check_answers(&self.clients.exchanges());
             self.checker.check_history(&events);
             let judgement = tenure_checkers::judge(&events);
+            self.wrong.append(&mut self.checker.wrong);
             let found = judgement.violations.iter().map(|violation| {
                 format!("{} ({}): {}", violation.kind.name(), violation.checker, violation.text)
             });
@@ -279,6 +323,10 @@ impl Run {
         }
         self.wrong.append(&mut self.checker.wrong);
         self.wrong.extend(self.clients.wrong());
+        if self.spread == Spread::OneRegion && self.checker.seen.of("early commits") > 0 {
+            self.wrong.push("a follower knew of a commit before its leader, in one region".into());
+        }
+        seen.count("runs with distant regions", u64::from(self.spread == Spread::Distant));
         for (what, times) in self.clients.seen() {
             seen.count(what, times);
         }

@@ -48,8 +48,7 @@ fn is_found(defect: &str, word: &str) {
 
 #[test]
 fn disks_that_lie_are_found() {
-    // Its peers know that it has acknowledged more than it has.
-    is_found("lying-disks", "lost its data");
+    is_found("lying-disks", "SIM12");
 }
 
 #[test]

@@ -6,7 +6,6 @@ use tenure_api::frame::Change;
 use tenure_state_machine::ClusterVersion;
 
 use crate::clients::Clients;
-use crate::machine::OLDER;
 
 use super::Nemesis;
 
@@ -29,7 +28,7 @@ impl Nemesis {
             Upgrade::Open => self.rng.random_range(0..4) > 0,
             Upgrade::Asked => true,
         };
-        let max_version = if is_new { ClusterVersion::NEWEST } else { OLDER };
+        let max_version = if is_new { ClusterVersion::NEWEST } else { self.older };
         let machine = &self.machines[&id];
         if machine.max_version() != max_version {
             machine.set_max_version(max_version);
