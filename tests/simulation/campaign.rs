@@ -14,7 +14,7 @@ use crate::Variant;
 const PROGRESS: Duration = Duration::from_secs(10);
 /// Minimum counts for each 100 seeds, summed over all runs. Below them the campaign has tested too
 /// little.
-const FLOORS: [(&str, u64); 40] = [
+const FLOORS: [(&str, u64); 43] = [
     ("abandons", 120),
     ("actions of the client", 500),
     ("blackout", 5),
@@ -22,10 +22,13 @@ const FLOORS: [(&str, u64); 40] = [
     ("broken connections", 20),
     ("completions", 500),
     ("disk put back", 3),
+    ("early answers", 500),
+    ("early commits", 500),
     ("expiries", 1000),
     ("extensions", 1000),
     ("fail-overs", 150),
     ("failing disk", 50),
+    ("faults after an early commit", 5),
     ("foreign disk", 10),
     ("foreign disk refused", 5),
     ("full disk", 10),

@@ -63,6 +63,8 @@ pub(crate) struct Machine {
     is_foreign: AtomicBool,
     /// The newest cluster version that the build knows.
     max_version: AtomicU16,
+    /// The early answers of all its processes.
+    early_answers: AtomicU64,
 }
 
 /// The parts of a running node that the checks read.
@@ -135,6 +137,7 @@ impl Machine {
             ended: Mutex::default(),
             is_foreign: AtomicBool::new(false),
             max_version: AtomicU16::new(max_version.0),
+            early_answers: AtomicU64::new(0),
         }
     }
 
@@ -173,6 +176,11 @@ impl Machine {
     /// Sets how the node enters the cluster at its next start.
     pub(crate) fn set_join_mode(&self, mode: JoinMode) {
         *self.mode.lock() = mode;
+    }
+
+    /// How many requests its node has answered early, over all restarts.
+    pub(crate) fn early_answers(&self) -> u64 {
+        self.early_answers.load(Ordering::Relaxed)
     }
 
     /// The node, if it runs.
@@ -258,7 +266,7 @@ impl Machine {
         tokio::select! {
             biased;
             why = node.failed() => Err(why),
-            () = self.publish_time(&node) => Ok(()),
+            () = self.publish(&node) => Ok(()),
             () = self.stop.notified() => {
                 self.hide();
                 if let Some(node) = Arc::into_inner(node) {
@@ -270,9 +278,11 @@ impl Machine {
     }
 
     /// Publishes what the node knows of cluster time, because its clock can only be read on its own
-    /// host. Never returns.
-    async fn publish_time(&self, node: &Node) {
+    /// host, and counts its early answers. Never returns.
+    async fn publish(&self, node: &Node) {
+        let before = self.early_answers();
         loop {
+            self.early_answers.store(before + node.early_answers(), Ordering::Relaxed);
             let at = turmoil::sim_elapsed().expect("a node runs on a host");
             let leader_time =
                 node.present().map(|(term, ms)| LeaderTime { term, ms, at, speed: self.speed });

@@ -323,7 +323,10 @@ impl Run {
         }
         self.wrong.append(&mut self.checker.wrong);
         self.wrong.extend(self.clients.wrong());
-        if self.spread == Spread::OneRegion && self.checker.seen.of("early commits") > 0 {
+        let machines = self.nemesis.machines.values();
+        seen.count("early answers", machines.map(|machine| machine.early_answers()).sum());
+        let early = seen.of("early answers") + self.checker.seen.of("early commits");
+        if self.spread == Spread::OneRegion && early > 0 {
             self.wrong.push("a follower knew of a commit before its leader, in one region".into());
         }
         seen.count("runs with distant regions", u64::from(self.spread == Spread::Distant));
