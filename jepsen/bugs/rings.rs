@@ -51,9 +51,11 @@ const VERSIONS: Ring = Ring::Fixed(
 );
 /// The seeds are fixed, so each try is the same.
 const SIMULATION: Ring = Ring::Fixed("tenure-simulation", "simulation", "some_seeds_are_right");
+const REGIONS: Ring =
+    Ring::Fixed("tenure-simulation", "simulation", "many_seeds_with_regions_are_right");
 
 /// All seeded bugs.
-pub(crate) const BUGS: [Bug; 49] = [
+pub(crate) const BUGS: [Bug; 57] = [
     Bug {
         number: 1,
         name: "get-without-read-index",
@@ -391,6 +393,14 @@ pub(crate) const BUGS: [Bug; 49] = [
             "time::entries_that_were_never_acknowledged_bring_the_leaders_time_too",
         )],
     },
+    Bug { number: 50, name: "leader-not-synced", rings: &[REGIONS] },
+    Bug { number: 51, name: "pair-is-enough", rings: &[REGIONS] },
+    Bug { number: 52, name: "old-members", rings: &[REGIONS] },
+    Bug { number: 53, name: "voter-not-synced", rings: &[REGIONS] },
+    Bug { number: 54, name: "offer-of-old-term", rings: &[REGIONS] },
+    Bug { number: 55, name: "read-ignores-offers", rings: &[REGIONS] },
+    Bug { number: 56, name: "place-without-term", rings: &[REGIONS] },
+    Bug { number: 57, name: "match-by-content", rings: &[REGIONS] },
 ];
 
 impl Ring {

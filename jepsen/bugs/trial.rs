@@ -130,7 +130,8 @@ impl Programs {
                     io::Error::other(format!("no test {target} of {package} was built"))
                 })?;
                 let mut command = Command::new(program);
-                command.args(["--exact", test, "--test-threads=1"]).current_dir(directory);
+                command.args(["--exact", test, "--include-ignored", "--test-threads=1"]);
+                command.current_dir(directory);
                 command.env("TENURE_SEED", seed.to_string());
                 Ok(command)
             }

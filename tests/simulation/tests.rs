@@ -29,12 +29,23 @@ fn the_same_seed_is_the_same_run_and_another_one_is_another() {
     assert!(first[0] != first[1] && first[1] != first[2], "{first:?}");
 }
 
+#[track_caller]
+fn are_right(args: &[&str]) {
+    let output = simulate(args);
+    let stderr = String::from_utf8_lossy(&output.stderr);
+    // 2 means tested too little: a few seeds may miss some events.
+    assert!(matches!(output.status.code(), Some(0 | 2)), "{stderr}{}", stdout(&output));
+}
+
 #[test]
 fn some_seeds_are_right() {
-    let output = simulate(&["--from", "100", "--seeds", "30"]);
-    let stderr = String::from_utf8_lossy(&output.stderr);
-    // 2 means tested too little: 30 seeds may miss some events.
-    assert!(matches!(output.status.code(), Some(0 | 2)), "{stderr}{}", stdout(&output));
+    are_right(&["--from", "100", "--seeds", "30"]);
+}
+
+#[test]
+#[ignore = "takes minutes: jepsen/matrix runs it"]
+fn many_seeds_with_regions_are_right() {
+    are_right(&["--regions", "--from", "1", "--seeds", "100"]);
 }
 
 /// Fails unless a few seeds find the defect and their messages contain `word`.
