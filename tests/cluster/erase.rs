@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use futures_util::FutureExt as _;
 use serde_json::{Value, json};
-use tenure_api::erase::{EraseRequest, EraseWhat};
+use tenure_api::erase::{EraseFrom, EraseRequest, EraseWhat};
 use tenure_api::frame::{Ask, Reply};
 use tenure_state_machine::{Command, Complete, Token};
 use tenure_tests::{Cluster, End, Http, acquire, complete, eventually, extend, name, token_of};
@@ -102,6 +102,28 @@ async fn a_large_erase_takes_several_requests_and_keeps_what_runs_or_came_later(
     let caller = cluster.leader_caller().await;
     let extended = caller.command(extend("old-10", tokens[10], 60_000)).await.unwrap();
     assert!(format!("{extended:?}").contains("Extended"), "{extended:?}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_erase_of_one_key_keeps_a_result_from_after_its_beginning() {
+    let cluster = Cluster::start(1).await;
+    let tokens = fill(&cluster, ["a", "ab"].map(str::to_owned).into_iter(), |at| at == 1).await;
+    let caller = cluster.leader_caller().await;
+    let erase = async |key: &str, began_ms: Option<u64>| {
+        let from = began_ms.map(|began_ms| EraseFrom::timed(began_ms, String::new()));
+        let what = EraseWhat::Record(name(key));
+        let request = EraseRequest { what, in_progress: false, from, not_after_ms: None };
+        let reply = caller.ask(Ask::Erase(request)).await.unwrap();
+        let Reply::Erased(erased) = reply else { panic!("{reply:?}") };
+        (erased.deleted, erased.kept, erased.at.now_ms)
+    };
+    let now_ms = async || erase("none", None).await.2;
+    let began_ms = now_ms().await;
+    eventually("the clock goes on", async || (now_ms().await > began_ms).then_some(())).await;
+    caller.command(complete("a", tokens[0])).await.unwrap();
+    assert!(matches!(erase("a", Some(began_ms)).await, (0, 1, _)));
+    assert!(matches!(erase("a", Some(now_ms().await)).await, (1, 0, _)));
+    assert!(matches!(erase("ab", Some(began_ms)).await, (1, 0, _)));
 }
 
 #[tokio::test(flavor = "multi_thread")]

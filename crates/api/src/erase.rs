@@ -24,7 +24,7 @@ pub struct EraseRequest {
     pub what: EraseWhat,
     /// Whether to delete IN_PROGRESS records, too. Their holders then lose their leases.
     pub in_progress: bool,
-    /// Where an earlier request has ended. None for the first one.
+    /// Where an earlier request has ended. The first one has None, or only says when the erase began.
     pub from: Option<EraseFrom>,
     /// After this moment of cluster time nothing is deleted, in milliseconds.
     pub not_after_ms: Option<u64>,
@@ -109,10 +109,10 @@ impl EraseRequest {
             }
         }
         match (&self.what, &self.from) {
+            (_, Some(from)) if from.after.is_empty() && from.began_ms().is_some() => Ok(()),
             (EraseWhat::Record(_), Some(_)) => {
                 Err(Invalid::argument("page_token", "must not be given with a key"))
             }
-            (_, Some(from)) if from.after.is_empty() && from.began_ms().is_some() => Ok(()),
             (EraseWhat::Keys { scope, .. }, Some(from)) => Name::new(scope, &from.after)
                 .map(drop)
                 .map_err(|_| Invalid::argument("page_token", "must be of an erase before")),

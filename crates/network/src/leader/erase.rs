@@ -86,10 +86,14 @@ pub(crate) async fn run(
     request: &EraseRequest,
     deadline: Instant,
 ) -> Outcome<Reply> {
+    // E1: the entry for one record cannot say when the erase began.
+    let began_earlier = request.from.is_some() && leader.state.version() >= EraseMany::SINCE;
     let done = match &request.what {
-        EraseWhat::Record(name) => leader.erase_one(request, name, deadline).await?,
-        EraseWhat::Keys { scope, prefix } => {
-            leader.erase_many(request, (scope, prefix), deadline).await?
+        EraseWhat::Record(name) if !began_earlier => {
+            leader.erase_one(request, name, deadline).await?
+        }
+        EraseWhat::Record(_) | EraseWhat::Keys { .. } => {
+            leader.erase_many(request, deadline).await?
         }
     };
     let mut erased = match done {
@@ -124,12 +128,7 @@ impl LeaderService {
         Ok(Ok(Erased { deleted, kept, next: None, pending: Vec::new(), at }))
     }
 
-    async fn erase_many(
-        &self,
-        request: &EraseRequest,
-        keys: (&str, &str),
-        deadline: Instant,
-    ) -> Outcome<Done> {
+    async fn erase_many(&self, request: &EraseRequest, deadline: Instant) -> Outcome<Done> {
         self.check_needs(EraseMany::SINCE)?;
         // Whatever was acknowledged before the request is in the state that is read now.
         self.read_index(deadline).await?;
@@ -149,7 +148,7 @@ impl LeaderService {
         let mut progress = Progress { began, after, erased };
         let until = deadline - deadline.saturating_duration_since(Instant::now()) / 3;
         let before = progress.after.clone();
-        let ended = self.erase_until(request, keys, &mut progress, until, deadline).await;
+        let ended = self.erase_until(request, &mut progress, until, deadline).await;
         let Progress { after, mut erased, .. } = progress;
         match ended {
             Ok(true) => Ok(Ok(erased)),
@@ -171,13 +170,12 @@ impl LeaderService {
     async fn erase_until(
         &self,
         request: &EraseRequest,
-        keys: (&str, &str),
         progress: &mut Progress,
         until: Instant,
         deadline: Instant,
     ) -> Result<bool, End> {
         loop {
-            let (found, next) = self.find_to_erase(keys, progress).await?;
+            let (found, next) = self.find_to_erase(&request.what, progress).await?;
             for part in found.chunks(PART) {
                 if Instant::now() >= until {
                     return Ok(false);
@@ -189,15 +187,20 @@ impl LeaderService {
         }
     }
 
-    /// The next records that were there when the erase began, their states then, and where to look for more. `keys` are
-    /// a scope and a prefix.
+    /// The next records that were there when the erase began, their states then, and where to look
+    /// for more.
     async fn find_to_erase(
         &self,
-        (scope, prefix): (&str, &str),
+        what: &EraseWhat,
         progress: &Progress,
     ) -> Outcome<(Vec<(Name, Phase)>, Option<Name>)> {
+        // A key comes before all others that begin with it.
+        let (prefix, only) = match what {
+            EraseWhat::Record(name) => (name.key(), Some(name.clone())),
+            EraseWhat::Keys { prefix, .. } => (prefix.as_str(), None),
+        };
         let stored = |key: &str| {
-            let mut stored = Name::scope_prefix(scope);
+            let mut stored = Name::scope_prefix(what.scope());
             stored.extend_from_slice(key.as_bytes());
             stored
         };
@@ -216,8 +219,9 @@ impl LeaderService {
             })?;
             let records = records
                 .into_iter()
+                .filter(|(name, _)| only.as_ref().is_none_or(|only| only == name))
                 .filter_map(|(name, record)| Some((name, began.phase_of(&record)?)));
-            Ok((records.collect(), next))
+            Ok((records.collect(), next.filter(|_| only.is_none())))
         });
         Ok(found.await?)
     }

@@ -131,9 +131,7 @@ impl Erase {
             return Ok(shown.map(|()| output::exit(USAGE)));
         }
         // The erase begins before the count: an action that ends meanwhile keeps its result.
-        if let EraseWhat::Keys { .. } = request.what {
-            request.from = Some(EraseFrom::timed(lister.now_ms, String::new()));
-        }
+        request.from = Some(EraseFrom::timed(lister.now_ms, String::new()));
         let erased = match erase(&client, request.clone(), Some(count)).await {
             // An earlier build cannot be told the beginning.
             Err(Failure::Erase(CallError::Refused(Refusal::InvalidArgument { .. }))) => {
