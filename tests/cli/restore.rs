@@ -368,7 +368,7 @@ fn a_scrub_leaves_no_erased_byte_on_any_member_that_answers() {
         run(&[&["erase", "mail", "--prefix", "alice/"][..], &flags].concat())
     };
     let (code, erased, err) = erase("3");
-    assert_eq!((code, &erased["not_scrubbed"]), (0, &json!([away])), "{erased} {err}");
+    assert_eq!((code, &erased["not_scrubbed"]), (8, &json!([away])), "{erased} {err}");
     assert!(err.contains(&format!("node {away} may still have the bytes")), "{err}");
     for node in cluster.nodes() {
         for secret in secrets {

@@ -6,7 +6,7 @@ use std::str::FromStr;
 use serde_json::json;
 use tenure_api::erase::{EraseFrom, EraseRequest, EraseWhat, Erased};
 use tenure_api::frame::{List, PAGE_MAX, Reply};
-use tenure_api::{Listed, Refusal, Response, ViewState};
+use tenure_api::{Code, Listed, Refusal, Response, ViewState};
 use tenure_client::{CallError, Client};
 use tenure_state_machine::{Invalid, Name};
 
@@ -53,8 +53,8 @@ pub(crate) struct Erase {
     /// How many records will be deleted; for a scope in use, a range: 900..1100
     #[arg(long, value_name = "N")]
     expect: Option<Expect>,
-    /// Then wait until no file of any member that answers has the bytes of erased records. Each
-    /// member rewrites its whole state. Needs the verb `operate`
+    /// Then wait until no file of any member has the bytes of erased records; fail if one is away.
+    /// Each member rewrites its whole state. Needs the verb `operate`
     #[arg(long)]
     scrub: bool,
     #[command(flatten)]
@@ -149,7 +149,7 @@ impl Erase {
     }
 }
 
-/// Prints the answer to an erase with what became of each member. Only one that is away is no failure.
+/// Prints the answer to an erase with what became of each member. Fails unless all are scrubbed.
 fn report_scrub(
     format: Format,
     erased: &Response,
@@ -175,13 +175,15 @@ fn report_scrub(
     for error in &members.errors {
         say(format_args!("tenure: {error:#}"));
     }
-    if !members.not_scrubbed.is_empty() {
-        say(format_args!(
-            "tenure: node {} may still have the bytes: scrub again when it is back",
-            listed(&members.not_scrubbed)
-        ));
+    if members.not_scrubbed.is_empty() {
+        return Ok(ExitCode::SUCCESS);
     }
-    Ok(members.errors.first().map_or(ExitCode::SUCCESS, |error| output::exit(exit_code_of(error))))
+    say(format_args!(
+        "tenure: the records are erased, but node {} may still have the bytes: scrub again later, \
+         with --expect 0",
+        listed(&members.not_scrubbed)
+    ));
+    Ok(output::exit(members.errors.first().map_or(Code::NoLeader.row().exit, exit_code_of)))
 }
 
 fn listed(ids: &[u64]) -> String {
