@@ -9,7 +9,6 @@ use std::process::ExitCode;
 use std::time::Duration;
 
 use anyhow::{Context as _, anyhow, ensure};
-use hyper::Method;
 use serde_json::json;
 use tempfile::NamedTempFile;
 use tenure_api::{ClusterStatus, Code, MemberRole, SILENT_MS};
@@ -17,6 +16,7 @@ use tenure_state_machine::{Name, State};
 use tenure_storage::backup::{Reader, Summary};
 
 use super::access::{Access, Keys};
+use super::current::without_majority;
 use super::http;
 use super::input::{List, list};
 use super::members::{Refused, by_leader, exit_code_of, status};
@@ -24,8 +24,6 @@ use super::output::{self, Format, Progress, say};
 
 /// A node is left if it is silent for so long. It may first have to write a snapshot.
 const SILENCE: Duration = Duration::from_secs(120);
-/// Time for a read. A node refuses it sooner.
-const READ: Duration = Duration::from_secs(15);
 /// The file name that means standard input or output.
 const STREAM: &str = "-";
 /// The number of bytes between two progress reports.
@@ -329,6 +327,7 @@ async fn fetch(
         let nodes = nodes(endpoint, keys, is_stale).await;
         let nodes = nodes.map_err(|error| errors.push(error)).unwrap_or_default();
         for node in nodes.into_iter().filter(|node| tried.insert(node.clone())) {
+            // A node of an earlier build would send its old state.
             if !is_stale && let Some(problem) = without_majority(&client, &node).await {
                 errors.push(Refused { node, problem }.into());
                 continue;
@@ -342,15 +341,6 @@ async fn fetch(
     // A refusal says more than a node that is down.
     let error = errors.into_iter().max_by_key(|error| error.is::<Refused>());
     Ok(Err(error.unwrap_or_else(|| anyhow!("no endpoint is given"))))
-}
-
-/// The refusal of a node that cannot read linearizably. A node of an earlier build would send its old
-/// state as a backup then. Any other failure is left to the download.
-async fn without_majority(client: &http::Client, node: &str) -> Option<http::Answer> {
-    // No record has this name. Any node could replay a COMPLETE one.
-    let path = format!("/v1/scopes/any/keys/{:032x}", rand::random::<u128>());
-    let answer = client.request(node, Method::GET, &path, None, READ).await.ok()?;
-    (answer.status == 503).then_some(answer)
 }
 
 /// Writes the backup of one node, or nothing. The errors are those of [`fetch`].

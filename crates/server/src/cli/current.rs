@@ -1,17 +1,36 @@
-//! Listings that have everything that was acknowledged. A node lists its own state, which may be old.
+//! Makes sure that a listing or a backup has everything that was acknowledged. A node gives them from
+//! its own state, which may be old.
 
 use std::time::Duration;
 
+use hyper::Method;
 use tenure_api::frame::{Consistency, List, Records};
 use tenure_api::{Listed, Refusal, View};
 use tenure_client::{CallError, Client, Config};
 use tenure_state_machine::{At, Name};
 use tokio::time::{Instant, sleep};
 
+use super::http;
 use super::reply::Failure;
 
 /// Pause before a node is asked again that is behind.
 const BEHIND: Duration = Duration::from_millis(20);
+/// Time for a read. A node refuses it sooner.
+const READ: Duration = Duration::from_secs(15);
+
+/// A scope and key that no record has. Only a majority can say so, where any node could replay a
+/// COMPLETE record by itself.
+fn unused_name() -> (&'static str, String) {
+    ("any", format!("{:032x}", rand::random::<u128>()))
+}
+
+/// The refusal of a node that cannot read linearizably. None after any other answer or failure.
+pub(super) async fn without_majority(client: &http::Client, node: &str) -> Option<http::Answer> {
+    let (scope, key) = unused_name();
+    let path = format!("/v1/scopes/{scope}/keys/{key}");
+    let answer = client.request(node, Method::GET, &path, None, READ).await.ok()?;
+    (answer.status == 503).then_some(answer)
+}
 
 /// Records, where the next page starts, and where they were read.
 type Page<R, N> = Result<(Vec<R>, Option<N>, At), Failure>;
@@ -40,9 +59,8 @@ impl<'a> Lister<'a> {
             let first = Records { state: None, older_than_ms: 0, page_size: 1, after: None };
             client.records(first).await?.2
         } else {
-            // No record has this name. Any node could replay a COMPLETE one.
-            let name = Name::new("any", &format!("{:032x}", rand::random::<u128>()))?;
-            client.get(&name, Consistency::Linearizable).await?.1
+            let (scope, key) = unused_name();
+            client.get(&Name::new(scope, &key)?, Consistency::Linearizable).await?.1
         };
         Ok(Self { client, index: at.index, now_ms: at.now_ms, limit: config.timeout })
     }
