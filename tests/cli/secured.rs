@@ -489,6 +489,16 @@ sign() {
 fn a_start_a_reload_and_the_doctor_refuse_a_certificate_of_another_ca_for_the_same_reason() {
     let machines = with_own_ca();
     let config = "--config ../10.0.0.1/node-1/tenure.toml";
+    // Clients may dial each name of a certificate that is taken.
+    let names = "'IP:127.0.0.1,DNS:lb.example,DNS:*.pods.example'";
+    machines
+        .run(&format!("{SIGN}sign ../10.0.0.1/node-1/node.crt 9 {names} serverAuth,clientAuth"));
+    machines.reload();
+    for (host, status) in [("LB.example", 200), ("a.pods.example", 200), ("a.b.pods.example", 403)]
+    {
+        let answer = machines.curl(1, "/v1/cluster", &format!("{ADMIN} -H 'Host: {host}'"));
+        assert_eq!(answer.unwrap().0, status, "{host}");
+    }
     for (certificate, reason, exits) in [
         ("9 IP:127.0.0.1 serverAuth", "the certificate lacks clientAuth", true),
         ("9 DNS:other.example serverAuth,clientAuth", "is not valid for 127.0.0.1", true),

@@ -99,6 +99,11 @@ impl Security {
         }
     }
 
+    /// Whether the node's certificate is for this DNS name.
+    pub(crate) fn has_name(&self, host: &str) -> bool {
+        matches!(self, Self::Secured { tls, .. } if tls.has_name(host))
+    }
+
     /// Makes the connections to other nodes, over those of `net`.
     pub(crate) fn dialler(&self, net: Arc<dyn Dialler>) -> Arc<dyn Dialler> {
         match self {

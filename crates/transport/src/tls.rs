@@ -220,6 +220,17 @@ impl NodeTls {
         self.live().chain.clone()
     }
 
+    /// Whether the certificate in use has this DNS name, or a wildcard for it.
+    #[must_use]
+    pub fn has_name(&self, host: &str) -> bool {
+        let parent = host.split_once('.').map(|(_, parent)| parent);
+        let fits = |name: &String| match name.strip_prefix("*.") {
+            Some(name) => parent.is_some_and(|parent| parent.eq_ignore_ascii_case(name)),
+            None => name.eq_ignore_ascii_case(host),
+        };
+        self.live().chain.first().is_some_and(|own| own.facts.dns_names.iter().any(fits))
+    }
+
     /// Until when the certificates in use are valid.
     #[must_use]
     pub fn not_after(&self) -> NotAfter {

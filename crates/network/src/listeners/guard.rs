@@ -64,7 +64,11 @@ impl Origin {
 /// and the region of this node to each answer.
 pub(crate) async fn guard(app: &App, request: Request, next: &Routes) -> AxumResponse {
     let span = Origin::noted(request.extensions()).span;
-    let detail = forbidden(request.headers(), &app.config.hosts).or_else(|| other_site(&request));
+    let is_known = |name: &str| {
+        app.config.hosts.iter().any(|known| known.eq_ignore_ascii_case(name))
+            || app.security.has_name(name)
+    };
+    let detail = forbidden(request.headers(), is_known).or_else(|| other_site(&request));
     let mut response = match detail {
         // Load balancers send any Host. The answer has no data, and does not name the leader then.
         Some(_) if ["/livez", "/readyz"].contains(&request.uri().path()) => {
@@ -139,10 +143,10 @@ async fn discard(request: Request) {
 /// of the page and the `Host` that the page has called. A page of another site has another origin.
 /// If it has pointed its own host name at this node (DNS rebinding), that name is not one of this
 /// node's hosts. A request without a `Host` is not a browser's.
-fn forbidden(headers: &HeaderMap, hosts: &[String]) -> Option<&'static str> {
+fn forbidden(headers: &HeaderMap, is_known: impl Fn(&str) -> bool) -> Option<&'static str> {
     let host = headers.get(HOST).and_then(|host| host.to_str().ok());
-    if headers.contains_key(HOST) && !host.is_some_and(|host| is_own_host(host, hosts)) {
-        return Some("the Host is no IP address, not localhost, and not configured");
+    if headers.contains_key(HOST) && !host.is_some_and(|host| is_own_host(host, is_known)) {
+        return Some("the Host is no IP address, not localhost, and not configured in --hosts");
     }
     let origin = headers.get(ORIGIN)?;
     let own = host.zip(origin.to_str().ok()).is_some_and(|(host, origin)| {
@@ -162,14 +166,15 @@ fn other_site(request: &Request) -> Option<&'static str> {
         .then_some("Sec-Fetch-Site says that a page of another origin has sent the request")
 }
 
-fn is_own_host(host: &str, hosts: &[String]) -> bool {
+fn is_own_host(host: &str, is_known: impl Fn(&str) -> bool) -> bool {
     let name = match host.strip_prefix('[') {
         Some(rest) => rest.split(']').next().unwrap_or_default(),
         None => host.rsplit_once(':').map_or(host, |(name, _)| name),
     };
     name.parse::<IpAddr>().is_ok()
         || name.eq_ignore_ascii_case("localhost")
-        || hosts.iter().any(|known| known.eq_ignore_ascii_case(name))
+        || is_known(name)
+        || name.strip_suffix('.').is_some_and(is_known)
 }
 
 #[cfg(test)]
@@ -187,20 +192,21 @@ mod tests {
 
     #[test]
     fn a_web_page_of_another_origin_cannot_use_a_node() {
-        let hosts = ["tenure.internal".to_owned()];
-        let allowed = |host: &str, origin| forbidden(&headers(host, origin), &hosts).is_none();
+        let is_known = |name: &str| name.eq_ignore_ascii_case("tenure.internal");
+        let allowed = |host: &str, origin| forbidden(&headers(host, origin), is_known).is_none();
         assert!(allowed("127.0.0.1:7601", None));
         assert!(allowed("[::1]:7601", None));
         assert!(allowed("localhost", None));
         assert!(allowed("Tenure.Internal:80", None));
+        assert!(allowed("tenure.internal.:80", None));
         assert!(allowed("127.0.0.1:7601", Some("http://127.0.0.1:7601")));
         assert!(!allowed("127.0.0.1:7601", Some("http://127.0.0.1:8000")));
         assert!(!allowed("127.0.0.1:7601", Some("null")));
         assert!(!allowed("evil.example:7601", None));
         assert!(!allowed("127.0.0.1.evil.example", None));
         let mut no_host = HeaderMap::new();
-        assert!(forbidden(&no_host, &hosts).is_none());
+        assert!(forbidden(&no_host, is_known).is_none());
         no_host.insert(ORIGIN, "http://127.0.0.1:7601".parse().unwrap());
-        assert!(forbidden(&no_host, &hosts).is_some());
+        assert!(forbidden(&no_host, is_known).is_some());
     }
 }

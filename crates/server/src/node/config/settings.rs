@@ -118,8 +118,8 @@ pub(super) struct Settings {
     #[arg(long, env = "TENURE_WORKER_THREADS", value_name = "N")]
     #[serde(alias = "worker-threads")]
     pub(super) worker_threads: Option<usize>,
-    /// Additional host names that HTTP clients may use for this node; IP addresses, localhost and
-    /// the node's own name are always allowed
+    /// Additional host names that HTTP clients may use for this node; IP addresses, localhost, the
+    /// node's own name and those in its certificate are always allowed
     #[arg(long, env = "TENURE_HOSTS", value_name = "NAME,..")]
     #[serde(deserialize_with = "input::texts")]
     pub(super) hosts: Vec<String>,
