@@ -441,6 +441,7 @@ fn certificates_and_the_ca_are_replaced_without_a_failed_request() {
         drop(done);
         assert!(load.join().unwrap() > 10);
     });
+    assert!(!machines.logs().contains(DISTRUSTS), "{}", machines.logs());
     // No node or client accepts the old CA's certificates any more, and the nodes have none.
     fs::write(machines.path("own/cluster/ca.crt"), old).unwrap();
     assert_eq!(machines.curl(1, "/livez", ""), None);
@@ -459,7 +460,18 @@ fn new_certificates_that_do_not_fit_are_refused_and_the_old_ones_stay() {
         machines.log(1).contains("new certificates are refused").then_some(())
     });
     assert_eq!(machines.curl(1, "/livez", "").unwrap().0, 200);
+
+    // With a certificate of that CA they fit each other, but not those of the other nodes.
+    machines.run(
+        "tenure cert node --ca-key other/ca.key --renew cluster/node-1/node.crt; \
+         scp cluster/node-1/node.crt 10.0.0.1:node-1/node.crt",
+    );
+    kill_process(machines.pid(1), Signal::HUP).unwrap();
+    eventually("the node warns", SOON, || machines.log(1).contains(DISTRUSTS).then_some(()));
 }
+
+/// What a node logs that drops a CA too early.
+const DISTRUSTS: &str = "lacks the CA of the previous certificate";
 
 /// The example cluster, with the certificates of the page on your own CA.
 fn with_own_ca() -> Machines {
@@ -499,6 +511,11 @@ fn a_start_a_reload_and_the_doctor_refuse_a_certificate_of_another_ca_for_the_sa
         let answer = machines.curl(1, "/v1/cluster", &format!("{ADMIN} -H 'Host: {host}'"));
         assert_eq!(answer.unwrap().0, status, "{host}");
     }
+    let reversed = machines.run(&format!(
+        "cat issuing.crt cluster/node-1/node.crt > reversed.crt
+         $TENURE_REAL server {config} --tls-cert reversed.crt || true"
+    ));
+    assert!(reversed.contains("a CA comes before the node's certificate"), "{reversed}");
     for (certificate, reason, exits) in [
         ("9 IP:127.0.0.1 serverAuth", "the certificate lacks clientAuth", true),
         ("9 DNS:other.example serverAuth,clientAuth", "is not valid for 127.0.0.1", true),

@@ -293,7 +293,13 @@ impl Live {
         let key = certificate::key(&pem.key)?;
         let authorities = certificates(&pem.ca, "the CA certificate")?;
         let roots = Arc::new(roots(&authorities)?);
-        check_uri(chain.first().ok_or(TlsError::Missing("the certificate"))?, uri)?;
+        let own = chain.first().ok_or(TlsError::Missing("the certificate"))?;
+        let is_later = || chain.iter().any(|one| check_uri(one, uri).is_ok());
+        if Facts::of(own)?.is_ca && check_uri(own, uri).is_err() && is_later() {
+            let why = "a CA comes before the node's certificate: put that one first";
+            return Err(TlsError::Unusable(why.to_owned()));
+        }
+        check_uri(own, uri)?;
         let algorithms = provider.signature_verification_algorithms.all;
         let links = chain::find(&chain, &authorities, hosts, algorithms)?;
         if provider.key_provider.load_private_key(key.clone_key()).is_err() {

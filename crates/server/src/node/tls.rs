@@ -169,7 +169,7 @@ pub(crate) fn reload_on_hangup(secured: Option<(TlsFiles, NodeTls)>) -> anyhow::
 
 /// Reads the files again on each SIGHUP, and when they have changed. Never returns.
 async fn watch(files: TlsFiles, tls: NodeTls, mut hangups: Signal) {
-    let mut reload = Reload { seen: files.contents(), files, tls, refused: None };
+    let mut reload = Reload::new(files, tls);
     let mut warned: Option<Instant> = None;
     loop {
         if warned.is_none_or(|at| at.elapsed() >= DAY) {
@@ -193,21 +193,39 @@ struct Reload {
     seen: [Option<Vec<u8>>; 4],
     /// Why the files were refused then.
     refused: Option<String>,
+    /// The certificate that is in use, in PEM.
+    in_use: Vec<u8>,
 }
 
 impl Reload {
+    fn new(files: TlsFiles, tls: NodeTls) -> Self {
+        let in_use = fs::read(&files.certificate).unwrap_or_default();
+        Self { seen: files.contents(), files, tls, refused: None, in_use }
+    }
+
     /// Reads the files if they have changed, or if `asked`. Refused ones are read again each time,
     /// because the reason can be one that their contents do not show, like the mode of the key.
     /// Returns whether they are in use now.
     fn look(&mut self, asked: bool) -> bool {
-        let Self { files, tls, seen, refused } = self;
+        let Self { files, tls, seen, refused, in_use } = self;
         let now = files.contents();
         if !asked && refused.is_none() && now == *seen {
             return false;
         }
         *seen = now;
-        let replaced =
-            files.read().and_then(|pem| tls.replace(&pem).with_context(|| files.names()));
+        let replaced = files.read().and_then(|pem| {
+            tls.replace(&pem).with_context(|| files.names())?;
+            let old = std::mem::replace(in_use, pem.certificate.clone());
+            // Not refused: the other nodes may be getting the same CA just now.
+            if is_distrusted(files, &NodePem { certificate: old, ..pem }) {
+                tracing::warn!(
+                    "{} lacks the CA of the previous certificate: nodes that still have one of that \
+                     CA cannot connect to this one again. Trust both CAs until all are replaced",
+                    files.ca.display()
+                );
+            }
+            Ok(())
+        });
         let why = replaced.err().map(|error| format!("{error:#}"));
         match &why {
             None => tracing::info!(
@@ -223,6 +241,12 @@ impl Reload {
         *refused = why;
         refused.is_none()
     }
+}
+
+/// Whether no CA of `pem` has signed its certificate. Its key may be another one.
+fn is_distrusted(files: &TlsFiles, pem: &NodePem) -> bool {
+    let cluster_id = files.cluster_id().unwrap_or_default();
+    matches!(NodeTls::new(&cluster_id, pem), Err(TlsError::NotSigned(_)))
 }
 
 fn read(path: &Path) -> anyhow::Result<Vec<u8>> {
@@ -288,7 +312,7 @@ mod tests {
         let (_dir, files) = write(authority.pem(), &authority, DAY);
         let tls = files.load("c1", &node()).unwrap();
         let before = tls.not_after();
-        let mut reload = Reload { seen: files.contents(), files, tls, refused: None };
+        let mut reload = Reload::new(files, tls);
         assert!(!reload.look(false), "nothing has changed");
 
         renew(&reload.files, &authority, DAY * 2);
