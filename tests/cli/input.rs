@@ -51,7 +51,8 @@ fn commands_mean_what_was_written_and_show_text_as_text() {
     let json =
         |line: &str| serde_json::from_str::<Value>(&run(&format!("{line} -o json"))).unwrap();
 
-    run("steal policy shop.* manual");
+    run("steal policy shop.* Manual");
+    assert!(run("list --state In-Progress -o JSON").starts_with('{'));
     assert_eq!(json("steal policies")["manual_prefixes"], json!(["shop."]));
     run("quota set team-a/* --records 5");
     run("quota remove --prefix team-a/");
@@ -64,6 +65,28 @@ fn commands_mean_what_was_written_and_show_text_as_text() {
     for shown in [run("get s k"), run("get s k -o json")] {
         assert!(!shown.contains(['\u{1b}', '\u{7}', '\u{9b}']), "{shown:?}");
     }
+}
+
+#[test]
+fn a_name_that_looks_like_a_list_or_a_pattern_is_warned_of() {
+    let cluster = Cluster::of(1);
+    let said = |line: &str| {
+        let mut command = tenure(&line.split(' ').collect::<Vec<_>>());
+        let output = command.env("TENURE_ENDPOINTS", cluster.endpoints()).output().unwrap();
+        String::from_utf8(output.stderr).unwrap()
+    };
+    for (line, warning) in [
+        ("credential create --role worker:mail;billing", "counts as one name, with its ';'"),
+        ("credential create --role worker:{mail,billing}", "counts as one name, with its '{'"),
+        ("steal policy pay|refund manual", "counts as one name, with its '|'"),
+        ("quota set team-*/mail --records 1", "counts as one name, with its '*'"),
+        ("list team-*", "is no wildcard"),
+        ("erase mail --prefix alice/*", "is no wildcard"),
+    ] {
+        assert!(said(line).contains(warning), "{line}");
+    }
+    assert!(!said("credential create --role worker:mail,team-a/*").contains("one name"));
+    assert_eq!(said("quota set team-a/* --records 1"), "");
 }
 
 #[test]

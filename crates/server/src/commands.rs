@@ -271,7 +271,8 @@ impl Cli {
     }
 }
 
-/// Gives every command that removes something both usual names, and trims all variables.
+/// Gives every command that removes something both usual names, trims all variables, and takes each
+/// choice of words in any case.
 fn lenient(command: clap::Command) -> clap::Command {
     let aliases: &[&'static str] = match command.get_name() {
         "rm" => &["remove"],
@@ -279,7 +280,12 @@ fn lenient(command: clap::Command) -> clap::Command {
         "revoke" => &["rm", "remove"],
         _ => &[],
     };
-    command.visible_aliases(aliases.iter().copied()).mut_args(trimmed).mut_subcommands(lenient)
+    let any_case = |flag: Arg| {
+        let is_choice = flag.get_action().takes_values() && !flag.get_possible_values().is_empty();
+        flag.ignore_case(is_choice)
+    };
+    let command = command.visible_aliases(aliases.iter().copied());
+    command.mut_args(trimmed).mut_args(any_case).mut_subcommands(lenient)
 }
 
 /// A file of variables from Windows leaves a CR in each value, and a template leaves some empty. An

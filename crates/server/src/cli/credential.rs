@@ -13,6 +13,7 @@ use tenure_state_machine::access::CredentialId;
 
 use super::durations::Millis;
 use super::http::{self, Answer};
+use super::input::warn_of_pattern;
 use super::nodes::{self, Nodes};
 use super::output::{self, Format, say};
 
@@ -76,6 +77,10 @@ impl Action {
         let all = "/v1/credentials";
         match self {
             Self::Create { role, name, expires, .. } => {
+                let scopes = role.trim().strip_prefix("worker:").unwrap_or_default();
+                for scope in scopes.split(',').map(|scope| scope.trim().trim_end_matches('*')) {
+                    warn_of_pattern(scope, "only commas separate scopes");
+                }
                 let expires_in_ms = expires.map(|Millis(ms)| ms);
                 let body = json!({ "role": role, "name": name, "expires_in_ms": expires_in_ms });
                 (Method::POST, all.to_owned(), Some(body))

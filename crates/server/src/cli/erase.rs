@@ -13,6 +13,7 @@ use tenure_state_machine::{Invalid, Name};
 use super::access::Keys;
 use super::connect::Connect;
 use super::current::Lister;
+use super::input::warn_of_star;
 use super::members::exit_code_of;
 use super::output::{self, Format, Progress, say};
 use super::reply::{Failure, Named};
@@ -104,6 +105,7 @@ impl Forget {
 impl Erase {
     /// Shows how many records there are. Deletes them if this is the expected number.
     pub(super) async fn run(self, format: Format) -> Result<anyhow::Result<ExitCode>, Failure> {
+        warn_of_star([&self.scope].into_iter().chain(&self.key).chain(&self.prefix));
         let what = match (self.key, self.prefix) {
             (Some(key), _) => EraseWhat::Record(Name::new(&self.scope, &key)?),
             (None, Some(prefix)) if prefix.is_empty() => {

@@ -50,6 +50,28 @@ pub(crate) fn switch(text: &str) -> Result<bool, &'static str> {
     input::switch(text).ok_or("must be true, yes, on or 1, or false, no, off or 0")
 }
 
+/// A value in a TOML file: of its own type, or a text that `read` takes, as for its flag.
+pub(crate) fn or_text<'de, D: Deserializer<'de>, T, E: Display>(
+    toml: D,
+    read: impl Fn(&str) -> Result<T, E>,
+) -> Result<Option<T>, D::Error> {
+    #[derive(serde::Deserialize)]
+    #[serde(untagged)]
+    enum Given {
+        Text(String),
+        Number(i64),
+        Switch(bool),
+    }
+    let text = match Given::deserialize(toml) {
+        Ok(Given::Text(text)) => text,
+        Ok(Given::Number(number)) => number.to_string(),
+        Ok(Given::Switch(is_on)) => is_on.to_string(),
+        // The parser says what it takes.
+        Err(_) => String::new(),
+    };
+    read(&text).map(Some).map_err(D::Error::custom)
+}
+
 /// Reads an address as `host:port`, without its scheme.
 pub(crate) fn host_port(text: &str) -> Result<String, NotAnAddress> {
     text.parse().map(|address: Address| address.to_string())
@@ -74,12 +96,25 @@ pub(crate) fn scopes<'a>(
     prefix: Option<&'a str>,
 ) -> (&'static str, &'a str) {
     let given = scope.or(prefix).unwrap_or_default();
-    if given.contains(',') {
-        say(format_args!("tenure: {given:?} counts as one name: repeat the command for several"));
-    }
+    warn_of_pattern(given.strip_suffix('*').unwrap_or(given), "repeat the command for several");
     match given.strip_suffix('*') {
         None if scope.is_some() => ("scope", given),
         prefix => ("scope_prefix", prefix.unwrap_or(given)),
+    }
+}
+
+/// Warns of a scope that looks like a list or a pattern, or has kept its quotes. It is not refused,
+/// because a scope may have these characters.
+pub(crate) fn warn_of_pattern(scope: &str, advice: &str) {
+    if let Some(odd) = scope.chars().find(|c| c.is_whitespace() || ",;|*?[]{}'\"".contains(*c)) {
+        say(format_args!("tenure: {scope:?} counts as one name, with its {odd:?}: {advice}"));
+    }
+}
+
+/// Warns of a `*` in the arguments that select records.
+pub(crate) fn warn_of_star<'a>(given: impl IntoIterator<Item = &'a String>) {
+    for text in given.into_iter().filter(|text| text.contains('*')) {
+        say(format_args!("tenure: the * in {text:?} is no wildcard: it matches only itself"));
     }
 }
 

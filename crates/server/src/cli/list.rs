@@ -10,6 +10,7 @@ use tenure_state_machine::Name;
 use super::connect::Connect;
 use super::current::Lister;
 use super::durations::Millis;
+use super::input::warn_of_star;
 use super::output::{self, Format};
 use super::reply::{Failure, print};
 
@@ -35,7 +36,8 @@ pub(crate) struct List {
     /// Print all pages, one after the other
     #[arg(long)]
     all: bool,
-    /// Show what a node has, also without a majority; it may be out of date
+    /// Show what a node has; it may be out of date. An open node needs no majority for that. A secured
+    /// one does, to check the credential: see `tenure backup save --stale`
     #[arg(long)]
     stale: bool,
     /// Show it again every two seconds
@@ -51,6 +53,7 @@ impl List {
             Ok(both) => both,
             Err(invalid) => return print(format, Err(invalid.into()), ""),
         };
+        warn_of_star(self.scope.iter().chain([&self.prefix]));
         let show = async || self.show(&client, &config, format).await;
         if self.watch { output::watch(format, show).await } else { show().await }
     }
@@ -83,11 +86,9 @@ impl List {
 
     async fn page(&self, client: &Client, config: &Config, token: &str) -> Result<Reply, Failure> {
         let page_size = self.page_size.to_string();
-        let parameters = [
-            ("state", self.state.as_str()),
-            ("page_size", page_size.as_str()),
-            ("page_token", token),
-        ];
+        let state = self.state.to_lowercase().replace(['-', ' '], "_");
+        let parameters =
+            [("state", state.as_str()), ("page_size", page_size.as_str()), ("page_token", token)];
         let older_than_ms = self.older_than.map_or(0, |age| age.0);
         let lister = async || match self.stale {
             true => Ok(Lister::stale(client)),

@@ -69,7 +69,7 @@ impl Args {
         let (path, body) = match self.action {
             Action::Policy { scope, prefix, steal } => {
                 let (name, value) = super::input::scopes(scope.as_deref(), prefix.as_deref());
-                ("/v1/policies", Some(json!({ name: value, "steal": steal })))
+                ("/v1/policies", Some(json!({ name: value, "steal": steal.to_lowercase() })))
             }
             Action::Policies => ("/v1/policies", None),
             Action::HandOver(lease) => ("/v1/hand_over", Some(json!(lease))),

@@ -22,7 +22,7 @@ use crate::cli::input;
 use crate::node::otlp::Collector;
 use crate::node::tls::TlsFiles;
 pub(crate) use settings::LogFormat;
-use settings::{GivenId, IdWord, Settings, read};
+use settings::{GivenId, Settings, read};
 
 /// Flags of `tenure server`.
 #[derive(Debug, clap::Args)]
@@ -196,6 +196,12 @@ impl Settings {
         let bind_http = bind("--bind-http", self.bind_http, &http)?;
         let bind_rpc = bind("--bind-rpc", self.bind_rpc, &rpc)?;
         let data_dir = self.data_dir.context("--data-dir is needed")?;
+        // A node that has begun in a folder with this name goes on.
+        ensure!(
+            data_dir.exists() || !data_dir.iter().any(|part| part == "~"),
+            "data_dir {}: only a shell expands ~, so write the whole path",
+            data_dir.display()
+        );
         let joining = match (self.bootstrap.is_empty(), self.join) {
             (false, Some(_)) => bail!("--bootstrap and --join exclude each other"),
             (false, None) => JoinSetting::Bootstrap(nodes("--bootstrap", &self.bootstrap)?),
@@ -204,7 +210,7 @@ impl Settings {
         };
         let id = match id {
             GivenId::Number(id) => id,
-            GivenId::Word(IdWord::Auto) => listed(&joining, &http, &rpc),
+            GivenId::Auto => listed(&joining, &http, &rpc),
         };
         let node = NodeAddress { id, http, rpc };
         let peers = nodes("--peer", &self.peer)?;
@@ -326,7 +332,7 @@ fn listed(joining: &JoinSetting, http: &str, rpc: &str) -> u64 {
 fn nodes(flag: &str, texts: &[String]) -> anyhow::Result<Vec<NodeAddress>> {
     let mut nodes = Vec::new();
     let mut ids = BTreeSet::new();
-    let words: Vec<&str> = texts.iter().flat_map(|text| list(text)).collect();
+    let words: Vec<String> = texts.iter().flat_map(|text| words(text)).collect();
     for pair in words.chunks(2) {
         let text = pair.join(",");
         let node = first_node(&text).with_context(|| format!("{flag} {text}"))?;
@@ -337,11 +343,17 @@ fn nodes(flag: &str, texts: &[String]) -> anyhow::Result<Vec<NodeAddress>> {
     Ok(nodes)
 }
 
+/// The items of a list of nodes. White space around `=` separates none.
+fn words(text: &str) -> Vec<String> {
+    let text = text.split('=').map(str::trim).collect::<Vec<_>>().join("=");
+    list(&text).map(str::to_owned).collect()
+}
+
 /// Reads ID=HTTP,RPC.
 pub(crate) fn first_node(text: &str) -> anyhow::Result<NodeAddress> {
-    let words: Vec<&str> = list(text).collect();
+    let words = words(text);
     let parts = match words.as_slice() {
-        [first, rpc] if !rpc.contains('=') => first.split_once('=').zip(Some(*rpc)),
+        [first, rpc] if !rpc.contains('=') => first.split_once('=').zip(Some(rpc.as_str())),
         _ => None,
     };
     let ((id, http), rpc) = parts.context("must be ID=HTTP,RPC")?;
@@ -453,7 +465,7 @@ mod tests {
         }
         for between in [" ", ",", "; ", "\\n"] {
             let list =
-                ["1=127.0.0.1:7601, 127.0.0.1:7701", "2=http://127.0.0.1:7602,127.0.0.1:7702"];
+                ["1 = 127.0.0.1:7601, 127.0.0.1:7701", "2=http://127.0.0.1:7602,127.0.0.1:7702"];
             let config = read(&format!("bootstrap = \"{}\"", list.join(between)));
             assert_eq!(config.joining, JoinSetting::Bootstrap(vec![node(1), node(2)]));
         }
@@ -464,6 +476,22 @@ mod tests {
         let flags = Settings { insecure: Some(false), ..Settings::default() };
         let file = settings(&format!("{LEAST}insecure = true"));
         assert!(!flags.over(file).check(false).unwrap().insecure);
+    }
+
+    #[test]
+    fn the_file_takes_ids_and_switches_as_their_flags_do() {
+        let read = settings("id = '7'\ninsecure = 'No'\nmetrics_open = 1");
+        assert_eq!(read.id, Some(GivenId::Number(7)));
+        assert_eq!((read.insecure, read.metrics_open), (Some(false), Some(true)));
+        let error = toml::from_str::<Settings>("id = 1.5").unwrap_err().to_string();
+        assert!(error.contains("must be a whole number, or auto"), "{error}");
+    }
+
+    #[test]
+    fn no_data_directory_is_made_in_a_folder_named_tilde() {
+        let flags = Settings { data_dir: Some("node-1/~/data".into()), ..Settings::default() };
+        let error = flags.over(settings(LEAST)).check(false).unwrap_err().to_string();
+        assert!(error.contains("only a shell expands ~"), "{error}");
     }
 
     #[test]

@@ -6,7 +6,7 @@
 
 use std::path::{Path, PathBuf};
 
-use serde::Deserialize;
+use serde::{Deserialize, Deserializer};
 use tenure_network::Profile;
 use tenure_state_machine::placement::Region;
 
@@ -19,6 +19,7 @@ pub(super) struct Settings {
     /// The node's id: a whole number from 1, never used before in the cluster; or auto: then a node
     /// with an empty data directory gets the next free id when it joins
     #[arg(long, env = "TENURE_ID", value_parser = given_id)]
+    #[serde(deserialize_with = "id_in_file")]
     pub(super) id: Option<GivenId>,
     /// Address for HTTP: the node listens there, and others connect to it
     #[arg(long, env = "TENURE_HTTP", value_name = "HOST:PORT")]
@@ -163,7 +164,7 @@ pub(super) struct Settings {
         default_missing_value = "true",
         value_parser = input::switch
     )]
-    #[serde(alias = "metrics-open")]
+    #[serde(alias = "metrics-open", deserialize_with = "switch_in_file")]
     pub(super) metrics_open: Option<bool>,
     /// Allow addresses other than loopback without TLS: then everybody who reaches a port can read
     /// and change every record [default: false]
@@ -176,6 +177,7 @@ pub(super) struct Settings {
         default_missing_value = "true",
         value_parser = input::switch
     )]
+    #[serde(deserialize_with = "switch_in_file")]
     pub(super) insecure: Option<bool>,
     /// A socket through which root and the node's user get an admin credential when all are lost;
     /// only with a certificate [default: /run/tenure/admin.sock, if that folder exists]
@@ -212,25 +214,26 @@ pub(super) struct Settings {
 }
 
 /// The id of a node in its settings.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Deserialize)]
-#[serde(untagged)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum GivenId {
     Number(u64),
-    Word(IdWord),
-}
-
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Deserialize)]
-#[serde(rename_all = "lowercase")]
-pub(super) enum IdWord {
     /// The node has the id of its data directory. With an empty one it gets the next free id.
     Auto,
 }
 
 fn given_id(text: &str) -> Result<GivenId, String> {
-    if text == "auto" {
-        return Ok(GivenId::Word(IdWord::Auto));
+    if text.eq_ignore_ascii_case("auto") {
+        return Ok(GivenId::Auto);
     }
     text.parse().map(GivenId::Number).map_err(|_| "must be a whole number, or auto".to_owned())
+}
+
+fn id_in_file<'de, D: Deserializer<'de>>(toml: D) -> Result<Option<GivenId>, D::Error> {
+    input::or_text(toml, given_id)
+}
+
+fn switch_in_file<'de, D: Deserializer<'de>>(toml: D) -> Result<Option<bool>, D::Error> {
+    input::or_text(toml, input::switch)
 }
 
 /// The format of log lines.
