@@ -302,6 +302,10 @@ fn dev_starts_a_secured_cluster_and_says_what_clients_need() {
     assert_eq!(refused.status.code(), Some(12), "{refused:?}");
     let acquired = output(&[&acquire[..], &["--credential-file", credential.unwrap()]].concat());
     assert_eq!(acquired.status.code(), Some(0), "{acquired:?}");
+    // Nothing was sent, so the outcome of a change is not unknown.
+    let plain = output(&["quota", "rm", "mail", "--endpoints", &rpc]);
+    let is_told = String::from_utf8_lossy(&plain.stderr).contains("speaks only TLS");
+    assert!(plain.status.code() == Some(8) && is_told, "{plain:?}");
 }
 
 #[test]

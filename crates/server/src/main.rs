@@ -17,6 +17,7 @@ use std::process::ExitCode;
 use clap::error::ErrorKind;
 
 use crate::cli::output::say;
+use crate::cli::reply::Story;
 
 /// Faster than the C library's allocator when one thread frees what another has allocated.
 #[global_allocator]
@@ -40,7 +41,7 @@ fn main() -> ExitCode {
     match cli.run() {
         Ok(code) => code,
         Err(error) => {
-            say(format_args!("tenure: {error:#}"));
+            say(format_args!("tenure: {}", Story(&*error)));
             ExitCode::FAILURE
         }
     }

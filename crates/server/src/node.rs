@@ -37,6 +37,7 @@ use tokio::sync::mpsc;
 use tokio::task::JoinHandle;
 use tracing_subscriber::EnvFilter;
 
+use crate::cli::reply::Story;
 use crate::node::admin_socket::AdminSocket;
 use crate::node::config::{Args, Config, LogFormat, Misconfigured};
 use crate::node::log::Log;
@@ -72,7 +73,7 @@ pub(crate) fn run(args: Args) -> anyhow::Result<ExitCode> {
         Ok(checked) => checked,
         Err(error) => {
             // An exit code of its own, because a restart by a supervisor cannot help here.
-            let _ = writeln!(std::io::stderr(), "tenure: {error:#}");
+            let _ = writeln!(std::io::stderr(), "tenure: {}", Story(&*error));
             return Ok(ExitCode::from(USAGE));
         }
     };
@@ -83,7 +84,7 @@ pub(crate) fn run(args: Args) -> anyhow::Result<ExitCode> {
     let ended = run_node(config, security, &process);
     // The last line also goes through the log, so that it cannot block on a reader that is gone.
     if let Err(error) = &ended {
-        let _ = (&*log).write_all(format!("tenure: {error:#}\n").as_bytes());
+        let _ = (&*log).write_all(format!("tenure: {}\n", Story(&**error)).as_bytes());
     }
     log.flush();
     Ok(match ended {

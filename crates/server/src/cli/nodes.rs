@@ -93,6 +93,10 @@ impl Nodes {
                     say(format_args!("tenure: {dial}"));
                     return Err(ExitCode::FAILURE);
                 }
+                Err(dial) if matches!(dial.downcast_ref(), Some(DialError::OnlyTls { .. })) => {
+                    say(format_args!("tenure: {dial}"));
+                    return Err(output::exit(Code::NoLeader.row().exit));
+                }
                 Err(_) => Err(error),
             },
             answer => answer,

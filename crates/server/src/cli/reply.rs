@@ -118,17 +118,30 @@ pub(crate) fn report(error: &CallError) -> u8 {
     if has_no_protocol(error) { 1 } else { exit_code(&Err(refusal)) }
 }
 
-/// An error and its sources, on one line.
+/// An error and its sources, on one line. A source that its error quotes is told once.
 pub(crate) struct Story<'a>(pub(crate) &'a dyn std::error::Error);
 
 impl std::fmt::Display for Story<'_> {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        write!(f, "{}", self.0)?;
-        let mut next = self.0.source();
+        let (mut told, mut next) = (self.0.to_string(), self.0.source());
         while let Some(error) = next {
-            write!(f, ": {error}")?;
+            let cause = format!(": {error}");
+            if !told.ends_with(&cause) {
+                told += &cause;
+            }
             next = error.source();
         }
-        Ok(())
+        f.write_str(&told)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_cause_is_told_once() {
+        let error = anyhow::anyhow!("full").context("cannot flush: full").context("no backup");
+        assert_eq!(Story(&*error).to_string(), "no backup: cannot flush: full");
     }
 }
