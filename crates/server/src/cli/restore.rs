@@ -175,7 +175,7 @@ fn next_steps(dir: &Path, begin: &Begin, old: &[MemberSaved], is_secured: bool) 
     let server = |id: u64, http: &str, rpc: &str| {
         if is_secured {
             // Without a certificate, the node would ask no client for a credential.
-            return format!("tenure server --config node-{id}/tenure.toml");
+            return format!("tenure server --config node-{id}/tenure.toml --id {id}");
         }
         let is_local = |address: &str| match address.parse::<SocketAddr>() {
             Ok(address) => address.ip().is_loopback(),
@@ -207,5 +207,35 @@ fn next_steps(dir: &Path, begin: &Begin, old: &[MemberSaved], is_secured: bool) 
                 &format!("\nOnce it has joined:\n  tenure cluster promote {id} --endpoints {this}");
         }
     }
+    if is_secured && old.iter().any(|it| usize::try_from(it.id).is_ok_and(|id| id > old.len())) {
+        steps += "\nA node that has replaced another has that one's folder and id. Name that folder \
+                  above, and write the id from above into its settings.";
+    }
     steps
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_replaced_node_joins_under_the_id_that_is_then_promoted() {
+        let saved =
+            |id| MemberSaved { id, http: format!("h:{id}"), rpc: format!("r:{id}"), votes: true };
+        let begin = Begin {
+            node_id: 1,
+            member: Member { http: "h:1".to_owned(), rpc: "r:1".to_owned() },
+            unix_ms: 0,
+            token_floor: 0,
+            hold_ms: 0,
+            random: rand::random(),
+            secret: rand::random(),
+            access: Vec::new(),
+        };
+        let steps = |ids: [u64; 3]| next_steps(Path::new("d"), &begin, &ids.map(saved), true);
+        for said in ["--id 4 --join r:1", "promote 4", "has replaced another"] {
+            assert!(steps([1, 2, 4]).contains(said), "{said}");
+        }
+        assert!(!steps([1, 2, 3]).contains("has replaced another"));
+    }
 }
