@@ -14,6 +14,7 @@ mod bad_input;
 mod chaos;
 mod command_line;
 mod dev_test;
+mod doctor;
 mod input;
 mod limits;
 mod metrics;

@@ -175,5 +175,6 @@ fn table(findings: &[Finding]) -> String {
             table.add_row(["", "", &format!("-> {}", output::harmless(advice))]);
         }
     }
-    table.to_string()
+    // Lines that are padded to the longest one would all wrap.
+    table.trim_fmt()
 }

@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use futures_util::future::join_all;
 use hyper::Method;
+use tenure_api::handshake::OTHER_CLUSTER;
 use tenure_api::{ClusterStatus, NodeRole};
 use tenure_storage::Survey;
 use tenure_transport::{Connection, DialError};
@@ -217,13 +218,20 @@ fn judge_backup(age_s: f64, is_secured: bool, save: &str) -> Option<Finding> {
 pub(super) fn explain(error: &DialError, rpc: &str) -> (String, String) {
     let port = rpc.rsplit_once(':').map_or(rpc, |(_, port)| port);
     let advice = if is_tls(error) {
-        "its certificate is refused here: run the doctor on its machine, and compare the time of day \
-         of both machines"
+        "its certificate is refused here: run the doctor on its machine, and compare the CA files \
+         and the time of day of both machines"
             .to_owned()
     } else if matches!(error, DialError::Connect { .. }) {
         format!("start it, and let connections to its port {port} through firewalls")
     } else if matches!(error, DialError::Timeout { .. }) {
         format!("see whether its machine runs, its process hangs, or a firewall drops port {port}")
+    } else if matches!(error, DialError::Refused { reason, .. } if reason.starts_with(OTHER_CLUSTER))
+    {
+        "that node is of another cluster: correct its address, or the cluster's id, in these settings"
+            .to_owned()
+    } else if matches!(error, DialError::OnlyTls { .. }) {
+        "that node is secured, so this one needs a certificate: see `tenure cert node --help`"
+            .to_owned()
     } else {
         "the log of that node may say more".to_owned()
     };

@@ -23,7 +23,9 @@ pub(super) fn examine(
         _ if runs => return Finding::ok(CHECK, format!("the node uses {dir}")),
         Ok(survey) => return judge(config, survey, cluster),
         Err(error @ OpenError::Unusable { source, .. }) => (error, source.kind()),
-        Err(error) => return Finding::problem(CHECK, error.to_string(), "delete nothing before"),
+        Err(error) => {
+            return Finding::problem(CHECK, error.to_string(), "do that, and delete nothing else");
+        }
     };
     if kind == ErrorKind::NotFound && !config.data_dir.join("state").exists() {
         return empty(config, cluster);

@@ -1,0 +1,66 @@
+//! What `tenure doctor` advises, and that it helps.
+
+use std::fs;
+
+use serde_json::Value;
+use tenure_jepsen::cluster::{Cluster, READY_WITHIN};
+use tenure_jepsen::eventually;
+use tenure_jepsen::process::tenure;
+use tenure_state_machine::ClusterVersion;
+
+use crate::status::pasted;
+
+/// The exit code for a node with these flags, and the finding of one check.
+fn examine(flags: &[String], more: &[&str], check: &str) -> (Option<i32>, Value) {
+    let ended = tenure(&["doctor", "-o", "json"]).args(flags).args(more).output().unwrap();
+    let said: Value = serde_json::from_slice(&ended.stdout).unwrap_or_else(|_| panic!("{ended:?}"));
+    let mut findings = said["findings"].as_array().unwrap().iter();
+    let finding = findings.find(|finding| finding["check"] == check);
+    (ended.status.code(), finding.unwrap_or_else(|| panic!("{said}")).clone())
+}
+
+fn advice(finding: &Value) -> &str {
+    finding["do"].as_str().unwrap_or_default()
+}
+
+#[test]
+fn a_full_disk_and_a_peer_of_another_cluster_are_problems() {
+    let (cluster, folder) = (Cluster::of(1), tempfile::tempdir().unwrap());
+    let flags = [
+        "--id=2".to_owned(),
+        format!("--http={}", cluster.ports.http(2)),
+        format!("--rpc={}", cluster.ports.rpc(2)),
+        format!("--data-dir={}", folder.path().display()),
+        format!("--join={}", cluster.node(1).rpc),
+    ];
+    let (code, disk) = examine(&flags, &["--min-free-disk-mb=1000000000"], "disk space");
+    assert!(code == Some(1) && advice(&disk).contains("delete no file"), "{disk}");
+    let (code, peer) = examine(&flags, &["--cluster-id=other"], "peer");
+    assert!(code == Some(1) && advice(&peer).contains("of another cluster"), "{peer}");
+}
+
+#[test]
+fn the_advised_command_ends_an_unfinished_upgrade() {
+    let mut cluster = Cluster::of(1);
+    let node = cluster.node(1).clone();
+    let older = format!("--pretend-version={}", ClusterVersion::NEWEST.0 - 1);
+    cluster.kill(1);
+    fs::remove_dir_all(&node.data_dir).unwrap();
+    cluster.set_command(1, [node.command.clone(), vec![older]].concat());
+    cluster.restart(1);
+    cluster.wait_ready();
+    let versions = || examine(&node.command[2..], &[], "versions").1;
+    assert!(advice(&versions()).starts_with("upgrade the rest"), "{}", versions());
+
+    cluster.kill(1);
+    cluster.set_command(1, node.command.clone());
+    cluster.restart(1);
+    cluster.wait_ready();
+    let finding = versions();
+    assert_eq!(finding["verdict"], "warning", "{finding}");
+    let finalize = advice(&finding).split('`').nth(1).unwrap();
+    eventually(finalize, READY_WITHIN, || {
+        pasted(finalize).output().unwrap().status.success().then_some(())
+    });
+    assert_eq!(versions()["verdict"], "ok");
+}
