@@ -28,6 +28,8 @@ import tools.jackson.databind.json.JsonMapper;
 public final class Driver {
   private record Program(Tenure client, List<Service> services) {}
 
+  private static volatile boolean isWarm;
+
   private final Map<String, Program> programs = new ConcurrentHashMap<>();
   private final Map<Long, CompletableFuture<JsonNode>> gates = new ConcurrentHashMap<>();
   private final AtomicLong lastGate = new AtomicLong();
@@ -87,7 +89,12 @@ public final class Driver {
     step.optional("timeout_ms").ifPresent(ms -> client.timeout(Duration.ofMillis(ms.asLong())));
     step.optional("record_ms").ifPresent(ms -> client.recordWithin(Duration.ofMillis(ms.asLong())));
     step.optional("region").ifPresent(region -> client.region(region.asString()));
-    return client.build();
+    Tenure built = client.build();
+    // A JVM's first request loads many classes. Only this step has the time for that.
+    for (int tries = 0; !isWarm && tries < 10; tries++) {
+      isWarm = built.health().ready();
+    }
+    return built;
   }
 
   /** Reports that a handler has begun, and waits for the line that opens its gate. */
