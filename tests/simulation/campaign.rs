@@ -13,8 +13,8 @@ use crate::Variant;
 /// Time between two progress lines.
 const PROGRESS: Duration = Duration::from_secs(10);
 /// Minimum counts for each 100 seeds, summed over all runs. Below them the campaign has tested too
-/// little.
-const FLOORS: [(&str, u64); 43] = [
+/// little. A run with distant regions counts as a fifth: it is slower, and has faults of its own.
+const FLOORS: [(&str, u64); 39] = [
     ("abandons", 120),
     ("actions of the client", 500),
     ("blackout", 5),
@@ -22,13 +22,10 @@ const FLOORS: [(&str, u64); 43] = [
     ("broken connections", 20),
     ("completions", 500),
     ("disk put back", 3),
-    ("early answers", 500),
-    ("early commits", 500),
     ("expiries", 1000),
     ("extensions", 1000),
     ("fail-overs", 150),
     ("failing disk", 50),
-    ("faults after an early commit", 5),
     ("foreign disk", 10),
     ("foreign disk refused", 5),
     ("full disk", 10),
@@ -50,7 +47,6 @@ const FLOORS: [(&str, u64); 43] = [
     ("slow disk", 40),
     ("slow link", 40),
     ("snapshots installed", 20),
-    ("stalled connections", 10),
     ("steals", 500),
     ("stop", 15),
     ("suspension", 40),
@@ -58,6 +54,14 @@ const FLOORS: [(&str, u64); 43] = [
     ("version raised", 2),
     ("wiped and refused", 1),
     ("wiped disk", 3),
+];
+
+/// The same for each 100 runs with distant regions.
+const DISTANT_FLOORS: [(&str, u64); 4] = [
+    ("early answers", 1500),
+    ("early commits", 1000),
+    ("faults after an early commit", 10),
+    ("stalled connections", 40),
 ];
 
 /// Which seeds to run.
@@ -170,9 +174,12 @@ impl Sum {
         for again in &self.failed {
             println!("wrong: {again}");
         }
+        let distant = self.seen.get("runs with distant regions").copied().unwrap_or(0);
+        let runs = self.done - distant + distant / 5;
         let short: Vec<String> = FLOORS
             .iter()
-            .map(|(what, floor)| (what, floor * self.done / 100))
+            .map(|(what, floor)| (what, floor * runs / 100))
+            .chain(DISTANT_FLOORS.iter().map(|(what, floor)| (what, floor * distant / 100)))
             .filter(|(what, floor)| self.seen.get(**what).is_none_or(|seen| seen < floor))
             .map(|(what, floor)| format!("{what}: {:?} of {floor}", self.seen.get(*what)))
             .collect();

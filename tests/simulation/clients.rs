@@ -3,6 +3,8 @@
 //! - *Workers* send requests and batches over frames to any node. Some give up in the middle of a wait.
 //!   Some send old tokens, as a client does that was paused.
 //! - The *operator* changes the membership of the cluster.
+//! - With distant regions, a *latecomer* writes while the workers wait for a leader that is gone. So its
+//!   successor fills the slots that they were offered.
 //! - The *crowd* opens as many connections as the nodes accept, and hardly uses them. Only
 //!   some runs have one.
 //!
@@ -29,10 +31,10 @@ use tenure_client::new_acquire;
 use tenure_state_machine::access::ScopePattern;
 use tenure_state_machine::policy::{SetPolicy, Steal};
 use tenure_state_machine::quota::{QuotaChange, QuotaLimits};
-use tenure_state_machine::{Answer, Command, Complete, Name, Release};
+use tenure_state_machine::{Answer, Command, Complete, Name, Release, Token};
 use tenure_transport::{Connection, ConnectionError, DialTimeouts};
 use tokio::task::JoinSet;
-use tokio::time::sleep;
+use tokio::time::{sleep, timeout};
 
 use crate::holders::Holders;
 use crate::invariants::Exchange;
@@ -61,6 +63,8 @@ const CROWD_EVERY: u32 = 5;
 const LIMITS: KeyLimits = KeyLimits { requests: 60, long_requests: 300, unknown: 4 };
 /// A request's timeout, sent with it.
 const BUDGET: Duration = Duration::from_secs(3);
+/// The latecomer writes after this time without an answer, and waits as long for its own.
+const SILENCE: Duration = Duration::from_millis(150);
 /// Tries of one final read before it counts as unanswered.
 const TRIES: usize = 20;
 
@@ -192,6 +196,9 @@ impl Clients {
         let size = if has_crowd { CROWD * self.0.nodes.lock().len() } else { 0 };
         let mut crowd = JoinSet::new();
         (0..size).for_each(|_| drop(crowd.spawn(idle(Arc::clone(&self.0)))));
+        if self.0.links.wan.is_some() {
+            tokio::spawn(come_late(Arc::clone(&self.0)));
+        }
         let count = if self.0.links.wan.is_some() { DISTANT_WORKERS } else { WORKERS };
         let workers = (0..count).map(|number| {
             tokio::spawn(Worker::new(&self.0, seed.wrapping_mul(1000) + number).run())
@@ -266,6 +273,28 @@ async fn idle(shared: Arc<Shared>) {
         while !connection.is_closed() {
             sleep(Duration::from_millis(100)).await;
         }
+    }
+}
+
+/// Sends a command that changes nothing, whenever no worker has had an answer for a while.
+async fn come_late(shared: Arc<Shared>) {
+    let mut rng = StdRng::seed_from_u64(rand::random());
+    let name = Name::new(SCOPE, "nothing").expect("it is a name");
+    while !shared.stop.load(Ordering::Relaxed) {
+        sleep(Duration::from_millis(20)).await;
+        let is_answered = |event: &&Event| event.outcome.body().is_some();
+        let last = shared.history.lock().iter().rfind(is_answered).map(|event| event.ended);
+        if last.is_none_or(|ended| elapsed() < Duration::from_nanos(ended) + SILENCE) {
+            continue;
+        }
+        let node = *shared.nodes.lock().choose(&mut rng).expect("there are nodes");
+        let token = Token::new(1).expect("it is a token");
+        let command = Command::Release(Release { name: name.clone(), token, not_after_ms: None });
+        let send = async {
+            let connection = shared.dial(node).await?;
+            shared.call(&connection, Ask::Command { command, wait_ms: 0 }).await.ok()
+        };
+        drop(timeout(SILENCE, send).await);
     }
 }
 

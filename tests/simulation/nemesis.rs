@@ -115,7 +115,7 @@ pub(crate) struct Nemesis {
     upgrade: Upgrade,
     /// The newest cluster version that the older build knows.
     older: ClusterVersion,
-    plan: Option<Plan>,
+    plan: Plan,
     /// Directions in which messages pass although the link is held.
     open: BTreeSet<(IpAddr, IpAddr)>,
     /// The node whose disk was wiped or put back.
@@ -193,7 +193,7 @@ impl Nemesis {
             membership: Membership { members, ..Membership::default() },
             upgrade: if older < ClusterVersion::NEWEST { Upgrade::Open } else { Upgrade::Done },
             older,
-            plan: None,
+            plan: Plan::default(),
             open: BTreeSet::new(),
             wiped: None,
             copy: SimulatedDisk::default(),
@@ -241,9 +241,7 @@ impl Nemesis {
             let (_, fault) = self.active.remove(at);
             self.undo(sim, checker, &fault);
         }
-        if let Some(fault) = self.planned(now, checker.early) {
-            self.begin(sim, checker, fault);
-        }
+        self.follow_plan(sim, checker);
         if now < self.next {
             return;
         }

@@ -1,68 +1,79 @@
 //! Faults of runs with distant regions. They aim at the time in which a follower knows of a commit,
 //! and its leader does not.
 
+use std::collections::VecDeque;
 use std::time::Duration;
 
 use rand::RngExt as _;
 use rand::seq::IndexedRandom as _;
+use turmoil::Sim;
 
-use crate::invariants::EarlyCommit;
+use crate::invariants::{Checker, EarlyCommit};
 use crate::wan::region;
 
 use super::{Fault, Loss, Nemesis};
 
 /// Longest wait for an early commit. After it, other faults are drawn again.
-const AMBUSH: Duration = Duration::from_millis(500);
+const AMBUSH: Duration = Duration::from_millis(1000);
+/// How long a leader is stranded: as long as a forwarding node waits for an early answer.
+const STRANDED_MS: u64 = 2000;
+/// Time for a leader to begin a transfer. It is too short for the election.
+const TRANSFER: Duration = Duration::from_millis(40);
 
-/// A fault that comes before the next one is drawn.
-#[derive(Debug)]
-pub(super) enum Plan {
-    /// With the next early commit.
-    Ambush,
-    /// When the next fault is due.
-    Then(Fault),
+/// Faults that come before the next one is drawn.
+#[derive(Debug, Default)]
+pub(super) struct Plan {
+    /// Whether one comes with the next early commit.
+    is_ambush: bool,
+    /// Each with its moment, in order. They end when the next fault is drawn.
+    script: VecDeque<(Duration, Fault)>,
 }
 
 impl Nemesis {
-    /// Draws a fault for distant regions, or plans one, or both.
+    /// Draws a fault for distant regions, or plans some, or both.
     pub(super) fn draw_for_regions(&mut self, now: Duration) -> Option<Fault> {
         let any = self.pick_node()?;
         let id = self.machines.keys().copied().find(|id| self.leads(*id)).unwrap_or(any);
         Some(match self.rng.random_range(0..8) {
-            // The leader takes commands that only its own region gets. Then it hands over or is cut
-            // off, so a later leader commits or overwrites them.
-            0..3 => {
-                let has_neighbour =
-                    self.others(id).iter().any(|other| region(*other) == region(id));
-                let hands_over = has_neighbour && self.rng.random_ratio(2, 3);
-                let then = if hands_over { Fault::Stopped(id) } else { self.cut_off(id) };
-                self.plan = Some(Plan::Then(then));
-                self.next = now + Duration::from_millis(self.rng.random_range(100..300));
-                Fault::Stalled { id, share: 1.0, ms: self.rng.random_range(600..1500) }
-            }
+            0..2 => self.strand(id, now),
             // It may confirm reads while it learns of no commit.
-            3..5 => Fault::Stalled { id, share: 0.4, ms: self.rng.random_range(100..600) },
-            5 => Fault::SlowDisk(id),
+            2..4 => Fault::Stalled { id, share: 0.4, ms: self.rng.random_range(100..600) },
+            4 => Fault::SlowDisk(id),
             _ => {
-                self.plan = Some(Plan::Ambush);
+                self.plan.is_ambush = true;
                 self.next = now + AMBUSH;
                 return None;
             }
         })
     }
 
-    /// The planned fault, if its moment has come.
-    pub(super) fn planned(&mut self, now: Duration, early: Option<EarlyCommit>) -> Option<Fault> {
-        let is_due = now >= self.next;
-        let plan =
-            self.plan.take_if(|plan| is_due || matches!(plan, Plan::Ambush) && early.is_some())?;
-        match plan {
-            Plan::Ambush => early.map(|early| self.strike(early)),
-            Plan::Then(fault) => {
-                // The cluster gets the time to show what comes of it.
-                self.next = now + Duration::from_millis(self.rng.random_range(500..2000));
-                Some(fault)
-            }
+    /// The leader offers entries that only its own region gets, and is then cut off. A later leader
+    /// overwrites them. Or the leader has handed over to its neighbour, which commits them in its term.
+    fn strand(&mut self, id: u64, now: Duration) -> Fault {
+        let mut at = now + Duration::from_millis(self.rng.random_range(100..300));
+        let has_neighbour = self.others(id).iter().any(|other| region(*other) == region(id));
+        if has_neighbour && self.rng.random_ratio(3, 4) {
+            self.plan.script.push_back((at, Fault::Stopped(id)));
+            at += TRANSFER;
+        }
+        let cut = self.cut_off(id);
+        self.plan.script.push_back((at, cut));
+        self.next = now + Duration::from_millis(STRANDED_MS);
+        Fault::Stalled { id, share: 1.0, ms: STRANDED_MS }
+    }
+
+    /// Injects the planned faults whose moment has come.
+    pub(super) fn follow_plan(&mut self, sim: &mut Sim<'_>, checker: &mut Checker) {
+        let now = sim.elapsed();
+        if let Some((_, fault)) = self.plan.script.pop_front_if(|(at, _)| *at <= now) {
+            self.install(sim, checker, &fault);
+            self.active.push((self.next, fault));
+        }
+        self.plan.is_ambush &= now < self.next;
+        if let Some(early) = checker.early.filter(|_| self.plan.is_ambush) {
+            self.plan.is_ambush = false;
+            let fault = self.strike(early);
+            self.begin(sim, checker, fault);
         }
     }
 
