@@ -151,6 +151,9 @@ func (m *Middleware) Drain(ctx context.Context) error {
 
 type leaseKey struct{}
 
+// wrapperKey marks the requests that one middleware has let through.
+type wrapperKey struct{ *Middleware }
+
 // LeaseFrom returns the lease of the handler whose request has this context, or nil if the request
 // is not covered. The middleware ends it; a handler uses MayHaveRun, Keep and Token.
 func LeaseFrom(ctx context.Context) *tenure.Lease {
@@ -188,8 +191,9 @@ func (m *Middleware) serve(w http.ResponseWriter, r *http.Request, keyFields []s
 		return problem("no_principal")
 	}
 	name := m.Name(principal, key)
-	// Behind a second Wrap, a request would find its own record in progress.
-	if outer := LeaseFrom(r.Context()); outer != nil && outer.Name() == name && outer.Err() == nil {
+	// Behind a second Wrap, a request would find its own record in progress. Another middleware gets no
+	// such pass: its options would be ignored.
+	if outer, ok := r.Context().Value(wrapperKey{m}).(*tenure.Lease); ok && outer.Name() == name && outer.Err() == nil {
 		next.ServeHTTP(w, r)
 		return nil
 	}
@@ -220,7 +224,7 @@ func (m *Middleware) serve(w http.ResponseWriter, r *http.Request, keyFields []s
 	if err != nil {
 		return m.answerWithout(w, r, id, err)
 	}
-	inner := r.WithContext(context.WithValue(lease.Context(), leaseKey{}, lease))
+	inner := r.WithContext(context.WithValue(context.WithValue(lease.Context(), leaseKey{}, lease), wrapperKey{m}, lease))
 	if inner.Body = http.NoBody; len(body) > 0 {
 		inner.Body = io.NopCloser(bytes.NewReader(body))
 	}

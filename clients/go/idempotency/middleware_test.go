@@ -241,6 +241,16 @@ func TestAHandlerThatIsWrappedTwiceRunsOnce(t *testing.T) {
 	equal(t, post(server, "paid").Header.Get("Idempotent-Replayed"), "true")
 }
 
+func TestASecondMiddlewareIsNotPassedOver(t *testing.T) {
+	client, ada := tenuretest.Start(t).Client(), func(*http.Request) string { return "ada" }
+	outer := must(idempotency.New(client, "shop", ada, idempotency.Options{}))
+	inner := must(idempotency.New(client, "shop", ada, idempotency.Options{RequestLimit: 1000}))
+	server := listen(t, outer.Wrap(inner.Wrap(http.HandlerFunc(func(http.ResponseWriter, *http.Request) {
+		t.Error("the handler ran without the options of its middleware")
+	}))))
+	post(server, "paid")
+}
+
 func TestBadOptionsAreRefused(t *testing.T) {
 	anyone := func(*http.Request) string { return "ada" }
 	for service, o := range map[string]idempotency.Options{"a:b": {}, " ": {}, "ttl": {TTL: 3600}, "limit": {ResponseLimit: 2 << 20}} {

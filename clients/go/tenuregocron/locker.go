@@ -161,6 +161,7 @@ type lock struct {
 // Unlock completes the record, for what is left of the gap. A release would let in the next instance.
 func (l *lock) Unlock(ctx context.Context) error {
 	l.locker.ended.Store(l.lease.Name().Key, l)
+	context.AfterFunc(l.lease.Context(), func() { l.locker.ended.CompareAndDelete(l.lease.Name().Key, l) })
 	l.locker.held.CompareAndDelete(l.lease.Name().Key, l.lease)
 	defer l.lease.Close()
 	result := &tenure.Payload{Type: "text/plain", Body: l.nextTick.UTC().AppendFormat(nil, time.RFC3339Nano)}
