@@ -1,4 +1,4 @@
-// The dialog before each change (Y3).
+// The dialog before each change (UI3).
 
 import { byId } from "./dom.js";
 

@@ -1,4 +1,4 @@
-// Makes elements. A string always becomes a text node, never markup (Y1).
+// Makes elements. A string always becomes a text node, never markup (UI1).
 
 export const byId = (id) => document.getElementById(id);
 
