@@ -2,11 +2,12 @@
 
 import json
 import re
+import socket
 import subprocess
 from urllib.parse import urlencode
 from urllib.request import urlopen
 
-from cluster import free_base, wait_for
+from cluster import wait_for
 from conftest import ROOT
 
 FILES = ROOT / "scripts/observability"
@@ -33,7 +34,8 @@ def test_all_metrics_exist_all_panels_have_data_and_dead_nodes_raise_alerts(dev)
     often = {"scrape_interval": "1s", "evaluation_interval": "1s"}
     config = {"global": often, "scrape_configs": [job], "rule_files": [str(FILES / "alerts.yml")]}
     (cluster.folder / "config").write_text(json.dumps(config))
-    address = f"127.0.0.1:{free_base() + 1}"
+    with socket.create_server(("127.0.0.1", 0)) as free:
+        address = f"127.0.0.1:{free.getsockname()[1]}"
     cluster.start(
         "prometheus",
         "--config.file=config",
