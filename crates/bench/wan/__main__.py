@@ -3,7 +3,6 @@
 import argparse
 import itertools
 import json
-import resource
 import shutil
 import signal
 import statistics
@@ -325,9 +324,6 @@ def main() -> None:
     if args.rate < 1:
         parser.error("--rate must be at least 1")
     signal.signal(signal.SIGTERM, lambda *_: sys.exit(1))
-    # The open loop has a connection for each command in flight.
-    _, most = resource.getrlimit(resource.RLIMIT_NOFILE)
-    resource.setrlimit(resource.RLIMIT_NOFILE, (most, most))
     parts = Parts(args)
     for name in chosen:
         PARTS[name](parts)
