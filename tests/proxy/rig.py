@@ -53,7 +53,8 @@ class Exchange(BaseHTTPRequestHandler):
         for name, value in [*headers, ("content-length", len(body))]:
             self.send_header(name, value)
         self.end_headers()
-        self.wfile.write(body)
+        if self.command != "HEAD":
+            self.wfile.write(body)
 
     def die(self):
         self.close_connection = True
