@@ -5,6 +5,7 @@ from __future__ import annotations
 import itertools
 import json
 import os
+import signal
 import subprocess
 import threading
 from contextlib import suppress
@@ -17,8 +18,13 @@ from runner.judge import Fields
 class Driver:
     def __init__(self, command: list[str], environment: dict[str, str]) -> None:
         self.process = subprocess.Popen(
-            command, stdin=subprocess.PIPE, stdout=subprocess.PIPE, env=environment
+            command,
+            stdin=subprocess.PIPE,
+            stdout=subprocess.PIPE,
+            env=environment,
+            start_new_session=True,
         )
+        self._unstopped = threading.Lock()
         self._ids = itertools.count(1)
         self._steps: dict[int, tuple[Inbox, str]] = {}
         self._running: set[int] = set()
@@ -26,7 +32,11 @@ class Driver:
         threading.Thread(target=self._read, daemon=True).start()
 
     def stop(self) -> None:
-        self.process.kill()
+        """Kills its whole process group: a driver that is killed cannot end what it has started."""
+        # Only once, because the number of the group is free afterwards.
+        if self._unstopped.acquire(blocking=False):
+            with suppress(ProcessLookupError):
+                os.killpg(self.process.pid, signal.SIGKILL)
         self.process.wait()
 
     def announce(self, inbox: Inbox, call: str, step: Fields) -> Fields:

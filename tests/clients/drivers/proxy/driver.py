@@ -28,6 +28,7 @@ servers: dict[str, list[ThreadingHTTPServer]] = {}
 gates: dict[int, queue.SimpleQueue[Line]] = {}
 numbers = itertools.count(1)
 printing = threading.Lock()
+starting = threading.Lock()
 
 
 def report(step: Line, **fields: object) -> None:
@@ -114,8 +115,9 @@ def serve(step: Line) -> None:
         command += [f"--{flag}=http://127.0.0.1:{port}" for flag in ("upstream", "auth-url")]
         command += [f"--service={step['service']}", f"--endpoints={','.join(settings['rpc'])}"]
         command += [flag.format(settings[name]) for name, flag in FLAGS.items() if name in settings]
-        proxy = subprocess.Popen(command, stdin=subprocess.DEVNULL, stdout=subprocess.PIPE)
-        running.setdefault(step["client"], []).append(proxy)
+        with starting:
+            proxy = subprocess.Popen(command, stdin=subprocess.DEVNULL, stdout=subprocess.PIPE)
+            running.setdefault(step["client"], []).append(proxy)
         assert proxy.stdout is not None
         port = int(json.loads(proxy.stdout.readline())["listen"].rpartition(":")[2])
     report(step, outcome="ok", port=port)
@@ -140,9 +142,17 @@ def main() -> None:
             threading.Thread(target=steps[line["do"]], args=(line,), daemon=True).start()
         elif "id" in line:
             report(line, outcome="unsupported")
+
+
+def kill_proxies() -> None:
+    # It stays locked, so that no step that still runs starts another.
+    starting.acquire()
     for proxy in itertools.chain(*running.values()):
         proxy.kill()
 
 
 if __name__ == "__main__":
-    main()
+    try:
+        main()
+    finally:
+        kill_proxies()
