@@ -4,35 +4,22 @@ from __future__ import annotations
 
 import http.client
 import json
-import subprocess
 from typing import Any
 from urllib.parse import quote
 
 from runner import judge
 from runner.judge import Fields
+from tenure import testing
 
 
 class Cluster:
     def __init__(self, binary: str, nodes: int = 1) -> None:
-        self.process = subprocess.Popen(
-            [
-                *(binary, "dev", "--test", "--exit-with-parent", "--output", "json"),
-                *("--base-port", "0", "--nodes", str(nodes)),
-            ],
-            stdin=subprocess.PIPE,
-            stdout=subprocess.PIPE,
-        )
-        assert self.process.stdout is not None
-        ready = json.loads(self.process.stdout.readline())["nodes"]
-        self.http: list[str] = [node["http"] for node in ready]
-        self.rpc: list[str] = [node["rpc"] for node in ready]
-        if nodes == 1:
-            # While time stands still, only an abandon can leave a lease with no time left.
-            self.post("test/clock", {"mode": "manual"})
+        # While time stands still, only an abandon can leave a lease with no time left.
+        self._dev = testing.Cluster(nodes=nodes, manual_time=nodes == 1, binary=binary).__enter__()
+        self.http, self.rpc = self._dev.endpoints, self._dev.rpc_endpoints
 
     def stop(self) -> None:
-        self.process.kill()
-        self.process.communicate()
+        self._dev.__exit__()
 
     def ask(self, method: str, path: str, body: Any = None) -> tuple[int, Fields]:
         connection = http.client.HTTPConnection(self.http[0], timeout=judge.PATIENCE)
