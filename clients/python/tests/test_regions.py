@@ -6,8 +6,8 @@ import time
 
 import pytest
 
-from scripted import LOST, Node, respond
-from tenure import Client, InvalidArgument, OutcomeUnknown
+from scripted import AT, EXTENDED, LOST, RELEASED, Node, respond
+from tenure import Client, Extend, InvalidArgument, OutcomeUnknown, Release
 from tenure.defaults import SEND_TIMEOUT
 from tenure.near import REST
 from tenure.steps import Event, Send
@@ -83,16 +83,48 @@ def test_a_search_goes_on_where_the_last_one_ran_out(monkeypatch: pytest.MonkeyP
     assert nodes.hosts("/livez")[:2] == ["eu", "us"]
 
 
-def test_a_heartbeat_spends_little_time_on_its_region(monkeypatch: pytest.MonkeyPatch) -> None:
+@pytest.mark.parametrize(
+    ("lease", "timeout", "waited"), [(1, None, 0.2), (60, None, SEND_TIMEOUT), (60, 3, 1.5)]
+)
+def test_an_extend_leaves_time_for_the_leader(
+    monkeypatch: pytest.MonkeyPatch, lease: float, timeout: float | None, waited: float
+) -> None:
     nodes = Slow(monkeypatch)
-    nodes.of_us.extend("s", "k", 7, 30)
-    assert not nodes.hosts("/livez")
     nodes.of_us.acquire("s", "k")
     nodes.down.add("us")
     began = nodes.now
-    nodes.of_us.extend("s", "k", 7, 30)
-    assert nodes.hosts("/v1/extend") == ["eu", "us", "eu"]
-    assert nodes.now - began == pytest.approx(SEND_TIMEOUT / 2)
+    nodes.of_us.extend("s", "k", 7, lease, timeout=timeout)
+    assert nodes.hosts("/v1/extend") == ["us", "eu"]
+    assert nodes.now - began == pytest.approx(waited)
+
+
+@pytest.mark.parametrize(("down", "hosts"), [({"ap"}, ["us"]), ({"us", "ap"}, ["eu"])])
+def test_the_search_counts_for_an_extend(
+    monkeypatch: pytest.MonkeyPatch, down: set[str], hosts: list[str]
+) -> None:
+    nodes = Slow(monkeypatch)
+    nodes.down |= down
+    began = nodes.now
+    nodes.of_us.extend("s", "k", 7, 1)
+    assert nodes.now - began == pytest.approx(0.2)
+    assert nodes.hosts("/v1/extend") == ["eu"]
+    # A node that the search has found is not to blame for the others.
+    nodes.of_us.acquire("s", "k")
+    assert nodes.hosts("/v1/acquire") == hosts
+
+
+def test_the_shortest_lease_counts_for_a_batch(monkeypatch: pytest.MonkeyPatch) -> None:
+    nodes = Slow(monkeypatch)
+    results = [
+        {"status": 200, "body": {**body, "at": AT}} for body in (EXTENDED, EXTENDED, RELEASED)
+    ]
+    nodes.answers["/v1/batch"] = lambda: respond(200, {"results": results})
+    nodes.of_us.acquire("s", "k")
+    nodes.down.add("us")
+    began = nodes.now
+    nodes.of_us.batch([Extend("s", "a", 7, 10), Extend("s", "b", 7, 1), Release("s", "c", 7)])
+    assert nodes.hosts("/v1/batch") == ["us", "eu"]
+    assert nodes.now - began == pytest.approx(0.2)
 
 
 def test_a_wrong_name_is_refused() -> None:

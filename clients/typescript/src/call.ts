@@ -24,6 +24,11 @@ import type { Address } from "./wire/route.js";
 const BODY_BYTES = 8 * 1024 * 1024;
 /** Longest pause between two looks of a call that waits without a connection of its own. */
 const POLL_MAX_MS = 1000;
+/**
+ * An extend waits for the node of the region for at most this part of its lease, the search
+ * included. The rest must last for a new connection to a far leader.
+ */
+const NEAR_PART = 5;
 
 /**
  * Whether a request may be sent again.
@@ -48,6 +53,8 @@ export interface Call {
   /** Whether a send that is on its way, and does not wait, gets its answer in spite of an abort. */
   readonly lingers?: boolean;
   readonly repeat: Repeat;
+  /** The shortest lease that it extends. */
+  readonly leaseMs?: number | undefined;
   /** An operator's request is not for the node of the client's region. */
   readonly ofOperator?: boolean;
   /**
@@ -130,13 +137,20 @@ class Delivery implements Send {
     const { route } = this.#cluster;
     const region = this.#call.ofOperator === true ? undefined : this.#cluster.near;
     const { timeoutMs, signal } = this.#limits;
-    const near = region && (await attend(region.node(timeoutMs / 2), signal));
+    const { leaseMs } = this.#call;
+    const nearMs = Math.min(timeoutMs / 2, (leaseMs ?? Infinity) / NEAR_PART);
+    const nearUntil = leaseMs === undefined ? Infinity : performance.now() + nearMs;
+    const found = region && (await attend(region.node(nearMs), signal));
+    const near = found !== undefined && performance.now() < nearUntil ? found : undefined;
     for (;;) {
       this.to = this.#isRetry ? undefined : near;
       let restMs = this.to === undefined ? route.restMs(route.pick()) : 0;
       if (restMs === 0) {
         const waitLeftMs = this.#limits.waitMs && Math.max(0, this.#waitsUntil - performance.now());
+        const reserveMs = this.to === undefined ? 0 : Math.max(0, this.deadline - nearUntil);
+        this.deadline -= reserveMs;
         const sent = await this.#prepare(waitLeftMs).send(this);
+        this.deadline += reserveMs;
         const { address, event, sentAt } = sent;
         if (event.kind === "failed") {
           await this.#moveOn(address, event);
@@ -185,9 +199,7 @@ class Delivery implements Send {
     const isNear = this.to !== undefined;
     const waits = this.#mustWait && waitLeftMs > 0 && !this.#cluster.waits.isFull;
     this.#waitMs = waits ? Math.min(waitLeftMs, REQUEST_WAIT_MAX_MS) : 0;
-    // The lease must last for a new connection to a far leader, too.
-    const part = isNear && lane === "heartbeats" ? 0.5 : 1;
-    this.budgetMs = this.#waitMs + this.#limits.sendTimeoutMs * part;
+    this.budgetMs = this.#waitMs + this.#limits.sendTimeoutMs;
     this.command = this.#mayShare && !waits ? command : undefined;
     this.lingers = lingers === true && !waits;
     return waits ? this.#cluster.waits : (isNear ? nearLanes : lanes)[lane];

@@ -208,10 +208,19 @@ async function send(cluster: Cluster, command: Command, limits: Limits): Promise
     body: () => bodyOf(command),
     lane: isLarge ? "others" : command.do === "extend" ? "heartbeats" : "endings",
     command: isLarge ? undefined : command.do,
+    leaseMs: shortestLeaseMs([command]),
     repeat: "named",
   };
   const reply = await deliver(call, cluster, limits);
   return { answer: settle(cluster, command, reply), sentAt: reply.sentAt };
+}
+
+/** Of the extends. One that is no number counts as 0: it is refused later, and must set no timer. */
+function shortestLeaseMs(commands: readonly Command[]): number | undefined {
+  return commands.reduce<number | undefined>(
+    (least, one) => (one.do === "extend" ? Math.min(least ?? Infinity, one.leaseMs) || 0 : least),
+    undefined,
+  );
 }
 
 /** Runs independent commands in one request. Returns an outcome for each, in order. */
@@ -227,7 +236,14 @@ export async function batch(
   const body = () => ({
     commands: commands.map((command) => ({ [command.do]: bodyOf(command) })),
   });
-  const call: Call = { method: "POST", path: "/v1/batch", body, lane: "others", repeat: "named" };
+  const call: Call = {
+    method: "POST",
+    path: "/v1/batch",
+    body,
+    lane: "others",
+    leaseMs: shortestLeaseMs(commands),
+    repeat: "named",
+  };
   const reply = await deliver(call, cluster, limits);
   const { results } = reply.body;
   if (!Array.isArray(results) || results.length !== commands.length) {

@@ -3,11 +3,20 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
 
-import { Client, type Fetch, InvalidArgument, OutcomeUnknown } from "../src/index.js";
+import {
+  Client,
+  type ClientOptions,
+  type Fetch,
+  InvalidArgument,
+  OutcomeUnknown,
+} from "../src/index.js";
 import { Node, type Step, respond } from "./scripted.js";
 
 /** Nodes that are named like their regions. The one in eu leads, and the client is in us. */
-function regions(failure: Step = "lost"): {
+function regions(
+  failure: Step = "lost",
+  options: ClientOptions = {},
+): {
   client: Client;
   down: Set<string>;
   hosts: (path: string) => string[];
@@ -24,7 +33,7 @@ function regions(failure: Step = "lost"): {
   };
   const hosts = (path: string) =>
     node.seen.filter((seen) => seen.path === path).map((seen) => seen.host.slice(0, 2));
-  return { client: new Client("eu:1,us:1,ap:1", { fetch, region: "us" }), down, hosts };
+  return { client: new Client("eu:1,us:1,ap:1", { fetch, region: "us", ...options }), down, hosts };
 }
 
 test("commands go to the region until it fails", async () => {
@@ -54,6 +63,30 @@ test("a node that takes all the time of a call is left", async () => {
   await assert.rejects(client.acquire("s", "k", { timeoutMs: 300 }), OutcomeUnknown);
   await client.acquire("s", "k");
   assert.deepEqual(hosts("/v1/acquire"), ["us", "us", "eu"]);
+});
+
+test("a batch waits for the region by its shortest lease, also in the queue", async () => {
+  const { client, down, hosts } = regions("never", { timeoutMs: 600_000, sendTimeoutMs: 600_000 });
+  await client.acquire("s", "k");
+  down.add("us");
+  // It comes before a silent node is given up.
+  const signal = AbortSignal.timeout(9000);
+  const reading = new AbortController();
+  const reads = Array.from({ length: 32 }, () => client.get("s", "k", { signal: reading.signal }));
+  const settled = Promise.allSettled(reads);
+  const extend = { do: "extend", scope: "s", key: "k", token: 7 } as const;
+  const commands = [600_000, 500].map((leaseMs) => ({ ...extend, leaseMs }));
+  try {
+    await client.batch(commands, { signal });
+  } finally {
+    reading.abort();
+    await settled;
+  }
+  assert.deepEqual(hosts("/v1/extend"), ["eu", "eu"]);
+});
+
+test("a lease that is no number is refused", async () => {
+  await assert.rejects(regions().client.extend("s", "k", 7, NaN), InvalidArgument);
 });
 
 test("a wrong name is refused", () => {

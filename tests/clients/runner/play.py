@@ -192,6 +192,10 @@ class Play:
         if seen["value"] not in re.findall(r"\d+", record["holder"]):
             raise Failure(f"process {seen['value']} ran it, as {record['holder']}")
 
+    def do_extend(self, options: Fields) -> None:
+        """The program starts to extend a lease by itself, with the record's token."""
+        self.do_start({"do": "extend", "token": self.record(self.name(options))["token"]} | options)
+
     def do_closing(self, _: Fields) -> None:
         """The program starts to close its client."""
         if self.caller() not in self.closed:

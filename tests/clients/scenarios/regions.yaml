@@ -40,3 +40,16 @@
     - ended: {call: down, outcome: ran}
     - ended: {call: frozen, outcome: ran}
     - ended: {call: cut off, outcome: ran}
+
+- name: a program's own extend outlives the node of the region
+  wrappers: [once]
+  cluster: regions
+  # Only the lease can end the wait for the node.
+  client: {region: us, timeout_ms: 600000, send_timeout_ms: 600000}
+  steps:
+    - call: {by: frozen, action: {}}
+    - hold: {key: frozen, lease_ms: 8000}
+    - near_fails: frozen
+    - extend: {call: frozen, by: frozen, key: frozen, lease_ms: 8000}
+    - extended_in_time
+    - ended: {call: frozen, outcome: ok}

@@ -77,8 +77,8 @@ func (c *Cluster) Do(ctx context.Context, call *Call) (Reply, *Failure) {
 	d.mustWait = call.Op == OpWait
 	d.mayShare = true
 	d.expires = call.Op == OpAcquire && call.Command.NotAfterMs == 0
-	if call.Op != OpPurge {
-		d.nearNode = c.near.find(ctx, call.Timeout/2)
+	if c.near != nil && call.Op != OpPurge {
+		d.findNear(ctx)
 	}
 	for ctx.Err() == nil {
 		t, r, ok := d.send(ctx)
@@ -114,6 +114,7 @@ type delivery struct {
 	*Cluster
 	call       *Call
 	nearNode   Address
+	reserve    time.Duration // the end of the call's time, which nearNode does not get
 	waitsUntil time.Time
 	deadline   time.Time
 	pause      time.Duration
@@ -127,6 +128,17 @@ type delivery struct {
 	unsettled  bool
 }
 
+func (d *delivery) findNear(ctx context.Context) {
+	patience := d.call.Timeout / 2
+	if d.call.Op == OpExtend {
+		patience = min(patience, time.Duration(*d.call.Command.LeaseMs)*time.Millisecond/nearPart)
+		d.reserve = d.call.Timeout - patience
+	}
+	if node := d.near.find(ctx, patience); time.Until(d.deadline) > d.reserve {
+		d.nearNode = node
+	}
+}
+
 func (d *delivery) isRead() bool {
 	return d.call.Op == OpGet || d.call.Op == OpWait
 }
@@ -134,11 +146,11 @@ func (d *delivery) isRead() bool {
 // send sends the command once. It returns false if ctx has ended first.
 func (d *delivery) send(ctx context.Context) (*ticket, result, bool) {
 	t, lane := d.prepare()
-	left := time.Until(d.deadline)
+	until := t.deadline
 	lane.submit(t)
-	r, ok := lane.await(t, ctx.Done(), left)
+	r, ok := lane.await(t, ctx.Done(), time.Until(until))
 	if ok {
-		d.deadline = t.deadline
+		d.deadline = d.deadline.Add(t.deadline.Sub(until))
 		return t, r, true
 	}
 	orphaned := d.call.Orphaned
@@ -175,10 +187,7 @@ func (d *delivery) prepare() (*ticket, *lane) {
 	}
 	lanes := &d.far
 	if !d.isRetry && d.nearNode != (Address{}) {
-		t.to, lanes = d.nearNode, &d.nearby
-		if call.Op == OpExtend {
-			t.patience /= 2 // the lease must last for a new connection to a far leader, too
-		}
+		t.to, t.deadline, lanes = d.nearNode, d.deadline.Add(-d.reserve), &d.nearby
 	}
 	if ms := d.waited.Milliseconds(); call.Op == OpWait {
 		t.command.TimeoutMs = &ms

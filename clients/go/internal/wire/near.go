@@ -11,6 +11,9 @@ const (
 	probeTimeout = 500 * time.Millisecond
 	// searchPause is the time between two searches.
 	searchPause = 10 * time.Second
+	// An extend waits for the node for at most this part of its lease, the search included. The
+	// rest must last for a new connection to a far leader.
+	nearPart = 5
 )
 
 // near knows the nearest node of the client's region. That node may know the result of a duplicate,
@@ -27,9 +30,6 @@ type near struct {
 
 // find returns the node, or the zero Address. It waits only for the first search.
 func (n *near) find(ctx context.Context, patience time.Duration) Address {
-	if n == nil {
-		return Address{}
-	}
 	n.mu.Lock()
 	if n.node == (Address{}) && time.Now().After(n.nextSearch) {
 		n.nextSearch = time.Now().Add(searchPause)

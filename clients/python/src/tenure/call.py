@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import enum
 import json
+import math
 import random
 import time
 from typing import Any, Callable, NamedTuple
@@ -23,7 +24,7 @@ from tenure.errors import (
     Unavailable,
 )
 from tenure.http1 import Response
-from tenure.near import PROBE
+from tenure.near import LEASE_PART, PROBE
 from tenure.route import Address, Route
 from tenure.steps import Call, Kind, NoAnswer, Pause, Returned, Send
 from tenure.trace import traceparent
@@ -66,6 +67,8 @@ class Request:
 
     op: str | None = None
     """The name of the command in a batch, if it may share one."""
+    lease: float | None = None
+    """The shortest lease that it extends, in seconds."""
     unwanted: Callable[[Send], None] | None = None
 
     def __init__(
@@ -112,7 +115,8 @@ UNPROPOSED = {"no_leader", "shutting_down", "not_leader"}
 
 def deliver(request: Request, route: Route, limits: Limits) -> Call[Reply]:
     """Sends a request, with retries, until an answer settles the call or the deadline passes."""
-    waits_until = time.monotonic() + limits.wait
+    began = time.monotonic()
+    waits_until = began + limits.wait
     deadline = waits_until + limits.timeout
     unsettled = is_alone = False
     # A command first tries without a wait, so that it can share a batch. Most find no other holder.
@@ -121,10 +125,12 @@ def deliver(request: Request, route: Route, limits: Limits) -> Call[Reply]:
     defects = 0
     obstacle: str | None = None
     trace = traceparent()
-    is_heartbeat = request.op == "extend"
-    # A search may take longer than a lease has.
-    if request.near and not is_heartbeat and route.near.begin_search():
-        yield from _search(route, time.monotonic() + limits.timeout / 2)
+    half = began + limits.timeout / 2
+    near_until = (
+        math.inf if request.lease is None else min(half, began + request.lease / LEASE_PART)
+    )
+    if request.near and route.near.begin_search():
+        yield from _search(route, min(half, near_until))
     near = first = route.near.node if request.near else None
     while True:
         address, rest = route.pick() if first is None else (first, 0.0)
@@ -133,21 +139,25 @@ def deliver(request: Request, route: Route, limits: Limits) -> Call[Reply]:
             now = time.monotonic()
             whole_wait = max(0.0, waits_until - now)
             wait = min(whole_wait, REQUEST_WAIT_MAX) if parks else 0.0
-            # The lease must last for a new connection to a far leader, too.
-            patience = limits.send_timeout / (2 if was_near and is_heartbeat else 1)
-            budget = min(wait + patience, deadline - now)
+            is_hurried = was_near and near_until < deadline
+            until = near_until if is_hurried else deadline
+            budget = min(wait + limits.send_timeout, until - now)
+            if budget <= 0 and is_hurried:
+                near = None
+                continue
             if budget <= 0:
                 break
             body = _encode(request.body(wait))
             kind = _kind(request, body, wait)
-            send = Send(kind, address, request.method, request.path, body, budget, deadline)
+            send = Send(kind, address, request.method, request.path, body, budget, until)
             if kind <= Kind.HOLDER and not is_alone:
                 send.op = request.op
-            send.trace, send.unwanted, send.queues = trace, request.unwanted, limits.queues
+            send.trace, send.unwanted = trace, request.unwanted
+            send.queues = limits.queues and not is_hurried
             event = yield send
             # A busy client may get to an answer late.
             lag = max(0.0, time.monotonic() - send.ended_at) if limits.queues else 0.0
-            deadline = send.deadline + lag
+            deadline += send.deadline - until + lag
             if isinstance(event, Response):
                 route.heard(event.headers.get("x-tenure-leader"))
                 reply = event.document()

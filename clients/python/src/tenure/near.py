@@ -16,6 +16,9 @@ PROBE = 0.5
 """A node that needs more seconds than this for its first answer is not near."""
 REST = 30.0
 """Seconds between two searches."""
+LEASE_PART = 5
+"""An extend waits for the node for at most this part of its lease, the search included. The rest
+must last for a new connection to a far leader."""
 
 Node = TypeVar("Node")
 

@@ -52,7 +52,17 @@ from tenure.call import (
     deliver,
 )
 from tenure.cluster import Cluster
-from tenure.commands import Abandon, Acquire, Command, Complete, Extend, Key, Release, key_text
+from tenure.commands import (
+    Abandon,
+    Acquire,
+    Command,
+    Complete,
+    Extend,
+    Key,
+    Release,
+    key_text,
+    seconds,
+)
 from tenure.errors import (
     FingerprintMismatch,
     InvalidArgument,
@@ -174,9 +184,14 @@ def _command(cluster: Cluster, command: Command, limits: Limits) -> Call[Any]:
     body = command.body()
     op = type(command).__name__.lower()
     request = Request("POST", f"/v1/{op}", body, Repeat.NAMED)
-    request.op = op
+    request.op, request.lease = op, _shortest_lease([command])
     reply = yield from deliver(request, cluster.route, limits)
     return settle(cluster, command, reply)
+
+
+def _shortest_lease(commands: Sequence[Command]) -> float | None:
+    leases = (seconds(one.lease, "lease") for one in commands if isinstance(one, Extend))
+    return min(leases, default=None)
 
 
 def batch(
@@ -191,6 +206,7 @@ def batch(
     ]
     body = {"commands": [{type(one).__name__.lower(): one.body()} for one in commands]}
     request = Request("POST", "/v1/batch", body, Repeat.NAMED)
+    request.lease = _shortest_lease(commands)
     reply = yield from deliver(request, cluster.route, limits)
     results = reply.body.get("results")
     if not isinstance(results, list) or len(results) != len(commands):

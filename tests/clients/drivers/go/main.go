@@ -21,6 +21,7 @@ import (
 // A line is a step, an open or a cancel.
 type line struct {
 	ID, Call, Gate             int64
+	Token                      uint64
 	Do, Client, Scope, Key     string
 	HTTP, Keys                 []string
 	Fingerprint, Attempt, Type string
@@ -29,12 +30,13 @@ type line struct {
 	OnError                    string `json:"on_error"`
 	Stubborn, Together, Keep   bool
 
-	TimeoutMs millis `json:"timeout_ms"`
-	RecordMs  millis `json:"record_ms"`
-	LeaseMs   millis `json:"lease_ms"`
-	TTLMs     millis `json:"ttl_ms"`
-	WaitMs    millis `json:"wait_ms"`
-	BlockMs   millis `json:"block_ms"`
+	TimeoutMs     millis `json:"timeout_ms"`
+	SendTimeoutMs millis `json:"send_timeout_ms"`
+	RecordMs      millis `json:"record_ms"`
+	LeaseMs       millis `json:"lease_ms"`
+	TTLMs         millis `json:"ttl_ms"`
+	WaitMs        millis `json:"wait_ms"`
+	BlockMs       millis `json:"block_ms"`
 
 	Service      string
 	RunningLimit int `json:"running_limit"`
@@ -114,7 +116,13 @@ func (l *line) program() *program {
 func (l *line) perform(ctx context.Context) report {
 	switch l.Do {
 	case "client":
-		client, err := tenure.NewClient(tenure.Config{Endpoints: l.HTTP, Region: l.Region, Timeout: l.TimeoutMs.duration(), RecordWithin: l.RecordMs.duration()})
+		client, err := tenure.NewClient(tenure.Config{
+			Endpoints:    l.HTTP,
+			Region:       l.Region,
+			Timeout:      l.TimeoutMs.duration(),
+			SendTimeout:  l.SendTimeoutMs.duration(),
+			RecordWithin: l.RecordMs.duration(),
+		})
 		programs.Store(l.Client, &program{Client: client})
 		return outcome(err)
 	case "close":
@@ -133,6 +141,9 @@ func (l *line) perform(ctx context.Context) report {
 		return l.lease(ctx)
 	case "once_many":
 		return l.onceMany(ctx)
+	case "extend":
+		_, err := l.program().Extend(ctx, l.Scope, l.Key, l.Token, l.LeaseMs.duration())
+		return outcome(err)
 	case "serve":
 		return l.serve()
 	}

@@ -104,6 +104,10 @@ class Tasks:
                 return protocol.unrecorded(error, how)
         return {"outcome": "ran", "value": how.get("value")}
 
+    async def do_extend(self, step: Fields) -> Fields:
+        await self.clients[step["client"]].extend(token=step["token"], **protocol.of_lease(step))
+        return {"outcome": "ok"}
+
     async def do_once_many(self, step: Fields) -> Fields:
         async def action(given: Any) -> Any:
             await self.act(step)

@@ -104,6 +104,10 @@ class Threads:
                 return protocol.unrecorded(error, how)
         return {"outcome": "ran", "value": how.get("value")}
 
+    def do_extend(self, step: Fields) -> Fields:
+        self.clients[step["client"]].extend(token=step["token"], **protocol.of_lease(step))
+        return {"outcome": "ok"}
+
     def do_once_many(self, step: Fields) -> Fields:
         def action(given: Any) -> Any:
             self.act(step)

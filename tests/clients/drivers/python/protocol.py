@@ -50,7 +50,7 @@ def arguments(step: Fields, *names: str, **renamed: str) -> Fields:
 def of_client(step: Fields) -> Fields:
     return {
         "endpoints": step["http"],
-        **arguments(step, "timeout_ms", "region", record_within="record_ms"),
+        **arguments(step, "timeout_ms", "send_timeout_ms", "region", record_within="record_ms"),
     }
 
 

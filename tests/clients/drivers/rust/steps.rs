@@ -3,12 +3,14 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use anyhow::Context as _;
 use futures_util::FutureExt as _;
 use futures_util::future::BoxFuture;
 use serde_json::{Value, json};
 use tenure_client::{
-    Client, Codec, CompleteError, Fingerprint, Key, LeaseRequest, Leased, NotKept, OnError, Once,
-    OnceError, OnceMany, Outcomes, Payload, Replay, blocking, portable_fingerprint,
+    At, CallError, Client, Codec, CompleteError, Extend, ExtendOutcome, Fingerprint, Key,
+    LeaseRequest, Leased, Name, NotKept, OnError, Once, OnceError, OnceMany, Outcomes, Payload,
+    Replay, Token, blocking, portable_fingerprint,
 };
 use tokio::runtime::Handle;
 use tokio::sync::oneshot;
@@ -52,6 +54,7 @@ async fn perform_async(driver: &Arc<Driver>, step: &Line) -> Performed {
         "serve" => serve::serve(driver, step).await,
         "lease" => lease(driver, step).boxed().await,
         "once_many" => once_many(driver, step).boxed().await,
+        "extend" => Ok(extended(&driver.client(step)?.extend(extend(step)?).boxed().await)),
         _ => Ok(plain("unsupported")),
     }
 }
@@ -69,6 +72,7 @@ fn perform_blocking(driver: &Arc<Driver>, step: &Line, runtime: &Handle) -> Perf
         "once" => with_type!(step, T => thread.once::<T>(&client()?)),
         "lease" => thread.lease(&client()?),
         "once_many" => thread.once_many(&client()?),
+        "extend" => Ok(extended(&client()?.extend(extend(step)?))),
         _ => Ok(plain("unsupported")),
     }
 }
@@ -77,6 +81,9 @@ fn client(driver: &Driver, step: &Line) -> Performed {
     let mut builder = Client::builder().endpoints(step.texts("rpc"));
     if let Some(timeout) = step.millis("timeout_ms") {
         builder = builder.timeout(timeout);
+    }
+    if let Some(timeout) = step.millis("send_timeout_ms") {
+        builder = builder.send_timeout(timeout);
     }
     if let Some(limit) = step.millis("record_ms") {
         builder = builder.record_for(limit);
@@ -158,6 +165,23 @@ fn completed<C>(completed: Result<C, CompleteError>, value: &str) -> Value {
     let outcome =
         completed.map_or_else(|error| outcome::error("not_recorded", &error), |_| plain("ran"));
     with(outcome, "value", value)
+}
+
+fn extend(step: &Line) -> anyhow::Result<Extend> {
+    Ok(Extend {
+        name: Name::new(step.need("scope")?, step.need("key")?)?,
+        token: Token::new(step.number("token").context("the step has no token")?)?,
+        lease_ms: step.number("lease_ms").context("the step has no lease_ms")?,
+        not_after_ms: None,
+    })
+}
+
+fn extended(answer: &Result<(ExtendOutcome, At), CallError>) -> Value {
+    match answer {
+        Ok((ExtendOutcome::Extended { .. }, _)) => plain("ok"),
+        Ok((refusal, _)) => with(plain("lost"), "message", format!("{refusal:?}")),
+        Err(error) => outcome::of_call(error),
+    }
 }
 
 fn of_many(outcomes: &Outcomes<Value, anyhow::Error>) -> Value {

@@ -49,6 +49,7 @@ const STEPS: Record<string, Perform | undefined> = {
   client: async (step) => {
     const client = new Client(step.http, {
       ...(step.timeout_ms !== undefined && { timeoutMs: step.timeout_ms }),
+      ...(step.send_timeout_ms !== undefined && { sendTimeoutMs: step.send_timeout_ms }),
       ...(step.record_ms !== undefined && { recordWithinMs: step.record_ms }),
       ...(step.region !== undefined && { region: step.region }),
     });
@@ -129,6 +130,12 @@ const STEPS: Record<string, Perform | undefined> = {
     );
     const isCutOff = items.some(({ outcome }) => outcome === "cancelled");
     return { outcome: isCutOff ? "cancelled" : "ok", items, commit: committable };
+  },
+
+  extend: async (step) => {
+    const leaseMs = step.lease_ms ?? assert.fail("the step has no lease_ms");
+    await clientOf(step).client.extend(step.scope, step.key, step.token, leaseMs);
+    return { outcome: "ok" };
   },
 
   powertools: (step) => invoke(clientOf(step).client, gates, step),

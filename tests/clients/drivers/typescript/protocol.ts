@@ -8,12 +8,14 @@ export interface Step {
   readonly client: string;
   readonly http: string[];
   readonly timeout_ms?: number;
+  readonly send_timeout_ms?: number;
   readonly record_ms?: number;
   readonly region?: string;
   readonly scope: string;
   readonly key: string;
   readonly keys: string[];
   readonly key_type?: string;
+  readonly token: number;
   readonly lease_ms?: number;
   readonly ttl_ms?: number;
   readonly wait_ms?: number;

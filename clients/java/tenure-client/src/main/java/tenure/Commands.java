@@ -7,6 +7,7 @@ import java.time.Duration;
 import java.util.Base64;
 import java.util.List;
 import java.util.Optional;
+import java.util.OptionalLong;
 import java.util.UUID;
 import java.util.concurrent.CompletableFuture;
 import java.util.concurrent.CompletionException;
@@ -157,7 +158,12 @@ final class Commands {
                 target.path("extend"),
                 body(target, options)
                     .put("token", token)
-                    .put("lease_ms", Time.millis(Time.checked("lease", lease))));
+                    .put("lease_ms", Time.millis(Time.checked("lease", lease)))) {
+              @Override
+              protected OptionalLong lease() {
+                return OptionalLong.of(Time.nanos(lease));
+              }
+            };
     return command(call, limits, Answers::extended);
   }
 

@@ -1,5 +1,6 @@
 package tenure.internal;
 
+import java.util.OptionalLong;
 import tenure.PayloadTooLargeException;
 import tools.jackson.databind.JsonNode;
 import tools.jackson.databind.node.ObjectNode;
@@ -52,6 +53,11 @@ public class Call {
   /** Whether a send that does not wait gets its answer in spite of a cancellation. */
   protected boolean lingers() {
     return false;
+  }
+
+  /** The lease that it extends, if any. */
+  protected OptionalLong lease() {
+    return OptionalLong.empty();
   }
 
   /** The attempt, for an unknown outcome. */

@@ -24,6 +24,12 @@ final class Delivery {
   /** The longest pause between two looks of a call that waits without a connection of its own. */
   private static final long POLL_MAX = Time.SECOND;
 
+  /**
+   * An extend waits for the node of the region for at most this part of its lease, the search
+   * included. The rest must last for a new connection to a far leader.
+   */
+  private static final int NEAR_PART = 5;
+
   /** Codes that the rules of a record decide. They are answers. */
   private static final Set<String> DECIDED =
       Set.of("in_progress", "too_late", "lease_lost", "fingerprint_mismatch", "absent");
@@ -44,6 +50,9 @@ final class Delivery {
 
   /** The node of the client's region, which gets the sends until one of them fails. */
   private Address near;
+
+  /** The end of the call's time, which that node does not get. */
+  private long reserve;
 
   private boolean isRetry;
 
@@ -67,10 +76,12 @@ final class Delivery {
   }
 
   CompletableFuture<Reply> start() {
+    long patience = Math.min(limits.timeout() / 2, call.lease().orElse(Long.MAX_VALUE) / NEAR_PART);
+    reserve = call.lease().isPresent() ? limits.timeout() - patience : 0;
     wire.near.find(
-        limits.timeout() / 2,
+        patience,
         node -> {
-          near = node;
+          near = deadline - Time.now() > reserve ? node : null;
           send();
         });
     return reply;
@@ -93,11 +104,10 @@ final class Delivery {
     long wait = waits ? Math.min(waitLeft, Defaults.REQUEST_WAIT_MAX.toNanos()) : 0;
     Lane lane = waits ? wire.waits : wire.laneOf(call, to != null);
     boolean shares = mayShare && !waits && call.fitsBatch();
-    // The lease must last for a new connection to a far leader, too.
-    long patience =
-        limits.sendTimeout() / (to != null && call.kind() == Call.Kind.HEARTBEAT ? 2 : 1);
+    long budget = wait + limits.sendTimeout();
+    long reserved = to == null ? 0 : reserve;
     Lane.Ticket ticket =
-        new Lane.Ticket(call, to, shares, wait + patience, deadline, limits.traceparent()) {
+        new Lane.Ticket(call, to, shares, budget, deadline - reserved, limits.traceparent()) {
           @Override
           JsonNode body(long left) {
             return call.body((wait + Time.MS - 1) / Time.MS, left);
@@ -105,7 +115,7 @@ final class Delivery {
 
           @Override
           void ended(Lane.Sent sent, long moved) {
-            deadline = moved;
+            deadline = moved + reserved;
             freeRoom(waits);
             try {
               received(sent, wait, waitLeft);

@@ -74,6 +74,11 @@ final class Blocking implements Calls {
         });
   }
 
+  @Override
+  public void extend(Tenure client, Step step) {
+    client.extend(step.name(), step.token(), step.duration("lease_ms").orElseThrow());
+  }
+
   private Step act(Step step, List<Lease> leases) throws Exception {
     CompletableFuture<Step> gate = gates.arrive(step, leases);
     Step how = step.is("stubborn") ? gate.join() : gate.get();

@@ -12,4 +12,6 @@ interface Calls {
   ObjectNode lease(Tenure client, Step step) throws Exception;
 
   Outcomes<Object> many(Tenure client, Step step) throws Exception;
+
+  void extend(Tenure client, Step step) throws Exception;
 }

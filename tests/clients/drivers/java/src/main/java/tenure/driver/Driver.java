@@ -84,6 +84,10 @@ public final class Driver {
       case "once" -> once(client, step);
       case "lease" -> lease(client, step);
       case "once_many" -> Reports.of(step, calls.many(client, step));
+      case "extend" -> {
+        calls.extend(client, step);
+        yield Reports.of("ok");
+      }
       case "fingerprint" ->
           Reports.of("ok")
               .put("value", Fingerprints.portable(Values.read(step.type(), step.text("value"))));
@@ -94,6 +98,7 @@ public final class Driver {
   private ObjectNode connect(Step step) {
     TenureBuilder builder = Tenure.builder().endpoints(step.texts("http"));
     step.duration("timeout_ms").ifPresent(builder::timeout);
+    step.duration("send_timeout_ms").ifPresent(builder::sendTimeout);
     step.duration("record_ms").ifPresent(builder::recordWithin);
     if (step.has("region")) {
       builder.region(step.text("region"));

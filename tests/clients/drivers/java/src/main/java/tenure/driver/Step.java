@@ -27,6 +27,10 @@ final class Step {
     return line.path("id").asLong();
   }
 
+  long token() {
+    return line.path("token").asLong();
+  }
+
   boolean has(String field) {
     return line.has(field);
   }

@@ -2,6 +2,7 @@ package tenure.driver;
 
 import static java.util.concurrent.CompletableFuture.completedFuture;
 
+import java.time.Duration;
 import java.util.List;
 import java.util.concurrent.CompletableFuture;
 import java.util.concurrent.CompletionException;
@@ -11,6 +12,7 @@ import java.util.concurrent.Executors;
 import java.util.function.Supplier;
 import tenure.AsyncTenure;
 import tenure.Lease;
+import tenure.Options;
 import tenure.Outcome;
 import tenure.Outcomes;
 import tenure.Tenure;
@@ -54,6 +56,12 @@ final class WithFutures implements Calls {
                     step.name(),
                     step.options(),
                     lease -> act(step, List.of(lease)).thenCompose(how -> end(step, lease, how))));
+  }
+
+  @Override
+  public void extend(Tenure client, Step step) throws Exception {
+    Duration lease = step.duration("lease_ms").orElseThrow();
+    await(step, () -> client.async().extend(step.name(), step.token(), lease, Options.defaults()));
   }
 
   private static CompletableFuture<ObjectNode> end(Step step, Lease lease, Step how) {
