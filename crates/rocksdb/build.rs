@@ -74,7 +74,8 @@ fn configure(sources: &Path) -> Result<cc::Build> {
             "ROCKSDB_RANGESYNC_PRESENT",
             "ROCKSDB_SCHED_GETCPU_PRESENT",
         ],
-        "macos" => &["OS_MACOSX"],
+        // As RocksDB's own build does: a plain fsync leaves the data in the disk's cache there.
+        "macos" => &["OS_MACOSX", "HAVE_FULLFSYNC"],
         other => bail!("a node does not run on {other}"),
     };
     for name in everywhere.iter().chain(platform) {
@@ -118,9 +119,12 @@ fn write_units(sources: &Path, work: &Path) -> Result<Vec<PathBuf>> {
     let files =
         list.split_whitespace().map(|file| file.replace("util/build_version", "build_version"));
     let includes: Vec<String> = files.map(|file| format!("#include \"{file}\"\n")).collect();
+    // Macros of the system's headers leak into the rest of a unit. That is tested only on Linux.
+    let is_linux = variable("CARGO_CFG_TARGET_OS")? == "linux";
+    let per_unit = if is_linux { includes.len().div_ceil(UNITS) } else { 1 };
     fs::create_dir_all(work)?;
     let mut units = Vec::new();
-    for (number, includes) in includes.chunks(includes.len().div_ceil(UNITS)).enumerate() {
+    for (number, includes) in includes.chunks(per_unit).enumerate() {
         let unit = work.join(format!("unit-{number}.cc"));
         fs::write(&unit, includes.concat())?;
         units.push(unit);

@@ -1,7 +1,6 @@
 //! A disk's counters of written bytes and flushes, from Linux.
 
 use std::fs;
-use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 
 /// Bytes of a sector in these counters. It does not depend on the disk.
@@ -27,7 +26,7 @@ impl Device {
     /// memory, on the network, or overlays.
     #[must_use]
     pub fn of(path: &Path) -> Option<Self> {
-        let device = fs::metadata(path).ok()?.dev();
+        let device = rustix::fs::stat(path).ok()?.st_dev;
         let (major, minor) = (rustix::fs::major(device), rustix::fs::minor(device));
         let link = format!("/sys/dev/block/{major}:{minor}");
         let mut directory = fs::canonicalize(link).ok()?;

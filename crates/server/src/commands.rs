@@ -26,6 +26,7 @@ use crate::init::{self, cert};
 use crate::node::{self, config, lost_admin};
 use crate::proxy;
 use crate::run::exec::{Become, become_command};
+use crate::run::linux::CAN_WATCH;
 use crate::run::watcher::{Watch, watch};
 use crate::run::{self, recorded};
 
@@ -230,6 +231,13 @@ impl Cli {
     pub(crate) fn run(self) -> anyhow::Result<ExitCode> {
         let format = self.output;
         match self.command {
+            Command::Run(_) | Command::Chaos(_) if !CAN_WATCH => {
+                output::say(
+                    "tenure: this command needs Linux: elsewhere it cannot make sure that CMD and \
+                     all its processes stop",
+                );
+                Ok(ExitCode::from(2))
+            }
             Command::Server(args) => node::run(*args),
             Command::Init(args) => init::run(args, format),
             Command::Cert(args) => args.run(format),

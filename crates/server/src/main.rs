@@ -20,6 +20,7 @@ use crate::cli::output::say;
 use crate::cli::reply::Story;
 
 /// Faster than the C library's allocator when one thread frees what another has allocated.
+#[cfg(target_os = "linux")]
 #[global_allocator]
 static ALLOCATOR: tikv_jemallocator::Jemalloc = tikv_jemallocator::Jemalloc;
 

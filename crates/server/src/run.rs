@@ -5,7 +5,8 @@
 //! process dies or is stopped for too long. `exec` makes the kernel end it with the watcher. `child`
 //! passes the output on and records it. `recording` stores the recording in a payload. `signals`
 //! receives the signals that are passed on, and `group` sends them. `failure` says what the end of
-//! the command means for its record. This file connects these parts.
+//! the command means for its record. `linux` has the calls that other systems lack. This file
+//! connects these parts.
 
 use std::process::ExitCode;
 use std::sync::Arc;
@@ -30,6 +31,7 @@ pub(crate) mod exec;
 mod failure;
 pub(crate) mod group;
 pub(crate) mod launch;
+pub(crate) mod linux;
 pub(crate) mod recorded;
 pub(crate) mod recording;
 mod signals;

@@ -36,6 +36,11 @@ const OLD_BLOBS: f64 = 0.1;
 const BLOB_GARBAGE: f64 = 0.5;
 /// RocksDB flushes its memtables when its write-ahead log has this size, in bytes.
 const WAL_BYTES: u64 = 256 * 1024 * 1024;
+/// The flag that opens a file for direct I/O, if the system has one.
+#[cfg(target_os = "linux")]
+const DIRECT: Option<OFlags> = Some(OFlags::DIRECT);
+#[cfg(not(target_os = "linux"))]
+const DIRECT: Option<OFlags> = None;
 /// A temporary file, which shows whether the file system supports direct I/O.
 const DIRECT_PROBE: &str = "direct-io-probe";
 /// Most databases that are open at once: log and state, and during an install the snapshot and the
@@ -404,8 +409,9 @@ fn create_dir(dir: &Path) -> io::Result<()> {
 /// compactions write data that is not read soon. Through the page cache it would cost processor
 /// time, evict pages that are read, and reach the disk in bursts that delay the log's syncs.
 fn has_direct_io(dir: &Path) -> io::Result<bool> {
+    let Some(direct) = DIRECT else { return Ok(false) };
     let probe = dir.join(DIRECT_PROBE);
-    let direct = i32::try_from(OFlags::DIRECT.bits()).map_err(io::Error::other)?;
+    let direct = i32::try_from(direct.bits()).map_err(io::Error::other)?;
     let opened = OpenOptions::new()
         .create(true)
         .truncate(true)

@@ -134,8 +134,10 @@ fn at_low_priority<T: Send>(work: impl FnOnce() -> io::Result<T> + Send) -> io::
     thread::scope(|scope| {
         let running =
             thread::Builder::new().name("backup".to_owned()).spawn_scoped(scope, || {
-                // On Linux, each thread has its own value.
-                if let Err(error) = rustix::process::nice(NICE) {
+                // Only on Linux each thread has its own value. Elsewhere this would slow the node.
+                if cfg!(target_os = "linux")
+                    && let Err(error) = rustix::process::nice(NICE)
+                {
                     tracing::debug!(%error, "the backup keeps the priority of the node");
                 }
                 work()

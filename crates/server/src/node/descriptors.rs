@@ -2,8 +2,9 @@
 
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 
-/// File descriptors that are used if there is no limit.
-const DESCRIPTORS_MAX: usize = 1 << 20;
+/// File descriptors that are used if there is no limit. Linux always has one. macOS has none by
+/// default, but may refuse more than these, its `OPEN_MAX`: see setrlimit(2) there.
+const OPEN_MAX: u16 = 10_240;
 /// Descriptors are divided into eighths: three for the connections of each port, one for the files
 /// of the databases, and one for the rest (connections to other nodes, logs, snapshots in
 /// transfer).
@@ -13,14 +14,15 @@ const EIGHTHS: usize = 8;
 /// because of programs that use `select`.
 pub(crate) fn raise_descriptors() -> usize {
     let limit = getrlimit(Resource::Nofile);
+    let current = limit.maximum.or(Some(OPEN_MAX.into()));
     // If this is not allowed, the old limit stays.
-    let _ = setrlimit(Resource::Nofile, Rlimit { current: limit.maximum, ..limit });
+    let _ = setrlimit(Resource::Nofile, Rlimit { current, ..limit });
     descriptors(getrlimit(Resource::Nofile).current)
 }
 
 /// The file descriptors that a limit allows. None means no limit.
 pub(crate) fn descriptors(limit: Option<u64>) -> usize {
-    limit.and_then(|most| usize::try_from(most).ok()).unwrap_or(DESCRIPTORS_MAX)
+    limit.and_then(|most| usize::try_from(most).ok()).unwrap_or(OPEN_MAX.into())
 }
 
 /// The connection limit of each port with `descriptors` file descriptors. It is at most `wanted`.

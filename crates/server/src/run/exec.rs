@@ -12,7 +12,9 @@ use std::os::fd::OwnedFd;
 use std::os::unix::process::CommandExt as _;
 use std::process::{Command, ExitCode};
 
-use rustix::process::{Pid, Signal, getppid, set_parent_process_death_signal};
+use rustix::process::{Pid, getppid};
+
+use super::linux::die_with_parent;
 
 /// This binary, even if its file has been replaced.
 pub(super) const SELF: &str = "/proc/self/exe";
@@ -72,7 +74,7 @@ pub(crate) fn become_command(job: &Become) -> ExitCode {
 }
 
 fn try_become(job: &Become) -> io::Result<Infallible> {
-    set_parent_process_death_signal(Some(Signal::KILL))?;
+    die_with_parent()?;
     // The parent may have died before that.
     let parent = getppid().map(Pid::as_raw_nonzero).map(|pid| pid.get().unsigned_abs());
     if parent != Some(job.parent) {

@@ -3,9 +3,9 @@
 use std::fs::File;
 use std::io;
 
-use rustix::process::{
-    Pid, Signal, getpgrp, getpid, kill_process, kill_process_group, set_child_subreaper,
-};
+use rustix::process::{Pid, Signal, getpgrp, getpid, kill_process, kill_process_group};
+
+use super::linux::adopt_orphans;
 
 /// Whether this process has a controlling terminal.
 pub(crate) fn has_terminal() -> bool {
@@ -27,7 +27,7 @@ impl Group {
     /// Must be called before the command starts. A shell that execs leaves its children behind.
     pub(super) fn shared() -> io::Result<Self> {
         // If the watcher is killed, its orphans remain descendants of this process.
-        set_child_subreaper(Some(getpid()))?;
+        adopt_orphans()?;
         Ok(Self::Shared { strangers: descendants(&[]).iter().map(|process| process.id).collect() })
     }
 

@@ -21,20 +21,18 @@ use std::os::unix::net::UnixStream;
 use std::process::ExitCode;
 use std::time::Duration;
 
-use rustix::fs::{MemfdFlags, memfd_create};
 use rustix::net::{
-    RecvAncillaryBuffer, RecvAncillaryMessage, RecvFlags, SendAncillaryBuffer,
-    SendAncillaryMessage, SendFlags, recvmsg, sendmsg,
+    RecvAncillaryBuffer, RecvAncillaryMessage, SendAncillaryBuffer, SendAncillaryMessage, recvmsg,
+    sendmsg,
 };
-use rustix::process::{
-    Pid, Signal, WaitOptions, WaitStatus, getpid, kill_process, set_child_subreaper, setsid, wait,
-};
+use rustix::process::{Pid, Signal, WaitOptions, WaitStatus, kill_process, setsid, wait};
 use tenure_client::{BootTime as _, RealBootTime};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::signal::unix::{SignalKind, signal};
 
 use super::exec::{report, start_command};
 use super::group::children;
+use super::linux::{CMSG_CLOEXEC, NOSIGNAL, adopt_orphans, memory_file};
 use super::signals::{PASSED_ON, Signals};
 
 /// The exit code of a watcher that has killed a process.
@@ -52,7 +50,7 @@ impl Watcher {
     /// standard input.
     pub(crate) fn new() -> io::Result<(Self, OwnedFd)> {
         let (line, far) = UnixStream::pair()?;
-        let note = File::from(memfd_create("tenure-run", MemfdFlags::CLOEXEC)?);
+        let note = memory_file()?;
         Ok((Self { line, note }, far.into()))
     }
 
@@ -64,7 +62,7 @@ impl Watcher {
         let mut space = [MaybeUninit::uninit(); rustix::cmsg_space!(ScmRights(4))];
         let mut control = SendAncillaryBuffer::new(&mut space);
         control.push(SendAncillaryMessage::ScmRights(&files));
-        sendmsg(&self.line, &[IoSlice::new(&[0])], &mut control, SendFlags::NOSIGNAL)?;
+        sendmsg(&self.line, &[IoSlice::new(&[0])], &mut control, NOSIGNAL)?;
         // If the watcher has died, the command may have begun all the same. `code` tells.
         let _ = (&self.line).read_exact(&mut [0]);
         Ok(())
@@ -111,7 +109,7 @@ pub(crate) async fn watch(job: Watch) -> anyhow::Result<ExitCode> {
     // Signals to the group are for the command. They must not end or stop the watcher.
     let stops = [Signal::TSTP, Signal::TTIN, Signal::TTOU];
     let _unharmed = Signals::listen(&[&PASSED_ON[..], &stops].concat())?;
-    set_child_subreaper(Some(getpid()))?;
+    adopt_orphans()?;
     let mut deaths = signal(SignalKind::child())?;
     let line = UnixStream::from(io::stdin().as_fd().try_clone_to_owned()?);
     let (streams, note) = receive(&line)?;
@@ -154,7 +152,7 @@ fn receive(line: &UnixStream) -> io::Result<([OwnedFd; 3], File)> {
     let mut space = [MaybeUninit::uninit(); rustix::cmsg_space!(ScmRights(4))];
     let mut control = RecvAncillaryBuffer::new(&mut space);
     let mut byte = [0];
-    recvmsg(line, &mut [IoSliceMut::new(&mut byte)], &mut control, RecvFlags::CMSG_CLOEXEC)?;
+    recvmsg(line, &mut [IoSliceMut::new(&mut byte)], &mut control, CMSG_CLOEXEC)?;
     let mut files = Vec::new();
     for message in control.drain() {
         if let RecvAncillaryMessage::ScmRights(received) = message {
