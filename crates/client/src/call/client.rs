@@ -9,7 +9,7 @@ use tenure_api::defaults::{REQUEST_WAIT_MAX_MS, WAIT_MAX_MS};
 use tenure_api::erase::{EraseRequest, Erased};
 use tenure_api::frame::{Ask, Consistency, Decided, IN_FLIGHT, List, Records, Reply, Waited};
 use tenure_api::{Listed, TraceParent, View};
-use tenure_state_machine::{Answer, At, Command, Holder, Invalid, Name};
+use tenure_state_machine::{Answer, At, Command, Holder, Invalid, Name, Transition};
 use tokio::runtime::Handle;
 use tokio::sync::Semaphore;
 use tokio::time::{Instant, sleep, sleep_until};
@@ -26,9 +26,10 @@ use crate::events::Events;
 use crate::lease::background::Background;
 use crate::lease::boottime::{BootTime, RealBootTime};
 use crate::lease::heartbeat::Keeper;
+use crate::lease::held::PATIENCE_PART;
 use crate::once::admission::Admission;
 use crate::once::queue::Queues;
-use tenure_transport::{Dialler, Tcp};
+use tenure_transport::{Connection, Dialler, Tcp};
 
 /// Longest wait of one send, which is the limit of a node. A longer wait takes several sends.
 const SEND_WAIT_MAX: Duration = Duration::from_millis(REQUEST_WAIT_MAX_MS);
@@ -403,17 +404,14 @@ impl Client {
         let mut pauses = self.shared.retry.pauses();
         let trace = trace::current().or(self.trace);
         let mut before = None;
-        let near = match &self.near {
-            Some(near) if !is_of_operator(&ask(wait), repeat) => near.connection(deadline).await,
-            Some(_) | None => None,
-        };
+        let (near, near_deadline) = self.near(|| ask(wait), repeat, deadline).await.unzip();
         loop {
             let place = (!wait.is_zero()).then(|| self.shared.waits.try_acquire());
             let polls = matches!(place, Some(Err(_)));
             let longest = Instant::now() + if polls { Duration::ZERO } else { SEND_WAIT_MAX };
             let patience = Patience {
                 waits_until: waits_until.min(longest),
-                deadline,
+                deadline: near_deadline.filter(|_| before.is_none()).unwrap_or(deadline),
                 send_timeout: self.shared.send_timeout,
             };
             let first = near.clone().filter(|_| before.is_none());
@@ -472,6 +470,40 @@ impl Client {
             sleep(pause).await;
         }
     }
+
+    /// The region's node if it gets the first send of a request, and the deadline of that send.
+    async fn near(
+        &self,
+        ask: impl FnOnce() -> Ask,
+        repeat: Repeat,
+        deadline: Instant,
+    ) -> Option<(Arc<Connection>, Instant)> {
+        let near = self.near.as_ref()?;
+        let ask = Some(ask()).filter(|ask| !is_of_operator(ask, repeat))?;
+        // Most of a lease, and half of the call's time, are left to reach the leader.
+        let deadline = shortest_extension(&ask).map_or(deadline, |lease| {
+            Instant::now() + (lease / PATIENCE_PART).min(self.timeout() / 2)
+        });
+        Some((near.connection(deadline).await?, deadline))
+    }
+}
+
+/// The shortest lease that a request extends.
+fn shortest_extension(ask: &Ask) -> Option<Duration> {
+    let lease = |command: &Command| match command {
+        Command::Extend(extend) => Some(extend.lease_ms),
+        Command::All(all) => match &all.first {
+            Transition::Extend(extend) => Some(extend.lease_ms),
+            _ => None,
+        },
+        _ => None,
+    };
+    let lease_ms = match ask {
+        Ask::Command { command, .. } => lease(command),
+        Ask::Batch(commands) => commands.iter().filter_map(lease).min(),
+        _ => None,
+    };
+    lease_ms.map(Duration::from_millis)
 }
 
 /// Such a request gains nothing from the node of the region.

@@ -31,6 +31,9 @@ pub enum Lost {
     Ended,
 }
 
+/// An extend waits for one node for this fraction of its lease (1/5).
+pub(crate) const PATIENCE_PART: u32 = 5;
+
 /// The durations of one lease.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Terms {
@@ -55,7 +58,7 @@ impl Terms {
     /// The timeout of one heartbeat. It is short, so that there is time for several tries before
     /// the deadline.
     pub(crate) fn patience(self) -> Duration {
-        (self.lease / 5).min(self.usable() / 3).max(Duration::from_millis(1))
+        (self.lease / PATIENCE_PART).min(self.usable() / 3).max(Duration::from_millis(1))
     }
 }
 
