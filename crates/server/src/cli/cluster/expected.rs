@@ -144,7 +144,9 @@ impl Network<'_> {
     /// A command goes to the leader, which waits for a majority before it sends word back. A voter in
     /// another region answers early: the leader does not wait for that voter's own acknowledgement.
     fn first_attempt(&self, node: &PlacedMember, leader: &PlacedMember) -> Option<u64> {
-        let answers_early = node.role != MemberRole::Learner && node.region != leader.region;
+        let regions = node.region.as_ref().zip(leader.region.as_ref());
+        let answers_early =
+            node.role != MemberRole::Learner && regions.is_some_and(|(a, b)| a != b);
         let acknowledged = |voter: &PlacedMember| match answers_early && voter.id == node.id {
             true => Some(0),
             false => self.round_trip(leader, voter),
@@ -212,6 +214,8 @@ mod tests {
             ("us eu eu", FAR, "eu 80, us 80", Some("eu")),
             ("us us eu ap+", FAR, "ap 121, eu 80, us 1", Some("us")),
             ("us eu eu ap+", FAR, "ap 200, eu 80, us 80", Some("eu")),
+            // A leader without a region makes no offers.
+            ("__ eu us", FAR, "eu 2, us 2", None),
             ("us eu! ap", FAR, "ap 120, us 120", Some("us")),
             ("eu us? ap", FAR, "ap 150, eu 80, us 80", Some("us")),
             ("eu us? ap?", FAR, "ap 150, eu 80, us 80", None),
