@@ -276,3 +276,14 @@ pub fn get(address: &str, path: &str) -> io::Result<Answer> {
 pub fn post(address: &str, path: &str, body: &Value) -> Answer {
     ask(address, "POST", path, body.to_string().as_bytes()).unwrap()
 }
+
+/// The value of a node's metric `tenure_{name}`, which has no labels.
+///
+/// # Panics
+/// When the node does not report it.
+#[must_use]
+pub fn metric(address: &str, name: &str) -> u64 {
+    let text = String::from_utf8(get(address, "/metrics").unwrap().body).unwrap();
+    let line = text.lines().find_map(|line| line.strip_prefix(&format!("tenure_{name} ")));
+    line.unwrap().parse().unwrap()
+}

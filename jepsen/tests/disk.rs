@@ -12,19 +12,13 @@ use rustix::process::Signal;
 use serde_json::{Value, json};
 use tempfile::TempDir;
 use tenure_jepsen::cluster::Cluster;
-use tenure_jepsen::http::{self, post};
+use tenure_jepsen::http::{self, metric, post};
 use tenure_jepsen::process::preload;
 use tenure_jepsen::{eventually, seed};
 
 const MIB: u64 = 1024 * 1024;
 /// The number of completed records with a payload of 1 MiB.
 const LARGE: u64 = 110;
-
-fn metric(node: &str, name: &str) -> u64 {
-    let text = String::from_utf8(http::get(node, "/metrics").unwrap().body).unwrap();
-    let line = text.lines().find_map(|line| line.strip_prefix(&format!("tenure_{name} ")));
-    line.unwrap().parse().unwrap()
-}
 
 fn cycle(node: &str, key: &str, payload: &Value) -> Option<()> {
     let name = json!({ "scope": "large", "key": key });

@@ -20,7 +20,7 @@ use rustix::process::Signal;
 use serde_json::json;
 use tenure_checkers::floors;
 use tenure_checkers::history::{History, keep};
-use tenure_jepsen::cluster::{Cluster, Ports, READY_WITHIN};
+use tenure_jepsen::cluster::{Cluster, Node, Ports, READY_WITHIN};
 use tenure_jepsen::http::{self, Connection};
 use tenure_jepsen::problem::assert_problem;
 use tenure_jepsen::process::{Process, output, tenure};
@@ -360,8 +360,11 @@ fn a_rolling_upgrade_with_a_step_back_gives_no_wrong_answer() {
     let seed = seed("upgrade");
     // With a short log, a node that was stopped needs a snapshot of the other build.
     let mut cluster = Cluster::with(3, &[("TENURE_SNAPSHOT_ENTRIES", "20")]);
-    let new: BTreeMap<u64, Vec<String>> =
-        cluster.nodes().iter().map(|node| (node.id, node.command.clone())).collect();
+    // Each node has a region, so that those that can answer early do so beside those that cannot.
+    let in_region = |node: &Node| {
+        (node.id, [&node.command[..], &[format!("--region=region-{}", node.id)]].concat())
+    };
+    let new: BTreeMap<u64, Vec<String>> = cluster.nodes().iter().map(in_region).collect();
     // `tenure dev` has begun with the newest version, so the older build begins again.
     for id in 1..=3 {
         cluster.kill(id);
@@ -411,6 +414,10 @@ fn a_rolling_upgrade_with_a_step_back_gives_no_wrong_answer() {
         output(&["cluster", "finalize", "--endpoints", &node]).status.success().then_some(())
     });
     run.operate(first, "/v1/policies", &policy);
+    eventually("a node answers early", READY_WITHIN, || {
+        let mut nodes = run.cluster.nodes().iter();
+        nodes.any(|node| http::metric(&node.http, "early_answers_total") > 0).then_some(())
+    });
     run.wait_for_answers(BETWEEN);
     assert_restorable(&node);
     run.finish(&[("completions", 20), ("replays", 40), ("fail-overs", 3)]);
