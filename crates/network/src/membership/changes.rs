@@ -450,9 +450,10 @@ impl Members {
 
     /// Returns when the leader is as wanted, or when Raft has stopped.
     async fn leader_is(&self, wanted: impl Fn(Option<u64>) -> bool) {
-        let mut server = self.raft.server_metrics();
-        while !wanted(server.borrow_watched().current_leader) {
-            if server.changed().await.is_err() {
+        // As for the status. The server metrics change a moment earlier.
+        let mut metrics = self.raft.metrics();
+        while !wanted(metrics.borrow_watched().current_leader) {
+            if metrics.changed().await.is_err() {
                 return;
             }
         }
