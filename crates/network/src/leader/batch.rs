@@ -14,7 +14,6 @@ use tenure_api::frame::{Decided, Reply};
 use tenure_state_machine::Command;
 use tokio::time::Instant;
 
-use super::propose::FutureCaller;
 use super::{LeaderService, Outcome, tick_failed, within_quota};
 use crate::request::offeree::MaybeOfferee;
 use crate::request::origin::Authority;
@@ -128,10 +127,7 @@ impl LeaderService {
         self.check_may_propose(&proposed)?;
         // Y4: a position stands for all commands of a request.
         let offeree = offeree.filter(|_| proposed.len() == commands.len());
-        let submit = |caller: FutureCaller<Vec<Decided>>| {
-            self.proposer.submit(proposed, offeree, Box::new(caller))
-        };
-        let decided = FutureCaller::outcome(deadline, submit).await?;
+        let decided = self.proposer.propose_for(offeree, proposed, deadline).await?;
         for (result, decided) in open.into_iter().zip(decided) {
             *result = Some(within_quota(decided));
         }

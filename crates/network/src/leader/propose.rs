@@ -19,9 +19,9 @@ use openraft::errors::ClientWriteError;
 use openraft::impls::ProgressResponder;
 use openraft::raft::ClientWriteResult;
 use openraft::vote::leader_id_std::CommittedLeaderId;
-use tenure_api::frame::Decided;
+use tenure_api::frame::{Decided, Position};
 use tenure_state_machine::limits::ENTRY_BYTES;
-use tenure_state_machine::{Answers, At, Command, Entry};
+use tenure_state_machine::{Answer, Answers, At, Command, Entry};
 use tenure_storage::{LogId, LogTimes, Raft, TypeConfig};
 use tokio::sync::mpsc::error::TrySendError;
 use tokio::sync::{mpsc, oneshot};
@@ -215,7 +215,17 @@ impl Proposer {
         commands: Vec<Command>,
         deadline: Instant,
     ) -> Result<Vec<Decided>, Undecided> {
-        FutureCaller::outcome(deadline, |caller| self.submit(commands, None, Box::new(caller)))
+        self.propose_for(None, commands, deadline).await
+    }
+
+    /// The same for a request whose node may get an offer of the entry.
+    pub(crate) async fn propose_for(
+        &self,
+        offeree: MaybeOfferee,
+        commands: Vec<Command>,
+        deadline: Instant,
+    ) -> Result<Vec<Decided>, Undecided> {
+        FutureCaller::outcome(deadline, |caller| self.submit(commands, offeree, Box::new(caller)))
             .await
     }
 
@@ -224,6 +234,19 @@ impl Proposer {
     pub(crate) async fn tick(&self, deadline: Instant) -> Result<(), Undecided> {
         self.propose(Vec::new(), deadline).await.map(|_| ())
     }
+}
+
+/// Gives each answer of an entry its position, beginning with `first`.
+pub(crate) fn decided_from(
+    first: Position,
+    now_ms: u64,
+    answers: impl IntoIterator<Item = Answer>,
+) -> impl Iterator<Item = Decided> {
+    let Position { term, index, slot } = first;
+    (slot..).zip(answers).map(move |(slot, answer)| Decided {
+        answer,
+        at: At { index, slot: Some(slot), term, now_ms, via: None },
+    })
 }
 
 fn too_many() -> Undecided {
@@ -366,14 +389,9 @@ impl Callers {
 
     fn answer(self, log_id: LogId, answers: Answers, commands: &[Command]) {
         let (index, term) = (log_id.index, log_id.committed_leader_id().term);
-        let mut slots = (0_u32..).zip(answers.answers);
-        self.each(commands, |count| {
-            let decided = slots.by_ref().take(count).map(|(slot, answer)| {
-                let at = At { index, slot: Some(slot), term, now_ms: answers.now_ms, via: None };
-                Decided { answer, at }
-            });
-            Ok(decided.collect())
-        });
+        let first = Position { term, index, slot: 0 };
+        let mut decided = decided_from(first, answers.now_ms, answers.answers);
+        self.each(commands, |count| Ok(decided.by_ref().take(count).collect()));
     }
 
     fn refuse(self, why: Undecided, commands: &[Command]) {

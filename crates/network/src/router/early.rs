@@ -15,12 +15,13 @@ use openraft::raft::AppendEntriesRequest;
 use openraft::vote::leader_id_std::CommittedLeaderId;
 use parking_lot::Mutex;
 use tenure_api::Refusal;
-use tenure_api::frame::{Ask, Decided, Position, Reply};
-use tenure_state_machine::{Answer, Answers, At};
+use tenure_api::frame::{Ask, Position, Reply};
+use tenure_state_machine::{Answer, Answers};
 use tenure_storage::{AppliedAnswers, LogId, Raft, Vote};
 use tokio::sync::{broadcast, oneshot};
 use tokio::time::timeout;
 
+use crate::leader::propose::decided_from;
 use crate::leader::within_quota;
 use crate::observe::metrics::Metrics;
 use crate::raft::identity::Identity;
@@ -131,12 +132,9 @@ async fn answers_at(
 impl Form {
     /// What the leader will answer. None for an acquire that goes on waiting there.
     fn reply(self, position: Position, answers: &Answers) -> Option<Result<Reply, Refusal>> {
-        let Position { term, index, slot: first } = position;
-        let own = answers.answers.get(usize::try_from(first).ok()?..)?;
-        let mut decided = (first..).zip(own).map(|(slot, answer)| {
-            let at = At { index, slot: Some(slot), term, now_ms: answers.now_ms, via: None };
-            within_quota(Decided { answer: answer.clone(), at })
-        });
+        let own = answers.answers.get(usize::try_from(position.slot).ok()?..)?;
+        let mut decided =
+            decided_from(position, answers.now_ms, own.iter().cloned()).map(within_quota);
         match self {
             Self::Command { waits: true } if matches!(own, [Answer::InProgress { .. }, ..]) => None,
             Self::Command { .. } => Some(decided.next()?.map(Reply::Answer)),
