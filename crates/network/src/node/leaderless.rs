@@ -35,8 +35,8 @@ pub(crate) async fn run(app: Arc<App>) {
                 if let Some(entry) = identity.lacking() {
                     tracing::warn!(
                         entry.index,
-                        "this node lacks a committed entry: start a member that has it, and do not \
-                         restart this one before"
+                        "this node lacks a committed entry: do not restart it before it has caught up. \
+                         If no member with the entry runs, start one"
                     );
                 }
             }
