@@ -2,6 +2,7 @@
 
 mod expected;
 mod health;
+mod silence;
 mod status;
 
 use std::process::ExitCode;
@@ -199,6 +200,7 @@ impl Action {
             let (method, path, body) = self.request();
             let answer = client.request(address, method, &path, body, limit).await?;
             if let Self::Status { .. } = self {
+                let answer = silence::add_leaders(answer, client, limit).await;
                 return Ok(Expected::add_to(answer, client, limit).await);
             }
             let is_behind = answer.status == Code::Overloaded.row().status;

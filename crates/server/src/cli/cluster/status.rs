@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 
+use tenure_api::handshake::Build;
 use tenure_api::{ClusterReport, ClusterStatus, MemberRole, PlacedMember, SILENT_MS};
 use tenure_state_machine::placement::Region;
 
@@ -49,6 +50,13 @@ pub(super) fn table(report: &ClusterReport, expected: Option<&Expected>) -> Stri
     ]);
     let mut members = output::table();
     members.set_header(["id", "role", "http", "rpc", "matched index", "silent", "build"]);
+    // Builds between two releases have the same name.
+    let known: BTreeSet<u16> =
+        status.members.iter().flat_map(|member| &member.version).map(|build| build.max).collect();
+    let build = |build: &Build| match known.len() {
+        1 => build.build.clone(),
+        _ => format!("{}, knows {}", build.build, build.max),
+    };
     for member in &status.members {
         let role = match member.role {
             MemberRole::Leader => "leader",
@@ -62,7 +70,7 @@ pub(super) fn table(report: &ClusterReport, expected: Option<&Expected>) -> Stri
             member.rpc.clone(),
             member.matched_index.map_or("-".to_owned(), |index| index.to_string()),
             member.silent_ms.map_or("-".to_owned(), seconds),
-            member.version.as_ref().map_or("-".to_owned(), |version| version.build.clone()),
+            member.version.as_ref().map_or("-".to_owned(), build),
         ]);
     }
     let warnings: String =
@@ -94,7 +102,15 @@ fn regions(report: &ClusterReport) -> Vec<String> {
         format!("region {region} (node {ids}): its loss {effect}, with {left} of {all} voters left")
     });
     let prefer = report.prefer.iter().map(|prefer| format!("preferred for the leader: {prefer}"));
-    lines.chain(prefer).collect()
+    let has_regions = members.iter().any(|member| member.region.is_some());
+    let without = members.iter().filter(|member| has_regions && member.region.is_none());
+    let without = without.map(|member| {
+        format!(
+            "node {} has no region: no command gets an early answer by or through it",
+            member.id
+        )
+    });
+    lines.chain(without).chain(prefer).collect()
 }
 
 pub(super) fn is_silent(member: &&PlacedMember) -> bool {
@@ -132,7 +148,6 @@ fn seconds(ms: u64) -> String {
 
 #[cfg(test)]
 mod tests {
-    use tenure_api::handshake::Build;
     use tenure_api::{Member, NodeAddress, NodeRole};
     use tenure_state_machine::ClusterVersion;
     use tenure_state_machine::placement::{Placement, Preference};
@@ -186,6 +201,17 @@ mod tests {
             ]
         );
         assert!(regions(&report([9000, 90], &placement))[1].contains("stops all writes"));
+        let mut placement = placement;
+        placement.regions.remove(&2);
+        assert!(regions(&report([90, 90], &placement))[2].starts_with("node 2 has no region"));
+    }
+
+    #[test]
+    fn builds_of_one_name_differ_by_the_version_that_they_know() {
+        let mut report = report([90, 90], &Placement::default());
+        assert!(!table(&report, None).contains("knows"));
+        report.status.members[1].member.version.as_mut().unwrap().max = 4;
+        assert_eq!(table(&report, None).matches(", knows 4").count(), 1);
     }
 
     #[test]

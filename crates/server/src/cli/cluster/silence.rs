@@ -1,0 +1,68 @@
+//! Adds the leader's view to a follower's status. A voter that only the leader cannot reach is missing
+//! from its majority, and the follower does not know.
+
+use std::time::Duration;
+
+use hyper::Method;
+use serde_json::Value;
+use tenure_api::ClusterReport;
+use tokio::time::timeout;
+
+use crate::cli::http::{Answer, Client};
+
+/// How long the status waits for the leader.
+const PATIENCE: Duration = Duration::from_secs(1);
+
+/// The status is unchanged if the leader does not answer.
+pub(super) async fn add_leaders(status: Answer, client: &Client, limit: Duration) -> Answer {
+    let limit = limit.min(PATIENCE);
+    let added = async {
+        let own = serde_json::from_slice::<ClusterReport>(&status.body).ok()?.status;
+        let leader = own.leader.filter(|leader| leader.id != own.id)?;
+        let asked = client.request(&leader.http, Method::GET, "/v1/cluster", None, limit);
+        let answer = timeout(limit, asked).await.ok()?.ok()?;
+        let mut body = serde_json::from_slice(&status.body).ok()?;
+        merge(&mut body, &serde_json::from_slice(&answer.body).ok()?)?;
+        Some(Answer { status: status.status, body: serde_json::to_vec(&body).ok()?.into() })
+    };
+    let added = added.await;
+    added.unwrap_or(status)
+}
+
+/// Gives each member the longer silence. In JSON, so that the fields of a later build stay.
+fn merge(status: &mut Value, leaders: &Value) -> Option<()> {
+    // From here, the leader's address may lead to another cluster.
+    let is_same = |field| status.get(field) == leaders.get(field);
+    if !["cluster_id", "incarnation", "leader"].into_iter().all(is_same) {
+        return None;
+    }
+    let silence = |member: &Value| member.get("silent_ms")?.as_u64();
+    let seen = leaders.get("members")?.as_array()?;
+    for member in status.get_mut("members")?.as_array_mut()? {
+        let same = seen.iter().find(|seen| seen.get("id") == member.get("id"));
+        if let Some(ms) = same.and_then(silence).max(silence(member)) {
+            member.as_object_mut()?.insert("silent_ms".to_owned(), ms.into());
+        }
+    }
+    Some(())
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    fn status(cluster: &str, silent_ms: [Option<u64>; 3]) -> Value {
+        let members = (1..).zip(silent_ms).map(|(id, ms)| json!({ "id": id, "silent_ms": ms }));
+        json!({ "cluster_id": cluster, "members": Vec::from_iter(members) })
+    }
+
+    #[test]
+    fn a_member_is_silent_if_the_leader_or_the_follower_does_not_hear_it() {
+        let mut followers = status("c", [Some(90), None, Some(600)]);
+        merge(&mut followers, &status("another", [Some(9000); 3]));
+        merge(&mut followers, &status("c", [Some(0), Some(80), Some(11_000)]));
+        assert_eq!(followers, status("c", [Some(90), Some(80), Some(11_000)]));
+    }
+}
