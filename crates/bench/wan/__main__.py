@@ -1,4 +1,4 @@
-"""A cluster over three regions, beside etcd on the same links. It takes about four minutes."""
+"""A cluster over three regions, beside etcd on the same links. It takes about five minutes."""
 
 import argparse
 import itertools
@@ -24,8 +24,8 @@ DUPLICATES = 10_000
 SECONDS = 4
 """The length of one measurement under load."""
 ROUNDS = 3
-CLIENTS = (1024, 8192)
-"""A long commit needs many clients, and a short one may be faster with fewer."""
+CLIENTS = (1000, 4000, 8000)
+"""A long commit needs many clients, but each costs CPU. So each cluster counts with its best."""
 
 
 def row(name: str, cells: Iterable[str]) -> None:
@@ -226,9 +226,8 @@ class Parts:
             Tenure(self.tenure, None, [self.leader] * 3, "lan") as one,
             Tenure(self.tenure, self.links(), self.three) as three,
         ):
-            cells = [("one region", one, clients) for clients in CLIENTS] + [
-                ("three regions", three, CLIENTS[-1])
-            ]
+            clusters = {"one region": one, "three regions": three}
+            cells = [(*cluster, clients) for clients in CLIENTS for cluster in clusters.items()]
             rounds = [
                 [closed_loop(tenure, clients) for _, tenure, clients in cells]
                 for _ in range(ROUNDS)
@@ -237,13 +236,14 @@ class Parts:
             "operations a second",
             ["clients", "median", "each round", "cores for the links"],
         )
-        medians = []
+        best = dict.fromkeys(clusters, 0.0)
         for (name, _, clients), runs in zip(cells, zip(*rounds, strict=True), strict=True):
             rates, cores = zip(*runs, strict=True)
-            medians.append(statistics.median(rates))
+            median = statistics.median(rates)
+            best[name] = max(best[name], median)
             each = ", ".join(f"{rate:.0f}" for rate in rates)
-            row(name, [str(clients), f"{medians[-1]:.0f}", each, f"{max(cores):.2f}"])
-        part = medians[-1] / max(medians[:-1])
+            row(name, [str(clients), f"{median:.0f}", each, f"{max(cores):.2f}"])
+        part = best["three regions"] / best["one region"]
         print(f"\nThree regions carry {part:.2f} of the best in one region.")
 
     def local(self) -> None:
