@@ -275,7 +275,7 @@ impl GaugeValues {
             (
                 "disk_min_free_bytes",
                 self.min_free_disk,
-                "With less free space, a leader refuses acquires, extends and completes",
+                "With less free space, a leader refuses acquires, extends, completes and new credentials",
             ),
             (
                 "clock_ms",
@@ -365,7 +365,16 @@ mod tests {
 
     const HEAD: &str = "# Metrics
 
-`GET /metrics` on each node. A test in `network/src/observe/metrics.rs` writes this page.
+<!-- A test in network/src/observe/metrics.rs writes this page. -->
+
+`GET /metrics` on each node. [The proxy](../use/proxy.md#running-it) and the
+[Spring Boot starter](../use/spring.md#health-and-metrics) have their own.
+
+| label | values |
+|---|---|
+| `via` | `leader`, `forwarded`, `local` |
+| `outcome` | the `outcome` of an [answer](../use/http.md), or the `code` of an [error](errors.md) |
+| `class` | `acquired`, `completed`, `replay`, `in_progress`, `stolen`, `lease_lost`, `unavailable`, `other` |
 
 | name | type | unit | labels | meaning |
 |---|---|---|---|---|";

@@ -21,8 +21,14 @@ fn row(flag: &Arg) -> [String; 4] {
         Some(names) => format!(" {names}"),
         None => String::new(),
     };
+    let choices = flag.get_possible_values().into_iter().filter(|choice| !choice.is_hide_set());
+    let choices: Vec<_> = choices.map(|choice| format!("`{}`", choice.get_name())).collect();
+    let meaning = match flag.get_action().takes_values() && !flag.is_hide_possible_values_set() {
+        true if !choices.is_empty() => format!("{meaning}: {}", choices.join(", ")),
+        _ => meaning.to_owned(),
+    };
     let variable = flag.get_env().map(|name| format!("`{}`", name.display()));
-    [format!("`--{name}{value}`"), variable.unwrap_or_default(), default, meaning.to_owned()]
+    [format!("`--{name}{value}`"), variable.unwrap_or_default(), default, meaning]
 }
 
 /// The table of a command's flags that `wanted` selects.
@@ -60,7 +66,7 @@ Relative paths in the file begin at its folder. If that is `/etc/NAME`, the data
 ## The command line
 
 Commands that talk to a cluster take these. Operators' commands, like `tenure cluster`, have no `--region`,
-and a longer deadline. `tenure COMMAND --help` has the flags of each.
+and a deadline of 30 s. `tenure COMMAND --help` has the flags of each.
 
 {client}
 ## tenure run
@@ -70,10 +76,9 @@ and a longer deadline. `tenure COMMAND --help` has the flags of each.
 {run}
 ## Clients
 
-The settings of the [middleware](../use/middleware.md) and of the clients for [Rust](../use/rust.md),
-[Python](../../clients/python/README.md), [TypeScript](../../clients/typescript/README.md),
-[Java](../use/java.md) and [Go](../use/go.md) are on their
-pages. They share [their defaults](limits.md#clients).
+The settings of the [proxy](../use/proxy.md), the [middleware](../use/middleware.md) and the clients for
+[Rust](../use/rust.md), [Python](../../clients/python/README.md), [TypeScript](../../clients/typescript/README.md),
+[Java](../use/java.md) and [Go](../use/go.md) are on their pages. They share [their defaults](limits.md#clients).
 "
     );
     check_page("settings", &page);
