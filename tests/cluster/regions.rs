@@ -6,11 +6,11 @@ use std::time::Duration;
 use hyper::Method;
 use serde_json::json;
 use tenure_api::frame::{Ask, Consistency, Reply, Waited};
-use tenure_client::Client;
+use tenure_client::{CallError, Client};
 use tenure_network::{Config, Profile};
 use tenure_state_machine::{Acquire, Answer, At, Command, Erase, Fingerprint, Via};
 use tenure_tests::{
-    Cluster, End, Http, NoAnswer, Options, acquire, complete, eventually, name, token_of,
+    Cluster, End, Http, NoAnswer, Options, acquire, complete, eventually, extend, name, token_of,
 };
 
 /// Longer than any of these tests takes.
@@ -325,6 +325,8 @@ async fn a_client_asks_its_region_and_the_leader_when_its_region_cannot_answer()
     eventually("node 3 answers", async || is_replayed_nearby().await.then_some(())).await;
     let metrics = cluster.http(3).get("/metrics").await.unwrap().text;
     assert!(metrics.contains(r#"via="local""#) && metrics.contains(r#"operation="complete""#));
+    let no_lease = client.command(extend("k", token, 0), Duration::ZERO).await;
+    assert!(matches!(no_lease, Err(CallError::Refused(_))), "{no_lease:?}");
 
     cluster.isolate(3);
     assert!(is_replayed_nearby().await, "a node that is cut off goes on");

@@ -481,9 +481,14 @@ impl Client {
         let near = self.near.as_ref()?;
         let ask = Some(ask()).filter(|ask| !is_of_operator(ask, repeat))?;
         // Most of a lease, and half of the call's time, are left to reach the leader.
-        let deadline = shortest_extension(&ask).map_or(deadline, |lease| {
-            Instant::now() + (lease / PATIENCE_PART).min(self.timeout() / 2)
-        });
+        let patience =
+            shortest_extension(&ask).map(|lease| (lease / PATIENCE_PART).min(self.timeout() / 2));
+        let deadline = match patience {
+            // A send that cannot be answered would make the refusal of a bad lease unknown.
+            Some(patience) if patience.as_millis() == 0 => return None,
+            Some(patience) => Instant::now() + patience,
+            None => deadline,
+        };
         Some((near.connection(deadline).await?, deadline))
     }
 }
