@@ -206,7 +206,9 @@ def test_duplicates_through_two_proxies_while_one_and_the_leader_are_killed(star
         answers = threads.map(lambda key: (key, until(lambda: retry(key))), sorted(keys * 3))
         try:
             until(lambda: len(upstream.seen) >= 16)
-            proxies[0].stop()
+            # Another test may get the port of the killed proxy.
+            victim, proxies[0] = proxies
+            victim.stop()
             cluster.crash_leader()
         finally:
             killed.set()

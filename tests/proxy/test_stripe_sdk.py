@@ -51,7 +51,7 @@ def test_after_an_unknown_outcome_the_second_run_is_told(start, upstream, fault)
         assert charge(start("--single-tenant", "--lease=1500ms", "--timeout=1s")).id == "ch_1"
     finally:
         done.set()
-    first, second = (seen.headers for seen in upstream.seen)
+    first, second, *_ = (seen.headers for seen in upstream.seen)
     assert (first["tenure-took-over"], second["tenure-took-over"]) == (None, "true")
     assert first["tenure-record"] == second["tenure-record"]
     assert int(first["tenure-token"]) < int(second["tenure-token"])

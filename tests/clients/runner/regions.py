@@ -20,7 +20,9 @@ from runner.cluster import Cluster
 from runner.judge import Failure, polls
 from runner.relay import Relay
 
-PORTS = range(21_000, 22_000)
+# A port is free until its node starts, so each of pytest's workers draws from its own.
+WORKER = int(os.environ.get("PYTEST_XDIST_WORKER", "gw0").removeprefix("gw"))
+PORTS = range(21_000 + 100 * WORKER, 21_100 + 100 * WORKER)
 
 
 class Regions(Cluster):
