@@ -373,7 +373,7 @@ mod tests {
 | label | values |
 |---|---|
 | `via` | `leader`, `forwarded`, `local` |
-| `outcome` | the `outcome` of an [answer](../use/http.md), or the `code` of an [error](errors.md) |
+| `outcome` | the `outcome` of an [answer](../use/http.md), or the `code` of an [error](errors.md). Counted apart are `stolen` and `resumed` grants, and `expired` for a record in progress whose lease has run out |
 | `class` | `acquired`, `completed`, `replay`, `in_progress`, `stolen`, `lease_lost`, `unavailable`, `other` |
 
 | name | type | unit | labels | meaning |
