@@ -296,7 +296,9 @@ impl Nemesis {
             self.trace.note(sim.elapsed().as_millis(), format_args!("node {id} ended: {why}"));
             self.machines[&id].disk.fail_writes(true);
             sim.crash(host(id));
-            if self.wiped == Some(id) && why.contains("lost its data") {
+            // Its removal may have been ordered before it lost its disk.
+            let is_refused = why.contains("lost its data") || why.contains("was removed");
+            if self.wiped == Some(id) && is_refused {
                 // This refusal is correct. The id is given up: a new node gets a new one.
                 self.count("wiped and refused");
                 self.machines[&id].disk.fail_writes(false);
