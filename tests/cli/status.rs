@@ -40,11 +40,11 @@ fn a_follower_shows_dead_voters_and_health_fails_without_a_majority() {
     };
     cluster.kill(other);
     shows(&format!("node {other} has been silent"));
-    let health = run(&address, "cluster health -o json");
-    assert_eq!(
-        (health.status.code(), json_of(&health)),
-        (Some(0), json!({ "healthy": true, "leader": leader, "voters": 3, "silent": [other] }))
-    );
+    let wanted = json!({ "healthy": true, "leader": leader, "voters": 3, "silent": [other] });
+    eventually("a silent voter leaves the cluster healthy", READY_WITHIN, || {
+        let health = run(&address, "cluster health -o json");
+        (health.status.success() && json_of(&health) == wanted).then_some(())
+    });
     // At once, before the leader counts as silent.
     cluster.kill(leader);
     let health = run(&address, "cluster health");

@@ -131,6 +131,11 @@ impl Nodes {
         Ok(first_success(endpoints.iter().map(|address| get(address))).await.ok())
     }
 
+    /// A client with the command's credential, for an address that is no endpoint.
+    pub(super) fn client(&self) -> Result<http::Client, ExitCode> {
+        self.cluster().map(|(_, keys)| http::Client::new(keys))
+    }
+
     fn cluster(&self) -> Result<(Vec<String>, Keys), ExitCode> {
         self.access.cluster(&self.endpoints, ENDPOINTS).map_err(|invalid| {
             say(format_args!("tenure: {invalid}"));

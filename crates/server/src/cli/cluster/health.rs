@@ -3,11 +3,12 @@
 use std::process::ExitCode;
 use std::time::Duration;
 
+use anyhow::Context as _;
 use hyper::Method;
 use serde_json::json;
 use tenure_api::{ClusterReport, Code};
 
-use super::status;
+use super::{silence, status};
 use crate::cli::http::Answer;
 use crate::cli::nodes::{self, Nodes};
 use crate::cli::output::{self, Format};
@@ -15,26 +16,30 @@ use crate::cli::terminal::warning;
 
 /// Time for a node to answer. One without a majority says so sooner.
 const LIMIT: Duration = Duration::from_secs(5);
+const NO_STATUS: &str = "the answer is no status of a cluster";
 
 /// One node with a majority is enough: the first endpoint may be cut off from the others.
 pub(super) async fn run(nodes: &Nodes, format: Format) -> anyhow::Result<ExitCode> {
     let confirmed = nodes.find("/v1/cluster?consistency=linearizable", LIMIT, |answer| {
         // Earlier builds ignore the parameter.
-        read(answer).filter(|report| {
-            let (answering, all) = status::voters(&report.status);
-            report.status.leader.is_some() && answering > all / 2
-        })
+        let status = read(answer)?.status;
+        let (answering, all) = status::voters(&status);
+        let is_confirmed = status.leader.is_some() && answering > all / 2;
+        is_confirmed.then(|| Answer { status: answer.status, body: answer.body.clone() })
     });
-    match confirmed.await {
-        Ok(Some(report)) => return print(format, &report, true),
-        Ok(None) => {}
+    match confirmed.await.and_then(|answer| Ok((answer, nodes.client()?))) {
+        Ok((Some(answer), client)) => {
+            let answer = silence::add_leaders(answer, &client, LIMIT).await;
+            return print(format, &read(&answer).context(NO_STATUS)?, true);
+        }
+        Ok((None, _)) => {}
         Err(code) => return Ok(code),
     }
     match nodes.request(Method::GET, "/v1/cluster", None).await {
         Ok(answer) => match read(&answer) {
             Some(report) => print(format, &report, false),
             None if answer.status >= 400 => nodes::print(format, &answer),
-            None => anyhow::bail!("the answer is no status of a cluster"),
+            None => anyhow::bail!(NO_STATUS),
         },
         Err(code) => Ok(code),
     }
