@@ -1,4 +1,4 @@
-"""A cluster over three regions, beside etcd on the same links. It takes about five minutes."""
+"""A cluster over three regions, beside etcd on the same links. It takes about six minutes."""
 
 import argparse
 import itertools
@@ -150,10 +150,14 @@ def bench(tenure: Tenure, region: str, *flags: str) -> Any:
 
 
 def closed_loop(tenure: Tenure, clients: int) -> tuple[float, float]:
-    """The operations a second at the leader, and the cores that the links took meanwhile."""
-    began, used = time.monotonic(), time.process_time()
-    results = bench(tenure, tenure.leader.region, f"--concurrency={clients}")
-    return results["ops_per_s"], (time.process_time() - used) / (time.monotonic() - began)
+    """The operations a second at the leader, and the cores that the links took meanwhile.
+
+    The cluster runs for this measurement alone: its compactions would slow the next one.
+    """
+    with tenure:
+        began, used = time.monotonic(), time.process_time()
+        results = bench(tenure, tenure.leader.region, f"--concurrency={clients}")
+        return results["ops_per_s"], (time.process_time() - used) / (time.monotonic() - began)
 
 
 class Parts:
@@ -222,16 +226,12 @@ class Parts:
 
     def throughput(self) -> None:
         """operations a second at the leader, in turns with a cluster without any links"""
-        with (
-            Tenure(self.tenure, None, [self.leader] * 3, "lan") as one,
-            Tenure(self.tenure, self.links(), self.three) as three,
-        ):
-            clusters = {"one region": one, "three regions": three}
-            cells = [(*cluster, clients) for clients in CLIENTS for cluster in clusters.items()]
-            rounds = [
-                [closed_loop(tenure, clients) for _, tenure, clients in cells]
-                for _ in range(ROUNDS)
-            ]
+        clusters = {
+            "one region": lambda: Tenure(self.tenure, None, [self.leader] * 3, "lan"),
+            "three regions": lambda: Tenure(self.tenure, self.links(), self.three),
+        }
+        cells = [(*cluster, clients) for clients in CLIENTS for cluster in clusters.items()]
+        rounds = [[closed_loop(new(), clients) for _, new, clients in cells] for _ in range(ROUNDS)]
         header(
             "operations a second",
             ["clients", "median", "each round", "cores for the links"],
