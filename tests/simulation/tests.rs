@@ -33,8 +33,10 @@ fn the_same_seed_is_the_same_run_and_another_one_is_another() {
 fn are_right(args: &[&str]) {
     let output = simulate(args);
     let stderr = String::from_utf8_lossy(&output.stderr);
+    // `jepsen/matrix` shows the first line of the message.
+    let finding = stderr.lines().find_map(|line| line.strip_prefix("  ")).unwrap_or_default();
     // 2 means tested too little: a few seeds may miss some events.
-    assert!(matches!(output.status.code(), Some(0 | 2)), "{stderr}{}", stdout(&output));
+    assert!(matches!(output.status.code(), Some(0 | 2)), "{finding}\n{stderr}{}", stdout(&output));
 }
 
 #[test]
