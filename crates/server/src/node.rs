@@ -50,9 +50,10 @@ use crate::node::tls::reload_on_hangup;
 
 /// Only errors of openraft are logged by default. The module `management` is off: its errors are
 /// about operators' commands that come too early, and the operator gets them as the answer.
-/// `stream_append` reports every stop of Raft as an error, also a clean one.
-const OPENRAFT: &str =
-    "openraft=error,openraft::raft::api::management=off,openraft::raft::stream_append=off";
+/// `stream_append` and `raft_inner` report each message that meets a stopped Raft as an error, also
+/// after a clean stop. Their callers get that error too, and a failed node logs its reason itself.
+const OPENRAFT: &str = "openraft=error,openraft::raft::api::management=off,\
+    openraft::raft::stream_append=off,openraft::raft::raft_inner=off";
 /// Exit code for a wrong configuration. It is also clap's code for wrong usage.
 const USAGE: u8 = 2;
 /// Time limit for tasks that still run after the node has stopped.
