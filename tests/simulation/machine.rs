@@ -266,6 +266,7 @@ impl Machine {
         tokio::select! {
             biased;
             why = node.failed() => Err(why),
+            () = node.removed() => Err("it was removed".to_owned()),
             () = self.publish(&node) => Ok(()),
             () = self.stop.notified() => {
                 self.hide();

@@ -307,6 +307,11 @@ impl Nemesis {
                 clients.order(Change::Remove { id });
                 continue;
             }
+            if self.membership.leaving.contains(&id) && why.contains("was removed") {
+                self.retire(sim, checker, id);
+                clients.set_nodes(self.membership.members.iter().copied().collect());
+                continue;
+            }
             if self.machines[&id].is_foreign() && why.contains("incarnation") {
                 self.count("foreign disk refused");
                 continue;

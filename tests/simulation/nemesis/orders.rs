@@ -31,6 +31,8 @@ pub(super) struct Membership {
     /// A node that has joined, and is no voter yet.
     pub(super) learner: Option<u64>,
     pub(super) joined: u64,
+    /// The nodes whose removal was ordered. It may take effect although its outcome is unknown.
+    pub(super) leaving: BTreeSet<u64>,
 }
 
 impl Nemesis {
@@ -48,7 +50,9 @@ impl Nemesis {
             (Some(id), 0..3) => Change::Promote { id, now: false },
             (None, 0..2) if self.membership.joined < SPARE => return self.join(sim),
             (_, 2) if members.len() > 3 => {
-                Change::Remove { id: *members.choose(&mut self.rng).expect("there are some") }
+                let id = *members.choose(&mut self.rng).expect("there are some");
+                self.membership.leaving.insert(id);
+                Change::Remove { id }
             }
             _ => Change::Transfer { to: *members.choose(&mut self.rng).expect("there are some") },
         };
@@ -94,6 +98,13 @@ impl Nemesis {
         }
     }
 
+    /// Stops a node that was removed, for good.
+    pub(super) fn retire(&mut self, sim: &mut Sim<'_>, checker: &mut Checker, id: u64) {
+        self.membership.members.remove(&id);
+        self.membership.learner = self.membership.learner.filter(|other| *other != id);
+        self.down(sim, checker, &[id], Loss::Nothing);
+    }
+
     /// A node that has applied an entry has become a member.
     fn follow_joining(&mut self, clients: &Clients) {
         let Some(id) = self.membership.joining else { return };
@@ -121,9 +132,7 @@ impl Nemesis {
                 }
                 Change::Remove { id } if is_taken => {
                     self.count("removal");
-                    self.membership.members.remove(&id);
-                    self.membership.learner = self.membership.learner.filter(|other| *other != id);
-                    self.down(sim, checker, &[id], Loss::Nothing);
+                    self.retire(sim, checker, id);
                 }
                 Change::Transfer { .. } if is_taken => self.count("transfer"),
                 Change::Finalize if is_taken => self.finalized(),
