@@ -14,6 +14,26 @@ use anyhow::{Context, Result, bail};
 const DELEGATED: &str = "built-by-tenure-rocksdb";
 /// Larger units repeat fewer headers, but use fewer cores and more memory.
 const UNITS: usize = 8;
+/// Prefixes of the sources that a node never calls. If one is needed after all, the link fails.
+const UNUSED: &[&str] = &[
+    "test_util/",
+    "tools/",
+    "utilities/agg_merge/",
+    "utilities/backup/",
+    "utilities/blob_db/",
+    "utilities/cache_dump_load",
+    "utilities/env_mirror",
+    "utilities/option_change_migration/",
+    "utilities/persistent_cache/",
+    "utilities/secondary_index/",
+    "utilities/simulator_cache/",
+    "utilities/sorted_run_builder/",
+    "utilities/transactions/lock/",
+    "utilities/transactions/optimistic",
+    "utilities/transactions/pessimistic",
+    "utilities/transactions/transaction_",
+    "utilities/transactions/write_",
+];
 const LIBRARY: &str = "librocksdb.a";
 
 fn main() -> Result<()> {
@@ -102,7 +122,7 @@ fn cache_directory(build: &cc::Build, sources: &Path) -> Option<PathBuf> {
     let mut version = std::process::Command::new(compiler.path());
     let version = version.arg("--version").output().ok()?.stdout;
     let mut hasher = DefaultHasher::new();
-    (version, compiler.args(), variable("TARGET").ok()?).hash(&mut hasher);
+    (version, compiler.args(), UNUSED, variable("TARGET").ok()?).hash(&mut hasher);
 
     let root = variable("XDG_CACHE_HOME").ok().filter(|root| !root.is_empty());
     let root = root.or_else(|| Some(variable("HOME").ok()? + "/.cache"))?;
@@ -115,12 +135,14 @@ fn cache_directory(build: &cc::Build, sources: &Path) -> Option<PathBuf> {
 /// Writes files that each include a run of neighbouring sources, which share the most headers.
 fn write_units(sources: &Path, work: &Path) -> Result<Vec<PathBuf>> {
     let list = fs::read_to_string(sources.join("rocksdb_lib_sources.txt"))?;
-    // The crate has a generated `build_version.cc` at its top.
-    let files =
-        list.split_whitespace().map(|file| file.replace("util/build_version", "build_version"));
-    let includes: Vec<String> = files.map(|file| format!("#include \"{file}\"\n")).collect();
-    // Macros of the system's headers leak into the rest of a unit. That is tested only on Linux.
+    // Macros of the system's headers leak into the rest of a unit, and unused sources leave symbols
+    // undefined for the linker to discard. Both are tested only on Linux.
     let is_linux = variable("CARGO_CFG_TARGET_OS")? == "linux";
+    let is_needed = |file: &&str| !is_linux || !UNUSED.iter().any(|start| file.starts_with(start));
+    let files = list.split_whitespace().filter(is_needed);
+    // The crate has a generated `build_version.cc` at its top.
+    let files = files.map(|file| file.replace("util/build_version", "build_version"));
+    let includes: Vec<String> = files.map(|file| format!("#include \"{file}\"\n")).collect();
     let per_unit = if is_linux { includes.len().div_ceil(UNITS) } else { 1 };
     fs::create_dir_all(work)?;
     let mut units = Vec::new();
