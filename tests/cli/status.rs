@@ -40,7 +40,7 @@ fn a_follower_shows_dead_voters_and_health_fails_without_a_majority() {
     };
     cluster.kill(other);
     shows(&format!("node {other} has been silent"));
-    let wanted = json!({ "healthy": true, "leader": leader, "voters": 3, "silent": [other] });
+    let wanted = json!({ "healthy": true, "leader": leader, "voters": 3, "silent": [other], "storage_full": [] });
     eventually("a silent voter leaves the cluster healthy", READY_WITHIN, || {
         let health = run(&address, "cluster health -o json");
         (health.status.success() && json_of(&health) == wanted).then_some(())
@@ -55,6 +55,32 @@ fn a_follower_shows_dead_voters_and_health_fails_without_a_majority() {
     shows("no majority of the voters answers");
     cluster.kill(asked);
     assert_eq!(run(&address, "cluster health").status.code(), health.status.code());
+}
+
+#[test]
+fn health_fails_while_the_leader_has_a_full_disk() {
+    let mut cluster = Cluster::start();
+    let full = cluster.follower();
+    let mut command = cluster.node(full).command.clone();
+    command.push("--min-free-disk-mb=1000000000".to_owned());
+    cluster.kill(full);
+    cluster.set_command(full, command);
+    cluster.restart(full);
+    let [own, other] = [full, full % 3 + 1].map(|id| cluster.node(id).http.clone());
+    let lead = |id: u64| run(&other, &format!("cluster transfer {id}")).status.success();
+    let warning = format!("the disk of node {full} is almost full");
+
+    eventually("a follower with a full disk is only a warning", READY_WITHIN, || {
+        let health = lead(full % 3 + 1).then(|| run(&own, "cluster health"))?;
+        (health.status.success() && text(&health.stdout).contains(&warning)).then_some(())
+    });
+    eventually("a follower knows of its leader's disk", READY_WITHIN, || {
+        let health = lead(full).then(|| run(&other, "cluster health -o json"))?;
+        let said = json_of(&health);
+        let is_full = said["leader"] == full && said["storage_full"] == json!([full]);
+        is_full.then(|| assert!(!health.status.success() && said["healthy"] == false, "{said}"))?;
+        text(&run(&other, "cluster status").stdout).contains(&warning).then_some(())
+    });
 }
 
 #[test]

@@ -28,18 +28,23 @@ pub struct ClusterReport {
     pub insecure: bool,
 }
 
-/// What a node that measures its distance to the other members adds to a [`ClusterReport`].
+/// What a node adds to a [`ClusterReport`] from its own measurements.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
-pub struct RoundTrips {
+pub struct Measurements {
     /// The round trip to each member that answers, by its id, in milliseconds.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub round_trips_ms: BTreeMap<u64, u32>,
+    /// The members that are known to have too little free disk space.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub storage_full: Vec<u64>,
 }
 
-impl FromIterator<(u64, u32)> for RoundTrips {
-    fn from_iter<I: IntoIterator<Item = (u64, u32)>>(each: I) -> Self {
-        Self { round_trips_ms: each.into_iter().collect() }
+impl Measurements {
+    /// From the fields of the same names.
+    #[must_use]
+    pub fn new(round_trips_ms: BTreeMap<u64, u32>, storage_full: Vec<u64>) -> Self {
+        Self { round_trips_ms, storage_full }
     }
 }
 

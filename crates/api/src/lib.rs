@@ -87,7 +87,7 @@ mod trace;
 mod view;
 
 pub use cluster::{
-    ClusterReport, ClusterStatus, Member, MemberRole, NodeRole, PlacedMember, RoundTrips,
+    ClusterReport, ClusterStatus, Measurements, Member, MemberRole, NodeRole, PlacedMember,
     SILENT_MS, Scrubbed, SnapshotTaken,
 };
 pub use exit::exit_code;

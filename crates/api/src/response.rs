@@ -10,7 +10,7 @@ use tenure_state_machine::placement::{Placement, Preference};
 use tenure_state_machine::policy::{Policies, Steal};
 use tenure_state_machine::{At, Name};
 
-use crate::cluster::{ClusterReport, ClusterStatus, RoundTrips, SnapshotTaken};
+use crate::cluster::{ClusterReport, ClusterStatus, Measurements, SnapshotTaken};
 use crate::credentials::ListedCredential;
 use crate::frame::{Decided, Reply, Waited};
 use crate::problem::{Code, Problem};
@@ -245,20 +245,20 @@ impl Response {
     /// reaches it.
     #[must_use]
     pub fn cluster(status: ClusterStatus, placement: &Placement, insecure: bool) -> Self {
-        Self::measured(&ClusterReport::new(status, placement, insecure), &RoundTrips::default())
+        Self::measured(&ClusterReport::new(status, placement, insecure), &Measurements::default())
     }
 
     /// As [`Response::cluster`], with what the node has measured.
     #[must_use]
-    pub fn measured(report: &ClusterReport, round_trips: &RoundTrips) -> Self {
+    pub fn measured(report: &ClusterReport, measurements: &Measurements) -> Self {
         #[derive(Serialize)]
         struct Both<'a> {
             #[serde(flatten)]
             report: &'a ClusterReport,
             #[serde(flatten)]
-            round_trips: &'a RoundTrips,
+            measurements: &'a Measurements,
         }
-        Self::ok(&Both { report, round_trips })
+        Self::ok(&Both { report, measurements })
     }
 
     /// The response to `GET /v1/grants`. None means that everything is allowed.

@@ -2,7 +2,7 @@
 
 mod expected;
 mod health;
-mod silence;
+mod leaders_view;
 mod status;
 
 use std::process::ExitCode;
@@ -65,7 +65,7 @@ enum Action {
     /// Check that a majority of the voters follows a leader, for scripts
     ///
     /// Exits with 0 if the cluster can decide requests, also while a minority is silent. Otherwise it
-    /// exits as for no_leader, and says which nodes are silent.
+    /// exits as for no_leader, or as for storage_full if the leader's disk is almost full.
     Health,
     /// Add a running node as a learner
     Add {
@@ -200,7 +200,7 @@ impl Action {
             let (method, path, body) = self.request();
             let answer = client.request(address, method, &path, body, limit).await?;
             if let Self::Status { .. } = self {
-                let answer = silence::add_leaders(answer, client, limit).await;
+                let answer = leaders_view::add(answer, client, limit).await;
                 return Ok(Expected::add_to(answer, client, limit).await);
             }
             let is_behind = answer.status == Code::Overloaded.row().status;
@@ -255,6 +255,10 @@ fn print(format: Format, answer: &Answer) -> anyhow::Result<ExitCode> {
     match serde_json::from_slice::<ClusterReport>(&answer.body) {
         Ok(status) if format == Format::Table => {
             output::line(status::table(&status, Expected::of(answer).as_ref()))?;
+            status::full_disks(answer)
+                .iter()
+                .map(status::disk_warning)
+                .try_for_each(output::line)?;
             Ok(ExitCode::SUCCESS)
         }
         Ok(_) | Err(_) => nodes::print(format, answer),

@@ -1,5 +1,6 @@
 //! The routes that show and change the cluster itself.
 
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use axum::body::Body;
@@ -8,7 +9,9 @@ use axum::http::header::{CONTENT_TYPE, X_CONTENT_TYPE_OPTIONS};
 use axum::http::{HeaderName, HeaderValue, StatusCode};
 use axum::response::{IntoResponse as _, Response as AxumResponse};
 use tenure_api::frame::{Ask, Change, Consistency};
-use tenure_api::{ClusterReport, Refusal, Response, RoundTrips, SILENT_MS, Scrubbed, body, query};
+use tenure_api::{
+    ClusterReport, Measurements, Refusal, Response, SILENT_MS, Scrubbed, body, query,
+};
 use tenure_state_machine::access::{ClusterVerb, Need};
 
 use super::{NO_BUDGET, Shared, allow, answer, ask, borrowed, invalid, observe, pairs, read};
@@ -44,9 +47,11 @@ pub(super) async fn status(
         }
         let others = status.members.iter().map(|member| member.id).filter(|id| *id != status.id);
         let ms = |id| u32::try_from(app.measured.round_trip(id)?.as_millis()).ok();
-        let round_trips: RoundTrips = others.filter_map(|id| Some((id, ms(id)?))).collect();
+        let round_trips = others.filter_map(|id| Some((id, ms(id)?))).collect();
+        let is_full = app.router.leader.disk_full.load(Ordering::Relaxed);
+        let measured = Measurements::new(round_trips, Vec::from_iter(is_full.then_some(status.id)));
         let report = ClusterReport::new(status, &app.state.placement(), app.config.insecure);
-        Ok(Response::measured(&report, &round_trips))
+        Ok(Response::measured(&report, &measured))
     };
     let mut response = answer(answered.await);
     // A worker may not see the cluster, but has to find the port for native clients.

@@ -7,7 +7,7 @@ use futures_util::future::join_all;
 use hyper::Method;
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
-use tenure_api::{ClusterReport, MemberRole, PlacedMember, RoundTrips};
+use tenure_api::{ClusterReport, Measurements, MemberRole, PlacedMember};
 use tenure_state_machine::placement::Region;
 use tokio::time::timeout;
 
@@ -60,7 +60,7 @@ impl Expected {
     /// Asks the other members for their round trips. None without a leader, or in one region.
     async fn ask(first: &Answer, client: &Client, limit: Duration) -> Option<Self> {
         let report: ClusterReport = serde_json::from_slice(&first.body).ok()?;
-        let own: RoundTrips = serde_json::from_slice(&first.body).ok()?;
+        let own: Measurements = serde_json::from_slice(&first.body).ok()?;
         let (status, members) = (&report.status, &report.status.members);
         let leader = status.leader.as_ref()?.id;
         let mut regions = members.iter().filter_map(|member| member.region.as_ref());
@@ -72,7 +72,7 @@ impl Expected {
         let asked = others.map(|member| async move {
             let asked = client.request(&member.http, Method::GET, "/v1/cluster", None, limit);
             let answer = timeout(limit, asked).await.ok()?.ok()?;
-            Some((member.id, serde_json::from_slice::<RoundTrips>(&answer.body).ok()?))
+            Some((member.id, serde_json::from_slice::<Measurements>(&answer.body).ok()?))
         });
         let answers = join_all(asked).await.into_iter().flatten();
         Network { members, measured: answers.chain([(status.id, own)]).collect() }.expected(leader)
@@ -99,7 +99,7 @@ impl Expected {
 struct Network<'a> {
     members: &'a [PlacedMember],
     /// By the id of the member that has measured them.
-    measured: BTreeMap<u64, RoundTrips>,
+    measured: BTreeMap<u64, Measurements>,
 }
 
 impl Network<'_> {
@@ -193,7 +193,8 @@ mod tests {
         };
         let running = || nodes.iter().filter(|(_, name)| !name.ends_with('!'));
         let measured = running().filter(|(_, name)| !name.ends_with('?')).map(|(id, name)| {
-            (*id, running().map(|(to, other)| (*to, ms(name, other))).collect::<RoundTrips>())
+            let round_trips = running().map(|(to, other)| (*to, ms(name, other))).collect();
+            (*id, Measurements::new(round_trips, Vec::new()))
         });
         let members: Vec<PlacedMember> = nodes.iter().map(member).collect();
         Network { members: &members, measured: measured.collect() }.expected(1)

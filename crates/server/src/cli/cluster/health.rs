@@ -8,7 +8,7 @@ use hyper::Method;
 use serde_json::json;
 use tenure_api::{ClusterReport, Code};
 
-use super::{silence, status};
+use super::{leaders_view, status};
 use crate::cli::http::Answer;
 use crate::cli::nodes::{self, Nodes};
 use crate::cli::output::{self, Format};
@@ -29,18 +29,15 @@ pub(super) async fn run(nodes: &Nodes, format: Format) -> anyhow::Result<ExitCod
     });
     match confirmed.await.and_then(|answer| Ok((answer, nodes.client()?))) {
         Ok((Some(answer), client)) => {
-            let answer = silence::add_leaders(answer, &client, LIMIT).await;
-            return print(format, &read(&answer).context(NO_STATUS)?, true);
+            let answer = leaders_view::add(answer, &client, LIMIT).await;
+            return print(format, &answer, true);
         }
         Ok((None, _)) => {}
         Err(code) => return Ok(code),
     }
     match nodes.request(Method::GET, "/v1/cluster", None).await {
-        Ok(answer) => match read(&answer) {
-            Some(report) => print(format, &report, false),
-            None if answer.status >= 400 => nodes::print(format, &answer),
-            None => anyhow::bail!(NO_STATUS),
-        },
+        Ok(answer) if answer.status >= 400 => nodes::print(format, &answer),
+        Ok(answer) => print(format, &answer, false),
         Err(code) => Ok(code),
     }
 }
@@ -49,22 +46,31 @@ fn read(answer: &Answer) -> Option<ClusterReport> {
     serde_json::from_slice(&answer.body).ok().filter(|_| answer.status == 200)
 }
 
-fn print(format: Format, report: &ClusterReport, is_healthy: bool) -> anyhow::Result<ExitCode> {
-    let status = &report.status;
-    let leader = status.leader.as_ref().map(|leader| leader.id).filter(|_| is_healthy);
-    let (answering, all) = status::voters(status);
+fn print(format: Format, answer: &Answer, is_confirmed: bool) -> anyhow::Result<ExitCode> {
+    let (status, full) = (read(answer).context(NO_STATUS)?.status, status::full_disks(answer));
+    let leader = status.leader.as_ref().map(|leader| leader.id).filter(|_| is_confirmed);
+    let (answering, all) = status::voters(&status);
+    let (verdict, fault) = match leader {
+        None => ("no majority of the voters confirms a leader".to_owned(), Some(Code::NoLeader)),
+        Some(id) if full.contains(&id) => {
+            (format!("node {id} leads, and its disk is almost full"), Some(Code::StorageFull))
+        }
+        Some(id) => (format!("node {id} leads, and {answering} of {all} voters answer"), None),
+    };
     if format == Format::Json {
         let silent = status.members.iter().filter(status::is_silent).map(|member| member.id);
-        let silent = Vec::from_iter(silent);
-        output::line(
-            json!({ "healthy": is_healthy, "leader": leader, "voters": all, "silent": silent }),
-        )?;
+        output::line(json!({
+            "healthy": fault.is_none(),
+            "leader": leader,
+            "voters": all,
+            "silent": Vec::from_iter(silent),
+            "storage_full": full,
+        }))?;
     } else {
-        output::line(match leader {
-            Some(id) => format!("healthy: node {id} leads, and {answering} of {all} voters answer"),
-            None => "unhealthy: no majority of the voters confirms a leader".to_owned(),
-        })?;
-        status::warnings(status).into_iter().try_for_each(|line| output::line(warning(line)))?;
+        let health = if fault.is_none() { "healthy" } else { "unhealthy" };
+        output::line(format!("{health}: {verdict}"))?;
+        let warnings = status::warnings(&status).into_iter().map(warning);
+        warnings.chain(full.iter().map(status::disk_warning)).try_for_each(output::line)?;
     }
-    Ok(if is_healthy { ExitCode::SUCCESS } else { output::exit(Code::NoLeader.row().exit) })
+    Ok(fault.map_or(ExitCode::SUCCESS, |code| output::exit(code.row().exit)))
 }

@@ -3,10 +3,11 @@
 use std::collections::BTreeSet;
 
 use tenure_api::handshake::Build;
-use tenure_api::{ClusterReport, ClusterStatus, MemberRole, PlacedMember, SILENT_MS};
+use tenure_api::{ClusterReport, ClusterStatus, Measurements, MemberRole, PlacedMember, SILENT_MS};
 use tenure_state_machine::placement::Region;
 
 use super::expected::Expected;
+use crate::cli::http::Answer;
 use crate::cli::terminal::warning;
 use crate::cli::{output, shell};
 
@@ -140,6 +141,15 @@ pub(super) fn warnings(status: &ClusterStatus<PlacedMember>) -> Vec<String> {
         warnings.push("one more failure of a voter stops all writes".to_owned());
     }
     warnings
+}
+
+/// The members that have too little free disk space, as far as the answer knows.
+pub(super) fn full_disks(status: &Answer) -> Vec<u64> {
+    serde_json::from_slice::<Measurements>(&status.body).unwrap_or_default().storage_full
+}
+
+pub(super) fn disk_warning(id: &u64) -> String {
+    warning(format!("the disk of node {id} is almost full: as the leader it refuses acquires"))
 }
 
 fn seconds(ms: u64) -> String {

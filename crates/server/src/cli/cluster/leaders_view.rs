@@ -1,5 +1,5 @@
 //! Adds the leader's view to a follower's status. A voter that only the leader cannot reach is missing
-//! from its majority, and the follower does not know.
+//! from its majority, and the follower does not know. Nor does it know that the leader's disk is full.
 
 use std::time::Duration;
 
@@ -12,9 +12,11 @@ use crate::cli::http::{Answer, Client};
 
 /// How long the status waits for the leader.
 const PATIENCE: Duration = Duration::from_secs(1);
+/// The name of [`tenure_api::Measurements::storage_full`] in JSON.
+const FULL: &str = "storage_full";
 
 /// The status is unchanged if the leader does not answer.
-pub(super) async fn add_leaders(status: Answer, client: &Client, limit: Duration) -> Answer {
+pub(super) async fn add(status: Answer, client: &Client, limit: Duration) -> Answer {
     let limit = limit.min(PATIENCE);
     let added = async {
         let own = serde_json::from_slice::<ClusterReport>(&status.body).ok()?.status;
@@ -29,12 +31,17 @@ pub(super) async fn add_leaders(status: Answer, client: &Client, limit: Duration
     added.unwrap_or(status)
 }
 
-/// Gives each member the longer silence. In JSON, so that the fields of a later build stay.
+/// Gives each member the longer silence, and joins the lists of full disks. In JSON, so that the
+/// fields of a later build stay.
 fn merge(status: &mut Value, leaders: &Value) -> Option<()> {
     // From here, the leader's address may lead to another cluster.
     let is_same = |field| status.get(field) == leaders.get(field);
     if !["cluster_id", "incarnation", "leader"].into_iter().all(is_same) {
         return None;
+    }
+    if let Some(full) = leaders.get(FULL).and_then(Value::as_array) {
+        let known = status.as_object_mut()?.entry(FULL).or_insert(Value::Array(Vec::new()));
+        known.as_array_mut()?.extend_from_slice(full);
     }
     let silence = |member: &Value| member.get("silent_ms")?.as_u64();
     let seen = leaders.get("members")?.as_array()?;
