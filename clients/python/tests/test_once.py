@@ -24,6 +24,7 @@ from tenure import (
     AsyncClient,
     Client,
     FingerprintMismatch,
+    Json,
     LeaseLost,
     NoResult,
     NotRecorded,
@@ -284,6 +285,21 @@ def test_ctrl_c_abandons(cluster: Cluster, client: Client, key: str, tmp_path: P
         _, errors = child.communicate(timeout=20)
     assert b"KeyboardInterrupt" in errors
     assert client.lease("once", key).took_over
+
+
+def test_an_interrupt_while_it_is_encoded_keeps_the_result(cluster: Cluster, key: str) -> None:
+    interrupts = [SystemExit()]
+
+    class Interrupted(Json):
+        def encode(self, value: Any) -> Payload | None:
+            if interrupts:
+                raise interrupts.pop()
+            return super().encode(value)
+
+    with Client(cluster.endpoints) as client, pytest.raises(SystemExit):
+        client.once("once", key, lambda: "sent", codec=Interrupted())
+    with Client(cluster.endpoints) as client:
+        assert client.once("once", key, str) == Replayed("sent")
 
 
 def test_asyncio_runs_it_once(cluster: Cluster, proxies: list[Proxy], key: str) -> None:

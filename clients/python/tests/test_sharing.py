@@ -372,3 +372,19 @@ def test_an_item_whose_result_is_not_kept_has_run_and_is_done(store: Cluster, ke
     assert isinstance(first.error, ResultNotSerializable)
     assert isinstance(twin, NotKept)
     assert outcomes.committable == 2
+
+
+def test_an_item_without_a_key_fails_alone(store: Cluster, key: str) -> None:
+    items: list[Any] = [{"id": "a"}, {}, {"id": None}, {"id": "b"}]
+    with store.client() as client:
+        outcomes = client.once_many(key, items, lambda item: item["id"], lambda _: 7)
+    assert (outcomes[0], outcomes[3], outcomes.committable) == (Ran(7), Ran(7), 1)
+    errors = [type(outcome.error) for outcome in outcomes if isinstance(outcome, Failed)]
+    assert errors == [KeyError, InvalidArgument]
+
+
+def test_an_item_whose_result_is_too_large_is_marked_at_once(store: Cluster, key: str) -> None:
+    with store.client() as client:
+        for kind in ("Unrecorded", "NotKept"):
+            outcomes = client.once_many(key, "a", str, lambda _: "x" * 2**21)
+            assert (type(outcomes[0]).__name__, outcomes.committable) == (kind, 1)

@@ -64,7 +64,7 @@ def cause_of(raised: BaseException | None) -> Cause:
     # A time limit inside the action cancels, too, but makes an error of the action from it.
     if any(isinstance(error, (asyncio.TimeoutError, TimeoutError)) for error in chain):
         chain = [error for error in chain if error is raised or error not in cancels]
-    return Cause.CUT_OFF if any(map(_is_interrupt, chain)) else Cause.FAILED
+    return Cause.CUT_OFF if any(map(is_interrupt, chain)) else Cause.FAILED
 
 
 def _chain(raised: BaseException) -> Iterator[BaseException]:
@@ -80,7 +80,8 @@ def _chain(raised: BaseException) -> Iterator[BaseException]:
             left += group if isinstance(group, tuple) else ()
 
 
-def _is_interrupt(error: BaseException) -> bool:
+def is_interrupt(error: BaseException) -> bool:
+    """Whether the error comes from outside the code that raises it."""
     # Celery's time limit is the one interrupt that is an ordinary Exception.
     return not isinstance(error, Exception) or type(error).__name__ == "SoftTimeLimitExceeded"
 

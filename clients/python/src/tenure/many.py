@@ -2,14 +2,14 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from dataclasses import dataclass
 from typing import Any, Generic, Optional, TypeVar, Union, overload
 
 from tenure.answers import InProgress, Payload, Replay
 from tenure.codec import decode
-from tenure.commands import Acquire
-from tenure.ending import Cause
+from tenure.commands import Acquire, Key, key_text
+from tenure.ending import Cause, is_interrupt
 from tenure.errors import (
     AlreadyInProgress,
     FingerprintMismatch,
@@ -99,7 +99,7 @@ class Outcomes(Sequence[ItemOutcome[T]], Generic[T]):
 
 
 class Entry:
-    """The first item with its key."""
+    """An item. One whose key or fingerprint cannot be made has failed from the start."""
 
     holding: Holding
     result: Result | None = None
@@ -108,10 +108,17 @@ class Entry:
     """Why its lease would end now."""
     payload: Payload | None = None
 
-    def __init__(self, item: Any, key: str, fingerprint: str | None) -> None:
+    def __init__(
+        self, item: Any, key: Callable[[Any], Key], fingerprint: Callable[[Any], str | None] | None
+    ) -> None:
         self.item = item
-        self.key = key
-        self.fingerprint = fingerprint
+        try:
+            self.key = key_text(key(item))
+            self.fingerprint = fingerprint(item) if fingerprint else None
+        except Exception as error:
+            if is_interrupt(error):
+                raise
+            self.outcome = Failed(error)
 
 
 class Many:
@@ -128,7 +135,8 @@ class Many:
         self._first: dict[str, Entry] = {}
         self._held: list[Entry] = []
         for entry in entries:
-            self._first.setdefault(entry.key, entry)
+            if entry.outcome is None:
+                self._first.setdefault(entry.key, entry)
 
     def windows(self) -> Iterator[list[Entry]]:
         """The items that are held at the same time."""
@@ -196,8 +204,8 @@ class Many:
         for entry in group:
             entry.holding.time.kept = True
         for entry, one in zip(group, values):
-            entry.result = Result(entry.holding, one, self._options)
-            if not self._as_one and not entry.result.is_too_large:
+            entry.result = Result(entry.holding, one, self._options, is_final=True)
+            if not self._as_one:
                 # The next action may take long, and the process may die in it.
                 entry.holding.hand_over(after=RECORD_AFTER)
 

@@ -13,7 +13,7 @@ from tenure.answers import Payload, Replay
 from tenure.call import Limits
 from tenure.codec import Codec, decode, mark
 from tenure.commands import Acquire, new_attempt
-from tenure.ending import Cause, Ending, cause_of
+from tenure.ending import Cause, Ending, cause_of, is_interrupt
 from tenure.errors import (
     AlreadyInProgress,
     InvalidArgument,
@@ -97,9 +97,15 @@ def why(error: BaseException) -> Cause:
 
 
 class Result:
-    """What an action has returned. From its making on, it is owed to the record."""
+    """What an action has returned. From its making on, it is owed to the record.
 
-    def __init__(self, holding: Holding, value: object, options: Options) -> None:
+    If it is too large and not ``is_final``, the caller may still complete with less.
+    """
+
+    def __init__(
+        self, holding: Holding, value: object, options: Options, *, is_final: bool = False
+    ) -> None:
+        self._is_final = is_final
         self.holding = holding
         self.value = value
         self.payload: Payload | None = None
@@ -113,11 +119,10 @@ class Result:
         self._owe(lambda: value)
 
     @property
-    def is_too_large(self) -> bool:
-        """Whether the mark that is owed should wait for a smaller result."""
-        return isinstance(self._failure, PayloadTooLarge)
+    def _waits_for_less(self) -> bool:
+        return isinstance(self._failure, PayloadTooLarge) and not self._is_final
 
-    def _owe(self, make: Callable[[], object]) -> None:
+    def _owe(self, make: Callable[[], object], *, retries: bool = True) -> None:
         try:
             self.payload, self._failure = self._options.codec.encode(make()), None
             self.holding.owe(self.payload)
@@ -125,29 +130,33 @@ class Result:
             # A codec may raise anything, and an interrupt does not undo the action.
             self.payload = mark(error)
             self.holding.owe(self.payload)
-            if not isinstance(error, Exception):
-                raise
-            self._failure = error
+            if isinstance(error, Exception) and not is_interrupt(error):
+                self._failure = error
+                return
+            if retries:
+                # The value is not at fault. After a second interrupt, the mark stands.
+                self._owe(make, retries=False)
+            raise
 
     def record(self) -> Call[None]:
         """Raises :class:`NotRecorded` unless duplicates get the value. The caller must end the
         lease after that, which leaves to the keeper what is still owed."""
         yield from self._send()
         shrink = self._options.shrink
-        if self.is_too_large and shrink is not None:
+        if self._waits_for_less and shrink is not None:
             self._owe(lambda: shrink(self.value))
             yield from self._send()
         failure, token = self._failure, self.holding.time.token
-        if isinstance(failure, PayloadTooLarge):
-            # The caller may still complete with less.
+        if self._waits_for_less:
             self.holding.hand_over(after=self.holding.time.lease)
+        if isinstance(failure, PayloadTooLarge):
             limit, size = failure.limit, failure.size
             raise ResultTooLarge(value=self.value, token=token, limit=limit, size=size) from failure
         if failure is not None:
             raise ResultNotSerializable(value=self.value, token=token) from failure
 
     def _send(self) -> Call[None]:
-        if self.is_too_large or self.holding.is_recorded:
+        if self._waits_for_less or self.holding.is_recorded:
             return
         limits = self._options.limits
         try:

@@ -495,15 +495,12 @@ class AsyncClient(Settings):
 
         Returns an outcome for each item: :class:`Ran`, :class:`Replayed`, :class:`NotKept`,
         :class:`Busy` or :class:`Failed`. Its ``committable`` is how many items from the start are
-        done. Only an interrupt, or an error of ``key`` or ``fingerprint``, is raised. The other
-        options are those of :meth:`once`.
+        done. An error of ``key`` or ``fingerprint`` fails only its item. An interrupt is raised.
+        The other options are those of :meth:`once`.
         """
         chosen = self._codec(codec, returns, action, together)
         options = self._options(lease, ttl, 0, timeout, on_error, chosen)
-        entries = [
-            Entry(item, key_text(key(item)), fingerprint(item) if fingerprint else None)
-            for item in items
-        ]
+        entries = [Entry(item, key, fingerprint) for item in items]
         many, connections = (
             Many(self._keeper, scope, entries, options, together),
             self._connections(),
