@@ -240,7 +240,8 @@ impl NodeTls {
         NotAfter { certificate, ca: ends.min().unwrap_or(certificate) }
     }
 
-    /// Logs why a handshake on the RPC port has failed, at most once a minute for each address.
+    /// Logs why a handshake on the RPC port has failed, at most once a minute for each address and
+    /// reason.
     pub fn report(&self, from: IpAddr, error: &io::Error) {
         self.0.failures.report(&from.to_string(), error);
     }

@@ -8,29 +8,32 @@ use parking_lot::Mutex;
 use rustls::{CertificateError, Error};
 use tokio::time::Instant;
 
-/// Nodes dial several times a second. One line for each is logged in this time.
+/// Nodes dial several times a second. One line for each and its reason is logged in this time.
 const QUIET: Duration = Duration::from_secs(60);
 /// Most lines in that time. Anybody can make a handshake fail.
 const LINES: usize = 32;
 
-/// When a failure was last logged, by the address of the other side.
+/// When a failure was last logged, by the address of the other side and the reason. A node that
+/// restarts fails in one way first, which must not hide the lasting one.
 #[derive(Debug, Default)]
-pub(super) struct Failures(Mutex<HashMap<String, Instant>>);
+pub(super) struct Failures(Mutex<HashMap<(String, String), Instant>>);
 
 impl Failures {
     /// Logs the error if it is one of TLS, and not of the connection below.
     pub(super) fn report(&self, peer: &str, error: &io::Error) {
-        if let Some(reason) = reason(error).filter(|_| self.is_due(peer)) {
+        if let Some(reason) = reason(error).filter(|reason| self.is_due(peer, reason)) {
             tracing::warn!(peer, "the TLS handshake failed: {reason}");
         }
     }
 
-    fn is_due(&self, peer: &str) -> bool {
+    fn is_due(&self, peer: &str, reason: &str) -> bool {
+        // The reason for an expired certificate has the present time.
+        let failure = (peer.to_owned(), reason.replace(char::is_numeric, ""));
         let mut logged = self.0.lock();
         logged.retain(|_, at| at.elapsed() < QUIET);
-        let is_due = logged.len() < LINES && !logged.contains_key(peer);
+        let is_due = logged.len() < LINES && !logged.contains_key(&failure);
         if is_due {
-            logged.insert(peer.to_owned(), Instant::now());
+            logged.insert(failure, Instant::now());
         }
         is_due
     }
@@ -65,12 +68,15 @@ mod tests {
     use super::*;
 
     #[tokio::test(start_paused = true)]
-    async fn a_peer_is_logged_once_a_minute_and_a_crowd_only_in_part() {
+    async fn a_failure_is_logged_once_a_minute_and_a_crowd_only_in_part() {
         let failures = Failures::default();
-        assert!(failures.is_due("a") && !failures.is_due("a"));
-        let logged = (0..1000).filter(|peer| failures.is_due(&peer.to_string())).count();
-        assert_eq!(logged, LINES - 1);
+        assert!(failures.is_due("a", "hung up") && !failures.is_due("a", "hung up"));
+        assert!(
+            failures.is_due("a", "expired 9 s ago") && !failures.is_due("a", "expired 10 s ago")
+        );
+        let crowd = (0..1000).filter(|peer| failures.is_due(&peer.to_string(), "hung up"));
+        assert_eq!(crowd.count(), LINES - 2);
         tokio::time::advance(QUIET).await;
-        assert!(failures.is_due("a"));
+        assert!(failures.is_due("a", "hung up"));
     }
 }
