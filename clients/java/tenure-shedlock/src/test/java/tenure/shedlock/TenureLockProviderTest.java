@@ -132,9 +132,11 @@ final class TenureLockProviderTest {
       CLUSTER.advance(Duration.ofHours(20));
       await().atMost(MINUTE).until(() -> leaseLeft().equals(Duration.ofHours(hoursLeft)));
     }
-    CLUSTER.advance(Duration.ofHours(20).minusMillis(1));
+    // The last renewal may still come. It extends by the shortest lease, to learn the time.
+    Duration shortestLease = Duration.ofMillis(2);
+    CLUSTER.advance(Duration.ofHours(20).minus(shortestLease));
     assertThat(isFree()).isFalse();
-    CLUSTER.advance(Duration.ofMillis(1));
+    CLUSTER.advance(shortestLease);
     assertThat(isFree()).isTrue();
   }
 
