@@ -100,6 +100,7 @@ func TestRequestsFollowTheLeader(t *testing.T) {
 		return false
 	}})
 	for _, config := range []tenure.Config{{}, {OnlyEndpoints: true}} {
+		config.DialTimeout = time.Minute // after a slow dial, the leader would be shunned
 		c := clientOf(config, follower)
 		is(t, c.Release(ctx, "s", "k", must(c.Acquire(ctx, "s", "k")).Token), nil)
 	}
@@ -126,7 +127,8 @@ func TestNoCommandReachesAnotherCluster(t *testing.T) {
 	t.Parallel()
 	before, restored := start(t, &node{cluster: "a/1-x"}), start(t, &node{cluster: "a/5000000000-y"})
 	other, stale := start(t, &node{cluster: "b/1-x"}), start(t, &node{cluster: "a/1-x"})
-	c := clientOf(tenure.Config{}, before, other, restored, stale)
+	// After a slow dial, the next node would be the first that the client reaches.
+	c := clientOf(tenure.Config{DialTimeout: time.Minute}, before, other, restored, stale)
 	must(c.Acquire(ctx, "s", "k"))
 	before.Close()
 	must(c.Acquire(ctx, "s", "k"))
@@ -180,9 +182,13 @@ func TestWhatIsNoAnswerOfANodeSettlesNothing(t *testing.T) {
 				}
 				return r.Method == "POST"
 			}})
+			timeout := briefly
+			if test.want != tenure.ErrUnknown {
+				timeout = tenure.WithTimeout(time.Minute) // an answer that came too late would be unknown
+			}
 			var err error
 			eventually(t, func() bool {
-				_, err = clientOf(tenure.Config{}, n).Acquire(ctx, "s", "k", briefly)
+				_, err = clientOf(tenure.Config{}, n).Acquire(ctx, "s", "k", timeout)
 				return isAsked.Load()
 			})
 			is(t, err, test.want)

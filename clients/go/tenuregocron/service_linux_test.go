@@ -13,6 +13,7 @@ import (
 	"slices"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"syscall"
 	"testing"
 	"time"
@@ -35,9 +36,25 @@ type effect struct {
 	Key        string // of a payment; or "tick"
 	Token      uint64
 	MayHaveRun bool
-	At         time.Time
-	Address    string // only in the first line
+	Asked, At  time.Time // of a tick: before its lock was asked for, and while it was held
+	Address    string    // only in the first line
 	instance   int
+}
+
+// A timedLocker knows when its last lock was asked for. A gap counts from no earlier than that,
+// however late the job begins.
+type timedLocker struct {
+	*tenuregocron.Locker
+	asked atomic.Pointer[time.Time]
+}
+
+func (l *timedLocker) Lock(ctx context.Context, job string) (gocron.Lock, error) {
+	asked := time.Now()
+	lock, err := l.Locker.Lock(ctx, job)
+	if err == nil {
+		l.asked.Store(&asked)
+	}
+	return lock, err
 }
 
 // serve is one instance of the service: a payment handler and a job. It ends with its input. The
@@ -49,16 +66,17 @@ func serve() {
 		defer printing.Unlock()
 		json.NewEncoder(os.Stdout).Encode(e)
 	}
-	act := func(lease *tenure.Lease) {
-		emit(effect{Key: lease.Name().Key, Token: lease.Token(), MayHaveRun: lease.MayHaveRun(), At: time.Now()})
+	act := func(lease *tenure.Lease, asked time.Time) {
+		emit(effect{Key: lease.Name().Key, Token: lease.Token(), MayHaveRun: lease.MayHaveRun(), Asked: asked, At: time.Now()})
 		if slices.Contains(strings.Fields(os.Getenv("HANG")), lease.Name().Key) {
 			select {}
 		}
 	}
 	client := must(tenure.NewClient(tenure.Config{}))
-	locker := must(tenuregocron.NewLocker(client, "cron", tickGap, tenuregocron.WithLease(serviceLease)))
+	locker := &timedLocker{Locker: must(tenuregocron.NewLocker(client, "cron", tickGap, tenuregocron.WithLease(serviceLease)))}
 	scheduler := must(gocron.NewScheduler(gocron.WithDistributedLocker(locker)))
-	must(scheduler.NewJob(gocron.CronJob("* * * * * *", true), gocron.NewTask(func() { act(locker.Lease("tick")) }), gocron.WithName("tick")))
+	tick := gocron.NewTask(func() { act(locker.Lease("tick"), *locker.asked.Load()) })
+	must(scheduler.NewJob(gocron.CronJob("* * * * * *", true), tick, gocron.WithName("tick")))
 	scheduler.Start()
 
 	anyone := func(*http.Request) string { return "ada" }
@@ -66,7 +84,7 @@ func serve() {
 	listener := must(net.Listen("tcp", "127.0.0.1:0"))
 	go http.Serve(listener, middleware.Wrap(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		lease := idempotency.LeaseFrom(r.Context())
-		act(lease)
+		act(lease, time.Time{})
 		fmt.Fprint(w, lease.Token())
 	})))
 	emit(effect{Address: listener.Addr().String()})
@@ -224,7 +242,7 @@ func TestThreeInstancesOutliveTheLeaderAndOneOfThem(t *testing.T) {
 	}
 	ticks := s.await("tick", func(e effect) bool { return e.At.Sub(takeOver.At) > 2500*time.Millisecond })
 	for i := 1; i < len(ticks); i++ {
-		if apart := ticks[i].At.Sub(ticks[i-1].At); apart < tickGap && !ticks[i].MayHaveRun {
+		if apart := ticks[i].At.Sub(ticks[i-1].Asked); apart < tickGap && !ticks[i].MayHaveRun {
 			t.Errorf("two ticks are %v apart: %+v", apart, ticks[i-1:i+1])
 		}
 	}
