@@ -25,6 +25,7 @@ import {
 import { startTestCluster } from "../src/testing.js";
 import { Dev } from "./dev.js";
 import { ACQUIRED } from "./scripted.js";
+import { ignoreStalls } from "./stalls.js";
 
 const CREDENTIAL = "tnr_w1_0123456789abcdefABCDEF";
 const folder = mkdtempSync(join(tmpdir(), "tenure-"));
@@ -130,7 +131,8 @@ test("an RPC port leads to the HTTP port", async () => {
   );
 });
 
-test("what is no node is reported in one line", async () => {
+test("what is no node is reported in one line", async (context) => {
+  context.after(ignoreStalls());
   const accepted = (more: object) => handshake({ accepted: { protocol: 3, ...more } });
   const cases: [Server, RegExp][] = [
     [saying("SSH-2.0-OpenSSH_9.6\r\n"), /it is no node of Tenure: give the address/],
@@ -163,7 +165,8 @@ test("without the modules of Node.js, fetch is enough", async () => {
   assert.equal(await run(program), expected);
 });
 
-test("an answer that is cut, or too long, never counts as one", async () => {
+test("an answer that is cut, or too long, never counts as one", async (context) => {
+  context.after(ignoreStalls());
   const whole = JSON.stringify(ACQUIRED);
   const endless = Buffer.alloc(1 << 20, 0x20);
   for (const cut of [
@@ -195,7 +198,8 @@ test("an answer that is cut, or too long, never counts as one", async () => {
   }
 });
 
-test("a node that sends a client elsewhere is not followed", async () => {
+test("a node that sends a client elsewhere is not followed", async (context) => {
+  context.after(ignoreStalls());
   const { listener, seen } = granting();
   const other = await address(createHttp(listener));
   const moved = createHttp((request, response) => {
@@ -290,7 +294,8 @@ test("a refused credential ends a call at once", async () => {
   assert.equal(outcome, "acquired");
 });
 
-test("a node that is not trusted is sent nothing", async () => {
+test("a node that is not trusted is sent nothing", async (context) => {
+  context.after(ignoreStalls());
   const [ca, other] = [
     certificate("ca", "IP:127.0.0.1"),
     certificate("other", "DNS:other.example"),

@@ -14,6 +14,7 @@ import {
   Unsure,
 } from "../src/index.js";
 import { LeaseDeadline } from "../src/deadline.js";
+import { sleep } from "../src/timers.js";
 import { until } from "./conditions.js";
 import {
   ACQUIRED,
@@ -26,6 +27,9 @@ import {
   lost,
   respond,
 } from "./scripted.js";
+import { ignoreStalls } from "./stalls.js";
+
+ignoreStalls();
 
 const QUIET = { log: { info: () => undefined, warn: () => undefined } };
 const FULL = { code: "storage_full", outcome: "refused" };
@@ -221,7 +225,7 @@ test("a timeout or an abort inside the action counts as a cut from outside", asy
 
 test("a lease that was won after a long wait is counted from a heartbeat", async () => {
   const slow = async () => {
-    await new Promise((resolve) => setTimeout(resolve, 250));
+    await sleep(250);
     return respond(200, ACQUIRED);
   };
   const node = new Node();

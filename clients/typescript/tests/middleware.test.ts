@@ -48,6 +48,8 @@ const cluster: TestCluster = await startTestCluster();
 after(() => cluster.stop());
 const quiet: ClientOptions = { log: { info: () => undefined, warn: () => undefined } };
 const client: Client = cluster.client(quiet);
+/** A call with it gives up at its first `no_leader`, which asks for a pause of a second. */
+const HASTY: ClientOptions = { ...quiet, timeoutMs: 1000 };
 const log = { warn: () => undefined };
 
 /** How many requests wait for a record. */
@@ -287,8 +289,7 @@ for (const [framework, start] of Object.entries(FRAMEWORKS)) {
     test("without the store nothing runs", async () => {
       const account = newUser();
       const { handler, runs } = gated();
-      const hasty = cluster.client({ ...quiet, timeoutMs: 100 });
-      const service = await start(hasty, handler, { log });
+      const service = await start(cluster.client(HASTY), handler, { log });
       const { key, scope } = await service.nameOf(account, "k");
       const refusal = { answer: "no_leader" };
       const fault = await cluster.fault(refusal, { op: "acquire", scope, key, times: 1000 });
@@ -304,8 +305,7 @@ for (const [framework, start] of Object.entries(FRAMEWORKS)) {
     test("a response that cannot be recorded in time is sent with a mark, and recorded later", async () => {
       const account = newUser();
       const handler = () => ({ status: 201, body: "paid" });
-      const hasty = cluster.client({ ...quiet, timeoutMs: 100 });
-      const service = await start(hasty, handler, { log });
+      const service = await start(cluster.client(HASTY), handler, { log });
       const { key, scope } = await service.nameOf(account, "k");
       await cluster.fault({ answer: "no_leader" }, { op: "complete", scope, key, times: 1000 });
       const first = await ask(service, { account });

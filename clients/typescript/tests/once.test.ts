@@ -144,7 +144,8 @@ test("an acquire that arrives once more, late, holds nothing up", async () => {
 
 test("what ran and is not recorded is not released", async () => {
   const key = newAttempt();
-  const hasty = cluster.client({ ...QUIET, timeoutMs: 300 });
+  // Each node asks for a pause of a second, so the call gives up when all have refused.
+  const hasty = cluster.client({ ...QUIET, timeoutMs: 1000 });
   await cluster.fault({ answer: "no_leader" }, { op: "complete", key, times: 1000 });
   const run = hasty.once("once", key, () => "value");
   const error = await run.then(fail, (error: unknown) => error as NotRecorded);
@@ -161,10 +162,12 @@ test("a complete whose answers are all lost may have committed", async () => {
   const key = newAttempt();
   const hasty = cluster.client({ ...QUIET, timeoutMs: 300 });
   await cluster.fault("lose_answer", { op: "complete", key, times: 1000 });
-  const run = hasty.once("once", key, () => "value");
+  // The wait adds to the time of the acquire, and not to that of the complete.
+  const run = hasty.once("once", key, () => "value", { waitMs: 20_000 });
   const error = await run.then(fail, (error: unknown) => error as NotRecorded);
   assert.ok(error instanceof NotRecorded && error.cause instanceof OutcomeUnknown);
   assert.ok(error.canCommit);
+  await until(async () => (await client.get("once", key)).state === "complete");
   await cluster.clearFaults();
   assert.equal((await client.once("once", key, fail)).value, "value");
 });

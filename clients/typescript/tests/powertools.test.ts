@@ -110,12 +110,12 @@ test("the lease is the time that the invocation has left", async () => {
   const id = newAttempt();
   const next = handler(() => "next");
   const slow = handler(async (order) => {
-    await cluster.advance(4000);
+    await cluster.advance(40_000);
     await assert.rejects(next({ ...order }, context()), IdempotencyAlreadyInProgressError);
-    await cluster.advance(2000);
+    await cluster.advance(20_000);
     return next({ ...order }, context());
   });
-  await assert.rejects(slow({ id }, context(5000)), IdempotencyPersistenceLayerError);
+  await assert.rejects(slow({ id }, context(50_000)), IdempotencyPersistenceLayerError);
 });
 
 test("a handler that changes its event is released and recorded under the first key", async () => {

@@ -11,6 +11,9 @@ import {
   OutcomeUnknown,
 } from "../src/index.js";
 import { Node, type Step, respond } from "./scripted.js";
+import { ignoreStalls } from "./stalls.js";
+
+ignoreStalls();
 
 /** Nodes that are named like their regions. The one in eu leads, and the client is in us. */
 function regions(

@@ -38,6 +38,9 @@ import {
   lost,
   respond,
 } from "./scripted.js";
+import { ignoreStalls } from "./stalls.js";
+
+ignoreStalls();
 
 const CALLS = {
   acquire: (client: Client) => client.acquire("s", "k"),
