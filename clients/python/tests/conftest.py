@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import math
 import os
 import uuid
 from pathlib import Path
@@ -12,6 +13,7 @@ import pytest
 from cluster import Cluster, find_binary
 from proxy import Proxy
 from tenure import Client
+from tenure.defaults import PAUSE_MIN
 
 if TYPE_CHECKING:
     from collections.abc import Iterator
@@ -44,6 +46,15 @@ def proxied(proxies: list[Proxy]) -> Iterator[Client]:
     endpoints = [proxy.endpoint for proxy in proxies]
     with Client(endpoints, holder="proxied", follow_leader=False) as made:
         yield made
+
+
+@pytest.fixture
+def few_tries(monkeypatch: pytest.MonkeyPatch) -> None:
+    """A call gives up after four tries, because its next pause would end after its deadline. So a
+    call that must fail needs no short timeout, in which a busy machine may send nothing."""
+    monkeypatch.setattr(
+        "tenure.call._jittered", lambda pause: pause if pause <= 4 * PAUSE_MIN else math.inf
+    )
 
 
 @pytest.fixture

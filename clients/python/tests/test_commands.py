@@ -173,8 +173,9 @@ def test_endpoints_are_checked(endpoints: str) -> None:
         Client(endpoints)
 
 
+@pytest.mark.usefixtures("few_tries")
 def test_another_cluster_is_never_asked(cluster: Cluster, key: str) -> None:
-    with Client(cluster.endpoints, cluster_id="another", timeout=0.3) as wrong:
+    with Client(cluster.endpoints, cluster_id="another") as wrong:
         with pytest.raises(Unavailable, match=r"another cluster.*restart this program"):
             wrong.acquire("mail", key)
 

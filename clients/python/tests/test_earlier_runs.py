@@ -91,8 +91,10 @@ def test_a_lease_needs_no_await_before_its_block() -> None:
 def test_no_heartbeat_is_sent_without_a_block() -> None:
     node = Node()
     held = node.client().lease("s", "k", lease=0.05)
+    # An acquire that was slow is confirmed with an extend.
+    sent = len(node.sends)
     assert held.lost.wait(5)
-    assert node.count("/v1/extend") == 0
+    assert len(node.sends) == sent
 
 
 def test_an_unsure_inside_another_error_keeps_the_record() -> None:

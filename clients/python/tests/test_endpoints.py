@@ -57,8 +57,9 @@ def test_each_port_of_a_real_node_is_an_endpoint(
 def test_a_node_that_comes_back_with_another_http_port_is_found_again() -> None:
     rpc_port = RpcPort({})
     with served(rpc_port) as rpc, Client(rpc) as client:
-        for _ in range(2):
-            with served(HttpPort()) as http:
+        # Both are bound at once, so their ports differ.
+        for node in (HttpPort(), HttpPort()):
+            with served(node) as http:
                 rpc_port.welcome = accepted(http=http)
                 assert isinstance(client.acquire("s", "k"), Acquired)
             client.close()

@@ -48,11 +48,12 @@ def test_a_call_is_counted_by_what_became_of_it(answer: steps.Event, expected: l
     assert threads.seen == tasks.seen == [Event(what, "s") for what in expected]  # type: ignore[arg-type]
 
 
+@pytest.mark.usefixtures("few_tries")
 def test_an_action_whose_result_is_not_recorded_does_not_count_as_run() -> None:
     node, observer = Node(), Observer()
     node.answers["/v1/complete"] = lambda: UNSENT
     with pytest.raises(NotRecorded):
-        node.client(observer=observer).once("s", "k", int, timeout=0.01)
+        node.client(observer=observer).once("s", "k", int)
     assert observer.seen == []
 
 
@@ -66,15 +67,17 @@ def test_a_lost_lease_is_counted_and_an_ended_one_is_not() -> None:
         async with client.lease("completed", "k", lease=0.05) as held:
             await held.complete()
             held._holding.time.deadline = 0
-        node.answers["/v1/extend"] = lambda: UNSENT
         async with client.lease("lost", "k", lease=0.05) as held:
+            node.answers["/v1/extend"] = lambda: UNSENT
             await held.lost.wait()
 
     asyncio.run(run())
+    node = Node()
     client = node.client(observer=threads)
     with client.lease("ended", "k"):
         pass
     with client.lease("lost", "k", lease=0.05) as held:
+        node.answers["/v1/extend"] = lambda: UNSENT
         assert held.lost.wait(5)
     lost = Event("lost", "lost")
     assert (threads.seen, tasks.seen) == ([lost], [Event("ran", "completed"), lost])

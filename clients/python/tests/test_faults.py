@@ -86,6 +86,7 @@ def test_in_progress_does_not_settle_a_lost_acquire(
     assert isinstance(held, Acquired)
 
 
+@pytest.mark.usefixtures("few_tries")
 def test_a_write_whose_answers_are_all_lost_is_unknown_and_may_have_committed(
     proxied: Client, proxies: list[Proxy], client: Client, key: str
 ) -> None:
@@ -94,7 +95,7 @@ def test_a_write_whose_answers_are_all_lost_is_unknown_and_may_have_committed(
     for proxy in proxies:
         proxy.fault("lose", "/v1/complete", times=1000)
     with pytest.raises(OutcomeUnknown) as unknown:
-        proxied.complete("faults", key, held.token, timeout=0.4)
+        proxied.complete("faults", key, held.token)
     assert unknown.value.can_commit
     assert isinstance(client.acquire("faults", key), Replay)
 
@@ -126,7 +127,7 @@ def test_a_node_that_hangs_is_left_for_another(
     proxies: list[Proxy], cluster: Cluster, key: str
 ) -> None:
     endpoints = [proxy.endpoint for proxy in proxies]
-    with Client(endpoints, send_timeout=0.3, follow_leader=False) as impatient:
+    with Client(endpoints, send_timeout=1, follow_leader=False) as impatient:
         held = proxies[0].fault("hold", "/v1/acquire")
         answer = impatient.acquire("faults", key)
         assert isinstance(answer, Acquired)
@@ -152,12 +153,15 @@ def test_a_call_ends_by_its_deadline_whatever_a_node_does(
 ) -> None:
     for proxy in proxies:
         proxy.fault("hold", "/v1/acquire", times=100)
+    # A read opens the connection, so the acquire is sent at once.
+    proxied.get("faults", key)
     with pytest.raises(OutcomeUnknown):
         proxied.acquire("faults", key, timeout=0.2)
 
     async def same() -> None:
         endpoints = [proxy.endpoint for proxy in proxies]
         async with AsyncClient(endpoints, follow_leader=False) as client:
+            await client.get("faults", key)
             with pytest.raises(OutcomeUnknown):
                 await client.acquire("faults", key, timeout=0.2)
 
@@ -216,11 +220,11 @@ def test_a_wait_leaves_a_node_that_hangs(
     endpoints = [proxy.endpoint for proxy in proxies]
 
     def wait() -> object:
-        with Client(endpoints, dial_timeout=0.5, follow_leader=False) as mine:
+        with Client(endpoints, follow_leader=False) as mine:
             return mine.acquire("faults", key, wait=30)
 
     async def wait_async() -> object:
-        async with AsyncClient(endpoints, dial_timeout=0.5, follow_leader=False) as mine:
+        async with AsyncClient(endpoints, follow_leader=False) as mine:
             return await mine.acquire("faults", key, wait=30)
 
     held = client.acquire("faults", key)

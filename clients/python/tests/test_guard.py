@@ -136,6 +136,7 @@ def test_a_lease_is_lost_before_its_complete_is_sent() -> None:
     assert seen == [True, True]
 
 
+@pytest.mark.usefixtures("few_tries")
 def test_a_lease_is_held_as_before_once_its_complete_was_refused() -> None:
     """This is not true if an earlier complete may have committed."""
     node = Node()
@@ -146,7 +147,7 @@ def test_a_lease_is_held_as_before_once_its_complete_was_refused() -> None:
             for answer, kind, is_lost in answers:
                 node.answers["/v1/complete"] = lambda answer=answer: answer  # type: ignore[misc]
                 with pytest.raises(kind):
-                    await held.complete(timeout=0.02)
+                    await held.complete()
                 assert held.lost.is_set() == is_lost
 
     answers: list[tuple[Event, type[TenureError], bool]] = [
@@ -159,7 +160,7 @@ def test_a_lease_is_held_as_before_once_its_complete_was_refused() -> None:
         for answer, kind, is_lost in answers:
             node.answers["/v1/complete"] = lambda answer=answer: answer  # type: ignore[misc]
             with pytest.raises(kind):
-                held.complete(timeout=0.02)
+                held.complete()
             assert held.lost.is_set() == held.lost.wait(0) == is_lost
     asyncio.run(run())
 
@@ -279,10 +280,12 @@ def test_a_lease_that_was_won_and_not_confirmed_may_be_held(
     assert unknown.value.attempt == json.loads(node.sends[0].body or b"")["attempt"]
 
 
-def test_leaving_a_block_takes_no_longer_than_its_lease() -> None:
+def test_leaving_a_block_takes_no_longer_than_its_lease(monkeypatch: pytest.MonkeyPatch) -> None:
     """No node answers. After the lease, the record is free without a release."""
     node = Node()
     node.answers["/v1/extend"] = node.answers["/v1/release"] = lambda: UNSENT
+    # The lease must not run out before the block is left.
+    monkeypatch.setattr(clock, "now", lambda: 1000.0)
     began = time.monotonic()
     with node.client().lease("s", "k", lease=0.2):
         pass
@@ -298,8 +301,8 @@ def test_leaving_a_block_takes_no_longer_than_its_lease() -> None:
 
 def test_the_end_of_a_block_releases_nothing_once_the_lease_ran_out() -> None:
     node = Node()
-    node.answers["/v1/extend"] = lambda: UNSENT
     with node.client().lease("s", "k", lease=0.1) as held:
+        node.answers["/v1/extend"] = lambda: UNSENT
         assert held.lost.wait(5)
     assert node.count("/v1/release") == 0
 

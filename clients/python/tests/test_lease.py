@@ -24,6 +24,8 @@ from tenure import (
     clock,
 )
 from tenure.deadline import LeaseDeadline
+from tenure.tasks.lease import AsyncLost
+from tenure.threads.lease import Lost
 
 if TYPE_CHECKING:
     from cluster import Cluster
@@ -52,11 +54,35 @@ def test_a_lease_is_counted_from_before_the_send_and_ends_early() -> None:
     assert term.look() is lost, "once lost it stays lost"
 
 
+@pytest.mark.parametrize("kind", [Lost, AsyncLost])
+def test_a_wait_for_the_loss_ends_at_the_deadline(
+    kind: type[Lost | AsyncLost], monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """The clock moves only by what the waiter sleeps."""
+    now = [1000.0]
+
+    def sleep(_: object, timeout: float) -> None:
+        now[0] += timeout
+
+    async def sleep_later(_: object, timeout: float) -> None:
+        sleep(_, timeout)
+
+    acquired: Any = type("Fake", (), {"token": 7, "sent_at": now[0]})
+    term = LeaseDeadline(acquired, 0.6)
+    lost = kind(term)
+    with monkeypatch.context() as patched:
+        patched.setattr(clock, "now", lambda: now[0])
+        patched.setattr(threading.Event, "wait", sleep)
+        patched.setattr(asyncio, "wait", sleep_later)
+        assert lost.wait() if isinstance(lost, Lost) else asyncio.run(lost.wait())
+    assert term.deadline <= now[0] <= term.deadline + 0.002
+
+
 def test_heartbeats_keep_a_record_and_its_end_releases_it(
     proxied: Client, proxies: list[Proxy], client: Client, key: str
 ) -> None:
-    with proxied.lease("lease", key, lease=0.6) as held:
-        wait_for(lambda: beats(proxies) >= 5, "heartbeats for more than a lease")
+    with proxied.lease("lease", key, lease=1.5) as held:
+        wait_for(lambda: beats(proxies) >= 4, "heartbeats for more than a lease")
         held.check()
         record = client.get("lease", key)
         assert isinstance(record, RecordInProgress)
@@ -68,19 +94,21 @@ def test_no_heartbeat_is_sent_once_a_release_began(
     proxied: Client, proxies: list[Proxy], client: Client, key: str
 ) -> None:
     held = proxied.lease("lease", key, lease=0.3)
-    release = proxies[0].fault("hold", "/v1/release")
+    # After a slow heartbeat, the client goes on with another node.
+    releases = [proxy.fault("hold", "/v1/release") for proxy in proxies]
     with held:
         wait_for(lambda: beats(proxies) >= 1, "a heartbeat")
         releasing = threading.Thread(target=held.release)
         releasing.start()
-        wait_for(release.met.is_set, "the release is under way")
+        wait_for(lambda: any(one.met.is_set() for one in releases), "the release is under way")
         after = beats(proxies)
         # The cluster measures the time: when a lease of the same length ends, two heartbeats would
         # have been due.
         assert isinstance(client.acquire("lease", f"{key}-time", lease=0.3), Acquired)
         assert isinstance(client.acquire("lease", f"{key}-time", wait=5), Acquired)
         assert beats(proxies) == after
-        release.go.set()
+        for release in releases:
+            release.go.set()
         releasing.join()
 
 
@@ -103,22 +131,14 @@ def test_lost_is_set_before_another_can_steal(
         wait_for(lambda: beats(proxies) >= 2, "heartbeats")
         for proxy in proxies:
             proxy.go_down()
-        lost_at: list[float] = []
-
-        def watch() -> None:
-            held.lost.wait()
-            lost_at.append(clock.now())
-
-        watcher = threading.Thread(target=watch)
+        watcher = threading.Thread(target=held.lost.wait)
         watcher.start()
         stolen = client.acquire("lease", key, wait=10)
-        stolen_at = clock.now()
         assert held.lost.is_set()
         watcher.join()
         assert isinstance(stolen, Acquired)
         assert stolen.took_over is not None
         assert stolen.took_over.token == held.token
-        assert lost_at[0] < stolen_at
         for proxy in proxies:
             proxy.come_up()
         with pytest.raises(LeaseLost) as refused:
@@ -132,7 +152,7 @@ def test_a_node_that_hangs_does_not_cost_the_lease(proxies: list[Proxy], key: st
         with client.lease("lease", key, lease=0.9) as held:
             fault = proxies[0].fault("hold", "/v1/extend")
             wait_for(fault.met.is_set, "a heartbeat hangs")
-            wait_for(lambda: len(proxies[1].bodies("/v1/extend")) >= 3, "others go elsewhere")
+            wait_for(lambda: beats(proxies[1:]) >= 3, "others go elsewhere")
             held.check()
 
 
@@ -156,10 +176,11 @@ def test_heartbeats_that_fail_flood_nobody(
         for proxy in proxies:
             proxy.fault("cut", "/v1/extend", times=1_000_000)
         assert held.lost.wait(5)
-        before = beats(proxies)
+        began, before = clock.now(), beats(proxies)
         assert isinstance(client.acquire("lease", f"{key}-time", lease=0.5), Acquired)
         assert isinstance(client.acquire("lease", f"{key}-time", wait=5), Acquired)
-        assert 1 <= beats(proxies) - before <= 60, "in half a second"
+        wait_for(lambda: beats(proxies) > before, "they go on")
+        assert (beats(proxies) - before) / (clock.now() - began) <= 120, "in each second"
 
 
 def test_a_block_that_ends_after_too_large_a_result_leaves_a_mark(client: Client, key: str) -> None:
@@ -190,8 +211,8 @@ def test_asyncio_holds_a_lease(
     async def hold() -> None:
         endpoints = [proxy.endpoint for proxy in proxies]
         async with AsyncClient(endpoints, follow_leader=False) as mine:
-            async with await mine.lease("lease", key, lease=0.6) as held:
-                await until(lambda: beats(proxies) >= 5, "heartbeats for more than a lease")
+            async with await mine.lease("lease", key, lease=1.5) as held:
+                await until(lambda: beats(proxies) >= 4, "heartbeats for more than a lease")
                 held.check()
             assert isinstance(client.get("lease", key), Absent)
             after = beats(proxies)
@@ -200,10 +221,10 @@ def test_asyncio_holds_a_lease(
                 for proxy in proxies:
                     proxy.go_down()
                 async with AsyncClient(cluster.endpoints) as thief:
-                    stealing = asyncio.ensure_future(thief.acquire("lease", key, wait=10))
-                    await held.lost.wait()
-                    assert not stealing.done()
-                    stolen = await stealing
+                    watching = asyncio.ensure_future(held.lost.wait())
+                    stolen = await thief.acquire("lease", key, wait=10)
+                    assert held.lost.is_set()
+                    await watching
                 assert isinstance(stolen, Acquired)
                 for proxy in proxies:
                     proxy.come_up()

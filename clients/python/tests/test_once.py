@@ -97,6 +97,7 @@ def test_the_same_name_for_another_request_is_refused(client: Client, key: str) 
         charge(1990)
 
 
+@pytest.mark.usefixtures("few_tries")
 def test_an_exception_goes_on_when_the_release_fails(
     proxied: Client, proxies: list[Proxy], key: str
 ) -> None:
@@ -105,7 +106,7 @@ def test_an_exception_goes_on_when_the_release_fails(
             proxy.go_down()
         raise RuntimeError("no")
 
-    with Client([proxy.endpoint for proxy in proxies], timeout=0.2, follow_leader=False) as client:
+    with Client([proxy.endpoint for proxy in proxies], follow_leader=False) as client:
         with pytest.raises(RuntimeError, match="no"):
             client.once("once", key, fail)
 
@@ -197,13 +198,14 @@ def test_after_an_exception_a_waiting_duplicate_has_its_own_try(client: Client, 
         assert second.result() == Ran("second")
 
 
+@pytest.mark.usefixtures("few_tries")
 def test_a_complete_whose_answers_are_lost_may_have_committed(
     proxies: list[Proxy], client: Client, key: str
 ) -> None:
     for proxy in proxies:
         proxy.fault("lose", "/v1/complete", times=1000)
     endpoints = [proxy.endpoint for proxy in proxies]
-    with Client(endpoints, timeout=0.3, follow_leader=False, record_within=0) as mine:
+    with Client(endpoints, follow_leader=False, record_within=0) as mine:
         with pytest.raises(NotRecorded) as ran:
             mine.once("once", key, Sink("value"))
     assert isinstance(ran.value.__cause__, OutcomeUnknown)

@@ -122,6 +122,7 @@ def test_a_refused_credential_ends_a_call_at_once(
 
 
 @KINDS
+@pytest.mark.usefixtures("few_tries")
 def test_a_node_of_another_name_or_ca_is_sent_nothing(
     kind: type[Client | AsyncClient], certificates: Path
 ) -> None:
@@ -129,18 +130,19 @@ def test_a_node_of_another_name_or_ca_is_sent_nothing(
     with served(listening) as address:
         for ca, words in (("other", "Hostname mismatch|IP address mismatch"), ("node", "self")):
             with pytest.raises(Unavailable, match=words):
-                acquire(kind, address, ca=certificates / f"{ca}.crt", timeout=1)
+                acquire(kind, address, ca=certificates / f"{ca}.crt")
     assert not listening.seen
 
 
 @KINDS
+@pytest.mark.usefixtures("few_tries")
 def test_plain_text_where_tls_belongs_and_the_reverse_say_what_to_give(
     kind: type[Client | AsyncClient], node: tuple[HttpPort, str], certificates: Path
 ) -> None:
     with pytest.raises(Unavailable, match="if it expects TLS, give a ca"):
-        acquire(kind, node[1], timeout=1)
+        acquire(kind, node[1])
     with served(HttpPort()) as plain, pytest.raises(Unavailable, match="does not speak TLS: give"):
-        acquire(kind, plain, ca=certificates / "node.crt", timeout=1)
+        acquire(kind, plain, ca=certificates / "node.crt")
 
 
 def test_a_connection_with_tls_is_used_again(

@@ -107,8 +107,13 @@ def test_threads_that_queue_share_a_batch_and_keep_their_deadlines(proxy: Proxy,
     held = proxy.fault("hold", "/v1/acquire", times=room)
     with Client(proxy.endpoint, follow_leader=False, send_timeout=30, timeout=30) as client:
         with concurrent.futures.ThreadPoolExecutor(room + 20) as threads:
-            calls = [threads.submit(client.acquire, key, number) for number in range(room + 20)]
+            calls = []
             try:
+                # One by one, or they might share a batch and leave room.
+                for number in range(room):
+                    calls.append(threads.submit(client.acquire, key, number))
+                    wait_for(lambda: len(proxy.bodies("/v1/acquire")) == len(calls), "it is sent")
+                calls += [threads.submit(client.acquire, key, room + n) for n in range(20)]
                 lanes = client._connections()._lanes.all
                 wait_for(
                     lambda: sum(len(one.queue) for one in lanes.copy().values()) == 20, "a queue"
@@ -190,10 +195,11 @@ def test_leases_share_their_heartbeats_and_one_thread(proxy: Proxy, key: str) ->
     assert len(proxy.seen) < 60
 
 
+@pytest.mark.usefixtures("few_tries")
 def test_each_command_of_a_batch_without_an_answer_is_unknown(proxy: Proxy, key: str) -> None:
     proxy.fault("lose", "/v1/batch", times=1000)
     proxy.fault("lose", "/v1/acquire", times=1000)
-    with Client(proxy.endpoint, follow_leader=False, timeout=0.5) as client:
+    with Client(proxy.endpoint, follow_leader=False) as client:
         outcomes: Any = client.once_many(key, range(5), int, str)
     assert [type(outcome.error) for outcome in outcomes] == [OutcomeUnknown] * 5
 
