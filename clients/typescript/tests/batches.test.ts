@@ -11,6 +11,9 @@ import { Route } from "../src/wire/route.js";
 import { overFetch } from "../src/wire/transport.js";
 import { latch, until } from "./conditions.js";
 import { ACQUIRED, COMPLETED, IN_PROGRESS, Node, REPLAY, respond } from "./scripted.js";
+import { ignoreStalls } from "./stalls.js";
+
+ignoreStalls();
 
 const times = <T>(count: number, make: (key: number) => T) =>
   Array.from({ length: count }, (_, key) => make(key));
@@ -109,15 +112,14 @@ test("calls queue beyond their timeout while answers come, and not while none do
   };
   const looks = () => names(times(16 * 15, (key) => client.wait("s", key, 0)));
   assert.deepEqual(new Set(await looks()), new Set(["absent"]));
-  node.answers["/v1/complete"] = () => "never";
+  const slow = latch();
+  node.answers["/v1/complete"] = () => slow.opened.then(() => respond(200, COMPLETED));
   const large = Payload.ofText("x".repeat(100_000));
-  const calls = times(17, (key) => client.complete("s", key, 7, large, { timeoutMs: 900 - key }));
-  const [first, last] = [calls[0], calls[16]] as [Promise<unknown>, Promise<unknown>];
-  await Promise.all([
-    assert.rejects(first, OutcomeUnknown),
-    assert.rejects(last, Unavailable),
-    Promise.allSettled(calls),
-  ]);
+  // These hold every connection until the last call has ended, so it is never sent.
+  const sent = times(16, (key) => client.complete("s", key, 7, large, { timeoutMs: 60_000 }));
+  await assert.rejects(client.complete("s", "last", 7, large, { timeoutMs: 100 }), Unavailable);
+  slow.open();
+  assert.deepEqual(new Set(await names(sent)), new Set([COMPLETED.outcome]));
 });
 
 test("a node that is late with its first answer costs one call a retry, not a whole burst", async () => {
