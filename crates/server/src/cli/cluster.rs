@@ -254,11 +254,8 @@ impl Args {
 fn print(format: Format, answer: &Answer) -> anyhow::Result<ExitCode> {
     match serde_json::from_slice::<ClusterReport>(&answer.body) {
         Ok(status) if format == Format::Table => {
-            output::line(status::table(&status, Expected::of(answer).as_ref()))?;
-            status::full_disks(answer)
-                .iter()
-                .map(status::disk_warning)
-                .try_for_each(output::line)?;
+            let full = status::full_disks(answer);
+            output::line(status::table(&status, Expected::of(answer).as_ref(), &full))?;
             Ok(ExitCode::SUCCESS)
         }
         Ok(_) | Err(_) => nodes::print(format, answer),

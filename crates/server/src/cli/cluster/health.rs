@@ -69,8 +69,7 @@ fn print(format: Format, answer: &Answer, is_confirmed: bool) -> anyhow::Result<
     } else {
         let health = if fault.is_none() { "healthy" } else { "unhealthy" };
         output::line(format!("{health}: {verdict}"))?;
-        let warnings = status::warnings(&status).into_iter().map(warning);
-        warnings.chain(full.iter().map(status::disk_warning)).try_for_each(output::line)?;
+        status::warnings(&status, &full).into_iter().map(warning).try_for_each(output::line)?;
     }
     Ok(fault.map_or(ExitCode::SUCCESS, |code| output::exit(code.row().exit)))
 }

@@ -32,7 +32,7 @@ fn version(status: &ClusterStatus<PlacedMember>) -> String {
     }
 }
 
-pub(super) fn table(report: &ClusterReport, expected: Option<&Expected>) -> String {
+pub(super) fn table(report: &ClusterReport, expected: Option<&Expected>, full: &[u64]) -> String {
     let status = &report.status;
     let leader = status.leader.as_ref().map_or("none".to_owned(), |leader| leader.id.to_string());
     let snapshot = status.snapshot_index.map_or("none".to_owned(), |index| index.to_string());
@@ -75,7 +75,7 @@ pub(super) fn table(report: &ClusterReport, expected: Option<&Expected>) -> Stri
         ]);
     }
     let warnings: String =
-        warnings(status).into_iter().map(|line| format!("\n{}", warning(line))).collect();
+        warnings(status, full).into_iter().map(|line| format!("\n{}", warning(line))).collect();
     let expected = expected.into_iter().flat_map(Expected::lines);
     let regions: String =
         regions(report).into_iter().chain(expected).map(|line| format!("\n{line}")).collect();
@@ -124,8 +124,8 @@ pub(super) fn voters(status: &ClusterStatus<PlacedMember>) -> (usize, usize) {
     (voters.clone().filter(|voter| !is_silent(voter)).count(), voters.count())
 }
 
-/// What an operator should look into.
-pub(super) fn warnings(status: &ClusterStatus<PlacedMember>) -> Vec<String> {
+/// What an operator should look into. `full` are the members whose disk is almost full.
+pub(super) fn warnings(status: &ClusterStatus<PlacedMember>, full: &[u64]) -> Vec<String> {
     let silent = status.members.iter().filter(is_silent).map(|member| {
         let time = seconds(member.silent_ms.unwrap_or_default());
         format!("node {} has been silent for {time}", member.id)
@@ -140,16 +140,15 @@ pub(super) fn warnings(status: &ClusterStatus<PlacedMember>) -> Vec<String> {
     } else if answering < all && answering == all / 2 + 1 {
         warnings.push("one more failure of a voter stops all writes".to_owned());
     }
+    warnings.extend(full.iter().map(|id| {
+        format!("the disk of node {id} is almost full: as the leader it refuses acquires")
+    }));
     warnings
 }
 
 /// The members that have too little free disk space, as far as the answer knows.
 pub(super) fn full_disks(status: &Answer) -> Vec<u64> {
     serde_json::from_slice::<Measurements>(&status.body).unwrap_or_default().storage_full
-}
-
-pub(super) fn disk_warning(id: &u64) -> String {
-    warning(format!("the disk of node {id} is almost full: as the leader it refuses acquires"))
 }
 
 fn seconds(ms: u64) -> String {
@@ -219,24 +218,24 @@ mod tests {
     #[test]
     fn builds_of_one_name_differ_by_the_version_that_they_know() {
         let mut report = report([90, 90], &Placement::default());
-        assert!(!table(&report, None).contains("knows"));
+        assert!(!table(&report, None, &[]).contains("knows"));
         report.status.members[1].member.version.as_mut().unwrap().max = 4;
-        assert_eq!(table(&report, None).matches(", knows 4").count(), 1);
+        assert_eq!(table(&report, None, &[]).matches(", knows 4").count(), 1);
     }
 
     #[test]
     fn the_status_says_what_to_look_into() {
-        assert_eq!(warnings(&status([90, 90])), Vec::<String>::new());
+        assert_eq!(warnings(&status([90, 90]), &[]), Vec::<String>::new());
         assert_eq!(
-            warnings(&status([90, 12_345])),
+            warnings(&status([90, 12_345]), &[]),
             ["node 3 has been silent for 12.3 s", "one more failure of a voter stops all writes"]
         );
-        let stuck = warnings(&status([3000, 4000]));
+        let stuck = warnings(&status([3000, 4000]), &[]);
         assert_eq!(stuck.len(), 3, "{stuck:?}");
         assert!(stuck[2].starts_with("no majority of the voters answers"), "{stuck:?}");
         let lost = ClusterStatus { leader: None, ..status([90, 90]) };
-        assert_eq!(warnings(&lost), ["this node hears no leader: requests through it wait"]);
-        let table = super::table(&report([90, 12_345], &Placement::default()), None);
+        assert_eq!(warnings(&lost, &[]), ["this node hears no leader: requests through it wait"]);
+        let table = super::table(&report([90, 12_345], &Placement::default()), None, &[]);
         assert!(table.contains("12.3 s") && table.contains("silent for 12.3 s"), "{table}");
     }
 }
