@@ -721,6 +721,9 @@ fn a_signal_drains_a_node_and_a_second_signal_ends_it_at_once() {
     let mut waiter = Connection::open(&cluster.node(leader).http).unwrap();
     let wait = json!({ "scope": "stop", "key": "k", "wait_ms": 30_000 }).to_string();
     waiter.send(&request("POST", "/v1/acquire", &[], wait.as_bytes())).unwrap();
+    eventually("it waits", STARTS, || {
+        (http::metric(&cluster.node(leader).http, "waiters") == 1).then_some(())
+    });
     let started = Instant::now();
     let mut process = cluster.take(leader);
     process.signal(Signal::TERM);

@@ -120,10 +120,16 @@ fn until_dead(pid: u32) {
 #[test]
 fn a_duplicate_is_handed_output_and_exit_code_byte_for_byte() {
     let mut bench = Bench::start();
-    let script = "echo ran >> runs; printf 'a\\0\\377'; sleep 0.2; printf b >&2; sleep 0.2; \
+    // Each chunk waits until the one before has been passed on, so their order is certain.
+    let script = "seen() { until [ -s $1 ] || [ ! -e $1 ]; do sleep 0.01; done; }; \
+                  echo ran >> runs; printf 'a\\0\\377'; seen out; printf b >&2; seen err; \
                   echo $TENURE_TOKEN/$TENURE_SCOPE/$TENURE_KEY; exit 3";
     let flags = ["--on-failure", "record"];
-    let first = bench.output("k", &flags, script);
+    let [out, err] = ["out", "err"].map(|name| File::create(bench.path(name)).unwrap());
+    let mut run = Process::start(bench.run("k", &flags, script).stdout(out).stderr(err));
+    let status = run.ends_within(SOON);
+    let [stdout, stderr] = ["out", "err"].map(|name| std::fs::read(bench.path(name)).unwrap());
+    let first = Output { status, stdout, stderr };
     assert_eq!(code(&first), 3, "{}", String::from_utf8_lossy(&first.stderr));
     let printed = text(first.stdout.strip_prefix(b"a\0\xff").unwrap()).trim_end().to_owned();
     let (token, names) = printed.split_once('/').unwrap();

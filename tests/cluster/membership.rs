@@ -158,7 +158,9 @@ async fn a_removed_leader_never_answers_from_its_old_state() {
     let old = cluster.leader().await;
     let by_old = cluster.caller(old).await;
     let held = Acquire { lease_ms: 60_000, ..acquire("k") };
-    let token = token_of(&by_old.acquire(held, 0).await.unwrap());
+    // The request timeout is short. A repeated attempt gets the same token.
+    let granted = eventually("it is held", async || by_old.acquire(held.clone(), 0).await.ok());
+    let token = token_of(&granted.await);
     let rest = cluster.followers().await;
     cluster.change(Change::Remove { id: old }).await;
     let new = cluster.caller(cluster.leader_among(&rest).await).await;

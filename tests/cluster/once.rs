@@ -84,16 +84,22 @@ async fn an_error_or_a_panic_leaves_no_trace_and_the_next_caller_runs_at_once() 
 
 #[tokio::test(flavor = "multi_thread")]
 async fn an_action_outlives_its_lease_many_times_over() {
-    let cluster = Cluster::start(3).await;
-    let leader = cluster.leader_caller().await;
-    let run = cluster.client().once("test", "k").lease(ms(300)).run(|lease| async move {
-        let mut thief = acquire("k");
-        thief.lease_ms = 60_000;
-        // This acquire waits for five leases. It would be granted as soon as one of them expired.
-        let refused = leader.acquire(thief, 1500).await.unwrap();
-        assert!(matches!(refused.answer, Answer::InProgress { .. }), "{refused:?}");
+    let cluster = Cluster::start_with(Options::default().with_manual_clocks()).await;
+    let clock = ManualBootTime::default();
+    let (client, leader) = (on_clock(&cluster, &clock), cluster.leader_caller().await);
+    let action = async |lease: tenure_client::LeaseHandle| {
+        // Five leases pass, a third at a time.
+        for _ in 0..15 {
+            cluster.clocks.advance(ms(10_000));
+            clock.advance(ms(10_000));
+            eventually("a heartbeat succeeds", async || (lease.left() == ms(27_000)).then_some(()))
+                .await;
+            let refused = leader.acquire(acquire("k"), 0).await.unwrap();
+            assert!(matches!(refused.answer, Answer::InProgress { .. }), "{refused:?}");
+        }
         Ok::<_, Infallible>(lease.token().get())
-    });
+    };
+    let run = client.once("test", "k").lease(ms(30_000)).run(action);
     let Done::Ran(token) = run.await.unwrap() else { panic!("it ran") };
     let replayed = cluster.client().once("test", "k").run(async |_| Ok::<_, Infallible>(0));
     assert_eq!(replayed.await.unwrap(), Done::Replayed(token));

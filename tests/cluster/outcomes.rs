@@ -87,7 +87,8 @@ async fn without_a_leader_a_request_is_held_and_then_refused_and_never_proposed(
     }
     cluster.links.heal();
     cluster.restart(leader).await;
-    let (view, _) = cluster.leader_caller().await.get(&name("k")).await.unwrap();
+    let read = async || cluster.leader_caller().await.get(&name("k")).await.ok();
+    let (view, _) = eventually("a leader answers in time", read).await;
     assert_eq!(view, None);
     let found = attempts_in_logs(&mut cluster).await;
     assert!(refused.iter().all(|attempt| !found.contains_key(attempt)), "{found:?}");
@@ -182,7 +183,10 @@ async fn a_full_queue_of_proposals_refuses_callers_at_once() {
     assert!(overloaded > 0 && refused > 0, "{overloaded}, {refused}");
     assert!((1..=8 * 256).contains(&unknown), "eight entries on their way, not {unknown} commands");
     cluster.links.heal();
-    token_of(&cluster.leader_caller().await.acquire(long("after"), 0).await.unwrap());
+    // The others may be in the middle of their election.
+    let after = long("after");
+    let granted = async || cluster.leader_caller().await.acquire(after.clone(), 0).await.ok();
+    token_of(&eventually("commands are accepted again", granted).await);
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -7,6 +7,11 @@ use tenure_network::AuditOutcome;
 use tenure_state_machine::{Acquire, All, Answer, Command, Transition};
 use tenure_tests::{Cluster, abandon, acquire, name, token_of};
 
+/// An acquire whose lease does not end while a test runs.
+fn long(key: &str) -> Acquire {
+    Acquire { lease_ms: 60_000, ..acquire(key) }
+}
+
 #[tokio::test]
 async fn a_waiter_gets_an_expired_lease_of_a_manual_scope_only_from_an_operator() {
     let mut cluster = Cluster::start(3).await;
@@ -43,8 +48,7 @@ async fn of_callers_whose_records_overlap_in_a_ring_exactly_one_gets_its_own() {
     let cluster = Cluster::start(3).await;
     let client = cluster.client();
     let calls = [["a", "b"], ["b", "c"], ["c", "a"]].map(|keys| {
-        let all =
-            All { names: keys.map(name).into(), first: Transition::Acquire(acquire(keys[0])) };
+        let all = All { names: keys.map(name).into(), first: Transition::Acquire(long(keys[0])) };
         client.command(Command::All(Box::new(all)), std::time::Duration::ZERO)
     });
     let answers = join_all(calls).await.into_iter().map(|decided| decided.unwrap().answer);
@@ -58,11 +62,11 @@ async fn an_abandon_wakes_the_first_waiter_and_tells_it_of_the_holder() {
     let cluster = Cluster::start(3).await;
     let (leader, follower) = (cluster.leader().await, cluster.followers().await[0]);
     let holder = cluster.caller(follower).await;
-    let token = token_of(&holder.acquire(acquire("k"), 0).await.unwrap());
+    let token = token_of(&holder.acquire(long("k"), 0).await.unwrap());
     let mut waiters = Vec::new();
     for count in 1..=2 {
         let caller = cluster.caller(leader).await;
-        waiters.push(tokio::spawn(async move { caller.acquire(acquire("k"), 20_000).await }));
+        waiters.push(tokio::spawn(async move { caller.acquire(long("k"), 20_000).await }));
         cluster.waiters(leader, count).await;
     }
     assert_eq!(holder.command(abandon("k", token)).await.unwrap().answer, Answer::Abandoned);

@@ -305,6 +305,8 @@ async fn the_rest_of_a_lease_never_exceeds_the_lease_while_a_leader_is_paused() 
     let lease_ms = 2500;
     let held = Acquire { lease_ms, ..acquire("k") };
     token_of(&cluster.caller(leader).await.acquire(held, 0).await.unwrap());
+    // Until a follower has applied it, its stale read says `absent`.
+    cluster.settled().await;
     let start = Instant::now();
     let paused = Duration::from_millis(400)..Duration::from_millis(1900);
     let (mut is_paused, mut answers, mut stolen) = (false, 0, false);

@@ -147,7 +147,8 @@ async fn a_follower_wakes_its_waiter_without_an_answer_of_the_leader() {
     let cluster = Cluster::start_with(options()).await;
     let (leader, follower) = (cluster.leader().await, cluster.followers().await[0]);
     let (by_leader, by_follower) = (cluster.caller(leader).await, cluster.caller(follower).await);
-    let token = token_of(&by_leader.acquire(acquire("k"), 0).await.unwrap());
+    let held = Acquire { lease_ms: 60_000, ..acquire("k") };
+    let token = token_of(&by_leader.acquire(held, 0).await.unwrap());
     let waiter = tokio::spawn(async move { by_follower.acquire(acquire("k"), 20_000).await });
     cluster.waiters(leader, 1).await;
     eventually("the follower has a bound", async || cluster.node(follower).latest_ms()).await;

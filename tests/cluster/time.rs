@@ -44,7 +44,9 @@ async fn a_lease_ends_on_time_over_three_changes_of_leader() {
     let cluster = Cluster::start(3).await;
     let lease = ms(2400);
     let held = Acquire { lease_ms: 2400, ..acquire("k") };
-    token_of(&cluster.leader_caller().await.acquire(held, 0).await.unwrap());
+    let caller = cluster.leader_caller().await;
+    let asked = Instant::now();
+    token_of(&caller.acquire(held, 0).await.unwrap());
     let start = Instant::now();
     let (mut transfers, mut gaps) = (0, Duration::ZERO);
     let took_over = loop {
@@ -67,8 +69,9 @@ async fn a_lease_ends_on_time_over_three_changes_of_leader() {
     let elapsed = start.elapsed();
     assert_eq!(transfers, 3);
     assert!(took_over.is_some(), "an expired lease was stolen");
-    // The lease began a little before `start`.
-    assert!(elapsed + ms(100) >= lease, "stolen after {elapsed:?}");
+    // The lease began between `asked` and `start`.
+    let at_most = elapsed + start.duration_since(asked);
+    assert!(at_most + ms(100) >= lease, "stolen after {at_most:?}");
     assert!(elapsed <= lease + gaps + ms(500), "only after {elapsed:?}, gaps {gaps:?}");
 }
 

@@ -131,7 +131,7 @@ def test_a_node_heeds_the_variables_and_the_answers_of_opentelemetry(dev, collec
     assert headers["Authorization"] == "Bearer secret"
     [part] = ExportTraceServiceRequest.FromString(body).resource_spans
     assert attributes(part.resource)["service.name"] == "leases"
-    assert "dropped_traces_total 2\n" in metrics(cluster, 1)
+    wait_for(lambda: "dropped_traces_total 2\n" in metrics(cluster, 1), "both drops are counted")
     wait_for(lambda: 'rejected 1 spans: "too old"' in cluster.logs(), "the reason is logged")
     assert "secret" not in cluster.logs()
 
