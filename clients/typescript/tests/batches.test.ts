@@ -3,7 +3,7 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
 
-import { type Client, OutcomeUnknown, Payload, Unavailable } from "../src/index.js";
+import { type Client, Payload, Unavailable } from "../src/index.js";
 import { later, sleep } from "../src/timers.js";
 import { Http } from "../src/wire/http.js";
 import { Lane } from "../src/wire/lane.js";
