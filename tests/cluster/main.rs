@@ -40,3 +40,10 @@ mod slots;
 mod time;
 mod versions;
 mod waiting;
+
+use tenure_state_machine::Acquire;
+
+/// An acquire with a lease of a minute, which does not end while a test runs.
+fn long(key: &str) -> Acquire {
+    Acquire { lease_ms: 60_000, ..tenure_tests::acquire(key) }
+}

@@ -33,6 +33,8 @@ use tokio::net::TcpStream;
 use tokio::net::tcp::{OwnedReadHalf, OwnedWriteHalf};
 use tokio::task::JoinHandle;
 
+use crate::long;
+
 fn ms(ms: u64) -> Duration {
     Duration::from_millis(ms)
 }
@@ -157,7 +159,7 @@ async fn a_removed_leader_never_answers_from_its_old_state() {
     let cluster = Cluster::start_with(options).await;
     let old = cluster.leader().await;
     let by_old = cluster.caller(old).await;
-    let held = Acquire { lease_ms: 60_000, ..acquire("k") };
+    let held = long("k");
     // The request timeout is short. A repeated attempt gets the same token.
     let granted = eventually("it is held", async || by_old.acquire(held.clone(), 0).await.ok());
     let token = token_of(&granted.await);
@@ -183,14 +185,7 @@ async fn a_follower_behind_the_purged_log_catches_up_by_snapshot() {
     let mut cluster = Cluster::start_with(options).await;
     let late = cluster.followers().await[0];
     write(&cluster, cluster.leader().await, 60).await;
-    let token = token_of(
-        &cluster
-            .leader_caller()
-            .await
-            .acquire(Acquire { lease_ms: 60_000, ..acquire("k") }, 0)
-            .await
-            .unwrap(),
-    );
+    let token = token_of(&cluster.leader_caller().await.acquire(long("k"), 0).await.unwrap());
     cluster.isolate(late);
     let rest: Vec<u64> = cluster.ids().into_iter().filter(|id| *id != late).collect();
     let leader = cluster.leader_among(&rest).await;

@@ -21,6 +21,8 @@ use tenure_tests::{
 };
 use tokio::time::{Instant, sleep};
 
+use crate::long;
+
 fn ms(ms: u64) -> Duration {
     Duration::from_millis(ms)
 }
@@ -28,10 +30,6 @@ fn ms(ms: u64) -> Duration {
 /// The time limit for a request, not counting its wait.
 fn answered_within(limit: Duration) -> Options {
     Options::default().with(|config| config.request_timeout = limit)
-}
-
-fn long(key: &str) -> Acquire {
-    Acquire { lease_ms: 60_000, ..acquire(key) }
 }
 
 /// The log index and slot of every acquire in any node's log, committed or not, by attempt. Stops

@@ -7,10 +7,7 @@ use tenure_network::AuditOutcome;
 use tenure_state_machine::{Acquire, All, Answer, Command, Transition};
 use tenure_tests::{Cluster, abandon, acquire, name, token_of};
 
-/// An acquire whose lease does not end while a test runs.
-fn long(key: &str) -> Acquire {
-    Acquire { lease_ms: 60_000, ..acquire(key) }
-}
+use crate::long;
 
 #[tokio::test]
 async fn a_waiter_gets_an_expired_lease_of_a_manual_scope_only_from_an_operator() {

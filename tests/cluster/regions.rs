@@ -13,6 +13,8 @@ use tenure_tests::{
     Cluster, End, Http, NoAnswer, Options, acquire, complete, eventually, extend, name, token_of,
 };
 
+use crate::long;
+
 /// Longer than any of these tests takes.
 const LOCAL_REPLAY: Duration = Duration::from_secs(120);
 
@@ -132,7 +134,7 @@ async fn a_follower_that_has_missed_an_erase_stops_replaying_when_its_tick_is_to
 async fn a_waiter_counts_once_when_its_follower_becomes_the_leader() {
     let cluster = Cluster::start_with(options().with(|config| config.max_waiters = 1)).await;
     let (leader, follower) = (cluster.leader().await, cluster.followers().await[0]);
-    let held = Acquire { lease_ms: 60_000, ..acquire("k") };
+    let held = long("k");
     cluster.caller(leader).await.acquire(held, 0).await.unwrap();
     let by_follower = cluster.caller(follower).await;
     let waiter = tokio::spawn(async move { by_follower.wait(&name("k"), 3000).await });
@@ -147,7 +149,7 @@ async fn a_follower_wakes_its_waiter_without_an_answer_of_the_leader() {
     let cluster = Cluster::start_with(options()).await;
     let (leader, follower) = (cluster.leader().await, cluster.followers().await[0]);
     let (by_leader, by_follower) = (cluster.caller(leader).await, cluster.caller(follower).await);
-    let held = Acquire { lease_ms: 60_000, ..acquire("k") };
+    let held = long("k");
     let token = token_of(&by_leader.acquire(held, 0).await.unwrap());
     let waiter = tokio::spawn(async move { by_follower.acquire(acquire("k"), 20_000).await });
     cluster.waiters(leader, 1).await;

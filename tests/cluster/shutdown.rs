@@ -7,19 +7,17 @@ use std::time::Duration;
 use serde_json::json;
 use tenure_api::{NodeRole, Refusal};
 use tenure_client::{AcquireOutcome, Leased};
-use tenure_state_machine::{Acquire, Answer};
+use tenure_state_machine::Answer;
 use tenure_tests::{
     Cluster, End, NoAnswer, Options, acquire, complete, eventually, holds_for, name, release,
     token_of, within,
 };
 use tokio::time::Instant;
 
+use crate::long;
+
 fn ms(ms: u64) -> Duration {
     Duration::from_millis(ms)
-}
-
-fn long(key: &str) -> Acquire {
-    Acquire { lease_ms: 60_000, ..acquire(key) }
 }
 
 /// Election timeouts so long that only a transfer of leadership can be fast.

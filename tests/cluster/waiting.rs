@@ -23,6 +23,8 @@ use tokio::net::TcpStream;
 use tokio::task::JoinHandle;
 use tokio::time::{Instant, sleep};
 
+use crate::long;
+
 type Waiting = JoinHandle<Result<Decided, NoAnswer>>;
 
 fn ms(ms: u64) -> Duration {
@@ -32,11 +34,6 @@ fn ms(ms: u64) -> Duration {
 /// Time limit for events that need no timeout to pass. It is long enough for a busy machine, and
 /// much shorter than the waits and leases of these tests.
 const SOON: Duration = Duration::from_secs(2);
-
-/// An acquire with a lease of a minute.
-fn long(key: &str) -> Acquire {
-    Acquire { lease_ms: 60_000, ..acquire(key) }
-}
 
 /// Acquires `key` for a minute.
 async fn hold(caller: &Caller, key: &str) -> Token {
