@@ -12,8 +12,10 @@ use anyhow::{Context, Result, bail};
 
 /// The value of `ROCKSDB_LIB_DIR` in `.cargo/config.toml`.
 const DELEGATED: &str = "built-by-tenure-rocksdb";
-/// Larger units repeat fewer headers, but use fewer cores and more memory.
-const UNITS: usize = 8;
+/// One unit for each of cargo's jobs, within these bounds. Each unit compiles the same headers
+/// again, and a single one would need too much memory.
+const MIN_UNITS: usize = 2;
+const MAX_UNITS: usize = 8;
 /// Prefixes of the sources that a node never calls. If one is needed after all, the link fails.
 const UNUSED: &[&str] = &[
     "test_util/",
@@ -143,7 +145,8 @@ fn write_units(sources: &Path, work: &Path) -> Result<Vec<PathBuf>> {
     // The crate has a generated `build_version.cc` at its top.
     let files = files.map(|file| file.replace("util/build_version", "build_version"));
     let includes: Vec<String> = files.map(|file| format!("#include \"{file}\"\n")).collect();
-    let per_unit = if is_linux { includes.len().div_ceil(UNITS) } else { 1 };
+    let count = variable("NUM_JOBS")?.parse::<usize>()?.clamp(MIN_UNITS, MAX_UNITS);
+    let per_unit = if is_linux { includes.len().div_ceil(count) } else { 1 };
     fs::create_dir_all(work)?;
     let mut units = Vec::new();
     for (number, includes) in includes.chunks(per_unit).enumerate() {
