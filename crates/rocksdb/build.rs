@@ -12,8 +12,7 @@ use anyhow::{Context, Result, bail};
 
 /// The value of `ROCKSDB_LIB_DIR` in `.cargo/config.toml`.
 const DELEGATED: &str = "built-by-tenure-rocksdb";
-/// One unit for each of cargo's jobs, within these bounds. Each unit compiles the same headers
-/// again, and a single one would need too much memory.
+/// Larger units repeat fewer headers, but use fewer cores and more memory.
 const MIN_UNITS: usize = 2;
 const MAX_UNITS: usize = 8;
 /// Prefixes of the sources that a node never calls. If one is needed after all, the link fails.
@@ -134,6 +133,14 @@ fn cache_directory(build: &cc::Build, sources: &Path) -> Option<PathBuf> {
     Some(directory)
 }
 
+/// One unit for each of cargo's jobs. Fully optimized, two units would need 8 GB together.
+fn unit_count() -> Result<usize> {
+    Ok(match variable("OPT_LEVEL")?.as_str() {
+        "0" | "1" => variable("NUM_JOBS")?.parse::<usize>()?.clamp(MIN_UNITS, MAX_UNITS),
+        _ => MAX_UNITS,
+    })
+}
+
 /// Writes files that each include a run of neighbouring sources, which share the most headers.
 fn write_units(sources: &Path, work: &Path) -> Result<Vec<PathBuf>> {
     let list = fs::read_to_string(sources.join("rocksdb_lib_sources.txt"))?;
@@ -145,8 +152,7 @@ fn write_units(sources: &Path, work: &Path) -> Result<Vec<PathBuf>> {
     // The crate has a generated `build_version.cc` at its top.
     let files = files.map(|file| file.replace("util/build_version", "build_version"));
     let includes: Vec<String> = files.map(|file| format!("#include \"{file}\"\n")).collect();
-    let count = variable("NUM_JOBS")?.parse::<usize>()?.clamp(MIN_UNITS, MAX_UNITS);
-    let per_unit = if is_linux { includes.len().div_ceil(count) } else { 1 };
+    let per_unit = if is_linux { includes.len().div_ceil(unit_count()?) } else { 1 };
     fs::create_dir_all(work)?;
     let mut units = Vec::new();
     for (number, includes) in includes.chunks(per_unit).enumerate() {
