@@ -197,7 +197,7 @@ func (c *Config) tls() (config *tls.Config, err error) {
 	const begin = "-----BEGIN CERTIFICATE-----"
 	blocks := strings.Split(input.PEM(content), begin)[1:]
 	if len(blocks) == 0 {
-		return nil, invalid("CA", "%s is no PEM file of certificates", source)
+		return nil, invalid("CA", "%s is not a PEM certificate file", source)
 	}
 	config = cmp.Or(config, &tls.Config{})
 	config.RootCAs = x509.NewCertPool()

@@ -38,7 +38,7 @@ var (
 	// ErrNotKept means that the action ran before, and its result was too large or not encodable.
 	ErrNotKept = errors.New("tenure: the action ran before: its result was not kept")
 	// ErrUnreadable means that the action ran before, and its result is not of the caller's type.
-	ErrUnreadable = errors.New("tenure: the action ran before: the stored payload is not what the codec reads")
+	ErrUnreadable = errors.New("tenure: the action ran before: the codec cannot decode the stored payload")
 	// ErrReceipt means that a [Transaction] cannot write or use its receipt: the table is missing, the
 	// result cannot be stored, or the receipt is unfinished.
 	ErrReceipt = errors.New("tenure: receipt error")

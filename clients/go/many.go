@@ -229,7 +229,7 @@ func plan[T, Item any, K Key](c *Client, scope string, items []Item, key func(It
 	m := &many[T]{client: c, scope: scope, outcomes: make(Outcomes[T], len(items)), twins: map[int]*entry[T]{}}
 	common, err := c.options(opts)
 	if err == nil && common.attempt != nil {
-		err = invalid("attempt", "it names the try for one record, and not for many")
+		err = invalid("attempt", "it applies to a single record only")
 	}
 	if err != nil {
 		for i := range items {

@@ -349,7 +349,7 @@ func TestABadConfigIsRefusedWithTheCause(t *testing.T) {
 		"of the form tnr_ID_SECRET":          {Endpoints: some, Credential: "secret"},
 		"must be the path of a file":         {Endpoints: some, CredentialFile: "tnr_a_secret"},
 		"go.mod: must be one line":           {Endpoints: some, CredentialFile: "go.mod"},
-		"go.mod is no PEM file":              {Endpoints: some, CA: "go.mod"},
+		"go.mod is not a PEM":                {Endpoints: some, CA: "go.mod"},
 		"certificate 1 of the text is dama":  {Endpoints: some, CA: "-----BEGIN CERTIFICATE-----\nQQ==\n-----END CERTIFICATE-----"},
 		"Region: must be":                    {Endpoints: some, Region: "EU"},
 		"Timeout: must be at least 1ms":      {Endpoints: some, Timeout: 10},

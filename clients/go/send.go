@@ -54,13 +54,13 @@ func (c *Client) send(ctx context.Context, call *wire.Call) (wire.Reply, error) 
 	case failure != nil && failure.Unsettled:
 		err, isUnknown = errors.New(failure.Obstacle), true
 	case failure != nil:
-		err = fmt.Errorf("%w; the last obstacle: %s", ErrUnavailable, failure.Obstacle)
+		err = fmt.Errorf("%w; last error: %s", ErrUnavailable, failure.Obstacle)
 	case reply.Unsettled && isEndedAnyway(call.Op, reply.Answer):
 		return reply, nil
 	case reply.Code != "":
 		err, isUnknown = refusal(reply.Answer), reply.Unsettled || reply.Outcome != "refused"
 	case !slices.Contains(outcomes[call.Op], reply.Outcome), call.Op == wire.OpAcquire && reply.Token == 0:
-		err, isUnknown = errors.New("tenure: the node's answer is not one to this command"), true
+		err, isUnknown = errors.New("tenure: the node's response does not match the command"), true
 	default:
 		return reply, nil
 	}

@@ -712,7 +712,7 @@ async fn a_change_is_refused_if_no_majority_of_the_new_voters_answers() {
         cluster.node(first).status().role == NodeRole::Leader
     })
     .await;
-    let reason = "voters that there would be answer";
+    let reason = "of the resulting";
     refused_for_now(&cluster, Change::Remove { id: second }, reason).await;
     write(&cluster, first, 10).await;
 

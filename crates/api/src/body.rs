@@ -333,7 +333,7 @@ pub fn prefer(body: &[u8]) -> Result<Preference, Refusal> {
     let (regions, auto) = (fields.list("regions")?, fields.flag("auto")?);
     fields.finish()?;
     let prefer = match (regions, auto.unwrap_or(false)) {
-        (Some(_), true) => return Err(fields.refuse("auto", "must not be true beside regions")),
+        (Some(_), true) => return Err(fields.refuse("auto", "cannot be combined with regions")),
         (None, false) => return Err(fields.missing("regions")),
         (None, true) => Preference::Auto,
         (Some(names), false) if names.is_empty() => Preference::None,
@@ -492,7 +492,7 @@ impl Parts {
         let kind = fields.text("type")?.map(Into::into);
         let body = match (fields.text("body")?, fields.text("text")?) {
             (Some(_), Some(_)) => {
-                return Err(fields.refuse("text", "must not be given beside body"));
+                return Err(fields.refuse("text", "cannot be combined with body"));
             }
             (Some(encoded), None) => STANDARD
                 .decode(encoded.as_bytes())

@@ -31,7 +31,7 @@ pub fn create(body: &[u8], principal: Principal) -> Result<AccessChange, Refusal
     let grants = match (role, grants) {
         (Some(role), None) => Grants::of_role(&role)?,
         (None, Some(grants)) => grants,
-        (Some(_), Some(_)) => return Err(fields.refuse("grants", "must not be given beside role")),
+        (Some(_), Some(_)) => return Err(fields.refuse("grants", "cannot be combined with role")),
         (None, None) => return Err(fields.refuse("role", "must be given, or grants")),
     };
     Ok(AccessChange::create(principal, &name.unwrap_or_default(), grants, expires_in_ms)?)
@@ -63,7 +63,7 @@ fn scope_grant(path: String, raw: &RawValue) -> Result<ScopeGrant, Refusal> {
         (Some(scope), None) => ScopePattern::Exact(scope.into_owned()),
         (None, Some(prefix)) => ScopePattern::Prefix(prefix.into_owned()),
         (Some(_), Some(_)) => {
-            return Err(fields.refuse("scope_prefix", "must not be given beside scope"));
+            return Err(fields.refuse("scope_prefix", "cannot be combined with scope"));
         }
         (None, None) => return Err(fields.refuse("scope", "must be given, or scope_prefix")),
     };

@@ -86,7 +86,7 @@ impl EraseRequest {
         };
         let from = fields.text("page_token")?.map(|token| {
             EraseFrom::read(&token).ok_or_else(|| {
-                fields.refuse("page_token", "must be the next_page_token of an erase before")
+                fields.refuse("page_token", "must be the next_page_token of a previous erase")
             })
         });
         let (from, not_after_ms) = (from.transpose()?, fields.number("not_after_ms")?);
@@ -115,7 +115,7 @@ impl EraseRequest {
             }
             (EraseWhat::Keys { scope, .. }, Some(from)) => Name::new(scope, &from.after)
                 .map(drop)
-                .map_err(|_| Invalid::argument("page_token", "must be of an erase before")),
+                .map_err(|_| Invalid::argument("page_token", "must come from a previous erase")),
             (_, None) => Ok(()),
         }
     }

@@ -142,5 +142,5 @@ fn text_of(token: &str) -> Option<String> {
 }
 
 fn no_page_token() -> Refusal {
-    invalid("page_token", "must be the next_page_token of a page before")
+    invalid("page_token", "must be the next_page_token of a previous page")
 }

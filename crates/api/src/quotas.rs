@@ -56,7 +56,7 @@ fn pattern(
     match (exact, prefix) {
         (Some(scope), None) => Ok(ScopePattern::Exact(scope.to_owned())),
         (None, Some(prefix)) => Ok(ScopePattern::Prefix(prefix.to_owned())),
-        (Some(_), Some(_)) => Err(("scope_prefix", "must not be given beside scope")),
+        (Some(_), Some(_)) => Err(("scope_prefix", "cannot be combined with scope")),
         (None, None) => Err(("scope", "must be given, or scope_prefix")),
     }
 }

@@ -57,7 +57,7 @@ pub enum StartError {
         reason: String,
     },
     /// The leader gives the node no id.
-    #[error("this node gets no id: {reason}")]
+    #[error("cannot get a node id: {reason}")]
     NoId {
         /// The reason that the leader gives.
         reason: String,

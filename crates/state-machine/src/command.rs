@@ -301,7 +301,7 @@ impl Command {
             | Self::NameKey(_)
             | Self::EraseMany(_)
             | Self::CountRecords(_) => {
-                return Err(Invalid::argument("command", "is a leader's own"));
+                return Err(Invalid::argument("command", "is reserved for the leader"));
             }
             Self::Access(change) => change.check()?,
             Self::Quota(change) => change.check()?,

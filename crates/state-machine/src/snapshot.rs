@@ -47,7 +47,7 @@ const WITH_PREFIXES: u8 = 7;
 #[derive(Debug, thiserror::Error)]
 pub enum RestoreError {
     /// The snapshot is incomplete, or has additional bytes at the end.
-    #[error("the snapshot is cut short or has a tail")]
+    #[error("the snapshot is truncated or has trailing bytes")]
     Length,
     /// The names, or the scopes of quotas or policies, are not in strictly rising order.
     #[error("the snapshot's records are out of order")]
@@ -67,10 +67,10 @@ pub enum RestoreError {
     #[error("the snapshot is of a cluster with version {0}, this build knows {known}", known = Versions::CLUSTER)]
     Version(ClusterVersion),
     /// The snapshot has the form for credentials, and contains none.
-    #[error("the snapshot has a table of credentials without any")]
+    #[error("the snapshot has an empty credential table")]
     NoCredentials,
     /// The snapshot has the form for quotas, and contains none.
-    #[error("the snapshot has a table of quotas without any")]
+    #[error("the snapshot has an empty quota table")]
     NoQuotas,
     /// A chunk is damaged, or has another format version.
     #[error(transparent)]

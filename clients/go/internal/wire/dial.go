@@ -57,7 +57,7 @@ func (c *Cluster) dial(ctx context.Context, node Address) (conn net.Conn, err er
 	case hello.status == http.StatusBadRequest && !node.TLS:
 		err = fmt.Errorf("it answered 400: if it expects TLS, give a CA, or https:// in the endpoint; else %s", advice)
 	case hello.answer.ClusterID == "":
-		err = fmt.Errorf("it answered %d, and is no node of Tenure: %s", hello.status, advice)
+		err = fmt.Errorf("it answered %d, and is not a Tenure node: %s", hello.status, advice)
 	case !c.route.admits(hello.answer.ClusterID, hello.answer.Incarnation):
 		err = errOtherCluster
 	}
@@ -145,7 +145,7 @@ func (c *Cluster) handshake(ctx context.Context, node Address) error {
 
 	length := make([]byte, 4)
 	if _, err := io.ReadFull(conn, length); err != nil {
-		return fmt.Errorf("it closes connections without an answer: if it is no node of Tenure, %s; "+
+		return fmt.Errorf("it closes connections without an answer: if it is not a Tenure node, %s; "+
 			"if it expects TLS, give a CA", advice)
 	}
 	if bytes.HasPrefix(length, []byte{0x15, 0x03}) {
@@ -153,7 +153,7 @@ func (c *Cluster) handshake(ctx context.Context, node Address) error {
 	}
 	var answer map[string]struct{ HTTP, Reason string }
 	if json.NewDecoder(io.LimitReader(conn, 4096)).Decode(&answer) != nil {
-		return errors.New("it is no node of Tenure: " + advice)
+		return errors.New("it is not a Tenure node: " + advice)
 	}
 	for verdict, body := range answer {
 		if verdict != "accepted" {

@@ -327,7 +327,7 @@ impl Farewell {
     /// Goes on after a call without an answer, whatever its time limit was. [`Client::close`] does not
     /// wait for this: at worst the lease runs out.
     fn retry(&self, ending: Ending, error: &CallError) {
-        debug!(record = %self.held.name, %error, "a lease is not ended so far");
+        debug!(record = %self.held.name, %error, "the lease is not ended yet");
         if matches!(error, CallError::Refused(_)) {
             return;
         }

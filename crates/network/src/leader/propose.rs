@@ -250,7 +250,7 @@ pub(crate) fn decided_from(
 }
 
 fn too_many() -> Undecided {
-    Undecided::Refused(overloaded("too many proposals wait"))
+    Undecided::Refused(overloaded("too many pending proposals"))
 }
 
 struct Task {

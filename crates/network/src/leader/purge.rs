@@ -40,7 +40,7 @@ pub(crate) async fn run(
             let purged = proposer.propose(vec![purge], Instant::now() + LIMIT).await;
             match purged.as_ref().map(|decided| decided.first().map(|first| &first.answer)) {
                 Ok(Some(Answer::Purged { deleted, more: true })) => {
-                    tracing::debug!(deleted, "purged, and there is more");
+                    tracing::debug!(deleted, "purged; more records are due");
                     sleep(PAUSE).await;
                 }
                 Ok(_) | Err(_) => break,

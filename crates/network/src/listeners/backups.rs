@@ -63,7 +63,7 @@ impl Backups {
         awaits_confirmation: bool,
     ) -> Result<(BoxStream<'static, io::Result<Bytes>>, u64), Refusal> {
         let Ok(writing) = Arc::clone(&self.writing).try_lock_owned() else {
-            return Err(overloaded("this node writes another backup"));
+            return Err(overloaded("this node is already writing a backup"));
         };
         if is_stale {
             apply_through(&self.router, self.log.committed_index().unwrap_or(0)).await?;

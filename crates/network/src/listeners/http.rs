@@ -60,7 +60,7 @@ pub(crate) async fn listen(listener: Box<dyn Listener>, app: Arc<App>, native: A
             match slot.run_until_evicted(served).await {
                 Some(Ok(())) => {}
                 Some(Err(error)) => tracing::debug!(%peer, %error, "connection closed"),
-                None => tracing::debug!(%peer, "connection closed for another one"),
+                None => tracing::debug!(%peer, "connection evicted to admit a new one"),
             }
         });
         while connections.try_join_next().is_some() {}

@@ -60,7 +60,7 @@ pub(crate) async fn listen(
             match slot.run_until_evicted(serve(accepted, peer.ip(), &service, &slot)).await {
                 Some(Ok(())) => {}
                 Some(Err(error)) => tracing::debug!(%peer, %error, "connection closed"),
-                None => tracing::debug!(%peer, "connection closed for another one"),
+                None => tracing::debug!(%peer, "connection evicted to admit a new one"),
             }
         });
         while connections.try_join_next().is_some() {}

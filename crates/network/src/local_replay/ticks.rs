@@ -77,12 +77,12 @@ impl Ticks {
         }
         let mut connection = self.dialler.dial(leader.id, &leader.rpc).await?;
         if connection.protocol < PROTOCOL {
-            return Err(io::Error::other("the build of the leader is older than this question"));
+            return Err(io::Error::other("the leader's build is too old for this request"));
         }
         let asked = self.bound.now();
         let frame = self.dialler.frame(PeerMessage::Tick);
         let PeerAnswer::Ticked { index } = connection.call(&frame).await? else {
-            return Err(io::Error::other("the leader answered something else"));
+            return Err(io::Error::other("unexpected response from the leader"));
         };
         // L3: a tick counts only once this node has applied it.
         let is_there = |applied: &Applied| applied.index >= index;

@@ -313,7 +313,7 @@ impl Members {
             return Ok(());
         }
         let of = voters.len();
-        Err(retry_later(format!("only {answering} of the {of} voters that there would be answer")))
+        Err(retry_later(format!("only {answering} of the resulting {of} voters answer")))
     }
 
     async fn apply(
@@ -359,7 +359,7 @@ impl Members {
         }));
         if let Some(Err(id)) = dialled.await.into_iter().find(Result::is_err) {
             return Err(retry_later(format!(
-                "node {id} does not answer, and must say what it knows"
+                "node {id} does not answer, so its version is unknown"
             )));
         }
         let builds = members

@@ -89,5 +89,5 @@ pub(super) fn decoded(frame: &[u8]) -> io::Result<PeerAnswer> {
 }
 
 pub(crate) fn unexpected() -> io::Error {
-    io::Error::new(io::ErrorKind::InvalidData, "the peer answered something else")
+    io::Error::new(io::ErrorKind::InvalidData, "unexpected response from the peer")
 }

@@ -77,7 +77,11 @@ impl Elections {
         let yields = state.is_yielding && silence.is_some_and(|time| time < self.timeout * YIELD);
         // Raft asks again only after a whole timeout, which a short delay is not worth.
         let is_early = state.next.is_some_and(|(_, due)| Instant::now() + self.timeout / 4 < due);
-        if yields || is_early { Err(io::Error::other("this node stands later")) } else { Ok(()) }
+        if yields || is_early {
+            Err(io::Error::other("this node delays its candidacy"))
+        } else {
+            Ok(())
+        }
     }
 
     pub(super) fn promised(&self, voter: u64) {

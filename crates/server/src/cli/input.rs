@@ -41,7 +41,7 @@ pub(crate) fn texts<'de, D: Deserializer<'de>>(toml: D) -> Result<Vec<String>, D
     match Given::deserialize(toml) {
         Ok(Given::One(text)) => Ok(vec![text]),
         Ok(Given::Many(texts)) => Ok(texts),
-        Err(_) => Err(D::Error::custom("must be a text, or an array of texts")),
+        Err(_) => Err(D::Error::custom("must be a string or an array of strings")),
     }
 }
 

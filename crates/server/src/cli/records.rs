@@ -263,7 +263,7 @@ impl Acquire {
         };
         let client = self.connect.client()?;
         if self.attempt.is_none() && std::io::stderr().is_terminal() {
-            say(format_args!("to send the same try again: --attempt {}", attempt.as_str()));
+            say(format_args!("to retry the same attempt: --attempt {}", attempt.as_str()));
         }
         let sent = send(&client, machine::Command::Acquire(acquire), self.wait).await;
         if matches!(sent, Err(Failure::Call(CallError::Unknown { .. }))) {

@@ -105,7 +105,7 @@ impl Steps<'_> {
         let Some(status) = read(&answer) else { return Ok(Err(answer)) };
         let is_new = lost.role == MemberRole::Learner;
         Ok(successor(&status, lost).ok_or_else(|| match is_new {
-            true => refused("is a learner that has not come yet: start it, it keeps its id"),
+            true => refused("is a learner that has not joined yet: start it, it keeps its id"),
             false => answer,
         }))
     }

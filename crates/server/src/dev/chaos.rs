@@ -111,7 +111,7 @@ async fn play_and_tell(args: &Args, format: Format) -> anyhow::Result<ExitCode> 
     let effects = std::path::absolute(effects).context("cannot find the file for the effects")?;
     let ended = tokio::select! {
         ended = play(args, &effects) => ended,
-        () = stop.asked() => Err(Unusable("stopped: nothing is known".to_owned()).into()),
+        () = stop.asked() => Err(Unusable("interrupted: no verdict".to_owned()).into()),
     };
     verdict::report(args, format, &ended?)
 }
@@ -202,7 +202,7 @@ async fn start() -> anyhow::Result<(Front, LocalCluster)> {
         anyhow::Ok(Behind { id: node.id, http: ports(&node.http)?, rpc: ports(&node.rpc)? })
     };
     let behind = cluster.nodes().iter().map(behind).collect::<anyhow::Result<Vec<_>>>()?;
-    Ok((Front::open(&behind).await.context("cannot listen before the nodes")?, cluster))
+    Ok((Front::open(&behind).await.context("cannot listen for the relays")?, cluster))
 }
 
 /// What the cluster has in the end, for each record that was asked for or had an effect. For

@@ -397,7 +397,7 @@ fn describe(options: &LocalOptions, directory: &Path) -> anyhow::Result<Descript
     let path = directory.join(DESCRIPTION);
     let kept: Description = match fs::read(&path) {
         Ok(bytes) => serde_json::from_slice(&bytes)
-            .with_context(|| format!("{} is not what it should be", path.display()))?,
+            .with_context(|| format!("{} is malformed", path.display()))?,
         Err(error) if error.kind() == io::ErrorKind::NotFound => {
             return new_description(options, directory);
         }

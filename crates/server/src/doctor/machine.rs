@@ -18,7 +18,7 @@ const SLOW_CLOCKS: [&str; 5] = ["acpi_pm", "hpet", "jiffies", "refined-jiffies",
 pub(super) fn clock_source() -> Finding {
     match std::fs::read_to_string(CLOCK_SOURCE) {
         Ok(source) => judge_clock(source.trim()),
-        Err(_) => Finding::ok(CLOCK, "this system does not tell its clock source"),
+        Err(_) => Finding::ok(CLOCK, "this system does not report its clock source"),
     }
 }
 

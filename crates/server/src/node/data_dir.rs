@@ -45,7 +45,7 @@ pub(super) async fn enter(
             OpenError::OtherCluster { dir: dir.clone(), found: found.clone(), wanted }
         );
         bail!(
-            "{} was begun for another cluster or with another --bootstrap list, and holds nothing \
+            "{} was created for another cluster or with another --bootstrap list, and has no data \
              yet: delete it and start again",
             dir.display()
         );

@@ -28,7 +28,7 @@ pub(crate) async fn status(client: &http::Client, address: &str) -> anyhow::Resu
 /// credential: the node takes it from the environment, as clients do.
 pub(crate) async fn secured_members(address: &str, ca: &Path) -> anyhow::Result<Vec<String>> {
     let keys = Access::with_ca(ca).keys(&[])?;
-    let tls = keys.tls.clone().context("the CA gives no TLS")?;
+    let tls = keys.tls.clone().context("cannot set up TLS with the CA")?;
     let hello = Hello::new(None, Role::Client);
     match Connection::dial(&tls, address, hello, DialTimeouts::default()).await {
         Err(DialError::Hello { source: Broken::Http, .. }) if keys.credential.is_some() => {

@@ -119,7 +119,7 @@ impl Poster {
             match (&trouble, had_trouble) {
                 (Some(why), false) if dropped > 0 => tracing::warn!("traces are dropped: {why}"),
                 (Some(why), false) => tracing::warn!("{why}"),
-                (None, true) => tracing::info!("the collector takes traces again"),
+                (None, true) => tracing::info!("the collector accepts traces again"),
                 _ => {}
             }
             had_trouble = trouble.is_some();

@@ -222,7 +222,7 @@ impl RouteSettings {
             return Err(Invalid::argument("principal_header", reason));
         };
         if let Some(second) = chosen.next() {
-            return Err(Invalid::argument(second, format!("must not be given beside {first}")));
+            return Err(Invalid::argument(second, format!("cannot be combined with {first}")));
         }
         unused(
             &[("auth_header", self.auth_header.is_some() && self.auth_url.is_none())],

@@ -149,7 +149,7 @@ impl Faults {
                 let pid = pid.context("the node has no process")?;
                 kill_process(pid, Signal::STOP).context("cannot stop the node")?;
                 sleep(hold).await;
-                kill_process(pid, Signal::CONT).context("cannot let the node go on")?;
+                kill_process(pid, Signal::CONT).context("cannot resume the node")?;
                 format!("node {node} for {hold:?}")
             }
             Fault::Partition => {

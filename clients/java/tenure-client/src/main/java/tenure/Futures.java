@@ -30,7 +30,7 @@ final class Futures {
   /** What {@code start} throws fails the future. */
   static <T> CompletableFuture<T> attempt(Callable<? extends CompletionStage<T>> start) {
     try {
-      return requireNonNull(start.call(), "the action returned null, and no CompletionStage")
+      return requireNonNull(start.call(), "the action returned null instead of a CompletionStage")
           .toCompletableFuture();
     } catch (Throwable error) {
       if (error instanceof InterruptedException) {

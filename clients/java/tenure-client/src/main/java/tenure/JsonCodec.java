@@ -141,7 +141,8 @@ final class JsonCodec<T> implements Codec<T> {
   private static final class Live extends ValueSerializer<Object> {
     @Override
     public void serialize(Object value, JsonGenerator to, SerializationContext context) {
-      throw new IllegalArgumentException("a " + value.getClass().getName() + " is no value");
+      throw new IllegalArgumentException(
+          "a " + value.getClass().getName() + " is not a JSON value");
     }
   }
 

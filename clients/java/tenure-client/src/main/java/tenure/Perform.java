@@ -50,7 +50,9 @@ final class Perform {
     }
     CompletionStage<T> stage;
     try {
-      stage = requireNonNull(action.run(lease), "the action returned null, and no CompletionStage");
+      stage =
+          requireNonNull(
+              action.run(lease), "the action returned null instead of a CompletionStage");
     } catch (Throwable error) {
       stage = failedFuture(error);
     }

@@ -61,7 +61,7 @@ final class Results {
       return codec.decode(payload);
     } catch (RuntimeException error) {
       throw new NoResultException(
-          "the stored payload is not what the codec reads", payload, false, error);
+          "the codec cannot decode the stored payload", payload, false, error);
     }
   }
 }

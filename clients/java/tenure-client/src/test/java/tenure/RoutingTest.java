@@ -134,7 +134,7 @@ class RoutingTest {
   void anEndpointThatIsNoNodeIsNamed() {
     one.answer("/v1/cluster", 404, "nothing here");
     try (Tenure tenure = builder(one).build()) {
-      assertThat(tenure.health().detail()).contains("it answered 404, and is no node of Tenure");
+      assertThat(tenure.health().detail()).contains("it answered 404, and is not a Tenure node");
       one.close();
       assertThatThrownBy(() -> tenure.acquire(NAME, BRIEF))
           .isInstanceOf(UnavailableException.class)

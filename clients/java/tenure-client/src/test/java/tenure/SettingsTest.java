@@ -66,7 +66,7 @@ class SettingsTest {
     refused(Map.of("TENURE_CREDENTIAL", "Bearer " + CREDENTIAL), "tnr_ID_SECRET");
     refused(Map.of("TENURE_CREDENTIAL_FILE", two), two + " must have one line");
     refused(Map.of("TENURE_CREDENTIAL_FILE", two + "x"), two + "x cannot be read: no such file");
-    refused(Map.of("TENURE_CA", two), two + " is no PEM file of certificates");
+    refused(Map.of("TENURE_CA", two), two + " is not a PEM certificate file");
     refused(Map.of("TENURE_CA", cut), cut + " has a damaged certificate");
     refused(Map.of("TENURE_CA", folder.toString()), "cannot be read");
     refused(

@@ -237,8 +237,7 @@ final class Delivery {
     reply.completeExceptionally(
         unsettled
             ? new OutcomeUnknownException(last, call.attempt(), null)
-            : new UnavailableException(
-                "no node took the request in time; the last obstacle: " + last));
+            : new UnavailableException("no node took the request in time; last error: " + last));
   }
 
   /** Pauses before a further look at a held record, unless a node can do the waiting. */

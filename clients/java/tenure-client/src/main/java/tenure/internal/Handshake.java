@@ -75,7 +75,7 @@ final class Handshake {
         ByteBuffer.wrap(from.readNBytes(Integer.BYTES)).order(ByteOrder.LITTLE_ENDIAN);
     if (head.limit() < Integer.BYTES) {
       throw new IOException(
-          "it closes connections without an answer: if it is no node of Tenure, "
+          "it closes connections without an answer: if it is not a Tenure node, "
               + ADVICE
               + "; if it expects TLS, give a ca");
     }
@@ -86,7 +86,7 @@ final class Handshake {
     JsonNode answer =
         length < 0 || length > FRAME_BYTES ? Json.object() : Json.read(from.readNBytes(length));
     if (!answer.isObject() || answer.isEmpty()) {
-      throw new IOException("it is no node of Tenure: " + ADVICE);
+      throw new IOException("it is not a Tenure node: " + ADVICE);
     }
     if (!answer.has("accepted")) {
       String refusal = answer.propertyNames().iterator().next();

@@ -132,7 +132,7 @@ final class Http {
     if (cluster.isEmpty()) {
       return new Failed(
           false,
-          "it answered " + answer.status() + ", and is no node of Tenure: " + Handshake.ADVICE,
+          "it answered " + answer.status() + ", and is not a Tenure node: " + Handshake.ADVICE,
           false);
     }
     return route.belongs(cluster, Json.textOrEmpty(answer.body(), "incarnation"))

@@ -21,7 +21,7 @@ public final class Json {
     private static final long serialVersionUID = 1;
 
     public OddAnswer(String field) {
-      super("its " + field + " is missing, or not what it should be");
+      super("its " + field + " is missing or malformed");
     }
   }
 

@@ -57,7 +57,7 @@ public final class Secrets {
   public static SSLContext trusting(byte[] content, String source) {
     String pem = Text.pem(content);
     if (!pem.contains(BEGIN)) {
-      throw new InvalidArgumentException("ca", source + " is no PEM file of certificates");
+      throw new InvalidArgumentException("ca", source + " is not a PEM certificate file");
     }
     try {
       KeyStore trusted = KeyStore.getInstance(KeyStore.getDefaultType());

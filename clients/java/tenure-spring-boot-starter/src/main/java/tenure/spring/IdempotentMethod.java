@@ -145,7 +145,7 @@ final class IdempotentMethod {
     }
     if (ancestry(type).anyMatch("org.springframework.http.HttpEntity"::equals)) {
       throw new IllegalArgumentException(
-          "an HTTP response is no result that can be stored: return its body, or use the filter");
+          "an HTTP response cannot be stored as a result: return its body, or use the filter");
     }
     if (type == Object.class) {
       throw new IllegalArgumentException(

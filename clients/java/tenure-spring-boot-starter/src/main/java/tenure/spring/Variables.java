@@ -36,7 +36,8 @@ final class Variables {
   private static void check(String field, SpelNode node, Set<String> known, String hint) {
     if (node instanceof VariableReference && !known.contains(node.toStringAST())) {
       throw new InvalidArgumentException(
-          field, "names " + node.toStringAST() + ", which is no parameter of the method: " + hint);
+          field,
+          "names " + node.toStringAST() + ", which is not a parameter of the method: " + hint);
     }
     for (int i = 0; i < node.getChildCount(); i++) {
       check(field, node.getChild(i), known, hint);

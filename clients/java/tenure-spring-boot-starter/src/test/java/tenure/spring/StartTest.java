@@ -130,7 +130,7 @@ final class StartTest {
 
   static Stream<Arguments> mistakes() {
     return Stream.of(
-        Arguments.of(Typo.class, "Typo.run: key: names #idd, which is no parameter"),
+        Arguments.of(Typo.class, "Typo.run: key: names #idd, which is not a parameter"),
         Arguments.of(NoCodec.class, "must be a tenure.Codec or"),
         Arguments.of(NoManager.class, "NoManager.run: No qualifying bean"),
         Arguments.of(LateReceipt.class, "a future may outlive the transaction"),
@@ -255,6 +255,6 @@ final class StartTest {
               mvc.perform(request);
               assertThat(handlers.runs).hasValue(1);
             });
-    assertThat(log).doesNotContain("is no setting");
+    assertThat(log).doesNotContain("is unknown, and is ignored");
   }
 }

@@ -66,7 +66,7 @@ final class FilterConfiguration {
       if (!pattern.matches("(/[^*{]*)?/\\*|/[^*{]*|\\*\\.[^*/]+")) {
         throw new InvalidArgumentException(
             "tenure.idempotency.url-patterns",
-            "takes servlet patterns, such as /orders or /api/*, and " + pattern + " is none");
+            "takes servlet patterns, such as /orders or /api/*, not " + pattern);
       }
     }
     var registration = new FilterRegistrationBean<>(filter);

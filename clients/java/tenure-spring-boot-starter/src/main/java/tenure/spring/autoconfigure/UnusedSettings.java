@@ -35,7 +35,7 @@ final class UnusedSettings implements SmartInitializingSingleton {
     // A value may be the credential.
     unknown().stream()
         .filter(setting -> !setting.getName().toString().equals(FilterConfiguration.HEADER))
-        .forEach(setting -> LOG.warn(setting.getName() + " is no setting, and is ignored"));
+        .forEach(setting -> LOG.warn(setting.getName() + " is unknown, and is ignored"));
     if (!beans.containsBean("idempotencyFilterRegistration")
         && binder
             .bind("tenure.idempotency", Bindable.mapOf(String.class, Object.class))
