@@ -45,15 +45,15 @@ use crate::call::error::CallError;
 use crate::call::operations::{
     AbandonOutcome, AcquireOutcome, CompleteOutcome, ExtendOutcome, ReleaseOutcome,
 };
-use crate::lease::ending::{Cause, Ending};
-use crate::lease::guard::CompleteError;
+use crate::lease::ending::{Cause, Ending, OnError};
 use crate::lease::handle::{Ended, LeaseHandle};
+use crate::lease::hold::CompleteError;
 use crate::lease::thread;
 use crate::many::outcomes::Outcomes;
 use crate::many::progress::Progress;
 use crate::once::error::OnceError;
-use crate::once::policy::{ErrorPolicy, OnError};
-use crate::once::request::{LeaseError, Leased};
+use crate::once::leased::{LeaseError, Leased};
+use crate::once::policy::ErrorPolicy;
 use crate::once::run::{Begun, Done, replayed};
 use crate::value::key::Key;
 

@@ -7,6 +7,6 @@ pub(crate) mod guard;
 pub(crate) mod handle;
 pub(crate) mod heartbeat;
 pub(crate) mod held;
-mod hold;
+pub(crate) mod hold;
 pub(crate) mod steps;
 pub(crate) mod thread;

@@ -4,3 +4,4 @@ mod batch;
 pub(crate) mod outcomes;
 pub(crate) mod progress;
 pub(crate) mod request;
+mod run;

@@ -4,6 +4,7 @@ pub(crate) mod acquire;
 pub(crate) mod admission;
 pub(crate) mod error;
 pub(crate) mod form;
+pub(crate) mod leased;
 pub(crate) mod not_kept;
 pub(crate) mod policy;
 pub(crate) mod queue;

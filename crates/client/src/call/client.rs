@@ -102,6 +102,19 @@ impl Client {
         Self::over(None, None, Events::default(), config)
     }
 
+    /// Waits for all that goes on behind the calls of this client and its clones: results that are
+    /// not recorded yet, and the leases of dropped calls and guards. Call it before the program
+    /// exits, or an action that has returned may run again. In an outage it can take as long as
+    /// [`ClientBuilder::record_for`](crate::ClientBuilder::record_for) says.
+    ///
+    /// It does not wait for actions that still run, and the client can be used afterwards.
+    ///
+    /// # Dropping
+    /// The work goes on.
+    pub async fn close(&self) {
+        self.shared.background.close().await;
+    }
+
     /// As [`Client::new`], with the network or the clock of a test. With either, heartbeats run in
     /// the caller's runtime, whose time the test controls. Otherwise they have their own thread.
     pub(crate) fn over(

@@ -3,8 +3,6 @@
 use tokio::runtime::Handle;
 use tokio::sync::watch;
 
-use crate::call::client::Client;
-
 /// The background tasks of a client. Each holds a receiver until it ends.
 #[derive(Debug, Default)]
 pub(crate) struct Background(watch::Sender<()>);
@@ -18,27 +16,16 @@ impl Background {
         });
     }
 
-    /// Returns at the next [`Client::close`].
+    /// Returns at the next [`Background::close`].
     pub(crate) fn closing(&self) -> impl Future<Output = ()> + Send + use<> {
         let mut closes = self.0.subscribe();
         async move { drop(closes.changed().await) }
     }
-}
 
-impl Client {
-    /// Waits for all that goes on behind the calls of this client and its clones: results that are
-    /// not recorded yet, and the leases of dropped calls and guards. Call it before the program
-    /// exits, or an action that has returned may run again. In an outage it can take as long as
-    /// [`ClientBuilder::record_for`](crate::ClientBuilder::record_for) says.
-    ///
-    /// It does not wait for actions that still run, and the client can be used afterwards.
-    ///
-    /// # Dropping
-    /// The work goes on.
-    pub async fn close(&self) {
-        let Background(tasks) = &self.shared.background;
-        tasks.send_replace(());
-        tasks.closed().await;
+    /// Waits until all tasks have ended.
+    pub(crate) async fn close(&self) {
+        self.0.send_replace(());
+        self.0.closed().await;
     }
 }
 

@@ -17,7 +17,7 @@ use crate::call::operations::{ExtendOutcome, ReleaseOutcome};
 use crate::lease::ending::{Cause, Ending};
 use crate::lease::handle::LeaseHandle;
 use crate::lease::held::{Grant, Held, Lost, Terms};
-use crate::lease::hold::{Hold, PAUSE};
+use crate::lease::hold::{CompleteError, Hold, PAUSE};
 use crate::lease::steps::Blocked;
 
 /// How often [`Client::confirm`] extends a lease before it gives up.
@@ -56,22 +56,6 @@ pub enum AdoptError {
     /// The extend had no answer, or an answer that came too late to be useful.
     #[error("the first heartbeat timed out")]
     Call(#[source] Option<Box<CallError>>),
-}
-
-/// Why a result was not recorded, although the action has run.
-#[derive(Debug, Clone, thiserror::Error)]
-#[non_exhaustive]
-pub enum CompleteError {
-    /// The lease is lost. Another caller may run the action, or has run it.
-    #[error("lease lost: stale fencing token")]
-    LeaseLost(LeaseLost),
-    /// There was no answer before the call's deadline. After `Unknown`, the result may be recorded.
-    /// The recording goes on in the background.
-    #[error("the completion was not acknowledged")]
-    Call(#[source] Box<CallError>),
-    /// A receipt of this lease has not committed, so the lease was abandoned instead.
-    #[error("a receipt has not committed")]
-    Receipt(#[source] Blocked),
 }
 
 impl Client {

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 use tenure_api::Refusal;
-use tenure_state_machine::{Complete, Completion, Payload, Release};
+use tenure_state_machine::{Complete, Completion, LeaseLost, Payload, Release};
 use tokio::runtime::Handle;
 use tokio::sync::Notify;
 use tokio::time::{Instant, sleep};
@@ -18,8 +18,24 @@ use crate::call::operations::{CompleteOutcome, ReleaseOutcome};
 use crate::events::Event;
 use crate::lease::background::OnDrop;
 use crate::lease::ending::{Cause, Ending};
-use crate::lease::guard::CompleteError;
 use crate::lease::held::{Held, Lost};
+use crate::lease::steps::Blocked;
+
+/// Why a result was not recorded, although the action has run.
+#[derive(Debug, Clone, thiserror::Error)]
+#[non_exhaustive]
+pub enum CompleteError {
+    /// The lease is lost. Another caller may run the action, or has run it.
+    #[error("lease lost: stale fencing token")]
+    LeaseLost(LeaseLost),
+    /// There was no answer before the call's deadline. After `Unknown`, the result may be recorded.
+    /// The recording goes on in the background.
+    #[error("the completion was not acknowledged")]
+    Call(#[source] Box<CallError>),
+    /// A receipt of this lease has not committed, so the lease was abandoned instead.
+    #[error("a receipt has not committed")]
+    Receipt(#[source] Blocked),
+}
 
 /// The pause between two tries to record a result.
 pub(crate) const PAUSE: Duration = Duration::from_millis(500);

@@ -12,7 +12,7 @@ use crate::call::error::CallError;
 use crate::call::operations::AcquireOutcome;
 use crate::lease::held::Terms;
 use crate::once::acquire::{Unclaimed, ask};
-use crate::once::request::{LeaseError, Leased};
+use crate::once::leased::{LeaseError, Leased};
 
 /// A batch that takes longer than this may be in a region that is cut off.
 const OVERDUE: Duration = Duration::from_millis(500);

@@ -2,9 +2,9 @@
 
 use std::sync::Arc;
 
-use crate::lease::guard::CompleteError;
+use crate::lease::hold::CompleteError;
 use crate::once::error::OnceError;
-use crate::once::request::LeaseError;
+use crate::once::leased::LeaseError;
 use crate::once::run::Done;
 
 /// The outcome of one item, as that of [`Client::once`](crate::Client::once). An error of an action

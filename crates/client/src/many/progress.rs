@@ -14,19 +14,21 @@ use tokio::runtime::Handle;
 use tokio::sync::{Semaphore, oneshot};
 
 use crate::call::error::{CallError, Obstacle};
-use crate::lease::ending::Cause;
-use crate::lease::guard::{CompleteError, Lease};
+use crate::lease::ending::{Cause, OnError};
+use crate::lease::guard::Lease;
 use crate::lease::handle::Ended;
 use crate::lease::held::Terms;
+use crate::lease::hold::CompleteError;
 use crate::many::batch::acquire_batch;
 use crate::many::outcomes::{Outcome, Outcomes, echo, unrecorded};
 use crate::many::request::{Item, OnceMany};
 use crate::once::error::OnceError;
 use crate::once::form::Unwritten;
+use crate::once::leased::{LeaseError, Leased};
 use crate::once::not_kept::NotKept;
-use crate::once::policy::{Choice, ErrorPolicy, OnError};
+use crate::once::policy::{Choice, ErrorPolicy};
 use crate::once::queue::SharedResult;
-use crate::once::request::{LeaseError, LeaseRequest, Leased};
+use crate::once::request::LeaseRequest;
 use crate::once::run::{Done, replayed, write};
 use crate::value::codec::Codec;
 

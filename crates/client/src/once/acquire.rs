@@ -19,7 +19,7 @@ use crate::events::Event;
 use crate::lease::ending::Cause;
 use crate::lease::guard::{AdoptError, Lease};
 use crate::lease::held::{Grant, Held, Terms};
-use crate::once::request::{LeaseError, Leased};
+use crate::once::leased::{LeaseError, Leased};
 
 /// If an acquire took longer than this fraction of its lease (1/10), a heartbeat must confirm the
 /// lease first, because it is not known when the lease was granted.

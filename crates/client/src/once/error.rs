@@ -4,11 +4,12 @@ use std::sync::Arc;
 
 use tenure_state_machine::{Holder, Payload};
 
-use crate::lease::guard::{CompleteError, Lease};
+use crate::lease::guard::Lease;
 use crate::lease::held::Lost;
+use crate::lease::hold::CompleteError;
 use crate::lease::steps::Blocked;
+use crate::once::leased::LeaseError;
 use crate::once::not_kept::NotKept;
-use crate::once::request::LeaseError;
 use crate::value::codec::CodecError;
 
 /// When to retry after another holder's open transaction, whose end is not known.

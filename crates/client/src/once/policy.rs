@@ -1,24 +1,7 @@
 //! What happens to a record whose action has failed.
 
-use crate::lease::ending::Cause;
+use crate::lease::ending::{Cause, OnError};
 use crate::lease::guard::Lease;
-
-/// What happens to the record after its action has failed.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
-#[non_exhaustive]
-pub enum OnError {
-    /// The record is released, and the next caller runs the action at once. This is right if the
-    /// action had no effect.
-    #[default]
-    Release,
-    /// The lease runs out. Then the next caller takes over, and is told so
-    /// ([`LeaseHandle::took_over`](crate::LeaseHandle::took_over)). This is right if the effect may
-    /// still come, for example after the timeout of a payment.
-    Keep,
-    /// As `Keep`, but the lease ends at once. This is right if the action may have had its effect,
-    /// and nothing of it is still under way.
-    Abandon,
-}
 
 /// Decides what happens to the record after an error `E` of its action. [`OnError`] is the same
 /// decision for all errors. A closure decides for each:

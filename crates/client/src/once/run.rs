@@ -13,15 +13,16 @@ use tracing::Instrument as _;
 
 use crate::call::client::Client;
 use crate::events::Event;
-use crate::lease::ending::Cause;
+use crate::lease::ending::{Cause, OnError};
 use crate::lease::guard::Lease;
 use crate::lease::handle::{Ended, LeaseHandle};
 use crate::once::error::OnceError;
 use crate::once::form::{Bytes, Form, Unwritten, Whole};
+use crate::once::leased::{LeaseError, Leased};
 use crate::once::not_kept::NotKept;
-use crate::once::policy::{Choice, ErrorPolicy, OnError};
+use crate::once::policy::{Choice, ErrorPolicy};
 use crate::once::queue::{SharedResult, Turn};
-use crate::once::request::{LeaseError, LeaseRequest, Leased};
+use crate::once::request::LeaseRequest;
 use crate::value::codec::Codec;
 use crate::value::key::Key;
 

@@ -1,0 +1,85 @@
+//! The outcomes of a request for a lease.
+
+use tenure_state_machine::{Fingerprint, Holder, Invalid, LeaseLost, Replay, Token};
+
+use crate::call::error::CallError;
+use crate::lease::guard::Lease;
+
+/// The outcome of a request for a lease.
+///
+/// This enum is closed: every other outcome is a [`LeaseError`].
+#[derive(Debug)]
+pub enum Leased<L = Lease> {
+    /// The caller holds the record. It must run the action and complete the record.
+    Held(L),
+    /// The action has run before. This is its result.
+    Replay(Replay),
+}
+
+/// Why there is neither a lease nor a result. The caller must not run the action.
+#[derive(Debug, Clone, thiserror::Error)]
+#[non_exhaustive]
+pub enum LeaseError {
+    /// A name or a duration is not valid. Nothing was sent.
+    #[error("the request is not valid")]
+    Invalid(#[from] Invalid),
+    /// Another attempt still holds the record after the wait. See also [`LeaseError::is_expired`].
+    /// After [`Blocked::InProgress`](crate::Blocked) the other holder is not known: `holder` is
+    /// empty, and `token` is the caller's own.
+    #[error("{}", in_progress(*.retry_after_ms, *.token))]
+    InProgress {
+        /// What is left of the holder's lease, in milliseconds.
+        retry_after_ms: u64,
+        /// The name of the holder.
+        holder: Holder,
+        /// The holder's token.
+        token: Token,
+        /// Whether both requests carry fingerprints and these differ.
+        fingerprint_differs: bool,
+    },
+    /// The key was used for another request.
+    #[error("the key was used for a different request")]
+    FingerprintMismatch {
+        /// The record's fingerprint.
+        stored: Fingerprint,
+        /// The request's.
+        received: Fingerprint,
+    },
+    /// The record was acquired, but lost before it could be used.
+    #[error("acquired, and lost at once")]
+    LeaseLost(LeaseLost),
+    /// There was no answer. After `Unknown`, the record may be held for one lease, though no action
+    /// runs.
+    #[error("no answer to the acquire")]
+    Call(#[source] Box<CallError>),
+    /// The record was acquired, but so late that nothing is left of the lease.
+    #[error("the lease was granted too late to use, and will expire")]
+    TooSlow,
+}
+
+fn in_progress(retry_after_ms: u64, token: Token) -> String {
+    match retry_after_ms {
+        0 => format!(
+            "in progress, and the lease of token {token} has expired: in this scope an operator \
+             must act, with `tenure steal hand-over`, `tenure complete` or `tenure release`"
+        ),
+        _ => {
+            format!("in progress elsewhere, for {retry_after_ms} ms at least unless it ends before")
+        }
+    }
+}
+
+impl LeaseError {
+    /// Whether the record is in progress under a lease that has expired, in a scope whose steal
+    /// policy is manual. No retry gets it until an operator acts.
+    #[must_use]
+    pub fn is_expired(&self) -> bool {
+        matches!(self, Self::InProgress { retry_after_ms: 0, .. })
+    }
+}
+
+impl From<CallError> for LeaseError {
+    fn from(error: CallError) -> Self {
+        Self::Call(Box::new(error))
+    }
+}
