@@ -93,10 +93,9 @@ class _Tasks(tasks.Connections):
         super().__init__(cluster)
         self._node = node
 
-    def _enter(self, sends: list[Send]) -> None:
-        for send in sends:
-            send.sent_at = clock.now()
-            send.event = self._node.answer(send)
+    def _enter(self, send: Send, is_lone: bool) -> None:
+        send.sent_at = clock.now()
+        send.event = self._node.answer(send)
 
 
 def followers(client: Client) -> int:

@@ -8,6 +8,7 @@ import math
 import random
 import time
 from collections.abc import Iterable
+from dataclasses import dataclass
 from typing import Any, Callable, NamedTuple
 
 from tenure import handshake
@@ -111,7 +112,8 @@ class Request:
         return False
 
 
-class Reply(NamedTuple):
+@dataclass
+class Reply:
     """The answer that ends a call: an outcome, or a refusal by a record's rules."""
 
     status: int
@@ -128,9 +130,32 @@ UNPROPOSED = {"no_leader", "shutting_down", "not_leader"}
 """Codes of a node that has proposed nothing. Another node may accept the request."""
 
 
-def deliver(request: Request, route: Route, limits: Limits) -> Call[Reply]:
-    """Sends a request, with retries, until an answer settles the call or the deadline passes."""
-    began = time.monotonic()
+def first_send(
+    op: str, kind: Kind, members: dict[str, Any], route: Route, limits: Limits
+) -> Send | None:
+    """The send with which :func:`deliver` would begin a command, unless that takes a choice or a
+    pause. Most commands need no other one, and so none of the state of their retries."""
+    address, rest = route.pick()
+    timeout, budget, wait, queues = limits
+    whole = wait + timeout
+    if route.near.region or rest > 0 or whole <= 0 or budget <= 0:
+        return None
+    body = encode(members)
+    send = Send(kind, address, "POST", f"/v1/{op}", body, budget if budget < whole else whole)
+    if len(body) > LARGE_BYTES:
+        send.kind = Kind.LARGE
+    else:
+        send.op = op
+    send.deadline, send.queues, send.trace = send.queued_at + whole, queues, traceparent()
+    return send
+
+
+def deliver(
+    request: Request, route: Route, limits: Limits, sent: Send | None = None
+) -> Call[Reply]:
+    """Sends a request, with retries, until an answer settles the call or the deadline passes.
+    ``sent`` is its :func:`first_send`, if that has ended already."""
+    began = time.monotonic() if sent is None else sent.queued_at
     waits_until = began + limits.wait
     deadline = waits_until + limits.timeout
     unsettled = is_alone = False
@@ -152,11 +177,13 @@ def deliver(request: Request, route: Route, limits: Limits) -> Call[Reply]:
     near_kind = Kind.SINGLE if may_look_up and not request.is_bulk else request.kind
     while True:
         address, rest = route.pick() if first is None else (first, 0.0)
+        if sent is not None:
+            address, rest = sent.address, 0.0
         was_near, first = first is not None, None
         if rest > 0:
             obstacles.setdefault(address, "it has refused an earlier call, with Retry-After")
         else:
-            now = time.monotonic()
+            now = time.monotonic() if sent is None else began
             whole_wait = waits_until - now if waits_until > now else 0.0
             wait = min(whole_wait, REQUEST_WAIT_MAX) if parks else 0.0
             is_hurried = was_near and near_until < deadline
@@ -169,22 +196,27 @@ def deliver(request: Request, route: Route, limits: Limits) -> Call[Reply]:
                 break
             if may_look_up and request.is_bulk:
                 budget = min(budget, max(PROBE, limits.timeout * BULK_PART))
-            body = request.encoded(wait)
-            kind = near_kind if was_near else request.kind
-            if wait > 0:
-                kind = Kind.WAIT
-            elif body is not None and len(body) > LARGE_BYTES and request.lease is None:
-                kind = Kind.LARGE
-            send = Send(kind, address, request.method, request.path, body, budget, until)
-            if kind in _BATCHED and not is_alone:
-                send.op = request.op
-            send.trace, send.unwanted, send.is_near = trace, request.unwanted, was_near
-            send.queues = limits.queues and not is_hurried
-            event = yield send
+            event: Event
+            if sent is not None:
+                assert sent.event is not None
+                send, event, sent = sent, sent.event, None
+            else:
+                body = request.encoded(wait)
+                kind = near_kind if was_near else request.kind
+                if wait > 0:
+                    kind = Kind.WAIT
+                elif body is not None and len(body) > LARGE_BYTES and request.lease is None:
+                    kind = Kind.LARGE
+                send = Send(kind, address, request.method, request.path, body, budget, until)
+                if kind in _BATCHED and not is_alone:
+                    send.op = request.op
+                send.trace, send.unwanted, send.is_near = trace, request.unwanted, was_near
+                send.queues = limits.queues and not is_hurried
+                event = yield send
             # A busy client may get to an answer late.
             lag = max(0.0, time.monotonic() - send.ended_at) if limits.queues else 0.0
             deadline += send.deadline - until + lag
-            if may_look_up and _needs_lookup(kind, event):
+            if may_look_up and _needs_lookup(send.kind, event):
                 may_look_up, looked_at = False, time.monotonic()
                 known = yield from _look_up(request, address, trace, deadline)
                 if known is not None:
@@ -213,7 +245,7 @@ def deliver(request: Request, route: Route, limits: Limits) -> Call[Reply]:
                         parks = True
                         continue
                 elif event.status == 413 and reply.get("outcome") != "refused":
-                    refusal = TooLargeForGateway(len(body or b""))
+                    refusal = TooLargeForGateway(len(send.body or b""))
                     raise OutcomeUnknown(str(refusal), seen=refusal) if unsettled else refusal
                 elif code in UNPROPOSED:
                     route.leave(address, asked_pause)
@@ -240,6 +272,7 @@ def deliver(request: Request, route: Route, limits: Limits) -> Call[Reply]:
                     yield Pause(min(_jittered(poll), whole_wait))
                 continue
             else:
+                assert isinstance(event, NoAnswer)
                 unsettled |= event.sent and request.repeat is not Repeat.READ
                 if not event.sent:
                     route.near.leave(address)

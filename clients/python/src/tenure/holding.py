@@ -42,6 +42,7 @@ log = logging.getLogger("tenure")
 Last = Union[Complete, Release, Abandon]
 CLOSING = -math.inf
 """When the last command of a lease is due if its client is being closed."""
+_JSON = Json()
 
 
 class Keeper(Protocol):
@@ -121,31 +122,7 @@ def _give_back_late(keeper: Keeper, command: Acquire, lease: float, send: Send) 
 class Holding:
     """A granted lease. Its caller and the keeper's thread share it."""
 
-    flag: Flag | None = None
-    """The event that tells the action to stop, once the action has asked for it."""
-    owed: Last | None = None
-    """The last command, until it is settled."""
-    due = math.inf
-    """When the keeper begins to send ``owed``, on :func:`tenure.clock.now`."""
-    beats = False
-    """Whether the keeper sends heartbeats."""
-    heartbeat = b""
-    """Its heartbeat as a command of a batch, once it has been encoded."""
-    is_finishing = False
-    """Whether the keeper is sending ``owed``."""
-    is_resumable = False
-    """Whether the program knows the attempt, and so may get the same token again."""
-    refusal: TenureError | None = None
-    """Why a result was refused, so that a mark took its place."""
-    is_recorded = False
-    _has_ended = False
-    is_deserted: Callable[[], bool] | None = None
-    """Whether the action can never end, because its event loop is closed."""
-    codec: Codec = Json()
-    """That of the call. Receipts use it by default."""
     ledger: Ledger | None = None
-    is_deferred = False
-    """Whether ``owed`` waits for the commit of the caller's transaction."""
 
     def __init__(
         self,
@@ -163,6 +140,30 @@ class Holding:
         self.grant = grant
         self.time = LeaseDeadline(grant, lease)
         self._on_error = on_error
+        self.flag: Flag | None = None
+        """The event that tells the action to stop, once the action has asked for it."""
+        self.owed: Last | None = None
+        """The last command, until it is settled."""
+        self.due = math.inf
+        """When the keeper begins to send ``owed``, on :func:`tenure.clock.now`."""
+        self.beats = False
+        """Whether the keeper sends heartbeats."""
+        self.heartbeat = b""
+        """Its heartbeat as a command of a batch, once it has been encoded."""
+        self.is_finishing = False
+        """Whether the keeper is sending ``owed``."""
+        self.is_resumable = False
+        """Whether the program knows the attempt, and so may get the same token again."""
+        self.refusal: TenureError | None = None
+        """Why a result was refused, so that a mark took its place."""
+        self.is_recorded = False
+        self._has_ended = False
+        self.is_deserted: Callable[[], bool] | None = None
+        """Whether the action can never end, because its event loop is closed."""
+        self.codec: Codec = _JSON
+        """That of the call. Receipts use it by default."""
+        self.is_deferred = False
+        """Whether ``owed`` waits for the commit of the caller's transaction."""
         if grant.took_over is not None:
             self.cluster.happened("took_over", self.scope)
 

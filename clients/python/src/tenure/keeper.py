@@ -46,18 +46,18 @@ class Keeper:
         self._shifts: dict[int, _Shift] = {}
         KEEPERS.add(self)
 
-    def _shift(self) -> _Shift:
+    def _shift(self, process: int | None = None) -> _Shift:
         # A forked child has neither the thread nor the leases of its parent.
-        process = os.getpid()
+        process = process or os.getpid()
         return self._shifts.get(process) or self._shifts.setdefault(process, _Shift(self))
 
     def watch(self, holding: Holding) -> None:
         """Sends the heartbeats of a lease, and what it owes when that is due."""
-        self._shift().watch(holding)
+        self._shift(holding.time.process).watch(holding)
 
     def finish_now(self, holding: Holding) -> None:
         """As :meth:`watch`, for a command that is due. The thread need not look at other leases."""
-        self._shift().finish_now(holding)
+        self._shift(holding.time.process).finish_now(holding)
 
     def probe(self, leader: Address) -> None:
         """Finds out in the background whether calls can go straight to the leader."""
@@ -67,7 +67,7 @@ class Keeper:
 
     def forget(self, holding: Holding) -> None:
         """Sends nothing more for a lease."""
-        self._shift().holdings.pop(holding, None)
+        self._shift(holding.time.process).holdings.pop(holding, None)
 
     def owing(self) -> list[Holding]:
         """The leases whose last commands the keeper has to send."""

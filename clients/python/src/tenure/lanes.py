@@ -30,7 +30,8 @@ ROOM = {
 """Most requests in flight: for each node, and waits for all nodes together."""
 NEAR_ROOM = {**ROOM, Kind.ACQUIRE: 8, Kind.HOLDER: 24}
 """The same for the node of the client's region, whose writes take a round trip over the WAN."""
-_UNQUEUED = (Kind.WAIT, Kind.SINGLE)
+_UNQUEUED = frozenset([Kind.WAIT, Kind.SINGLE])
+_WAIT = Kind.WAIT  # Before Python 3.12, looking up a member of an enum is slow.
 BATCH_COMMANDS = 128
 BATCH_BYTES = 512 * 1024
 """Most bytes of a batch. A node takes 1 MiB of payloads."""
@@ -179,12 +180,9 @@ class Lanes:
 
     def of(self, send: Send) -> Lane:
         """The lane of a send."""
-        name = (
-            (send.kind, None, False)
-            if send.kind is Kind.WAIT
-            else (send.kind, send.address, send.is_near)
-        )
-        return self.all.get(name) or self.all.setdefault(name, Lane(send.kind, send.is_near))
+        kind = send.kind
+        name = (kind, None, False) if kind is _WAIT else (kind, send.address, send.is_near)
+        return self.all.get(name) or self.all.setdefault(name, Lane(kind, send.is_near))
 
     def enter(self, send: Send) -> Lane:
         """Queues a send. Some kinds do not queue, because those before them may take long."""

@@ -159,7 +159,7 @@ class Many:
             yield from together(map(self._acquire, window[at : at + WINDOW]))
 
     def _acquire(self, entry: Entry) -> Call[None]:
-        lease, ttl, limits = self._options[:3]
+        lease, ttl, limits = self._options.lease, self._options.ttl, self._options.limits
         command = Acquire(self._scope, entry.key, lease, ttl, fingerprint=entry.fingerprint)
         try:
             answer = yield from hold(

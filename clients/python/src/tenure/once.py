@@ -7,7 +7,7 @@ import inspect
 import time
 from dataclasses import dataclass
 from types import AsyncGeneratorType, CoroutineType, GeneratorType
-from typing import Any, Callable, Generic, NamedTuple, Optional, TypeVar, Union
+from typing import Any, Callable, Generic, Optional, TypeVar, Union
 
 from tenure.answers import Payload, Replay
 from tenure.call import Limits
@@ -53,7 +53,8 @@ class Replayed(Generic[T]):
 Outcome = Union[Ran[T], Replayed[T]]
 
 
-class Options(NamedTuple):
+@dataclass(frozen=True)
+class Options:
     """How calls run an action once."""
 
     lease: float
@@ -118,7 +119,7 @@ class Result:
                 TenureError("a forked child returned from its parent's action")
             )
         holding.time.kept = True
-        self._owe(lambda: value)
+        self._owe()
         if holding.ledger is None:
             warn_in_django_transaction(holding.scope)
 
@@ -126,9 +127,10 @@ class Result:
     def _waits_for_less(self) -> bool:
         return isinstance(self._failure, PayloadTooLarge) and not self._is_final
 
-    def _owe(self, make: Callable[[], object], *, retries: bool = True) -> None:
+    def _owe(self, shrink: Callable[[Any], Any] | None = None, *, retries: bool = True) -> None:
         try:
-            self.payload, self._failure = encode(self._options.codec, make()), None
+            value = self.value if shrink is None else shrink(self.value)
+            self.payload, self._failure = encode(self._options.codec, value), None
             self.holding.owe(self.payload)
         except BaseException as error:
             # A codec may raise anything, and an interrupt does not undo the action.
@@ -139,7 +141,7 @@ class Result:
                 return
             if retries:
                 # The value is not at fault. After a second interrupt, the mark stands.
-                self._owe(make, retries=False)
+                self._owe(shrink, retries=False)
             raise
 
     def record(self) -> Call[None]:
@@ -150,9 +152,11 @@ class Result:
             # The keeper has tried first.
             self.payload, self._failure = mark(refusal), refusal
         yield from self._send()
+        if self._failure is None:
+            return
         shrink = self._options.shrink
         if self._waits_for_less and shrink is not None:
-            self._owe(lambda: shrink(self.value))
+            self._owe(shrink)
             yield from self._send()
         failure, token = self._failure, self.holding.time.token
         if self._waits_for_less:
@@ -203,13 +207,6 @@ class Run:
     that it ran. The others wait for its result. A call with another fingerprint asks the cluster.
     """
 
-    holding: Holding | None = None
-    _has_result = False
-    _payload: Payload | None = None
-    _error: TenureError | None = None
-    """The error of the acquire. After any other error, each waiting call tries for itself."""
-    _has_ended = False
-
     def __init__(
         self,
         keeper: Keeper,
@@ -224,7 +221,13 @@ class Run:
         self._attempt = attempt
         self._options = options
         self._began = time.monotonic()
-        self._followers: set[Pause] = set()
+        self._followers: dict[Pause, None] = {}
+        self.holding: Holding | None = None
+        self._has_result = False
+        self._payload: Payload | None = None
+        self._error: TenureError | None = None
+        """The error of the acquire. After any other error, each waiting call tries for itself."""
+        self._has_ended = False
 
     def begin(self) -> Call[Holding | Replayed[Any]]:
         """Gets the lease and starts its heartbeats, or gets the result of an earlier run."""
@@ -259,18 +262,20 @@ class Run:
         attempt = self._attempt or new_attempt()
         command = Acquire(scope, key, options.lease, options.ttl, None, fingerprint, None, attempt)
         limits = options.limits
+        call = hold(
+            self._keeper,
+            command,
+            options.lease,
+            limits._replace(wait=self._wait_left()) if limits.wait else limits,
+            on_error=options.on_error,
+            is_resumable=bool(self._attempt),
+            codec=options.codec,
+        )
+        return self._waiting(call) if limits.wait else call
+
+    def _waiting(self, call: Call[T]) -> Call[T]:
         try:
-            return (
-                yield from hold(
-                    self._keeper,
-                    command,
-                    options.lease,
-                    limits._replace(wait=self._wait_left()) if limits.wait else limits,
-                    on_error=options.on_error,
-                    is_resumable=bool(self._attempt),
-                    codec=options.codec,
-                )
-            )
+            return (yield from call)
         finally:
             self._waited()
 
@@ -300,7 +305,7 @@ class Run:
         """Waits for another call. Returns whether it has ended before the wait was over."""
         while True:
             pause = Pause(0.0)
-            leader._followers.add(pause)
+            leader._followers[pause] = None
             try:
                 if leader._has_ended:
                     return True
@@ -311,7 +316,7 @@ class Run:
                     return False
                 yield pause
             finally:
-                leader._followers.discard(pause)
+                del leader._followers[pause]
 
     def _tell(self) -> None:
         if self._followers:

@@ -51,6 +51,7 @@ from tenure.call import (
     Request,
     conclude_refusal,
     deliver,
+    first_send,
 )
 from tenure.cluster import Cluster
 from tenure.commands import (
@@ -84,26 +85,22 @@ PAYLOAD_BYTES = 1024 * 1024
 """Most bytes of a payload's body."""
 SLACK = 1.0
 """How many seconds the ``not_after_ms`` of an acquire is after the deadline of its call."""
+_OPS: dict[type, tuple[str, Kind]] = {
+    Acquire: ("acquire", Kind.ACQUIRE),
+    Complete: ("complete", Kind.HOLDER),
+    Release: ("release", Kind.HOLDER),
+    Abandon: ("abandon", Kind.HOLDER),
+    Extend: ("extend", Kind.HEARTBEAT),
+}
 
 
 class _Acquiring(Request):
-    """An acquire. It has a deadline in cluster time, so that a delayed send does not take the
-    record after the call has ended."""
-
-    op = "acquire"
-    kind = Kind.ACQUIRE
     members: dict[str, Any]
 
-    def __init__(self, cluster: Cluster, command: Acquire, limits: Limits) -> None:
-        body = command.body()
+    def __init__(self, cluster: Cluster, command: Acquire, body: dict[str, Any]) -> None:
         super().__init__("POST", "/v1/acquire", body, Repeat.NAMED)
-        if command.holder is None:
-            body["holder"] = cluster.holder
         self._clock = cluster.clock
-        dies_ms = self._clock.after(limits.wait + limits.timeout + SLACK)
-        self._is_estimated = command.not_after_ms is None and dies_ms is not None
-        if self._is_estimated:
-            body["not_after_ms"] = dies_ms
+        self._is_estimated = command.not_after_ms is None
 
     def body(self, wait: float) -> dict[str, Any]:
         return {**self.members, "wait_ms": int(wait * 1000)} if wait > 0 else self.members
@@ -144,16 +141,7 @@ def acquire(
     is_bulk: bool = False,
 ) -> Call[AcquireOutcome]:
     """Acquires a record. ``unwanted`` gets a send that is answered after its caller has left."""
-    request = _Acquiring(cluster, command, limits)
-    request.unwanted, request.is_bulk = unwanted, is_bulk
-    try:
-        reply = yield from deliver(request, cluster.route, limits)
-        answer = settle(cluster, command, reply)
-    except OutcomeUnknown as unknown:
-        unknown.attempt = command.attempt
-        raise
-    assert isinstance(answer, (Acquired, Replay, InProgress))
-    return answer
+    return _command(cluster, command, limits, unwanted, is_bulk)
 
 
 def check_size(payload: Payload | None) -> None:
@@ -183,16 +171,43 @@ def extend(cluster: Cluster, command: Extend, limits: Limits) -> Call[Extended]:
     return _command(cluster, command, limits)
 
 
-def _command(cluster: Cluster, command: Command, limits: Limits) -> Call[Any]:
-    """Sends a holder's command. :func:`settle` takes only an answer of its own kind."""
-    body = command.body()
-    op = type(command).__name__.lower()
-    request = Request("POST", f"/v1/{op}", body, Repeat.NAMED)
-    request.op, request.kind = op, Kind.HOLDER
-    if isinstance(command, Extend):
-        request.kind, request.lease = Kind.HEARTBEAT, seconds(command.lease, "lease")
-    reply = yield from deliver(request, cluster.route, limits)
-    return settle(cluster, command, reply)
+def _command(
+    cluster: Cluster,
+    command: Command,
+    limits: Limits,
+    unwanted: Callable[[Send], None] | None = None,
+    is_bulk: bool = False,
+) -> Call[Any]:
+    """Sends a command. :func:`settle` takes only an answer of its own kind."""
+    (op, kind), body, route = _OPS[type(command)], command.body(), cluster.route
+    if type(command) is Acquire:
+        if command.holder is None:
+            body["holder"] = cluster.holder
+        # A delayed send must not take the record after the call has ended.
+        dies_ms = cluster.clock.after(limits.wait + limits.timeout + SLACK)
+        if command.not_after_ms is None and dies_ms is not None:
+            body["not_after_ms"] = dies_ms
+    try:
+        send = first_send(op, kind, body, route, limits)
+        if send is not None:
+            send.unwanted = unwanted
+            send.event = event = yield send
+            if isinstance(event, Response) and event.status == 200:
+                route.heard(event.headers.get("x-tenure-leader"))
+                return settle(cluster, command, Reply(200, event.document(), False, send.sent_at))
+        request = (
+            _Acquiring(cluster, command, body)
+            if isinstance(command, Acquire)
+            else Request("POST", f"/v1/{op}", body, Repeat.NAMED)
+        )
+        request.op, request.kind, request.unwanted, request.is_bulk = op, kind, unwanted, is_bulk
+        if isinstance(command, Extend):
+            request.lease = seconds(command.lease, "lease")
+        return settle(cluster, command, (yield from deliver(request, route, limits, send)))
+    except OutcomeUnknown as unknown:
+        if isinstance(command, Acquire):
+            unknown.attempt = command.attempt
+        raise
 
 
 def _shortest_lease(commands: Sequence[Command]) -> float | None:
@@ -252,7 +267,7 @@ def _settle_part(
                     "the node proposed it, and did not learn whether it committed"
                 )
             return conclude_refusal(body, reply.unsettled)
-        return settle(cluster, command, reply._replace(status=status, body=body))
+        return settle(cluster, command, replace(reply, status=status, body=body))
     except (KeyError, TypeError, AttributeError):
         return OutcomeUnknown("malformed response to this command")
     except OutcomeUnknown as unknown:
@@ -344,8 +359,11 @@ def settle(cluster: Cluster, command: Command, reply: Reply) -> Answer:
         answer = _meaning(command, reply)
     except (KeyError, TypeError, ValueError):
         raise OutcomeUnknown("malformed response to this command") from None
-    if not isinstance(answer, TenureError) and answer.at.slot is not None:
-        cluster.clock.heard(answer.at.now_ms)
+    if not isinstance(answer, TenureError):
+        if answer.at.slot is not None:
+            cluster.clock.heard(answer.at.now_ms)
+        if not reply.unsettled:
+            return answer
     if reply.unsettled and isinstance(command, (Release, Abandon)):
         ended_before = isinstance(answer, LeaseLost) and answer.reason in ("absent", "stolen")
         ended = Released if isinstance(command, Release) else Abandoned
@@ -363,18 +381,17 @@ def _meaning(command: Command, reply: Reply) -> Answer | TenureError:
     command."""
     body = reply.body
     code = body.get("code")
-    if code == "too_late":
-        return TooLate("the command's not_after_ms has passed")
-    if code == "lease_lost" and not isinstance(command, Acquire):
-        return LeaseLost(body["reason"], body["current_token"])
-    if code == "fingerprint_mismatch" and isinstance(command, Acquire):
-        return FingerprintMismatch(body["stored"], body["received"])
-    at = _at(body)
-    if code == "in_progress" and isinstance(command, Acquire):
-        rest = body["fingerprint_differs"], at, body.get("expired", False)
-        return InProgress(body["retry_after_ms"], body["holder"], body["token"], *rest)
-    readers = _READERS[type(command)]
-    return readers[body["outcome"]](command, reply, at)
+    if code is not None:
+        if code == "too_late":
+            return TooLate("the command's not_after_ms has passed")
+        if code == "lease_lost" and not isinstance(command, Acquire):
+            return LeaseLost(body["reason"], body["current_token"])
+        if code == "fingerprint_mismatch" and isinstance(command, Acquire):
+            return FingerprintMismatch(body["stored"], body["received"])
+        if code == "in_progress" and isinstance(command, Acquire):
+            rest = body["fingerprint_differs"], _at(body), body.get("expired", False)
+            return InProgress(body["retry_after_ms"], body["holder"], body["token"], *rest)
+    return _READERS[type(command)][body["outcome"]](command, reply, _at(body))
 
 
 def _acquired(command: Any, reply: Reply, at: At) -> Acquired:

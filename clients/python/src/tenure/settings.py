@@ -172,8 +172,7 @@ def of_call(given: Any, args: tuple[Any, ...], kwargs: dict[str, Any]) -> Any:
     return given(*args, **kwargs) if callable(given) else given
 
 
-def fixed(given: Any, name: str) -> Any:
-    """The value of an option. It must not be a function, because there are no arguments for it."""
-    if callable(given):
-        raise InvalidArgument("a function of arguments is for the decorator", name)
-    return given
+def only_for_decorator(**options: object) -> InvalidArgument:
+    """The error for an option that is a function, in a call that has no arguments for it."""
+    name = next(name for name, given in options.items() if callable(given))
+    return InvalidArgument("a function of arguments is for the decorator", name)

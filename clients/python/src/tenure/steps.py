@@ -68,22 +68,6 @@ Event = Union[Response, bytes, NoAnswer, Returned]
 class Send:
     """Send this to ``address``, and wait for the answer for at most ``budget`` seconds."""
 
-    op: str | None = None
-    """The name of the command in a batch, if it may be part of one."""
-    trace: str | None = None
-    is_near = False
-    """Whether it goes to the node of the client's region."""
-    queues = False
-    """Whether ``deadline`` moves while the client itself holds this send up."""
-    sent_at = 0.0
-    """:func:`tenure.clock.now` before the first byte was written."""
-    unwanted: Callable[[Send], None] | None = None
-    """Called with the answered send if its caller has left."""
-    event: Event | None = None
-    ended_at = math.inf
-    wake: Callable[[], object] | None = None
-    """Called when ``event`` is set."""
-
     def __init__(
         self,
         kind: Kind,
@@ -105,6 +89,21 @@ class Send:
         """How long it may stay in a queue. The budget begins anew when it leaves the queue."""
         self.deadline = self.until if deadline is None else deadline
         """The end of its call."""
+        self.op: str | None = None
+        """The name of the command in a batch, if it may be part of one."""
+        self.trace: str | None = None
+        self.is_near = False
+        """Whether it goes to the node of the client's region."""
+        self.queues = False
+        """Whether ``deadline`` moves while the client itself holds this send up."""
+        self.sent_at = 0.0
+        """:func:`tenure.clock.now` before the first byte was written."""
+        self.unwanted: Callable[[Send], None] | None = None
+        """Called with the answered send if its caller has left."""
+        self.event: Event | None = None
+        self.ended_at = math.inf
+        self.wake: Callable[[], object] | None = None
+        """Called when ``event`` is set."""
 
 
 class Pause:

@@ -8,6 +8,7 @@ from __future__ import annotations
 import builtins
 import functools
 from collections.abc import AsyncIterator, Awaitable, Coroutine, Iterable, Sequence
+from dataclasses import replace
 from typing import TYPE_CHECKING, Any, Callable, Literal, TypeVar, overload
 
 from tenure import operations
@@ -46,7 +47,7 @@ from tenure.ending import Ending
 from tenure.errors import AlreadyComplete, TenureError
 from tenure.many import Entry, Many, Outcomes, Results
 from tenure.once import Name, Options, Outcome, Ran, Replayed, Run, refuse_unstarted, why
-from tenure.settings import Keyed, Settings, Text, fixed, of_call
+from tenure.settings import Keyed, Settings, Text, of_call, only_for_decorator
 from tenure.tasks.connections import Connections
 from tenure.tasks.lease import AsyncLease, Entering, act
 
@@ -391,15 +392,16 @@ class AsyncClient(Settings):
         if fn is not None:
             chosen = self._codec(codec, returns, fn)
             options = self._options(lease, ttl, wait, timeout, on_error, chosen, shrink)
-            name = (scope, key_text(fixed(key, "key")), fixed(fingerprint, "fingerprint"))
-            return self._once(name, fixed(attempt, "attempt"), fn, options)
+            if callable(key) or callable(fingerprint) or callable(attempt):
+                raise only_for_decorator(key=key, fingerprint=fingerprint, attempt=attempt)
+            return self._once((scope, key_text(key), fingerprint), attempt, fn, options)
         checked = self._options(lease, ttl, wait, timeout, on_error, codec, shrink)
 
         def decorate(action: Callable[..., Awaitable[Any]]) -> Callable[..., Any]:
             # An annotation may name a class that is defined after the function.
             @functools.cache
             def options() -> Options:
-                return checked._replace(codec=self._codec(codec, returns, action))
+                return replace(checked, codec=self._codec(codec, returns, action))
 
             @functools.wraps(action)
             async def run(*args: Any, **kwargs: Any) -> Any:

@@ -6,7 +6,6 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import contextvars
-import itertools
 import math
 import os
 import socket
@@ -14,6 +13,7 @@ import ssl
 import time
 from collections.abc import Coroutine, Iterator
 from functools import partial
+from types import MethodType
 from typing import Any, Callable, TypeVar, cast
 
 from tenure import handshake
@@ -198,25 +198,18 @@ class Connections:
         try:
             while True:
                 step = call.send(event)
-                if isinstance(step, Pause):
+                if not isinstance(step, Send):
                     event = None
-                    await self._pause(step)
+                    await (self._pause(step) if isinstance(step, Pause) else self._stream(step))
                     continue
-                sends = [step] if isinstance(step, Send) else []
                 try:
-                    if isinstance(step, Send):
-                        self._enter(sends)
-                    else:
-                        self._stream(step, sends)
-                    for send in sends:
-                        if send.event is None:
-                            woken = self._loop.create_future()
-                            send.wake = partial(resolve_future, woken)
-                            await woken
+                    self._enter(step, is_lone=True)
+                    if step.event is None:
+                        await self._answer(step)
                 except BaseException:
-                    self._leave(sends)
+                    self._leave([step])
                     raise
-                event = sends[0].event
+                event = step.event
         except StopIteration as done:
             value: T = done.value
             return value
@@ -233,26 +226,37 @@ class Connections:
             timer.cancel()
             pause.wake = None
 
-    def _enter(self, sends: list[Send]) -> None:
-        for send in sends:
-            lane = self._lanes.enter(send)
-            if send.until < self._sweep_at:
-                self._watch(send.until)
-        if self._is_flushing:
-            return
-        if self._is_alone and not self._requests and len(sends) == 1:
-            self._dispatch(lane)
-        else:
-            self._flush_soon()
+    def _answer(self, send: Send) -> asyncio.Future[None]:
+        woken = self._loop.create_future()
+        # A partial would be three objects for the garbage collector.
+        send.wake = MethodType(resolve_future, woken)
+        return woken
 
-    def _stream(self, made: Iterator[Send], sends: list[Send]) -> None:
-        """Adds to ``sends``. A full batch leaves at once, so the node works while the next one is
-        made."""
-        while batch := list(itertools.islice(made, BATCH_COMMANDS)):
-            sends += batch
-            self._enter(batch)
-            if len(batch) == BATCH_COMMANDS:
-                self._dispatch(self._lanes.of(batch[0]))
+    def _enter(self, send: Send, is_lone: bool) -> None:
+        lane = self._lanes.enter(send)
+        if send.until < self._sweep_at:
+            self._watch(send.until)
+        if not self._is_flushing:
+            if is_lone and self._is_alone and not self._requests:
+                self._dispatch(lane)
+            else:
+                self._flush_soon()
+        elif len(lane.queue) == BATCH_COMMANDS:
+            # A full batch leaves at once, so the node works while the next one is made.
+            self._dispatch(lane)
+
+    async def _stream(self, made: Iterator[Send]) -> None:
+        sends: list[Send] = []
+        try:
+            for send in made:
+                sends.append(send)
+                self._enter(send, is_lone=False)
+            for send in sends:
+                if send.event is None:
+                    await self._answer(send)
+        except BaseException:
+            self._leave(sends)
+            raise
 
     def _leave(self, sends: list[Send]) -> None:
         if self._loop.is_closed():

@@ -160,5 +160,7 @@ async def act(leases: tuple[Held, ...], action: Callable[[], Any]) -> Any:
         return await value if inspect.isawaitable(value) else value
     finally:
         # A coroutine that is being destroyed runs in another context.
-        with contextlib.suppress(ValueError):
+        try:  # noqa: SIM105 - a context manager costs more than the rest of this function
             current.reset(outer)
+        except ValueError:
+            pass
