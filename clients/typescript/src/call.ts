@@ -102,7 +102,7 @@ export function isDecided(status: number, body: Body): boolean {
 
 /** Sends a request, with retries, until an answer settles the call or the deadline passes. */
 export function deliver(call: Call, cluster: Cluster, limits: Limits): Promise<Reply> {
-  return new Delivery(call, cluster, limits).run();
+  return new Delivery(call, cluster, limits).start();
 }
 
 class Delivery implements Send {
@@ -144,10 +144,27 @@ class Delivery implements Send {
     this.#mustWait = call.command === undefined;
   }
 
-  async run(): Promise<Reply> {
+  /** Most calls end with their first send. They are spared the large frame of the loop. */
+  start(): Promise<Reply> {
+    const { near, route } = this.#cluster;
+    if (near !== undefined || this.#mustWait || route.restMs(route.pick()) > 0) {
+      return this.#run();
+    }
+    return this.#prepare(0)
+      .send(this)
+      .then((sent) => {
+        const { event, sentAt } = sent;
+        return event.kind === "answered" && event.status === 200
+          ? { status: 200, body: event.body, unsettled: false, sentAt }
+          : this.#run(sent);
+      });
+  }
+
+  /** `first` is what became of the first send, if that was made already. */
+  async #run(first?: Sent): Promise<Reply> {
     const { route, triage } = this.#cluster;
     const region = this.#call.ofOperator === true ? undefined : this.#cluster.near;
-    const { timeoutMs, signal } = this.#limits;
+    const { timeoutMs, signal, waitMs } = this.#limits;
     const { command, leaseMs } = this.#call;
     const nearMs = Math.min(timeoutMs / 2, (leaseMs ?? Infinity) / NEAR_PART);
     const nearUntil = leaseMs === undefined ? Infinity : performance.now() + nearMs;
@@ -166,12 +183,13 @@ class Delivery implements Send {
     }
     for (;;) {
       this.to = this.#isRetry ? undefined : near;
-      let restMs = this.to === undefined ? route.restMs(route.pick()) : 0;
+      let restMs = this.to === undefined && first === undefined ? route.restMs(route.pick()) : 0;
       if (restMs === 0) {
-        const waitLeftMs = this.#limits.waitMs && Math.max(0, this.#waitsUntil - performance.now());
+        const waitLeftMs = first ? waitMs : Math.max(0, this.#waitsUntil - performance.now());
         const reserveMs = this.to === undefined ? 0 : Math.max(0, this.deadline - nearUntil);
         this.deadline -= reserveMs;
-        const sent = await this.#prepare(waitLeftMs).send(this);
+        const sent = first ?? (await this.#prepare(waitLeftMs).send(this));
+        first = undefined;
         this.deadline += reserveMs;
         const { address, event, sentAt } = sent;
         if (event.kind === "failed") {

@@ -20,7 +20,7 @@ import { AlreadyComplete, type TenureError } from "./errors.js";
 import { Lease } from "./lease.js";
 import { Many, type ManyOptions, type ManyOutcome } from "./many.js";
 import * as operations from "./operations.js";
-import { Queue } from "./queue.js";
+import { Queue, Queues } from "./queue.js";
 import {
   type AcquireOptions,
   type LeaseOptions,
@@ -41,7 +41,7 @@ import { attend } from "./timers.js";
 export class Client implements AsyncDisposable {
   readonly #cluster: Cluster;
   readonly #codec: Codec;
-  readonly #queues = new Map<string, Queue>();
+  readonly #queues = new Queues();
 
   constructor(endpoints?: string | readonly string[], options: ClientOptions = {}) {
     this.#cluster = openCluster(endpoints, options);
@@ -69,12 +69,14 @@ export class Client implements AsyncDisposable {
   ): Promise<Outcome<T>> {
     const run = new Run<T>(this.#cluster, this.#codec, scope, key, options);
     const name = run.name();
+    let leads = true;
     for (let queue = this.#queues.get(name); queue; queue = this.#queues.get(name)) {
       if (!(await queue.follow(run))) {
         // The other call's action may hang, and may have run elsewhere since. So ask the cluster.
         // With the same attempt, it would give this call the other one's lease.
         run.attempt = run.attempt === queue.attempt ? newAttempt() : run.attempt;
-        return lead(new Queue(run.attempt), run, fn);
+        leads = false;
+        break;
       }
       const shared = queue.result(run);
       if (shared !== undefined) {
@@ -83,14 +85,26 @@ export class Client implements AsyncDisposable {
       }
     }
     const led = new Queue(run.attempt);
-    this.#queues.set(name, led);
+    if (leads) {
+      this.#queues.set(name, led);
+    }
     try {
-      return await lead(led, run, fn);
+      const held = await run.hold();
+      if (!(held instanceof Lease)) {
+        led.share(held.payload);
+        return run.replay(held.payload);
+      }
+      led.acquired();
+      const value = await perform(held, fn, run.signal);
+      led.share(await run.record(held, value, "later"));
+      return { outcome: "ran", value };
     } catch (error) {
       led.fail(error);
       throw error;
     } finally {
-      this.#queues.delete(name);
+      if (leads) {
+        this.#queues.delete(name);
+      }
       led.end();
     }
   }
@@ -304,21 +318,4 @@ export class Client implements AsyncDisposable {
   get cluster(): Cluster {
     return this.#cluster;
   }
-}
-
-/** The call of `once` that asks the cluster. */
-async function lead<T>(
-  queue: Queue,
-  run: Run<T>,
-  fn: (lease: Lease) => T | Promise<T>,
-): Promise<Outcome<T>> {
-  const held = await run.hold();
-  if (!(held instanceof Lease)) {
-    queue.share(held.payload);
-    return run.replay(held.payload);
-  }
-  queue.acquired();
-  const value = await perform(held, fn, run.signal);
-  queue.share(await run.record(held, value, "later"));
-  return { outcome: "ran", value };
 }

@@ -299,10 +299,12 @@ export class Lease implements AsyncDisposable {
     }
     const recording: Promise<Completed> = this.#complete(command, limits).then(
       (completed) => {
+        this.#cluster.recordings.sent();
         this.#stopRecording(recording);
         return completed;
       },
       (error: unknown) => {
+        this.#cluster.recordings.sent();
         const goesOn = this.#mark === undefined || this.#hasEnded;
         if (this.#recording === recording && goesOn && !this.#beats.deadline.concluded) {
           this.#goOn(command, until);
@@ -312,7 +314,7 @@ export class Lease implements AsyncDisposable {
       },
     );
     this.#recording = recording;
-    this.#cluster.recordings.add({ done: recording });
+    this.#cluster.recordings.sending();
     return recording;
   }
 

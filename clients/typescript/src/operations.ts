@@ -79,7 +79,7 @@ export type Attempt = Omit<Acquire, "notAfterMs"> & {
  * Acquires a record. Each send has a deadline in cluster time, so that a delayed one does not take
  * the record after the call has ended.
  */
-export async function acquire(
+export function acquire(
   cluster: Cluster,
   command: Attempt,
   limits: Limits,
@@ -114,12 +114,16 @@ export async function acquire(
     repeat: "named",
     goesOn,
   };
-  try {
-    const reply = await deliver(call, cluster, limits);
-    return { answer: settle(cluster, command, reply) as AcquireOutcome, sentAt: reply.sentAt };
-  } catch (error) {
+  const fail = (error: unknown): never => {
     throw error instanceof OutcomeUnknown ? error.of(command.attempt) : error;
-  }
+  };
+  return deliver(call, cluster, limits).then((reply) => {
+    try {
+      return { answer: settle(cluster, command, reply) as AcquireOutcome, sentAt: reply.sentAt };
+    } catch (error) {
+      return fail(error);
+    }
+  }, fail);
 }
 
 /**
@@ -130,21 +134,34 @@ export async function acquire(
  *
  * A grant that is on its way at an abort is still returned, so that the caller can end its lease.
  */
-export async function hold(
+export function hold(
   cluster: Cluster,
   command: Attempt & { readonly leaseMs: number },
   limits: Limits,
 ): Promise<Timed<Acquired | Replay>> {
-  const { attempt, key, leaseMs, scope } = command;
-  const acquired = await acquire(cluster, command, limits, true);
-  const { answer } = acquired;
-  if (answer.outcome === "in_progress") {
-    const { expired, fingerprintDiffers, holder, retryAfterMs, token } = answer;
-    throw new AlreadyInProgress(retryAfterMs, holder, token, fingerprintDiffers, expired);
-  }
-  let { sentAt } = acquired;
+  return acquire(cluster, command, limits, true).then(({ answer, sentAt }) => {
+    if (answer.outcome === "in_progress") {
+      const { expired, fingerprintDiffers, holder, retryAfterMs, token } = answer;
+      throw new AlreadyInProgress(retryAfterMs, holder, token, fingerprintDiffers, expired);
+    }
+    return answer.outcome === "acquired" && isBeatDue(sentAt, command.leaseMs)
+      ? refresh(cluster, command, limits, { answer, sentAt })
+      : { answer, sentAt };
+  });
+}
+
+function isBeatDue(sentAt: number, leaseMs: number): boolean {
+  return now() >= sentAt + leaseMs / HEARTBEATS;
+}
+
+async function refresh(
+  cluster: Cluster,
+  { attempt, key, leaseMs, scope }: Attempt & { readonly leaseMs: number },
+  limits: Limits,
+  { answer, sentAt }: Timed<Acquired>,
+): Promise<Timed<Acquired | Replay>> {
   const ends = performance.now() + limits.timeoutMs;
-  while (answer.outcome === "acquired" && now() >= sentAt + leaseMs / HEARTBEATS) {
+  while (isBeatDue(sentAt, leaseMs)) {
     const timeoutMs = ends - performance.now();
     const sendTimeoutMs = Math.min(limits.sendTimeoutMs, leaseMs / HEARTBEATS);
     const left = { timeoutMs, sendTimeoutMs, waitMs: 0 };
@@ -169,7 +186,7 @@ export async function complete(
   limits: Limits,
 ): Promise<Completed> {
   checkSize(command);
-  return (await send(cluster, command, limits)).answer as Completed;
+  return settle(cluster, command, await send(cluster, command, limits)) as Completed;
 }
 
 /** Refuses a payload over the limit. A node would do the same. */
@@ -186,7 +203,7 @@ export async function release(
   command: Release,
   limits: Limits,
 ): Promise<Released> {
-  return (await send(cluster, command, limits)).answer as Released;
+  return settle(cluster, command, await send(cluster, command, limits)) as Released;
 }
 
 /** Ends a lease, and leaves the record as if its holder had died. */
@@ -195,7 +212,7 @@ export async function abandon(
   command: Abandon,
   limits: Limits,
 ): Promise<Abandoned> {
-  return (await send(cluster, command, limits)).answer as Abandoned;
+  return settle(cluster, command, await send(cluster, command, limits)) as Abandoned;
 }
 
 /** Extends a lease. This is the holder's heartbeat. */
@@ -204,10 +221,11 @@ export async function extend(
   command: Extend,
   limits: Limits,
 ): Promise<Timed<Extended>> {
-  return (await send(cluster, command, limits)) as Timed<Extended>;
+  const reply = await send(cluster, command, limits);
+  return { answer: settle(cluster, command, reply) as Extended, sentAt: reply.sentAt };
 }
 
-async function send(cluster: Cluster, command: Command, limits: Limits): Promise<Timed<Answer>> {
+function send(cluster: Cluster, command: Command, limits: Limits): Promise<Reply> {
   const isLarge = command.do === "complete" && (command.payload?.body.length ?? 0) > SHARED_BYTES;
   const call: Call = {
     method: "POST",
@@ -218,8 +236,7 @@ async function send(cluster: Cluster, command: Command, limits: Limits): Promise
     leaseMs: command.do === "extend" ? shortestLeaseMs([command]) : undefined,
     repeat: "named",
   };
-  const reply = await deliver(call, cluster, limits);
-  return { answer: settle(cluster, command, reply), sentAt: reply.sentAt };
+  return deliver(call, cluster, limits);
 }
 
 /** Of the extends. One that is no number counts as 0: it is refused later, and must set no timer. */

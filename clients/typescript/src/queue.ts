@@ -9,6 +9,8 @@ import { within } from "./timers.js";
  * call of this process acquires the record. The answer may be for both.
  */
 const SHARE_PART = 10;
+/** Fewest calls that end between two copies of the map of {@link Queues}. */
+const RENEW_AFTER = 256;
 
 /** How long a call may wait, as {@link Queue} needs it. */
 export interface Patience {
@@ -97,5 +99,28 @@ export class Queue {
   #wake(): void {
     this.#move?.();
     this.#moved = undefined;
+  }
+}
+
+/** The queues of a client, by name. */
+export class Queues {
+  #all = new Map<string, Queue>();
+  #ended = 0;
+
+  get(name: string): Queue | undefined {
+    return this.#all.get(name);
+  }
+
+  set(name: string, queue: Queue): void {
+    this.#all.set(name, queue);
+  }
+
+  delete(name: string): void {
+    this.#all.delete(name);
+    // In V8, the discarded tables of an old map keep their entries until a full collection.
+    if (++this.#ended > RENEW_AFTER + this.#all.size) {
+      this.#all = new Map(this.#all);
+      this.#ended = 0;
+    }
   }
 }

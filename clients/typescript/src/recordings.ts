@@ -16,6 +16,21 @@ export interface Recording {
 
 export class Recordings {
   readonly #running = new Map<Recording, number | undefined>();
+  /** The completes that are on their way. Each action has one, so they are only counted. */
+  #sending = 0;
+  readonly #onSent: (() => void)[] = [];
+
+  /** Makes {@link finish} wait for a complete, until {@link sent} is called. */
+  sending(): void {
+    this.#sending += 1;
+  }
+
+  sent(): void {
+    this.#sending -= 1;
+    while (this.#sending === 0 && this.#onSent.length > 0) {
+      this.#onSent.pop()?.();
+    }
+  }
 
   /** Makes {@link finish} wait for a recording. `token` is that of its lease. */
   add(recording: Recording, token?: number): void {
@@ -49,14 +64,17 @@ export class Recordings {
   /** Waits for all recordings, and gives up the rest after `timeoutMs`. Returns how many that were. */
   async finish(timeoutMs: number): Promise<number> {
     const end = performance.now() + timeoutMs;
-    while (this.#running.size > 0 && performance.now() < end) {
+    while (this.#running.size + this.#sending > 0 && performance.now() < end) {
       const all = [...this.#running.keys()].map((recording) => {
         recording.hurry?.();
         return recording.done;
       });
+      if (this.#sending > 0) {
+        all.push(new Promise<void>((resolve) => this.#onSent.push(resolve)));
+      }
       await within<unknown>(Promise.allSettled(all), end - performance.now(), undefined);
     }
     this.#running.forEach((_, recording) => recording.stop?.());
-    return this.#running.size;
+    return this.#running.size + this.#sending;
   }
 }

@@ -98,7 +98,11 @@ export class Run<T> implements Patience {
   /** Acquires the record. After an abort, a lease that is granted all the same is ended. */
   hold(): Promise<Lease | Replay> {
     const { signal } = this;
-    const holding = this.#hold();
+    const starting = this.#cluster.heartbeatThread?.startFor(this.#leaseMs);
+    const holding =
+      starting === undefined
+        ? this.#hold()
+        : within(starting, this.timeoutMs / 2, undefined, signal).then(() => this.#hold());
     if (signal === undefined) {
       return holding;
     }
@@ -111,7 +115,7 @@ export class Run<T> implements Patience {
     });
   }
 
-  async #hold(): Promise<Lease | Replay> {
+  #hold(): Promise<Lease | Replay> {
     const { attempt, signal, timeoutMs } = this;
     const cluster = this.#cluster;
     const scope = this.#scope;
@@ -119,31 +123,27 @@ export class Run<T> implements Patience {
     const leaseMs = this.#leaseMs;
     const { holder, sendTimeoutMs } = cluster;
     const { fingerprint, onError, ttlMs } = this.#options;
-    const starting = cluster.heartbeatThread?.startFor(leaseMs);
-    if (starting !== undefined) {
-      await within(starting, timeoutMs / 2, undefined, signal);
-    }
     const holding = hold(
       cluster,
       { do: "acquire", scope, key, leaseMs, ttlMs, fingerprint, attempt, holder },
       { timeoutMs, sendTimeoutMs, waitMs: waitLeftMs(this), signal },
     );
-    const { answer, sentAt } = await (this.waitMs > 0
-      ? holding.finally(this.waited.bind(this))
-      : holding);
-    return answer.outcome === "replay"
-      ? answer
-      : new Lease(cluster, {
-          scope,
-          key,
-          leaseMs,
-          acquired: answer,
-          sentAt,
-          fingerprint,
-          codec: this.#codec,
-          onError,
-          signal,
-        });
+    const held = this.waitMs > 0 ? holding.finally(this.waited.bind(this)) : holding;
+    return held.then(({ answer, sentAt }) =>
+      answer.outcome === "replay"
+        ? answer
+        : new Lease(cluster, {
+            scope,
+            key,
+            leaseMs,
+            acquired: answer,
+            sentAt,
+            fingerprint,
+            codec: this.#codec,
+            onError,
+            signal,
+          }),
+    );
   }
 
   /** Tells the observer that the wait is over. */

@@ -139,6 +139,23 @@ test("a node that is late with its first answer costs one call a retry, not a wh
   assert.equal(sent.at(-1)?.event.kind, "answered");
 });
 
+test("commands that share a timer keep their own deadlines", async () => {
+  const [node, slow] = [new Node(), latch()];
+  const client = node.client();
+  await client.extend("s", "k", 7, 1000);
+  node.answers["/v1/complete"] = () => slow.opened.then(() => respond(200, COMPLETED));
+  const complete = (timeoutMs: number) => client.complete("s", timeoutMs, 7, null, { timeoutMs });
+  const [first, short, longer, last] = [
+    complete(60_000),
+    complete(200),
+    complete(400),
+    complete(50_000),
+  ];
+  await Promise.all([assert.rejects(short), assert.rejects(longer)]);
+  slow.open();
+  assert.deepEqual(await names([first, last]), [COMPLETED.outcome, COMPLETED.outcome]);
+});
+
 test("neither large nor slow completes hold up heartbeats", async () => {
   const [node, slow] = [new Node(), latch()];
   const client = node.client();

@@ -87,6 +87,7 @@ class Ticket {
   end(): this {
     this.isOver = true;
     this.timer?.cancel();
+    this.timer = undefined;
     this.listener?.cancel();
     return this;
   }
@@ -100,6 +101,40 @@ class Ticket {
   }
 }
 
+/** One timer for sends that have gathered together. It stops when each of them has cancelled it. */
+class SharedTimer implements Timer {
+  readonly #tickets: Ticket[] = [];
+  readonly #at: number;
+  readonly #timer: Timer;
+  #open = 0;
+
+  constructor(first: Ticket, ms: number, look: (ticket: Ticket) => void) {
+    this.#at = first.since + ms;
+    this.#timer = later(() => {
+      this.#open = 0;
+      this.#tickets.filter(({ isOver }) => !isOver).forEach(look);
+    }, ms);
+    this.add(first);
+  }
+
+  /** Whether it still runs, has room, and fires no later than `at`. */
+  serves(at: number): boolean {
+    return this.#open > 0 && this.#tickets.length < BATCH_COMMANDS && this.#at <= at;
+  }
+
+  add(ticket: Ticket): void {
+    ticket.timer = this;
+    this.#tickets.push(ticket);
+    this.#open += 1;
+  }
+
+  cancel(): void {
+    if (--this.#open === 0) {
+      this.#timer.cancel();
+    }
+  }
+}
+
 export class Lane {
   readonly #route: Route;
   readonly #http: Http;
@@ -108,6 +143,8 @@ export class Lane {
   #last: Ticket | undefined;
   /** It shrinks when a gateway refuses a batch for its size. */
   #batchCharacters = BATCH_CHARACTERS;
+  /** The timer of the latest send, until a request leaves. */
+  #gathering: SharedTimer | undefined;
   #queued = 0;
   #flying = 0;
   #isScheduled = false;
@@ -148,7 +185,7 @@ export class Lane {
             ticket.giveUp().reject(signal.reason);
           }
         });
-      this.#expire(ticket, Math.min(send.budgetMs, send.deadline - ticket.since));
+      this.#watch(ticket, Math.min(send.budgetMs, send.deadline - ticket.since));
       const isNext = this.#last === undefined && this.#flying < this.#connections;
       if (this.#last === undefined) {
         this.#first = ticket;
@@ -166,19 +203,29 @@ export class Lane {
   }
 
   /** The timer is set no later than a trip could time out, so that the send need not move it. */
-  #expire(ticket: Ticket, ms: number): void {
-    ticket.timer = later(() => {
-      const { trip } = ticket;
-      const leftMs =
-        trip === undefined ? this.#leftMs(ticket) : ticket.expiresAt - performance.now();
-      if (leftMs > 0) {
-        this.#expire(ticket, Math.min(leftMs, Math.max(1, ticket.send.budgetMs)));
-        return;
-      }
-      const address = trip?.address ?? ticket.send.to ?? this.#route.pick();
-      const event = trip === undefined ? LATE : TIMED_OUT;
-      ticket.giveUp().resolve({ event, address, sentAt: 0, of: "request" });
-    }, ms);
+  #watch(ticket: Ticket, ms: number): void {
+    // One that goes alone may be large or slow, and would keep the others in memory.
+    if (ticket.send.command === undefined) {
+      ticket.timer = later(this.#expire.bind(this, ticket), ms);
+    } else if (this.#gathering?.serves(ticket.since + ms) === true) {
+      this.#gathering.add(ticket);
+    } else {
+      this.#gathering = new SharedTimer(ticket, ms, this.#expire.bind(this));
+    }
+  }
+
+  /** Ends a send whose time is over, or looks at it again later. */
+  #expire(ticket: Ticket): void {
+    const { send, trip } = ticket;
+    const leftMs = trip === undefined ? this.#leftMs(ticket) : ticket.expiresAt - performance.now();
+    if (leftMs > 0) {
+      const ms = Math.min(leftMs, Math.max(1, send.budgetMs));
+      ticket.timer = later(this.#expire.bind(this, ticket), ms);
+      return;
+    }
+    const address = trip?.address ?? send.to ?? this.#route.pick();
+    const event = trip === undefined ? LATE : TIMED_OUT;
+    ticket.giveUp().resolve({ event, address, sentAt: 0, of: "request" });
   }
 
   /** The time until the deadline of a send in the queue. */
@@ -257,6 +304,7 @@ export class Lane {
 
   /** Sends the first of the queue, with as many of the next as may share its request. */
   #start(address: Address, { command, to }: Send): void {
+    this.#gathering = undefined;
     const tickets: Ticket[] = [];
     const time = performance.now();
     let [body, commands, longestMs] = [undefined as string | undefined, "", 0];
