@@ -20,7 +20,7 @@
 //! 4. **Decide.** `router::decide` hands it to `leader`, which reads the record. If the command would
 //!    change nothing, a read index is enough to answer it. If not, `propose` puts all queued commands
 //!    into one entry, stamps it with the time of `cluster_time`, and gives it to openraft. openraft
-//!    replicates it from `raft::send` on the leader to `listeners::receive` on the followers.
+//!    replicates it from `raft::send` on the leader to `raft::receive` on the followers.
 //! 5. **Answer.** Once the entry is committed and applied, `router::answer` counts the answer. An HTTP
 //!    request waits in a future. A command from a frame waits in a table (`listeners::pending`) and
 //!    needs no task, if the router says that this node decides it at once.
@@ -50,7 +50,7 @@
 //! - **N1, N2** (`raft::send`): which votes and acknowledgements count.
 //! - **B1..B6** (`request::budget`): memory of requests and answers, and which are refused first.
 //! - **O1, O2** (`listeners::outbox`): answers that a client does not read, and their order.
-//! - **V1..V4** (`listeners::receive`): which messages of another node are accepted, and when.
+//! - **V1..V4** (`raft::receive`): which messages of another node are accepted, and when.
 //! - **C1..C8** (`listeners::slots`): which connections a port keeps when it has too many.
 //! - **K1..K10** (`security`, `leader::authorize`, `leader::first_admin`, `router::logins`,
 //!   `listeners::intake`, `router::lost_admin`): which connections are encrypted, and what their

@@ -1,4 +1,4 @@
-//! Raft between nodes: its messages, who may exchange them, how they are sent, and which node leads.
+//! Raft between nodes: its messages, who may exchange them, how they travel, and which node leads.
 
 pub(crate) mod addresses;
 pub(crate) mod connection;
@@ -8,6 +8,7 @@ pub(crate) mod envelope;
 pub(crate) mod guards;
 pub(crate) mod identity;
 pub mod messages;
+pub(crate) mod receive;
 pub(crate) mod roles;
 pub(crate) mod send;
 pub(crate) mod sites;

@@ -16,11 +16,11 @@ use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
 use crate::listeners::client::{self, Session};
-use crate::listeners::receive::{self, PeerService};
 use crate::listeners::slots::{self, Port, Slot, Slots};
 use crate::listeners::socket;
 use crate::membership::copies;
 use crate::raft::identity::Identity;
+use crate::raft::receive::{self, PeerService};
 use crate::request::origin::{Authority, Origin, Reach};
 use crate::router::Router;
 use crate::router::logins::{Login, Logins};

@@ -24,7 +24,7 @@ use crate::leader::read_index::ReadIndex;
 use crate::listeners::app::App;
 use crate::listeners::backups::Backups;
 use crate::listeners::history::Recorder;
-use crate::listeners::receive::PeerService;
+use crate::listeners::peers::PeerHost;
 use crate::listeners::routes::Routes;
 use crate::listeners::scrub::Scrubs;
 use crate::local_replay::bound::Bound;
@@ -35,6 +35,7 @@ use crate::observe::spans::Tracing;
 use crate::raft::addresses::Addresses;
 use crate::raft::elections::Elections;
 use crate::raft::identity::Identity;
+use crate::raft::receive::PeerService;
 use crate::raft::roles::{Follow, HeardLeader, Roles};
 use crate::raft::send::{Network, PeerDialler};
 use crate::raft::sites::Site;
@@ -253,12 +254,11 @@ impl Core {
         measured: &Arc<Measured>,
         heard: watch::Sender<HeardLeader>,
     ) -> PeerService {
+        let (board, measured) = (Arc::clone(&self.board), Arc::clone(measured));
         PeerService {
-            measured: Arc::clone(measured),
             reporter: Arc::clone(&app.reporter),
-            board: Arc::clone(&self.board),
             resumable: Arc::default(),
-            routes: Routes::new(app),
+            host: Arc::new(PeerHost { board, measured, routes: Routes::new(app) }),
             raft: self.raft.clone(),
             state: self.state.clone(),
             time: Arc::clone(&self.time),

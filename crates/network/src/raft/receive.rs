@@ -13,11 +13,13 @@
 //!   again. Only a snapshot that has fully arrived is installed to the end.
 
 use std::collections::VecDeque;
+use std::fmt::Debug;
 use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use futures_util::future::BoxFuture;
 use futures_util::{FutureExt, StreamExt, stream};
 use openraft::alias::SnapshotOf;
 use parking_lot::Mutex;
@@ -29,11 +31,9 @@ use tokio::io::AsyncWriteExt;
 use tokio::sync::{Semaphore, mpsc, watch};
 use tokio::time::{Instant, timeout};
 
-use crate::autopilot::board::Board;
+use crate::health::{Report, Verdict};
 use crate::leader::cluster_time::{Heard, LeaderTime};
 use crate::leader::propose::Proposer;
-use crate::listeners::relay;
-use crate::listeners::routes::Routes;
 use crate::raft::envelope::{self, Relayed, Request, Response};
 use crate::raft::guards;
 use crate::raft::identity::Identity;
@@ -41,7 +41,6 @@ use crate::raft::messages::{self, Append, PeerAnswer, PeerFrame, PeerMessage};
 use crate::raft::roles::HeardLeader;
 use crate::raft::snapshot::receive::{Download, Resumable};
 use crate::raft::vitals::Reporter;
-use crate::regions::probes::Measured;
 
 /// Appends of one stream that are read before Raft takes them.
 const READ_AHEAD: usize = 64;
@@ -92,6 +91,21 @@ async fn next_frame(frames: &mut Frames<ReadHalf>, replies: &Replies) -> io::Res
     }
 }
 
+/// The layers above Raft, which share its connections.
+pub(crate) trait Host: Debug + Send + Sync {
+    /// This node's health. A leader that asks for it sends its verdict along.
+    fn report(&self, verdict: Option<Verdict>) -> Report;
+    /// Whether the leader of this term has resigned.
+    fn is_dismissed(&self, term: u64) -> bool;
+    fn first_attempts(&self, node_id: u64) -> u64;
+    /// Answers an HTTP request that another member has passed on.
+    fn relay<'a>(
+        &'a self,
+        relayed: &'a Relayed,
+        write: &'a mut WriteHalf,
+    ) -> BoxFuture<'a, io::Result<()>>;
+}
+
 /// Handles the messages of peers.
 #[derive(Debug, Clone)]
 pub(crate) struct PeerService {
@@ -100,11 +114,9 @@ pub(crate) struct PeerService {
     pub(crate) time: Arc<LeaderTime>,
     pub(crate) identity: Arc<Identity>,
     pub(crate) proposer: Proposer,
-    pub(crate) measured: Arc<Measured>,
     pub(crate) reporter: Arc<Reporter>,
-    pub(crate) board: Arc<Board>,
     pub(crate) resumable: Arc<Resumable>,
-    pub(crate) routes: Routes,
+    pub(crate) host: Arc<dyn Host>,
     /// How long a leader waits for the next answer of a stream.
     pub(crate) answer_within: Duration,
     pub(crate) heard: watch::Sender<HeardLeader>,
@@ -139,7 +151,12 @@ pub(crate) async fn serve(
         if let Some(request) = envelope::open(&frame) {
             let request = request?;
             if let (Request::Relay(relayed), Ok(())) = (&request, service.check_sender(&allowed)) {
-                return Box::pin(serve_relayed(relayed, frames, &replies, &service.routes)).await;
+                let mut write = replies.write.into_inner();
+                return tokio::select! {
+                    answered = service.host.relay(relayed, &mut write) => answered,
+                    // V4: the caller has hung up.
+                    _ = frames.next() => Ok(()),
+                };
             }
             match service.handle_envelope(request, &allowed, &mut receiving).await {
                 Ok(response) => envelope::push(&mut bytes, &response)?,
@@ -177,24 +194,6 @@ pub(crate) async fn serve(
             push(&mut bytes, &answer)?;
         }
         replies.send(&mut bytes).await?;
-    }
-}
-
-async fn serve_relayed(
-    relayed: &Relayed,
-    mut frames: Frames<ReadHalf>,
-    replies: &Replies,
-    routes: &Routes,
-) -> io::Result<()> {
-    let answered = async {
-        let response = routes.run_relayed(relay::request(relayed)?, relayed.client, relayed.from);
-        let response = response.await.ok_or(io::ErrorKind::Unsupported)?;
-        relay::respond(response, &mut *replies.write.lock().await).await
-    };
-    tokio::select! {
-        answered = answered => answered,
-        // V4: the caller has hung up.
-        _ = frames.next() => Ok(()),
     }
 }
 
@@ -283,10 +282,7 @@ impl PeerService {
     ) -> Result<Response, String> {
         self.check_sender(allowed)?;
         match request {
-            Request::Health(verdict) => {
-                verdict.into_iter().for_each(|verdict| self.board.hear(verdict));
-                Ok(Response::Health(self.board.report()))
-            }
+            Request::Health(verdict) => Ok(Response::Health(self.host.report(verdict))),
             Request::Snapshot { transfer } => {
                 let resumable = Arc::clone(&self.resumable);
                 let resumed = self.state.blocking(move |state| {
@@ -343,8 +339,8 @@ impl PeerService {
             }
             PeerMessage::Report => PeerAnswer::Reported(Box::new(self.reporter.report())),
             PeerMessage::Probe => PeerAnswer::Probed {
-                first_attempts: self.measured.first_attempts(self.identity.node_id),
-                is_full: self.board.report().is_full(),
+                first_attempts: self.host.first_attempts(self.identity.node_id),
+                is_full: self.host.report(None).is_full(),
             },
             PeerMessage::Tick => {
                 let ticked = self.proposer.tick(Instant::now() + self.answer_within).await;
@@ -399,7 +395,7 @@ async fn serve_stream(
         async move {
             let (mut request, mut reading) = (first, reading);
             loop {
-                if reading.term.is_some_and(|term| service.board.is_dismissed(term)) {
+                if reading.term.is_some_and(|term| service.host.is_dismissed(term)) {
                     return Err(io::Error::other("the leader has resigned"));
                 }
                 let append = guards::checked(request)?;
