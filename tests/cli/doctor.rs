@@ -105,6 +105,12 @@ fn damage_is_remembered_over_a_restart() {
             ready.status == 503 && String::from_utf8_lossy(&ready.body).contains("damaged");
         (is_unready && health.contains("node 1 has found corrupt data")).then_some(())
     });
+    // It leaves the damaged record to the leader, and keeps running.
+    let name = json!({ "scope": "s", "key": "k" });
+    assert_eq!(http::post(&node.http, "/v1/acquire", &name).body()["outcome"], "replay");
+    for path in ["/v1/scopes/s/keys/k?consistency=stale", "/v1/scopes/s/keys"] {
+        assert_eq!(http::get(&node.http, path).unwrap().status, 200, "{path}");
+    }
     let (code, data) = examine(&node.command[2..], &[], "data");
     assert!(code == Some(1) && advice(&data).contains("cluster replace 1"), "{data}");
 }

@@ -57,6 +57,8 @@ pub(crate) struct Router {
     pub(crate) stopping: CancellationToken,
     pub(crate) budget: Budget,
     pub(crate) usage: Arc<Usage>,
+    /// Whether this node found corrupt data before its start.
+    pub(crate) is_damaged: bool,
 }
 
 /// An answer, and the memory that it takes until it is written.
@@ -87,6 +89,11 @@ impl Router {
     /// Whether this node decides commands now.
     pub(crate) fn serves(&self) -> bool {
         self.roles.borrow().serves && !self.stopping.is_cancelled() && !self.is_stuck()
+    }
+
+    /// A read of the damaged record would stop the node again. So it reads records only as the leader.
+    fn avoids_reads(&self) -> bool {
+        self.is_damaged && !self.serves()
     }
 
     /// Whether this node leads but no majority answers it. Until one does, it decides nothing.

@@ -181,6 +181,7 @@ impl Core {
                 quota_set: tokio::sync::Notify::new(),
             }),
             bound: Arc::clone(bound),
+            is_damaged: self.board.report().is_damaged,
             members,
             forwarder: Forwarder::new(
                 Arc::clone(&dialler.identity),

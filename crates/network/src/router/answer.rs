@@ -75,6 +75,7 @@ impl Router {
         let Admitted { ask, deadlines, origin, .. } = admitted;
         let deadline = match self.serves() {
             true => deadlines.answer,
+            false if self.avoids_reads() => return 0,
             false => deadlines.answer.min(Instant::now() + OWN_DISK),
         };
         self.leader.load_for(ask, origin.authority, deadline).await

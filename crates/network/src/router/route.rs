@@ -31,6 +31,9 @@ impl Router {
     /// future would be as large as the largest.
     pub(super) async fn route(&self, admitted: &Admitted) -> Result<(Reply, Via), Refusal> {
         let (reply, via) = match &admitted.ask {
+            _ if self.avoids_reads() => {
+                (Box::pin(self.retry_at_leader(admitted)).await?, Via::Forwarded)
+            }
             Ask::List(list) => return Box::pin(stale::list(self, admitted, list)).await,
             Ask::Get { name, consistency: Consistency::Stale } => {
                 (stale::get(self, admitted, name).await?, Via::Local)
