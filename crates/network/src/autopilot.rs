@@ -1,5 +1,6 @@
 //! Gathers the facts for [`crate::health`], and carries out its decisions.
 
+mod backlog;
 pub(crate) mod board;
 mod link;
 pub(crate) mod log;
@@ -19,6 +20,7 @@ use tokio::sync::watch;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep_until};
 
+use self::backlog::Backlog;
 use self::board::Board;
 use crate::health::judge::{Action, Decision, Facts, SLOW_ROUND_TRIP, judge};
 use crate::health::{Observed, Verdict};
@@ -69,12 +71,14 @@ impl Autopilot {
         let Self { board, members, .. } = &self;
         let (mut commits, mut acting, mut late) =
             (Commits::default(), JoinSet::new(), Duration::ZERO);
+        let mut backlog = Backlog::default();
         loop {
-            board.measure(late);
+            // Raft is the last to know of a successor while its disk hangs.
+            let leads = members.leads() && self.roles.borrow().other_leader.is_none();
+            board.measure(late, if leads { self.queueing(&mut backlog) } else { Duration::ZERO });
             while acting.try_join_next().is_some() {}
             let (mut paused, mut lacks_space) = (BTreeSet::new(), false);
-            // Raft is the last to know of a successor while its disk hangs.
-            if members.leads() && self.roles.borrow().other_leader.is_none() {
+            if leads {
                 let (before, facts) = (board.last_verdict(), self.facts(&mut commits));
                 let decision @ Decision { action, .. } = judge(&before, &facts);
                 log_changes(&before, &decision.verdict);
@@ -86,7 +90,7 @@ impl Autopilot {
                     acting.spawn(act(members.clone(), action));
                 }
             } else {
-                commits = Commits::default();
+                (commits, backlog) = Default::default();
                 let Verdict { term, leader, .. } = board.last_verdict();
                 if board.is_dismissed(term) && acting.is_empty() {
                     acting.spawn(end_lease(members.raft.clone(), term, leader));
@@ -98,6 +102,18 @@ impl Autopilot {
             members.dialler.elections.set_yielding(own.is_damaged || board.should_yield());
             late = longest_stall(board.round).await;
         }
+    }
+
+    /// How long entries wait for this leader's link.
+    fn queueing(&self, backlog: &mut Backlog) -> Duration {
+        let (status, verdict) = (self.members.status(), self.board.last_verdict());
+        backlog.note(status.last_index, self.log.counters().bytes.get());
+        let follower = |member: &Member| {
+            let is_voter = member.id != status.id && member.role != MemberRole::Learner;
+            member.matched_index.zip(self.board.report_of(member.id)).filter(|_| is_voter)
+        };
+        let followers: Vec<_> = status.members.iter().filter_map(follower).collect();
+        backlog.delay(&followers, self.board.round, verdict.has_moved(self.board.round))
     }
 
     fn facts(&self, commits: &mut Commits) -> Facts {

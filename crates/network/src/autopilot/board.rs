@@ -69,13 +69,14 @@ impl Board {
         }
     }
 
-    /// Begins a round, after one whose timers were up to this `late`.
-    pub(super) fn measure(&self, late: Duration) {
+    /// Begins a round, after one whose timers were up to this `late`. A leader's entries wait for
+    /// its link for the time `queueing`.
+    pub(super) fn measure(&self, late: Duration, queueing: Duration) {
         self.log.probe(PROBE_PAUSE);
         let free = self.disk.0.free_bytes(&self.disk.1);
         let mut own = self.own.lock();
         let was_full = own.is_full();
-        own.scheduling = late;
+        (own.scheduling, own.network) = (late, queueing);
         match free {
             Ok(free) => own.free_bytes = free,
             Err(error) => tracing::warn!(%error, "the free disk space could not be read"),
@@ -91,8 +92,9 @@ impl Board {
         let links = self.links.lock();
         let answering = links.values().filter(|link| link.report(self.fresh_for).is_some());
         let network = answering.filter_map(|link| link.excess(self.round * ROUNDS));
-        let network = network.min().unwrap_or_default();
-        Report { sync: self.log.sync_latency(), network, ..*self.own.lock() }
+        let own = *self.own.lock();
+        let network = network.min().unwrap_or_default().max(own.network);
+        Report { sync: self.log.sync_latency(), network, ..own }
     }
 
     pub(super) fn report_of(&self, id: u64) -> Option<Report> {

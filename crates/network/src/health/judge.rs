@@ -132,6 +132,11 @@ impl Verdict {
         let inherited = MINUTE.saturating_sub(round.saturating_mul(self.rounds));
         delay.is_some() && self.cooldown > inherited
     }
+
+    /// Whether an earlier leader has resigned in the last minute.
+    pub(crate) fn has_moved(&self, round: Duration) -> bool {
+        !self.cooldown.is_zero() && !self.has_resigned(round)
+    }
 }
 
 impl Facts {

@@ -10,6 +10,7 @@ use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, duplex, spli
 use tokio::sync::mpsc;
 use tokio::time::{Instant, sleep_until};
 
+const PACKET: usize = 1460;
 const SEGMENT: usize = 16 * 1024;
 /// How far a connection may fill the queue of a link.
 const QUEUE: Duration = Duration::from_millis(20);
@@ -19,6 +20,8 @@ const QUEUE: Duration = Duration::from_millis(20);
 pub(crate) struct Link {
     pub(crate) bytes_per_second: Option<u32>,
     pub(crate) delay: Duration,
+    /// Small messages pass the queue, as with fair queueing.
+    pub(crate) is_fair: bool,
     /// A connection is reset when it has carried this many bytes.
     pub(crate) resets_after: Option<usize>,
 }
@@ -50,7 +53,9 @@ impl Links {
                         return;
                     }
                     delay += link.delay;
-                    if let Some(rate) = link.bytes_per_second {
+                    if let Some(rate) = link.bytes_per_second
+                        && !(link.is_fair && length < PACKET)
+                    {
                         let mut busy = self.busy_until.lock();
                         let until = busy.entry((id, id == from)).or_insert(leaves);
                         leaves = leaves.max(*until) + Duration::from_secs(length as u64) / rate;

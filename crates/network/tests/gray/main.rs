@@ -20,7 +20,8 @@ use tokio::time::{Instant, sleep};
 
 const MB: usize = 1_000_000;
 /// 75 ms between two nodes that both have it.
-const FAR: Link = Link { bytes_per_second: None, delay: ms(38), resets_after: None };
+const FAR: Link =
+    Link { bytes_per_second: None, delay: ms(38), is_fair: false, resets_after: None };
 
 fn mbits(rate: u32) -> Link {
     Link { bytes_per_second: Some(rate * 125_000), ..Link::default() }
@@ -123,6 +124,23 @@ async fn a_slow_network_costs_nothing() {
 async fn a_thin_link_costs_nothing() {
     for sick in [2, 1] {
         costs_nothing(Config::default(), Fault::Thin, sick).await;
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn leadership_leaves_a_thin_link_with_quick_polls_and_stays_if_all_are_thin() {
+    for thin in [1..=1, 1..=3] {
+        let cluster = Cluster::with(Config::default()).await;
+        thin.clone().for_each(|id| cluster.set_link(id, Link { is_fair: true, ..mbits(1) }));
+        let load = async |seconds: u64| {
+            let caller = cluster.caller(cluster.leader().unwrap()).await;
+            caller.load(seconds * 10, ms(100), 12_000).await
+        };
+        load(8).await.unwrap_err();
+        let (leader, term) = (cluster.leader().unwrap(), cluster.term());
+        assert_ne!(leader, 1, "{thin:?}");
+        assert_eq!(load(90).await.is_err(), thin.contains(&leader));
+        assert_eq!(cluster.term(), term, "{thin:?}");
     }
 }
 
