@@ -89,6 +89,7 @@ struct Shared {
     fail: FailStop,
     /// The cluster versions that this build supports.
     versions: Versions,
+    workers: Workers,
     _lock: DirLock,
 }
 
@@ -112,6 +113,7 @@ impl LogStore {
             times: Arc::default(),
             fail,
             versions,
+            workers: workers.clone(),
             _lock: lock,
         });
         let writer = Arc::new(Writer::start(workers, Arc::clone(&shared))?);
@@ -379,6 +381,16 @@ impl Shared {
         }
     }
 
+    /// As [`Shared::entries`], without blocking: a member that is far behind must not stall requests.
+    async fn fetch(self: &Arc<Self>, first: u64, end: u64) -> io::Result<Vec<LogEntry>> {
+        let (stored, tail) = self.memory.read().plan(first, end, READ_BYTES);
+        if stored.is_empty() {
+            return Ok(tail);
+        }
+        let shared = Arc::clone(self);
+        self.workers.run(move || shared.entries(first, end, READ_BYTES)).await
+    }
+
     /// Entries with `first <= index < end` that are not purged: as many of them, from the first on,
     /// as fit into `limit` bytes, but at least one.
     ///
@@ -442,7 +454,7 @@ impl RaftLogReader<TypeConfig> for LogStore {
     /// stream that Raft has given up asks for it, and openraft sends a heartbeat then. An error would
     /// stop this node, and later entries would leave a hole in the follower's log.
     async fn limited_get_log_entries(&mut self, start: u64, end: u64) -> io::Result<Vec<LogEntry>> {
-        Ok(starting_at(start, self.shared.entries(start, end, READ_BYTES)?))
+        Ok(starting_at(start, self.shared.fetch(start, end).await?))
     }
 
     /// Reads in chunks. Fails when the first entry was purged, because apply must not skip it.
@@ -454,26 +466,22 @@ impl RaftLogReader<TypeConfig> for LogStore {
         R: RangeBounds<u64> + Clone + Debug + OptionalSend,
     {
         let (first, end) = bounds(&range);
-        let shared = Arc::clone(&self.shared);
-        let chunks = stream::unfold(Some(first), move |first| {
-            let chunk = first.filter(|first| *first < end).map(|first| {
-                let stop = end.min(first.saturating_add(APPLY_ENTRIES));
-                match shared.entries(first, stop, READ_BYTES) {
-                    Ok(entries) if entries.first().is_some_and(|entry| entry.index() > first) => {
-                        let purged =
-                            stored::damaged("log entry", format_args!("{first} is purged"));
-                        (stream::iter(vec![Err(purged)]), None)
-                    }
-                    Ok(entries) => {
-                        let next = entries.last().map(|last| last.index() + 1);
-                        (stream::iter(entries.into_iter().map(Ok).collect::<Vec<_>>()), next)
-                    }
-                    Err(error) => (stream::iter(vec![Err(error)]), None),
+        let shared = &self.shared;
+        let chunks = stream::unfold(Some(first), move |first| async move {
+            let first = first.filter(|first| *first < end)?;
+            Some(match shared.fetch(first, end.min(first.saturating_add(APPLY_ENTRIES))).await {
+                Ok(entries) if entries.first().is_some_and(|entry| entry.index() > first) => {
+                    let purged = stored::damaged("log entry", format_args!("{first} is purged"));
+                    (vec![Err(purged)], None)
                 }
-            });
-            std::future::ready(chunk)
+                Ok(entries) => {
+                    let next = entries.last().map(|last| last.index() + 1);
+                    (entries.into_iter().map(Ok).collect(), next)
+                }
+                Err(error) => (vec![Err(error)], None),
+            })
         });
-        chunks.flatten()
+        chunks.flat_map(stream::iter)
     }
 }
 

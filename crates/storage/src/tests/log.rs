@@ -187,6 +187,16 @@ impl Database for Interrupted {
     }
 }
 
+fn reopen_interrupted(node: Node, disk: &SimulatedDisk) -> (Arc<Interrupted>, LogStore) {
+    let lock = node.storage.lock.clone();
+    drop(node);
+    let db = disk::Disk::open(disk, &dir().join("log"), Layout::Log).unwrap();
+    let db = Arc::new(Interrupted { db, before_scan: Mutex::default() });
+    let log =
+        LogStore::open(db.clone(), &Workers::Threads, FailStop::default(), lock, Versions::CLUSTER);
+    (db, log.unwrap())
+}
+
 /// Calls `change` while a reader reads entries 0 to 9 of term 1 from disk. Returns what the reader
 /// got.
 fn read_while<F: Future<Output = ()> + Send>(
@@ -196,19 +206,27 @@ fn read_while<F: Future<Output = ()> + Send>(
     let disk = SimulatedDisk::default();
     let node = Node::open(&disk).unwrap();
     runtime().block_on(node.append(blanks(0..10))).unwrap();
-    let lock = node.storage.lock.clone();
-    drop(node);
-    let db = disk::Disk::open(&disk, &dir().join("log"), Layout::Log).unwrap();
-    let db = Arc::new(Interrupted { db, before_scan: Mutex::default() });
-    let mut log =
-        LogStore::open(db.clone(), &Workers::Threads, FailStop::default(), lock, Versions::CLUSTER)
-            .unwrap();
+    let (db, mut log) = reopen_interrupted(node, &disk);
     let other = log.clone();
     let change = move || runtime().block_on(change(other));
     *db.before_scan.lock().unwrap() = Some(Box::new(change));
     let read = runtime().block_on(log.try_get_log_entries(0..100)).unwrap();
     let id = |entry: &LogEntry| (entry.log_id.committed_leader_id().term, entry.log_id.index);
     read.iter().map(id).collect()
+}
+
+#[tokio::test]
+async fn replication_reads_old_entries_without_blocking_the_runtime() {
+    let disk = SimulatedDisk::default();
+    let node = Node::open(&disk).unwrap();
+    node.append(blanks(0..10)).await.unwrap();
+    let (db, mut log) = reopen_interrupted(node, &disk);
+    // The disk answers only after another task of this thread has run.
+    let (ran, has_run) = std::sync::mpsc::channel();
+    let stall = move || has_run.recv_timeout(std::time::Duration::from_secs(10)).unwrap();
+    *db.before_scan.lock().unwrap() = Some(Box::new(stall));
+    tokio::spawn(async move { ran.send(()) });
+    assert_eq!(log.limited_get_log_entries(0, 10).await.unwrap().len(), 10);
 }
 
 #[test]
