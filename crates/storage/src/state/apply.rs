@@ -77,7 +77,7 @@ impl StateStore {
         let missing = std::mem::take(&mut txn.missing);
         self.shared.events.cache_misses.inc_by(missing.len() as u64);
         let mut reads = Vec::new();
-        for part in missing.chunks(missing.len().div_ceil(2 * FAN_OUT).max(1)) {
+        for part in missing.chunks(missing.len().div_ceil(FAN_OUT).max(1)) {
             let (part, reader, mut bytes) = (part.to_vec(), txn.view.reader.clone(), 0);
             let read = move |key: Key| {
                 let known = (bytes < AHEAD_BYTES).then(|| reader.get(&key)).transpose()?;

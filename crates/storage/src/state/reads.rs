@@ -17,11 +17,11 @@ use super::{Shared, StateStore};
 use crate::types::Applied;
 
 /// Threads of each pool. At a millisecond for each read, that is more than most volumes deliver.
-const THREADS: usize = 48;
+const THREADS: usize = 64;
 /// The reads of one batch are divided among this many threads.
-pub(super) const FAN_OUT: usize = 8;
+pub(super) const FAN_OUT: usize = 16;
 /// Each of them stops reading ahead at this many bytes.
-pub(super) const AHEAD_BYTES: usize = 1024 * 1024;
+pub(super) const AHEAD_BYTES: usize = 512 * 1024;
 
 /// A single request never waits behind batches. apply needs no pool: it has one step at a time.
 #[derive(Debug)]
