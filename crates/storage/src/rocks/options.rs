@@ -18,9 +18,9 @@ const BLOB_BYTES: u64 = 2048;
 /// The same before cluster version 7.
 const UNPACKED_BLOB_BYTES: u64 = 128;
 /// Results share blocks, and so their compression. Filters and indexes are read in parts, so that
-/// they need not fit into memory.
-const PACKED_TABLES: &str =
-    "{block_size=16384;index_type=kTwoLevelIndexSearch;partition_filters=true;}";
+/// they need not fit into memory. Parts of the default 4 KiB take longer to find than to probe.
+const PACKED_TABLES: &str = "{block_size=16384;metadata_block_size=16384;\
+                             index_type=kTwoLevelIndexSearch;partition_filters=true;}";
 /// RocksDB flushes its memtables when its write-ahead log has this size.
 const WAL_BYTES: u64 = 256 * MIB;
 /// Old files of RocksDB's own info log that are kept.
