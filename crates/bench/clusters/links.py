@@ -1,17 +1,15 @@
 """Long or bad links on one machine: a proxy before each node's peer port delays what passes it.
 
-All nodes dial the same address of a peer. So the proxy looks up which process has opened a
-connection. That works for every store, and needs no root.
+All nodes dial the same address of a peer. So the proxy finds the caller in the first bytes of a
+connection. That needs no root.
 """
 
 import asyncio
 import collections
 import contextlib
-import os
 import random
 import threading
 from asyncio import StreamReader, StreamWriter
-from pathlib import Path
 
 JITTER = 0.02
 SEGMENT = 1460
@@ -34,8 +32,8 @@ class Links:
 
     def __init__(self, round_trips: dict[frozenset[str], float]) -> None:
         self._round_trips = round_trips
-        self.pids: dict[int, str] = {}
-        """The region of each node, by its process."""
+        self.marks: dict[bytes, str] = {}
+        """The region of each node, by a part of its handshake."""
         self.cut: set[str] = set()
         """Regions whose links pass nothing."""
         self.thin: set[str] = set()
@@ -63,32 +61,24 @@ class Links:
         server = asyncio.run_coroutine_threadsafe(opening, self._loop).result()
         return int(server.sockets[0].getsockname()[1])
 
-    def _region_of(self, port: int) -> str:
-        rows = [row.split() for row in Path("/proc/net/tcp").read_text().splitlines()]
-        sockets = {f"socket:[{row[9]}]" for row in rows if row[1].endswith(f":{port:04X}")}
-        for pid, region in list(self.pids.items()):
-            for descriptor in Path(f"/proc/{pid}/fd").glob("*"):
-                with contextlib.suppress(OSError):
-                    if os.readlink(descriptor) in sockets:
-                        return region
-        raise OSError("the caller has gone")
+    def _caller(self, greeting: bytes, called: str) -> str:
+        """The probes of etcd name no sender, and pass as if they were local."""
+        return next((at for mark, at in list(self.marks.items()) if mark in greeting), called)
 
     async def _serve(
         self, region: str, port: int, from_caller: StreamReader, to_caller: StreamWriter
     ) -> None:
         with contextlib.suppress(OSError), contextlib.ExitStack() as opened:
             opened.callback(to_caller.close)
-            # First, so that the dials of a dead node cost no lookup.
             from_node, to_node = await asyncio.open_connection("127.0.0.1", port)
             opened.callback(to_node.close)
-            began, caller = self._loop.time(), to_caller.get_extra_info("peername")[1]
-            # The lookup is slow, and must not hold up the other connections.
-            ends = (region, await asyncio.to_thread(self._region_of, caller))
+            greeting = await from_caller.read(SEGMENT)
+            ends = (region, self._caller(greeting, region))
             # The handshake of TCP.
-            await asyncio.sleep(began + self.round_trip(*ends) - self._loop.time())
+            await asyncio.sleep(self.round_trip(*ends))
             await asyncio.gather(
-                self._carry(ends[::-1], from_caller, to_node),
-                self._carry(ends, from_node, to_caller),
+                self._carry(ends[::-1], from_caller, to_node, greeting),
+                self._carry(ends, from_node, to_caller, b""),
             )
 
     async def _throttle(self, ends: tuple[str, str], size: int) -> None:
@@ -98,17 +88,20 @@ class Links:
         await asyncio.sleep(free - now)
 
     async def _carry(
-        self, ends: tuple[str, str], reader: StreamReader, writer: StreamWriter
+        self, ends: tuple[str, str], reader: StreamReader, writer: StreamWriter, data: bytes
     ) -> None:
-        """`ends` has the sender first."""
+        """`ends` has the sender first. `data` has been read already."""
 
         def arrive(data: bytes) -> None:
             if not writer.is_closing():
                 writer.write(data)
 
+        async def read() -> bytes:
+            return await reader.read(SEGMENT if self.thin or self.lossy else 1 << 20)
+
         due = opened = self._loop.time()
         with contextlib.suppress(OSError):
-            while data := await reader.read(SEGMENT if self.thin or self.lossy else 1 << 20):
+            while data := data or await read():
                 if self.resetting.intersection(ends) and self._loop.time() > opened + RESET_AFTER:
                     break
                 if self.thin.intersection(ends):
@@ -122,4 +115,5 @@ class Links:
                 # Jitter must not change the order.
                 due = max(due + 1e-6, self._loop.time() + delay)
                 self._loop.call_at(due, arrive, data)
+                data = b""
         self._loop.call_at(due + 1e-6, writer.close)

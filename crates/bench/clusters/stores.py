@@ -122,14 +122,14 @@ class Store(contextlib.ExitStack):
         return self.folder / str(node.id)
 
     def start(self, node: Node) -> None:
+        if self.links:
+            self.links.marks[self.mark(node).encode()] = node.region
         command = [self.program, *self.flags(node), f"--data-dir={self.folder_of(node)}"]
         process = subprocess.Popen(
             command, stderr=subprocess.DEVNULL, env=os.environ | self.variables
         )
         self.processes[node.id] = self._running.enter_context(process)
         self._running.callback(process.kill)
-        if self.links:
-            self.links.pids[process.pid] = node.region
 
     def kill(self, node: Node) -> None:
         self.processes[node.id].kill()
@@ -140,6 +140,10 @@ class Store(contextlib.ExitStack):
         return False
 
     def leads(self, node: Node) -> bool:
+        raise NotImplementedError
+
+    def mark(self, node: Node) -> str:
+        """What only this node sends when it opens a connection."""
         raise NotImplementedError
 
     def flags(self, node: Node) -> list[str]:
@@ -173,6 +177,9 @@ class Tenure(Store):
 
     def leads(self, node: Node) -> bool:
         return node.metric("tenure_leads") == 1
+
+    def mark(self, node: Node) -> str:
+        return f'"node_id":{node.id},'
 
     def flags(self, node: Node) -> list[str]:
         first = [f"--bootstrap={first.id}={first.http},{first.peer}" for first in self.nodes]
@@ -208,6 +215,9 @@ class Tenure(Store):
 
 
 class Etcd(Store):
+    def mark(self, node: Node) -> str:
+        return f"X-Peerurls: http://{node.peer}\r"
+
     def flags(self, node: Node) -> list[str]:
         wan = ["--heartbeat-interval=150", "--election-timeout=1500"]
         first = ",".join(f"n{first.id}=http://{first.peer}" for first in self.nodes)
