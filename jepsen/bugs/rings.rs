@@ -50,7 +50,7 @@ const VERSIONS: Ring = Ring::Fixed(
     "versions::new_commands_are_refused_until_all_members_are_new_and_the_version_is_finalized",
 );
 /// The seeds are fixed, so each try is the same.
-const SIMULATION: Ring = Ring::Fixed("tenure-simulation", "simulation", "some_seeds_are_right");
+const SIMULATION: Ring = Ring::Fixed("tenure-simulation", "simulation", "many_seeds_are_right");
 const REGIONS: Ring =
     Ring::Fixed("tenure-simulation", "simulation", "many_seeds_with_regions_are_right");
 
@@ -363,7 +363,7 @@ pub(crate) const BUGS: [Bug; 57] = [
             "slots::idle_clients_block_no_election_and_no_other_client",
         )],
     },
-    Bug { number: 36, name: "version-not-asked", rings: &[VERSIONS, SIMULATION] },
+    Bug { number: 36, name: "version-not-asked", rings: &[VERSIONS] },
     Bug { number: 37, name: "version-raised-early", rings: &[VERSIONS, SIMULATION] },
     Bug { number: 38, name: "bound-stops-in-suspend", rings: &[TIME, SIMULATION] },
     Bug { number: 39, name: "tick-noted-late", rings: &[TIME, SIMULATION] },

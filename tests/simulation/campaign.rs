@@ -86,7 +86,13 @@ struct Sum {
 
 /// Runs seeds from `first` on, `jobs` at a time. Returns the exit code: 0 if all runs were correct,
 /// 1 if one was not, 2 if they have tested too little.
-pub(crate) fn run(first: u64, extent: Extent, jobs: usize, variant: Variant) -> u8 {
+pub(crate) fn run(
+    first: u64,
+    extent: Extent,
+    jobs: usize,
+    fail_fast: bool,
+    variant: Variant,
+) -> u8 {
     let started = Instant::now();
     let sum = Mutex::new(Sum::default());
     let goes_on = |next: u64| match extent {
@@ -97,7 +103,7 @@ pub(crate) fn run(first: u64, extent: Extent, jobs: usize, variant: Variant) -> 
         loop {
             let seed = {
                 let mut sum = sum.lock().unwrap();
-                if !goes_on(sum.next) {
+                if !goes_on(sum.next) || fail_fast && !sum.failed.is_empty() {
                     return;
                 }
                 sum.next += 1;

@@ -82,7 +82,7 @@ const HANGS: Duration = Duration::from_secs(120);
 #[derive(Debug, Parser)]
 struct Args {
     /// Runs this one seed, in this process.
-    #[arg(long, conflicts_with_all = ["seeds", "minutes", "from", "jobs"])]
+    #[arg(long, conflicts_with_all = ["seeds", "minutes", "from", "jobs", "fail_fast"])]
     seed: Option<u64>,
     /// Prints each event to stderr.
     #[arg(long, requires = "seed")]
@@ -107,6 +107,9 @@ struct Args {
     /// Number of processes at the same time [default: one for each processor].
     #[arg(long)]
     jobs: Option<usize>,
+    /// Begins no further seed after a wrong one.
+    #[arg(long)]
+    fail_fast: bool,
 }
 
 // What decides a run, besides its seed.
@@ -158,7 +161,7 @@ fn main() -> ExitCode {
         };
         let first = args.from.unwrap_or_else(entropy::unknown);
         let jobs = args.jobs.unwrap_or(processors).max(1);
-        return campaign::run(first, extent, jobs, args.variant).into();
+        return campaign::run(first, extent, jobs, args.fail_fast, args.variant).into();
     };
     std::thread::spawn(|| {
         std::thread::sleep(HANGS);

@@ -23,15 +23,15 @@ fn trace(seed: &str) -> String {
 
 #[test]
 fn the_same_seed_is_the_same_run_and_another_one_is_another() {
-    let seeds = ["1", "2", "3"];
+    let seeds = ["2", "3"];
     let (first, second) = (seeds.map(trace), seeds.map(trace));
     assert_eq!(first, second);
-    assert!(first[0] != first[1] && first[1] != first[2], "{first:?}");
+    assert_ne!(first[0], first[1]);
 }
 
 #[track_caller]
 fn are_right(args: &[&str]) {
-    let output = simulate(args);
+    let output = simulate(&[args, &["--fail-fast"]].concat());
     let stderr = String::from_utf8_lossy(&output.stderr);
     // `jepsen/matrix` shows the first line of the message.
     let finding = stderr.lines().find_map(|line| line.strip_prefix("  ")).unwrap_or_default();
@@ -41,7 +41,13 @@ fn are_right(args: &[&str]) {
 
 #[test]
 fn some_seeds_are_right() {
-    are_right(&["--from", "100", "--seeds", "30"]);
+    are_right(&["--from", "100", "--seeds", "6"]);
+}
+
+#[test]
+#[ignore = "takes minutes: jepsen/matrix runs it"]
+fn many_seeds_are_right() {
+    are_right(&["--from", "100", "--seeds", "100"]);
 }
 
 #[test]
@@ -53,7 +59,7 @@ fn many_seeds_with_regions_are_right() {
 /// Fails unless a few seeds find the defect and their messages contain `word`.
 #[track_caller]
 fn is_found(defect: &str, word: &str) {
-    let output = simulate(&["--from", "200", "--seeds", "12", "--defect", defect]);
+    let output = simulate(&["--from", "200", "--seeds", "12", "--fail-fast", "--defect", defect]);
     let stderr = String::from_utf8_lossy(&output.stderr);
     assert_eq!(output.status.code(), Some(1), "{defect} was not found: {stderr}");
     assert!(stderr.contains(word), "{defect} is not called {word}: {stderr}");

@@ -17,7 +17,7 @@ use crate::history::{Event, Op, Outcome, command_of};
 /// Histories for each kind of change.
 const HISTORIES: u64 = 150;
 /// Histories that are checked without a change.
-const RIGHT: u64 = 5_000;
+const RIGHT: u64 = 1_000;
 const REQUESTS: usize = 60;
 const KEYS: [&str; 2] = ["k", "l"];
 

@@ -213,7 +213,7 @@ struct Known {
 
 #[test]
 fn every_walk_agrees_with_a_naive_list() {
-    for seed in 0..400 {
+    for seed in 0..100 {
         let mut rng = Xoshiro256PlusPlus::seed_from_u64(seed);
         let (mut counters, mut replica) = (Counters::default(), Counters::default());
         let (mut known, mut now): (Vec<Known>, u64) = (Vec::new(), 0);

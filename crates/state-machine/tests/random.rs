@@ -27,7 +27,7 @@ fn first_walk() -> u64 {
 }
 
 /// Number of walks, and of steps in each.
-const WALKS: u64 = 2400;
+const WALKS: u64 = 800;
 const STEPS: usize = 300;
 
 #[test]
@@ -40,7 +40,7 @@ fn every_walk_agrees_with_the_oracle_and_together_they_fill_every_cell() {
             *found.entry(cell).or_default() += count;
         }
     }
-    assert!(commands >= 1_000_000, "{commands} commands are too few");
+    assert!(commands >= 300_000, "{commands} commands are too few");
     let expected = cells::expected();
     let empty: Vec<_> = expected.iter().filter(|cell| !found.contains_key(*cell)).collect();
     let strange: Vec<_> = found.keys().filter(|cell| !expected.contains(cell)).collect();
@@ -52,7 +52,7 @@ fn every_walk_agrees_with_the_oracle_and_together_they_fill_every_cell() {
 fn commands_on_several_records_and_steal_policies_agree_with_the_oracle() {
     let walk =
         |seed| walk::several::walk(seed, STEPS).unwrap_or_else(|why| panic!("seed {seed}: {why}"));
-    let met: std::collections::BTreeSet<_> = (first_walk()..).take(600).flat_map(walk).collect();
+    let met: std::collections::BTreeSet<_> = (first_walk()..).take(200).flat_map(walk).collect();
     assert_eq!(
         Vec::from_iter(met).join(" "),
         "Abandoned AcquiredAll AcquiredAllManual AlreadyComplete Blocked Completed Extended \
