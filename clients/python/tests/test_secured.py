@@ -187,8 +187,8 @@ def test_the_credential_comes_from_a_file_or_the_environment(
         ({"credential": "tnr_w1"}, "credential: must be one line"),
         ({"credential": f"{CREDENTIAL}\r\nX: y"}, "credential: must be one line"),
         ({"credential_file": "/missing"}, "credential_file: cannot be read"),
-        ({"ca": "/missing"}, "is no PEM file"),
-        ({"ca": __file__}, "is no PEM file"),
+        ({"ca": "/missing"}, "is not a PEM file"),
+        ({"ca": __file__}, "is not a PEM file"),
         ({"credential": CREDENTIAL, "endpoints": "http://127.0.0.1:1"}, "not sent over http://"),
     ],
 )
@@ -215,5 +215,5 @@ def test_a_bundle_from_an_editor_keeps_all_its_certificates(
         (tmp_path / "ca").write_bytes(bundle.replace("\n", "\r").encode(encoding))
         assert isinstance(acquire(Client, node[1], ca=tmp_path / "ca"), Acquired)
     (tmp_path / "ca").write_bytes("".encode(encoding))
-    with pytest.raises(InvalidArgument, match="is no PEM file"):
+    with pytest.raises(InvalidArgument, match="is not a PEM file"):
         Client(node[1], ca=tmp_path / "ca")

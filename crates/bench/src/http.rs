@@ -187,7 +187,7 @@ impl Answer {
                 let body = STANDARD.decode(&payload.body).context("the payload is not base64")?;
                 Ok(Acquired::Replayed(body.len()))
             }
-            (other, ..) => bail!("an acquire came to {other:?}: {}", self.problem()),
+            (other, ..) => bail!("unexpected answer to an acquire: {other:?}: {}", self.problem()),
         }
     }
 

@@ -37,7 +37,7 @@ impl Native {
         let complete = Complete { name, token, ttl_ms, payload, not_after_ms: None };
         match self.client.complete(complete).await? {
             (CompleteOutcome::Completed(_) | CompleteOutcome::AlreadyComplete(_), _) => Ok(()),
-            (other, _) => bail!("a complete came to {other:?}"),
+            (other, _) => bail!("unexpected answer to a complete: {other:?}"),
         }
     }
 }
@@ -54,7 +54,7 @@ impl System for Native {
             (AcquireOutcome::Replay(replay), _) => {
                 Ok(Acquired::Replayed(replay.payload.map_or(0, |payload| payload.body().len())))
             }
-            (other, _) => bail!("an acquire came to {other:?}"),
+            (other, _) => bail!("unexpected answer to an acquire: {other:?}"),
         }
     }
 
@@ -67,7 +67,7 @@ impl System for Native {
         let extend = Extend { name, token: *token, lease_ms: LEASE_MS, not_after_ms: None };
         match self.client.extend(extend).await? {
             (ExtendOutcome::Extended { .. }, _) => Ok(()),
-            (other, _) => bail!("an extend came to {other:?}"),
+            (other, _) => bail!("unexpected answer to an extend: {other:?}"),
         }
     }
 }

@@ -83,7 +83,7 @@ impl System for Guards {
         match held.complete(Some(self.payloads.any())).await {
             Ok(_) => Ok(()),
             Err(CompleteError::Call(error)) => Err(error.into()),
-            Err(error) => bail!("a complete came to {error}"),
+            Err(error) => bail!("a complete failed: {error}"),
         }
     }
 

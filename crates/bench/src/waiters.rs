@@ -38,7 +38,7 @@ impl Waiters {
         let acquire = Acquire { lease_ms, ..new_acquire(name.clone()) };
         let acquired = holder.acquire(acquire, Duration::ZERO).await?.0;
         let AcquireOutcome::Acquired { token, .. } = acquired else {
-            bail!("an acquire of a fresh key came to {acquired:?}");
+            bail!("unexpected answer to an acquire of a fresh key: {acquired:?}");
         };
         let mut waiting = JoinSet::new();
         let mut client = holder.clone();

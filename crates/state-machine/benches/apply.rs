@@ -81,7 +81,7 @@ fn completes(numbers: std::ops::Range<u64>, tokens: &[Token], ttl_ms: u64) -> Ve
 fn tokens(answers: &[Answer]) -> Vec<Token> {
     let token = |answer: &Answer| {
         let Answer::Acquired { token, .. } = answer else {
-            unreachable!("an acquire of a fresh key came to {answer:?}")
+            unreachable!("unexpected answer to an acquire of a fresh key: {answer:?}")
         };
         *token
     };

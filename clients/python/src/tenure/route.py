@@ -84,7 +84,7 @@ def _fault_of(host: str) -> str | None:
 def _named(address: str, tls: bool) -> Address:
     """Reads the ``host:port`` that a node has named. A node cannot turn TLS off."""
     if "://" in address:
-        raise InvalidArgument(f"{address!r} is no host:port", "endpoints")
+        raise InvalidArgument(f"{address!r} is not host:port", "endpoints")
     return parse(address, tls)
 
 

@@ -162,7 +162,7 @@ def trust(ca: str | os.PathLike[str] | None) -> ssl.SSLContext:
             # system's certificates.
             context = ssl.create_default_context(cafile=ca)
     except OSError as error:
-        raise InvalidArgument(f"{ca} is no PEM file of certificates: {error}", "ca") from None
+        raise InvalidArgument(f"{ca} is not a PEM file of certificates: {error}", "ca") from None
     context.minimum_version = ssl.TLSVersion.TLSv1_2
     return context
 

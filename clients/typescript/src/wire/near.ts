@@ -90,6 +90,6 @@ export class Near {
         return this.#probe(endpoint, false);
       }
     }
-    throw new Error(`${address} is no node of the region`);
+    throw new Error(`${address} is not a node of the region`);
   }
 }

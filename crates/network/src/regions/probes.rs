@@ -154,7 +154,8 @@ impl Probes {
             link.has_warned = true;
             tracing::warn!(
                 "a round trip to node {id} takes {} ms, so its answers to heartbeats come too late: \
-                 give all nodes --profile wan, or a longer --heartbeat-ms",
+                 unless `tenure cluster health` names a fault, give all nodes --profile wan, or a \
+                 longer --heartbeat-ms",
                 round_trip.as_millis()
             );
         }

@@ -175,7 +175,7 @@ async fn tour(clients: &[Client], sink: &Sink) -> anyhow::Result<()> {
     let name = Name::new(SCOPE, "tour-1")?;
     let token = match one.acquire(held_by("worker-a", &name, LEASE_MS)?, Duration::ZERO).await? {
         (AcquireOutcome::Acquired { token, .. }, _) => token,
-        (other, _) => bail!("the first acquire came to {other:?}"),
+        (other, _) => bail!("unexpected answer to the first acquire: {other:?}"),
     };
     say(format_args!("worker-a, at node 1, acquires {SCOPE}/tour-1: token {token}"));
     match two.acquire(held_by("worker-b", &name, LEASE_MS)?, Duration::ZERO).await? {
@@ -183,7 +183,7 @@ async fn tour(clients: &[Client], sink: &Sink) -> anyhow::Result<()> {
             "worker-b, at node 2, gets a duplicate: in progress, held by {}, {retry_after_ms} ms left",
             holder.as_str()
         )),
-        (other, _) => bail!("a duplicate came to {other:?}"),
+        (other, _) => bail!("unexpected answer to a duplicate: {other:?}"),
     }
     sink.append("tour-1", token, "worker-a").context("cannot write the effect")?;
     finish(one, &name, token, "charged 12.00").await?;
@@ -196,18 +196,18 @@ async fn tour(clients: &[Client], sink: &Sink) -> anyhow::Result<()> {
                 String::from_utf8_lossy(body)
             ));
         }
-        (other, _) => bail!("an acquire of a completed record came to {other:?}"),
+        (other, _) => bail!("unexpected answer to an acquire of a completed record: {other:?}"),
     }
 
     let name = Name::new(SCOPE, "tour-2")?;
     let late = match one.acquire(held_by("worker-a", &name, 500)?, Duration::ZERO).await? {
         (AcquireOutcome::Acquired { token, .. }, _) => token,
-        (other, _) => bail!("the first acquire came to {other:?}"),
+        (other, _) => bail!("unexpected answer to the first acquire: {other:?}"),
     };
     say(format_args!("worker-a acquires {SCOPE}/tour-2 for 500 ms, token {late}, and pauses"));
     let token = match two.acquire(held_by("worker-b", &name, LEASE_MS)?, WAIT).await? {
         (AcquireOutcome::Acquired { token, took_over: Some(_), .. }, _) => token,
-        (other, _) => bail!("a steal came to {other:?}"),
+        (other, _) => bail!("unexpected answer to a steal: {other:?}"),
     };
     say(format_args!("worker-b waited, and stole it when the lease ran out: token {token}"));
     sink.append("tour-2", token, "worker-b").context("cannot write the effect")?;
@@ -227,7 +227,7 @@ async fn tour(clients: &[Client], sink: &Sink) -> anyhow::Result<()> {
             };
             say(format_args!("worker-a tries to complete it: lease lost, {why}"));
         }
-        (other, _) => bail!("a late complete came to {other:?}"),
+        (other, _) => bail!("unexpected answer to a late complete: {other:?}"),
     }
     finish(two, &name, token, "charged 7.50").await?;
     say("worker-b completes it\n");
@@ -253,7 +253,7 @@ async fn finish(client: &Client, name: &Name, token: Token, result: &str) -> any
             Ok((CompleteOutcome::Completed(_) | CompleteOutcome::AlreadyComplete(_), _)) => {
                 return Ok(());
             }
-            Ok((other, _)) => bail!("a complete came to {other:?}"),
+            Ok((other, _)) => bail!("unexpected answer to a complete: {other:?}"),
             Err(error) => again(error)?,
         }
     }
@@ -464,7 +464,7 @@ impl Job {
                     return Ok(());
                 }
                 Ok((AcquireOutcome::InProgress { .. }, _)) => {}
-                Ok((other, _)) => bail!("a delivery came to {other:?}"),
+                Ok((other, _)) => bail!("unexpected answer to a delivery: {other:?}"),
                 Err(error) => again(error)?,
             }
         };
@@ -508,7 +508,7 @@ impl Job {
         loop {
             match client.complete(complete.clone()).await {
                 Ok((CompleteOutcome::LeaseLost(_), _)) => return Ok(()),
-                Ok((other, _)) => bail!("a late complete came to {other:?}"),
+                Ok((other, _)) => bail!("unexpected answer to a late complete: {other:?}"),
                 // An earlier send may have reached the cluster, but the record is complete with
                 // another token.
                 Err(CallError::Unknown { seen: Some(_), .. }) => return Ok(()),

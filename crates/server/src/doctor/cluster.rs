@@ -177,7 +177,10 @@ impl Cluster {
             (Some(Err(why)), true) => Finding::problem(
                 LEADER,
                 format!("the others have a leader, but this node is not ready: {why}"),
-                format!("if this lasts, let the other nodes reach {}", config.node.rpc),
+                format!(
+                    "follow the other findings. If there are none, let the other nodes reach {}",
+                    config.node.rpc
+                ),
             ),
             (_, false) => Finding::problem(
                 LEADER,

@@ -40,7 +40,10 @@ pub(super) fn examine(
         "run this as the user of the node, and let that own the directory".to_owned()
     } else {
         let replace = replace(config, id, cluster);
-        format!("keep the directory. If it is damaged, rename it. Then {replace}")
+        match kind {
+            ErrorKind::InvalidData => format!("rename the directory, and keep it. Then {replace}"),
+            _ => format!("keep the directory. If it is damaged, rename it. Then {replace}"),
+        }
     };
     Finding::problem(CHECK, error.to_string(), advice)
 }

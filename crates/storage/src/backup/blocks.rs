@@ -152,7 +152,7 @@ impl<R: Read> Unpacker<R> {
     /// Checks that the file ends here, and that its digest is right. Returns its size in bytes.
     pub(super) fn finish(mut self) -> Result<u64, BackupError> {
         if self.taken < self.plain.len() || !self.ended && self.next_block()? {
-            return Err(BackupError::damaged(self.block_at, "there is more after the last record"));
+            return Err(BackupError::damaged(self.block_at, "trailing data after the last record"));
         }
         let at = self.read;
         let computed = self.digest.clone().finalize();
@@ -164,7 +164,7 @@ impl<R: Read> Unpacker<R> {
         if more.is_empty() {
             return Ok(self.read);
         }
-        Err(BackupError::damaged(self.read, "there is more after the end of the backup"))
+        Err(BackupError::damaged(self.read, "trailing data after the end of the backup"))
     }
 
     /// Takes exactly `length` bytes out of the blocks.

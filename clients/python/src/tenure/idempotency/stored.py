@@ -72,7 +72,7 @@ def write(reply: Reply, left_out: Collection[str]) -> Payload:
 def media_type(text: str) -> str:
     """The text, if a header field can hold it. Raises ValueError if not."""
     if not _TYPE.fullmatch(text):
-        raise ValueError("it is no content type")
+        raise ValueError("it is not a content type")
     return text
 
 

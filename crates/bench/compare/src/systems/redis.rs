@@ -100,7 +100,9 @@ impl System for Connection {
         if let Value::Int(token) = found {
             return Ok(Acquired::Held(token));
         }
-        let Value::BulkString(value) = found else { bail!("an acquire came to {found:?}") };
+        let Value::BulkString(value) = found else {
+            bail!("unexpected answer to an acquire: {found:?}")
+        };
         Ok(Acquired::Replayed(replayed(&value)?))
     }
 
