@@ -108,8 +108,10 @@ fn damage_is_remembered_over_a_restart() {
     // It leaves the damaged record to the leader, and keeps running.
     let name = json!({ "scope": "s", "key": "k" });
     assert_eq!(http::post(&node.http, "/v1/acquire", &name).body()["outcome"], "replay");
-    for path in ["/v1/scopes/s/keys/k?consistency=stale", "/v1/scopes/s/keys"] {
-        assert_eq!(http::get(&node.http, path).unwrap().status, 200, "{path}");
+    for (path, status) in
+        [("/v1/scopes/s/keys/k?consistency=stale", 200), ("/v1/scopes/s/keys", 421)]
+    {
+        assert_eq!(http::get(&node.http, path).unwrap().status, status, "{path}");
     }
     let (code, data) = examine(&node.command[2..], &[], "data");
     assert!(code == Some(1) && advice(&data).contains("cluster replace 1"), "{data}");

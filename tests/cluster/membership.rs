@@ -770,7 +770,8 @@ async fn a_voter_that_is_half_removed_does_not_count_for_a_removal_or_a_transfer
         (*node.state().membership().log_id() != before).then_some(())
     })
     .await;
-    refused_for_now(&cluster, Change::Remove { id: second }, "only 1 of the 2 voters").await;
+    refused_for_now(&cluster, Change::Remove { id: second }, "only 1 of the resulting 2 voters")
+        .await;
     let refused = cluster.caller(leader).await.change(Change::Transfer { to: first }).await;
     assert!(format!("{refused:?}").contains("is not a voter"), "{refused:?}");
     write(&cluster, leader, 10).await;

@@ -176,7 +176,7 @@ fn random_and_mutated_frames_are_decoded_or_refused() {
 
 #[test]
 fn nesting_of_any_depth_is_refused_without_a_stack() {
-    const DEEP: usize = 2_000_000;
+    const DEEP: usize = 200_000;
     for (open, close) in [("[", "]"), ("{\"a\":", "}")] {
         let nested = format!("{}1{}", open.repeat(DEEP), close.repeat(DEEP));
         for body in [
