@@ -111,8 +111,8 @@ final class StartTest {
       delimiter = '|',
       textBlock =
           """
-          credentail=tnr_a_secret       | tenure.credentail is no setting
-          idempotency.servce=shop       | tenure.idempotency.servce is no setting
+          credentail=tnr_a_secret       | tenure.credentail is unknown
+          idempotency.servce=shop       | tenure.idempotency.servce is unknown
           idempotency.url-patterns=/a/* | the filter needs tenure.idempotency.service
           idempotency.service=shop      |
           recordWithin=1m               |
