@@ -13,6 +13,7 @@ from collections.abc import Callable, Iterable, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from typing import Any, TypeVar
 
+import callers
 from command import header, ms, parser_of, positive, row, run
 from links import Links
 from stores import REGIONS, Etcd, Store, Tenure, until
@@ -249,6 +250,18 @@ class Parts:
         )
         print(f"A region that was cut off answered duplicates for {alone:.1f} s.")
 
+    def clients(self) -> None:
+        """`once` of each client in the farthest region; `tests/clients/run` builds the drivers"""
+        far, columns = self.three[-1], ["lone", "first attempts", "duplicates", "their p90"]
+        header(f"p50 in ms from {far}; the leader is in {self.leader}", columns)
+        with Tenure(self.tenure, self.links(), self.three) as tenure:
+            ready(tenure, far)
+            for name, command in callers.COMMANDS.items():
+                try:
+                    row(name, callers.measure(command, tenure.near[far]))
+                except OSError as error:
+                    row(name, [f"not measured: {error!r}"])
+
     def failover(self) -> None:
         """the time without service after the loss of the leader's region"""
         header("profile", [f"seconds without service after the loss of {self.leader}"])
@@ -266,6 +279,7 @@ PARTS = {
         Parts.load,
         Parts.throughput,
         Parts.local,
+        Parts.clients,
         Parts.failover,
     )
 }
