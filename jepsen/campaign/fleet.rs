@@ -101,7 +101,7 @@ pub(crate) struct Needs {
     pub(crate) disks: bool,
     /// The library that injects disk and clock faults.
     pub(crate) preloaded: bool,
-    /// A snapshot every 400 entries.
+    /// A snapshot every 40 entries, so that new members need one even on a slow machine.
     pub(crate) snapshots: bool,
     /// The module `switch` instead of the kernel's bridge.
     pub(crate) switch: bool,
@@ -150,7 +150,7 @@ impl Fleet {
             ("TENURE_WORKER_THREADS", "2".to_owned()),
         ];
         if needs.snapshots {
-            settings.push(("TENURE_SNAPSHOT_ENTRIES", "400".to_owned()));
+            settings.push(("TENURE_SNAPSHOT_ENTRIES", "40".to_owned()));
         }
         let mut fleet = Self {
             isolation,
