@@ -45,7 +45,7 @@ impl Row {
     }
 }
 
-/// The table in Markdown, for `docs/internals/seeded-bugs.md`.
+/// The table in Markdown.
 pub(crate) fn markdown(rows: &[Row], took: Duration) -> String {
     let mut text = String::new();
     let (clean, seeded): (Vec<&Row>, Vec<&Row>) = rows.iter().partition(|row| row.is_clean());
