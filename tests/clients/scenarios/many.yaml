@@ -109,6 +109,8 @@
   steps:
     - start: {keys: [first, k], lease_ms: 2400}
     - began: {keys: [first]}
+    # The first action need not wait for the acquires of later items.
+    - record: held
     - heartbeats: 1
     - open: {value: '"first"'}
     - actions: {k: return}
@@ -119,6 +121,7 @@
   steps:
     - start: {keys: [first, k], lease_ms: 1500}
     - began: {keys: [first]}
+    - record: held
     - fault: {op: extend, key: k, do: steal}
     - fired: 1
     - record: {holder: test-thief}
@@ -132,6 +135,7 @@
   steps:
     - start: {keys: [k, later]}
     - began: {keys: [k]}
+    - record: {key: later, is: held}
     - cancel
     - ended: {outcome: cancelled}
     - lease: abandon
