@@ -113,6 +113,15 @@ fn damage_is_remembered_over_a_restart() {
     {
         assert_eq!(http::get(&node.http, path).unwrap().status, status, "{path}");
     }
+    for answer in [
+        http::get(&node.http, "/v1/find?scope_prefix=s&key=k").unwrap(),
+        http::get(&node.http, "/v1/backup").unwrap(),
+        http::post(&node.http, "/v1/cluster/snapshot", &json!({})),
+    ] {
+        assert!(answer.body().to_string().contains("damaged: ask another"), "{answer:?}");
+    }
+    let saved = tenure(&["backup", "save", "-", "--endpoints", &node.http]).output().unwrap();
+    assert!(saved.status.success(), "another node writes it: {saved:?}");
     let (code, data) = examine(&node.command[2..], &[], "data");
     assert!(code == Some(1) && advice(&data).contains("cluster replace 1"), "{data}");
 }

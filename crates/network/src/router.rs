@@ -35,7 +35,7 @@ use crate::leader::LeaderService;
 use crate::local_replay::bound::Bound;
 use crate::membership::changes::Members;
 use crate::raft::roles::Roles;
-use crate::request::budget::{Budget, Reservations};
+use crate::request::budget::{Budget, Reservations, overloaded};
 use crate::request::origin::Origin;
 use crate::request::usage::Usage;
 use crate::router::audit::Audit;
@@ -94,6 +94,14 @@ impl Router {
     /// A read of the damaged record would stop the node again. So it reads records only as the leader.
     fn avoids_reads(&self) -> bool {
         self.is_damaged && !self.serves()
+    }
+
+    /// For reads of records that cannot be forwarded.
+    pub(crate) fn check_readable(&self) -> Result<(), Refusal> {
+        if self.avoids_reads() {
+            return Err(overloaded("the data of this node is damaged: ask another node"));
+        }
+        Ok(())
     }
 
     /// Whether this node leads but no majority answers it. Until one does, it decides nothing.

@@ -155,6 +155,7 @@ impl App {
     /// Takes a snapshot of this node's state and hashes it. Only one at a time, even if the client
     /// of the first one has disconnected.
     pub(crate) async fn snapshot(&self) -> Result<SnapshotTaken, Refusal> {
+        self.router.check_readable()?;
         let hashing = Arc::clone(&self.hashing).lock_owned().await;
         let mut state = self.state.clone();
         let built = state.build_snapshot().await;

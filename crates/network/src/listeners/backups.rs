@@ -68,6 +68,7 @@ impl Backups {
         if is_stale {
             apply_through(&self.router, self.log.committed_index().unwrap_or(0)).await?;
         } else {
+            self.router.check_readable()?;
             catch_up(&self.router).await?;
         }
         let begun_ms = self.state.applied().clock_ms;

@@ -22,6 +22,7 @@ pub(super) async fn by_key(
         let grants = grants
             .and_then(|grants| find::check(grants.as_ref(), &wanted.scope_prefix).map(|()| grants))
             .inspect_err(|refusal| app.router.audit.denied(&origin, "find", refusal))?;
+        app.router.check_readable()?;
         stale::refresh_clock(&app.router, origin, deadline).await;
         search(&app, move |state| find::page(state, &wanted, grants.as_ref())).await
     };
