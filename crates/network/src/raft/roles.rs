@@ -92,6 +92,7 @@ pub(crate) async fn follow(with: Follow) {
         let serves = is_anchored && state.founding().is_some();
         if leader.is_some() && leader != last_leader {
             metrics.leader_changes.inc();
+            let term = term.max(heard_leader.term);
             tracing::info!(leader = leader.as_ref().map(|leader| leader.id), term, "leader");
             last_leader.clone_from(&leader);
         }
