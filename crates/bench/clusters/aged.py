@@ -22,6 +22,7 @@ from stores import Node, Tenure, output, until
 DAY_MS = 86_400_000
 BATCH = 128
 HOUR = 3600
+RECORD_BYTES = 300
 RESERVE = 2 << 30
 """Bytes that `grow` leaves free on the disk."""
 
@@ -175,14 +176,14 @@ class Parts:
     def grow(self) -> None:
         """one node up to 2 million records; then the steady state, a restart, a backup, a join"""
         records, filled = self.args.records or 2_000_000, 0
+        step = max(1_000_000, records // 10)
         with self.cluster() as tenure:
             tenure.acquire("eu", "stuck", lease_ms=10)
             while filled < records:
-                more = min(records - filled, max(1_000_000, min(filled, records // 10)))
-                size = self.fill(tenure, filled, more)
+                more = min(records - filled, max(1_000_000, min(filled, step - filled % step)))
+                ensure_room(tenure, RECORD_BYTES * (records - filled))
+                self.fill(tenure, filled, more)
                 filled += more
-                if filled < records:
-                    ensure_room(tenure, size * (records - filled) / filled)
             with stopwatch("find the leases in progress"):
                 if "stuck" not in tenure.cli("list", "--state=in_progress", "--all", timeout=180):
                     raise OSError("a lease is not listed")
@@ -190,11 +191,9 @@ class Parts:
             row("peak memory", [peak_memory(tenure)])
             maintain(tenure)
 
-    def fill(self, tenure: Tenure, filled: int, more: int) -> int:
-        """Returns the size of the store."""
+    def fill(self, tenure: Tenure, filled: int, more: int) -> None:
         written = process_figure(tenure, "io", "write_bytes")
         results = self.bench(tenure, filled=filled, fill=more, seconds=0)
-        flush(tenure)
         written = process_figure(tenure, "io", "write_bytes") - written
         size = disks.state_bytes(tenure.folder)
         figures = (
@@ -203,7 +202,6 @@ class Parts:
             f"written, {size // (filled + more)} on disk; {mb(size)}; peak {peak_memory(tenure)}"
         )
         row(f"up to {filled + more} records", [figures])
-        return size
 
 
 def ensure_room(tenure: Tenure, size: float) -> None:
@@ -222,17 +220,25 @@ def stopwatch(name: str) -> Iterator[None]:
         row(name, [f"failed: {error}"])
 
 
+def backup_bytes(tenure: Tenure) -> int:
+    """Streams a backup without storing it. A file would be read once more, to verify it."""
+    command = [tenure.program, "backup", "save", "-", tenure.endpoints()]
+    with subprocess.Popen(command, stdout=subprocess.PIPE) as saving:
+        size = int(subprocess.check_output(["wc", "-c"], stdin=saving.stdout))
+    if saving.returncode != 0:
+        raise OSError(f"backup save ended with {saving.returncode}")
+    return size
+
+
 def maintain(tenure: Tenure) -> None:
-    size, backup = disks.state_bytes(tenure.folder), tenure.folder / "backup"
     tenure.kill(tenure.leader)
     with stopwatch("a restart after SIGKILL"):
         tenure.start(tenure.leader)
         until("it serves", lambda: tenure.first_attempt("eu", str(uuid.uuid4())), HOUR)
     with stopwatch("a backup"):
-        ensure_room(tenure, size)
-        tenure.cli("backup", "save", str(backup))
-        row("the size of a backup", [mb(backup.stat().st_size)])
-    backup.unlink(missing_ok=True)
+        row("the size of a backup", [mb(backup_bytes(tenure))])
+    size = disks.state_bytes(tenure.folder)
+    row("on disk, at rest", [mb(size)])
     with stopwatch("a new member has all records"):
         ensure_room(tenure, size)
         member, index = Node.of(2, "eu", None), tenure.leader.metric("tenure_applied_index")
