@@ -70,3 +70,13 @@ fn refuse(error: &clap::Error) -> ExitCode {
     say(parts.map(joined).collect::<Vec<_>>().join(". "));
     ExitCode::from(2)
 }
+
+#[cfg(all(test, target_os = "linux"))]
+mod tests {
+    /// A block with a page of padding would begin at a random offset in it.
+    #[test]
+    fn the_allocator_does_not_pad_the_blocks_of_the_cache() {
+        let blocks = vec![vec![1_u8; 16_000]; 64];
+        assert!(blocks.iter().all(|block| block.as_ptr().addr().is_multiple_of(4096)));
+    }
+}
