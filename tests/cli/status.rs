@@ -86,7 +86,7 @@ fn one_full_disk_degrades_the_cluster_and_three_fail_its_health() {
     [1, 3].into_iter().for_each(fill);
     eventually("no node with space is left", READY_WITHIN, || {
         let health = run(&address, "cluster health -o json");
-        let said = json_of(&health);
+        let said: Value = serde_json::from_slice(&health.stdout).ok()?;
         let is_full = said["storage_full"].as_array()?.contains(&said["leader"]);
         is_full.then(|| assert!(!health.status.success() && said["healthy"] == false, "{said}"))
     });

@@ -411,3 +411,26 @@ impl Callers {
         }
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use tenure_state_machine::{Name, Purge, Release, Token};
+
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn a_full_queue_refuses_at_once_and_holders_last() {
+        let (queue, unread) = mpsc::channel(QUEUE);
+        let proposer = Proposer { queue, flow: Arc::default() };
+        let (name, token) = (Name::new("s", "k").unwrap(), Token::new(1).unwrap());
+        let other = Command::Purge(Purge { limit: 1, not_after_ms: None });
+        let holders = Command::Release(Release { name, token, not_after_ms: None });
+        for (command, limit) in [(other, QUEUE - RESERVED_FOR_HOLDERS + 1), (holders, QUEUE)] {
+            let propose = || proposer.propose(vec![command.clone()], Instant::now());
+            while unread.len() < limit {
+                assert_eq!(propose().await, Err(Undecided::timed_out()));
+            }
+            assert_eq!(propose().await, Err(too_many()));
+        }
+    }
+}
