@@ -6,7 +6,7 @@
 //! of random kills, 10 by default.
 //!
 //! A rolling upgrade has the same load and checks. `TENURE_OLD_BIN` is the older build: see
-//! `scripts/upgrade-test`. Without it, this build pretends to know one version less.
+//! `scripts/upgrade-test`.
 
 use std::collections::BTreeMap;
 use std::process::Stdio;
@@ -321,10 +321,7 @@ fn a_command_that_is_proposed_but_not_committed_in_time_has_an_unknown_outcome()
 /// The command of a node, for the older build.
 fn older(command: &[String]) -> Vec<String> {
     let mut command = command.to_vec();
-    match std::env::var("TENURE_OLD_BIN") {
-        Ok(binary) => command[0] = binary,
-        Err(_) => command.push(format!("--pretend-version={}", ClusterVersion::NEWEST.0 - 1)),
-    }
+    command[0] = std::env::var("TENURE_OLD_BIN").expect("TENURE_OLD_BIN names the older build");
     command
 }
 
@@ -360,6 +357,7 @@ fn printed(arguments: &[&str]) -> String {
 }
 
 #[test]
+#[ignore = "needs an older build: run scripts/upgrade-test"]
 fn a_rolling_upgrade_with_a_step_back_gives_no_wrong_answer() {
     let seed = seed("upgrade");
     // With a short log, a node that was stopped needs a snapshot of the other build.

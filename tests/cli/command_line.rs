@@ -44,7 +44,7 @@ fn run(cluster: &Cluster, arguments: &[&str]) -> (i32, Value) {
 fn the_binary_has_no_seeded_bugs() {
     let binary = std::fs::read(process::binary()).unwrap();
     for word in ["get-without-read-index", "stamp-not-clamped"] {
-        assert!(!binary.windows(word.len()).any(|text| text == word.as_bytes()), "{word}");
+        assert!(memchr::memmem::find(&binary, word.as_bytes()).is_none(), "{word}");
     }
 }
 

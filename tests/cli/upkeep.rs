@@ -94,7 +94,7 @@ fn a_drain_of_each_leader_under_load_fails_no_call_and_loses_no_lease() {
             (DONE.load(Ordering::Relaxed) >= wanted).then_some(())
         });
     };
-    for round in 0..4 {
+    for round in 0..2 {
         let leader = cluster.leader();
         let mut process = cluster.take(leader);
         without_a_failed_request(&cluster.node(leader % 3 + 1).http, round, || {

@@ -10,6 +10,7 @@
 )]
 
 use std::collections::BTreeSet;
+use std::sync::Arc;
 
 use rand::rngs::Xoshiro256PlusPlus;
 use rand::{RngExt as _, SeedableRng as _};
@@ -33,6 +34,20 @@ fn change(counters: &mut Counters, stamp_ms: u64, change: AccessChange) -> Answe
     let Ok(done) = apply(counters, &mut MemoryStore::default(), &entry);
     let [Answer::Access(answered)] = &done.answers[..] else { panic!("{done:?}") };
     answered.clone()
+}
+
+/// A table of `count` credentials like the one that `create` makes. Each change copies the table, so
+/// thousands of changes would take long.
+fn filled(count: usize, create: AccessChange) -> Counters {
+    let mut counters = Counters::default();
+    change(&mut counters, 0, create).unwrap();
+    let copy = |id: usize| {
+        let mut credential = counters.access.credentials(0).next().unwrap().clone();
+        credential.id = CredentialId::new(&format!("f{id:05}")).unwrap();
+        Arc::new(credential)
+    };
+    counters.access = Arc::new(Vec::from_iter((0..count).map(copy)).try_into().unwrap());
+    counters
 }
 
 #[test]
@@ -124,15 +139,13 @@ fn a_credential_over_a_limit_is_refused_before_the_log() {
 
 #[test]
 fn the_table_and_the_secrets_of_a_credential_have_limits() {
-    let mut counters = Counters::default();
     let create = |id: usize, grants| {
         let name = "n".repeat(limits::CREDENTIAL_NAME_CHARS);
         AccessChange::create(principal(&format!("c{id}"), 1), &name, grants, Some(1000)).unwrap()
     };
-    for id in 0..limits::CREDENTIALS {
-        let done = change(&mut counters, 0, create(id, Grants::admin()));
-        assert_eq!(done, Ok(AccessDone::Created { expires_ms: Some(1000) }));
-    }
+    let mut counters = filled(limits::CREDENTIALS - 1, create(0, Grants::admin()));
+    let done = change(&mut counters, 0, create(0, Grants::admin()));
+    assert_eq!(done, Ok(AccessDone::Created { expires_ms: Some(1000) }));
     let next = create(limits::CREDENTIALS, Grants::admin());
     assert_eq!(change(&mut counters, 999, next.clone()), Err(AccessRefused::Full));
     let admin = |id: usize| {
@@ -167,13 +180,12 @@ fn the_largest_table_can_be_encoded() {
     let scopes = vec![ScopeGrant { scope, verbs }; limits::CREDENTIAL_GRANTS];
     let largest = Grants { scopes, cluster: BTreeSet::new() };
     let least = Grants { scopes: Vec::new(), cluster: BTreeSet::from([ClusterVerb::Admin]) };
-    for grants in [largest, least] {
-        let mut counters = Counters::default();
-        let full = (0..).find_map(|id| {
-            let id = principal(&format!("c{id}"), 1);
-            let create = AccessChange::create(id, "", grants.clone(), None).unwrap();
-            change(&mut counters, 0, create).err()
-        });
+    for (grants, count) in [(largest, 0), (least, limits::CREDENTIALS)] {
+        let create = |id| {
+            AccessChange::create(principal(&format!("c{id}"), 1), "", grants.clone(), None).unwrap()
+        };
+        let mut counters = filled(count, create(0));
+        let full = (0..).find_map(|id| change(&mut counters, 0, create(id)).err());
         assert_eq!(full, Some(AccessRefused::Full));
         let size = codec::encode(&*counters.access).unwrap().len();
         assert!(size <= limits::CREDENTIALS_BYTES, "{size} bytes");
