@@ -238,9 +238,11 @@ fn silent_peers_and_a_missing_leader_are_reported() {
         let member = status["members"].as_array()?.iter().find(|member| member["id"] == dead)?;
         (member["silent_ms"].as_u64()? > 2000).then_some(())
     });
-    assert!(of(&scrape(&leader.http), &silence(dead)) > 2.0);
     let alive = cluster.follower();
-    assert!(of(&scrape(&leader.http), &silence(alive)) < of(&scrape(&leader.http), &silence(dead)));
+    eventually("the new leader has heard the other one", limit, || {
+        let metrics = scrape(&leader.http);
+        (of(&metrics, &silence(alive)) < 2.0 && of(&metrics, &silence(dead)) > 2.0).then_some(())
+    });
 
     // Without a majority, the last node logs one line, and another one when that is over.
     let logs = |cluster: &Cluster, line: &str| cluster.log(alive).matches(line).count();
@@ -279,4 +281,23 @@ fn a_scraper_gets_the_format_that_it_accepts() {
         assert_eq!(answer.header("vary"), Some("accept"));
         assert_eq!(answer.body.ends_with(b"# EOF\n"), has_end, "{accept}");
     }
+}
+
+#[test]
+fn an_unfinished_purge_is_not_counted_again_after_a_crash() {
+    let mut cluster = Cluster::of(1);
+    let node = cluster.node(1).http.clone();
+    let reaches = |name, value| {
+        eventually(name, Duration::from_secs(30), || {
+            (scrape(&node).get(name) == Some(&value)).then_some(())
+        });
+    };
+    reaches("tenure_leases_in_progress", 0.0);
+    let brief = json!({ "scope": "s", "key": "k", "lease_ms": 2, "ttl_ms": 1 });
+    assert_eq!(http::post(&node, "/v1/acquire", &brief).status, 200);
+    reaches("tenure_purged_unfinished_total", 1.0);
+    cluster.kill(1);
+    cluster.restart(1);
+    cluster.wait_ready();
+    assert_eq!(http::metric(&node, "purged_unfinished_total"), 0);
 }

@@ -100,12 +100,13 @@ impl Core {
         let local_replay =
             if board.report().is_damaged { Duration::ZERO } else { config.local_replay };
         let bound = Arc::new(Bound::new(clock, local_replay));
-        let outcomes = Arc::new(Outcomes::new(log.last().map_or(0, |last| last.index)));
+        let metrics = Metrics::new(&log.counters(), &state.counters(), &own.build);
+        let metrics = Arc::new(metrics);
+        let logged_through = log.last().map_or(0, |last| last.index);
+        let outcomes = Arc::new(Outcomes::new(logged_through, metrics.purged_unfinished.clone()));
         state.set_entry_observer(Arc::clone(&outcomes) as Arc<_>);
         let waiters = Waiters::new(config.max_waiters, Arc::clone(&time));
         state.set_observer(Arc::clone(&waiters) as Arc<_>);
-        let metrics = Metrics::new(&log.counters(), &state.counters(), &own.build);
-        let metrics = Arc::new(metrics);
         let dialler = PeerDialler {
             identity: own,
             time: Arc::clone(&time),

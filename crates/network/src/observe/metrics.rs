@@ -68,6 +68,7 @@ pub(crate) struct Metrics {
     commands_per_entry: Histogram,
     /// Leader changes that this node has seen.
     pub(crate) leader_changes: Counter,
+    pub(crate) purged_unfinished: Counter,
     /// Requests that this node has forwarded to the leader.
     pub(crate) forwarded: Counter,
     /// Those of them that it has answered from its own apply.
@@ -166,6 +167,10 @@ impl Metrics {
             slow: counter("slow_requests", "Requests with a latency over `slow_ms`"),
             commands_per_entry,
             leader_changes: counter("leader_changes", "Leaders seen"),
+            purged_unfinished: counter(
+                "purged_unfinished",
+                "Records that reached their ttl while they were in progress",
+            ),
             forwarded: counter("forwarded", "Requests sent on to the leader"),
             early_answers: counter(
                 "early_answers",

@@ -8,6 +8,7 @@ use std::collections::VecDeque;
 use std::ops::Range;
 
 use parking_lot::Mutex;
+use prometheus_client::metrics::counter::Counter;
 use tenure_state_machine::{Answer, Command, Name, TookOver};
 use tenure_storage::{AppliedEntry, EntryObserver};
 
@@ -21,8 +22,9 @@ const INCIDENTS: usize = 1 << 13;
 
 #[derive(Debug)]
 pub(crate) struct Outcomes {
-    /// The end of the log at the node's start. Entries that it applies again leave no second line.
+    /// The end of the log at the node's start. Entries that it applies again are not logged or counted.
     logged_through: u64,
+    purged_unfinished: Counter,
     tables: Mutex<Tables>,
 }
 
@@ -36,8 +38,8 @@ struct Tables {
 }
 
 impl Outcomes {
-    pub(crate) fn new(logged_through: u64) -> Self {
-        Self { logged_through, tables: Mutex::default() }
+    pub(crate) fn new(logged_through: u64, purged_unfinished: Counter) -> Self {
+        Self { logged_through, purged_unfinished, tables: Mutex::default() }
     }
 
     /// The outcome of the command at a log index and slot.
@@ -68,6 +70,7 @@ impl EntryObserver for Outcomes {
         let log_name =
             |name: &Name| name_key.map_or_else(|| name.to_string(), |key| key.log_name(name));
         for name in unfinished {
+            self.purged_unfinished.inc_by(is_new.into());
             if is_new && purge_lines.admits() {
                 let (record, left_out) = (log_name(name), purge_lines.take_left_out());
                 tracing::info!(record, index, left_out, "record purged unfinished");

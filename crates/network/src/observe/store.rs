@@ -10,16 +10,22 @@ pub(super) fn register(stats: &StateStats, r: &mut Registry) {
     gauge("records", stats.records, "Stored records; an estimate until the lease index is built");
     if let Some((all, expired)) = stats.leases {
         gauge("leases_in_progress", all, "Records in progress; absent until their index is built");
-        gauge("leases_expired", expired, "Records in progress whose lease has expired");
+        gauge(
+            "leases_expired",
+            expired,
+            "Records in progress whose lease has expired; absent until their index is built",
+        );
     }
     gauge("state_disk_bytes", stats.disk_bytes, "Size of the state and its snapshot on disk");
-    gauge("state_live_bytes", stats.live_bytes, "Estimated size of the stored records on disk");
+    gauge(
+        "state_live_bytes",
+        stats.live_bytes,
+        "Estimated size of the stored records on disk, without those still in memtables",
+    );
     let debt = stats.compaction_debt_bytes;
     gauge("compaction_debt_bytes", debt, "What compactions have yet to rewrite");
     let help = "Records that were read from files, because no cache of the node had them";
     r.register("cache_misses", help, ConstCounter::new(stats.cache_misses));
-    let help = "Records that reached their ttl while they were in progress";
-    r.register("purged_unfinished", help, ConstCounter::new(stats.purged_unfinished));
     let help = "Time that apply has waited for the disk to take its writes";
     r.register("write_stall_seconds", help, ConstCounter::new(stats.stall_seconds));
 }

@@ -142,7 +142,6 @@ impl Shared {
                 meta.place(entry);
                 let answers = apply(&mut meta.counters, txn, entry)?;
                 let unfinished = std::mem::take(&mut txn.unfinished);
-                self.events.purged_unfinished.inc_by(unfinished.len() as u64);
                 if let Some(observer) = self.entry_observer.get() {
                     observer.applied(&AppliedEntry {
                         index: next,

@@ -30,8 +30,6 @@ pub struct StateStats {
     pub compaction_debt_bytes: u64,
     /// Records that were read from disk since the start.
     pub cache_misses: u64,
-    /// Records whose ttl has passed while they were in progress, since the start.
-    pub purged_unfinished: u64,
     /// How long apply has waited for the disk to take its writes, since the start.
     pub stall_seconds: f64,
 }
@@ -39,7 +37,6 @@ pub struct StateStats {
 #[derive(Debug, Default)]
 pub(super) struct Events {
     pub(super) cache_misses: Counter,
-    pub(super) purged_unfinished: Counter,
     pub(super) stall_seconds: Counter<f64, AtomicU64>,
 }
 
@@ -59,7 +56,6 @@ impl StateStore {
             live_bytes: space.usage.bytes.saturating_sub(space.garbage()),
             compaction_debt_bytes: space.usage.compaction_debt,
             cache_misses: events.cache_misses.get(),
-            purged_unfinished: events.purged_unfinished.get(),
             stall_seconds: events.stall_seconds.get(),
         })
     }

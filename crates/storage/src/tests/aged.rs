@@ -100,14 +100,14 @@ async fn a_full_disk_gets_back_the_space_of_expired_records_and_of_their_log() {
 }
 
 #[tokio::test]
-async fn a_purge_counts_unfinished_records_without_reading_them() {
+async fn a_purge_removes_unfinished_records_without_reading_them() {
     let (_path, mut filled) = of_version(7).await;
     filled.store(0..5, 1000, alike).await;
     filled.commit(vec![acquire(5, 1000), acquire(6, 1000), acquire(7, DAY_MS)]).await;
     let mut filled = filled.reopen(&Disk::real()).await;
     filled.purge_after(1000).await;
     let stats = filled.state().stats(9).unwrap();
-    assert_eq!((stats.purged_unfinished, stats.cache_misses), (2, 0));
+    assert_eq!(stats.cache_misses, 0);
     assert_eq!((stats.records, stats.leases), (1, Some((1, 0))));
 }
 
