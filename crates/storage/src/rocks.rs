@@ -35,23 +35,21 @@ const DIRECT: Option<OFlags> = Some(OFlags::DIRECT);
 const DIRECT: Option<OFlags> = None;
 /// A temporary file, which shows whether the file system supports direct I/O.
 const DIRECT_PROBE: &str = "direct-io-probe";
-/// Most databases that are open at once: log and state, and during an install the snapshot and the
-/// next state.
-const DATABASES: usize = 4;
 /// Most symbolic links that are followed, as in Linux.
 const LINKS: usize = 40;
 
 pub(crate) struct RocksDisk {
     cache: Cache,
     budget: Budget,
-    /// Most tables and blob files that one database keeps open.
+    /// Most tables and blob files that all databases keep open: five eighths for the state, two for a
+    /// snapshot that is read, and one for the log.
     open_files: i32,
 }
 
 impl RocksDisk {
     /// `open_files` is the approximate number of files that all databases together keep open.
     pub(crate) fn within(open_files: usize, budget: Budget) -> Self {
-        let open_files = i32::try_from(open_files / DATABASES).unwrap_or(i32::MAX);
+        let open_files = i32::try_from(open_files).unwrap_or(i32::MAX);
         Self { cache: Cache::new_lru_cache(budget.block_cache()), budget, open_files }
     }
 
@@ -108,6 +106,7 @@ impl Disk for RocksDisk {
     fn open_checkpoint(&self, dir: &Path, layout: Layout) -> io::Result<Arc<dyn Database>> {
         let mut options = self.options(layout)?;
         options.create_if_missing(false);
+        options.set_max_open_files(self.open_files / 4);
         if layout == Layout::Log {
             wal::check_present(self, dir)?;
         }
@@ -442,6 +441,8 @@ mod tests {
         assert!(log.contains("wal_recovery_mode=kTolerateCorruptedTailRecords"));
         assert!(log.contains("max_total_wal_size=268435456"));
         assert!(log.contains("atomic_flush=false"));
+        assert!(log.contains("max_open_files=125") && state.contains("max_open_files=625"));
+        assert!(state.contains("table_cache_numshardbits=3"));
         assert!(state.contains("atomic_flush=true"));
         assert!(state.contains("memtable_whole_key_filtering=true"));
         assert!(state.contains("memtable_prefix_bloom_size_ratio=0.02"));

@@ -69,7 +69,6 @@ impl Shape {
 impl RocksDisk {
     pub(super) fn options(&self, layout: Layout) -> io::Result<Options> {
         let mut options = Options::default();
-        options.set_max_open_files(self.open_files);
         options.create_if_missing(true);
         options.create_missing_column_families(true);
         options.set_keep_log_file_num(INFO_LOGS);
@@ -77,12 +76,17 @@ impl RocksDisk {
         options.set_max_background_jobs(i32::try_from(cores / 2).unwrap_or(2).clamp(2, 4));
         match layout {
             Layout::Log => {
+                options.set_max_open_files(self.open_files / 8);
                 // The default mode stops at a flipped bit, and silently drops the acknowledged
                 // entries after it.
                 options.set_wal_recovery_mode(DBRecoveryMode::TolerateCorruptedTailRecords);
                 options.set_max_total_wal_size(WAL_BYTES);
             }
             Layout::State => {
+                // Acquires probe all tables at random, and each closed one is a disk read. The default
+                // of 64 shards closes some long before the limit.
+                options.set_max_open_files(self.open_files / 8 * 5);
+                options.set_table_cache_num_shard_bits(3);
                 // Flushes all families together. Otherwise records and indexes could be of
                 // different moments.
                 options.set_atomic_flush(true);
