@@ -221,7 +221,7 @@ def stopwatch(name: str) -> Iterator[None]:
 
 
 def backup_bytes(tenure: Tenure) -> int:
-    """Streams a backup without storing it. A file would be read once more, to verify it."""
+    """Streams a backup without storing it, so that it needs no disk."""
     command = [tenure.program, "backup", "save", "-", tenure.endpoints()]
     with subprocess.Popen(command, stdout=subprocess.PIPE) as saving:
         size = int(subprocess.check_output(["wc", "-c"], stdin=saving.stdout))
