@@ -323,8 +323,8 @@ fn check_damaged(fleet: &mut Fleet, id: u64, log_length: usize) -> io::Result<()
     }
     match ended {
         Some(status) => check_exit(fleet, id, log_length, status?),
-        // A node that runs must have a state.
-        None if mine.is_empty() => {
+        // A node that runs must have a state, unless another fault has restarted it after it gave up.
+        None if mine.is_empty() && !fleet.data_dir(id)?.join("DAMAGED").exists() => {
             fleet.wrong.push(format!("damaged node {id} neither ends nor has a state"));
         }
         None => {}
