@@ -39,14 +39,16 @@ mod problem;
 mod proxy;
 mod routes;
 mod settings;
+mod shared;
 mod table;
 mod target;
+mod tls;
 mod upstream;
 mod webhook;
 
-pub use listen::CallerTls;
 pub use principal::Principal;
 pub use proxy::Proxy;
 pub use settings::{Mode, Route, Settings};
+pub use tls::CallerTls;
 pub use upstream::Url;
 pub use webhook::{Encoding, Hash, KeySource, Scheme, Webhook};

@@ -14,12 +14,7 @@ use hyper::server::conn::http1;
 use hyper::service::service_fn;
 use hyper_util::rt::{TokioIo, TokioTimer};
 use prometheus_client::metrics::gauge::Gauge;
-use rustls::ServerConfig;
-use rustls::pki_types::pem::PemObject as _;
-use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use socket2::{SockRef, TcpKeepalive};
-use tenure_api::input;
-use tenure_client::Invalid;
 use tenure_idempotency::IDEMPOTENCY_KEY;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::{TcpListener, TcpStream};
@@ -34,9 +29,10 @@ use crate::body::Body;
 use crate::cors::CrossOrigin;
 use crate::fields::Caller;
 use crate::problem::Problem;
-use crate::proxy::Shared;
+use crate::shared::Shared;
 use crate::table::Way;
 use crate::target::{Escaping, HEAD_BYTES};
+use crate::tls::CallerTls;
 
 /// Time for the handshake of TLS, and for a connection over the limit to get its refusal.
 const HANDSHAKE: Duration = Duration::from_secs(5);
@@ -47,37 +43,6 @@ const HEAD: Duration = Duration::from_secs(75);
 const REFUSALS: usize = 128;
 /// Pause after a connection could not be accepted, as for want of descriptors.
 const PAUSE: Duration = Duration::from_millis(100);
-
-/// The certificate that callers are shown.
-#[derive(Debug, Clone)]
-pub struct CallerTls(Arc<ServerConfig>);
-
-impl CallerTls {
-    /// Takes a chain and its key, in PEM.
-    ///
-    /// # Errors
-    /// [`Invalid`] if one cannot be read, or they do not belong together.
-    pub fn new(chain: &[u8], key: &[u8]) -> Result<Self, Invalid> {
-        let chain = input::pem(chain);
-        let chain: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(chain.as_bytes()).collect();
-        let chain = chain.ok().filter(|chain| !chain.is_empty());
-        let chain =
-            chain.ok_or_else(|| Invalid::argument("tls_cert", "must have certificates in PEM"))?;
-        let key = PrivateKeyDer::from_pem_slice(input::pem(key).as_bytes());
-        let key = key.map_err(|_| {
-            Invalid::argument("tls_key", "must have a key in PEM, without a password")
-        })?;
-        let provider = Arc::new(rustls::crypto::aws_lc_rs::default_provider());
-        let mut config = ServerConfig::builder_with_provider(provider)
-            .with_safe_default_protocol_versions()
-            .and_then(|builder| builder.with_no_client_auth().with_single_cert(chain, key))
-            .map_err(|error| {
-                Invalid::argument("tls_key", format!("must belong to tls_cert: {error}"))
-            })?;
-        config.alpn_protocols = vec![b"http/1.1".to_vec()];
-        Ok(Self(Arc::new(config)))
-    }
-}
 
 /// What the requests of a connection share. A tunnel keeps it after its upgrade.
 #[derive(Debug)]

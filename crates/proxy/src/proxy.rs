@@ -1,6 +1,6 @@
 //! A proxy from its start to its drain.
 
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::Ordering;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
@@ -14,6 +14,7 @@ use tokio_util::task::{AbortOnDropHandle, TaskTracker};
 
 use crate::metrics::Metrics;
 use crate::settings::Settings;
+use crate::shared::Shared;
 use crate::table::Table;
 use crate::{admin, listen};
 
@@ -25,20 +26,6 @@ const FLUSH: Duration = Duration::from_secs(1);
 /// A reverse proxy before one upstream. Clones share everything.
 #[derive(Debug, Clone)]
 pub struct Proxy(Arc<Shared>);
-
-#[derive(Debug)]
-pub(crate) struct Shared {
-    table: RwLock<Arc<Table>>,
-    /// Where it serves. Before that, no request has used a table.
-    runtime: OnceLock<Handle>,
-    /// The drains of the tables that a reload has replaced.
-    retiring: TaskTracker,
-    /// Cancelled when connections have had their time in a drain.
-    closed: CancellationToken,
-    pub(crate) metrics: Arc<Metrics>,
-    pub(crate) is_unready: Arc<AtomicBool>,
-    pub(crate) drain: CancellationToken,
-}
 
 impl Proxy {
     /// Checks the settings. It connects to nothing yet.
@@ -112,12 +99,5 @@ impl Proxy {
         retiring.close();
         retiring.wait().await;
         let _ = timeout(FLUSH, open.wait()).await;
-    }
-}
-
-impl Shared {
-    /// The settings for a request or a connection that begins now.
-    pub(crate) fn table(&self) -> Arc<Table> {
-        Arc::clone(&self.table.read())
     }
 }

@@ -7,8 +7,8 @@ use tenure_client::ClientTls;
 use tenure_client::defaults::{LEASE_MS, TTL_MS};
 use tenure_idempotency::{IDEMPOTENCY_KEY, REQUEST_BYTES, RUNNING};
 
-use crate::listen::CallerTls;
 use crate::principal::Principal;
+use crate::tls::CallerTls;
 use crate::upstream::Url;
 use crate::webhook::Webhook;
 

@@ -10,11 +10,11 @@ use tokio_util::sync::CancellationToken;
 use crate::body::Body;
 use crate::covered::Covered;
 use crate::fields::{self, Caller};
-use crate::listen::CallerTls;
 use crate::metrics::Metrics;
 use crate::problem::Problem;
 use crate::routes::{self, Pattern};
 use crate::settings::{Mode, Route, Settings};
+use crate::tls::CallerTls;
 use crate::upstream::Upstream;
 
 /// Where a request goes.
