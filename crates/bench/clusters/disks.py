@@ -50,9 +50,15 @@ def warm(folder: Path) -> None:
 
 
 def evict(folder: Path) -> None:
-    for file in state_files(folder):
-        with contextlib.suppress(FileNotFoundError), file.open("rb") as opened:
-            os.posix_fadvise(opened.fileno(), 0, 0, os.POSIX_FADV_DONTNEED)
+    """Drops the records from the page cache. It shares the cores with the nodes, so it is frugal."""
+    for parent, folders, files in os.walk(folder):
+        # What a snapshot shares with the state is the same inode, and no request reads the rest.
+        folders[:] = set(folders) - {"log", "snapshots"}
+        for name in (name for name in files if name.endswith((".sst", ".blob"))):
+            with contextlib.suppress(FileNotFoundError):
+                file = os.open(f"{parent}/{name}", os.O_RDONLY)
+                os.posix_fadvise(file, 0, 0, os.POSIX_FADV_DONTNEED)
+                os.close(file)
 
 
 @contextlib.contextmanager
