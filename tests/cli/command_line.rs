@@ -705,6 +705,14 @@ fn a_node_may_leave_its_id_to_the_cluster_and_move() {
 }
 
 #[test]
+fn a_node_logs_its_memory_budget() {
+    let cluster = Cluster::with(1, &[("TENURE_MEMORY", "0.5GiB"), ("TENURE_LOG_FORMAT", "json")]);
+    eventually("the line is written", STARTS, || {
+        cluster.log(1).contains(r#""memory_mib":512"#).then_some(())
+    });
+}
+
+#[test]
 fn a_signal_drains_a_node_and_a_second_signal_ends_it_at_once() {
     let mut cluster = Cluster::start();
     // Restarted nodes are children of this process, so their exit codes are visible.

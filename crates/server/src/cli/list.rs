@@ -27,7 +27,7 @@ pub(crate) struct List {
     /// Only records in this state: in_progress or complete
     #[arg(long, default_value = "", hide_default_value = true)]
     state: String,
-    /// Only records in progress whose leases have expired: all of them, oldest first
+    /// Only records in progress whose leases have expired: all, oldest first, without pages
     #[arg(long, conflicts_with_all = ["state", "page_size", "page_token"])]
     expired: bool,
     /// Most records to show, 1 to 1000

@@ -23,7 +23,7 @@ impl Memory {
         let limit = limit(|path| fs::read_to_string(path).ok());
         let memory = given.unwrap_or_else(|| Self::default_within(limit));
         if limit < memory.0 {
-            let (budget_mib, limit_mib) = (memory.0 / MIB, limit / MIB);
+            let (budget_mib, limit_mib) = (memory.mib(), limit / MIB);
             tracing::warn!(
                 budget_mib,
                 limit_mib,
@@ -36,6 +36,10 @@ impl Memory {
     /// A quarter stays for the page cache, which a container is charged for.
     fn default_within(limit: u64) -> Self {
         Self((limit / 4 * 3).clamp(MINIMUM, DEFAULT))
+    }
+
+    pub(super) fn mib(self) -> u64 {
+        self.0 / MIB
     }
 
     /// For requests and their answers.

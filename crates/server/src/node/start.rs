@@ -60,6 +60,7 @@ async fn start_as(
         None => None,
     };
     let memory = Memory::choose(config.memory);
+    tracing::info!(memory_mib = memory.mib(), open_files = descriptors, "resource limits");
     let disk = Disk::real_within(open_files(descriptors), memory.storage());
     let (storage, mode) = enter(&disk, config, security).await?;
     check_secured(config, &storage)?;

@@ -118,7 +118,9 @@ impl StateStore {
             let catalog = self.shared.live.read().tree.reader().complete_catalog();
             let through = catalog.map_or(0, |catalog| catalog.unpacked_through);
             if through > 0 && self.relocate(through, step).await? {
-                tracing::info!(version = %catalog::SINCE, "converted a part of the stored results");
+                let old = self.blobs().await?.into_iter().filter(|blob| blob.number <= through);
+                let remaining_bytes: u64 = old.map(|blob| blob.bytes).sum();
+                tracing::info!(remaining_bytes, "converted a part of the stored results");
             }
         }
         drop(sweeping);
