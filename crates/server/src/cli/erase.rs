@@ -193,6 +193,9 @@ impl Erase {
         let first = Records { state: None, older_than_ms: 0, page_size: 1, after: None };
         let (_, _, at) = lister.records(first).await?;
         let ms = since.cluster_ms(at.now_ms)?;
+        if let Some(warning) = since.warning(at.now_ms, jiff::Timestamp::now()) {
+            say(format_args!("tenure: warning: {warning}"));
+        }
         let mut names = erase_since::select(lister, &request.what, self.all_principals, ms).await?;
         let count = names.len() as u64;
         // "15m" moves on while the operator reads the count, and would miss the oldest records.

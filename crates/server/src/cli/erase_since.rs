@@ -15,12 +15,14 @@ use tenure_client::Client;
 use tenure_state_machine::{Answer, Command, Erase, Invalid, Name};
 
 use super::current::Lister;
-use super::durations::Millis;
+use super::durations::{Millis, Rough};
 use super::output::{Progress, say};
 use super::reply::Failure;
 
 /// Erases that are sent together, so that they share log entries.
 const MAX_IN_FLIGHT: usize = 128;
+/// A smaller lag of cluster time may be the request's latency, or an ordinary clock offset.
+const NOTABLE_LAG_MS: u64 = 5000;
 
 /// A moment in the past.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -66,6 +68,18 @@ impl Since {
             }
             Self::ClusterMs(ms) => Ok(ms),
         }
+    }
+
+    /// An age reaches further back by each outage within it. Only the sum of all outages is known.
+    pub(super) fn warning(self, now_ms: u64, wall: Timestamp) -> Option<String> {
+        let lag_ms = u64::try_from(wall.as_millisecond()).ok()?.checked_sub(now_ms)?;
+        (matches!(self, Self::AgoMs(_)) && lag_ms >= NOTABLE_LAG_MS).then(|| {
+            format!(
+                "cluster time is {} behind this machine's clock. If the whole cluster was down \
+                 after the given time, records up to that much older are selected too",
+                Rough(lag_ms)
+            )
+        })
     }
 }
 
@@ -156,4 +170,20 @@ pub(super) async fn erase(client: &Client, names: Vec<Name>) -> Result<(u64, u64
         }
     }
     Ok((all_deleted, all_kept))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_age_gets_a_warning_if_cluster_time_lags() {
+        let wall = Timestamp::from_millisecond(1_000_000).unwrap();
+        let warning = Since::AgoMs(1).warning(970_000, wall).unwrap();
+        assert!(warning.contains(&format!("is {} behind", Rough(30_000))), "{warning}");
+        assert_eq!(Since::ClusterMs(1).warning(970_000, wall), None);
+        for now_ms in [999_000, 2_000_000] {
+            assert_eq!(Since::AgoMs(1).warning(now_ms, wall), None);
+        }
+    }
 }
