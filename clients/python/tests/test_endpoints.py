@@ -72,10 +72,10 @@ SSH = Talker, b"SSH-2.0-OpenSSH_9.6\r\n"
 @pytest.mark.parametrize(
     ("kind", "port", "response", "words"),
     [
-        (Client, *SSH, "it is not a node of Tenure: give the address"),
-        (AsyncClient, *SSH, "it is not a node of Tenure: give the address"),
-        (Client, Talker, b"", "if it is not a node of Tenure, give the address"),
-        (AsyncClient, Talker, b"", "if it is not a node of Tenure, give the address"),
+        (Client, *SSH, "it is not a Tenure node: give the address"),
+        (AsyncClient, *SSH, "it is not a Tenure node: give the address"),
+        (Client, Talker, b"", "if it is not a Tenure node, give the address"),
+        (AsyncClient, Talker, b"", "if it is not a Tenure node, give the address"),
         (Client, Talker, b"\x15\x03\x03\x00\x02\x02\x0a", "it expects TLS: give a ca"),
         (Client, Talker, b"HTTP/1.1 404 No\r\nContent-Length: 0\r\n\r\n", "it answered 404"),
         (Client, RpcPort, accepted(), "does not tell the node's HTTP address"),

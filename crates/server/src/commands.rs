@@ -172,21 +172,21 @@ pub(crate) enum Command {
     LogName(log_name::Args),
     /// Save the state of a running cluster into a file; check and list such files
     Backup(backup::Args),
-    /// Begin a new cluster from a backup
+    /// Create a new cluster from a backup
     ///
     /// Makes the data directory of one node, offline. Start this node, and let others join it. Tokens
     /// go on far above those of the old cluster, so that sinks that compare tokens stay right. Actions
     /// that were running are held for a while, and are then taken over. Results from after the backup
     /// are gone: duplicates of these actions run again.
     Restore(restore::Args),
-    /// Go on with one node after a majority of the disks was lost for good
+    /// Recover from one node after the permanent loss of a majority of the disks
     ///
     /// A majority must agree on every write, so a cluster stops when a majority is lost. `recover`
     /// makes a new cluster out of the disk of one survivor. What this disk never had is lost, even if
     /// it was acknowledged. So look at all survivors first, with `tenure recover inspect`, and take
     /// the one with the largest last log id. Stop all nodes before.
     Recover(recover::Args),
-    /// Move the time of a cluster for tests, and make faults in it (see `tenure dev --test`)
+    /// Advance a test cluster's clock and inject faults (see `tenure dev --test`)
     Test(test::Args),
     /// Run a service on a cluster with faults, and judge its effects
     ///

@@ -65,9 +65,11 @@ fn refuse(error: &clap::Error) -> ExitCode {
         error.exit();
     }
     let text = error.to_string();
-    let parts = text.split("\n\n").filter(|part| !part.starts_with("Usage:"));
+    // Where a command follows `--`, the usage is what shows that it was left out.
+    let is_wanted = |part: &&str| !part.starts_with("Usage:") || part.contains(" -- ");
+    let parts = text.split("\n\n").filter(is_wanted);
     let joined = |part: &str| part.lines().map(str::trim).collect::<Vec<_>>().join(" ");
-    say(parts.map(joined).collect::<Vec<_>>().join(". "));
+    say(parts.map(|part| joined(part).replace(" tip: ", "; ")).collect::<Vec<_>>().join(". "));
     ExitCode::from(2)
 }
 

@@ -108,6 +108,14 @@ fn a_value_beyond_its_limit_is_refused_before_anything_is_sent() {
 }
 
 #[test]
+fn a_command_without_its_separator_is_shown_the_usage() {
+    let output = output(&["run", "--scope", "mail", "--key", "order-1", "date"]);
+    let said = String::from_utf8(output.stderr).unwrap();
+    assert_eq!((output.status.code(), said.lines().count()), (Some(2), 1), "{said}");
+    assert!(said.contains(" -- "), "{said}");
+}
+
+#[test]
 fn a_body_over_its_limit_is_too_large() {
     let arguments =
         ["complete", "mail", "order-1", "--token", "1", "--body-file", "-", "-o", "json"];

@@ -52,7 +52,7 @@ def http_address(answer: bytes) -> str:
     """The HTTP address in the answer of a node. Raises :class:`NoNode` if there is none."""
     if not answer:
         raise NoNode(
-            f"it closes connections without an answer: if it is not a node of Tenure, {ADVICE}; "
+            f"it closes connections without an answer: if it is not a Tenure node, {ADVICE}; "
             "if it expects TLS, give a ca"
         )
     if answer.startswith(TLS_ALERT):
@@ -63,7 +63,7 @@ def http_address(answer: bytes) -> str:
             raise NoNode(f"the node refused the handshake: {welcome.get('reason', kind)}")
         http = welcome.get("http")
     except (ValueError, AttributeError, RecursionError):
-        raise NoNode(f"it is not a node of Tenure: {ADVICE}") from None
+        raise NoNode(f"it is not a Tenure node: {ADVICE}") from None
     if not isinstance(http, str):
         raise NoNode("this RPC port does not tell the node's HTTP address: give that")
     return http

@@ -68,7 +68,7 @@ def check(response: Response, cluster: Cluster) -> Response | NoAnswer | None:
     except (ValueError, KeyError, TypeError, AttributeError, RecursionError):
         if response.status in (502, 503, 504):
             return NoAnswer(False, f"a gateway answered {response.status}: it reaches no node")
-        what = f"it answered {response.status}, and is not a node of Tenure: {ADVICE}"
+        what = f"it answered {response.status}, and is not a Tenure node: {ADVICE}"
         return NoAnswer(False, what)
     if not is_right:
         return NoAnswer(False, ANOTHER_CLUSTER)

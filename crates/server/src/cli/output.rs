@@ -113,7 +113,7 @@ fn next_step(problem: &str) -> Option<String> {
         "fingerprint_mismatch" => "The key was used for another request: choose a new key.".into(),
         "no_leader" => {
             format!(
-                "Check --endpoints. `{}` shows which nodes are silent.",
+                "Check --endpoints. If any node is running, `{}` shows which are down.",
                 command("cluster status")
             )
         }

@@ -185,10 +185,10 @@ impl Args {
 
 impl Settings {
     fn check(self, exit_with_parent: bool) -> anyhow::Result<Config> {
-        let id = self.id.context("--id is needed")?;
+        let id = self.id.context("--id is required")?;
         ensure!(id != GivenId::Number(0), "--id must be 1 or more");
-        let http = address("--http", &self.http.context("--http is needed")?)?;
-        let rpc = address("--rpc", &self.rpc.context("--rpc is needed")?)?;
+        let http = address("--http", &self.http.context("--http is required")?)?;
+        let rpc = address("--rpc", &self.rpc.context("--rpc is required")?)?;
         let hosts = self.hosts.iter().flat_map(|text| list(text)).map(input::host);
         let mut hosts =
             hosts.collect::<Result<Vec<_>, _>>().map_err(|why| anyhow!("--hosts: {why}"))?;
@@ -198,7 +198,7 @@ impl Settings {
         };
         let bind_http = bind("--bind-http", self.bind_http, &http)?;
         let bind_rpc = bind("--bind-rpc", self.bind_rpc, &rpc)?;
-        let data_dir = self.data_dir.context("--data-dir is needed")?;
+        let data_dir = self.data_dir.context("--data-dir is required")?;
         // A node that has begun in a folder with this name goes on.
         ensure!(
             data_dir.exists() || !data_dir.iter().any(|part| part == "~"),
@@ -248,7 +248,7 @@ impl Settings {
                 bail!("http_client_ca needs tls_cert")
             }
             (None, None, None) => None,
-            _ => bail!("tls_cert, tls_key and tls_ca are needed together, or none of them"),
+            _ => bail!("tls_cert, tls_key and tls_ca are required together, or none of them"),
         };
         ensure!(tls.is_some() || self.first_admin.is_none(), "first_admin needs tls_cert");
         let insecure = self.insecure.unwrap_or(false);
