@@ -9,6 +9,7 @@ use bytes::Bytes;
 use futures_util::StreamExt as _;
 use futures_util::stream::{BoxStream, unfold};
 use openraft::RaftSnapshotBuilder as _;
+use parking_lot::Mutex;
 use tenure_api::Refusal;
 use tenure_storage::{LogStore, StateStore};
 use tokio::runtime::Handle;
@@ -41,6 +42,22 @@ pub(crate) struct Backups {
     identity: Arc<Identity>,
     /// Locked while a backup is written.
     writing: Arc<tokio::sync::Mutex<()>>,
+    newest: Arc<Newest>,
+}
+
+/// The clock in the newest backup. It is kept in memory, because the log stores it asynchronously.
+#[derive(Debug)]
+struct Newest(Mutex<Option<u64>>);
+
+impl Newest {
+    fn raise(&self, log: &LogStore, clock_ms: u64) -> io::Result<()> {
+        let mut newest = self.0.lock();
+        if Some(clock_ms) > *newest {
+            log.set_backed_up_ms(clock_ms)?;
+            *newest = Some(clock_ms);
+        }
+        Ok(())
+    }
 }
 
 /// The parts of a backup. If the last one is an error, the backup is incomplete.
@@ -50,7 +67,9 @@ impl Backups {
     pub(crate) fn new(router: &Arc<Router>, log: &LogStore, identity: &Arc<Identity>) -> Self {
         let (state, log) = (router.leader.state.clone(), log.clone());
         let (router, identity) = (Arc::clone(router), Arc::clone(identity));
-        Self { router, state, log, identity, writing: Arc::default() }
+        // A read error stops the node by itself.
+        let newest = Arc::new(Newest(Mutex::new(log.backed_up_ms().ok().flatten())));
+        Self { router, state, log, identity, writing: Arc::default(), newest }
     }
 
     /// Starts a backup with everything that was acknowledged before the call. A stale one needs no
@@ -77,6 +96,7 @@ impl Backups {
         let (sender, parts) = mpsc::channel(PARTS);
         let (state, log, identity) =
             (self.state.clone(), self.log.clone(), Arc::clone(&self.identity));
+        let newest = Arc::clone(&self.newest);
         tokio::spawn(async move {
             let to = sender.clone();
             let written = state.blocking(move |state| {
@@ -88,11 +108,7 @@ impl Backups {
                     state.save_marked_backup(&snapshot, cluster, is_stale, &mut send)
                 })?;
                 // The alert on the age must not end for a backup that may lack anything.
-                if is_stale || awaits_confirmation {
-                    Ok(())
-                } else {
-                    log.set_backed_up_ms(clock_ms)
-                }
+                if is_stale || awaits_confirmation { Ok(()) } else { newest.raise(&log, clock_ms) }
             });
             if let Err(error) = written.await {
                 tracing::warn!(%error, "a backup was not finished");
@@ -109,17 +125,13 @@ impl Backups {
             let reason = "is later than any backup of this node".to_owned();
             return Err(Refusal::InvalidArgument { field: Some("clock_ms".to_owned()), reason });
         }
-        let noted = self.log.backed_up_ms();
-        let noted =
-            noted.and_then(|last| self.log.set_backed_up_ms(clock_ms.max(last.unwrap_or(0))));
-        noted.map_err(|error| internal(&error))
+        self.newest.raise(&self.log, clock_ms).map_err(|error| internal(&error))
     }
 
     /// The age of the data in the last backup that this node has written, in seconds. Infinite if
     /// it has written none. `clock_ms` is the applied clock.
     pub(crate) fn age_seconds(&self, clock_ms: u64) -> f64 {
-        // A read error stops the node by itself.
-        let Ok(Some(backed_up_ms)) = self.log.backed_up_ms() else { return f64::INFINITY };
+        let Some(backed_up_ms) = *self.newest.0.lock() else { return f64::INFINITY };
         let now_ms = self.router.leader.time.estimate_ms().unwrap_or_default().max(clock_ms);
         Duration::from_millis(now_ms.saturating_sub(backed_up_ms)).as_secs_f64()
     }
