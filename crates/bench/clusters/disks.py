@@ -50,7 +50,7 @@ def warm(folder: Path) -> None:
 
 
 def evict(folder: Path) -> None:
-    """Drops the records from the page cache. It shares the cores with the nodes, so it is frugal."""
+    """Drops the records from the page cache. It must leave the CPU to the nodes."""
     for parent, folders, files in os.walk(folder):
         # What a snapshot shares with the state is the same inode, and no request reads the rest.
         folders[:] = set(folders) - {"log", "snapshots"}
