@@ -83,6 +83,7 @@ pub(crate) struct LeaderService {
     pub(crate) proposer: Proposer,
     pub(crate) waiters: Arc<Waiters>,
     pub(crate) withdrawals: Arc<Withdrawals>,
+    pub(crate) watches: Arc<settle::Watches>,
     pub(crate) disk_full: Arc<AtomicBool>,
     /// The operator's first credential, from the settings of this node (K6).
     pub(crate) first_admin: Option<Principal>,

@@ -63,14 +63,14 @@ pub(crate) trait ProposalCaller: Send + Sync {
 #[derive(Debug, Clone)]
 pub(crate) struct Proposer {
     queue: mpsc::UnboundedSender<(Ticket, Proposal)>,
-    pub(super) watches: Arc<Watches>,
     flow: Arc<Flow>,
 }
 
-/// What changes an entry after its proposals were chosen.
+/// What changes an entry, or must know of it, after its proposals were chosen.
 pub(crate) struct Amendments {
     pub(crate) waiters: Arc<Waiters>,
     pub(crate) withdrawals: Arc<Withdrawals>,
+    pub(crate) watches: Arc<Watches>,
 }
 
 /// Commands that must share an entry. A tick has none.
@@ -181,9 +181,7 @@ impl Proposer {
     ) -> Self {
         let (queue, proposals) = mpsc::unbounded_channel();
         let flow = Arc::new(Flow::default());
-        let watches = Arc::new(Watches::default());
         let task = Task {
-            watches: Arc::clone(&watches),
             raft,
             time,
             metrics,
@@ -195,7 +193,7 @@ impl Proposer {
             admission: Admission::new(request_timeout / QUEUEING_SHARE),
         };
         tokio::spawn(task.run());
-        Self { queue, flow, watches }
+        Self { queue, flow }
     }
 
     /// Queues commands that must share an entry. If they cannot be queued, the caller gets the
@@ -289,7 +287,6 @@ struct Task {
     amendments: Amendments,
     times: Arc<LogTimes>,
     offers: Arc<Offers>,
-    watches: Arc<Watches>,
     proposals: mpsc::UnboundedReceiver<(Ticket, Proposal)>,
     flow: Arc<Flow>,
     admission: Admission<Proposal>,
@@ -330,7 +327,7 @@ impl Task {
         while let Some((ticket, proposal)) = self.admission.pop_if(|weight| batch.fits(weight)) {
             self.flow.dequeued(ticket.weight);
             if proposal.caller.claim() {
-                self.watches.note(&proposal.commands);
+                self.amendments.watches.note(&proposal.commands);
                 let first = batch.commands.len();
                 batch.push(proposal, ticket.weight);
                 self.push_successors(&mut batch, first);
@@ -348,7 +345,7 @@ impl Task {
             let weight = command.size().max(COMMAND_WEIGHT);
             let proposal = Proposal { commands: vec![command], offeree: None, caller };
             if batch.fits(weight) && proposal.caller.claim() {
-                self.watches.note(&proposal.commands);
+                self.amendments.watches.note(&proposal.commands);
                 batch.successors_weight += weight;
                 batch.push(proposal, weight);
             }

@@ -77,7 +77,7 @@ impl LeaderService {
         deadline: Instant,
     ) -> Outcome<Decided> {
         let term = self.present()?.term;
-        let is_touched = self.proposer.watches.watch(&complete.name);
+        let is_touched = self.watches.watch(&complete.name);
         self.proposer.tick(deadline).await.map_err(tick_failed)?;
         let (record, applied) = self.fetch(&complete.name, deadline).await?;
         let view = visible(record, applied.clock_ms).map(|record| View::from(&*record));

@@ -22,6 +22,7 @@ use crate::leader::propose::{Amendments, Proposer};
 use crate::leader::queue::Waiters;
 use crate::leader::rates::Rates;
 use crate::leader::read_index::ReadIndex;
+use crate::leader::settle::Watches;
 use crate::leader::withdraw::Withdrawals;
 use crate::listeners::app::App;
 use crate::listeners::backups::Backups;
@@ -71,6 +72,7 @@ pub(super) struct Core {
     bound: Arc<Bound>,
     waiters: Arc<Waiters>,
     withdrawals: Arc<Withdrawals>,
+    watches: Arc<Watches>,
     metrics: Arc<Metrics>,
     outcomes: Arc<Outcomes>,
     pub(super) dialler: PeerDialler,
@@ -129,11 +131,16 @@ impl Core {
         };
         let raft = start_raft(identity, &config, &dialler, &log, &state).await?;
         let offers = Arc::new(Offers::new(raft.clone(), log.clone(), Arc::clone(&storage.seen)));
+        let watches = Arc::new(Watches::default());
         let proposer = Proposer::start(
             raft.clone(),
             Arc::clone(&time),
             Arc::clone(&metrics),
-            Amendments { waiters: Arc::clone(&waiters), withdrawals: Arc::clone(&withdrawals) },
+            Amendments {
+                waiters: Arc::clone(&waiters),
+                withdrawals: Arc::clone(&withdrawals),
+                watches: Arc::clone(&watches),
+            },
             log.times(),
             Arc::clone(&offers),
             config.request_timeout,
@@ -148,6 +155,7 @@ impl Core {
             bound,
             waiters,
             withdrawals,
+            watches,
             metrics,
             outcomes,
             dialler,
@@ -187,6 +195,7 @@ impl Core {
                 proposer: proposer.clone(),
                 waiters: Arc::clone(waiters),
                 withdrawals: Arc::clone(&self.withdrawals),
+                watches: Arc::clone(&self.watches),
                 disk_full: Arc::default(),
                 first_admin: security.first_admin(),
                 rates: Rates::default(),
