@@ -38,7 +38,6 @@ use tenure_api::{Refusal, Response, query};
 use tenure_state_machine::access::{ClusterVerb, Need, Verb};
 use tenure_state_machine::{Attempt, ClusterVersion, Command, Name, Via};
 use tokio::time::{Instant, timeout};
-use uuid::Uuid;
 
 use crate::listeners::answers::{plain, send, send_held};
 use crate::listeners::app::App;
@@ -173,7 +172,8 @@ fn answer(answered: Result<impl Into<EncodedResponse>, Refusal>) -> AxumResponse
 }
 
 fn fresh_attempt() -> Attempt {
-    let id = Uuid::now_v7().to_string();
+    // `Uuid::new_v4` would make a system call for each acquire of a batch. A node never forks.
+    let id = uuid::Builder::from_random_bytes(rand::random()).into_uuid().to_string();
     // A UUID is within all limits of an attempt.
     Attempt::new(id).unwrap_or_else(|_| unreachable!())
 }
@@ -349,7 +349,11 @@ async fn log_name(State(app): Shared, origin: Origin, body: Body) -> AxumRespons
 async fn batch(State(app): Shared, origin: Origin, request: Request) -> AxumResponse {
     let answered = async {
         let (mut head, body) = request.into_parts();
-        let parsed = body::batch(&read(&app, body, Priority::Holder).await?, fresh_attempt)?;
+        let parsed = {
+            let received = read(&app, body, Priority::Holder).await?;
+            app.router.budget.decoders.wait(received.len()).await;
+            body::batch(&received, fresh_attempt)?
+        };
         let mut valid = Vec::with_capacity(parsed.len());
         let sort = |command: Result<_, _>| command.map(|command| valid.push(command)).err();
         let invalid: Vec<Option<Refusal>> = parsed.into_iter().map(sort).collect();

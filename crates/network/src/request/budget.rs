@@ -28,6 +28,8 @@ use tenure_api::Refusal;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::time::{Instant, timeout_at};
 
+use super::turns::Turns;
+
 /// Bytes for each permit of a pool's semaphore.
 pub(crate) const UNIT: usize = 1024;
 /// Most large answers that are encoded at the same time. It leaves the other cores to Raft.
@@ -45,6 +47,7 @@ pub(crate) struct Budget {
     pub(crate) answers: Pool,
     /// Permits to encode large answers.
     pub(crate) encoders: Semaphore,
+    pub(crate) decoders: Turns,
 }
 
 impl Budget {
@@ -55,6 +58,7 @@ impl Budget {
             requests: RequestPool::new(bytes / 2),
             answers: Pool::new(bytes / 4),
             encoders: Semaphore::new(ENCODERS),
+            decoders: Turns::new(),
         }
     }
 }
