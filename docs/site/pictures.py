@@ -142,8 +142,8 @@ def throughput() -> Shapes:
     """The table of the steady state in performance.md, as bars."""
     page = (Path(__file__).parents[1] / "reference/performance.md").read_text()
     table = page.split("| store | ops/s |")[1].split("\n\n")[0]
-    rows = re.findall(r"(?m)^\| (\w+)[^|]*\| ([\d ]+) \|", table)
-    rates = {store: int(rate.replace(" ", "")) for store, rate in rows}
+    rows = re.findall(r"(?m)^\| (\w+)[^|]*\| ([\d,]+) \|", table)
+    rates = {store: int(rate.replace(",", "")) for store, rate in rows}
     yield from label(360, 26, "Operations per second, with 256 clients", 'font-weight="bold"')
     for row, (store, rate) in enumerate(rates.items()):
         y, width = 42 + 32 * row, 440 * rate // max(rates.values())
