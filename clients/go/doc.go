@@ -1,5 +1,6 @@
 // Package tenure makes an action happen once. The first caller runs it and records its result in a
-// Tenure cluster. Every duplicate, in any process and language, gets that result.
+// Tenure cluster. Later calls, in any process and language, get that result. A call that arrives
+// while the action is running fails with [ErrInProgress], unless it waits.
 //
 // Make one [Client] and share it. Then, from the most convenient to the most basic:
 //

@@ -185,6 +185,9 @@ func LeaseFrom(ctx context.Context) *tenure.Lease {
 //
 // For echo and gin, use their adapters. As their middleware, Wrap does not store the errors that they
 // render. In gin it cannot see them, so it abandons the lease of any handler that writes nothing.
+// Under echo.WrapMiddleware, the retry after any error sees MayHaveRun, and a stream that ends with an
+// error is stored as if it were complete. An empty 200 is stored once echo has rendered nothing for
+// 2 s after the request's context has ended.
 func (m *Middleware) Wrap(next http.Handler) http.Handler {
 	serve := func(w http.ResponseWriter, r *http.Request) error {
 		next.ServeHTTP(w, r)

@@ -5,7 +5,7 @@
  *     app.use(idempotency(client, "payments", (request: Request) => request.account));
  *     app.use(express.json()); // after it: the bytes of the body are part of the fingerprint
  *
- * The package's README says what is covered, and what each answer means.
+ * docs/use/middleware.md has the rules and the error codes.
  */
 
 import type { IncomingMessage, ServerResponse } from "node:http";

@@ -3,8 +3,8 @@
  *
  *     app.addHook("preParsing", idempotency(client, "payments", (request) => request.account));
  *
- * An authentication belongs into an `onRequest` hook, which runs before. The package's README says
- * what is covered, and what each answer means.
+ * An authentication belongs into an `onRequest` hook, which runs before. docs/use/middleware.md has
+ * the rules and the error codes.
  */
 
 import type { IncomingMessage, ServerResponse } from "node:http";

@@ -5,7 +5,7 @@
  *     const idempotent = idempotency(client, "payments", (request) => accountOf(request));
  *     export const POST = idempotent(async (request) => Response.json(await pay(request)));
  *
- * The package's README says what is covered, and what each answer means.
+ * docs/use/middleware.md has the rules and the error codes.
  */
 
 import type { Client } from "./client.js";

@@ -3,7 +3,7 @@
  *
  *     app.use("/payments", idempotency(client, "payments", (c) => c.get("account")));
  *
- * The package's README says what is covered, and what each answer means.
+ * docs/use/middleware.md has the rules and the error codes.
  */
 
 import type { Client } from "./client.js";

@@ -1,9 +1,9 @@
 //! The Rust client. It runs an action once, no matter how many callers ask for it. It can also send
 //! single commands to the leader, and it reports for each whether the command may have committed.
 //!
-//! *Once* means that one holder at a time runs the action, and that all callers get one result. A
-//! holder that dies after the effect of its action, and before its record, leaves the action to the
-//! next one. [Close that gap](#an-effect-that-must-not-come-twice) if the effect must not come
+//! Only one worker holds the lease at a time, and only one result is stored. The action can still
+//! run twice, even concurrently, if its worker dies or is paused for longer than its lease.
+//! [Close that gap](#an-effect-that-must-not-come-twice) if the effect must not come
 //! twice.
 //!
 //! [`Client::once`] does everything: it acquires the record, runs the action under heartbeats and

@@ -1,5 +1,5 @@
 """``Idempotency-Key`` for Starlette, FastAPI, Django and any other ASGI application on asyncio: a
-request runs once, and its retries get the same response. The README says what each answer means.
+request runs once, and its retries get the same response. See docs/use/middleware.md.
 """
 
 from __future__ import annotations

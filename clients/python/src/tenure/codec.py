@@ -29,7 +29,10 @@ BY_NAME = "python-by-name"
 
 
 class Codec(Protocol):
-    """Turns results into payloads and back. A decoded value should equal the encoded one."""
+    """Turns results into payloads and back. A decoded value should equal the encoded one.
+
+    The client checks only that the result of a custom codec can be decoded.
+    """
 
     def encode(self, value: Any) -> Payload | None:
         """May raise any exception if the value cannot be encoded."""
@@ -64,6 +67,10 @@ class Json:
     and bytes, and lists, tuples and dicts of these. With the type as ``returns``, it also takes
     dataclasses, classes of attrs, pydantic and protobuf, named tuples, enums, sets, paths and IP
     addresses. A record that was completed without a payload reads as None.
+
+    A ``ZoneInfo`` time zone is replayed as a fixed offset. A field that a class leaves out on
+    purpose is replayed as its default: for example, pydantic's ``exclude=True`` and private
+    attributes, or a dataclass field with ``init=False, compare=False``.
     """
 
     _returns: Any = Any

@@ -1,5 +1,5 @@
 """``Idempotency-Key`` for Flask, Django and any other WSGI application: a request runs once, and
-its retries get the same response. The README says what each answer means.
+its retries get the same response. See docs/use/middleware.md.
 """
 
 from __future__ import annotations

@@ -18,6 +18,8 @@ def drf_user(request: Any) -> Any:
     """The primary key of the user that the authenticators of a Django REST Framework view find.
 
     Without one, this returns the view's own 401 or 403. For another view, it is :func:`user`.
+    A URL that matches no view has no DRF user, so a POST to it, or without its trailing slash, gets
+    403 ``no_principal`` instead of 404.
     """
     from rest_framework.exceptions import APIException, NotAuthenticated
 

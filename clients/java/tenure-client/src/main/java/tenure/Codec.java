@@ -31,6 +31,10 @@ public interface Codec<T> {
    * JSON, in the form that the clients of all languages share. An object is stored as its fields.
    * What JSON would lose is refused: NaN, a stream, an object without fields, or a stored member
    * that the type lacks. Jackson's annotations apply.
+   *
+   * <p>A class needs a constructor that Jackson can call, but no {@code equals}. The read-back
+   * check skips {@code @JsonIgnore} and {@code transient} fields. Under {@code Object}, a small
+   * {@code Long} replays as an {@code Integer}, and a set as a list.
    */
   static <T> Codec<T> json(Class<T> type) {
     return new JsonCodec<>(type, JsonCodec.RESULTS);

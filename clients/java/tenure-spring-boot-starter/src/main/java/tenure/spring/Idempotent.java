@@ -26,6 +26,8 @@ public @interface Idempotent {
 
   /**
    * A SpEL expression over the arguments, such as {@code #order.id}: text, an integer or a UUID.
+   *
+   * <p>A null part is an error. For an optional part, write {@code (#id == null ? 'null' : #id)}.
    */
   String key();
 
@@ -44,6 +46,8 @@ public @interface Idempotent {
   /**
    * The name of a bean that encodes the result: a {@link tenure.Codec} or a Jackson 3 {@code
    * ObjectMapper}. A stored result is read by the codec that wrote it.
+   *
+   * <p>Keep a replaced bean for one TTL. Boot 4's own mapper is {@code jacksonJsonMapper}.
    */
   String codec() default "";
 
