@@ -18,7 +18,7 @@ from confluent_kafka import Consumer, Producer, TopicPartition
 from flask import Flask
 from sqlalchemy import text
 
-from tenure import FingerprintMismatch, Unsure, portable_fingerprint, receipts
+from tenure import FingerprintMismatch, Replay, Unsure, portable_fingerprint, receipts
 
 Run = Callable[..., Any]
 
@@ -187,8 +187,23 @@ def middleware(run: Run) -> None:
     assert [post().status_code for _ in range(3)] == [500, 201, 201]
 
 
+def receipts_guide(run: Run) -> None:
+    page = run()
+    execute(page, "CREATE TABLE credits (cents integer)")
+    for _ in range(2):
+        assert page.credit("order-1", 990) == {"credited": 990}
+        with page.Session(page.engine) as session:
+            page.refund(session, "order-1")
+        # As if the results had never reached Tenure.
+        for scope in ("credits", "refunds"):
+            assert isinstance(page.client.wait(scope, "order-1", wait=60), Replay)
+            page.client.erase(scope, "order-1")
+    with page.engine.connect() as db:
+        assert db.scalar(text("SELECT sum(cents) FROM credits")) == 490
+
+
 GUIDES = (locks, middleware, migrate, payments, queues, webhooks)
-CHECKS = {check.__name__: check for check in GUIDES}
+CHECKS = {check.__name__: check for check in GUIDES} | {"receipts": receipts_guide}
 
 if __name__ == "__main__":
     CHECKS[sys.argv[1]](partial(run_page, sys.argv[2]))

@@ -1,25 +1,46 @@
-"""Tests of the README's recipes. The holder is killed at the worst moment: after the effect
-of its action, and before the result is recorded."""
+"""Tests of the ways to protect a side effect. The holder is killed at the worst moment: after the
+effect of its action, and before the result is recorded."""
 
 from __future__ import annotations
 
 import os
-import re
 import signal
 import sqlite3
 import subprocess
 import sys
-from pathlib import Path
 from typing import TYPE_CHECKING
 
 import pytest
 
 if TYPE_CHECKING:
+    from pathlib import Path
+
     from cluster import Cluster
 
-README = Path(__file__).parent.parent / "README.md"
-KEYED = "key=lambda order: order"
-"""In the README, the holder has the default lease. The tests wait for its end."""
+RECIPES = """
+from tenure import Client, current_lease
+
+client = Client()
+
+
+@client.once("payments", key=lambda order: order, lease=1, wait=20)
+def pay(order):
+    return charge(order, idempotency_key=f"payments/{order}")
+
+
+@client.once("mails", key=lambda order: order, lease=1, wait=20)
+def send_mail(order):
+    if current_lease().may_have_run and order in mailbox:
+        return "found"
+    mailbox.append(order)
+    return "sent"
+
+
+@client.once("without", key=lambda order: order, lease=1, wait=20)
+def without(order):
+    mailbox.append(order)
+    return "sent"
+"""
 
 SINKS = """
 import os, signal, sqlite3, sys
@@ -64,13 +85,6 @@ class Mailbox:
 mailbox = Mailbox()
 """
 
-WITHOUT = """
-@client.once("without", key=lambda order: order)
-def without(order):
-    mailbox.append(order)
-    return "sent"
-"""
-
 
 @pytest.mark.skipif(os.name != "posix", reason="it sends SIGKILL")
 @pytest.mark.parametrize(
@@ -85,18 +99,11 @@ def without(order):
 def test_a_recipe_closes_the_window_between_the_effect_and_its_record(
     cluster: Cluster, key: str, tmp_path: Path, run: str, effects: int, result: str
 ) -> None:
-    found = re.search(
-        r"protect a side effect:\s*```python\n(.*?)```", README.read_text(), re.DOTALL
-    )
-    assert found is not None
-    recipes = found[1] + WITHOUT
-    assert recipes.count(KEYED) == 3
-    recipes = recipes.replace(KEYED, f"{KEYED}, lease=1, wait=20")
     file = tmp_path / "effects.db"
     with sqlite3.connect(file) as database:
         database.execute("CREATE TABLE effect (name TEXT)")
         database.execute("CREATE UNIQUE INDEX once ON effect (name) WHERE name LIKE 'payments/%'")
-    code = recipes + SINKS + "\nprint(globals()[run](order))\n"
+    code = RECIPES + SINKS + "\nprint(globals()[run](order))\n"
     environment = {**os.environ, "PYTHONPATH": os.pathsep.join(sys.path)}
     environment["TENURE_ENDPOINTS"] = ",".join(cluster.endpoints)
 

@@ -1,5 +1,5 @@
 /**
- * Tests that the README's examples run, and that each of its three ways closes the window: the holder
+ * Tests that the README's examples run, and that each way to protect a side effect works: the holder
  * is killed at the worst moment, after the effect of its action and before the result is recorded.
  */
 
@@ -28,8 +28,14 @@ const blockWith = (words: string) =>
   blocks.find((block) => block.includes(words)) ?? assert.fail(words);
 const connect = `import { Client } from "tenure";
 const client = new Client("${cluster.endpoints.join()}");`;
-const recipes = [connect, blockWith("const pay ="), blockWith("function consume")].join("\n");
+const recipes = [connect, blockWith("const addPoints ="), blockWith("function consume")].join("\n");
 const main = `
+const pay = (order: string) =>
+  client.once("payments", order, () => provider.charge(order, { idempotencyKey: order }));
+const sendMail = (order: string) =>
+  client.once("mails", order, async (lease) =>
+    lease.mayHaveRun && (await mailbox.sent()).includes(order) ? "found" : mailbox.send(order),
+  );
 const without = (order: string) => client.once("without", order, () => mailbox.send(order));
 const consumer = async () => ({ value: await consume() });
 const runs = { pay, addPoints, sendMail, without, consumer };
@@ -37,10 +43,8 @@ const [run = "", order = ""] = process.argv.slice(2);
 console.log((await runs[run as keyof typeof runs](order)).value);
 `;
 writeFileSync(`${FOLDER}/recipes.ts`, [sinks, recipes, main].join("\n"));
-// All examples use the client of the first, and a closed client takes no lock.
-const CLOSE = "await client.close();";
-const examples = blocks.map((block) => block.replace(CLOSE, ""));
-writeFileSync(`${FOLDER}/examples.ts`, [sinks, ...examples, CLOSE].join("\n"));
+// All examples use the client of the first.
+writeFileSync(`${FOLDER}/examples.ts`, [sinks, ...blocks, "await client.close();"].join("\n"));
 const unsure = `
 ${connect}
 const fail = (why: string): Promise<string[]> => Promise.reject(new Error(why));
@@ -66,11 +70,11 @@ function node(program: string, args: string[], env: Record<string, string>) {
 }
 
 test("the README's examples run", () => {
-  assert.equal(blocks.length, 13);
+  assert.equal(blocks.length, 12);
   const { status, stderr, stdout } = node("examples", [], { FILE: `${FOLDER}/examples.json` });
   assert.equal(status, 0, stderr);
   const promised = [...blocks.join().matchAll(/^ *console\.log\(.*\); \/\/ (.*)$/gm)];
-  assert.equal(promised.length, 6);
+  assert.equal(promised.length, 5);
   for (const [, line = ""] of promised) {
     assert.ok(stdout.split("\n").includes(line), line);
   }
