@@ -1,7 +1,13 @@
 """Writes docs/reference/http.md from openapi.json. build.py fails if the page is out of date."""
 
 import json
+import re
+from collections import Counter
+from collections.abc import Iterable, Iterator
 from pathlib import Path
+from typing import Any
+
+Json = dict[str, Any]
 
 ROOT = Path(__file__).resolve().parents[2]
 PAGE = ROOT / "docs/reference/http.md"
@@ -13,173 +19,290 @@ Send any request to any node, as JSON. In a secured cluster, use HTTPS and add
 `Authorization: Bearer CREDENTIAL`. [The HTTP guide](../use/http.md) has examples.
 Each node serves the [OpenAPI document](../../crates/api/openapi.json) at `/openapi.json`.
 
+- A field marked `?` is optional. A field without a type is one of the
+  [common fields](#common-fields). Fields that need an explanation follow in a nested list.
 - Unknown or repeated fields in a request are refused. A `null` field counts as omitted.
-- Required fields of a response are always present, and `null` if they have no value.
+- Tokens, IDs and counts are at most 2^53 - 1, so JSON parsers read them exactly.
+- Percent-encode `{scope}` and `{key}` in paths, including `/` as `%2F`.
 - `HEAD` works wherever `GET` does. Other methods get 405, and unknown paths get 404.
 - A request gets 403 if its `Origin` is not the node's own, or if its `Host` is not an IP address,
   `localhost` or a configured name. `/livez` and `/readyz` are exempt.
-- A client that half-closes its connection counts as disconnected, and gets no response.
-- [Errors and exit codes](errors.md) explains each error code."""
-# Errors that say nothing about one route.
-COMMON = (
-    "invalid_argument",
-    "unauthenticated",
-    "forbidden",
-    "permission_denied",
-    "overloaded",
-    "internal",
-    "no_leader",
-    "shutting_down",
-)
+- A client that half-closes its connection counts as disconnected, and gets no response."""
+# Errors that routes do not list, by the requests that can get them.
+COMMON_ERRORS = {
+    "Any request": (
+        "invalid_argument",
+        "unauthenticated",
+        "forbidden",
+        "permission_denied",
+        "overloaded",
+        "internal",
+        "no_leader",
+        "shutting_down",
+        "restoring",
+    ),
+    "A request with a body": ("payload_too_large",),
+    "A request with `not_after_ms`": ("too_late",),
+    "A request with `X-No-Forward`": ("not_leader",),
+    "A request that goes through the log": ("outcome_unknown",),
+}
 PROBLEM_FIELDS = ("type", "title", "status", "detail", "code", "retryable", "outcome")
+LARGEST_INTEGER = 2**53 - 1
 
 
-def name_of(reference):
-    return reference["$ref"].split("/")[-1]
+def name_of(reference: Json) -> str:
+    return str(reference.get("$ref", "")).split("/")[-1]
 
 
-def is_problem(name):
+def is_problem(name: str) -> bool:
     return name.endswith("Problem")
 
 
-def kind(schema):
-    """A schema in a few words, with links to the named ones."""
-    if "$ref" in schema:
-        name = name_of(schema)
-        return "[error](#errors)" if is_problem(name) else f"[{name}](#{name.lower()})"
-    if choices := schema.get("oneOf", schema.get("anyOf")):
-        return " or ".join(dict.fromkeys(map(kind, choices)))
-    if values := [schema["const"]] if "const" in schema else schema.get("enum"):
-        return " or ".join(f"`{json.dumps(value)}`" for value in values)
-    if "items" in schema:
-        return f"array of {kind(schema['items'])}"
-    if "properties" in schema:
-        fields = (f"`{name}`: {kind(it)}" for name, it in schema["properties"].items())
-        return "{" + ", ".join(fields) + "}"
-    types = schema.get("type", "any")
-    limits = [
-        f"{word} {schema[word]}" for word in ("minimum", "maximum", "default") if schema.get(word)
-    ]
-    return ", ".join([types if isinstance(types, str) else " or ".join(types), *limits])
+def anchor(heading: str) -> str:
+    return "#" + re.sub(r"[^\w -]", "", heading.lower()).replace(" ", "-")
 
 
-def table(head, rows):
-    lines = [head, ["---"] * len(head), *rows] if rows else []
+def codes(names: Iterable[str]) -> str:
+    return ", ".join(f"`{name}`" for name in names)
+
+
+def table(head: list[str], rows: list[list[str]]) -> str:
+    lines = [head, ["---"] * len(head), *rows]
     escaped = ([cell.replace("|", "\\|").replace("<", "&lt;") for cell in line] for line in lines)
     return "\n".join("| " + " | ".join(line) + " |" for line in escaped)
 
 
-def schemas_of(message):
+def choices(schema: Json) -> list[Json]:
+    found: list[Json] = schema.get("oneOf", schema.get("anyOf", [schema]))
+    return found
+
+
+def bodies(message: Json) -> Iterator[Json]:
     for content in message.get("content", {}).values():
-        schema = content.get("schema", {})
-        yield from schema.get("oneOf", [schema])
+        yield from choices(content.get("schema", {}))
 
 
-def body(message):
-    return " or ".join(map(kind, schemas_of(message)))
+def objects(schema: Json) -> list[Json]:
+    """The unnamed objects that a value, or each item of an array, can be."""
+    return [it for it in choices(schema.get("items", schema)) if "properties" in it]
 
 
-def codes(names):
-    return ", ".join(f"`{name}`" for name in names)
+def properties(part: Any) -> Iterator[tuple[str, Json]]:
+    """Every field and query parameter below `part`."""
+    if isinstance(part, dict):
+        yield from part.get("properties", {}).items()
+        if part.get("in") == "query":
+            yield part["name"], as_field(part)
+    if isinstance(part, dict | list):
+        for below in part.values() if isinstance(part, dict) else part:
+            yield from properties(below)
+
+
+def as_field(parameter: Json) -> Json:
+    return {**parameter["schema"], "description": parameter.get("description", "")}
+
+
+def bounds(schema: Json) -> list[str]:
+    low, high = schema.get("minimum", 0), schema.get("maximum", LARGEST_INTEGER)
+    if high < LARGEST_INTEGER:
+        return [f"{low} to {high}"]
+    return [f"from {low}"] if low else []
 
 
 class Reference:
-    def __init__(self, api):
+    def __init__(self, api: Json) -> None:
         self.api = api
-        self.schemas = api["components"]["schemas"]
+        self.schemas: Json = api["components"]["schemas"]
+        self.routes: dict[str, Json] = {
+            f"{method.upper()} {path}": route
+            for tag in api["tags"]
+            for path, methods in api["paths"].items()
+            for method, route in methods.items()
+            if route["tags"][0] == tag["name"]
+        }
+        # A body is spelled out under the first route that has it. The others link there.
+        self.homes: dict[str, str] = {}
+        for title, route in self.routes.items():
+            for message in (route.get("requestBody", {}), *route["responses"].values()):
+                for body in bodies(self.resolved(message)):
+                    self.homes.setdefault(name_of(body), title)
+        self.common = self.common_fields()
 
-    def resolved(self, part):
+    def resolved(self, part: Json) -> Json:
         if "$ref" not in part:
             return part
         *_, group, name = part["$ref"].split("/")
-        return self.api["components"][group][name]
+        found: Json = self.api["components"][group][name]
+        return found
 
-    def routes(self, tag):
-        for path, methods in self.api["paths"].items():
-            for method, route in methods.items():
-                if route["tags"][0] == tag:
-                    yield f"{method.upper()} {path}", route
+    def types(self, schema: Json) -> list[str]:
+        """What a value can be, with links to the named schemas."""
+        if name := name_of(schema):
+            target = anchor(self.homes.get(name, name))
+            return ["[error](#errors)" if is_problem(name) else f"[{name}]({target})"]
+        if choices(schema) != [schema]:
+            return list(dict.fromkeys(it for one in choices(schema) for it in self.types(one)))
+        if values := [schema["const"]] if "const" in schema else schema.get("enum"):
+            return ["null" if it is None else f"`{json.dumps(it)}`" for it in values]
+        types = schema.get("type", "any")
+        types = [types] if isinstance(types, str) else types
+        if "items" in schema:
+            items = self.types(schema["items"])
+            array = "array of " + (items[0] if len(items) == 1 else f"({' or '.join(items)})")
+            return [array if it == "array" else it for it in types]
+        return [" ".join([it, *bounds(schema)]) if it == "integer" else it for it in types]
 
-    def route(self, title, route):
-        yield f"### `{title}`"
-        yield f"{route['summary']}. {route.get('description', '')}".strip()
-        parameters = route.get("parameters", [])
-        rows = [
-            [f"`{it['name']}`", it["in"], kind(it["schema"]), it.get("description", "")]
-            for it in parameters
-            if "$ref" not in it
-        ]
-        yield table(["parameter", "in", "type", "meaning"], rows)
-        facts = []
-        if headers := [self.resolved(it)["name"] for it in parameters if "$ref" in it]:
-            facts.append(f"[Headers](#request-headers): {codes(headers)}")
+    def meaning(self, schema: Json) -> tuple[str, str]:
+        kind = " or ".join(it for it in self.types(schema) if it != "null")
+        return kind, schema.get("description", "")
+
+    def common_fields(self) -> dict[str, tuple[str, str]]:
+        """The most frequent meaning of each name, if enough fields share it."""
+        fields = properties([self.schemas, self.api["paths"]])
+        counts = Counter((name, self.meaning(it)) for name, it in fields if not objects(it))
+        common: dict[str, tuple[str, str]] = {}
+        for (name, (kind, text)), count in counts.most_common():
+            if (count > 2 and text) or (count > 5 and kind.startswith("[")):
+                common.setdefault(name, (kind, text))
+        return common
+
+    def fields(self, lead: str, schema: Json, depth: int = 0) -> Iterator[str]:
+        """A list item with the fields that need no explanation, and one below for each other."""
+        brief: list[str] = []
+        below: list[str] = []
+        indent = "  " * depth
+        for name, field in schema["properties"].items():
+            is_required = name in schema.get("required", [])
+            label = f"`{name}{'' if is_required else '?'}`"
+            kind, text = self.meaning(field)
+            is_common = self.common.get(name) == (kind, text)
+            notes = [] if is_common else [kind]
+            if is_required and "null" in self.types(field):
+                notes.append("nullable")
+            if field.get("default"):
+                notes.append(f"default {field['default']}")
+            label += f" ({', '.join(notes)})" if notes else ""
+            nested = objects(field)
+            if is_common or not (text or nested):
+                brief.append(label)
+            elif len(nested) == 1:
+                below += self.fields(f"{label}: {text}", nested[0], depth + 1)
+            else:
+                below.append(f"{indent}  - {label}: {text or 'One of:'}")
+                below += (line for it in nested for line in self.fields("", it, depth + 2))
+        if brief and lead.endswith("."):
+            lead += " Fields:"
+        yield f"{indent}- " + f"{lead.strip()} {', '.join(brief)}".strip()
+        yield from below
+
+    def message(self, label: str, message: Json, title: str) -> Iterator[str]:
+        """A request or a response: its description, and each body that it can have."""
+        text = message.get("description", "").removeprefix("OK.")
+        text = text.removesuffix("The Content-Type is not checked.").strip()
+        links: list[str] = []
+        own: list[Json] = []
+        for body in bodies(message):
+            is_here = self.homes[name_of(body)] == title if name_of(body) else "properties" in body
+            if is_here:
+                own.append(self.resolved(body))
+            elif name_of(body):
+                links += self.types(body)
+        if len(own) == 1 and not links:
+            lead = " ".join(filter(None, [f"{label}:", text, own[0].get("description")]))
+            yield from self.fields(lead, own[0])
+        elif own:
+            yield f"- {label}: " + f"{text} One of:".strip()
+            for body in own:
+                yield from self.fields(body.get("description", ""), body, 1)
+            yield from (f"  - {link}" for link in links)
+        else:
+            yield f"- {label}: " + ". ".join(filter(None, [" or ".join(links), text]))
+
+    def facts(self, title: str, route: Json) -> Iterator[str]:
+        for place, label in (("query", "Query:"), ("header", "Headers:")):
+            if given := [it for it in route.get("parameters", []) if it.get("in") == place]:
+                schema = {
+                    "properties": {it["name"]: as_field(it) for it in given},
+                    "required": [it["name"] for it in given if it.get("required")],
+                }
+                yield from self.fields(label, schema)
         if "requestBody" in route:
-            facts.append(f"Request: {body(route['requestBody'])}")
-        errors = []
+            yield from self.message("Request", route["requestBody"], title)
+        errors: list[str] = []
         for status, reference in route["responses"].items():
             response = self.resolved(reference)
-            names = [name_of(it) for it in schemas_of(response) if "$ref" in it]
+            names = [name_of(it) for it in bodies(response)]
             if names and all(map(is_problem, names)):
                 errors += [self.schemas[name]["properties"]["code"]["const"] for name in names]
             else:
-                parts = filter(None, [body(response), response["description"]])
-                facts.append(f"{status}: {'. '.join(parts)}")
-        if errors := [code for code in errors if code not in COMMON]:
-            facts.append(f"[Errors](#errors): {codes(errors)}")
-        yield "\n".join(f"- {fact}" for fact in facts)
+                yield from self.message(status, response, title)
+        if errors := [it for it in errors if all(it not in c for c in COMMON_ERRORS.values())]:
+            yield f"- Errors: {codes(errors)}"
 
-    def errors(self):
-        yield "## Errors"
+    def headers(self) -> Iterator[str]:
+        for key, header in self.api["components"]["parameters"].items():
+            titles = [
+                title
+                for title, route in self.routes.items()
+                if key in map(name_of, route.get("parameters", []))
+            ]
+            is_rare = len(titles) < len(self.routes) / 4
+            where = f" Accepted by {codes(titles)}." if is_rare else ""
+            kind, text = self.meaning(as_field(header))
+            yield f"- `{header['name']}` ({kind}): {text}{where}"
+
+    def errors(self) -> Iterator[str]:
         yield (
-            f"Each route lists its errors, apart from these common ones: {codes(COMMON)}. "
-            f"Every error has the fields {codes(PROBLEM_FIELDS)}. Some errors have more:"
+            "[Errors and exit codes](errors.md) explains each code. "
+            "Routes list their errors, except for these common ones:"
         )
-        fields = {}
+        yield "\n".join(f"- {who}: {codes(names)}" for who, names in COMMON_ERRORS.items())
+        yield f"Every error has the fields {codes(PROBLEM_FIELDS)}. Some errors have more:"
+        lines: list[str] = []
         for name, schema in self.schemas.items():
-            properties = schema.get("properties", {}) if is_problem(name) else {}
-            for field, it in properties.items():
-                if field not in PROBLEM_FIELDS:
-                    row = (f"`{field}`", kind(it), it.get("description", ""))
-                    fields.setdefault(row, []).append(properties["code"]["const"])
-        rows = [[field, codes(owners), *rest] for (field, *rest), owners in sorted(fields.items())]
-        yield table(["field", "errors", "type", "meaning"], rows)
+            fields = schema.get("properties", {}) if is_problem(name) else {}
+            if more := {field: it for field, it in fields.items() if field not in PROBLEM_FIELDS}:
+                lines += self.fields(f"`{fields['code']['const']}`:", schema | {"properties": more})
+        yield "\n".join(lines)
 
-    def bodies(self):
-        yield "## Bodies"
-        yield "Required fields are **bold**."
+    def shared_types(self) -> Iterator[str]:
         for name, schema in self.schemas.items():
-            if is_problem(name):
+            if name in self.homes or is_problem(name):
                 continue
-            rows = []
-            for field, it in schema.get("properties", {}).items():
-                label = f"**`{field}`**" if field in schema.get("required", []) else f"`{field}`"
-                rows.append([label, kind(it), it.get("description", "")])
             yield f"### {name}"
             yield schema.get("description", "")
-            yield table(["field", "type", "meaning"], rows) or kind(schema)
+            if "properties" not in schema:
+                yield f"Type: {' or '.join(self.types(schema))}"
+            yield "\n".join(line for it in objects(schema) for line in self.fields("Fields:", it))
 
-    def parts(self):
+    def parts(self) -> Iterator[str]:
         yield HEAD
         tags = [tag["name"] for tag in self.api["tags"]]
-        links = (f"[{tag}](#routes-{tag})" for tag in tags)
-        yield f"Routes: {', '.join(links)}. See also [errors](#errors) and [bodies](#bodies)."
+        links = ", ".join(f"[{tag}](#routes-{tag})" for tag in tags)
+        yield f"Routes: {links}. See also [headers](#request-headers) and [errors](#errors)."
         for tag in tags:
             yield f"## Routes: {tag}"
-            for title, route in self.routes(tag):
-                yield from self.route(title, route)
+            for title, route in self.routes.items():
+                if route["tags"][0] == tag:
+                    yield f"### `{title}`"
+                    yield f"{route['summary']}. {route.get('description', '')}".strip()
+                    yield "\n".join(self.facts(title, route))
+        yield "## Common fields"
+        rows = [[f"`{name}`", *meaning] for name, meaning in sorted(self.common.items())]
+        yield table(["field", "type", "meaning"], rows)
         yield "## Request headers"
-        headers = self.api["components"]["parameters"].values()
-        rows = [[f"`{it['name']}`", kind(it["schema"]), it["description"]] for it in headers]
-        yield table(["header", "type", "meaning"], rows)
+        yield "\n".join(self.headers())
+        yield "## Errors"
         yield from self.errors()
-        yield from self.bodies()
+        yield "## Types"
+        yield from self.shared_types()
 
 
-def page():
+def page() -> str:
     text = (ROOT / "crates/api/openapi.json").read_text()
     schemas = json.loads(text)["components"]["schemas"]
 
-    def inline_field(part):
+    def inline_field(part: Json) -> Json:
         """A field of another schema has no heading to link to."""
         if "/properties/" not in part.get("$ref", ""):
             return part
