@@ -105,10 +105,10 @@ type InProgressError struct {
 func (e *InProgressError) Error() string {
 	held := "tenure: held by " + cmp.Or(e.Holder, "another attempt")
 	if e.Expired {
-		return held + ": its lease has expired in a manual scope, so an operator must look whether " +
+		return held + ": its lease has expired in a manual scope, so an operator must check whether " +
 			"the action had its effect, and then complete or release the record"
 	}
-	return fmt.Sprintf("%s: its lease runs out in %d ms unless it is extended", held, e.RetryAfter.Milliseconds())
+	return fmt.Sprintf("%s: its lease expires in %d ms unless it is extended", held, e.RetryAfter.Milliseconds())
 }
 
 // Is matches [ErrInProgress].

@@ -101,7 +101,7 @@ func writeCanonicalNumber(w *bytes.Buffer, number json.Number) error {
 	// From 1e21 on, a float is written with an exponent, and so no language reads an integer.
 	isInteger := !strings.ContainsAny(string(number), ".eE") || math.Abs(float) < 1e21
 	if isInteger && math.Abs(float) >= 1<<53 {
-		return errors.New("an integer beyond ±(2^53 - 1) has no portable form: give it as text")
+		return errors.New("an integer beyond ±(2^53 - 1) has no portable form: pass it as a string")
 	}
 	if float == 0 {
 		float = 0 // and not -0

@@ -91,7 +91,7 @@ func marshal(v any, needsTextKeys bool) ([]byte, error) {
 var (
 	marshalerType     = reflect.TypeFor[json.Marshaler]()
 	textMarshalerType = reflect.TypeFor[encoding.TextMarshaler]()
-	errNotUnicode     = errors.New("a text is not valid Unicode")
+	errNotUnicode     = errors.New("a string is not valid Unicode")
 )
 
 // maxDepth is beyond what encoding/json reads. It ends a cycle through a field that is not written.

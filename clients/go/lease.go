@@ -111,7 +111,7 @@ func (c *Client) lease(ctx context.Context, records wire.Command, o *options) (*
 			if lost, ok := as[*LeaseLostError](err); ok {
 				return nil, lost
 			}
-			why := errors.New("it was acquired, and no heartbeat was answered in time: " + unprefixed(err))
+			why := errors.New("it was acquired, and no heartbeat succeeded in time: " + unprefixed(err))
 			return nil, c.abandonAttempt(records, &UnknownError{Attempt: grant.Attempt, Err: why}, o)
 		}
 	}

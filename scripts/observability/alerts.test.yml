@@ -49,7 +49,7 @@ tests:
         exp_alerts:
           - exp_labels: { job: tenure, severity: critical }
             exp_annotations:
-              summary: One more failure stops all writes. tenure cluster status names the silent voters.
+              summary: One more failure stops all writes. tenure cluster status shows which voters are down.
   - interval: 1m
     input_series:
       - { series: 'tenure_voters{job="tenure",instance="a"}', values: '5+0x60' }
@@ -106,7 +106,7 @@ tests:
         exp_alerts:
           - exp_labels: { job: tenure, severity: warning }
             exp_annotations:
-              summary: Callers meet an expired lease in a manual scope. See tenure lease --help.
+              summary: An expired lease in a manual scope is blocking callers. See tenure lease --help.
   - interval: 1m
     input_series:
       - { series: 'tenure_operations_total{job="tenure",instance="a",outcome="expired"}', values: '3+0x60' }

@@ -20,7 +20,7 @@ groups:
         for: 2m
         labels: { severity: critical }
         annotations:
-          summary: One more failure stops all writes. tenure cluster status names the silent voters.
+          summary: One more failure stops all writes. tenure cluster status shows which voters are down.
       - alert: TenureDegraded
         expr: max by (job) (tenure_degraded) == 1
         for: 5m
@@ -44,7 +44,7 @@ groups:
         for: 1m
         labels: { severity: warning }
         annotations:
-          summary: Callers meet an expired lease in a manual scope. See tenure lease --help.
+          summary: An expired lease in a manual scope is blocking callers. See tenure lease --help.
       - alert: TenureLeasesExpired
         expr: max by (job) (tenure_leases_expired) > 0
         for: 30m

@@ -38,7 +38,7 @@ def test_a_backup_moves_to_a_new_release_with_cert_manager(desk: Workstation) ->
     options += ",backup.existingClaim=old-tenure-backup,tls.issuerRef.name=internal"
     restore = f"helm upgrade --install tenure ./chart {options},restore.from=latest"
     desk.refused(f"{restore} --wait=legacy --wait-for-jobs")
-    assert "the backup is of cluster shop" in log(desk, "tenure-restore")
+    assert "the backup is from cluster shop" in log(desk, "tenure-restore")
     desk.run(f"{restore},clusterId=shop --wait --wait-for-jobs")
     assert "tnr_" not in log(desk, "tenure-restore")
 

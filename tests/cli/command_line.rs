@@ -428,7 +428,7 @@ fn a_node_with_foreign_used_or_lost_data_does_not_start() {
     refuses(server(victim, &node.data_dir).args(foreign), "belongs to cluster");
     refuses(&mut server(other.id, &node.data_dir), &format!("belongs to node {victim}"));
     let empty = tempfile::tempdir().unwrap();
-    refuses(&mut server(9, empty.path()), "no cluster was named");
+    refuses(&mut server(9, empty.path()), "no cluster is specified");
 
     let mut taken = tenure(&["server", "--id", "9", "--http", &other.http, "--rpc", &ports.rpc(2)]);
     refuses(taken.args(foreign).arg("--data-dir").arg(empty.path()), "cannot listen");
@@ -480,7 +480,7 @@ fn wrong_addresses_get_the_advice_that_works() {
         }
         command
     };
-    misconfigured(&mut server(&[first(2, 2)]), "give --join URL instead");
+    misconfigured(&mut server(&[first(2, 2)]), "use --join URL instead");
     misconfigured(&mut server(&[first(1, 3), first(2, 2)]), "give the same addresses in both");
 
     // It waits for another node, which is at another address. Its directory keeps the name that the

@@ -83,7 +83,7 @@ fn an_erase_with_an_unknown_outcome_is_not_repeated_and_warns() {
     cluster.json(&["test", "fault", "lose-answer", "--op", "erase"]);
     let problem = cluster.json(&["forget", "mail", "order-1", "--in-progress"]);
     assert_eq!(problem["code"], "outcome_unknown");
-    assert!(problem["detail"].as_str().unwrap().contains("look at the records"), "{problem}");
+    assert!(problem["detail"].as_str().unwrap().contains("check the records"), "{problem}");
     assert_eq!(cluster.json(&["get", "mail", "order-1"])["code"], "absent");
 }
 

@@ -34,9 +34,9 @@ fn a_full_disk_and_a_peer_of_another_cluster_are_problems() {
         format!("--join={}", cluster.node(1).rpc),
     ];
     let (code, disk) = examine(&flags, &["--min-free-disk-mb=1000000000"], "disk space");
-    assert!(code == Some(1) && advice(&disk).contains("delete no file"), "{disk}");
+    assert!(code == Some(1) && advice(&disk).contains("Do not delete any file"), "{disk}");
     let (code, peer) = examine(&flags, &["--cluster-id=other"], "peer");
-    assert!(code == Some(1) && advice(&peer).contains("of another cluster"), "{peer}");
+    assert!(code == Some(1) && advice(&peer).contains("belongs to another cluster"), "{peer}");
 }
 
 #[test]

@@ -76,10 +76,16 @@ fn a_name_that_looks_like_a_list_or_a_pattern_is_warned_of() {
         String::from_utf8(output.stderr).unwrap()
     };
     for (line, warning) in [
-        ("credential create --role worker:mail;billing", "counts as one name, with its ';'"),
-        ("credential create --role worker:{mail,billing}", "counts as one name, with its '{'"),
-        ("steal policy pay|refund manual", "counts as one name, with its '|'"),
-        ("quota set team-*/mail --records 1", "counts as one name, with its '*'"),
+        (
+            "credential create --role worker:mail;billing",
+            "is treated as one name, including its ';'",
+        ),
+        (
+            "credential create --role worker:{mail,billing}",
+            "is treated as one name, including its '{'",
+        ),
+        ("steal policy pay|refund manual", "is treated as one name, including its '|'"),
+        ("quota set team-*/mail --records 1", "is treated as one name, including its '*'"),
         ("list team-*", "is not a wildcard"),
         ("erase mail --prefix alice/*", "is not a wildcard"),
     ] {
@@ -109,6 +115,6 @@ fn a_switch_is_on_or_off_by_any_usual_word() {
         server.args(["--tls-cert=none", "--tls-key=none", "--tls-ca=none"]);
         let output = server.env("TENURE_INSECURE", word).output().unwrap();
         let said = String::from_utf8_lossy(&output.stderr);
-        assert!(said.contains(if is_on { "exclude each other" } else { "cannot read" }), "{said}");
+        assert!(said.contains(if is_on { "cannot be combined" } else { "cannot read" }), "{said}");
     }
 }

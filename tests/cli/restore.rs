@@ -253,7 +253,7 @@ fn a_survivor_that_has_lagged_is_recovered_only_with_the_flag() {
     let mut recover = vec!["recover", "--data-dir", text(&node.data_dir), "--lost", &lost];
     recover.extend(["--inspected", &inspected, "--old-cluster-stopped", "--hold=0s", "--yes"]);
     let (code, _, err) = run(&recover);
-    assert!(code == 2 && err.contains(&format!("Node {ahead} has more")), "{code} {err}");
+    assert!(code == 2 && err.contains(&format!("Node {ahead} has a newer log")), "{code} {err}");
 
     // This floor is above the one that the wall clock gives.
     let floor = format!("--token-floor={}", 6_u64 << 50);
@@ -369,7 +369,7 @@ fn a_scrub_leaves_no_erased_byte_on_any_member_that_answers() {
     };
     let (code, erased, err) = erase("3");
     assert_eq!((code, &erased["not_scrubbed"]), (8, &json!([away])), "{erased} {err}");
-    assert!(err.contains(&format!("node {away} may still have the bytes")), "{err}");
+    assert!(err.contains(&format!("node {away} may still have the data")), "{err}");
     for node in cluster.nodes() {
         for secret in secrets {
             let files = files_with(&node.data_dir, secret);

@@ -584,7 +584,7 @@ fn ends_without_cluster(bench: &mut Bench, key: &str, flags: &[&str]) -> Process
     File::create(bench.path(&format!("go-{key}"))).unwrap();
     eventually("it says that it tries again", SOON, || {
         let stderr = std::fs::read_to_string(bench.path("stderr")).ok()?;
-        stderr.contains("exited with 0, but recording that fails; trying again").then_some(())
+        stderr.contains("exited with 0, but storing the result failed; trying again").then_some(())
     });
     run
 }
@@ -619,7 +619,7 @@ fn a_result_is_recorded_once_the_cluster_is_back_or_the_exit_code_says_that_it_i
         run.0.stdout.take().unwrap().read_to_string(&mut out).unwrap();
         assert_eq!(out, "done\n");
         let stderr = std::fs::read_to_string(bench.path("stderr")).unwrap();
-        let says_so = stderr.contains("exited with 0, but that is not recorded");
+        let says_so = stderr.contains("exited with 0, but the result is not recorded");
         assert_eq!(
             (says_so, stderr.lines().count()),
             (is_ended, 1 + usize::from(is_ended)),

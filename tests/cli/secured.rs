@@ -136,7 +136,7 @@ impl Machines {
 
     /// Makes the nodes read their certificates again, and waits until they have.
     fn reload(&self) {
-        let loaded = |id| self.log(id).matches("certificates were read again").count();
+        let loaded = |id| self.log(id).matches("certificates were reloaded").count();
         let before = [1, 2, 3].map(loaded);
         for id in 1..=3 {
             kill_process(self.pid(id), Signal::HUP).unwrap();

@@ -194,7 +194,7 @@ fn the_doctor_knows_a_removed_node_and_a_cluster_without_a_leader() {
     cluster.kill(6 - leader - removed);
     let flags = flags(&cluster, leader);
     eventually("the doctor misses the leader", STARTS, || {
-        advice(&flags, "leader").contains("Delete no data directory").then_some(())
+        advice(&flags, "leader").contains("Do not delete any data directory").then_some(())
     });
 }
 

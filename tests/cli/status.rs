@@ -56,7 +56,7 @@ fn a_follower_shows_dead_voters_and_health_fails_without_a_majority() {
         !health.status.success() && text(&health.stdout).starts_with("unhealthy"),
         "{health:?}"
     );
-    shows("no majority of the voters answers");
+    shows("no majority of the voters is responding");
     cluster.kill(asked);
     assert_eq!(run(&address, "cluster health").status.code(), health.status.code());
 }

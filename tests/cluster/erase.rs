@@ -177,7 +177,7 @@ async fn an_erase_with_an_unknown_outcome_does_not_advise_to_repeat_it() {
     let one = json!({"scope": "test", "key": "a"});
     let answer = cluster.http(leader).post("/v1/erase", one).await.unwrap();
     assert_eq!(answer.status, 504, "{}", answer.text);
-    assert!(answer.text.contains("look at the records"), "{}", answer.text);
+    assert!(answer.text.contains("check the records"), "{}", answer.text);
 }
 
 #[tokio::test(flavor = "multi_thread")]

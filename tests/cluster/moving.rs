@@ -135,7 +135,7 @@ async fn a_member_is_not_said_to_be_where_it_does_not_answer() {
     let followers = cluster.followers().await;
     let other = cluster.address(followers[1]);
     let nowhere = "127.0.0.1:1".to_owned();
-    for (rpc, why) in [(other.rpc, "answers at"), (nowhere, "does not answer at")] {
+    for (rpc, why) in [(other.rpc, "answers at"), (nowhere, "does not respond at")] {
         let moved = NodeAddress { id: followers[0], http: other.http.clone(), rpc };
         let refused = cluster.leader_caller().await.change(Change::Add(moved)).await;
         let Err(NoAnswer::Refused(Refusal::InvalidArgument { reason, .. })) = refused else {

@@ -57,7 +57,7 @@ async fn new_commands_are_refused_until_all_members_are_new_and_the_version_is_f
             let Err(NoAnswer::Refused(Refusal::InvalidArgument { reason, .. })) = refused else {
                 panic!("{refused:?}")
             };
-            assert!(reason.contains("knows cluster version 1"), "{reason}");
+            assert!(reason.contains("supports cluster version 1"), "{reason}");
         }
         cluster.shutdown(id).await;
         cluster.install(id, NEXT).await;
@@ -108,7 +108,7 @@ async fn an_older_build_neither_starts_on_newer_data_nor_joins_a_newer_cluster()
 
     cluster.install(4, OLD).await;
     let message = cluster.join(4).await.unwrap_err().to_string();
-    assert!(message.contains(&format!("version {NEW}, this build knows 1")), "{message}");
+    assert!(message.contains(&format!("version {NEW}, this build supports 1")), "{message}");
 }
 
 #[tokio::test(flavor = "multi_thread")]

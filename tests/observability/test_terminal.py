@@ -59,7 +59,7 @@ def test_width_colour_and_relative_times_are_for_terminals_only(dev):
     watch.shows("leader")
     cluster.kill(2)
     cluster.kill(3)
-    watch.shows(r"\x1b\[[\d;]+m(this node hears no|no majority)")
+    watch.shows(r"\x1b\[[\d;]+m(this node cannot reach|no majority)")
     assert "\x1b" not in Terminal(cluster, "cluster", "status", NO_COLOR="1").shows(
         "no (leader|majority)"
     )

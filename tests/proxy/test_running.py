@@ -78,7 +78,7 @@ def test_a_request_that_was_not_sent_or_not_allowed_leaves_no_trace(start, upstr
 def test_without_the_cluster_nothing_covered_runs(start, upstream, nobody):
     proxy = start("--single-tenant", "--deadline=200ms", endpoints=[nobody])
     assert proxy.post().code == "store_unreachable"
-    until(lambda: "no lease: nothing was run" in proxy.log.read_text())
+    until(lambda: "could not get a lease" in proxy.log.read_text())
     assert not upstream.seen
     assert ask(proxy.address, "GET", "/").status == ask(proxy.admin, "GET", "/readyz").status == 200
 

@@ -24,7 +24,7 @@ FILES = {
     "running.toml": f"{SECOND}path = '/a'\nmax_running = 0\n",
 }
 WRONG = {
-    "": "--principal-header: must be given, or",
+    "": "--principal-header: is required unless",
     "--single-tenant --principal-header X-User": "--single-tenant",
     "--principal-header Authorization": "--principal-header: must not be authorization",
     "--principal-header X:User": "--principal-header",
@@ -53,7 +53,7 @@ WRONG = {
     "--webhook stripe": "--secret-file",
     "--webhook stripe --secret-file missing": "--secret-file: cannot read missing",
     "--webhook stripe --secret-file secret": "--secret-file",
-    "--webhook stripe --secret-file joined": "one secret on each line",
+    "--webhook stripe --secret-file joined": "one secret per line",
     "--webhook stripe --secret-file whsec_sk_live": "not the secret",
     "--webhook github --secret-file empty": "--secret-file: has no secret",
     "--webhook hmac --secret-file secret --signature-header X": "--key-header",
@@ -64,7 +64,7 @@ WRONG = {
     "--config path.toml": "route 2: path:",
     "--config lease.toml": "route 2: lease:",
     "--config running.toml": "route 2: max_running:",
-    "--config twice.toml --ttl 1h": "no flag of a route",
+    "--config twice.toml --ttl 1h": "route flags cannot be used",
 }
 
 

@@ -153,7 +153,7 @@ def test_secrets_are_rotated_by_a_reload_and_never_logged(receive, secrets):
     assert deliver(proxy).replayed
     secrets.write_text("sk_live_wrong")
     proxy.process.send_signal(signal.SIGHUP)
-    until(lambda: "the old settings stay" in proxy.log.read_text())
+    until(lambda: "keeping the previous settings" in proxy.log.read_text())
     assert deliver(proxy, secret=OTHER).replayed
     assert not any(text in proxy.log.read_text() for text in (SECRET, "sk_live", "evt_1"))
 

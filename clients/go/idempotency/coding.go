@@ -22,7 +22,7 @@ func recode(r *Response, acceptEncoding []string) *Problem {
 	}
 	body, ok := decompress(r.Body, coding)
 	if !ok {
-		return problem("coding_not_accepted").with("it is not run again: send it again with Accept-Encoding: " + coding)
+		return problem("coding_not_accepted").with("the request is not run again: retry with Accept-Encoding: " + coding)
 	}
 	r.Body = body
 	for _, name := range []string{"Content-Encoding", "Content-Digest", "Repr-Digest", "Digest", "Content-MD5"} {

@@ -28,7 +28,7 @@ var (
 // readKey reads the key, which is the same with the quotes of the IETF draft and without.
 func readKey(fields []string, isStrict bool) (string, error) {
 	if len(fields) > 1 {
-		return "", errors.New("the request has several Idempotency-Key fields")
+		return "", errors.New("the request has several Idempotency-Key headers")
 	}
 	key := strings.Trim(fields[0], " \t")
 	if isStrict || strings.HasPrefix(key, `"`) {

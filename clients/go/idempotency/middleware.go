@@ -318,7 +318,7 @@ func (m *Middleware) readBody(w http.ResponseWriter, r *http.Request) ([]byte, *
 	var large *http.MaxBytesError
 	switch {
 	case errors.As(err, &large):
-		return nil, problem("body_too_large").with(fmt.Sprintf("nothing was run: the limit is %d bytes", large.Limit))
+		return nil, problem("body_too_large").with(fmt.Sprintf("the request was not processed: the limit is %d bytes", large.Limit))
 	case err != nil:
 		return nil, problem("body_broken")
 	case len(body) == 0 && (r.ContentLength > 0 || len(r.PostForm) > 0) && m.options.Fingerprint == nil:
@@ -353,7 +353,7 @@ func (m *Middleware) answerWithout(w http.ResponseWriter, r *http.Request, id id
 	case errors.As(err, &busy) && busy.FingerprintDiffers && !id.isMultipart, errors.Is(err, tenure.ErrFingerprintMismatch):
 		return problem("key_reused")
 	case busy != nil && busy.Expired:
-		p := problem("in_progress").with("it may have run, and is not run again until an operator of the service has settled it")
+		p := problem("in_progress").with("the request may have run, and is not run again until an operator of the service resolves it")
 		p.Expired = true
 		return p
 	case busy != nil:
@@ -364,7 +364,7 @@ func (m *Middleware) answerWithout(w http.ResponseWriter, r *http.Request, id id
 		return problem("shutting_down")
 	}
 	if r.Context().Err() == nil {
-		m.log().Warn("tenure: no lease, nothing was run", "service", m.service, "error", err)
+		m.log().Warn("tenure: could not get a lease, so the request was not processed", "service", m.service, "error", err)
 	}
 	if errors.Is(err, tenure.ErrInvalidArgument) {
 		return problem("internal")

@@ -33,8 +33,8 @@ const (
 )
 
 const (
-	sendAgain = "nothing was run: send it again with the same key"
-	sendLater = "nothing was run: send it again later with the same key"
+	sendAgain = "the request was not processed: retry with the same key"
+	sendLater = "the request was not processed: retry later with the same key"
 )
 
 // problems has the same words as the middleware of the other languages.
@@ -44,26 +44,26 @@ var problems = map[string]Problem{
 	"key_malformed": {Status: 400, Title: "Idempotency-Key is malformed"},
 	"body_broken":   {Status: 400, Title: "The request body is truncated", Detail: sendAgain, Retryable: true},
 	"no_principal": {Status: 403, Title: "The request has no principal",
-		Detail: "keys are kept for each principal, and this request has none"},
-	"coding_not_accepted": {Status: 406, Title: "Run before, and the response is in another content coding"},
+		Detail: "keys are stored per principal, and this request has no principal"},
+	"coding_not_accepted": {Status: 406, Title: "The request already ran, and its response has another content coding"},
 	"in_progress": {Status: 409, Title: "A request is outstanding for this Idempotency-Key",
-		Detail: "it is being run: send it again with the same key for its response", Retryable: true},
-	"response_not_kept": {Status: 409, Title: "Run before, and the response was not kept",
-		Detail: "it is done and is not run again: read what it made by other means"},
+		Detail: "the request is in progress: retry with the same key to get its response", Retryable: true},
+	"response_not_kept": {Status: 409, Title: "The request already ran, and its response was not kept",
+		Detail: "the request has completed and is not run again: look up its result in another way"},
 	"body_too_large": {Status: 413, Title: "The request's body is over the limit"},
 	"key_reused": {Status: 422, Title: "Idempotency-Key is already used",
-		Detail: "it came with another method, path, query or body: a new request takes a new key"},
+		Detail: "the key was used with a different method, path, query or body: use a new key for a new request"},
 	"response_broken": {Status: 500, Title: "The response body is truncated",
-		Detail: "its transaction may not have committed: send it again with the same key", Retryable: true, Outcome: "unknown"},
+		Detail: "its transaction may not have committed: retry with the same key", Retryable: true, Outcome: "unknown"},
 	"record_unreadable": {Status: 500, Title: "The record holds no response",
-		Detail: "it is not run again: the record of this key was not written by this layer, or by a later version of it"},
+		Detail: "the request is not run again: another program or a later version wrote this record"},
 	"internal": {Status: 500, Title: "The service hit an unexpected error",
-		Detail: "nothing was run: the service's log has more"},
-	"store_unreachable": {Status: 503, Title: "The store of idempotency keys does not answer", Detail: sendAgain, Retryable: true},
-	"too_many_running":  {Status: 503, Title: "Too many requests are being run", Detail: sendLater, Retryable: true},
+		Detail: "the request was not processed: see the service's log"},
+	"store_unreachable": {Status: 503, Title: "The idempotency key store is unavailable", Detail: sendAgain, Retryable: true},
+	"too_many_running":  {Status: 503, Title: "Too many requests are running", Detail: sendLater, Retryable: true},
 	"shutting_down":     {Status: 503, Title: "The service is shutting down", Detail: sendLater, Retryable: true},
 	"lease_lost": {Status: 503, Title: "The request was stopped: lease lost",
-		Detail: "it ran in part, and may run again: send it again with the same key", Retryable: true, Outcome: "unknown"},
+		Detail: "the request ran in part, and may run again: retry with the same key", Retryable: true, Outcome: "unknown"},
 }
 
 func problem(code string) *Problem {

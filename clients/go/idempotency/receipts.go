@@ -21,7 +21,7 @@ func (m *Middleware) answerUncommitted(rec *recorder, blocker, failure error) (r
 		rec.send()
 		return nil
 	default:
-		m.log().Error("tenure: a handler has answered without its receipt", "service", m.service, "error", blocker)
+		m.log().Error("tenure: a handler responded without its receipt", "service", m.service, "error", blocker)
 		refusal = problem("response_broken")
 	}
 	rec.discard()

@@ -81,7 +81,7 @@ func (m *Middleware) record(ctx context.Context, rec *recorder, lease *tenure.Le
 		err = lease.Complete(ctx, mark(rec.status, bodyTooLarge))
 	}
 	if err != nil {
-		m.log().Warn("tenure: a request was run, and is not recorded so far", "service", m.service, "error", err)
+		m.log().Warn("tenure: a request ran, but its response is not recorded yet", "service", m.service, "error", err)
 		rec.header.Set("Idempotency-Recorded", "false")
 	}
 }

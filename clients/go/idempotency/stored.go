@@ -113,7 +113,7 @@ func load(p *tenure.Payload) (*Response, *Problem) {
 	if isMark {
 		refusal := problem("response_not_kept")
 		refusal.ResponseStatus = status
-		return nil, refusal.with(fmt.Sprintf("it was answered with %d and is not run again: read what it made by other means", status))
+		return nil, refusal.with(fmt.Sprintf("the request got status %d and is not run again: look up its result in another way", status))
 	}
 	header := http.Header{}
 	if p.Type != "" {

@@ -57,7 +57,7 @@ func CompleteOnShutdown() Option {
 
 func newOptions(given []Option) options {
 	o := options{lease: defaults.Lease, origin: time.Unix(0, 0).UTC(), onOutage: func(key string, err error) {
-		slog.Error("tenuregocron: a run is skipped, and may be on no instance", "key", key, "error", err)
+		slog.Error("tenuregocron: a run is skipped, and may not run on any instance", "key", key, "error", err)
 	}}
 	for _, change := range given {
 		change(&o)
@@ -239,7 +239,7 @@ func (l *lock) Unlock(ctx context.Context) error {
 	}
 	if err != nil {
 		// gocron drops this error.
-		slog.Warn("tenuregocron: a job ran, and is not recorded so far", "key", l.lease.Name().Key, "error", err)
+		slog.Warn("tenuregocron: a job ran, but its result is not recorded yet", "key", l.lease.Name().Key, "error", err)
 	}
 	return err
 }

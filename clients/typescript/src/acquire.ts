@@ -150,7 +150,7 @@ async function refresh(
       ({ sentAt } = await extend(cluster, beat, left));
     } catch (error) {
       if (error instanceof Unavailable || error instanceof OutcomeUnknown) {
-        const detail = "it was acquired, and no heartbeat was answered since";
+        const detail = "it was acquired, and no heartbeat has succeeded since";
         throw new OutcomeUnknown(detail, { seen: error });
       }
       throw error;

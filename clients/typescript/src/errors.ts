@@ -172,9 +172,9 @@ export class AlreadyInProgress extends TenureError {
     readonly expired = false,
   ) {
     const until = expired
-      ? "its lease has expired in a manual scope, so an operator must look whether the action " +
+      ? "its lease has expired in a manual scope, so an operator must check whether the action " +
         "had its effect, and then complete or release the record"
-      : `its lease runs out in ${String(retryAfterMs)} ms unless it is extended`;
+      : `its lease expires in ${String(retryAfterMs)} ms unless it is extended`;
     super(`held by ${holder || "another attempt"}: ${until}`);
   }
 }

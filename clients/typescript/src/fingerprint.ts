@@ -27,13 +27,13 @@ const ASCII: Form = {
 const PORTABLE: Form = {
   prepare: (value) => {
     if (represent(value, "") !== value && typeof value === "object") {
-      throw new TypeError("languages write such an object differently: give its text");
+      throw new TypeError("languages serialize such an object differently: pass it as a string");
     }
     return typeof value === "bigint" ? safe(Number(value)) : value;
   },
   scalar: (value) => {
     if (typeof value === "string" && !value.isWellFormed()) {
-      throw new TypeError("a text is not valid Unicode");
+      throw new TypeError("a string is not valid Unicode");
     }
     // From 1e21 on, JSON has an exponent, and so no language reads an integer.
     const isInteger = Number.isInteger(value) && Math.abs(value as number) < 1e21;
@@ -83,7 +83,7 @@ function write(value: unknown, form: Form, parents: readonly unknown[]): string 
 
 function safe(integer: number): number {
   if (!Number.isSafeInteger(integer)) {
-    throw new TypeError("an integer beyond ±(2^53 - 1) has no portable form: give it as text");
+    throw new TypeError("an integer beyond ±(2^53 - 1) has no portable form: pass it as a string");
   }
   return integer;
 }

@@ -328,7 +328,7 @@ export function settle(cluster: Cluster, command: Command, reply: Reply): Answer
   }
   const isRefusal = answer instanceof TenureError || answer.outcome === "in_progress";
   if (reply.unsettled && isRefusal) {
-    const detail = "an earlier send had no answer, and this one does not tell what became of it";
+    const detail = "an earlier send got no response, and this retry does not reveal its outcome";
     throw new OutcomeUnknown(`${detail}: ${String(reply.body["code"])}`, { seen: answer });
   }
   if (answer instanceof TenureError) {

@@ -136,7 +136,7 @@ function secretLength(credential = ""): number {
 function readFile(path: string, field: string, decode: (file: Uint8Array) => string): string {
   const fs = builtin("node:fs");
   if (fs === undefined) {
-    throw new InvalidArgument("this runtime has no files: give the text", field);
+    throw new InvalidArgument("this runtime cannot read files: pass the contents", field);
   }
   try {
     return decode(fs.readFileSync(path));

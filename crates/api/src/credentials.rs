@@ -32,7 +32,7 @@ pub fn create(body: &[u8], principal: Principal) -> Result<AccessChange, Refusal
         (Some(role), None) => Grants::of_role(&role)?,
         (None, Some(grants)) => grants,
         (Some(_), Some(_)) => return Err(fields.refuse("grants", "cannot be combined with role")),
-        (None, None) => return Err(fields.refuse("role", "must be given, or grants")),
+        (None, None) => return Err(fields.refuse("role", "is required unless grants is given")),
     };
     Ok(AccessChange::create(principal, &name.unwrap_or_default(), grants, expires_in_ms)?)
 }
@@ -65,7 +65,9 @@ fn scope_grant(path: String, raw: &RawValue) -> Result<ScopeGrant, Refusal> {
         (Some(_), Some(_)) => {
             return Err(fields.refuse("scope_prefix", "cannot be combined with scope"));
         }
-        (None, None) => return Err(fields.refuse("scope", "must be given, or scope_prefix")),
+        (None, None) => {
+            return Err(fields.refuse("scope", "is required unless scope_prefix is given"));
+        }
     };
     let given = fields.list("verbs")?;
     fields.finish()?;

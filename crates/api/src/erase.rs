@@ -127,13 +127,14 @@ impl EraseWhat {
         let (key, prefix) = (fields.text("key")?, fields.text("prefix")?);
         match (key, prefix, fields.flag("all")?) {
             (Some(key), None, None) => Ok(Self::Record(Name::of_record(&scope, &key)?)),
-            (None, Some(prefix), None) if prefix.is_empty() => {
-                Err(fields.refuse("prefix", "must not be empty: for the whole scope, all is true"))
-            }
+            (None, Some(prefix), None) if prefix.is_empty() => Err(fields
+                .refuse("prefix", "must not be empty: to erase the whole scope, set all to true")),
             (None, Some(prefix), None) => Ok(Self::Keys { scope, prefix: prefix.into_owned() }),
             (None, None, Some(true)) => Ok(Self::Keys { scope, prefix: String::new() }),
             (None, None, Some(false)) => Err(fields.refuse("all", "must be true")),
-            (None, None, None) => Err(fields.refuse("key", "must be given, or prefix, or all")),
+            (None, None, None) => {
+                Err(fields.refuse("key", "is required unless prefix or all is given"))
+            }
             (_, _, all) => {
                 let beside = if all.is_some() { "all" } else { "prefix" };
                 Err(fields.refuse(beside, "must be the only one of key, prefix and all"))

@@ -47,7 +47,8 @@ impl Find {
             None => prefix.to_owned(),
         };
         if !scope_prefix.is_empty() && check_scope(&scope_prefix).is_err() {
-            let reason = format!("must begin a scope: at most {SCOPE_CHARS} characters, no ':'");
+            let reason =
+                format!("must be a scope prefix: at most {SCOPE_CHARS} characters, no ':'");
             return Err(invalid("scope_prefix", &reason));
         }
         Ok(Self { scope_prefix, key, after: page_token.map(name_after).transpose()? })

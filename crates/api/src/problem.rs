@@ -144,21 +144,21 @@ impl Code {
             Self::NotFound            => (404, "not_found", "There is no such route", NEVER, Refused, 1),
             Self::MethodNotAllowed    => (405, "method_not_allowed", "The route does not take this method", NEVER, Refused, 1),
             Self::InProgress          => (409, "in_progress", "Another attempt holds the record", AGAIN, Refused, 4),
-            Self::TooLate             => (409, "too_late", "The request's own deadline has passed", NEVER, Refused, 7),
-            Self::VersionNotFinalized => (409, "version_not_finalized", "The cluster's version is older than the command", NEVER, Refused, 1),
+            Self::TooLate             => (409, "too_late", "The request's deadline has passed", NEVER, Refused, 7),
+            Self::VersionNotFinalized => (409, "version_not_finalized", "The command needs a newer cluster version", NEVER, Refused, 1),
             Self::LastAdmin           => (409, "last_admin", "It is the last admin credential that never expires", NEVER, Refused, 1),
-            Self::CredentialsFull     => (409, "credentials_full", "There is no room for another credential or secret", NEVER, Refused, 1),
+            Self::CredentialsFull     => (409, "credentials_full", "The limit on credentials or secrets is reached", NEVER, Refused, 1),
             Self::PartlyComplete      => (409, "partly_complete", "Only some of the records have this result", NEVER, Refused, 1),
             Self::LeaseLost           => (412, "lease_lost", "Lease lost: stale fencing token", NEVER, Refused, 5),
             Self::PayloadTooLarge     => (413, "payload_too_large", "The payload is over its limit", NEVER, Refused, 7),
-            Self::NotLeader           => (421, "not_leader", "This node does not lead", AGAIN, Refused, 8),
+            Self::NotLeader           => (421, "not_leader", "This node is not the leader", AGAIN, Refused, 8),
             Self::FingerprintMismatch => (422, "fingerprint_mismatch", "The key was used for a different request", NEVER, Refused, 6),
             Self::Overloaded          => (429, "overloaded", "The node is overloaded", AGAIN, Refused, 8),
-            Self::QuotaExceeded       => (429, "quota_exceeded", "The scope has no room for another record", NEVER, Refused, 8),
+            Self::QuotaExceeded       => (429, "quota_exceeded", "The scope's quota is exceeded", NEVER, Refused, 8),
             Self::Internal            => (500, "internal", "Internal error", NEVER, Unknown, 1),
             Self::NoLeader            => (503, "no_leader", "There is no leader", AGAIN, Refused, 8),
             Self::ShuttingDown        => (503, "shutting_down", "The node is shutting down", AGAIN, Refused, 8),
-            Self::Restoring           => (503, "restoring", "The cluster was restored, and grants nothing yet", NEVER, Refused, 8),
+            Self::Restoring           => (503, "restoring", "The cluster was just restored, and grants no leases yet", NEVER, Refused, 8),
             Self::OutcomeUnknown      => (504, "outcome_unknown", "The command may have committed", AGAIN, Unknown, 9),
             Self::StorageFull         => (507, "storage_full", "The node's disk is almost full", NEVER, Refused, 8),
         };
@@ -343,7 +343,7 @@ impl<'a> Problem<'a> {
         let expired = retry_after_ms == 0;
         let detail = match expired {
             true => "the holder's lease has expired, and only an operator may end it".to_owned(),
-            false => format!("the holder's lease runs for {retry_after_ms} ms more"),
+            false => format!("the holder's lease expires in {retry_after_ms} ms"),
         };
         let (holder, token) = (holder.as_str(), token.get());
         let more = More::Held { retry_after_ms, holder, token, fingerprint_differs, expired };
@@ -389,7 +389,8 @@ impl<'a> Problem<'a> {
             Blocker::LeaseLost(lost) => Self::lease_lost(lost, at),
             Blocker::Complete => Self::plain(
                 Code::PartlyComplete,
-                "the record at this position is complete: read it, or acquire the others alone",
+                "the record at this position is complete: read it, or acquire the others without \
+                 it",
             ),
         };
         Self { position: Some(position), at: Some(at), ..problem }
@@ -398,7 +399,7 @@ impl<'a> Problem<'a> {
     /// The problem when no further scope can have a steal policy.
     pub(crate) fn policies_full(at: At) -> Self {
         let detail =
-            format!("there are {POLICIES} steal policies already: set a manual one to auto");
+            format!("there are already {POLICIES} takeover policies: set a manual one to auto");
         let more = More::Argument { field: None };
         Self { more, at: Some(at), ..Self::plain(Code::InvalidArgument, detail) }
     }

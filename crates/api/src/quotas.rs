@@ -57,7 +57,7 @@ fn pattern(
         (Some(scope), None) => Ok(ScopePattern::Exact(scope.to_owned())),
         (None, Some(prefix)) => Ok(ScopePattern::Prefix(prefix.to_owned())),
         (Some(_), Some(_)) => Err(("scope_prefix", "cannot be combined with scope")),
-        (None, None) => Err(("scope", "must be given, or scope_prefix")),
+        (None, None) => Err(("scope", "is required unless scope_prefix is given")),
     }
 }
 

@@ -44,7 +44,7 @@ pub enum Refusal {
         size: u64,
     },
     /// This node does not lead, and the request forbids forwarding. Nothing was proposed.
-    #[error("this node does not lead, and the request forbids forwarding")]
+    #[error("this node is not the leader, and the request disables forwarding")]
     NotLeader {
         /// The leader. None if this node does not know one.
         leader: Option<NodeAddress>,
@@ -59,17 +59,17 @@ pub enum Refusal {
         retry_after_ms: u64,
     },
     /// No leader was found within the request's time limit. Nothing was proposed.
-    #[error("there is no leader that a majority follows")]
+    #[error("there is no leader with a quorum")]
     NoLeader,
     /// The node is stopping. Nothing was proposed.
     #[error("the node is shutting down")]
     ShuttingDown,
     /// The command was proposed, and its result is not known. It may have committed, or may still
     /// commit.
-    #[error("the outcome is unknown: send it again with the same attempt or token")]
+    #[error("the outcome is unknown: retry with the same attempt or token")]
     OutcomeUnknown,
     /// The disk is almost full. Reads, release, abandon and purge still work. Nothing was proposed.
-    #[error("the node has less free disk space than it needs to stay safe")]
+    #[error("the node's free disk space is below its minimum")]
     StorageFull,
     /// The cluster's version is older than the command. Nothing was proposed.
     #[error(
@@ -101,8 +101,8 @@ pub enum Refusal {
     /// The cluster has just begun from a backup, and grants nothing yet: holders of the old cluster
     /// may still run. Replays and reads work. Nothing was proposed.
     #[error(
-        "the cluster was restored, and grants nothing for {retry_after_ms} ms more, so that the \
-         holders from before can stop"
+        "the cluster was just restored, and grants no leases for another {retry_after_ms} ms, so \
+         that earlier holders can stop"
     )]
     Restoring {
         /// The time until acquires are granted, in milliseconds.

@@ -119,8 +119,8 @@ impl Response {
     /// the usual advice after an unknown outcome would be wrong.
     #[must_use]
     pub fn refused_erase(refusal: &Refusal) -> Self {
-        const UNKNOWN: &str = "the outcome is unknown: look at the records before you repeat the \
-            erase. If an action has run again since, a second erase deletes its new result, too";
+        const UNKNOWN: &str = "the outcome is unknown: check the records before you repeat the \
+            erase. If an action has run again since, a second erase also deletes its new result";
         if *refusal == Refusal::OutcomeUnknown {
             return Self::problem(&Problem::plain(refusal.code(), UNKNOWN));
         }

@@ -37,7 +37,7 @@ impl Native {
         let complete = Complete { name, token, ttl_ms, payload, not_after_ms: None };
         match self.client.complete(complete).await? {
             (CompleteOutcome::Completed(_) | CompleteOutcome::AlreadyComplete(_), _) => Ok(()),
-            (other, _) => bail!("unexpected answer to a complete: {other:?}"),
+            (other, _) => bail!("unexpected response to a complete: {other:?}"),
         }
     }
 }

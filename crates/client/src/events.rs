@@ -61,7 +61,7 @@ impl Events {
             Event::Lost => {
                 warn!(scope, %record, "lease lost: another holder may have run concurrently")
             }
-            Event::Waited(waited) => debug!(scope, %record, ?waited, "a call has its answer"),
+            Event::Waited(waited) => debug!(scope, %record, ?waited, "a call got its response"),
             Event::UndecodableResult => {
                 warn!(scope, %record, "the result cannot be decoded as its type: duplicates will fail");
             }

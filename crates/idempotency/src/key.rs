@@ -12,7 +12,7 @@ pub const IDEMPOTENCY_KEY: HeaderName = HeaderName::from_static("idempotency-key
 /// Why a header field is not a valid key.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum Malformed {
-    #[error("the request has several Idempotency-Key fields")]
+    #[error("the request has several Idempotency-Key headers")]
     Several,
     #[error("it must be a structured-field string, in double quotes: \"8e03978e-40d5\"")]
     NoString,

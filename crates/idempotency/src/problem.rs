@@ -85,15 +85,15 @@ impl Problem {
             Self::NoPrincipal             => (StatusCode::FORBIDDEN, "no_principal", "The request has no principal", NEVER, Refused),
             Self::InProgress { .. } |
             Self::Expired { .. }          => (StatusCode::CONFLICT, "in_progress", "A request is outstanding for this Idempotency-Key", AGAIN, Refused),
-            Self::NotKept { .. }          => (StatusCode::CONFLICT, "response_not_kept", "Run before, and the response was not kept", NEVER, Refused),
-            Self::CodingNotAccepted(_)    => (StatusCode::NOT_ACCEPTABLE, "coding_not_accepted", "Run before, and the response is in another content coding", NEVER, Refused),
+            Self::NotKept { .. }          => (StatusCode::CONFLICT, "response_not_kept", "The request already ran, and its response was not kept", NEVER, Refused),
+            Self::CodingNotAccepted(_)    => (StatusCode::NOT_ACCEPTABLE, "coding_not_accepted", "The request already ran, and its response has another content coding", NEVER, Refused),
             Self::BodyTooLarge { .. }     => (StatusCode::PAYLOAD_TOO_LARGE, "body_too_large", "The request's body is over the limit", NEVER, Refused),
             Self::KeyReused               => (StatusCode::UNPROCESSABLE_ENTITY, "key_reused", "Idempotency-Key is already used", NEVER, Refused),
             Self::Unreadable              => (StatusCode::INTERNAL_SERVER_ERROR, "record_unreadable", "The record holds no response", NEVER, Refused),
             Self::ResponseBroken          => (StatusCode::INTERNAL_SERVER_ERROR, "response_broken", "The response body is truncated", AGAIN, Unknown),
             Self::Internal                => (StatusCode::INTERNAL_SERVER_ERROR, "internal", "The service hit an unexpected error", NEVER, Refused),
-            Self::StoreUnreachable { .. } => (StatusCode::SERVICE_UNAVAILABLE, "store_unreachable", "The store of idempotency keys does not answer", AGAIN, Refused),
-            Self::TooManyRunning { .. }   => (StatusCode::SERVICE_UNAVAILABLE, "too_many_running", "Too many requests are being run", AGAIN, Refused),
+            Self::StoreUnreachable { .. } => (StatusCode::SERVICE_UNAVAILABLE, "store_unreachable", "The idempotency key store is unavailable", AGAIN, Refused),
+            Self::TooManyRunning { .. }   => (StatusCode::SERVICE_UNAVAILABLE, "too_many_running", "Too many requests are running", AGAIN, Refused),
             Self::ShuttingDown { .. }     => (StatusCode::SERVICE_UNAVAILABLE, "shutting_down", "The service is shutting down", AGAIN, Refused),
             Self::LeaseLost { .. }        => (StatusCode::SERVICE_UNAVAILABLE, "lease_lost", "The request was stopped: lease lost", AGAIN, Unknown),
         };
@@ -106,44 +106,53 @@ impl Problem {
                 "send an Idempotency-Key that is new for each new request, and the same for its retries"
             }
             Self::KeyMalformed(malformed) => return malformed.to_string().into(),
-            Self::BodyBroken => "nothing was run: send it again with the same key",
-            Self::NoPrincipal => "keys are kept for each principal, and this request has none",
+            Self::BodyBroken => "the request was not processed: retry with the same key",
+            Self::NoPrincipal => "keys are stored per principal, and this request has no principal",
             Self::InProgress { .. } => {
-                "it is being run: send it again with the same key for its response"
+                "the request is in progress: retry with the same key to get its response"
             }
             Self::Expired { .. } => {
-                "it may have run, and is not run again until an operator of the service has settled it"
+                "the request may have run, and is not run again until an operator of the service \
+                 resolves it"
             }
             Self::CodingNotAccepted(coding) => {
                 let coding = coding.name();
                 return format!(
-                    "it is not run again: send it again with Accept-Encoding: {coding}"
+                    "the request is not run again: retry with Accept-Encoding: {coding}"
                 )
                 .into();
             }
             Self::NotKept { response_status: None } => {
-                "it is done and is not run again: read what it made by other means"
+                "the request has completed and is not run again: look up its result in another \
+                 way"
             }
             Self::NotKept { response_status: Some(response_status) } => {
-                return format!("it was answered with {response_status} and is not run again: read what it made by other means").into();
+                return format!(
+                    "the request got status {response_status} and is not run again: \
+                    look up its result in another way"
+                )
+                .into();
             }
             Self::BodyTooLarge { limit } => {
-                return format!("nothing was run: the limit is {limit} bytes").into();
+                return format!("the request was not processed: the limit is {limit} bytes").into();
             }
             Self::KeyReused => {
-                "it came with another method, path, query or body: a new request takes a new key"
+                "the key was used with a different method, path, query or body: use a new key \
+                 for a new request"
             }
             Self::Unreadable => {
-                "it is not run again: the record of this key was not written by this layer, or by a later version of it"
+                "the request is not run again: another program or a later version wrote this record"
             }
-            Self::StoreUnreachable { .. } => "nothing was run: send it again with the same key",
+            Self::StoreUnreachable { .. } => {
+                "the request was not processed: retry with the same key"
+            }
             Self::TooManyRunning { .. } | Self::ShuttingDown { .. } => {
-                "nothing was run: send it again later with the same key"
+                "the request was not processed: retry later with the same key"
             }
             Self::ResponseBroken | Self::LeaseLost { .. } => {
-                "it ran in part, and may run again: send it again with the same key"
+                "the request ran in part, and may run again: retry with the same key"
             }
-            Self::Internal => "nothing was run: the service's log has more",
+            Self::Internal => "the request was not processed: see the service's log",
         };
         detail.into()
     }

@@ -149,7 +149,7 @@ fn overrule<R, E>(
             own
         }
         (_, Ended::Returned(Returned::Kept(..) | Returned::Unstored(Ok(_), _))) => {
-            warn!(%blocked, "a handler ignored the error of a receipt: answering 500");
+            warn!(%blocked, "a handler ignored a receipt error: responding with 500");
             let mut failure = Response::new(ReplyBody::whole(Bytes::new()));
             *failure.status_mut() = StatusCode::INTERNAL_SERVER_ERROR;
             failure
@@ -162,7 +162,7 @@ fn overrule<R, E>(
 /// If the cluster does not answer in time, the client goes on behind the response.
 async fn record(lease: &Lease, payload: Option<Arc<Payload>>) -> bool {
     let recorded = lease.complete(payload).await.inspect_err(|error| {
-        warn!(record = %lease.name(), token = %lease.token(), %error, "run, and not recorded");
+        warn!(record = %lease.name(), token = %lease.token(), %error, "the request ran, but its response is not recorded");
     });
     recorded.is_ok()
 }
@@ -174,7 +174,7 @@ fn stopped<R>(settings: &Settings) -> Response<ReplyBody<R>> {
 async fn end(lease: Lease, cause: Cause) {
     let (name, token) = (lease.name().clone(), lease.token());
     if let Err(error) = lease.end(cause).await {
-        debug!(record = %name, %token, %error, "the lease is not ended; it expires");
+        debug!(record = %name, %token, %error, "could not end the lease; it will expire");
     }
 }
 

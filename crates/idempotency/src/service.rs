@@ -210,7 +210,7 @@ fn refused(settings: &Settings, name: &Name, parts: &Parts, error: LeaseError) -
                         (*error).source()
                     });
                 let error = causes.map(ToString::to_string).collect::<Vec<_>>().join(": ");
-                warn!(record = %name, %error, "no lease: nothing was run");
+                warn!(record = %name, %error, "could not get a lease, so the request was not processed");
             }
             Problem::StoreUnreachable { retry_after_s }
         }

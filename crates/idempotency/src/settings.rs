@@ -43,7 +43,7 @@ pub(crate) type Shape = dyn Fn(&Refusal) -> (HeaderValue, Bytes) + Send + Sync;
 /// Calls a user's function where its panic must not decide what happens. `None` if it panics.
 pub(crate) fn guarded<T>(hook: impl FnOnce() -> T) -> Option<T> {
     let returned = catch_unwind(AssertUnwindSafe(hook));
-    returned.inspect_err(|_| error!("a function of the layer's settings has panicked")).ok()
+    returned.inspect_err(|_| error!("a callback in the layer's settings panicked")).ok()
 }
 
 /// Settings of an [`IdempotencyLayer`](crate::IdempotencyLayer). Each method names its default.
@@ -335,7 +335,7 @@ impl IdempotencyBuilder {
             return Err(Invalid::argument("wait", "must be at most 24 h"));
         }
         if settings.response_limit > BODY_BYTES {
-            let reason = format!("must be at most {BODY_BYTES} bytes, what a record takes");
+            let reason = format!("must be at most {BODY_BYTES} bytes, the maximum result size");
             return Err(Invalid::argument("response_limit", reason));
         }
         let permits = usize::try_from(settings.running_limit).unwrap_or(usize::MAX);

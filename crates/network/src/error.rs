@@ -7,9 +7,9 @@ use std::io;
 pub enum StartError {
     /// A voter that has lost its data.
     #[error(
-        "node {id} was here before and lost its data: remove it and join with a new id \
-         and an empty data directory (if --data-dir is empty, `tenure cluster replace {id}` does this: \
-         then start the node again as it is)"
+        "node {id} was here before and lost its data: remove it and join with a new id and an \
+         empty data directory (if --data-dir is empty, run `tenure cluster replace {id}`, and \
+         then restart the node with the same settings)"
     )]
     LostItsData {
         /// The id of the node.
@@ -17,8 +17,8 @@ pub enum StartError {
     },
     /// The only first node has lost its data, and its cluster has other members by now.
     #[error(
-        "node {id} was here before and lost its data, and its cluster goes on: call `tenure cluster \
-         replace {id}`, and start the node with --join URL instead of --bootstrap"
+        "node {id} was here before and lost its data, and its cluster is still running: run \
+         `tenure cluster replace {id}`, and start the node with --join URL instead of --bootstrap"
     )]
     NotAlone {
         /// The id of the node.
@@ -26,8 +26,8 @@ pub enum StartError {
     },
     /// The cluster was restored or recovered since the list of its first nodes was made.
     #[error(
-        "the cluster began again from a backup or from one disk, without node {id}: start it with \
-         --join URL instead of --bootstrap"
+        "the cluster was restored or recovered without node {id}: start it with --join URL \
+         instead of --bootstrap"
     )]
     BeganAgain {
         /// The id of the node.

@@ -95,7 +95,7 @@ pub(crate) enum Decision {
 /// Why another node is refused.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum Objection {
-    #[error("node {id} is of incarnation {theirs}, and this node of {mine}")]
+    #[error("node {id} is from incarnation {theirs}, and this node from {mine}")]
     Foreign { id: u64, theirs: Incarnation, mine: String },
     #[error("this node has an incarnation, and the other has none yet")]
     NoIncarnation,
@@ -104,7 +104,7 @@ pub(crate) enum Objection {
     /// This node, by the word of a caller, or the node that asks to join.
     #[error("{}", StartError::LostItsData { id: *id })]
     LostItsData { id: u64 },
-    #[error("is a member already, under other addresses: use a new id")]
+    #[error("is already a member, with other addresses: use a new id")]
     IdTaken,
     #[error(
         "an older copy of node {id} runs at {rpc}: stop that process, and let the address lead to the \
@@ -208,9 +208,9 @@ impl Own<'_> {
         let (mine, theirs) = (self.incarnation?, majority?);
         let (id, dir, cluster) = (self.id, self.dir.display(), self.cluster_id);
         Some(StartError::Disk(format!(
-            "{dir} is from incarnation {mine} of cluster {cluster}, but the other nodes are of \
-             incarnation {theirs}: give node {id} the --data-dir that it had there, or remove it \
-             and join with a new id and an empty one"
+            "{dir} is from incarnation {mine} of cluster {cluster}, but the other nodes are from \
+             incarnation {theirs}: start node {id} with its --data-dir from that incarnation, or \
+             remove it and join with a new id and an empty data directory"
         )))
     }
 
@@ -225,8 +225,9 @@ impl Own<'_> {
         let (dir, cluster) = (self.dir.display(), self.cluster_id);
         (theirs.generation > mine.generation).then(|| {
             StartError::Disk(format!(
-                "cluster {cluster} was restored: node {id} is of incarnation {theirs}, and {dir} of \
-                 {mine}, from before. Join with an empty --data-dir, and keep this one aside"
+                "cluster {cluster} was restored: node {id} is from incarnation {theirs}, and \
+                 {dir} is from the earlier {mine}. Join with an empty --data-dir, and keep this \
+                 directory"
             ))
         })
     }

@@ -43,15 +43,15 @@ impl Metrics {
             &mut metrics;
         registry.register(
             "requests",
-            "Covered requests: ran, replayed, or the code of a problem",
+            "Deduplicated requests, by outcome: ran, replayed, or an error code",
             requests.clone(),
         );
         registry.register(
             "upstream_seconds",
-            "Time until the upstream begins to answer a covered request",
+            "Time to the upstream's first response byte, for deduplicated requests",
             upstream_seconds.clone(),
         );
-        registry.register("passed", "Requests that have passed through", passed.clone());
+        registry.register("passed", "Requests forwarded without deduplication", passed.clone());
         registry.register("connections", "Open connections of callers", connections.clone());
         registry.register(
             "refused_connections",

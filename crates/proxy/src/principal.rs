@@ -109,7 +109,7 @@ async fn ask(service: &Upstream, request: Request<Body>) -> Result<Response<Body
             Err(answer.map(|body| body.until(deadline)))
         }
         status => {
-            warn!(%status, "the authentication service has neither accepted nor refused a request");
+            warn!(%status, "the authentication service neither accepted nor refused a request");
             Err(Problem::AuthFailed.response())
         }
     }

@@ -71,7 +71,8 @@ impl Pattern {
             || raw_segments(path).any(|segment| segment.contains('{') && !is_placeholder(segment))
         {
             let reason = format!(
-                "{path:?} must be the start of a path, such as /payments or /orders/{{id}}/pay: it covers all below it, without other wildcards"
+                "{path:?} must be a path prefix, such as /payments or /orders/{{id}}/pay: it \
+                 matches everything below it, and supports no other wildcards"
             );
             return Err(Invalid::argument("path", reason));
         }

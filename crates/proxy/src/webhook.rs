@@ -169,7 +169,7 @@ impl Webhook {
         };
         let wrong = |reason| Invalid::argument("secret_file", reason);
         let secrets: Vec<_> = secrets.iter().map(key).collect::<Option<_>>().ok_or_else(|| {
-            wrong("must have one secret on each line, as the sender shows it: whsec_...")
+            wrong("must have one secret per line, as the sender shows it: whsec_...")
         })?;
         if secrets.is_empty() {
             return Err(wrong("has no secret"));

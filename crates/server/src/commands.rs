@@ -33,7 +33,8 @@ use crate::version::{self, BUILD};
 /// A Raft-replicated lease store for linearizable duplicate suppression.
 ///
 /// A caller acquires a record named by scope and key, runs its action under the lease, and
-/// completes the record with the result. Every duplicate gets this result and runs nothing.
+/// completes the record with the result. Later callers with the same key get the stored result. A
+/// caller that arrives while the action is running gets "in progress", or can wait for the result.
 #[derive(Debug, Parser)]
 #[command(name = "tenure", version = BUILD, propagate_version = true, after_long_help = EXIT_CODES)]
 pub(crate) struct Cli {
@@ -47,15 +48,15 @@ pub(crate) struct Cli {
 const EXIT_CODES: &str = "\
 Exit codes:
   0  ok                        6  fingerprint mismatch
-  1  anything not listed       7  payload too large, or too late
-  2  usage                     8  unavailable
+  1  any other error           7  payload too large, or too late
+  2  usage error               8  unavailable
   3  absent                    9  outcome unknown
   4  in progress              10  timed out
-  5  lease lost               11  run: stopped, its lease was lost
-                              12  no valid credential, or it does not allow this
+  5  lease lost               11  run: command stopped, lease lost
+                              12  invalid credential, or permission denied
 
-tenure run exits as its command does: 128 + n if signal n ended it, 127 if it was not found, 126 if
-it cannot be executed, 124 after --timeout; and with 9 if it ran and that could not be recorded.
+tenure run returns its command's exit code, or: 128 + n if signal n killed the command, 127 if it
+was not found, 126 if it is not executable, 124 after --timeout, 9 if its result was not stored.
 
 Try it:
   tenure dev                                    # three nodes on this machine; Ctrl-C stops them
@@ -67,72 +68,77 @@ Try it:
 pub(crate) enum Command {
     /// Run a node
     Server(Box<config::Args>),
-    /// Make a secured cluster: a folder for each node with its certificate, and an admin credential
+    /// Generate certificates, node configuration and an admin credential for a secured cluster
     Init(init::Args),
     /// Sign, renew or show certificates
     Cert(cert::Args),
-    /// Check a node and its machine, and say what to do
+    /// Diagnose problems with a node and its machine
     ///
-    /// Checks the settings, the clock source, the limit of open files, the disk, the certificate, the
-    /// ports, the data directory, the versions, and whether the other nodes answer. It takes the settings
-    /// of `tenure server`, and those of this machine's service if none are given. The node may run or
-    /// not; nothing is changed. The exit code is 1 if there is a problem.
+    /// Checks the settings, clock source, open file limit, disk, certificate, ports, data directory
+    /// and versions, and whether the other nodes respond. Accepts the settings of `tenure server`,
+    /// and defaults to those of this machine's service. Works whether or not the node is running,
+    /// and changes nothing. Exits with 1 if it finds a problem.
     ///
-    /// In a secured cluster, only callers with a credential see the builds of the other nodes: set
-    /// TENURE_CREDENTIAL_FILE.
+    /// In a secured cluster, set TENURE_CREDENTIAL_FILE to also check the versions of the other
+    /// nodes.
     #[command(after_help = "Examples:
-  sudo tenure doctor                              # the service of this machine
+  sudo tenure doctor                              # check this machine's service
   tenure doctor --config node-1/tenure.toml")]
     Doctor(Box<config::Args>),
-    /// Run a whole cluster on this machine, for development
+    /// Run a local cluster for development
     Dev(dev::Args),
     /// Watch a cluster suppress duplicates while its leader is killed
     Demo(demo::Args),
 
     #[command(flatten)]
     Record(records::Command),
-    /// Find a key in all scopes of a service: did this request run?
+    /// Find a key in all scopes of a service, to see whether a request ran
     ///
-    /// The proxy and the middleware keep each principal's records in a scope SERVICE.HASH. This needs
-    /// the verb `list`, and shows no results. The exit code is 3 if there is no such record.
+    /// The proxy and the middleware store each principal's records in a scope named SERVICE.HASH.
+    /// Requires the `list` permission, and does not show results. Exits with 3 if there is no such
+    /// record.
     Find(find::Args),
-    /// Show what happened to a record: its commands, takeovers and refusals
+    /// Show the history of a record: its commands, takeovers and refusals
     ///
-    /// The node that is asked searches its log. It keeps outcomes only in memory, so older ones are
-    /// "unknown"; another node may still know them. Most duplicates never enter the log.
+    /// The node that receives the request searches its log. Outcomes are kept only in memory, so
+    /// older ones show as "unknown"; another node may still have them. Most duplicates do not enter
+    /// the log.
     History(history::Args),
 
-    /// Run a command once, on any machine: duplicates get its output and exit code
+    /// Run a command once across machines; duplicates get its output and exit code
     ///
-    /// The first caller runs CMD and sends heartbeats. The output of CMD passes through, and is
-    /// stored with its exit code. Later callers, on any machine, run nothing and get exactly the
-    /// same output and exit code. CMD finds its fencing token in TENURE_TOKEN, and also has
-    /// TENURE_SCOPE and TENURE_KEY. If an earlier holder died or gave up, it may have had its effect:
-    /// then TENURE_TOOK_OVER is {"token": .., "holder": .., "acquired_ms": ..}, or null if the answer
-    /// that names it was lost.
+    /// The first caller runs CMD and renews the lease. The output of CMD is passed through, and
+    /// stored with its exit code. Later callers on any machine get the stored output (up to
+    /// --max-output) and exit code, without running CMD. A caller that arrives while CMD is running
+    /// exits with 4, unless you pass --wait.
     ///
-    /// If the lease is lost or heartbeats fail, CMD and all processes that it has started are
-    /// stopped (SIGTERM, then SIGKILL) before another caller can run it. The exit code is then 11.
-    /// They are killed if this process is killed, or is stopped for too long. INT, TERM, HUP, QUIT,
-    /// USR1, USR2 and Ctrl-Z are passed on to CMD. It can use the terminal, as under flock. It counts
-    /// as ended when it has exited and its output is closed.
-    /// A second process, `tenure watch`, does the killing. If that one is killed, descendants of CMD
-    /// may live on; the lease then runs out, and the next holder is told.
+    /// CMD gets TENURE_SCOPE, TENURE_KEY and its fencing token, TENURE_TOKEN. If an earlier holder
+    /// died or gave up, its run may have had an effect. TENURE_TOOK_OVER is then {"token": ..,
+    /// "holder": .., "acquired_ms": ..}, or null if the response with those details was lost.
+    ///
+    /// If the lease is lost or cannot be renewed in time, CMD and its descendants are stopped
+    /// (SIGTERM, then SIGKILL), and the exit code is 11. A helper process, `tenure watch`, also
+    /// kills them if `tenure run` is killed or suspended for too long. Two runs can still overlap
+    /// if the whole machine is paused for longer than the lease, or if the helper is killed and
+    /// descendants of CMD survive. Use the fencing token to protect writes.
+    ///
+    /// INT, TERM, HUP, QUIT, USR1, USR2 and Ctrl-Z are forwarded to CMD, which can use the terminal
+    /// as it would under flock. CMD has finished when it has exited and its output is closed.
     #[command(after_help = "Examples:
-  tenure run --scope cron --key report --every day -- ./report    # once a day, on any of the machines
-  tenure run --scope deploy --key v42 --wait 60s -- ./migrate     # wait for the one that runs
-  tenure run --scope cron --key sync --lock-only -n -- ./sync     # each time, but never two at a time")]
+  tenure run --scope cron --key report --every day -- ./report  # once a day, on one machine
+  tenure run --scope deploy --key v42 --wait 60s -- ./migrate   # wait for another caller's run
+  tenure run --scope cron --key sync --lock-only -n -- ./sync   # skip if the lock is held")]
     Run(Box<run::args::Args>),
-    /// Print the output that `tenure run` has recorded, on the same two streams
+    /// Print the standard output and standard error that `tenure run` stored
     ///
-    /// The result of another program is printed as it is.
+    /// A result stored by another program is printed unchanged.
     #[command(after_help = "Example:\n  tenure output cron report-2026-12-01")]
     Output(recorded::Args),
-    /// Run the requests of any HTTP service once: Idempotency-Key and webhooks, without code
+    /// Add Idempotency-Key support and webhook deduplication to any HTTP service
     ///
-    /// A reverse proxy before one upstream. The first request with a key is forwarded, and its
-    /// retries get the same response, through any proxy of the service. Other requests pass through.
-    /// SIGTERM drains it, and SIGHUP reads its settings, secrets and certificates again.
+    /// A reverse proxy for one upstream. The first request with a key is forwarded. Its retries get
+    /// the stored response, from any proxy instance of the service. Other requests pass through.
+    /// SIGTERM drains the proxy, and SIGHUP reloads its settings, secrets and certificates.
     Proxy(Box<proxy::Args>),
     /// Start a command, and stop it when its lease ends; started by `tenure run`
     #[command(hide = true)]
@@ -144,77 +150,77 @@ pub(crate) enum Command {
     #[command(hide = true)]
     Kubernetes(kubernetes::Args),
 
-    /// Show the members, the leader and the progress of each node: `tenure cluster status`
+    /// Show the members, the leader and each node's progress (same as `tenure cluster status`)
     #[command(after_help = "Example:\n  tenure status --endpoints 127.0.0.1:7601")]
     Status(cluster::Status),
     /// Show or change the members of the cluster
     Cluster(cluster::Args),
-    /// Watch the cluster live: members, throughput and latency by outcome, elections
+    /// Show live cluster activity: members, throughput, latency and elections
     ///
-    /// Without a terminal it prints one screen, and with -o json the samples of the last 15 minutes.
-    /// Each node shows the same in a browser, at /console/.
+    /// Without a terminal, prints one screen. With -o json, prints the samples of the last 15
+    /// minutes. Each node serves the same view for browsers at /console/.
     #[command(after_help = "Example:\n  tenure top --endpoints 127.0.0.1:7601")]
     Top(nodes::Nodes),
     /// Create, list, revoke or rotate credentials
     Credential(credential::Args),
-    /// Set, list or remove quotas: how many records a scope may have, and how many new ones a second
+    /// Set, list or remove quotas on a scope's record count and creation rate
     Quota(quota::Args),
     /// Set the takeover policy, or resolve a stuck lease
     #[command(visible_alias = "steal")]
     Lease(lease::Args),
-    /// Print a new admin credential, on the machine of the leader, when all are lost
+    /// Print a new admin credential when all are lost; run it on the leader's machine
     ///
-    /// Only root and the user of the node can do this.
+    /// Only root and the user that runs the node can do this.
     #[command(after_help = "Example:\n  \
         sudo tenure admin-credential --admin-socket node-1/admin.sock > admin.credential")]
     AdminCredential(lost_admin::Args),
-    /// Print how the audit log names a record; logs never have keys
+    /// Print the hashed name under which a key appears in logs
     #[command(after_help = "Example:\n  grep \"$(tenure log-name mail order-1)\" audit.log")]
     LogName(log_name::Args),
-    /// Save the state of a running cluster into a file; check and list such files
+    /// Save, verify or inspect a backup
     Backup(backup::Args),
     /// Create a new cluster from a backup
     ///
-    /// Makes the data directory of one node, offline. Start this node, and let others join it. Tokens
-    /// go on far above those of the old cluster, so that sinks that compare tokens stay right. Actions
-    /// that were running are held for a while, and are then taken over. Results from after the backup
-    /// are gone: duplicates of these actions run again.
+    /// Creates the data directory of one node, offline. Start that node, and then let the others
+    /// join it. Fencing tokens continue far above those of the old cluster, so downstream token
+    /// checks keep working. Actions that were in progress can be taken over after --hold. Results
+    /// stored after the backup are lost, so duplicates of those actions run again.
     Restore(restore::Args),
-    /// Recover from one node after the permanent loss of a majority of the disks
+    /// Rebuild a cluster from one node after a majority of the disks are permanently lost
     ///
-    /// A majority must agree on every write, so a cluster stops when a majority is lost. `recover`
-    /// makes a new cluster out of the disk of one survivor. What this disk never had is lost, even if
-    /// it was acknowledged. So look at all survivors first, with `tenure recover inspect`, and take
-    /// the one with the largest last log id. Stop all nodes before.
+    /// Every write needs a majority, so a cluster stops when the majority is lost. `recover`
+    /// creates a new cluster from the disk of one survivor. Writes that never reached this disk are
+    /// lost, even if they were acknowledged. Stop all nodes, run `tenure recover inspect` on each
+    /// survivor, and recover from the one with the highest last log ID.
     Recover(recover::Args),
     /// Advance a test cluster's clock and inject faults (see `tenure dev --test`)
     Test(test::Args),
-    /// Run a service on a cluster with faults, and judge its effects
+    /// Inject faults, and check your service for duplicate or missing side effects
     ///
-    /// Starts three nodes, and CMD with TENURE_ENDPOINTS and TENURE_HTTP. Faults come and go on a
-    /// schedule that is drawn from the seed. Then CMD may finish. Its sink has written a line of
-    /// JSON to FILE (TENURE_EFFECTS) for each effect: {"scope": .., "key": .., "token": ..}.
+    /// Starts three nodes, and runs CMD with TENURE_ENDPOINTS and TENURE_HTTP set. Faults follow a
+    /// schedule derived from the seed. For each side effect, CMD must append a line of JSON to the
+    /// file named by TENURE_EFFECTS: {"scope": .., "key": .., "token": ..}.
     ///
-    /// CMD makes its own load: it delivers each key to several workers, with leases of a few
-    /// seconds. If it has not ended a minute after the last fault, it is stopped.
+    /// CMD generates its own load: it should deliver each key to several workers, with leases of a
+    /// few seconds. CMD is stopped if it is still running one minute after the last fault.
     #[command(after_help = chaos::EXIT_CODES)]
     Chaos(chaos::Args),
     /// Measure the throughput and latency of a cluster
     Bench(bench::Args),
-    /// Run the pure state machine on standard input, without a cluster
+    /// Run the state machine on standard input, without a cluster
     ///
-    /// Each line is {"at": STAMP_MS, "acquire": {...}}, or the same with complete, release, abandon,
-    /// extend, their forms with _all, policy, hand_over, purge, erase or get.
-    /// They take the bodies of the HTTP API. "tick": {} only moves the clock.
-    /// {"snapshot": true} and {"hash": true} check the state. Each answer is the HTTP body with its
-    /// status. The exit code is 1 if a line was malformed.
+    /// Each line is {"at": STAMP_MS, "acquire": {...}}. In place of acquire, you can use complete,
+    /// release, abandon, extend, their _all forms, policy, hand_over, purge, erase or get. Each
+    /// takes its request body from the HTTP API. "tick": {} only advances the clock. {"snapshot":
+    /// true} and {"hash": true} check the state. Each output line is the HTTP response body with
+    /// its status. Exits with 1 if a line was malformed.
     #[command(after_help = "Example:\n  \
         echo '{\"at\":1000,\"acquire\":{\"scope\":\"mail\",\"key\":\"order-1\"}}' | tenure replay")]
     Replay,
-    /// Print the version; with -o json, also the protocols and cluster versions that it knows
+    /// Print the version; with -o json, also the supported protocol and cluster versions
     #[command(after_help = "Example:\n  tenure version -o json")]
     Version,
-    /// Write the manual pages, one for each command
+    /// Write man pages for all commands
     #[command(after_help = "Example:\n  tenure man /usr/local/share/man/man1")]
     Man {
         /// An existing directory
@@ -247,8 +253,8 @@ impl Cli {
         match self.command {
             Command::Run(_) | Command::Chaos(_) if !CAN_WATCH => {
                 output::say(
-                    "tenure: this command needs Linux: elsewhere it cannot make sure that CMD and \
-                     all its processes stop",
+                    "tenure: this command needs Linux: on other systems it cannot guarantee that \
+                     CMD and all its processes stop",
                 );
                 Ok(ExitCode::from(2))
             }

@@ -32,18 +32,18 @@ const LOOK_EVERY: Duration = Duration::from_millis(100);
   tenure dev --nodes 5 --data-dir ./cluster
   tenure dev --secure      # with certificates and credentials, like a real cluster
   tenure dev -o json       # one line once there is a leader, for scripts
-  tenure dev --test        # in memory; `tenure test` moves its time and makes faults")]
+  tenure dev --test        # in memory; `tenure test` controls time and faults")]
 pub(crate) struct Args {
-    /// How many nodes [default: 3, or what the data directory holds]
+    /// Number of nodes [default: 3, or the number in the data directory]
     #[arg(long)]
     nodes: Option<u64>,
-    /// Keep the data here, and start again as it was [default: a temporary directory]
+    /// Keep the data in this directory across restarts [default: a temporary directory]
     #[arg(long, value_name = "DIR")]
     data_dir: Option<PathBuf>,
-    /// HTTP ports are base + id, RPC ports base + 100 + id; 0 takes free ones [default: 7600]
+    /// HTTP ports are base + ID, RPC ports base + 100 + ID; 0 picks free ports [default: 7600]
     #[arg(long, value_name = "PORT")]
     base_port: Option<u16>,
-    /// Give the nodes certificates, and make an admin credential, as `tenure init` does
+    /// Enable TLS and create an admin credential, as `tenure init` does
     #[arg(long, conflicts_with = "test")]
     secure: bool,
     #[command(flatten)]
@@ -87,7 +87,7 @@ pub(crate) async fn run(args: Args, format: Format) -> anyhow::Result<ExitCode> 
             () = stop.asked() => {}
         }
     }
-    say("stopping the nodes; once more to kill them");
+    say("stopping the nodes; interrupt again to kill them");
     cluster.stop(stop.asked()).await;
     Ok(ExitCode::SUCCESS)
 }

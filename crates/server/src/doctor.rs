@@ -126,11 +126,11 @@ async fn examine_node(config: &Config) -> Vec<Finding> {
     let own = dialled.as_ref().ok().filter(|connection| is_own(connection.node_id()));
     if is_in_use && let Err(error) = &dialled {
         let (why, _) = cluster::explain(error, &config.node.rpc);
-        let advice = "correct what else is found here, a certificate for example, and read the \
-                      node's log. If the node hangs or has other settings, restart it with its data";
+        let advice = "fix the other findings, such as a certificate problem, and read the node's \
+            log. If the node hangs or runs with other settings, restart it with its data";
         findings.push(Finding::problem(
             "node",
-            format!("it runs, but does not answer: {why}"),
+            format!("the node is running, but does not respond: {why}"),
             advice,
         ));
     }
@@ -149,8 +149,7 @@ async fn examine_node(config: &Config) -> Vec<Finding> {
 fn settings(args: Option<config::Args>) -> (Option<Config>, Finding) {
     const CHECK: &str = "settings";
     let Some(args) = args else {
-        let advice =
-            "to check a node, too, give the settings with which it is started, like --config";
+        let advice = "to also check a node, pass its settings, for example with --config";
         return (None, Finding::warning(CHECK, "none: only this machine is checked", advice));
     };
     match args.resolve() {
@@ -160,8 +159,8 @@ fn settings(args: Option<config::Args>) -> (Option<Config>, Finding) {
             (Some(config), Finding::ok(CHECK, found))
         }
         Err(error) => {
-            let advice = "correct the settings: `tenure server --help` has them all, and `tenure \
-                          init` writes those of a secured cluster";
+            let advice = "fix the settings: `tenure server --help` lists them, and `tenure init` \
+                generates them for a secured cluster";
             (None, Finding::problem(CHECK, format!("{error:#}"), advice))
         }
     }

@@ -43,29 +43,29 @@ pub(crate) const CA_DAYS: u32 = 3650;
 #[command(after_help = "Example, for three machines:
   tenure init --out cluster --node 1=10.0.0.1:7601,10.0.0.1:7701 \\
     --node 2=10.0.0.2:7601,10.0.0.2:7701 --node 3=10.0.0.3:7601,10.0.0.3:7701
-  scp -r cluster/node-1 10.0.0.1:                  # each machine gets its own folder
-  tenure server --config node-1/tenure.toml        # there
+  scp -r cluster/node-1 10.0.0.1:                  # each machine gets its own directory
+  tenure server --config node-1/tenure.toml        # on that machine
 
-docs/operate/security.md has the commands that secure an open cluster, with its records.")]
+docs/operate/security.md explains how to secure an existing cluster and keep its records.")]
 pub(crate) struct Args {
-    /// One of the first nodes: its id, and the addresses at which it listens and others reach it;
-    /// repeat it for each
+    /// An initial node: its ID, and the addresses that it listens on and advertises; repeat for
+    /// each node
     #[arg(long = "node", required = true, value_name = "ID=HTTP,RPC", value_parser = node)]
     nodes: Vec<NodeAddress>,
-    /// The folder to write; it must be empty, or not exist
+    /// Output directory; it must be empty or not exist
     #[arg(long, value_name = "DIR")]
     out: PathBuf,
-    /// The id of an open cluster that is to be secured, as `tenure cluster status -o json` shows it;
-    /// without it, the folder is for a new cluster
+    /// ID of an existing unsecured cluster to secure, from `tenure cluster status -o json`; omit it
+    /// for a new cluster
     #[arg(long, value_name = "ID", value_parser = cluster_id)]
     cluster_id: Option<String>,
-    /// Host names by which clients also reach the nodes, like that of a load balancer
+    /// Additional host names for the certificates, such as that of a load balancer
     #[arg(long = "host", value_name = "NAME,..", value_parser = list(host_name))]
     hosts: Vec<List<String>>,
-    /// How many days the certificates of the nodes are valid
+    /// Validity of the node certificates, in days
     #[arg(long, value_name = "N", default_value_t = NODE_DAYS, value_parser = days())]
     days: u32,
-    /// How many days the CA is valid
+    /// Validity of the CA certificate, in days
     #[arg(long, value_name = "N", default_value_t = CA_DAYS, value_parser = days())]
     ca_days: u32,
 }
@@ -107,7 +107,7 @@ pub(crate) fn run(args: Args, format: Format) -> anyhow::Result<ExitCode> {
             credential_file: folder.credential(),
             nodes: plan.nodes.iter().map(node).collect(),
         };
-        output::line(serde_json::to_string(&made).context("cannot write the answer")?)?;
+        output::line(serde_json::to_string(&made).context("cannot write the output")?)?;
     } else {
         output::line(next_steps(&folder, &plan.nodes))?;
     }
@@ -125,7 +125,10 @@ pub(crate) fn node(text: &str) -> Result<NodeAddress, String> {
     for address in [&node.http, &node.rpc] {
         let host = host_name(host(address))?;
         if host.parse::<IpAddr>().is_ok_and(|ip| ip.is_unspecified()) {
-            return Err(format!("nobody can reach {address}: name the machine's own address"));
+            return Err(format!(
+                "{address} is not reachable from other machines: use the \
+                machine's own address"
+            ));
         }
     }
     Ok(node)
@@ -135,8 +138,11 @@ pub(crate) fn node(text: &str) -> Result<NodeAddress, String> {
 fn cluster_id(text: &str) -> Result<String, String> {
     let is_plain = |c: char| c.is_ascii_alphanumeric() || "-._".contains(c);
     if text.is_empty() || !text.chars().all(is_plain) {
-        return Err("a cluster's id in a certificate has letters, digits, '-', '.' and '_' alone"
-            .to_owned());
+        return Err(
+            "a cluster id in a certificate can contain only letters, digits, '-', '.' and \
+            '_'"
+            .to_owned(),
+        );
     }
     Ok(text.to_owned())
 }
@@ -309,7 +315,7 @@ pub(crate) fn empty(dir: &Path) -> anyhow::Result<PathBuf> {
         fs::read_dir(&dir).with_context(|| format!("cannot list {}", dir.display()))?;
     ensure!(
         entries.next().is_none(),
-        "{} is not empty, and nothing is overwritten: take another folder",
+        "{} is not empty, and will not be overwritten: use another directory",
         dir.display()
     );
     Ok(dir)
@@ -351,10 +357,12 @@ fn next_steps(folder: &Folder, nodes: &[NodeAddress]) -> String {
         ]);
     }
     format!(
-        "Copy each node's folder to its machine, and start the node there:\n\n{steps}\n\n\
-         Clients need the CA's certificate and a credential. The first credential may do \
-         everything:\n\n  {}\n  tenure cluster status\n\n\
-         Keep {} off the nodes. It signs the certificates of further ones: tenure cert node --help",
+        "Copy each node's directory to its machine, and start the node there:\n\n\
+         {steps}\n\n\
+         Clients need the CA's certificate and a credential. The first credential is an \
+         admin:\n\n  {}\n  tenure cluster status\n\n\
+         Keep {} off the nodes. It signs the certificates of additional nodes: tenure cert node \
+         --help",
         exports(Some(folder), nodes.iter().map(|node| &*node.rpc)),
         quoted(&folder.ca_key().display().to_string()),
     )

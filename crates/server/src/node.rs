@@ -79,7 +79,7 @@ pub(crate) fn run(args: Args) -> anyhow::Result<ExitCode> {
             return Ok(ExitCode::from(USAGE));
         }
     };
-    let log = Log::start("log", std::io::stderr()).context("cannot start the log")?;
+    let log = Log::start("log", std::io::stderr()).context("cannot set up logging")?;
     trace(filter, config.log_format, &log);
     let process = ThisProcess::new(Arc::clone(&log));
     process.end_on_panic();
@@ -151,10 +151,11 @@ async fn serve(
     match run_until_end(&node, &mut ends).await {
         End::Failed(reason) => bail!("node {id} stops: {reason}"),
         End::Removed => tracing::info!(
-            "node {id} was removed from the cluster, and stops for good. {} is not needed any more",
+            "node {id} was removed from the cluster, and stops permanently. {} is no longer \
+             needed",
             config.data_dir.display()
         ),
-        End::Asked => tracing::info!("stopping; a second signal ends it at once"),
+        End::Asked => tracing::info!("stopping; a second signal exits immediately"),
     }
     notify(STOPPING);
     process.end_after(STOP_WITHIN);
@@ -177,7 +178,7 @@ fn offer_admin(path: &Path, node: &Node) -> Option<JoinHandle<()>> {
         Ok(socket) => Some(tokio::spawn(socket.serve(node.lost_admin()))),
         Err(error) => {
             let path = path.display();
-            tracing::warn!(%error, %path, "there is no admin socket: name another --admin-socket");
+            tracing::warn!(%error, %path, "there is no admin socket: choose another --admin-socket");
             None
         }
     }

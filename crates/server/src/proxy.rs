@@ -34,7 +34,7 @@ use crate::proxy::settings::{Checked, ProxySettings};
   tenure proxy --config /etc/tenure/proxy.toml"
 )]
 pub(crate) struct Args {
-    /// A TOML file with the settings below, and a [[route]] for each route; flags of the proxy override it
+    /// TOML file with the settings below, and one [[route]] per route; flags override it
     #[arg(long = "config", value_name = "FILE")]
     file: Option<PathBuf>,
     #[command(flatten)]
@@ -83,7 +83,7 @@ pub(crate) async fn run(args: Args, format: Format) -> anyhow::Result<ExitCode> 
             return Ok(ExitCode::from(2));
         }
     };
-    let log = Log::start("log", stderr()).context("cannot start the log")?;
+    let log = Log::start("log", stderr()).context("cannot set up logging")?;
     trace(EnvFilter::new("info"), checked.log_format, &log);
     args.warn_of(&checked);
     // Each caller takes two descriptors, and the default limit is 1024.
@@ -107,7 +107,7 @@ pub(crate) async fn run(args: Args, format: Format) -> anyhow::Result<ExitCode> 
                 () = stop.asked() => break,
                 _ = hangups.recv() => match args.reload(&proxy) {
                     Ok(()) => info!("the settings are reloaded"),
-                    Err(invalid) => error!(reason = args.explain(&invalid), "the old settings stay"),
+                    Err(invalid) => error!(reason = args.explain(&invalid), "reload failed: keeping the previous settings"),
                 },
             }
         }

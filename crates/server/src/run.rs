@@ -300,8 +300,8 @@ impl Job {
         let delayed = |error: &CompleteError| {
             let (limit, story) = (humantime::format_duration(self.record_for), Story(error));
             say(format_args!(
-                "tenure: it ran and exited with {code}, but recording that fails; trying again for \
-                 up to {limit}, or until Ctrl-C: {story}"
+                "tenure: the command exited with {code}, but storing the result failed; trying \
+                 again for up to {limit}, or until Ctrl-C: {story}"
             ));
         };
         let interrupted = async {
@@ -352,7 +352,10 @@ async fn not_started(lease: Lease, error: &NotStarted) -> u8 {
 
 async fn end(lease: Lease, cause: Cause) {
     if let Err(error) = lease.end(cause).await {
-        say(format_args!("tenure: the lease could not be ended, so it expires: {}", Story(&error)));
+        say(format_args!(
+            "tenure: the lease could not be ended, so it will expire: {}",
+            Story(&error)
+        ));
     }
 }
 
@@ -361,14 +364,15 @@ async fn end(lease: Lease, cause: Cause) {
 enum NotRecorded {
     #[error(transparent)]
     Failed(#[from] CompleteError),
-    #[error("it was asked to end before the cluster had answered")]
+    #[error("interrupted before the cluster responded")]
     Interrupted,
 }
 
 fn not_recorded(code: u8, error: &NotRecorded) -> u8 {
     let story = Story(error);
     say(format_args!(
-        "tenure: it ran and exited with {code}, but that is not recorded, so it may run again: {story}"
+        "tenure: the command exited with {code}, but the result is not recorded, so it may run \
+         again: {story}"
     ));
     Code::OutcomeUnknown.row().exit
 }
@@ -392,8 +396,8 @@ fn refused(error: &LeaseError) -> u8 {
         LeaseError::InProgress { retry_after_ms, holder, token, .. } => {
             let (holder, token) = (holder.as_str(), token.get());
             say(format_args!(
-                "tenure: in progress elsewhere: holder {holder:?}, token {token}, {retry_after_ms} ms \
-                 of its lease left; --wait waits for it"
+                "tenure: in progress elsewhere: holder {holder:?}, token {token}, \
+                 {retry_after_ms} ms of its lease left; use --wait to wait for it"
             ));
             return Code::InProgress.row().exit;
         }

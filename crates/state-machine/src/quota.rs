@@ -149,7 +149,7 @@ impl QuotaChange {
             in_range("per_second", u64::from(*per_second), 1, u64::from(QUOTA_PER_SECOND))?;
         }
         if records.is_none() && per_second.is_none() {
-            return Err(Invalid::argument("records", "must be given, or per_second"));
+            return Err(Invalid::argument("records", "is required unless per_second is given"));
         }
         Ok(())
     }

@@ -94,7 +94,7 @@ pub struct MemberSaved {
 #[derive(Debug, thiserror::Error)]
 pub enum BackupError {
     /// The file is something else.
-    #[error("not a backup of Tenure: byte 0 begins another kind of file")]
+    #[error("not a Tenure backup: unexpected file header at byte 0")]
     Foreign,
     /// A newer build wrote it.
     #[error("byte 8: the backup has format {found}, this build reads {known}: use a newer build")]
@@ -106,7 +106,7 @@ pub enum BackupError {
     },
     /// This build does not know the version of the cluster.
     #[error(
-        "the backup is of a cluster with version {found}, this build knows {known}: use a newer \
+        "the backup is from cluster version {found}, this build supports {known}: use a newer \
          build",
         known = Versions::CLUSTER
     )]
@@ -115,7 +115,7 @@ pub enum BackupError {
         found: ClusterVersion,
     },
     /// The file ends too early.
-    #[error("the backup is cut off: it ends at byte {offset}")]
+    #[error("the backup is truncated: it ends at byte {offset}")]
     Cut {
         /// The length of the file.
         offset: u64,

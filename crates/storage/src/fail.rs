@@ -29,7 +29,7 @@ impl FailStop {
     /// Stops the node. Only the first reason is kept: later failures may be consequences of it.
     pub fn raise(&self, reason: impl std::fmt::Display) {
         if self.0.reason.set(reason.to_string()).is_ok() {
-            tracing::error!(reason = %reason, "this node cannot go on and stops");
+            tracing::error!(reason = %reason, "this node cannot continue and stops");
             self.0.raised.notify_waiters();
         }
     }
@@ -72,8 +72,8 @@ impl FailStop {
         match &result {
             Ok(_) => {}
             Err(error) if error.to_string().contains(NO_DESCRIPTOR) => self.raise(format_args!(
-                "{what}: {error}: no file descriptor is left, which says nothing of the disk: \
-                 raise the limit of open files and start the node again"
+                "{what}: {error}: no file descriptor is left, which is not a disk fault: raise \
+                 the limit of open files and start the node again"
             )),
             Err(error) => self.raise(format_args!("{what}: {error}")),
         }

@@ -98,7 +98,7 @@ pub enum DialError {
     },
     /// The node belongs to a cluster of the same name that is not the one from before: an earlier
     /// one, which a restore has replaced, or one that began by itself.
-    #[error("{address} is of incarnation {found} of the cluster, and {wanted} is known already")]
+    #[error("{address} is from incarnation {found} of the cluster, but {wanted} was expected")]
     Incarnation {
         /// The address dialled.
         address: String,

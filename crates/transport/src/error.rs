@@ -9,11 +9,11 @@ pub enum ConnectionError {
     #[error("not sent")]
     NotSent(#[source] NotSent),
     /// The request was sent, at least in part. The connection broke before the answer.
-    #[error("sent, and no answer: the connection broke")]
+    #[error("sent, but no response: the connection broke")]
     Lost(#[source] Broken),
     /// There was no answer within the budget. The request was sent or may still be sent. It was
     /// cancelled on the node.
-    #[error("sent, and no answer in time")]
+    #[error("sent, but no response in time")]
     NoAnswer,
 }
 

@@ -283,7 +283,7 @@ impl NodeTls {
     /// TT1. The handshake has already checked that the CA has signed the certificate.
     fn check_peer(&self, connection: &rustls::ServerConnection) -> Result<(), String> {
         let certificates = connection.peer_certificates().unwrap_or_default();
-        let certificate = certificates.first().ok_or("it has shown no certificate")?;
+        let certificate = certificates.first().ok_or("it presented no certificate")?;
         if connection.protocol_version() != Some(ProtocolVersion::TLSv1_3) {
             return Err("nodes speak TLS 1.3 with each other".to_owned());
         }

@@ -169,7 +169,7 @@ fn a_node_refuses_what_openssl_refuses_and_says_why() {
         ("name constraints", |it| it.root.name_constraints = only_below("elsewhere")),
         ("pathlen", |it| it.root.is_ca = IsCa::Ca(BasicConstraints::Constrained(0))),
         ("lacks CA:TRUE", |it| it.issuing.is_ca = IsCa::ExplicitNoCa),
-        ("\"Root\" may sign no certificate", |it| it.root.is_ca = IsCa::ExplicitNoCa),
+        ("\"Root\" cannot sign certificates", |it| it.root.is_ca = IsCa::ExplicitNoCa),
     ];
     for (reason, change) in cases {
         let pem = files(change);

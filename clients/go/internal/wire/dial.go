@@ -146,7 +146,7 @@ func (c *Cluster) handshake(ctx context.Context, node Address) error {
 
 	length := make([]byte, 4)
 	if _, err := io.ReadFull(conn, length); err != nil {
-		return fmt.Errorf("it closes connections without an answer: if it is not a Tenure node, %s; "+
+		return fmt.Errorf("it closes connections without responding: if it is not a Tenure node, %s; "+
 			"if it expects TLS, give a CA", advice)
 	}
 	if bytes.HasPrefix(length, []byte{0x15, 0x03}) {

@@ -154,11 +154,12 @@ class AlreadyInProgress(TenureError):
         expired: bool = False,
     ) -> None:
         holder_name = holder or "another attempt"
-        until = f"its lease runs out in {retry_after_ms} ms unless it is extended"
+        until = f"its lease expires in {retry_after_ms} ms unless it is extended"
         if expired:
             until = (
                 "its lease has expired in a manual scope, so an operator must act: "
-                "`tenure complete` if the action had its effect, else `tenure steal hand-over`"
+                "`tenure lease complete` if the action had its effect, "
+                "else `tenure lease hand-over`"
             )
         super().__init__(f"held by {holder_name}: {until}")
         self.retry_after_ms = retry_after_ms

@@ -44,7 +44,9 @@ def _canonical(value: object) -> str:
         return json.dumps(value, ensure_ascii=False)
     if isinstance(value, int):
         if abs(value) > EXACT:
-            raise ValueError("an integer beyond 2**53 - 1 has no portable form: give it as a text")
+            raise ValueError(
+                "an integer beyond 2**53 - 1 has no portable form: pass it as a string"
+            )
         return str(int(value))
     if isinstance(value, float):
         return _number(float(value))

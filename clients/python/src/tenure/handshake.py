@@ -52,7 +52,7 @@ def http_address(answer: bytes) -> str:
     """The HTTP address in the answer of a node. Raises :class:`NoNode` if there is none."""
     if not answer:
         raise NoNode(
-            f"it closes connections without an answer: if it is not a Tenure node, {ADVICE}; "
+            f"it closes connections without responding: if it is not a Tenure node, {ADVICE}; "
             "if it expects TLS, give a ca"
         )
     if answer.startswith(TLS_ALERT):

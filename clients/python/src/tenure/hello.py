@@ -68,7 +68,9 @@ def check(response: Response, cluster: Cluster) -> Response | NoAnswer | None:
             return response
     except (ValueError, KeyError, TypeError, AttributeError, RecursionError):
         if response.status in (502, 503, 504):
-            return NoAnswer(False, f"a gateway answered {response.status}: it reaches no node")
+            return NoAnswer(
+                False, f"a gateway responded with {response.status}: it cannot reach a node"
+            )
         what = f"it answered {response.status}, and is not a Tenure node: {ADVICE}"
         return NoAnswer(False, what)
     return None if is_right else NoAnswer(False, ANOTHER_CLUSTER)

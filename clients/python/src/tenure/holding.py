@@ -131,7 +131,7 @@ def acquire_lease(
         try:
             extended = yield from operations.extend(keeper.cluster, beat, left)
         except (Unavailable, OutcomeUnknown) as error:
-            detail = "it was acquired, and no heartbeat was answered since"
+            detail = "it was acquired, and no heartbeat has succeeded since"
             raise OutcomeUnknown(detail, seen=error, attempt=command.attempt) from error
         except GeneratorExit:
             if not is_resumable:

@@ -110,7 +110,7 @@ class Reader:
             end = self._bytes.find(b"\r\n\r\n")
             if end < 0:
                 if not data or len(self._bytes) > HEAD_BYTES:
-                    raise NotHttp("the connection ended before an answer")
+                    raise NotHttp("the connection ended before a response")
                 return None
             self._head = _Head(bytes(self._bytes[:end]))
             del self._bytes[: end + 4]
@@ -127,12 +127,12 @@ class Reader:
                 self._body = self._bytes[: head.length]
                 del self._bytes[: head.length]
         if max(len(self._bytes), len(self._body), head.length or 0) > BODY_BYTES:
-            raise NotHttp(f"the answer is longer than {BODY_BYTES} bytes")
+            raise NotHttp(f"the response is longer than {BODY_BYTES} bytes")
         if ended:
             keeps = head.keeps and not self._bytes
             return Response(head.status, head.headers, bytes(self._body), keeps)
         if not data:
-            raise NotHttp("the connection ended within an answer")
+            raise NotHttp("the connection ended during a response")
         return None
 
     def _take_chunks(self) -> bool:
@@ -158,7 +158,7 @@ class Reader:
                 return True
             start = line_end + 2
             if len(self._body) + size > BODY_BYTES:
-                raise NotHttp(f"the answer is longer than {BODY_BYTES} bytes")
+                raise NotHttp(f"the response is longer than {BODY_BYTES} bytes")
             if len(self._bytes) < start + size + 2:
                 return False
             self._body += self._bytes[start : start + size]

@@ -141,7 +141,9 @@ def _drain_all() -> None:
         for turn, pause in enumerate(keeper.drain()):
             assert isinstance(pause, Pause)
             if turn == 25:
-                log.warning("the process ends when %d results are recorded", len(keeper.owing()))
+                log.warning(
+                    "waiting for %d results to be recorded before exit", len(keeper.owing())
+                )
             native.sleep(pause.seconds)
 
 

@@ -161,7 +161,7 @@ class Lane:
             send.until = now + send.budget if send.queues else min(now + send.budget, send.deadline)
             return
         del self.queue[send]
-        why = "it is busy with other calls of this client" if is_busy else "it does not answer"
+        why = "it is busy with other calls of this client" if is_busy else "it does not respond"
         send.event = NoAnswer(False, why)
 
 

@@ -383,7 +383,7 @@ def erase(cluster: Cluster, what: dict[str, Any], limits: Limits) -> Call[Erased
         except TenureError as error:
             if "page_token" not in body:
                 raise
-            detail = f"the erase broke off after {deleted} records"
+            detail = f"the erase was interrupted after {deleted} records"
             raise OutcomeUnknown(detail, seen=error) from error
         try:
             deleted, kept = deleted + answer["deleted"], kept + answer["kept"]
@@ -412,7 +412,7 @@ def settle(cluster: Cluster, command: Command, reply: Reply) -> Answer:
         ended = Released if isinstance(command, Release) else Abandoned
         answer = ended(_at(reply.body)) if ended_before else answer
     if reply.unsettled and isinstance(answer, (TenureError, InProgress)):
-        detail = "an earlier send had no answer, and this one does not tell what became of it"
+        detail = "an earlier send got no response, and this retry does not reveal its outcome"
         raise OutcomeUnknown(f"{detail}: {reply.body.get('code')}", seen=answer)
     if isinstance(answer, TenureError):
         raise answer

@@ -36,7 +36,7 @@ const RUNNING = 1024;
 const RETRY_AFTER_MS = 1000;
 const HIDE_DISCONNECT_MS = 300_000;
 const EXPIRED =
-  "it may have run, and is not run again until an operator of the service has settled it";
+  "the request may have run, and is not run again until an operator of the service resolves it";
 
 /** A request, as the middleware of a framework sees it. `R` is the framework's own form of it. */
 export interface Incoming<R> {
@@ -98,7 +98,7 @@ export class Gate<R> {
     };
     const { header, leaseMs, responseLimit, runningLimit, waitMs } = this.#settings;
     if (typeof header !== "string" || !/^[\w!#$%&'*+.^`|~-]+$/.test(header)) {
-      throw new InvalidArgument("must be a valid HTTP field name", "header");
+      throw new InvalidArgument("must be a valid HTTP header name", "header");
     }
     duration(leaseMs, "leaseMs");
     duration(waitMs, "waitMs");
@@ -160,7 +160,7 @@ export class Gate<R> {
     }
     const body = await incoming.read(requestLimit);
     if (body === "too large") {
-      const detail = `nothing was run: the limit is ${String(requestLimit)} bytes`;
+      const detail = `the request was not processed: the limit is ${String(requestLimit)} bytes`;
       return this.#refuse("body_too_large", { detail });
     }
     if (body === "broken") {
@@ -247,7 +247,7 @@ export class Gate<R> {
         : this.#refuse("in_progress", { retryAfterS: this.#retryAfterS(error.retryAfterMs) });
     }
     if (!incoming.gone.aborted) {
-      this.#settings.log.warn(`a request was refused, and nothing was run: ${String(error)}`);
+      this.#settings.log.warn(`a request was refused without running: ${String(error)}`);
     }
     return error instanceof InvalidArgument || error instanceof ReceiptError
       ? this.#refuse("internal")
@@ -264,12 +264,12 @@ export class Gate<R> {
     }
     if ("notKept" in stored) {
       const status = String(stored.notKept);
-      const detail = `it was answered with ${status} and is not run again: read what it made by other means`;
+      const detail = `the request got status ${status} and is not run again: look up its result in another way`;
       return this.#refuse("response_not_kept", { detail, responseStatus: stored.notKept });
     }
     const reply = await recode(stored, accepted);
     if (typeof reply === "string") {
-      const detail = `it is not run again: send it again with Accept-Encoding: ${reply}`;
+      const detail = `the request is not run again: retry with Accept-Encoding: ${reply}`;
       return this.#refuse("coding_not_accepted", { detail });
     }
     return { ...reply, fields: [...reply.fields, ["idempotent-replayed", "true"]] };

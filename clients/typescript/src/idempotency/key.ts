@@ -36,7 +36,7 @@ export function readKey(fields: readonly string[], isStrict: boolean): ReadKey |
     return undefined;
   }
   if (fields.length > 1) {
-    return { malformed: "the request has several Idempotency-Key fields" };
+    return { malformed: "the request has several Idempotency-Key headers" };
   }
   const trimmed = field.replace(/^[ \t]+|[ \t]+$/g, "");
   const isQuoted = isStrict || trimmed.startsWith('"');

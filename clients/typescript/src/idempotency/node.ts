@@ -54,7 +54,7 @@ async function readBody(request: IncomingMessage, limit: number): Promise<Body> 
   }
   if (request.readableDidRead) {
     throw new Error(
-      "the body was read before: put the idempotency middleware before the parser of bodies, or " +
+      "the body was read before: put the idempotency middleware before the body parser, or " +
         "leave the bytes in request.rawBody",
     );
   }

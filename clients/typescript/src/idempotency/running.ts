@@ -156,9 +156,9 @@ export class Running {
     if (error instanceof AlreadyInProgress) {
       return this.#admission.refuse("in_progress", { retryAfterS: this.#admission.retryAfterS });
     }
-    const what = `${this.lease.scope}: a handler has answered without its receipt`;
+    const what = `${this.lease.scope}: a handler responded without its receipt`;
     this.#settings.log.warn(`${what}: ${String(error)}`);
-    const detail = "its transaction may not have committed: send it again with the same key";
+    const detail = "its transaction may not have committed: retry with the same key";
     return this.#admission.refuse("response_broken", { detail });
   }
 
@@ -229,7 +229,7 @@ export class Running {
       });
       return [];
     } catch (failure) {
-      const what = `${lease.scope}: a request was run, and is not recorded so far`;
+      const what = `${lease.scope}: a request ran, but its response is not recorded yet`;
       this.#settings.log.warn(`${what}: ${String(failure)}`);
       return [["idempotency-recorded", "false"]];
     } finally {

@@ -42,7 +42,7 @@ export type Handshake = { readonly http: string } | { readonly why: string };
 export function readHandshake(answer: Uint8Array): Handshake {
   if (answer.length === 0) {
     const why =
-      "it closes connections without an answer: if it is not a Tenure node, " +
+      "it closes connections without responding: if it is not a Tenure node, " +
       `${ADVICE}; if it expects TLS, give a ca`;
     return { why };
   }

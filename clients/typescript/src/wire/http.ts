@@ -219,7 +219,7 @@ function check(answer: Answered, route: Route): Answered | Failed | undefined {
   }
   if (typeof clusterId !== "string") {
     const cause = [502, 503, 504].includes(answer.status)
-      ? "seems to be a gateway that reaches no node"
+      ? "seems to be a gateway that cannot reach a node"
       : `is not a Tenure node: ${ADVICE}`;
     const why = `it answered ${String(answer.status)}, and ${cause}`;
     return { kind: "failed", sent: false, why };

@@ -76,7 +76,7 @@ export function overFetch(fetch: Fetch): Transport {
 }
 
 export function tooLong(): Error {
-  return new Error(`the answer is longer than ${String(ANSWER_BYTES)} bytes`);
+  return new Error(`the response is longer than ${String(ANSWER_BYTES)} bytes`);
 }
 
 async function readText(body: ReadableStream<Uint8Array> | null): Promise<string> {

@@ -56,7 +56,7 @@ pub enum Obstacle {
     #[error("{}", undialled(.0))]
     Dial(#[source] Arc<DialError>),
     /// The connection failed, or was full.
-    #[error("the call had no answer")]
+    #[error("the call got no response")]
     Connection(#[source] ConnectionError),
     /// A node refused the request, but a retry may succeed.
     #[error("a node refused the request")]
@@ -72,7 +72,7 @@ fn undialled(error: &DialError) -> &'static str {
     if !is_other {
         return "no endpoint answers";
     }
-    "no endpoint answers for this client's cluster (check the address; after a restart of `tenure \
+    "no endpoint belongs to this client's cluster (check the address; after a restart of `tenure \
      dev`, make a new client or restart the program, or keep the cluster with `--data-dir`)"
 }
 

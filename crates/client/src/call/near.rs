@@ -106,7 +106,7 @@ impl Near {
             })
             .is_some()
         {
-            debug!("the node of the region is gone");
+            debug!("the node in this region is unavailable");
         }
         if state.current.is_none() && state.rests_until.is_none_or(|until| until <= now) {
             state.rests_until = Some(now + REST);

@@ -133,7 +133,7 @@ impl Route {
                     return Ok(self.take(connection, endpoint));
                 }
                 Err(error) => {
-                    debug!(%error, "an endpoint does not answer");
+                    debug!(%error, "an endpoint is not responding");
                     // A bad certificate says more than a node that is down. But that node may come
                     // back, so no error is kept that would end the call.
                     let yields = |last: &DialError| {
@@ -278,7 +278,7 @@ impl Route {
                 (state.current, state.unreachable) = (Some(connection), None);
             }
             Err(error) => {
-                debug!(%error, "the leader cannot be dialled; a follower forwards");
+                debug!(%error, "cannot connect to the leader; a follower forwards requests");
                 let pause = state.backoff(address).map_or(PROBE_PAUSE_MIN, |last| last.pause * 2);
                 let (address, pause) = (address.to_owned(), pause.min(PROBE_PAUSE_MAX));
                 state.unreachable = Some(Backoff { address, since: Instant::now(), pause });

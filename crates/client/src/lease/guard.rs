@@ -319,7 +319,7 @@ impl Lease {
     pub(crate) async fn end_or_expire(self, cause: Cause) {
         let (name, token) = (self.name().clone(), self.token());
         if let Err(error) = self.end(cause).await {
-            debug!(record = %name, %token, %error, "a lease is not ended; it expires");
+            debug!(record = %name, %token, %error, "could not end a lease; it will expire");
         }
     }
 

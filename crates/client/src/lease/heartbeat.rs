@@ -143,7 +143,7 @@ impl Keeper {
             return callers.clone();
         }
         thread::runtime().unwrap_or_else(|error| {
-            warn!(%error, "heartbeats have no thread of their own: what blocks a runtime stops them");
+            warn!(%error, "heartbeats have no thread of their own, so a blocked runtime stops them");
             callers.clone()
         })
     }

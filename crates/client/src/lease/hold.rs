@@ -246,7 +246,9 @@ impl Hold {
             // A large result may need all the time that is left, on a slow line.
             match self.complete(&client, payload, until.saturating_duration_since(now)).await {
                 Ok(_) => return,
-                Err(error) => debug!(record = %self.held.name, %error, "not recorded so far"),
+                Err(error) => {
+                    debug!(record = %self.held.name, %error, "the result is not recorded yet")
+                }
             }
         }
     }
@@ -259,7 +261,7 @@ impl Hold {
         state.has_recorder = result.is_some();
         if result.is_none() && !state.is_settled {
             let Held { name, token, .. } = &*self.held;
-            warn!(record = %name, %token, "run, and never recorded: it may run again");
+            warn!(record = %name, %token, "the action ran, but was never recorded: it may run again");
         }
         result
     }

@@ -46,11 +46,11 @@ pub enum LeaseError {
         received: Fingerprint,
     },
     /// The record was acquired, but lost before it could be used.
-    #[error("acquired, and lost at once")]
+    #[error("the lease was lost right after it was acquired")]
     LeaseLost(LeaseLost),
     /// There was no answer. After `Unknown`, the client withdraws the attempt in the background. If
     /// the caller has supplied the attempt, the record may be held for one lease instead.
-    #[error("no answer to the acquire")]
+    #[error("no response to the acquire")]
     Call(#[source] Box<CallError>),
     /// The record was acquired, but so late that nothing is left of the lease.
     #[error("the lease was granted too late to use, and will expire")]
@@ -61,10 +61,14 @@ fn in_progress(retry_after_ms: u64, token: Token) -> String {
     match retry_after_ms {
         0 => format!(
             "in progress, and the lease of token {token} has expired: in this scope an operator \
-             must act, with `tenure steal hand-over`, `tenure complete` or `tenure release`"
+             must resolve it, with `tenure lease hand-over`, `tenure lease complete` or `tenure \
+             lease release`"
         ),
         _ => {
-            format!("in progress elsewhere, for {retry_after_ms} ms at least unless it ends before")
+            format!(
+                "in progress elsewhere; its lease expires in {retry_after_ms} ms unless it \
+                is extended"
+            )
         }
     }
 }

@@ -81,7 +81,7 @@ impl Withdrawal {
         };
         let client = client.with_timeout(deadline.saturating_duration_since(Instant::now()));
         let Err(error) = client.withdraw(name, attempt, *limit).await else { return true };
-        debug!(record = %name, %error, "an attempt is not withdrawn");
+        debug!(record = %name, %error, "could not withdraw an attempt");
         !matches!(error, CallError::Refused(_))
     }
 }

@@ -45,7 +45,9 @@ fn canonical<T: Serialize + ?Sized>(value: &T) -> Result<String, Error> {
     let json = serde_json::to_vec(value)?;
     let is_exact = |n: &str| n.parse::<i64>().is_ok_and(|n| n.unsigned_abs() <= INTEGER_MAX);
     if numbers(&json).any(|number| is_integer(number) && !is_exact(number)) {
-        return Err(Error::custom("an integer beyond 2^53 - 1 is not portable: give it as text"));
+        return Err(Error::custom(
+            "an integer beyond 2^53 - 1 is not portable: pass it as a string",
+        ));
     }
     let mut text = String::new();
     push(&mut text, &serde_json::from_slice(&json)?)?;

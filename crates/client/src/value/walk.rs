@@ -132,7 +132,7 @@ impl ser::SerializeMap for Walk {
 
     fn serialize_key<T: Serialize + ?Sized>(&mut self, key: &T) -> Result<(), Error> {
         if key.serialize(*self)? != Shape::Text && self.text_keys {
-            return Err(Error::custom("the keys of a map must be text"));
+            return Err(Error::custom("map keys must be strings"));
         }
         Ok(())
     }

@@ -227,7 +227,7 @@ impl Board {
         loop {
             let verdict = self.verdict_within(max_age).filter(Verdict::has_quorum);
             let checked = verdict.map_or_else(
-                || Err("this node knows no leader with a majority".to_owned()),
+                || Err("this node knows no leader with a quorum".to_owned()),
                 |verdict| {
                     had_quorum = Instant::now();
                     verdict.check_stop(self.id, self.election())

@@ -54,7 +54,7 @@ impl Poller {
     async fn run(mut self) {
         loop {
             if let Err(error) = self.poll().await {
-                tracing::debug!(id = self.id, %error, "no health report of a member");
+                tracing::debug!(id = self.id, %error, "a member sent no health report");
                 if error.kind() == io::ErrorKind::ConnectionRefused {
                     self.backoff = self.backoff.min(2);
                 }

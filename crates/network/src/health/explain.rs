@@ -30,7 +30,7 @@ impl Verdict {
                 "start more nodes with --join and --voters; an odd number of voters grows by two at once",
             ),
             None if voters < members.min(FAULT_TOLERANT) => (
-                format!("only {voters} of {members} members may vote"),
+                format!("only {voters} of {members} members are voters"),
                 "it takes three voters to survive a failure: see `tenure cluster promote --help`",
             ),
             None => return None,

@@ -125,7 +125,7 @@ impl LeaderService {
             let (turn, term) = (place.turn(), self.present()?.term);
             let over = Instant::now() >= until || turn == Turn::Superseded;
             if turn == Turn::Dismissed {
-                return Err(send_again("the node must know that the caller still waits"));
+                return Err(send_again("retry to show that the caller is still waiting"));
             }
             if turn == Turn::Proposed {
                 if Instant::now() >= deadline {
@@ -155,7 +155,7 @@ impl LeaderService {
             }
             if turn == Turn::Superseded {
                 return Err(send_again(
-                    "a newer request of the attempt has its place in the queue",
+                    "a newer request of the same attempt took its place in the queue",
                 ));
             }
             let is_urgent = over || held_by(&slots, &acquire.attempt).is_some();

@@ -118,11 +118,11 @@ impl App {
         }
         let roles = self.router.roles.borrow();
         Some(if roles.serves {
-            "this node leads, but no majority answers it"
+            "this node is the leader, but has no quorum"
         } else if roles.other_leader.is_none() {
-            "there is no leader that this node knows"
+            "this node knows no leader"
         } else {
-            "the leader is silent"
+            "the leader is not responding"
         })
     }
 

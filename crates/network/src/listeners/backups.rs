@@ -181,7 +181,7 @@ fn at_low_priority<T: Send>(work: impl FnOnce() -> io::Result<T> + Send) -> io::
                 if cfg!(target_os = "linux")
                     && let Err(error) = rustix::process::nice(NICE)
                 {
-                    tracing::debug!(%error, "the backup keeps the priority of the node");
+                    tracing::debug!(%error, "cannot lower the priority of the backup");
                 }
                 work()
             })?;

@@ -153,7 +153,7 @@ impl Recorder {
         let asked = self.ask_each_second(&dialler, id, &address).await;
         let has_reported = self.recorded.lock().members.remove(&id).is_some();
         if let Err(error) = asked {
-            tracing::debug!(id, %error, "no report of a member");
+            tracing::debug!(id, %error, "a member sent no report");
             // Both sides log a refused handshake.
             if !has_reported && error.kind() != io::ErrorKind::ConnectionRefused {
                 sleep(RARELY).await;

@@ -301,7 +301,7 @@ impl Slot {
         let slots = &self.port.slots;
         let number = is_open.then(|| connections.admit(role, slots, &self.connection)).flatten();
         let Some(number) = number else {
-            return Err(overloaded("all connections of this role have requests in flight"));
+            return Err(overloaded("all connections of this kind have requests in flight"));
         };
         connections.role_group(at.0).connections.remove(&at.1);
         *at = (role, number);

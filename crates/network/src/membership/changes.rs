@@ -145,7 +145,7 @@ impl Members {
         };
         // No request could name such a member, so it could never be removed.
         if id > TOKEN_MAX {
-            return Err(invalid("id", "the largest id was used: give one that is free"));
+            return Err(invalid("id", "the largest id has been used: specify an unused id"));
         }
         // This also commits an earlier entry with this id.
         self.add_learner(&NodeAddress { id, ..node.clone() }, deadline).await
@@ -196,7 +196,7 @@ impl Members {
                 return Ok(connection);
             }
             Ok(_) => format!("the node at {rpc} has no data of this cluster"),
-            Err(error) => format!("it does not answer at {rpc}: {error}"),
+            Err(error) => format!("it does not respond at {rpc}: {error}"),
         };
         Err(invalid("rpc", &format!("node {id} is a member already, and {found}")))
     }
@@ -230,7 +230,7 @@ impl Members {
             let others = others.map(|other| (other.id, other.rpc.as_str()));
             let asked = timeout_at(deadline, enter::is_seen(&self.dialler, others, node.id)).await;
             let silent =
-                format!("not all members have answered whether they know node {}", node.id);
+                format!("not all members have reported whether they know node {}", node.id);
             joiner.is_seen_by_others = Some(asked.map_err(|_| retry_later(silent))?);
         }
         if let Decision::Refuse(why) = identity.decide(Facts::Join(joiner)) {
@@ -286,7 +286,7 @@ impl Members {
                 (Err(_), Some(behind)) => {
                     return Err(retry_later(format!("node {id} is {behind} log entries behind")));
                 }
-                (Err(_), None) => return Err(invalid(field, "has not answered lately")),
+                (Err(_), None) => return Err(invalid(field, "has not responded recently")),
             }
         }
     }
@@ -325,7 +325,7 @@ impl Members {
             return Ok(());
         }
         let of = voters.len();
-        Err(retry_later(format!("only {answering} of the resulting {of} voters answer")))
+        Err(retry_later(format!("only {answering} of the resulting {of} voters are responding")))
     }
 
     async fn apply(
@@ -371,7 +371,7 @@ impl Members {
         }));
         if let Some(Err(id)) = dialled.await.into_iter().find(Result::is_err) {
             return Err(retry_later(format!(
-                "node {id} does not answer, so its version is unknown"
+                "node {id} does not respond, so its version is unknown"
             )));
         }
         let builds = members
@@ -385,8 +385,8 @@ impl Members {
             return Err(Undecided::Refused(Refusal::InvalidArgument {
                 field: None,
                 reason: format!(
-                    "node {id} runs build {name}, which knows cluster version {known}, not {newest}: \
-                     update it first"
+                    "node {id} runs build {name}, which supports cluster version {known}, not \
+                     {newest}: upgrade it first"
                 ),
             }));
         }
@@ -469,7 +469,7 @@ impl Members {
             if timeout(limit, moved).await.is_ok() || self.dialler.time.has_successor(term) {
                 return true;
             }
-            tracing::warn!(to, "leadership was not taken over in time");
+            tracing::warn!(to, "the leadership transfer timed out");
         }
         false
     }

@@ -95,7 +95,7 @@ pub(crate) async fn refuse_caller(dialler: &PeerDialler, hello: &Hello) -> Optio
             Some(Welcome::Refused { reason: why.to_string() })
         }
         Decision::Stop(why) => {
-            tracing::warn!("a copy of a member has called: {why}");
+            tracing::warn!("a copy of a member has connected: {why}");
             Some(Welcome::RunsTwice { reason: why.to_string() })
         }
         Decision::Proceed | Decision::AskMembers => None,

@@ -60,7 +60,7 @@ async fn ask_seen(dialler: &PeerDialler, id: u64, address: &str, node_id: u64) -
         match timeout(dialler.timeout, asked).await {
             Ok(Ok(PeerAnswer::Seen(seen))) => return seen,
             Ok(Err(error)) if !logged => {
-                tracing::info!(address, %error, "waiting for a member to answer");
+                tracing::info!(address, %error, "waiting for a member to respond");
                 logged = true;
             }
             Ok(_) | Err(_) => {}

@@ -22,8 +22,8 @@ pub(crate) async fn run(members: Members) {
         if joint.is_some() && joint == before {
             let nothing = ChangeMembers::AddVoterIds(BTreeSet::new());
             match members.raft.change_membership(nothing, false).await {
-                Ok(_) => tracing::info!("an interrupted change of the voters is finished"),
-                Err(error) => tracing::debug!(%error, "a change of the voters is still half done"),
+                Ok(_) => tracing::info!("finished an interrupted membership change"),
+                Err(error) => tracing::debug!(%error, "a membership change is still incomplete"),
             }
         }
         before = joint;

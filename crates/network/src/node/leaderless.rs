@@ -32,7 +32,7 @@ pub(crate) async fn run(app: Arc<App>) {
             // A node with a slow disk accepts no appends in time, but still gets its leader's verdicts.
             None if is_leaderless && !app.board.hears_other_leader() => {
                 leaderless_since = Some(heard);
-                tracing::warn!("no leader: requests wait until a majority of the voters answers");
+                tracing::warn!("no leader: requests wait until a majority of the voters responds");
                 if let Some(entry) = identity.lacking() {
                     tracing::warn!(
                         entry.index,

@@ -45,7 +45,11 @@ async fn announce(app: &App) {
         match advertise(app, &this, &members).await {
             Ok(()) => {
                 let (http, rpc) = (&this.http, &this.rpc);
-                tracing::info!(http, rpc, "this node has moved, and the cluster knows it");
+                tracing::info!(
+                    http,
+                    rpc,
+                    "this node has moved, and the cluster has its new addresses"
+                );
                 return;
             }
             Err(reason) if reason != last_reason => {

@@ -129,26 +129,22 @@ impl Metrics {
         let labels =
             [("version", build.build.clone()), ("max_cluster_version", build.max.to_string())];
         builds.get_or_create(&labels).set(1);
-        r.register("build_info", "Always 1; the labels name the build", builds);
+        r.register("build_info", "Always 1; the labels identify the build", builds);
         let operations = Family::<_, Counter>::default();
         // An alert watches these. Prometheus sees no increase in a series that begins at 1.
         for operation in ["acquire", "acquire_all"] {
             operations.get_or_create(&Operation { operation, outcome: "expired" }).inc_by(0);
         }
-        r.register("operations", "Answered requests by outcome", operations.clone());
+        r.register("operations", "Requests, by outcome", operations.clone());
         let answers = Family::<Label, Counter>::default();
-        r.register("answers", "Answers by the node that knew them", answers.clone());
+        r.register("answers", "Responses, by where they were decided", answers.clone());
         // From 0.1 ms to 6.6 s.
         let latency = || Latency::new(exponential_buckets(100e-6, 2.0, 17));
         let latencies = Family::<Label, Latency>::new_with_constructor(latency);
-        let help = "Latency on this node without waits for a record, with exemplars";
+        let help = "Request latency, excluding waits, with exemplars";
         r.register("request_seconds", help, latencies.clone());
         let commands_per_entry = Histogram::new(exponential_buckets(1.0, 2.0, 9));
-        r.register(
-            "commands_per_entry",
-            "Commands that share a log entry",
-            commands_per_entry.clone(),
-        );
+        r.register("commands_per_entry", "Commands per log entry", commands_per_entry.clone());
         register_storage(&mut r, log, state);
         let mut counter = |name, help| {
             let counter = Counter::default();
@@ -163,18 +159,18 @@ impl Metrics {
                 .map(|class| latencies.get_or_create_owned(&[("class", class.name())])),
             tally: Tally::default(),
             steals: counter("steals", "Expired leases taken over"),
-            leases_lost: counter("leases_lost", "Tokens refused as lost"),
+            leases_lost: counter("leases_lost", "Requests refused with lease_lost"),
             slow: counter("slow_requests", "Requests with a latency over `slow_ms`"),
             commands_per_entry,
-            leader_changes: counter("leader_changes", "Leaders seen"),
+            leader_changes: counter("leader_changes", "Leader changes seen"),
             purged_unfinished: counter(
                 "purged_unfinished",
-                "Records that reached their ttl while they were in progress",
+                "Records whose TTL expired while in progress",
             ),
-            forwarded: counter("forwarded", "Requests sent on to the leader"),
+            forwarded: counter("forwarded", "Requests forwarded to the leader"),
             early_answers: counter(
                 "early_answers",
-                "Forwarded requests answered before the leader",
+                "Forwarded requests served locally before the leader responded",
             ),
             registry: r,
         }
@@ -247,13 +243,13 @@ impl Metrics {
 }
 
 fn register_storage(r: &mut Registry, log: &LogCounters, state: &StateCounters) {
-    r.register("log_syncs", "Synced batches of the log", log.syncs.clone());
+    r.register("log_syncs", "Log syncs", log.syncs.clone());
     r.register("log_entries", "Log entries written", log.entries.clone());
     r.register("log_bytes", "Bytes of log entries written", log.bytes.clone());
-    r.register("log_sync_seconds", "Writing and syncing a batch", log.seconds.clone());
+    r.register("log_sync_seconds", "Time to write and sync a log batch", log.seconds.clone());
     r.register("apply_entries", "Log entries applied", state.entries.clone());
     r.register("apply_commands", "Commands applied", state.commands.clone());
-    r.register("apply_seconds", "Applying a batch of entries", state.seconds.clone());
+    r.register("apply_seconds", "Time to apply a batch of entries", state.seconds.clone());
     r.register("snapshots_built", "Snapshots built", state.snapshots_built.clone());
     r.register(
         "snapshots_installed",
@@ -265,14 +261,14 @@ fn register_storage(r: &mut Registry, log: &LogCounters, state: &StateCounters) 
 impl GaugeValues {
     fn register_numbers(&self, r: &mut Registry) {
         for (name, value, help) in [
-            ("waiters", self.vitals.waiters, "Requests that wait for a record"),
-            ("waiters_limit", self.waiters_limit, "Most requests that may wait: `max_waiters`"),
+            ("waiters", self.vitals.waiters, "Requests waiting for a record"),
+            ("waiters_limit", self.waiters_limit, "Maximum waiting requests: `max_waiters`"),
             (
                 "purge_backlog",
                 self.vitals.purge_backlog,
                 "Records due for purging, up to 100000; 0 on a follower",
             ),
-            ("log_first_index", self.first_index, "First kept log index"),
+            ("log_first_index", self.first_index, "First retained log index"),
             ("log_last_index", self.last_index, "Last log index"),
             (
                 "log_size_bytes",
@@ -286,32 +282,24 @@ impl GaugeValues {
             (
                 "disk_min_free_bytes",
                 self.min_free_disk,
-                "With less free space, a leader refuses acquires, extends, completes and new credentials",
+                "Free space below which a leader refuses acquires, extends, completes and new credentials",
             ),
-            (
-                "clock_ms",
-                self.clock_ms,
-                "The cluster clock; it stands still while nothing is written",
-            ),
-            ("present_ms", self.present_ms, "The leader's present time, as this node estimates it"),
+            ("clock_ms", self.clock_ms, "Cluster time; advances only with writes"),
+            ("present_ms", self.present_ms, "Estimate of the leader's current time"),
             ("term", self.term, "The node's Raft term"),
-            ("leads", self.leads.into(), "Whether the node leads"),
+            ("leads", self.leads.into(), "Whether the node is the leader"),
             (
                 "has_leader",
                 self.has_leader.into(),
-                "Whether the node hears a leader or, as the leader, a majority",
+                "Whether the node is in contact with a leader or, as the leader, a majority",
             ),
-            ("voters", self.voters, "Members with a vote"),
+            ("voters", self.voters, "Voting members"),
             (
                 "voters_heard",
                 self.voters_heard,
-                "Voters heard in the last 3 s; only a leader hears all",
+                "Voters heard from in the last 3 s; complete only on the leader",
             ),
-            (
-                "cluster_version",
-                self.cluster_version,
-                "The version of the rules that the cluster follows",
-            ),
+            ("cluster_version", self.cluster_version, "Active cluster version"),
         ] {
             r.register(name, help, ConstGauge::new(value));
         }
@@ -328,7 +316,7 @@ impl GaugeValues {
         }
         r.register(
             "member_condition",
-            "Always 1; the labels have the leader's verdict",
+            "Always 1; each member's health status, according to the leader",
             conditions,
         );
         let help = "Age of the oldest committed entry that a member lacks";
@@ -350,7 +338,7 @@ impl GaugeValues {
         for (peer, ms) in &self.silent_ms {
             silence.get_or_create(&[("peer", *peer)]).set(Duration::from_millis(*ms).as_secs_f64());
         }
-        let help = "Time since the node has heard a peer; a follower hears its leader only";
+        let help = "Time since the last message from a peer; followers track only the leader";
         r.register("peer_silence_seconds", help, silence);
         let help = "Age of the last backup that this node has written; infinite if it wrote none";
         r.register("backup_age_seconds", help, ConstGauge::new(self.backup_age_seconds));
@@ -361,7 +349,7 @@ impl GaugeValues {
             }
             r.register(
                 "tls_not_after_seconds",
-                "End of validity, since 1970; `ca` is the earliest among the CAs in the chain",
+                "Certificate expiry as Unix time; `ca` is the earliest in the chain",
                 ends,
             );
         }
@@ -373,16 +361,20 @@ impl ProcessUsage {
         let (cpu, uptime) = (self.cpu.as_secs_f64(), self.uptime.as_secs());
         r.register("process_cpu_seconds", "CPU time of all threads", ConstCounter::new(cpu));
         for (name, value, help) in [
-            ("process_uptime_seconds", uptime, "Time since the start"),
+            ("process_uptime_seconds", uptime, "Process uptime"),
             ("process_resident_memory_bytes", self.resident_bytes, "Resident memory"),
             ("process_open_fds", self.open_fds, "Open file descriptors"),
-            ("process_max_fds", self.max_fds, "The limit of file descriptors"),
+            ("process_max_fds", self.max_fds, "File descriptor limit"),
         ] {
             r.register(name, help, ConstGauge::new(value));
         }
         for (name, value, help) in [
-            ("dropped_log_lines", self.dropped_log_lines, "Log lines that nothing read in time"),
-            ("dropped_traces", self.dropped_traces, "Traced requests that no collector took"),
+            (
+                "dropped_log_lines",
+                self.dropped_log_lines,
+                "Log lines dropped because their reader was too slow",
+            ),
+            ("dropped_traces", self.dropped_traces, "Traces not delivered to the collector"),
         ] {
             r.register(name, help, ConstCounter::new(value));
         }
@@ -399,18 +391,18 @@ mod tests {
 
 <!-- A test in network/src/observe/metrics.rs writes this page. -->
 
-`GET /metrics` on each node. [The proxy](../use/proxy.md#running-it) and the
+Each node serves Prometheus metrics at `GET /metrics`. [The proxy](../use/proxy.md#running-it) and the
 [Spring Boot starter](../use/spring.md#health-and-metrics) have their own.
 
 | label | values |
 |---|---|
 | `condition` | see [Health](../operate/health.md) |
 | `via` | `leader`, `forwarded`, `local` |
-| `outcome` | the `outcome` of an [answer](../use/http.md), or the `code` of an [error](errors.md). Counted apart are `stolen` and `resumed` grants, and `expired` for a record in progress whose lease has run out |
+| `outcome` | the `outcome` of a [response](../use/http.md), or the `code` of an [error](errors.md). Takeovers count as `stolen`, resumed attempts as `resumed`, and `in_progress` with an expired lease as `expired` |
 | `class` | `acquired`, `completed`, `replay`, `in_progress`, `stolen`, `lease_lost`, `unavailable`, `other` |
 
-| name | type | unit | labels | meaning |
-|---|---|---|---|---|";
+| name and labels | type | meaning |
+|---|---|---|";
 
     /// One row from the lines of a metric: its help, its type, and its first value.
     fn row(metric: &str) -> String {
@@ -418,10 +410,10 @@ mod tests {
         let (name, help) = lines[0].split_once(' ').unwrap();
         let kind = lines[1].rsplit(' ').next().unwrap();
         let total = if kind == "counter" { "_total" } else { "" };
-        let unit = name.rsplit('_').next().filter(|unit| ["seconds", "ms", "bytes"].contains(unit));
         let labels = lines[2].split(['{', ',']).filter_map(|pair| Some(pair.split_once('=')?.0));
-        let (unit, labels) = (unit.unwrap_or_default(), labels.collect::<Vec<_>>().join(", "));
-        format!("| `{name}{total}` | {kind} | {unit} | {labels} | {help} |")
+        let labels = labels.collect::<Vec<_>>().join(",");
+        let labels = if labels.is_empty() { labels } else { format!("{{{labels}}}") };
+        format!("| `{name}{total}{labels}` | {kind} | {help} |")
     }
 
     /// After a change, run it with `UPDATE_GOLDENFILES=1`.

@@ -23,9 +23,9 @@ pub(super) fn register(stats: &StateStats, r: &mut Registry) {
         "Estimated size of the stored records on disk, without those still in memtables",
     );
     let debt = stats.compaction_debt_bytes;
-    gauge("compaction_debt_bytes", debt, "What compactions have yet to rewrite");
-    let help = "Records that were read from files, because no cache of the node had them";
+    gauge("compaction_debt_bytes", debt, "Bytes pending compaction");
+    let help = "Records read from disk after a cache miss";
     r.register("cache_misses", help, ConstCounter::new(stats.cache_misses));
-    let help = "Time that apply has waited for the disk to take its writes";
+    let help = "Time that apply was stalled by disk writes";
     r.register("write_stall_seconds", help, ConstCounter::new(stats.stall_seconds));
 }

@@ -56,7 +56,7 @@ fn the_facts_decide_whether_a_node_starts_joins_or_stops() {
     let voters = |foreign_majority| Facts::Voters { foreign_majority };
 
     let (proceed, lost) = ("proceed", "stop: node 1 was here before and lost its data:");
-    let foreign = "refuse: node 2 is of incarnation";
+    let foreign = "refuse: node 2 is from incarnation";
     let joiner_lost = "refuse: node 2 was here before";
     let table = [
         (starting, restart(true, true), lost),
@@ -72,11 +72,15 @@ fn the_facts_decide_whether_a_node_starts_joins_or_stops() {
         ),
         (empty, bootstrap(false, true, false), lost),
         (empty, bootstrap(false, true, true), lost),
-        (empty, bootstrap(false, false, true), "stop: the cluster began again"),
+        (empty, bootstrap(false, false, true), "stop: the cluster was restored or recovered"),
         (active, Facts::Join(new), proceed),
         (active, Facts::Join(Joiner { is_seen: true, ..new }), proceed),
         (active, Facts::Join(learner), proceed),
-        (active, Facts::Join(Joiner { is_elsewhere: true, ..learner }), "refuse: is a member"),
+        (
+            active,
+            Facts::Join(Joiner { is_elsewhere: true, ..learner }),
+            "refuse: is already a member",
+        ),
         (active, Facts::Join(Joiner { is_seen: true, ..learner }), joiner_lost),
         (active, Facts::Join(Joiner { is_seen: true, ..voter }), joiner_lost),
         (active, Facts::Join(voter), "ask"),

@@ -102,7 +102,7 @@ impl Addresses {
         let Some(given) = self.given.get(&id) else { return };
         if !given.is_outdated.swap(true, Ordering::Relaxed) {
             tracing::warn!(
-                "--peer {id} is out of date: node {id} answers at its address in the log"
+                "--peer {id} is out of date: node {id} responds at its address in the log"
             );
         }
     }

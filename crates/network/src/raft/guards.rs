@@ -57,7 +57,7 @@ pub(crate) async fn transfer(
         if timeout(limit, deposed).await.is_err() {
             let term = vote.leader_id.term;
             if !time.has_successor(term) {
-                tracing::warn!(to, "leadership was not taken over: this node steps down");
+                tracing::warn!(to, "the leadership transfer failed: this node steps down");
             }
             let last = watched.metrics().borrow_watched().last_log_index;
             let last = last.map(|index| LogId::new(CommittedLeaderId::new(term), index));

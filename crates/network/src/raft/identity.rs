@@ -556,7 +556,7 @@ pub(crate) fn check_called(called: u64, answers: u64) -> io::Result<()> {
     if answers == called {
         return Ok(());
     }
-    Err(io::Error::other(format!("node {called} was called, and node {answers} answers")))
+    Err(io::Error::other(format!("expected node {called}, but node {answers} responded")))
 }
 
 /// What raises the cluster's version. The secret for names in logs comes with the first version

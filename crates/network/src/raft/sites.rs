@@ -32,7 +32,10 @@ impl Sites {
         let is_news = before.is_none_or(|before| before.profile != site.profile);
         let (this, own, other) = (self.node_id, self.own.profile.as_ref()?, site.profile?);
         (is_news && *own != other).then(|| {
-            format!("node {this} has --profile {own}, and node {id} has {other}: give all the same")
+            format!(
+                "node {this} has --profile {own}, and node {id} has {other}: use the same \
+                profile on all nodes"
+            )
         })
     }
 

@@ -154,9 +154,9 @@ impl Probes {
         if samples == SAMPLES && round_trip >= self.heartbeat && !link.has_warned {
             link.has_warned = true;
             tracing::warn!(
-                "a round trip to node {id} takes {} ms, so its answers to heartbeats come too late: \
-                 unless `tenure cluster health` names a fault, give all nodes --profile wan, or a \
-                 longer --heartbeat-ms",
+                "a round trip to node {id} takes {} ms, so its heartbeat responses arrive too \
+                 late: unless `tenure cluster health` reports a fault, give all nodes --profile \
+                 wan, or a longer --heartbeat-ms",
                 round_trip.as_millis()
             );
         }

@@ -138,7 +138,7 @@ pub(super) fn limit_replays(results: &mut [Result<Decided, Refusal>]) {
 pub(super) fn drop_payloads(results: &mut [Result<Decided, Refusal>]) {
     for result in results {
         if result.as_ref().is_ok_and(|decided| weight::answer(&decided.answer) > 0) {
-            *result = Err(overloaded("there is no room for the payload"));
+            *result = Err(overloaded("not enough memory for the payload"));
         }
     }
 }

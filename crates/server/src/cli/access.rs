@@ -21,16 +21,16 @@ const CREDENTIAL_FILE: &str = "TENURE_CREDENTIAL_FILE";
 #[derive(Debug, Clone, Default, clap::Args)]
 #[command(next_help_heading = "Access")]
 pub(crate) struct Access {
-    /// The CA of a secured cluster, in PEM [default with a credential or https://: the CAs that this
-    /// machine trusts]
+    /// CA certificate of a secured cluster, in PEM [default with a credential or https://: the
+    /// system's CAs]
     #[arg(long, global = true, env = "TENURE_CA", value_name = "FILE")]
     ca: Option<PathBuf>,
-    /// File with a credential [env: TENURE_CREDENTIAL_FILE=, or TENURE_CREDENTIAL= with the
-    /// credential itself]
+    /// File that contains a credential [env: TENURE_CREDENTIAL_FILE=, or TENURE_CREDENTIAL= with
+    /// the credential itself]
     #[arg(long, global = true, value_name = "FILE")]
     credential_file: Option<PathBuf>,
-    /// A TOML file with `endpoints`, `ca`, and `credential` or `credential_file`; flags and variables
-    /// override it
+    /// TOML file with `endpoints`, `ca`, and `credential` or `credential_file`; flags and
+    /// environment variables override it
     #[arg(long, global = true, env = "TENURE_CLIENT_CONFIG", value_name = "FILE")]
     config: Option<PathBuf>,
 }
@@ -159,7 +159,7 @@ fn read_credential(file: &Path) -> Result<Sourced, Invalid> {
 
 /// TLS that trusts the CAs of this file, or those of the machine.
 fn tls(ca: Option<&Path>) -> Result<ClientTls, Invalid> {
-    let from = ca.map_or("the CAs of this machine".to_owned(), |file| file.display().to_string());
+    let from = ca.map_or("the system's CAs".to_owned(), |file| file.display().to_string());
     ca.map_or_else(|| ClientTls::new(None), ClientTls::from_file).map_err(|error| match error {
         TlsError::Unreadable(why) => Invalid::argument("ca", format!("cannot read {from}: {why}")),
         error => Invalid::argument("ca", format!("{from}: {error}")),
@@ -167,7 +167,7 @@ fn tls(ca: Option<&Path>) -> Result<ClientTls, Invalid> {
 }
 
 fn checked(from: &str, text: &str) -> Result<Secret, Invalid> {
-    let reason = || format!("{from} must hold one credential, tnr_ID_SECRET, on one line");
+    let reason = || format!("{from} must contain one credential, tnr_ID_SECRET, on one line");
     let text = trim(text);
     Principal::from_text(text).map_err(|_| Invalid::argument("credential", reason()))?;
     Ok(Secret(text.to_owned()))

@@ -32,12 +32,12 @@ const SHOWN_BYTES: u64 = 1 << 24;
   tenure backup save - | ssh vault 'cat > tenure.backup'
   tenure backup verify tenure.backup
   tenure backup inspect tenure.backup --scope mail
-  # every hour, on any number of machines, and once:
+  # crontab entry for any number of machines; one of them saves a backup each hour:
   0 * * * *  tenure run --scope backup --key \"$(date +\\%F-\\%H)\" -- \\
                tenure backup save \"/backups/$(date +\\%F-\\%H)\"
 
-A backup has the result of every action. Keep it as safe as the data directories. `tenure restore`
-begins a new cluster from it.")]
+A backup contains all stored results, so protect it like the data directories. `tenure restore`
+creates a new cluster from it.")]
 pub(crate) struct Args {
     #[command(subcommand)]
     action: Action,
@@ -45,14 +45,15 @@ pub(crate) struct Args {
 
 #[derive(Debug, clap::Subcommand)]
 enum Action {
-    /// Save the state of a running cluster, as of one moment; writes go on meanwhile
+    /// Save a consistent backup of a running cluster, without blocking writes
     ///
-    /// The backup has everything that was acknowledged before. If no majority confirms that, the command
-    /// fails, and an earlier file of this name stays.
+    /// The backup contains every write that was acknowledged before the command started. If a
+    /// majority of the voters cannot confirm that, the command fails and leaves any existing file
+    /// unchanged.
     Save {
-        /// The new file; `-` is standard output, whose reader must not pause for 10 s or more
+        /// Output file, or `-` for standard output (whose reader must not stall for 10 s or more)
         file: PathBuf,
-        /// Addresses of some nodes, HTTP or RPC. A follower writes the backup if there is one [default:
+        /// Node addresses, HTTP or RPC. A follower writes the backup if one is available [default:
         /// 127.0.0.1:7701 to 7703]
         #[arg(
             long,
@@ -61,23 +62,23 @@ enum Action {
             value_parser = list(http::address)
         )]
         endpoints: Vec<List<String>>,
-        /// Take what the first endpoint that answers has, also without a majority. The backup may
-        /// lack acknowledged results, and is marked as stale
+        /// Back up the first endpoint that responds, even without a quorum. The backup may lack
+        /// acknowledged results, and is marked as stale
         #[arg(long)]
         stale: bool,
         #[command(flatten)]
         access: Access,
     },
-    /// Check every byte of a backup, and say what is in it
+    /// Verify every byte of a backup, and summarize its contents
     Verify {
-        /// The backup; `-` is standard input
+        /// Backup file, or `-` for standard input
         file: PathBuf,
     },
     /// List the records in a backup, without their results
     Inspect {
-        /// The backup; `-` is standard input
+        /// Backup file, or `-` for standard input
         file: PathBuf,
-        /// Only the records of this scope
+        /// List only records in this scope
         #[arg(long)]
         scope: Option<String>,
     },

@@ -23,11 +23,11 @@ use super::replace::{AGAIN, MEMBERS, replace};
 #[derive(Debug, clap::Args)]
 #[command(after_help = "Examples:
   tenure cluster status --endpoints 127.0.0.1:7601
-  tenure cluster health                                  # exits with 0 if a majority answers
-  tenure cluster add 4 127.0.0.1:7604 127.0.0.1:7704     # it follows as a learner
-  tenure cluster promote 4                               # now it votes
-  tenure cluster transfer 2                              # now node 2 leads
-  tenure cluster prefer eu,us                            # the leader is in eu, or else in us
+  tenure cluster health                                  # exits with 0 if there is a quorum
+  tenure cluster add 4 127.0.0.1:7604 127.0.0.1:7704     # add node 4 as a learner
+  tenure cluster promote 4                               # make it a voter
+  tenure cluster transfer 2                              # make node 2 the leader
+  tenure cluster prefer eu,us                            # keep the leader in eu, or else in us
   tenure cluster replace 3                               # node 3 has lost its disk
   tenure cluster address 3 --http 10.0.0.9:7601 --rpc 10.0.0.9:7701
   tenure cluster finalize                                # after an upgrade of all nodes")]
@@ -41,7 +41,7 @@ pub(crate) struct Args {
 /// The flags of `tenure status`.
 #[derive(Debug, clap::Args)]
 pub(crate) struct Status {
-    /// Show it again every two seconds
+    /// Refresh every two seconds
     #[arg(long)]
     watch: bool,
     #[command(flatten)]
@@ -58,14 +58,14 @@ impl Status {
 enum Action {
     /// Show the members, their roles, the leader, and the progress of each node
     Status {
-        /// Show it again every two seconds
+        /// Refresh every two seconds
         #[arg(long)]
         watch: bool,
     },
-    /// Check that a majority of the voters follows a leader, for scripts
+    /// Check that the cluster has a leader and a quorum, for use in scripts
     ///
-    /// Exits with 0 if the cluster can decide requests, also while it is degraded. Otherwise it
-    /// exits as for no_leader, or as for storage_full if the leader lacks disk space.
+    /// Exits with 0 if the cluster can process requests, even if it is degraded. Otherwise the exit
+    /// code is that of no_leader, or of storage_full if the leader is out of disk space.
     Health {
         /// Exit with 1 if the cluster is degraded: a member is unhealthy, or there are too few voters
         #[arg(long)]
@@ -73,30 +73,31 @@ enum Action {
     },
     /// Add a running node as a learner
     Add {
-        /// Its id; it was never used before in this cluster
+        /// Node ID, which must not have been used in this cluster before
         id: u64,
-        /// Its HTTP address, host:port
+        /// HTTP address of the node, as host:port
         // The id of the global flag is `http`.
         #[arg(id = "node_http", value_name = "HTTP", value_parser = host_port)]
         http: String,
-        /// Its RPC address, host:port
+        /// RPC address of the node, as host:port
         #[arg(value_parser = host_port)]
         rpc: String,
     },
     /// Change the addresses of a member that has moved
     ///
-    /// A node that starts with a new --http or --rpc does this by itself. This is for one that goes on
-    /// at a new address. Give it the same addresses at its next start.
+    /// A node that starts with a new --http or --rpc updates its addresses automatically. Use this
+    /// command if a node's address changes while it is running, and pass the new addresses at its
+    /// next start.
     Address {
-        /// Its id
+        /// Node ID
         id: u64,
-        /// Its new HTTP address
+        /// New HTTP address
         #[arg(id = "node_http", long = "http", value_name = "HOST:PORT", value_parser = host_port)]
         http: String,
-        /// Its new RPC address. The node must answer there
+        /// New RPC address. The node must be reachable there
         #[arg(id = "node_rpc", long = "rpc", value_name = "HOST:PORT", value_parser = host_port)]
         rpc: String,
-        /// Addresses of some nodes, HTTP or RPC, tried in turn; any node will do
+        /// Node addresses, HTTP or RPC, tried in order
         // Stands for the global flag, which has --http as an alias. clap merges the two by their id.
         #[arg(
             long,
@@ -106,48 +107,48 @@ enum Action {
         )]
         endpoints: Vec<List<String>>,
     },
-    /// Replace a node that has lost its disk, and starts again at the same addresses
+    /// Replace a node that has lost its disk and restarts at the same addresses
     ///
-    /// Sets a new id aside for its addresses, waits until the node has started and caught up, gives it
-    /// a vote, and removes the old id. The node takes its new id by itself: start it with an empty data
-    /// directory, and with the settings that it had. This can be interrupted, and started again.
+    /// Reserves a new ID for the node's addresses, waits until the node has started and caught up,
+    /// promotes it to a voter, and removes the old ID. Start the node with its previous settings
+    /// and an empty data directory; it takes the new ID automatically. You can interrupt this
+    /// command and run it again.
     Replace {
-        /// The id that the node had
+        /// Previous ID of the node
         id: u64,
     },
-    /// Give a learner a vote, once it has caught up
+    /// Promote a learner to a voter, once it has caught up
     Promote {
-        /// Its id
+        /// Node ID
         id: u64,
-        /// Promote it even if it is more than 1000 log entries behind. Until it has caught up, the
-        /// failure of another voter can stop all writes
+        /// Promote the learner even if it is more than 1000 log entries behind. Until it has caught
+        /// up, the failure of another voter can stop all writes
         #[arg(long)]
         now: bool,
     },
-    /// Remove a node; its id can never be used again
+    /// Remove a node; its ID cannot be reused
     Remove {
-        /// Its id
+        /// Node ID
         id: u64,
     },
     /// Transfer leadership to another voter
     Transfer {
-        /// Its id
+        /// ID of the new leader
         to: u64,
     },
-    /// Say in which region the leader should be
+    /// Set the preferred regions for the leader
     ///
-    /// Leadership moves to the first of the regions that has a healthy voter. It moves at most once a
-    /// minute, and not to a region whose nodes have just failed or come back.
+    /// Leadership moves to the first listed region that has a healthy voter. It moves at most once
+    /// a minute, and not to a region whose nodes have just failed or recovered.
     Prefer {
-        /// Regions, the best first; or auto: where most first attempts came from in the last five
-        /// minutes; or none
+        /// Regions in order of preference; auto, for the region that sent the most first attempts
+        /// in the last five minutes; or none
         #[arg(required = true, value_name = "REGION,..|auto|none", value_parser = list(str::parse::<Region>))]
         regions: Vec<List<Region>>,
     },
-    /// Raise the cluster's version, once all members run a newer build. Older builds cannot start
-    /// after that
+    /// Raise the cluster version after all members are upgraded. You cannot roll back afterwards
     Finalize,
-    /// Make the node take a snapshot, and print its hash; nodes with equal hashes have equal states
+    /// Take a snapshot on the node and print its hash; equal hashes mean equal states
     Snapshot,
 }
 

@@ -10,10 +10,11 @@ use super::output::{self, say};
 
 #[derive(Debug, clap::Args)]
 pub(crate) struct Args {
-    /// Which shell [default with --install: the one in SHELL]
+    /// Shell to generate completions for [default with --install: from $SHELL]
     #[arg(required_unless_present = "install")]
     shell: Option<Shell>,
-    /// Write them where bash, fish or zsh finds them for this user; no profile is changed
+    /// Install the completions for the current user (bash, fish or zsh), without editing any shell
+    /// profile
     #[arg(long)]
     install: bool,
 }
@@ -21,7 +22,8 @@ pub(crate) struct Args {
 impl Args {
     pub(crate) fn run(self, mut command: clap::Command) -> anyhow::Result<ExitCode> {
         let shell = self.shell.or_else(Shell::from_env);
-        let shell = shell.context("name the shell: tenure completions bash --install")?;
+        let shell =
+            shell.context("specify the shell, for example: tenure completions bash --install")?;
         let mut script = Vec::new();
         clap_complete::generate(shell, &mut command, "tenure", &mut script);
         if !self.install {
@@ -32,7 +34,7 @@ impl Args {
         let _deferral = crate::cli::interrupt::defer()?;
         let written = std::fs::create_dir_all(&folder).and_then(|()| std::fs::write(&file, script));
         written.with_context(|| format!("cannot write {}", file.display()))?;
-        say(format_args!("{} is written; new shells use it", file.display()));
+        say(format_args!("wrote {}; new shells use it", file.display()));
         if shell == Shell::Zsh {
             let folder = crate::cli::shell::quoted(&folder.display().to_string());
             say(format_args!("if .zshrc has this before compinit: fpath+={folder}"));
@@ -48,7 +50,10 @@ fn place(shell: Shell) -> anyhow::Result<(PathBuf, &'static str)> {
         "fish" => ("XDG_CONFIG_HOME", ".config", "fish/completions", "tenure.fish"),
         "zsh" => ("ZDOTDIR", "", ".zfunc", "_tenure"),
         _ => {
-            bail!("{shell} has no folder for them: add `tenure completions {shell}` to its profile")
+            bail!(
+                "{shell} has no completions directory: add `tenure completions {shell}` to its \
+                profile"
+            )
         }
     };
     let given = std::env::var_os(variable).map(PathBuf::from).filter(|base| base.is_absolute());

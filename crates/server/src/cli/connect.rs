@@ -15,7 +15,8 @@ pub(super) const ENDPOINTS: &str = "127.0.0.1:7701,127.0.0.1:7702,127.0.0.1:7703
 #[derive(Debug, clap::Args)]
 #[command(next_help_heading = "Cluster")]
 pub(crate) struct Connect {
-    /// Addresses of some nodes, HTTP or RPC; they name the leader [default: 127.0.0.1:7701 to 7703]
+    /// Addresses of one or more nodes, HTTP or RPC; the leader is found automatically [default:
+    /// 127.0.0.1:7701 to 7703]
     #[arg(
         long,
         env = "TENURE_ENDPOINTS",
@@ -23,10 +24,10 @@ pub(crate) struct Connect {
         value_parser = list(http::address)
     )]
     endpoints: Vec<List<String>>,
-    /// Time limit for a call with all its retries, not counting a wait
+    /// Timeout for a call, including retries but excluding any wait
     #[arg(long, env = "TENURE_DEADLINE", value_name = "DURATION", default_value = "10s")]
     deadline: Millis,
-    /// The region of this machine: commands go to the nearest endpoint there
+    /// Region of this machine; requests go to the nearest endpoint in that region
     #[arg(long, env = "TENURE_REGION", value_name = "NAME")]
     region: Option<Region>,
     #[command(flatten)]

@@ -21,10 +21,10 @@ use super::partial::Partial;
 #[command(after_help = "Examples:
   tenure credential create --role worker:mail --name 'mail workers' > mail.credential
   tenure credential create --role monitoring --expires 90d --out prometheus.credential
-  tenure credential rotate 4f0q2m1x9a7c --overlap 1h --out mail.credential   # the old one works for 1h
-  tenure credential revoke 4f0q2m1x9a7c                                      # at once
+  tenure credential rotate 4f0q2m1x9a7c --overlap 1h --out mail.credential   # 1h of overlap
+  tenure credential revoke 4f0q2m1x9a7c                                      # immediately
 
-A credential is shown only once: the cluster keeps nothing but a hash.")]
+A credential is shown only once: the cluster stores only its hash.")]
 pub(crate) struct Args {
     #[command(subcommand)]
     action: Action,
@@ -36,37 +36,38 @@ pub(crate) struct Args {
 enum Action {
     /// Create a credential, and print it
     Create {
-        /// What it allows: worker:SCOPE, reader, operator, admin or monitoring. A worker may have
-        /// several scopes, and prefixes: 'worker:mail,team-a/*'
+        /// Permissions to grant: worker:SCOPE, reader, operator, admin or monitoring. A worker can
+        /// have several scopes and prefixes: 'worker:mail,team-a/*'
         #[arg(long)]
         role: String,
-        /// What it is for, for people
+        /// Display name
         #[arg(long, default_value = "", hide_default_value = true)]
         name: String,
-        /// How long it is valid [default: for ever]
+        /// How long the credential is valid [default: no expiry]
         #[arg(long, value_name = "DURATION")]
         expires: Option<Millis>,
-        /// Write it to a new file that only you can read, instead of printing it
+        /// Write the credential to a new file that only you can read, instead of printing it
         #[arg(long, value_name = "FILE")]
         out: Option<PathBuf>,
     },
     /// List the credentials, without their secrets
     List,
-    /// End a credential at once
+    /// Revoke a credential immediately
     Revoke {
-        /// Its id: the part between the first and the second underscore
+        /// Credential ID: the part between the first and second underscores
         #[arg(value_parser = CredentialId::new)]
         id: CredentialId,
     },
-    /// Give a credential a new secret, and print it
+    /// Replace the secret of a credential, and print the new credential
     Rotate {
-        /// Its id: the part between the first and the second underscore
+        /// Credential ID: the part between the first and second underscores
         #[arg(value_parser = CredentialId::new)]
         id: CredentialId,
-        /// How long the old secret stays valid; 0s ends it at once
+        /// How long the old secret stays valid; 0s revokes it immediately
         #[arg(long, value_name = "DURATION")]
         overlap: Millis,
-        /// Write it to a file that only you can read, instead of printing it. Replaces the file
+        /// Write the credential to a file that only you can read, instead of printing it.
+        /// Overwrites the file
         #[arg(long, value_name = "FILE")]
         out: Option<PathBuf>,
     },
@@ -79,7 +80,7 @@ impl Action {
             Self::Create { role, name, expires, .. } => {
                 let scopes = role.trim().strip_prefix("worker:").unwrap_or_default();
                 for scope in scopes.split(',').map(|scope| scope.trim().trim_end_matches('*')) {
-                    warn_of_pattern(scope, "only commas separate scopes");
+                    warn_of_pattern(scope, "separate scopes with commas");
                 }
                 let expires_in_ms = expires.map(|Millis(ms)| ms);
                 let body = json!({ "role": role, "name": name, "expires_in_ms": expires_in_ms });
@@ -139,7 +140,7 @@ fn show_issued(format: Format, answer: &Answer, out: Option<Out>) -> anyhow::Res
         serde_json::from_slice(&answer.body).context("the response is not JSON")?;
     let text = |name: &str| body.get(name).and_then(Value::as_str).map(str::to_owned);
     let (credential, id) =
-        text("credential").zip(text("id")).context("the answer has no credential")?;
+        text("credential").zip(text("id")).context("the response has no credential")?;
     if let Some(out) = out {
         let path = out.path.clone();
         out.write(&credential)?;
@@ -153,7 +154,7 @@ fn show_issued(format: Format, answer: &Answer, out: Option<Out>) -> anyhow::Res
     match format {
         Format::Json => output::line(String::from_utf8_lossy(&answer.body).trim_end()),
         Format::Table => {
-            say(format_args!("credential {id}: it is shown only this once"));
+            say(format_args!("credential {id}: save it now, because it is shown only once"));
             output::line(credential)
         }
     }
@@ -169,7 +170,7 @@ struct Out {
 impl Out {
     fn new(path: &Path, replaces: bool) -> anyhow::Result<Self> {
         if !replaces && path.exists() {
-            anyhow::bail!("{} exists: name another file", path.display());
+            anyhow::bail!("{} exists: choose another file", path.display());
         }
         let partial =
             Partial::new(path).with_context(|| format!("cannot write {}", path.display()))?;

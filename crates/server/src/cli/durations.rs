@@ -22,7 +22,7 @@ impl fmt::Display for Millis {
 impl std::str::FromStr for Millis {
     type Err = String;
     fn from_str(text: &str) -> Result<Self, String> {
-        const FORM: &str = "write it like 250ms, 30s, 5m, 24h or 90d";
+        const FORM: &str = "use a duration such as 250ms, 30s, 5m, 24h or 90d";
         let text = tenure_api::input::trim(text);
         // humantime would read "1 30m" as 130 minutes, and "30M" as 30 months.
         let mut neighbours = text.split_whitespace().zip(text.split_whitespace().skip(1));

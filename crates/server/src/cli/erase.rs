@@ -41,31 +41,33 @@ pub(crate) struct Forget {
 pub(crate) struct Erase {
     /// The scope
     scope: String,
-    /// Only the record with this key
+    /// Erase the record with this key
     #[arg(long, group = "keys")]
     key: Option<String>,
-    /// All records whose keys begin with this
+    /// Erase all records whose keys start with this prefix
     #[arg(long, group = "keys")]
     prefix: Option<String>,
-    /// All records of the scope
+    /// Erase all records in the scope
     #[arg(long, group = "keys")]
     all: bool,
-    /// Only records that were completed since then, so that their actions run again. With 15m or
-    /// 2026-12-01T14:30:00Z it only counts, and prints the fixed cluster time to give instead
+    /// Erase records completed since this time, so that their actions run again. Given 15m or
+    /// 2026-12-01T14:30:00Z, the command only counts them, and prints the cluster time to pass
+    /// instead
     #[arg(long, value_name = "TIME", conflicts_with = "in_progress")]
     completed_since: Option<Since>,
-    /// SCOPE is a service of the proxy or a middleware: erase in all its scopes SCOPE.HASH
+    /// Treat SCOPE as a service name of the proxy or middleware, and erase in all of its scopes
+    /// (SCOPE.HASH)
     #[arg(long, requires = "completed_since", conflicts_with = "in_progress")]
     all_principals: bool,
-    /// What becomes of records whose actions are running; if they are deleted, their holders lose
-    /// their leases
+    /// What to do with records whose actions are still running
     #[arg(long, value_enum, default_value_t)]
     in_progress: InProgress,
-    /// How many records will be deleted; for a scope in use, a range: 900..1100
+    /// Expected number of records to delete; for a scope in use, pass a range such as 900..1100
     #[arg(long, value_name = "N")]
     expect: Option<Expect>,
-    /// Then wait until no file of any member has the bytes of erased records; fail if one is away.
-    /// Each member rewrites its whole state. Needs the verb `operate`
+    /// After erasing, wait until the erased data is gone from every member's files; fail if a
+    /// member is unreachable. Each member rewrites its whole state. Requires the `operate`
+    /// permission
     #[arg(long)]
     scrub: bool,
     #[command(flatten)]
@@ -74,10 +76,10 @@ pub(crate) struct Erase {
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, clap::ValueEnum)]
 enum InProgress {
-    /// They stay
+    /// Keep them
     #[default]
     Keep,
-    /// They are deleted, too
+    /// Delete them; their holders lose their leases
     Delete,
 }
 
@@ -204,7 +206,8 @@ impl Erase {
                  --expect {count}"
             ));
             if count == 0 && !self.all_principals {
-                say("tenure: for a service of the proxy or a middleware, add --all-principals");
+                say("tenure: if this is a service name of the proxy or middleware, add \
+                    --all-principals");
             }
             let found = json!({ "complete": count, "completed_since_ms": ms, "to_delete": count });
             return Ok(Err(found));
@@ -250,8 +253,8 @@ fn report_scrub(
         return Ok(ExitCode::SUCCESS);
     }
     say(format_args!(
-        "tenure: the records are erased, but node {} may still have the bytes: scrub again later, \
-         with --expect 0",
+        "tenure: the records are erased, but node {} may still have the data on disk: scrub \
+         again later, with --expect 0",
         listed(&members.not_scrubbed)
     ));
     Ok(output::exit(members.errors.first().map_or(Code::NoLeader.row().exit, exit_code_of)))
@@ -273,7 +276,7 @@ async fn erase(
     loop {
         let erased = client.erase_records(request.clone()).await.map_err(|error| {
             if deleted > 0 {
-                say(format_args!("tenure: {deleted} records are deleted, and more may be left"));
+                say(format_args!("tenure: deleted {deleted} records; more may remain"));
             }
             Failure::Erase(error)
         })?;
@@ -285,7 +288,7 @@ async fn erase(
             drop(progress);
             if !erased.pending.is_empty() {
                 say(format_args!(
-                    "tenure: not applied yet by node {}, which will do so when it is back",
+                    "tenure: not applied yet by node {}, which will apply it when it reconnects",
                     listed(&erased.pending)
                 ));
             }

@@ -55,8 +55,8 @@ impl FromStr for Since {
             return (ms <= now_ms).then_some(Self::UnixMs(ms)).ok_or("is in the future".to_owned());
         }
         text.parse().map(|Millis(ms)| Self::UnixMs(now_ms.saturating_sub(ms))).map_err(|_| {
-            "write a duration like 15m, a time with its zone like 2026-12-01T14:30:00Z, or the \
-             cluster time that the dry run has printed"
+            "use a duration such as 15m, a time with its zone such as 2026-12-01T14:30:00Z, or \
+             the cluster time printed by the dry run"
                 .to_owned()
         })
     }
@@ -224,9 +224,7 @@ pub(super) async fn erase(client: &Client, names: Vec<Name>) -> Result<(u64, u64
     let (mut all_deleted, mut all_kept) = (0, 0);
     while let Some((done, decided)) = answers.next().await {
         let decided = decided.map_err(|error| {
-            say(format_args!(
-                "tenure: at least {all_deleted} records are deleted, and more may be left"
-            ));
+            say(format_args!("tenure: deleted at least {all_deleted} records; more may remain"));
             Failure::Erase(error)
         })?;
         if let Answer::Erased { deleted, kept } = decided.answer {

@@ -20,14 +20,14 @@ const LISTING: [&str; 2] = ["records", "next_page_token"];
 #[derive(Debug, clap::Args)]
 #[command(after_help = "Examples:
   tenure find shop pay-17 --principal alice    # a request through the proxy or a middleware
-  tenure find shop pay-17                      # of any principal
+  tenure find shop pay-17                      # from any principal
   tenure find '' pay-17                        # in any scope")]
 pub(crate) struct Args {
-    /// The service, or any text that the scope begins with
+    /// Service name, or any scope prefix
     service: String,
-    /// The whole key
+    /// The full key
     key: String,
-    /// Who has sent the request, as the service names its callers
+    /// Caller that sent the request, as the service identifies it
     #[arg(long)]
     principal: Option<String>,
     #[command(flatten)]
@@ -61,7 +61,7 @@ impl Args {
         let page: Value = serde_json::from_slice(&answer.body)?;
         let Some(scope) = page.pointer("/records/0/scope").and_then(Value::as_str) else {
             say(format_args!(
-                "tenure: no such key in the scopes that begin with {:?} and that you may list. \
+                "tenure: no such key in the scopes that begin with {:?} and that you can list. \
                  It was never acquired, or it was released, erased or has expired",
                 find.scope_prefix
             ));
@@ -104,7 +104,10 @@ async fn scan(node: (&Client, &str, Duration), find: &Find) -> Result<Answer, Ht
             let text = |name: &str| record.get(name).and_then(Value::as_str).unwrap_or_default();
             text("key") == find.key && text("scope").starts_with(&find.scope_prefix)
         });
-        progress.show(&format!("this node's build must list all records: {read} so far"));
+        progress.show(&format!(
+            "this node's version cannot search, so all records are being \
+            listed: {read} so far"
+        ));
     };
     pages::read_all(node, "/v1/records?page_size=1000&page_token=", LISTING, select).await
 }

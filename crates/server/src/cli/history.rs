@@ -72,11 +72,10 @@ impl Args {
             Err(code) => return Ok(code),
         };
         let History { commands } =
-            serde_json::from_slice(&answer.body).context("invalid history in the answer")?;
+            serde_json::from_slice(&answer.body).context("invalid history in the response")?;
         output::line(table(&commands))?;
-        say(
-            "\nOlder commands may have left this node's log. `tenure find` shows the record's state.",
-        );
+        say("\nOlder commands may no longer be in this node's log. `tenure find` shows the \
+             record's state.");
         Ok(ExitCode::SUCCESS)
     }
 }

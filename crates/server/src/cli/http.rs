@@ -69,7 +69,7 @@ pub(crate) enum HttpError {
         source: Box<HttpError>,
     },
     /// The timeout has passed.
-    #[error("{address} did not answer within {limit:?}")]
+    #[error("{address} did not respond within {limit:?}")]
     Timeout { address: String, limit: Duration },
     /// The answer was not HTTP, or the connection broke.
     #[error("{address} sent an invalid HTTP response")]
@@ -83,7 +83,7 @@ pub(crate) enum HttpError {
     #[error("{address} answers {status}: {message}")]
     Foreign { address: String, status: u16, message: String },
     /// The request or the answer is not valid in HTTP.
-    #[error("{address}: the request or the answer is not valid")]
+    #[error("{address}: invalid request or response")]
     Body {
         address: String,
         #[source]

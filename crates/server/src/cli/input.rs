@@ -84,7 +84,9 @@ pub(crate) fn host(text: &str) -> Result<String, String> {
     }
     match text.parse::<Address>().or_else(|_| format!("{text}:0").parse()) {
         Ok(address) => Ok(address.host.trim_matches(['[', ']']).to_owned()),
-        Err(_) if text.contains('*') => Err(format!("{text:?} has a wildcard: name each host")),
+        Err(_) if text.contains('*') => {
+            Err(format!("{text:?} has a wildcard: list each host instead"))
+        }
         Err(_) => Err(format!("{text:?} is not a host name")),
     }
 }
@@ -96,7 +98,7 @@ pub(crate) fn scopes<'a>(
     prefix: Option<&'a str>,
 ) -> (&'static str, &'a str) {
     let given = scope.or(prefix).unwrap_or_default();
-    warn_of_pattern(given.strip_suffix('*').unwrap_or(given), "repeat the command for several");
+    warn_of_pattern(given.strip_suffix('*').unwrap_or(given), "run the command once for each");
     match given.strip_suffix('*') {
         None if scope.is_some() => ("scope", given),
         prefix => ("scope_prefix", prefix.unwrap_or(given)),
@@ -107,7 +109,9 @@ pub(crate) fn scopes<'a>(
 /// because a scope may have these characters.
 pub(crate) fn warn_of_pattern(scope: &str, advice: &str) {
     if let Some(odd) = scope.chars().find(|c| c.is_whitespace() || ",;|*?[]{}'\"".contains(*c)) {
-        say(format_args!("tenure: {scope:?} counts as one name, with its {odd:?}: {advice}"));
+        say(format_args!(
+            "tenure: {scope:?} is treated as one name, including its {odd:?}: {advice}"
+        ));
     }
 }
 
@@ -136,7 +140,7 @@ pub(crate) fn read_toml<T: DeserializeOwned>(file: &Path) -> Result<T, String> {
         // Text from a web page has them, and an editor shows them as spaces.
         let is_odd = text.lines().nth(line - 1).is_some_and(|line| line.contains('\u{a0}'));
         let hint = if is_odd { " (the line has a no-break space)" } else { "" };
-        format!("{} is not a configuration: line {line}: {reason}{hint}", file.display())
+        format!("{} is not a valid configuration: line {line}: {reason}{hint}", file.display())
     })
 }
 

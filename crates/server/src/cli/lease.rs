@@ -86,7 +86,7 @@ struct Complete {
     /// Complete the record only if it has this fingerprint, so that no other request gets the result
     #[arg(long, value_name = "HEX")]
     fingerprint: Option<String>,
-    /// How long the record is kept from now on [default: as in the acquire]
+    /// How long to keep the record from now [default: the TTL given to acquire]
     #[arg(long, value_name = "DURATION")]
     ttl: Option<Millis>,
 }
@@ -151,9 +151,12 @@ async fn force_complete(cluster: &Nodes, body: Value, format: Format) -> anyhow:
     let body: Value = serde_json::from_slice(&answer.body).unwrap_or_default();
     match body.get("code").or(body.get("outcome")).and_then(Value::as_str) {
         Some("not_found") => {
-            say("tenure: this node's build lacks the command. An admin can use `tenure complete`");
+            say("tenure: this node's version does not support the command. An admin can use \
+                `tenure complete`");
         }
-        Some("already_complete") => say("tenure: it was complete already, and keeps its result"),
+        Some("already_complete") => {
+            say("tenure: the record was already complete, and its result is unchanged")
+        }
         // The usual advice for this problem is that for an acquire.
         Some("in_progress") if format == Format::Table => {
             let detail = super::http::detail(&answer);

@@ -16,9 +16,9 @@ use super::reply::{Failure, print};
 
 #[derive(Debug, clap::Args)]
 pub(crate) struct List {
-    /// The scope [default: all scopes]
+    /// Scope to list [default: all scopes]
     scope: Option<String>,
-    /// Only keys of the scope with this prefix
+    /// Only keys with this prefix
     #[arg(long, requires = "scope", default_value = "", hide_default_value = true)]
     prefix: String,
     /// Only records that were acquired at least this long ago
@@ -27,23 +27,23 @@ pub(crate) struct List {
     /// Only records in this state: in_progress or complete
     #[arg(long, default_value = "", hide_default_value = true)]
     state: String,
-    /// Only records in progress whose leases have expired: all, oldest first, without pages
+    /// Only in-progress records whose leases have expired, oldest first and without pagination
     #[arg(long, conflicts_with_all = ["state", "page_size", "page_token"])]
     expired: bool,
-    /// Most records to show, 1 to 1000
+    /// Maximum records per page, 1 to 1000
     #[arg(long, default_value_t = tenure_api::frame::PAGE_DEFAULT)]
     page_size: u32,
     /// The next_page_token of the previous page
     #[arg(long, default_value = "", hide_default_value = true)]
     page_token: String,
-    /// Print all pages, one after the other
+    /// Print all pages
     #[arg(long)]
     all: bool,
-    /// Show what a node has; it may be out of date. An open node needs no majority for that. A secured
-    /// one does, to check the credential: see `tenure backup save --stale`
+    /// Read one node's local state, which may be out of date. Works without a quorum, except in a
+    /// secured cluster, which needs one to check the credential (see `tenure backup save --stale`)
     #[arg(long)]
     stale: bool,
-    /// Show it again every two seconds
+    /// Refresh every two seconds
     #[arg(long)]
     watch: bool,
     #[command(flatten)]

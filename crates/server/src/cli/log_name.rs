@@ -38,7 +38,7 @@ impl Args {
         let body: Value =
             serde_json::from_slice(&answer.body).context("the response is not JSON")?;
         let name = body.get("log_name").and_then(Value::as_str);
-        output::line(output::harmless(name.context("the answer has no name")?))?;
+        output::line(output::harmless(name.context("the response has no name")?))?;
         Ok(ExitCode::SUCCESS)
     }
 }

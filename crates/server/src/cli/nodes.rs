@@ -25,8 +25,7 @@ const PATIENCE: Duration = Duration::from_secs(1);
 /// The flags that say how to reach a cluster over HTTP.
 #[derive(Debug, clap::Args)]
 pub(crate) struct Nodes {
-    /// Addresses of some nodes, HTTP or RPC, tried in turn; any node will do [default: 127.0.0.1:7601
-    /// to 7603]
+    /// Node addresses, HTTP or RPC, tried in order [default: 127.0.0.1:7601 to 7603]
     #[arg(
         long,
         alias = "http",
@@ -36,7 +35,7 @@ pub(crate) struct Nodes {
         value_parser = list(http::address)
     )]
     endpoints: Vec<List<String>>,
-    /// How long to wait for an answer
+    /// How long to wait for a response
     #[arg(
         long,
         global = true,
@@ -191,7 +190,7 @@ pub(super) async fn http_address(keys: &Keys, rpc: &str) -> anyhow::Result<Strin
     let connection =
         Connection::dial(net, http::host_port(rpc), hello, DialTimeouts::default()).await?;
     let http = connection.http().map(str::to_owned);
-    http.with_context(|| format!("{rpc} is an RPC address: give its HTTP address"))
+    http.with_context(|| format!("{rpc} is an RPC address: pass the node's HTTP address"))
 }
 
 /// Prints an answer, and returns its exit code.

@@ -36,7 +36,7 @@ pub(crate) fn write(bytes: &[u8]) -> anyhow::Result<()> {
     let mut stdout = io::stdout().lock();
     match stdout.write_all(bytes).and_then(|()| stdout.flush()) {
         Err(error) if error.kind() != io::ErrorKind::BrokenPipe => {
-            Err(error).context("cannot write the answer")
+            Err(error).context("cannot write the output")
         }
         _ => Ok(()),
     }
@@ -109,8 +109,10 @@ fn next_step(problem: &str) -> Option<String> {
     let command = crate::cli::shell::command;
     Some(match problem.get("code")?.as_str()? {
         "in_progress" if problem.get("expired").is_some() => "See `tenure lease --help`.".into(),
-        "in_progress" => "With --wait 30s, this waits for the result or for its turn.".into(),
-        "fingerprint_mismatch" => "The key was used for another request: choose a new key.".into(),
+        "in_progress" => "Add --wait 30s to wait for the result or the lease.".into(),
+        "fingerprint_mismatch" => {
+            "The key was used for a different request: choose a new key.".into()
+        }
         "no_leader" => {
             format!(
                 "Check --endpoints. If any node is running, `{}` shows which are down.",
@@ -120,10 +122,12 @@ fn next_step(problem: &str) -> Option<String> {
         "version_not_finalized" => format!("`{}` shows the builds.", command("cluster status")),
         "unauthenticated" => "Set TENURE_CREDENTIAL_FILE to a file with a valid credential.".into(),
         "permission_denied" => {
-            "An admin can make another one: `tenure credential create --help`.".into()
+            "An admin can create a credential with that permission: `tenure credential create \
+             --help`."
+                .into()
         }
         "quota_exceeded" => {
-            format!("An operator sees the limits with `{}`.", command("quota list"))
+            format!("An operator can see the limits with `{}`.", command("quota list"))
         }
         _ => return None,
     })

@@ -15,7 +15,7 @@ pub(super) struct PayloadFlags {
     /// The result, as text
     #[arg(long, conflicts_with = "body_file")]
     text: Option<String>,
-    /// A file with the result; - is standard input
+    /// File that contains the result, or - for standard input
     #[arg(long, value_name = "FILE")]
     body_file: Option<PathBuf>,
     /// The media type of the result

@@ -15,12 +15,12 @@ use super::output::{self, Format};
 #[derive(Debug, clap::Args)]
 #[command(after_help = "Examples:
   tenure quota set mail --records 100000 --per-second 500
-  tenure quota set --prefix team-a/ --records 1000000     # all these scopes together
+  tenure quota set --prefix team-a/ --records 1000000     # shared by these scopes
   tenure quota list
   tenure quota rm mail
 
-Over its quota, a scope gets no new records (quota_exceeded). Whatever runs can go on and complete, and
-duplicates get their results. Expired records count until they are purged, a moment later.")]
+A scope over its quota gets no new records (quota_exceeded). Running actions can still complete,
+and duplicates still get their results. Expired records count until they are purged.")]
 pub(crate) struct Args {
     #[command(subcommand)]
     action: Action,
@@ -34,14 +34,14 @@ enum Action {
     Set {
         #[command(flatten)]
         of: Scopes,
-        /// Most records
+        /// Maximum number of records
         #[arg(long, value_name = "N", required_unless_present = "per_second")]
         records: Option<u64>,
-        /// Most new records in a second; as many may come at once
+        /// Maximum new records per second; also the burst size
         #[arg(long, value_name = "N")]
         per_second: Option<u64>,
     },
-    /// List the quotas, and how much of them is used
+    /// List the quotas and their usage
     List,
     /// Remove the quota of a scope
     Rm {
@@ -54,9 +54,9 @@ enum Action {
 #[derive(Debug, clap::Args)]
 #[group(required = true, multiple = false)]
 struct Scopes {
-    /// The scope; with a final * it is a prefix
+    /// The scope, or a prefix followed by *
     scope: Option<String>,
-    /// All scopes that begin with this, together; "" is every scope
+    /// One shared quota for all scopes with this prefix; "" matches every scope
     #[arg(long)]
     prefix: Option<String>,
 }

@@ -19,12 +19,12 @@ use crate::cli::shell::{self, quoted};
 
 #[derive(Debug, clap::Subcommand)]
 pub(crate) enum Command {
-    /// Acquire a record; prints its token, its current holder or its result
+    /// Acquire a lease, or print the record's current holder or stored result
     #[command(after_help = "Examples:
   tenure acquire mail order-1 --holder worker-3 --lease 30s
-  tenure acquire mail order-1 --wait 10s      # until it is done, or this one's turn")]
+  tenure acquire mail order-1 --wait 10s      # wait for the result or the lease")]
     Acquire(Acquire),
-    /// Complete a record with a result
+    /// Complete a record and store its result
     #[command(after_help = "Examples:
   tenure complete mail order-1 --token 7 --text sent
   render | tenure complete mail order-1 --token 7 --type image/png --body-file -")]
@@ -32,43 +32,44 @@ pub(crate) enum Command {
     /// Release a record, so that the next caller can run the action
     #[command(after_help = "Example:\n  tenure release mail order-1 --token 7")]
     Release(Release),
-    /// End a lease and keep the record, so that the next caller is told that the action may have run
+    /// End a lease but keep the record; the next caller sees that the action may have run
     ///
-    /// In a scope whose steal policy is manual, the record then waits for an operator.
+    /// In a scope with the manual takeover policy, the record then waits for an operator.
     #[command(after_help = "Example:\n  tenure abandon mail order-1 --token 7")]
     Abandon(Release),
-    /// Extend the lease of a record: the holder's heartbeat
+    /// Extend a lease (send a heartbeat)
     #[command(after_help = "Example:\n  tenure extend mail order-1 --token 7 --lease 30s")]
     Extend(Extend),
     /// Read a record
     #[command(after_help = "Example:\n  tenure get mail order-1 -o json")]
     Get(Get),
-    /// Wait until a record is complete, absent, or its lease has expired
+    /// Wait until a record is completed or deleted, or its lease expires
     #[command(after_help = "Example:\n  tenure wait mail order-1 --timeout 30s")]
     Wait(Wait),
-    /// Delete expired records; the nodes also do this by themselves
+    /// Delete expired records now; the cluster also does this automatically
     #[command(after_help = "Example:\n  tenure purge --limit 10000")]
     Purge(Purge),
-    /// Delete a record, so that its action may run again
+    /// Delete a record, so that its action can run again
     #[command(after_help = "Examples:
   tenure forget mail order-1                    # the next acquire is granted
   tenure forget mail order-1 --in-progress      # its holder loses the lease")]
     Forget(Forget),
-    /// Delete many records of a scope for good, for example those of one person
+    /// Permanently delete many records of a scope, such as those of one person
     ///
-    /// Says how many there are, and deletes them only if this number is given with --expect. What is
-    /// acquired or completed meanwhile stays. Backups still have the bytes, and without --scrub so do
-    /// the disks of the nodes: see `docs/operate/privacy.md`. After a restore from an older backup, erase again.
+    /// Without --expect, only counts the matching records. Pass that count as --expect to delete
+    /// them. Records acquired or completed in the meantime are kept. The data remains in backups
+    /// and, without --scrub, on the nodes' disks: see `docs/operate/privacy.md`. After restoring an
+    /// older backup, erase again.
     #[command(after_help = "Examples:
-  tenure erase mail --prefix alice/                     # says how many: 12
+  tenure erase mail --prefix alice/                     # prints the count: 12
   tenure erase mail --prefix alice/ --expect 12 --scrub
   tenure erase mail --all --in-progress delete --expect 900..1100
-  tenure erase mail --completed-since 15m               # says how many, and since which time")]
+  tenure erase mail --completed-since 15m               # prints the count and the cluster time")]
     Erase(Erase),
     /// List the records of a scope, or of all scopes
     #[command(after_help = "Examples:
-  tenure list --expired                               # what is stuck, oldest first
-  tenure list --state in_progress --older-than 10m    # what runs for long
+  tenure list --expired                               # stuck leases, oldest first
+  tenure list --state in_progress --older-than 10m    # long-running actions
   tenure list mail --prefix order-")]
     List(List),
 }
@@ -77,25 +78,25 @@ pub(crate) enum Command {
 pub(crate) struct Acquire {
     #[command(flatten)]
     name: Named,
-    /// The id of the logical try [default: a new one]; it is safe to send the same one again
+    /// Attempt ID; reuse it on a retry to get the same lease back [default: a new ID]
     #[arg(long, value_name = "ID")]
     attempt: Option<String>,
-    /// The name of the caller, for people: host, pod or worker
+    /// Display name of the caller, such as a host, pod or worker
     #[arg(long, default_value = "", hide_default_value = true)]
     holder: String,
-    /// How long the holder is protected without a heartbeat [default: 30s]
+    /// How long the lease lasts without a heartbeat [default: 30s]
     #[arg(long, value_name = "DURATION")]
     lease: Option<Millis>,
     /// How long the record is kept [default: 24h]
     #[arg(long, value_name = "DURATION")]
     ttl: Option<Millis>,
-    /// How long to wait for the record, at most a minute
+    /// How long to wait if the record is in progress, at most one minute
     #[arg(long, value_name = "DURATION", default_value = "0s")]
     wait: Millis,
-    /// A hash of the request, 16 to 128 hex digits; the same key with another hash is refused
+    /// Hash of the request, 16 to 128 hex digits; reusing the key with a different hash is refused
     #[arg(long, value_name = "HEX")]
     fingerprint: Option<String>,
-    /// Refuse the command if cluster time is later than this, in milliseconds
+    /// Refuse the command if cluster time is past this deadline, in milliseconds
     #[arg(long, value_name = "MS")]
     not_after_ms: Option<u64>,
     #[command(flatten)]
@@ -106,15 +107,15 @@ pub(crate) struct Acquire {
 pub(crate) struct Complete {
     #[command(flatten)]
     name: Named,
-    /// The token from the acquire
+    /// Fencing token returned by acquire
     #[arg(long)]
     token: u64,
     #[command(flatten)]
     payload: PayloadFlags,
-    /// How long the record is kept from now on [default: as in the acquire]
+    /// How long to keep the record from now [default: the TTL given to acquire]
     #[arg(long, value_name = "DURATION")]
     ttl: Option<Millis>,
-    /// Refuse the command if cluster time is later than this, in milliseconds
+    /// Refuse the command if cluster time is past this deadline, in milliseconds
     #[arg(long, value_name = "MS")]
     not_after_ms: Option<u64>,
     #[command(flatten)]
@@ -125,10 +126,10 @@ pub(crate) struct Complete {
 pub(crate) struct Release {
     #[command(flatten)]
     name: Named,
-    /// The token from the acquire
+    /// Fencing token returned by acquire
     #[arg(long)]
     token: u64,
-    /// Refuse the command if cluster time is later than this, in milliseconds
+    /// Refuse the command if cluster time is past this deadline, in milliseconds
     #[arg(long, value_name = "MS")]
     not_after_ms: Option<u64>,
     #[command(flatten)]
@@ -139,13 +140,13 @@ pub(crate) struct Release {
 pub(crate) struct Extend {
     #[command(flatten)]
     name: Named,
-    /// The token from the acquire
+    /// Fencing token returned by acquire
     #[arg(long)]
     token: u64,
-    /// How long the holder is protected from now on; a lease never gets shorter
+    /// Lease duration from now; a lease is never shortened
     #[arg(long, value_name = "DURATION", default_value = "30s")]
     lease: Millis,
-    /// Refuse the command if cluster time is later than this, in milliseconds
+    /// Refuse the command if cluster time is past this deadline, in milliseconds
     #[arg(long, value_name = "MS")]
     not_after_ms: Option<u64>,
     #[command(flatten)]
@@ -156,7 +157,7 @@ pub(crate) struct Extend {
 pub(crate) struct Get {
     #[command(flatten)]
     name: Named,
-    /// Read the state of one node, without asking a majority; it may be out of date
+    /// Read one node's local state without a quorum; it may be out of date
     #[arg(long)]
     stale: bool,
     #[command(flatten)]
@@ -167,7 +168,7 @@ pub(crate) struct Get {
 pub(crate) struct Wait {
     #[command(flatten)]
     name: Named,
-    /// How long to wait, at most a minute
+    /// How long to wait, at most one minute
     #[arg(long, value_name = "DURATION", default_value = "30s")]
     timeout: Millis,
     #[command(flatten)]
@@ -176,10 +177,10 @@ pub(crate) struct Wait {
 
 #[derive(Debug, clap::Args)]
 pub(crate) struct Purge {
-    /// Most records to delete, 1 to 10000
+    /// Maximum records to delete, 1 to 10000
     #[arg(long, default_value_t = u64::from(machine::limits::PURGE_DEFAULT))]
     limit: u64,
-    /// Refuse the command if cluster time is later than this, in milliseconds
+    /// Refuse the command if cluster time is past this deadline, in milliseconds
     #[arg(long, value_name = "MS")]
     not_after_ms: Option<u64>,
     #[command(flatten)]
@@ -228,7 +229,7 @@ impl Command {
             let (get, [scope, key]) =
                 (shell::command("get"), [name.scope(), name.key()].map(quoted));
             say(format_args!(
-                "\nStop the action. `{get} -- {scope} {key}` shows what became of it."
+                "\nStop the action. `{get} -- {scope} {key}` shows the record's current state."
             ));
         }
         Ok(code)
@@ -267,7 +268,7 @@ impl Acquire {
         }
         let sent = send(&client, machine::Command::Acquire(acquire), self.wait).await;
         if matches!(sent, Err(Failure::Call(CallError::Unknown { .. }))) {
-            say(format_args!("tenure: send it again with --attempt {}", attempt.as_str()));
+            say(format_args!("tenure: retry with --attempt {}", attempt.as_str()));
         }
         sent
     }

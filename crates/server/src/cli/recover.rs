@@ -40,9 +40,9 @@ pub(crate) struct Args {
 
 #[derive(Debug, clap::Subcommand)]
 enum Action {
-    /// Show what the disk of a stopped node has; changes nothing
+    /// Show what the data directory of a stopped node contains, without changing it
     Inspect {
-        /// Its data directory
+        /// Data directory of the node
         #[arg(long, value_name = "DIR")]
         data_dir: PathBuf,
     },
@@ -50,19 +50,20 @@ enum Action {
 
 #[derive(Debug, clap::Args)]
 struct Recovery {
-    /// Data directory of the survivor with the largest last log id. It is kept under another name
+    /// Data directory of the survivor with the highest last log ID. The original is kept under
+    /// another name
     #[arg(long, value_name = "DIR", required = true)]
     data_dir: PathBuf,
-    /// The nodes that are lost for good
+    /// IDs of the nodes that are permanently lost
     #[arg(long, value_name = "ID,..", value_parser = list(str::parse::<u64>), required = true)]
     lost: Vec<List<u64>>,
-    /// Another survivor that you have inspected, and its last log id. Repeat it for each
+    /// Another survivor that you have inspected, with its last log ID; repeat for each survivor
     #[arg(long, value_name = "ID=TERM-INDEX")]
     inspected: Vec<Inspected>,
-    /// Go on although acknowledged writes may be lost
+    /// Continue even though acknowledged writes may be lost
     #[arg(long)]
     accept_data_loss: bool,
-    /// Do it. Without this flag, the command only says what it would do
+    /// Perform the recovery. Without this flag, the command is a dry run
     #[arg(long)]
     yes: bool,
 }
@@ -84,7 +85,7 @@ impl FromStr for Inspected {
             let last = LogId { term: term.parse().ok()?, index: index.parse().ok()? };
             Some(Self { id: id.parse().ok()?, last })
         };
-        parse().ok_or("write it like 2=7-1234, with the last_log_id that inspect shows")
+        parse().ok_or("use the form 2=7-1234, with the last_log_id that inspect shows")
     }
 }
 
@@ -144,8 +145,8 @@ impl Recovery {
                  --token-floor, start the node, save a backup, and restore that with the floor"
             );
             say(format_args!(
-                "The recovery is already done: node {id} goes on alone, as incarnation {incarnation}. \
-                 Nothing was changed. Start the node."
+                "The recovery is already done: node {id} is the only member, as incarnation \
+                 {incarnation}. Nothing was changed. Start the node."
             ));
             output::object(format, &describe(&survey))?;
             return Ok(ExitCode::SUCCESS);
@@ -155,16 +156,16 @@ impl Recovery {
         let last = survey.last.with_context(|| format!("node {id} has no log"))?;
         let risk = self.risk(&survey.members, id, last)?;
         say(format_args!(
-            "Node {id} goes on alone, with everything up to log id {}. {}",
+            "Node {id} becomes the only member, with everything up to log id {}. {}",
             text_of(last),
             risk.as_deref().unwrap_or("No acknowledged write is lost.")
         ));
         if risk.is_some() && !self.accept_data_loss {
-            say("tenure: nothing was done: give --accept-data-loss to go on anyway");
+            say("tenure: nothing was done: pass --accept-data-loss to continue anyway");
             return Ok(output::exit(USAGE));
         }
         if !self.yes {
-            say("tenure: nothing was done: give --yes to do it");
+            say("tenure: nothing was done: pass --yes to perform the recovery");
             return Ok(output::exit(USAGE));
         }
         let member = Member { http: this.http.clone(), rpc: this.rpc.clone() };
@@ -193,7 +194,10 @@ impl Recovery {
     ) -> anyhow::Result<Option<String>> {
         let voters: BTreeSet<u64> = members.iter().filter(|m| m.votes).map(|m| m.id).collect();
         let lost: BTreeSet<u64> = items(&self.lost).into_iter().collect();
-        ensure!(!lost.contains(&this), "--lost names node {this}, whose data directory this is");
+        ensure!(
+            !lost.contains(&this),
+            "--lost includes node {this}, which owns this data directory"
+        );
         for id in &lost {
             ensure!(members.iter().any(|member| member.id == *id), "node {id} is not a member");
         }
@@ -202,21 +206,20 @@ impl Recovery {
         for id in others.keys() {
             // It would count as two disks.
             ensure!(*id != this, "--inspected is for other nodes, and node {id} is this one");
-            ensure!(!lost.contains(id), "node {id} is lost, and was inspected");
+            ensure!(!lost.contains(id), "node {id} is in both --lost and --inspected");
             ensure!(members.iter().any(|member| member.id == *id), "node {id} is not a member");
         }
         let named = |id: &u64| *id == this || lost.contains(id) || others.contains_key(id);
         if let Some(id) = voters.iter().find(|id| !named(id)) {
-            bail!(
-                "node {id} is neither lost nor inspected: inspect its disk, or name it in --lost"
-            );
+            bail!("node {id} is neither lost nor inspected: inspect its disk, or add it to --lost");
         }
         let newest = others.iter().max_by_key(|(_, last)| (last.term, last.index));
         if let Some((id, newer)) = newest
             && (newer.term, newer.index) > (last.term, last.index)
         {
             return Ok(Some(format!(
-                "Node {id} has more, up to {}: recover that one, or lose what this one lacks.",
+                "Node {id} has a newer log, up to {}: recover that node instead, or lose the \
+                 writes that this node lacks.",
                 text_of(*newer)
             )));
         }
@@ -224,9 +227,9 @@ impl Recovery {
         let majority = voters.len() / 2 + 1;
         Ok((seen < majority).then(|| {
             format!(
-                "A write counts as acknowledged when {majority} of {} disks have it, and only {seen} \
-                 of them could be looked at. So this disk may lack acknowledged writes: then their \
-                 results are lost, and their actions may run again.",
+                "A write is acknowledged when {majority} of {} disks have it, and only {seen} of \
+                 them were inspected. So this disk may lack acknowledged writes. Their results \
+                 would be lost, and their actions may run again.",
                 voters.len()
             )
         }))
@@ -254,7 +257,7 @@ mod tests {
         assert!(risk("--lost 2,3").unwrap().unwrap().contains("only 1 of them"));
         assert_eq!(risk("--lost 3 --inspected 2=3-99").unwrap(), None);
         let more = risk("--lost 3 --inspected 2=4-1").unwrap().unwrap();
-        assert!(more.contains("Node 2 has more, up to 4-1"), "{more}");
+        assert!(more.contains("Node 2 has a newer log, up to 4-1"), "{more}");
     }
 
     #[test]

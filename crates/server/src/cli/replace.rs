@@ -42,7 +42,7 @@ pub(super) async fn replace(
         return Ok(refused("is not a member of this cluster"));
     };
     if lost.silent_ms.is_some_and(|ms| ms < SILENT_MS) {
-        return Ok(refused("answers, so it has not lost its disk; stop it first"));
+        return Ok(refused("is responding, so it has not lost its disk; stop it first"));
     }
     let new = match successor(&status, lost) {
         Some(new) => new,
@@ -52,8 +52,8 @@ pub(super) async fn replace(
         },
     };
     say(format_args!(
-        "node {new} takes the place of node {old}: start it again at {}, with an empty data \
-         directory and the settings that it had",
+        "node {new} replaces node {old}: start it again at {}, with an empty data directory and \
+         its previous settings",
         lost.http
     ));
     if lost.role != MemberRole::Learner {
@@ -105,7 +105,7 @@ impl Steps<'_> {
         let Some(status) = read(&answer) else { return Ok(Err(answer)) };
         let is_new = lost.role == MemberRole::Learner;
         Ok(successor(&status, lost).ok_or_else(|| match is_new {
-            true => refused("is a learner that has not joined yet: start it, it keeps its id"),
+            true => refused("is a learner that has not joined yet: start it with the same id"),
             false => answer,
         }))
     }

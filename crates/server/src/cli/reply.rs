@@ -16,7 +16,7 @@ pub(crate) struct Named {
     scope: String,
     /// The key: 1 to 255 characters
     key: String,
-    /// The slot of a semaphore, 0 to 255. Slot 0 is the plain record
+    /// Semaphore slot, 0 to 255. Slot 0 is the plain record
     #[arg(long, value_name = "N", default_value_t = 0, hide_default_value = true)]
     slot: u8,
 }

@@ -32,28 +32,28 @@ use crate::cli::shell::quoted;
     --join http://127.0.0.1:7601
   tenure cluster promote 2")]
 pub(crate) struct Args {
-    /// The backup; `-` is standard input
+    /// Backup file, or `-` for standard input
     file: PathBuf,
     /// Data directory of the first node; it must be empty or not exist
     #[arg(long, value_name = "DIR")]
     data_dir: PathBuf,
-    /// Id of this node
+    /// Node ID
     #[arg(long, value_parser = clap::value_parser!(u64).range(1..))]
     id: u64,
-    /// Its address for HTTP
+    /// HTTP address of the node
     #[arg(long, value_name = "HOST:PORT", value_parser = host_port)]
     http: String,
-    /// Its address for peers and native clients
+    /// RPC address of the node, for peers and native clients
     #[arg(long, value_name = "HOST:PORT", value_parser = host_port)]
     rpc: String,
-    /// A credential that was revoked after the backup; may be repeated. All others are valid again
+    /// Revoke this credential; may be repeated. Credentials revoked after the backup are otherwise
+    /// valid again
     #[arg(long, value_name = "ID", value_parser = CredentialId::new)]
     revoke: Vec<CredentialId>,
-    /// A file with an admin credential that is to be valid in the new cluster. Without it, a new one
-    /// is printed
+    /// File with an admin credential to accept in the new cluster. Without it, a new one is printed
     #[arg(long, value_name = "FILE")]
     admin_credential_file: Option<PathBuf>,
-    /// Refuse a backup of any other cluster
+    /// Refuse the backup unless it comes from this cluster
     #[arg(long, value_name = "ID")]
     cluster_id: Option<String>,
     #[command(flatten)]
@@ -63,18 +63,19 @@ pub(crate) struct Args {
 /// How a new cluster follows an old one.
 #[derive(Debug, clap::Args)]
 pub(super) struct Beginning {
-    /// All nodes of the old cluster are stopped, and will never start again with their old data
+    /// Confirm that all nodes of the old cluster are stopped, and will never restart with their old
+    /// data
     ///
-    /// If a majority of them came back, it would go on as if nothing had happened: two clusters
-    /// would give the same action to two callers.
+    /// If a majority of the old nodes restarted, two clusters would be running, and each could
+    /// grant the same action to a different caller.
     #[arg(long, required = true)]
     old_cluster_stopped: bool,
-    /// For so long the new cluster grants nothing, so that callers that still run an action for the
-    /// old one notice it and stop: at least your usual lease
+    /// How long the new cluster refuses to grant leases, so that holders from the old cluster have
+    /// time to stop. Use at least your usual lease duration
     #[arg(long, value_name = "DURATION", default_value = "60s", value_parser = hold)]
     hold: Millis,
-    /// The largest token that any sink remembers, if you know it. Without it, tokens go on far
-    /// above those in the old data
+    /// Highest fencing token that any downstream system has seen, if you know it. Without it,
+    /// tokens continue far above those in the old data
     #[arg(long, value_name = "N", default_value = "0", value_parser = token_floor)]
     pub(super) token_floor: u64,
 }
@@ -126,7 +127,7 @@ impl Args {
         let backup = backup::read(&file, input)?;
         if let Some(wanted) = self.cluster_id {
             let found = &backup.header().cluster_id;
-            ensure!(*found == wanted, "the backup is of cluster {found}, not of {wanted}");
+            ensure!(*found == wanted, "the backup is from cluster {found}, not {wanted}");
         }
         let old = backup.header().members.clone();
         let mut begin = beginning.of(id, Member { http, rpc });
@@ -200,10 +201,8 @@ pub(super) fn report(
     credential: Option<&CredentialText>,
 ) -> anyhow::Result<()> {
     if u64::from(begun.incarnation.generation) > begin.unix_ms / 1000 {
-        say(
-            "tenure: this machine's clock is behind, so tokens may go back: set it, and restore a \
-             backup into a new directory",
-        );
+        say("tenure: this machine's clock is behind, so tokens may go backwards: correct the \
+             clock, and restore a backup into a new directory");
     }
     let valid = begun.access.credentials(begun.clock_ms);
     let mut summary = json!({
@@ -266,8 +265,8 @@ fn next_steps(dir: &Path, begin: &Begin, old: &[MemberSaved], is_secured: bool) 
         }
     }
     if is_secured && old.iter().any(|it| usize::try_from(it.id).is_ok_and(|id| id > old.len())) {
-        steps += "\nA node that has replaced another has that one's folder and id. Name that folder \
-                  above, and write the id from above into its settings.";
+        steps += "\nA replacement node uses the directory and settings of the node that it \
+            replaced. Use that directory above, and put the id from above into its settings.";
     }
     steps
 }
@@ -291,9 +290,9 @@ mod tests {
             access: Vec::new(),
         };
         let steps = |ids: [u64; 3]| next_steps(Path::new("d"), &begin, &ids.map(saved), true);
-        for said in ["--id 4 --join r:1", "promote 4", "has replaced another"] {
+        for said in ["--id 4 --join r:1", "promote 4", "A replacement node"] {
             assert!(steps([1, 2, 4]).contains(said), "{said}");
         }
-        assert!(!steps([1, 2, 3]).contains("has replaced another"));
+        assert!(!steps([1, 2, 3]).contains("A replacement node"));
     }
 }

@@ -85,6 +85,6 @@ async fn scrub(route: Route, index: u64) -> anyhow::Result<bool> {
         if scrubbed.done || scrubbed.id != id {
             return Ok(scrubbed.id == id);
         }
-        progress.show(&format!("node {id} rewrites its files"));
+        progress.show(&format!("node {id} is rewriting its files"));
     }
 }

@@ -12,11 +12,11 @@ use super::nodes::{self, Nodes};
 use super::output::{self, Format, say};
 
 #[derive(Debug, clap::Args)]
-#[command(after_help = "Examples, beside `tenure dev --test`:
-  tenure test clock advance 30s                                # leases run out
-  tenure test fault lose-answer --op complete --scope mail     # of the next complete in mail
-  tenure test fault repeat-after 1m --op acquire               # a duplicate that was stuck
-  tenure test steal mail order-1                               # its holder finds it taken over
+#[command(after_help = "Examples, with `tenure dev --test` running:
+  tenure test clock advance 30s                                # leases expire
+  tenure test fault lose-answer --op complete --scope mail     # affects the next complete in mail
+  tenure test fault repeat-after 1m --op acquire               # a delayed duplicate
+  tenure test steal mail order-1                               # its holder loses the lease
   tenure test leader crash                                     # needs --nodes 3")]
 pub(crate) struct Args {
     #[command(subcommand)]
@@ -27,30 +27,30 @@ pub(crate) struct Args {
 
 #[derive(Debug, clap::Subcommand)]
 enum Action {
-    /// Move the cluster's time, or stop it
+    /// Advance, freeze or resume the cluster's clock
     Clock {
         #[command(subcommand)]
         action: ClockAction,
     },
-    /// Let requests meet a fault
+    /// Inject a fault into matching requests
     Fault(FaultArgs),
     /// List all faults, and how often each has fired
     Faults,
     /// Remove all faults
     Clear,
-    /// Let another holder, test-thief, take over a record. The next request for it finds it so
+    /// Take over a record as the holder test-thief, so that its current holder loses the lease
     Steal {
         /// The scope of the record
         scope: String,
-        /// Its key
+        /// The key of the record
         key: String,
     },
-    /// Do something to the leader. Needs three nodes
+    /// Inject a fault into the leader. Requires three nodes
     Leader {
-        /// What
+        /// The fault to inject
         #[arg(value_enum)]
         what: LeaderFault,
-        /// For how long
+        /// How long the fault lasts
         #[arg(long = "for", value_name = "DURATION", default_value = "1s")]
         time: Millis,
     },
@@ -58,26 +58,26 @@ enum Action {
 
 #[derive(Debug, clap::Subcommand)]
 enum ClockAction {
-    /// Move the time forward. Leases run out, and requests that waited for that are answered
+    /// Advance the clock, expiring leases and waking the requests that wait for them
     Advance {
-        /// By how much
+        /// How far to advance the clock
         by: Millis,
     },
-    /// Let time pass by itself
+    /// Let the clock run in real time
     Real,
-    /// Let time stand still until it is moved
+    /// Freeze the clock until it is advanced
     Manual,
 }
 
 #[derive(Debug, Clone, Copy, clap::ValueEnum)]
 enum LeaderFault {
-    /// Cut its power. It comes back without what was not synced
+    /// Simulate a power failure; the node restarts without its unsynced writes
     Crash,
-    /// Cut it off from the other nodes
+    /// Partition it from the other nodes
     Isolate,
-    /// Stop its process
+    /// Pause its process
     Pause,
-    /// Hand its leadership over
+    /// Transfer leadership to another node
     Transfer,
 }
 
@@ -98,38 +98,38 @@ struct FaultArgs {
     /// Only acquires by this holder, and requests for records that it holds
     #[arg(long, global = true)]
     holder: Option<String>,
-    /// How many such requests pass unharmed before
+    /// Number of matching requests to let through first
     #[arg(long, global = true, default_value_t = 0)]
     skip: u64,
-    /// How many requests meet the fault after that
+    /// Number of matching requests to inject the fault into
     #[arg(long, global = true, default_value_t = 1)]
     times: u64,
 }
 
 #[derive(Debug, clap::Subcommand)]
 enum Effect {
-    /// The connection breaks, and nothing happened
+    /// Drop the connection before the request is executed
     LoseRequest,
-    /// The request is carried out, and the connection breaks before the answer
+    /// Execute the request, then drop the connection before the response
     LoseAnswer,
-    /// Another holder, test-thief, has taken over the record before the request arrives
+    /// Let the holder test-thief take over the record before the request arrives
     Steal,
-    /// The caller gets this refusal
+    /// Respond with an error
     Answer {
-        /// The code of a problem, as in the HTTP API
+        /// Error code, as in the HTTP API
         code: String,
-        /// Do not carry out the request, though the answer says that its outcome is unknown
+        /// Do not execute the request, although the error reports an unknown outcome
         #[arg(long)]
         no_commit: bool,
     },
-    /// The request arrives late
+    /// Delay the request
     Delay {
-        /// By how much
+        /// Length of the delay
         by: Millis,
     },
-    /// The request is carried out again later
+    /// Execute the request again later
     RepeatAfter {
-        /// After this time
+        /// Delay before the request is repeated
         time: Millis,
     },
 }
@@ -195,7 +195,7 @@ impl Args {
         };
         match self.nodes.ask(changes, ask).await {
             Ok(answer) if answer.status == Code::NotFound.row().status => {
-                say("tenure: this cluster is not for tests: start one with `tenure dev --test`");
+                say("tenure: this is not a test cluster: start one with `tenure dev --test`");
                 Ok(output::exit(Code::NotFound.row().exit))
             }
             Ok(answer)

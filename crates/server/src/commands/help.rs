@@ -1,11 +1,11 @@
-//! The list of commands in `tenure --help`, in groups. clap has headings only for flags.
+//! Groups the commands in `tenure --help`, and the flags in `tenure server --help`.
 
 use std::fmt::Write as _;
 
 use clap::Command;
 
 const GROUPS: [(&str, &[&str]); 6] = [
-    ("Commands to try it", &["dev", "demo"]),
+    ("Commands for getting started", &["dev", "demo"]),
     ("Commands for scripts, cron and HTTP services", &["run", "output", "proxy"]),
     (
         "Commands for records",
@@ -22,7 +22,75 @@ const GROUPS: [(&str, &[&str]); 6] = [
     ("Commands for tests", &["test", "chaos", "bench", "replay"]),
 ];
 
-/// `tenure` with its commands in groups. Those of no group come last.
+/// The headings of a node's flags, with the flags under each.
+pub(super) const NODE_FLAGS: [(&str, &[&str]); 6] = [
+    ("Node", &["config", "id", "data_dir", "http", "rpc", "bind_http", "bind_rpc", "region"]),
+    ("Membership", &["bootstrap", "join", "voters", "cluster_id", "token_floor", "peer"]),
+    (
+        "Security",
+        &[
+            "tls_cert",
+            "tls_key",
+            "tls_ca",
+            "http_client_ca",
+            "first_admin",
+            "admin_socket",
+            "hosts",
+            "metrics_open",
+            "insecure",
+        ],
+    ),
+    (
+        "Resource limits",
+        &[
+            "memory",
+            "worker_threads",
+            "min_free_disk_mb",
+            "max_connections",
+            "connections_per_address",
+            "max_waiters",
+            "credential_rate",
+        ],
+    ),
+    (
+        "Timing",
+        &[
+            "profile",
+            "heartbeat_ms",
+            "election_min_ms",
+            "election_max_ms",
+            "request_timeout_ms",
+            "local_replay_ms",
+            "purge_interval_ms",
+            "idle_tick_ms",
+            "snapshot_entries",
+        ],
+    ),
+    (
+        "Logs and traces",
+        &["log_level", "log_format", "audit_log", "slow_ms", "otlp_endpoint", "trace_one_in"],
+    ),
+];
+
+/// The flags of a node that `-h` shows. `--help` shows all.
+const ESSENTIAL: [&str; 7] = ["config", "id", "data_dir", "http", "rpc", "bootstrap", "join"];
+
+fn with_headings(mut command: Command) -> Command {
+    if !["server", "doctor"].contains(&command.get_name()) {
+        return command;
+    }
+    for (heading, ids) in NODE_FLAGS {
+        for (order, id) in ids.iter().enumerate() {
+            let is_advanced = !ESSENTIAL.contains(id);
+            command = command.mut_arg(id, |flag| {
+                flag.help_heading(heading).display_order(order).hide_short_help(is_advanced)
+            });
+        }
+    }
+    command
+}
+
+/// `tenure` with its commands in groups, for which clap has no headings. Those of no group come last.
 pub(super) fn grouped(tenure: Command) -> Command {
     let style = *tenure.get_styles().get_header();
     let is_grouped = |name: &&str| GROUPS.iter().any(|(_, names)| names.contains(name));
@@ -46,7 +114,7 @@ pub(super) fn grouped(tenure: Command) -> Command {
         let _ = write!(template, "{style}{heading}:{style:#}\n{}\n\n", list.trim_end());
     }
     let _ = write!(template, "{style}Options:{style:#}\n{{options}}{{after-help}}");
-    tenure.help_template(template)
+    tenure.help_template(template).mut_subcommands(with_headings)
 }
 
 #[cfg(test)]
@@ -69,5 +137,19 @@ mod tests {
         let mut grouped = GROUPS.iter().flat_map(|(_, names)| *names);
         assert_eq!(grouped.clone().count() + 3, names.len(), "a command has no group");
         assert!(grouped.all(|name| names.iter().any(|known| known == name)));
+    }
+
+    #[test]
+    fn the_short_help_of_a_node_has_only_the_essential_flags() {
+        let mut tenure = Cli::definition();
+        let server = tenure.find_subcommand_mut("server").unwrap();
+        let ungrouped =
+            |flag: &&clap::Arg| flag.get_help_heading().is_none() && !flag.is_hide_set();
+        let flag = server.get_arguments().find(ungrouped).map(clap::Arg::get_id);
+        assert_eq!(flag, None, "add this flag to NODE_FLAGS");
+        let (short, long) =
+            (server.render_help().to_string(), server.render_long_help().to_string());
+        assert!(short.contains("--bootstrap <") && !short.contains("--heartbeat-ms"), "{short}");
+        assert!(long.contains("Timing:") && long.contains("--heartbeat-ms"), "{long}");
     }
 }

@@ -38,13 +38,14 @@ const DONE_WITHIN: Duration = Duration::from_secs(600);
 
 #[derive(Debug, Clone, Copy, clap::ValueEnum)]
 enum Workload {
-    /// Acquire and complete fresh keys; each is an operation
+    /// Acquire and complete new keys; each pair is one operation
     Cycle,
     /// 90 % acquires of completed keys, 10 % cycles
     Duplicates,
     /// Each client holds one record and extends its lease
     Heartbeat,
-    /// UUID keys and JSON results that expire as fast as they come, and duplicates of any age
+    /// UUID keys and JSON results that expire as fast as they are written, and duplicates of any
+    /// age
     Steady,
 }
 
@@ -60,13 +61,13 @@ impl Workload {
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, clap::ValueEnum)]
 enum Protocol {
-    /// The native protocol, with many requests on a connection
+    /// The native protocol, with many requests per connection
     Native,
-    /// HTTP with one JSON command in a request, and one connection for each client
+    /// HTTP with one JSON command per request, and one connection per client
     Http,
-    /// The same to all nodes, not only to the leader; followers answer duplicates by themselves
+    /// Like http, but to all nodes; followers serve duplicates locally
     Spread,
-    /// HTTP with JSON batches of 64 commands, and one connection for each client
+    /// HTTP with JSON batches of 64 commands, and one connection per client
     Batch,
 }
 
@@ -74,23 +75,23 @@ enum Protocol {
 enum Caller {
     /// Single commands
     Raw,
-    /// once() with an empty action; for heartbeats, guards that keep their leases
+    /// once() with an empty action; with the heartbeat workload, guards that renew their leases
     Once,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, clap::ValueEnum)]
 enum During {
-    /// The nodes take snapshots, one after the other, without a pause
+    /// The nodes take snapshots continuously, one node at a time
     Snapshot,
     /// The nodes purge the records of `--fill`, which all expire at once
     Purge,
-    /// One follower after the other is killed and started again
+    /// Each follower in turn is killed and restarted
     Restart,
-    /// Empty nodes join, one after the other; each gets all data, and is then removed
+    /// Empty nodes join one at a time; each receives all data and is then removed
     Join,
     /// A follower writes one backup
     Backup,
-    /// The records of `--fill` and of the quiet measurement are erased
+    /// The records of `--fill` and of the baseline measurement are erased
     Erase,
 }
 
@@ -123,31 +124,31 @@ impl During {
   tenure bench --client once --workload heartbeat --concurrency 10000 --seconds 30
   tenure bench --via batch --http http://127.0.0.1:7601")]
 pub(crate) struct Args {
-    /// What the clients do
+    /// Workload to run
     #[arg(long, value_enum, default_value = "cycle")]
     workload: Workload,
     /// Number of clients
     #[arg(long, default_value_t = 256, value_parser = clap::value_parser!(u32).range(1..=i64::from(CLIENTS_MAX)))]
     concurrency: u32,
-    /// Begin this many operations a second, however long the answers take, and count each latency from
-    /// when its operation was due; needs enough clients
+    /// Start this many operations per second (open loop), and measure latency from each scheduled
+    /// start; requires enough clients
     #[arg(long, value_name = "N")]
     rate: Option<NonZeroU32>,
-    /// Length of the measurement in seconds; 0 only fills; a purge, a backup or an erase is
-    /// measured until it is done
+    /// Duration of the measurement in seconds; 0 only runs --fill. A purge, backup or erase is
+    /// measured until it finishes
     #[arg(long, default_value_t = 10)]
     seconds: u64,
     /// Size of each result in bytes [default: 256]
     #[arg(long)]
     payload: Option<usize>,
-    /// Keep results this long instead of a day, and measure once they expire as fast as they come
-    /// [default with steady: 30s]
+    /// Keep results this long instead of a day, and start measuring once they expire as fast as
+    /// they are written [default with steady: 30s]
     #[arg(long, value_name = "DURATION", conflicts_with = "during")]
     ttl: Option<Millis>,
-    /// Protocol of the clients; all but native need --http or --dev
+    /// Protocol that the clients use; all except native require --http or --dev
     #[arg(long, value_enum, default_value = "native")]
     via: Protocol,
-    /// Which calls of the client library are used
+    /// Client library API to use
     #[arg(long, value_enum, default_value = "raw")]
     client: Caller,
     /// Store this many COMPLETE records first
@@ -169,14 +170,14 @@ pub(crate) struct Args {
     /// Start three nodes on this machine for the run
     #[arg(long)]
     dev: bool,
-    /// Data directory of the nodes, to count what its disk writes; with --dev, the nodes use it
-    /// [default with --dev: a temporary directory]
+    /// Data directory of the nodes, to measure disk writes; with --dev, the nodes use it [default
+    /// with --dev: a temporary directory]
     #[arg(long, value_name = "DIR")]
     data_dir: Option<PathBuf>,
-    /// Process ids of the nodes, if they run here, to measure their CPU time
+    /// Process IDs of local nodes, to measure their CPU time
     #[arg(long, value_name = "PID,..", value_parser = input::list(str::parse::<u32>), conflicts_with = "dev")]
     server_pids: Vec<List<u32>>,
-    /// HTTP addresses of the nodes, to count the syncs of their logs
+    /// HTTP addresses of the nodes, to count their log syncs
     #[arg(long, value_name = "URL,..", value_parser = input::list(http::address), conflicts_with = "dev")]
     http: Vec<List<String>>,
     #[command(flatten)]
@@ -241,7 +242,7 @@ async fn measured(args: &Args) -> anyhow::Result<Results> {
         bench.window(quiet, length, std::future::pending()).await?;
         if let Some(during) = args.during {
             if let Some(due) = due {
-                ensure!(Instant::now() < due, "the backlog came due too early: fill with less");
+                ensure!(Instant::now() < due, "the backlog expired too early: lower --fill");
                 sleep_until(due).await;
             }
             let length = if during.has_end() { DONE_WITHIN } else { length };
@@ -285,23 +286,26 @@ async fn start(args: &Args, settings: Settings) -> anyhow::Result<Bench> {
 
 /// Rejects flags that do not fit together.
 fn check(args: &Args) -> anyhow::Result<()> {
-    ensure!(args.seconds > 0 || args.fill > 0, "0 seconds without --fill is nothing to do");
+    ensure!(args.seconds > 0 || args.fill > 0, "--seconds 0 needs --fill");
     let is_enough = |rate: NonZeroU32| args.concurrency <= rate.get().saturating_mul(5);
     ensure!(
         args.rate.is_none_or(is_enough),
-        "at this --rate each client would rest for over 5 s between its calls: lower --concurrency"
+        "at this --rate each client would be idle for over 5 s between calls: lower --concurrency"
     );
     let http = args.dev || !args.http.is_empty();
     ensure!(http || args.via == Protocol::Native, "this --via needs --http or --dev");
-    ensure!(args.client == Caller::Raw || args.via == Protocol::Native, "--client once is native");
+    ensure!(
+        args.client == Caller::Raw || args.via == Protocol::Native,
+        "--client once needs --via native"
+    );
     let is_native = args.via == Protocol::Native;
     if let Some(steady) = args.steady() {
         ensure!(
             is_native && args.client == Caller::Raw,
             "steady needs --via native and --client raw"
         );
-        ensure!(args.payload.is_none(), "steady has its own results: leave out --payload");
-        ensure!(args.during != Some(During::Purge), "steady always purges: leave out --during");
+        ensure!(args.payload.is_none(), "steady generates its own results: omit --payload");
+        ensure!(args.during != Some(During::Purge), "steady always purges: omit --during");
         ensure!(
             steady.duplicates < 100 || steady.filled > 0,
             "--duplicates 100 needs --fill or --filled"
@@ -428,11 +432,13 @@ async fn disturbance(during: During, target: &mut Target, done: &AtomicU64) -> a
         }
         During::Erase => disturb::erase(&Client::new(target.config.clone())?, done).await,
         During::Restart => {
-            let (cluster, leader) = target.own.as_mut().context("the cluster is not our own")?;
+            let (cluster, leader) =
+                target.own.as_mut().context("the cluster was not started by --dev")?;
             restarts(cluster, *leader, done).await
         }
         During::Join => {
-            let (cluster, leader) = target.own.as_mut().context("the cluster is not our own")?;
+            let (cluster, leader) =
+                target.own.as_mut().context("the cluster was not started by --dev")?;
             joins(cluster, *leader, done).await
         }
     }

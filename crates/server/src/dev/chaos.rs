@@ -57,22 +57,23 @@ const FOR_EVER: Duration = Duration::from_secs(7 * 24 * 60 * 60);
 
 #[derive(Debug, clap::Args)]
 pub(crate) struct Args {
-    /// Seed of the schedule of faults [default: random, and printed]
+    /// Seed for the fault schedule [default: random, and printed]
     #[arg(long)]
     seed: Option<u64>,
-    /// Length of the phase with faults
+    /// How long to inject faults, in seconds
     #[arg(long, default_value_t = 60, value_parser = clap::value_parser!(u64).range(1..=86_400))]
     seconds: u64,
-    /// Kinds of faults; one that is named twice comes twice as often
+    /// Fault types; list a type twice to double its frequency
     #[arg(long, value_enum, value_delimiter = ',', default_values_t = Fault::ALL)]
     faults: Vec<Fault>,
-    /// The file that the sink of CMD writes; it must be empty or missing [default: a temporary one]
+    /// File to which CMD appends its side effects; it must be empty or not exist [default: a
+    /// temporary file]
     #[arg(long, value_name = "FILE")]
     effects: Option<PathBuf>,
     /// Also fail if an effect is repeated after a takeover or a release
     #[arg(long)]
     exactly_once: bool,
-    /// Where the timelines of findings are written
+    /// Directory for the timelines of findings
     #[arg(long, value_name = "DIR", default_value = "chaos")]
     report: PathBuf,
     /// The service and its arguments
@@ -165,7 +166,7 @@ async fn play(args: &Args, effects: &Path) -> anyhow::Result<Ended> {
     let finishing = async {
         let has_finished = timeout(FINISH, faults.child.ended()).await.is_ok();
         if !has_finished {
-            say(format_args!("CMD has not finished within {FINISH:?}: it is stopped"));
+            say(format_args!("CMD did not finish within {FINISH:?}: stopping it"));
         }
         // Also after its end: it may have left processes in the background.
         faults.child.stop(GRACE).await;

@@ -233,7 +233,7 @@ impl LocalCluster {
 
     /// Kills a node with SIGKILL, as a crash would.
     pub(crate) fn kill(&mut self, id: u64) -> anyhow::Result<()> {
-        let mut child = self.children.remove(&id).context("the node does not run")?;
+        let mut child = self.children.remove(&id).context("the node is not running")?;
         child.kill().and_then(|()| child.wait()).context("cannot kill the node")?;
         Ok(())
     }
@@ -257,7 +257,7 @@ impl LocalCluster {
     pub(crate) async fn caught_up(&self, id: u64, with: u64) -> anyhow::Result<()> {
         let deadline = Instant::now() + READY_WITHIN;
         let goal =
-            self.status(self.node(with)?).await.context("the leader does not answer")?.last_index;
+            self.status(self.node(with)?).await.context("the leader does not respond")?.last_index;
         while self.status(self.node(id)?).await.is_none_or(|status| status.applied_index < goal) {
             ensure!(Instant::now() < deadline, "node {id} is not up to date in {READY_WITHIN:?}");
             sleep(LOOK_EVERY).await;
@@ -277,7 +277,7 @@ impl LocalCluster {
             let body = String::from_utf8_lossy(&answer.body);
             ensure!(answer.status == 200, "node {} was not removed: {body}", node.id);
             self.kill(node.id)?;
-            fs::remove_dir_all(&node.data_dir).context("cannot remove what a node stored")?;
+            fs::remove_dir_all(&node.data_dir).context("cannot remove a node's data")?;
         }
         Ok(())
     }
@@ -297,7 +297,7 @@ impl LocalCluster {
                 self.nodes.iter().filter(|node| self.children.contains_key(&node.id)).collect();
             ensure!(
                 running.len() * 2 > self.nodes.len(),
-                "only {} of {} nodes run: that is not a majority",
+                "only {} of {} nodes are running: that is not a majority",
                 running.len(),
                 self.nodes.len()
             );
@@ -408,7 +408,7 @@ fn describe(options: &LocalOptions, directory: &Path) -> anyhow::Result<Descript
         && (kept.secure || !options.secure);
     ensure!(
         fits,
-        "{} holds {} nodes {} certificates on base port {}: leave those flags out, or take another \
+        "{} holds {} nodes {} certificates on base port {}: omit those flags, or use another \
          directory",
         directory.display(),
         kept.nodes,
@@ -435,7 +435,7 @@ fn new_description(options: &LocalOptions, directory: &Path) -> anyhow::Result<D
         fs::read_dir(directory).with_context(|| format!("cannot list {}", directory.display()))?;
     ensure!(
         entries.next().is_none(),
-        "{} is not empty, and holds no {DESCRIPTION}: take another directory",
+        "{} is not empty, and holds no {DESCRIPTION}: use another directory",
         directory.display()
     );
     let nodes = options.nodes.unwrap_or(3);

@@ -68,7 +68,7 @@ pub(crate) struct Args {
     /// Keep data and effects here [default: a temporary directory]
     #[arg(long, value_name = "DIR")]
     data_dir: Option<PathBuf>,
-    /// HTTP ports are base + id, RPC ports base + 100 + id
+    /// HTTP ports are base + ID, RPC ports base + 100 + ID
     #[arg(long, value_name = "PORT", default_value_t = BASE_PORT)]
     base_port: u16,
 }
@@ -115,7 +115,7 @@ pub(crate) async fn run(args: Args, format: Format) -> anyhow::Result<ExitCode> 
         bind_above: 0,
     };
     let effects = home.join("effects");
-    ensure!(!effects.exists(), "{} is there already: take another directory", effects.display());
+    ensure!(!effects.exists(), "{} already exists: use another directory", effects.display());
 
     say("starting three nodes on this machine");
     let mut cluster = LocalCluster::start(&options)?;
@@ -175,7 +175,7 @@ async fn tour(clients: &[Client], sink: &Sink) -> anyhow::Result<()> {
     let name = Name::new(SCOPE, "tour-1")?;
     let token = match one.acquire(held_by("worker-a", &name, LEASE_MS)?, Duration::ZERO).await? {
         (AcquireOutcome::Acquired { token, .. }, _) => token,
-        (other, _) => bail!("unexpected answer to the first acquire: {other:?}"),
+        (other, _) => bail!("unexpected response to the first acquire: {other:?}"),
     };
     say(format_args!("worker-a, at node 1, acquires {SCOPE}/tour-1: token {token}"));
     match two.acquire(held_by("worker-b", &name, LEASE_MS)?, Duration::ZERO).await? {
@@ -183,7 +183,7 @@ async fn tour(clients: &[Client], sink: &Sink) -> anyhow::Result<()> {
             "worker-b, at node 2, gets a duplicate: in progress, held by {}, {retry_after_ms} ms left",
             holder.as_str()
         )),
-        (other, _) => bail!("unexpected answer to a duplicate: {other:?}"),
+        (other, _) => bail!("unexpected response to a duplicate: {other:?}"),
     }
     sink.append("tour-1", token, "worker-a").context("cannot write the effect")?;
     finish(one, &name, token, "charged 12.00").await?;
@@ -196,20 +196,20 @@ async fn tour(clients: &[Client], sink: &Sink) -> anyhow::Result<()> {
                 String::from_utf8_lossy(body)
             ));
         }
-        (other, _) => bail!("unexpected answer to an acquire of a completed record: {other:?}"),
+        (other, _) => bail!("unexpected response to an acquire of a completed record: {other:?}"),
     }
 
     let name = Name::new(SCOPE, "tour-2")?;
     let late = match one.acquire(held_by("worker-a", &name, 500)?, Duration::ZERO).await? {
         (AcquireOutcome::Acquired { token, .. }, _) => token,
-        (other, _) => bail!("unexpected answer to the first acquire: {other:?}"),
+        (other, _) => bail!("unexpected response to the first acquire: {other:?}"),
     };
     say(format_args!("worker-a acquires {SCOPE}/tour-2 for 500 ms, token {late}, and pauses"));
     let token = match two.acquire(held_by("worker-b", &name, LEASE_MS)?, WAIT).await? {
         (AcquireOutcome::Acquired { token, took_over: Some(_), .. }, _) => token,
-        (other, _) => bail!("unexpected answer to a steal: {other:?}"),
+        (other, _) => bail!("unexpected response to a takeover: {other:?}"),
     };
-    say(format_args!("worker-b waited, and stole it when the lease ran out: token {token}"));
+    say(format_args!("worker-b waited, and took over when the lease expired: token {token}"));
     sink.append("tour-2", token, "worker-b").context("cannot write the effect")?;
     match sink.append("tour-2", late, "worker-a").context("cannot write the effect")? {
         Written::Fenced { highest } => say(format_args!(
@@ -227,7 +227,7 @@ async fn tour(clients: &[Client], sink: &Sink) -> anyhow::Result<()> {
             };
             say(format_args!("worker-a tries to complete it: lease lost, {why}"));
         }
-        (other, _) => bail!("unexpected answer to a late complete: {other:?}"),
+        (other, _) => bail!("unexpected response to a late complete: {other:?}"),
     }
     finish(two, &name, token, "charged 7.50").await?;
     say("worker-b completes it\n");
@@ -253,7 +253,7 @@ async fn finish(client: &Client, name: &Name, token: Token, result: &str) -> any
             Ok((CompleteOutcome::Completed(_) | CompleteOutcome::AlreadyComplete(_), _)) => {
                 return Ok(());
             }
-            Ok((other, _)) => bail!("unexpected answer to a complete: {other:?}"),
+            Ok((other, _)) => bail!("unexpected response to a complete: {other:?}"),
             Err(error) => again(error)?,
         }
     }
@@ -327,7 +327,7 @@ async fn job(
     let took = began.elapsed();
     say(format_args!("\n{}", plot::throughput(&done, LOOK_EVERY, args.deliveries as u64 / 2)));
 
-    say(format_args!("all deliveries are done; node {leader_killed} is started again"));
+    say(format_args!("all deliveries are done; restarting node {leader_killed}"));
     cluster.spawn(leader_killed)?;
     let leader = cluster
         .ready(|node, status| say(format_args!("node {} {}", node.id, ending(status))))
@@ -367,7 +367,7 @@ async fn disturb(
     while job.done.load(Ordering::Relaxed) < middle {
         sleep(Duration::from_millis(1)).await;
     }
-    let leader = leader(cluster).await.context("no node leads in the middle of the job")?;
+    let leader = leader(cluster).await.context("there is no leader in the middle of the job")?;
     cluster.kill(leader)?;
     let killed = Instant::now();
     bar.suspend(|| {
@@ -464,7 +464,7 @@ impl Job {
                     return Ok(());
                 }
                 Ok((AcquireOutcome::InProgress { .. }, _)) => {}
-                Ok((other, _)) => bail!("unexpected answer to a delivery: {other:?}"),
+                Ok((other, _)) => bail!("unexpected response to a delivery: {other:?}"),
                 Err(error) => again(error)?,
             }
         };
@@ -508,7 +508,7 @@ impl Job {
         loop {
             match client.complete(complete.clone()).await {
                 Ok((CompleteOutcome::LeaseLost(_), _)) => return Ok(()),
-                Ok((other, _)) => bail!("unexpected answer to a late complete: {other:?}"),
+                Ok((other, _)) => bail!("unexpected response to a late complete: {other:?}"),
                 // An earlier send may have reached the cluster, but the record is complete with
                 // another token.
                 Err(CallError::Unknown { seen: Some(_), .. }) => return Ok(()),

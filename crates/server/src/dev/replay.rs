@@ -69,7 +69,7 @@ fn answer_lines(mut input: impl BufRead, mut output: impl Write) -> anyhow::Resu
         output
             .write_all(&answer)
             .and_then(|()| output.flush())
-            .context("cannot write an answer")?;
+            .context("cannot write the output")?;
     }
     Ok(replay.malformed == 0)
 }

@@ -18,13 +18,13 @@ const NODES_MAX: u64 = 9;
 
 #[derive(Debug, clap::Args)]
 pub(crate) struct Flags {
-    /// Run the nodes in this process and in memory, with /v1/test for time and faults
+    /// Run the nodes in memory in this process, with /v1/test to control time and inject faults
     #[arg(long)]
     pub(crate) test: bool,
     /// With --test: listen on this address [default: 127.0.0.1]
     #[arg(long, value_name = "IP")]
     bind: Option<IpAddr>,
-    /// With --test: allow an address beyond loopback; any client there can do everything
+    /// With --test: allow a non-loopback address; anyone who can connect has full access
     #[arg(long)]
     insecure: bool,
     /// With --test: stop when standard input is closed
@@ -41,7 +41,7 @@ impl Flags {
             return given.then(|| "--bind and --insecure are only for --test".to_owned());
         }
         if has_data_dir {
-            return Some("--test keeps all data in memory: leave out --data-dir".to_owned());
+            return Some("--test keeps all data in memory: omit --data-dir".to_owned());
         }
         if let Some(address) = address.filter(|_| !self.insecure) {
             return Some(format!("{address} is not loopback: --test needs --insecure for that"));
@@ -69,7 +69,7 @@ impl Flags {
         announce(format, cluster.leader().await, cluster.nodes())?;
         tokio::select! {
             _ = ends.recv() => Ok(ExitCode::SUCCESS),
-            () = cluster.ended() => bail!("the cluster has ended by itself"),
+            () = cluster.ended() => bail!("the cluster stopped unexpectedly"),
         }
     }
 }

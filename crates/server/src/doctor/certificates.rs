@@ -8,19 +8,19 @@ const CHECK: &str = "certificate";
 
 pub(super) fn examine(config: &Config) -> Vec<Finding> {
     let (Some(files), Some(cluster_id)) = (&config.tls, &config.cluster_id) else {
-        let advice = "do not send secrets or results that matter over a network like this: `tenure \
-                      init` makes a secured cluster";
+        let advice = "do not send secrets or sensitive results over this network: use `tenure \
+            init` to create a secured cluster";
         return if config.insecure {
-            vec![Finding::warning(CHECK, "none: everybody who reaches a port may do all", advice)]
+            vec![Finding::warning(CHECK, "none: anyone who can connect has full access", advice)]
         } else {
-            vec![Finding::ok(CHECK, "none: the node serves this machine alone")]
+            vec![Finding::ok(CHECK, "none: the node serves only this machine")]
         };
     };
     let tls = match files.load(cluster_id, &config.node) {
         Ok(tls) => tls,
         Err(error) => {
-            let advice = "replace the file that is at fault: see `tenure cert --help`. If one cannot be read, run \
-                 this as the user of the node or as root";
+            let advice = "replace the faulty file: see `tenure cert --help`. If a file cannot be \
+                read, run this as the node's user or as root";
             return vec![Finding::problem(CHECK, format!("{error:#}"), advice)];
         }
     };

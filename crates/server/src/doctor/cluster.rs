@@ -151,7 +151,7 @@ impl Cluster {
                     None => Finding::ok(PEER, format!("node {found} answers at {rpc}")),
                     Some(id) => Finding::problem(
                         PEER,
-                        format!("node {found} answers at {rpc}, where node {id} should be"),
+                        format!("node {found} responds at {rpc}, where node {id} should be"),
                         format!("give each node its own address, and start node {id} at this one"),
                     ),
                 };
@@ -178,16 +178,17 @@ impl Cluster {
                 LEADER,
                 format!("the others have a leader, but this node is not ready: {why}"),
                 format!(
-                    "follow the other findings. If there are none, let the other nodes reach {}",
+                    "fix the other findings. If there are none, check that the other nodes can \
+                     reach {}",
                     config.node.rpc
                 ),
             ),
             (_, false) => Finding::problem(
                 LEADER,
-                "there is no leader: no majority of the voters reach each other",
-                "start the voters that are down, and let them reach each other. Delete no data \
-                 directory. Only if the disks of a majority are lost for good, see `tenure recover \
-                 --help`",
+                "there is no leader: no majority of the voters can reach each other",
+                "start the voters that are down, and check that they can reach each other. Do \
+                 not delete any data directory. Only if a majority of the disks are permanently \
+                 lost, see `tenure recover --help`",
             ),
         })
     }
@@ -216,9 +217,9 @@ impl Cluster {
 
 /// A cluster without certificates is for trying things, and needs no backup.
 fn judge_backup(age_s: f64, is_secured: bool, save: &str) -> Option<Finding> {
-    let advice = format!("save one each hour, with an admin's credential: `{save}`");
+    let advice = format!("save one every hour, with an admin credential: `{save}`");
     if age_s.is_infinite() {
-        let found = "no node that answers has written one";
+        let found = "no reachable node has written one";
         return is_secured.then(|| Finding::warning(BACKUP, found, advice));
     }
     let found = format!("the last one is {:.0} minutes old", age_s / 60.0);
@@ -236,18 +237,22 @@ pub(super) fn explain(error: &DialError, rpc: &str) -> (String, String) {
          and the time of day of both machines"
             .to_owned()
     } else if matches!(error, DialError::Connect { .. }) {
-        format!("start it, and let connections to its port {port} through firewalls")
+        format!("start it, and allow connections to its port {port} in any firewall")
     } else if matches!(error, DialError::Timeout { .. }) {
-        format!("see whether its machine runs, its process hangs, or a firewall drops port {port}")
+        format!(
+            "check whether its machine is down, its process hangs, or a firewall drops port \
+            {port}"
+        )
     } else if matches!(error, DialError::Refused { reason, .. } if reason.starts_with(OTHER_CLUSTER))
     {
-        "that node is of another cluster: correct its address, or the cluster's id, in these settings"
+        "that node belongs to another cluster: correct its address, or the cluster id, in these \
+         settings"
             .to_owned()
     } else if matches!(error, DialError::OnlyTls { .. }) {
         "that node is secured, so this one needs a certificate: see `tenure cert node --help`"
             .to_owned()
     } else {
-        "the log of that node may say more".to_owned()
+        "check that node's log".to_owned()
     };
     (causes(error).map(ToString::to_string).collect::<Vec<_>>().join(": "), advice)
 }

@@ -37,7 +37,7 @@ pub(super) fn examine(
         return empty(config, cluster);
     }
     let advice = if kind == ErrorKind::PermissionDenied {
-        "run this as the user of the node, and let that own the directory".to_owned()
+        "run this as the node's user, who must own the directory".to_owned()
     } else {
         let replace = replace(config, id, cluster);
         match kind {
@@ -51,12 +51,12 @@ pub(super) fn examine(
 /// How a member without its data comes back.
 fn replace(config: &Config, id: u64, cluster: &Cluster) -> String {
     if !cluster.has_leader {
-        return "start the other voters, because a replacement needs their majority. If their disks \
-                are lost, too, see `tenure recover --help` and `tenure restore --help`"
+        return "start the other voters, because a replacement needs a majority. If their disks \
+            are also lost, see `tenure recover --help` and `tenure restore --help`"
             .to_owned();
     }
     let replace = cluster.command(config, &format!("cluster replace {id}"));
-    format!("as an operator, run `{replace}`, and start the node with the settings that it has")
+    format!("as an operator, run `{replace}`, and start the node with its current settings")
 }
 
 /// How a node that is no member becomes one.
@@ -87,12 +87,12 @@ fn empty(config: &Config, cluster: &Cluster) -> Finding {
     match (members.map(|members| members.iter().rfind(is_here)), cluster.generation) {
         _ if config.joining == JoinSetting::None => Finding::problem(
             CHECK,
-            format!("{dir} is empty, and the settings name no cluster"),
-            "if the node has had data, name or mount that. Otherwise give --join for a running \
-             cluster, or --bootstrap for one that never ran",
+            format!("{dir} is empty, and the settings specify no cluster"),
+            "if the node had data, mount it or correct --data-dir. Otherwise pass --join for a \
+             running cluster, or --bootstrap for a new one",
         ),
         (_, None) if is_first => {
-            new("no other node has data or answers, so a new cluster will begin")
+            new("no other node has data or responds, so a new cluster will be created")
         }
         (_, None) => new("the node will ask to join"),
         (Some(Some(it)), _) if it.role != MemberRole::Learner || it.matched_index > Some(0) => {
@@ -101,15 +101,18 @@ fn empty(config: &Config, cluster: &Cluster) -> Finding {
         (Some(Some(it)), _) => new(&format!("the cluster waits for it as node {}", it.id)),
         (Some(None), _) if is_first => Finding::problem(
             CHECK,
-            format!("{dir} is empty, and the cluster goes on without this node"),
+            format!("{dir} is empty, and the cluster is running without this node"),
             join(config, cluster),
         ),
-        (Some(None), _) => new("the node will be a new one"),
+        (Some(None), _) => new("the node will join as a new member"),
         // A cluster begins only with all its first nodes.
         (None, Some(1)) if is_first => lost(config.node.id),
         (None, Some(_)) => Finding::warning(
             CHECK,
-            format!("{dir} is empty, and the cluster runs: this node is new, or has lost its disk"),
+            format!(
+                "{dir} is empty, and the cluster is running: this node is new, or has lost \
+                its disk"
+            ),
             "to find out which, set TENURE_CREDENTIAL_FILE and run this again",
         ),
     }
@@ -118,7 +121,7 @@ fn empty(config: &Config, cluster: &Cluster) -> Finding {
 fn judge(config: &Config, survey: &Survey, cluster: &Cluster) -> Finding {
     let (dir, wanted) = (config.data_dir.display(), config.node.id);
     let (id, cluster_id) = (survey.identity.node_id, &survey.identity.cluster_id);
-    let advice = "name the node's own --data-dir";
+    let advice = "pass this node's own --data-dir";
     if id != wanted && wanted != NEXT_ID && survey.lost_id != Some(wanted) {
         let found = format!("{dir} belongs to node {id}, not to node {wanted}");
         return Finding::problem(CHECK, found, advice);

@@ -12,10 +12,10 @@ use super::Finding;
 
 const DISK: &str = "disk";
 const SPACE: &str = "disk space";
-const MAKE_ROOM: &str = "make the disk larger, or free space outside the data directory: delete no \
-                         file in it";
-const MOVE: &str = "name a --data-dir on a local disk; if the node has data, stop it and move that \
-                    there";
+const MAKE_ROOM: &str = "enlarge the disk, or free space outside the data directory. Do not \
+    delete any file in it";
+const MOVE: &str = "use a --data-dir on a local disk; if the node has data, stop it and move the \
+    data there";
 
 /// Number of flushes that are measured.
 const FLUSHES: usize = 200;
@@ -47,16 +47,16 @@ pub(super) fn examine(dir: &Path, min_free: u64) -> Vec<Finding> {
             if matches!(error.kind(), ErrorKind::StorageFull | ErrorKind::QuotaExceeded) {
                 MAKE_ROOM
             } else if error.kind() == ErrorKind::PermissionDenied {
-                "run this as the user of the node, and let it own its data directory"
+                "run this as the node's user, who must own the data directory"
             } else {
-                "see how it is mounted, and what the kernel's log says of the disk"
+                "check the mount options, and the kernel log for disk errors"
             },
         ),
     });
     findings.push(match Disk::real().free_bytes(&dir) {
         Ok(free) => space(&dir, free, min_free),
         Err(error) => {
-            Finding::problem(SPACE, format!("unknown: {error}"), "see whether the disk is mounted")
+            Finding::problem(SPACE, format!("unknown: {error}"), "check that the disk is mounted")
         }
     });
     findings
@@ -85,19 +85,17 @@ fn file_system<'a>(mounts: &'a str, dir: &Path) -> Option<&'a str> {
 fn lasting(dir: &Path, kind: &str) -> Option<Finding> {
     let found = |why| format!("{} is on {kind}: {why}", dir.display());
     match kind {
-        "tmpfs" | "ramfs" => Some(Finding::problem(
-            DISK,
-            found("what is written there is gone after a restart"),
-            MOVE,
-        )),
+        "tmpfs" | "ramfs" => {
+            Some(Finding::problem(DISK, found("its data is lost on a reboot"), MOVE))
+        }
         "overlay" => Some(Finding::warning(
             DISK,
-            found("what is written there is gone with the container"),
-            "mount a volume for --data-dir; if the node has data, stop it and move that there",
+            found("its data is lost with the container"),
+            "mount a volume for --data-dir; if the node has data, stop it and move the data there",
         )),
         "nfs" | "nfs4" | "cifs" | "smb3" | "9p" => Some(Finding::warning(
             DISK,
-            found("a node waits whenever the network does, and locks may not hold"),
+            found("network delays stall the node, and file locks may not work"),
             MOVE,
         )),
         _ => None,
@@ -132,8 +130,8 @@ fn latency(dir: &Path, flushes: Vec<Duration>) -> Finding {
         most.as_secs_f64() * 1e3,
         dir.display()
     );
-    let advice = "each acquire waits for a flush: give the node a local SSD, or a volume with more \
-                  operations per second, that it does not share";
+    let advice = "each acquire waits for a flush: give the node a dedicated local SSD, or a \
+        volume with more IOPS";
     if most >= TOO_SLOW {
         Finding::problem(DISK, found, advice)
     } else if most >= SLOW {
@@ -147,7 +145,8 @@ fn space(dir: &Path, free: u64, min_free: u64) -> Finding {
     let gib = |bytes: u64| format!("{}.{} GiB", bytes / GIB, bytes % GIB * 10 / GIB);
     let found = format!("{} free ({})", gib(free), dir.display());
     if free < min_free {
-        let found = format!("{found}: acquires and completes are refused while this node leads");
+        let found =
+            format!("{found}: acquires and completes are refused while this node is the leader");
         Finding::problem(SPACE, found, MAKE_ROOM)
     } else if free < min_free.saturating_add(ROOM_BYTES) {
         let advice = format!(

@@ -29,9 +29,9 @@ fn judge_clock(source: &str) -> Finding {
     Finding::warning(
         CLOCK,
         format!("clock source {source}, which is slow to read"),
-        "if the file available_clocksource beside current_clocksource (in /sys/devices/system/\
-         clocksource/clocksource0) has tsc or kvm-clock, write that into the latter, and \
-         clocksource=… into the kernel's command line",
+        "in /sys/devices/system/clocksource/clocksource0, if available_clocksource lists tsc or \
+         kvm-clock, write that name to current_clocksource, and add clocksource=… to the kernel \
+         command line",
     )
 }
 
@@ -43,14 +43,14 @@ pub(super) fn open_files(config: Option<&Config>) -> Finding {
 
 fn judge_files(limit: usize, wanted: usize) -> Finding {
     let possible = connections(wanted, limit);
-    let found = format!("at most {limit}: enough for {possible} connections on each port");
+    let found = format!("at most {limit}: enough for {possible} connections per port");
     if possible >= wanted {
         return Finding::ok(FILES, found);
     }
     let needed = descriptors_for(wanted);
     let advice = format!(
-        "for {wanted} connections (--max-connections), set LimitNOFILE={needed} in the unit of the \
-         service, or `ulimit -Hn {needed}` before the node is started"
+        "for {wanted} connections (--max-connections), set LimitNOFILE={needed} in the systemd \
+         unit, or run `ulimit -Hn {needed}` before starting the node"
     );
     Finding::warning(FILES, found, advice)
 }

@@ -55,10 +55,14 @@ async fn own_port(flag: &str, address: &str, runs: bool) -> Finding {
     let advice = if is_taken {
         let port = address.rsplit_once(':').map_or(address, |(_, port)| port);
         format!(
-            "`ss -ltnp sport = :{port}` shows which process does. If it is not a node, stop it. Or give {flag}"
+            "`ss -ltnp sport = :{port}` shows which process uses it. If it is not a node, stop \
+             it. Or change {flag}"
         )
     } else if error.kind() == ErrorKind::AddrNotAvailable {
-        format!("no network interface of this machine has it: give {flag} one that has")
+        format!(
+            "no network interface of this machine has this address: set {flag} to a local \
+            address"
+        )
     } else {
         format!("give another {flag}")
     };

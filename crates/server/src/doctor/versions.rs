@@ -32,7 +32,7 @@ pub(super) fn examine(config: &Config, nodes: &Cluster, stored: Option<&Survey>)
     let builds = builds.map(|it| (&*it.build, it.max)).chain([(build, config.versions.max)]);
     let builds: BTreeSet<(&str, u16)> = builds.collect();
     let finalize = nodes.command(config, "cluster finalize");
-    let advice = format!("`{finalize}` ends the upgrade; no node can go back after that");
+    let advice = format!("run `{finalize}` to finish the upgrade; you cannot roll back after that");
     if builds.len() > 1 {
         let name = |(build, max)| format!("{build} for cluster version {max}");
         let builds = Vec::from_iter(builds.into_iter().map(name)).join(", and ");

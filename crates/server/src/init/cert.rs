@@ -22,33 +22,33 @@ pub(crate) struct Args {
 
 #[derive(Debug, clap::Subcommand)]
 enum Action {
-    /// Make the folder of one more node, or renew a node's certificate
+    /// Create the certificate and configuration of an additional node, or renew a node's
+    /// certificate
     #[command(after_help = "Examples:
   tenure cert node --ca-key cluster/ca.key --node 4=10.0.0.4:7601,10.0.0.4:7701 \\
     --join 10.0.0.1:7701 --out cluster/node-4        # then as with `tenure init`
   tenure cert node --ca-key cluster/ca.key --renew node.crt      # the node's key stays")]
     Node(Node),
-    /// Make a new CA for a cluster, to replace the one that it has
+    /// Create a new CA to replace a cluster's current CA
     #[command(after_help = "Example:
   tenure cert ca --replaces cluster/ca.crt --out cluster/ca-2")]
     Ca(Ca),
     /// Show the details of the certificates in a file
     Show {
-        /// The file, in PEM
+        /// Certificate file, in PEM
         file: PathBuf,
     },
 }
 
 #[derive(Debug, clap::Args)]
 struct Node {
-    /// The key of the CA, as `tenure init` wrote it
+    /// Private key of the CA, as written by `tenure init`
     #[arg(long, value_name = "FILE")]
     ca_key: PathBuf,
-    /// The certificate of the CA [default: ca.crt beside its key]
+    /// Certificate of the CA [default: ca.crt in the directory of --ca-key]
     #[arg(long, value_name = "FILE")]
     ca: Option<PathBuf>,
-    /// The node: an id that the cluster never had, and the addresses at which it listens and others
-    /// reach it
+    /// The new node: an unused ID, and the addresses that it listens on and advertises
     #[arg(
         long,
         value_name = "ID=HTTP,RPC",
@@ -58,36 +58,36 @@ struct Node {
         required_unless_present = "renew"
     )]
     node: Option<NodeAddress>,
-    /// The address of a member, through which the node joins the cluster
+    /// Address of an existing member, through which the node joins the cluster
     #[arg(long, value_name = "HOST:PORT", value_parser = host_port)]
     join: Option<String>,
-    /// The folder to write; it must be empty, or not exist
+    /// Output directory; it must be empty or not exist
     #[arg(long, value_name = "DIR")]
     out: Option<PathBuf>,
-    /// Host names by which clients also reach the node, like that of a load balancer. Those of `tenure
-    /// init --host` are added, if its node folders are beside --ca-key or --out
+    /// Additional host names for the certificate, such as that of a load balancer. Names from
+    /// `tenure init --host` are included if its node directories are next to --ca-key or --out
     #[arg(long = "host", value_name = "NAME,..", value_parser = list(init::host_name))]
     hosts: Vec<List<String>>,
-    /// Sign this certificate again, with the same names and the same key, and replace it in its file
+    /// Renew this certificate in place, with the same names and key
     #[arg(long, value_name = "FILE", conflicts_with_all = ["node", "join", "out", "hosts"])]
     renew: Option<PathBuf>,
-    /// The cluster's id [default: the one that the CA's certificate names]
+    /// Cluster ID [default: the ID in the CA certificate]
     #[arg(long, value_name = "ID")]
     cluster_id: Option<String>,
-    /// How many days the certificate is valid
+    /// Validity of the certificate, in days
     #[arg(long, value_name = "N", default_value_t = NODE_DAYS, value_parser = days())]
     days: u32,
 }
 
 #[derive(Debug, clap::Args)]
 struct Ca {
-    /// The certificate of the cluster's CA
+    /// Certificate of the cluster's current CA
     #[arg(long, value_name = "FILE")]
     replaces: PathBuf,
-    /// The folder for the new CA's certificate and key; it must be empty, or not exist
+    /// Output directory for the new certificate and key; it must be empty or not exist
     #[arg(long, value_name = "DIR")]
     out: PathBuf,
-    /// How many days the CA is valid
+    /// Validity of the CA certificate, in days
     #[arg(long, value_name = "N", default_value_t = CA_DAYS, value_parser = days())]
     days: u32,
 }
@@ -132,15 +132,16 @@ impl Node {
     ) -> anyhow::Result<()> {
         let cluster_id = self.cluster_id.as_deref().or(authority.cluster_id());
         let cluster_id = cluster_id.context(
-            "the CA's certificate names no cluster: give --cluster-id, as `tenure cluster status` \
-             shows it",
+            "the CA's certificate has no cluster id: pass --cluster-id, as `tenure cluster \
+             status` shows it",
         )?;
         let enters = format!("# Any member. Ignored once the node has a log.\njoin = {join:?}\n");
         let shared = [&*self.ca_key, out].into_iter().find_map(|it| shared_hosts(it, cluster_id));
         if shared.is_none() && self.hosts.is_empty() {
             output::say(
-                "tenure: no folder of a first node is beside --ca-key or --out. If clients dial \
-                 a shared name, like that of a load balancer, give it with --host",
+                "tenure: no node directory from `tenure init` is next to --ca-key or --out. If \
+                 clients connect through a shared name, such as a load balancer's, pass it with \
+                 --host",
             );
         }
         let mut hosts = [shared.unwrap_or_default(), items(&self.hosts)].concat();
@@ -151,8 +152,8 @@ impl Node {
         let config = out.file_name().map_or(Path::new(""), Path::new).join(init::CONFIG);
         output::line(format_args!(
             "Copy {} to {}, and start the node there:\n\n  tenure server --config {}\n\n\
-             It follows as a learner. With an operator's credential, this gives it a vote:\n\n  \
-             tenure cluster promote {} --endpoints {}",
+             It joins as a learner. To make it a voter, run this with an operator's \
+             credential:\n\n  tenure cluster promote {} --endpoints {}",
             out.display(),
             init::host(&node.http),
             quoted(&config.display().to_string()),
@@ -204,7 +205,7 @@ impl Ca {
     fn run(self) -> anyhow::Result<()> {
         let old = Certificate::first(&read(&self.replaces)?)
             .with_context(|| self.replaces.display().to_string())?;
-        let cluster_id = old.cluster_id().context("the old certificate names no cluster")?;
+        let cluster_id = old.cluster_id().context("the old certificate has no cluster id")?;
         let authority = Authority::new(cluster_id, DAY * self.days)?;
         let _deferral = crate::cli::interrupt::defer()?;
         let dir = init::empty(&self.out)?;

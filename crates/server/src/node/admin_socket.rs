@@ -90,17 +90,17 @@ async fn serve(mut client: UnixStream, admin: &LostAdmin) -> io::Result<()> {
         }
         match admin.create().await {
             Ok(credential) => {
-                tracing::warn!(user, "an admin credential was made through the admin socket");
+                tracing::warn!(user, "an admin credential was created through the admin socket");
                 json!({ "credential": credential.as_str() })
             }
             Err(Refusal::NotLeader { leader: Some(leader) }) => {
-                let why = format!("only the leader does this: go to node {}", leader.id);
+                let why = format!("only the leader can do this: run it on node {}", leader.id);
                 json!({ "refused": why })
             }
             Err(refusal) => json!({ "refused": refusal.to_string() }),
         }
     } else {
-        json!({ "refused": "only root and the user of the node may do this" })
+        json!({ "refused": "only root and the node's user can do this" })
     };
     timeout(READ, client.write_all(format!("{answer}\n").as_bytes())).await?
 }
@@ -118,11 +118,11 @@ pub(crate) fn ask(path: &Path) -> anyhow::Result<String> {
         node.take(ANSWER_BYTES).read_to_string(&mut answer)?;
         Ok(answer)
     };
-    let answer = talk().with_context(|| format!("no node answers at {}", path.display()))?;
+    let answer = talk().with_context(|| format!("no node responds at {}", path.display()))?;
     let answer: Value = serde_json::from_str(&answer).context("the response is not JSON")?;
     let text = |name: &str| answer.get(name).and_then(Value::as_str);
     match (text("credential"), text("refused")) {
         (Some(credential), _) => Ok(credential.to_owned()),
-        (None, why) => bail!("{}", why.unwrap_or("the node has not answered")),
+        (None, why) => bail!("{}", why.unwrap_or("the node did not respond")),
     }
 }

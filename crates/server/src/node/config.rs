@@ -33,7 +33,7 @@ use settings::{GivenId, Settings, read};
     --bootstrap 2=127.0.0.1:7602,127.0.0.1:7702 \\
     --bootstrap 3=127.0.0.1:7603,127.0.0.1:7703")]
 pub(crate) struct Args {
-    /// A TOML file with any of these settings; flags and variables override it
+    /// TOML file with any of these settings; flags and environment variables override it
     #[arg(long, env = "TENURE_CONFIG", value_name = "FILE")]
     pub(crate) config: Option<PathBuf>,
     #[command(flatten)]
@@ -204,11 +204,11 @@ impl Settings {
         // A node that has begun in a folder with this name goes on.
         ensure!(
             data_dir.exists() || !data_dir.iter().any(|part| part == "~"),
-            "data_dir {}: only a shell expands ~, so write the whole path",
+            "data_dir {}: only a shell expands ~, so use the full path",
             data_dir.display()
         );
         let joining = match (self.bootstrap.is_empty(), self.join) {
-            (false, Some(_)) => bail!("--bootstrap and --join exclude each other"),
+            (false, Some(_)) => bail!("--bootstrap and --join cannot be combined"),
             (false, None) => JoinSetting::Bootstrap(nodes("--bootstrap", &self.bootstrap)?),
             (true, Some(url)) => JoinSetting::Join(address("--join", &url)?),
             (true, None) => JoinSetting::None,
@@ -254,7 +254,7 @@ impl Settings {
         };
         ensure!(tls.is_some() || self.first_admin.is_none(), "first_admin needs tls_cert");
         let insecure = self.insecure.unwrap_or(false);
-        ensure!(tls.is_none() || !insecure, "insecure and tls_cert exclude each other");
+        ensure!(tls.is_none() || !insecure, "insecure and tls_cert cannot be combined");
         let collector = self.otlp_endpoint.map(|url| url.parse()).transpose()?;
         let trace_one_in = self.trace_one_in.and_then(NonZeroU32::new);
         ensure!(collector.is_some() || trace_one_in.is_none(), "trace_one_in needs otlp_endpoint");

@@ -52,7 +52,7 @@ pub(crate) async fn with_id(
     };
     let this = newcomer(config, security, cluster_id.clone(), members.clone());
     let id = this.draw_id().await?;
-    tracing::info!(id, "this node has got its id from the cluster");
+    tracing::info!(id, "the cluster assigned an id to this node");
     Ok(known_as(config, id))
 }
 

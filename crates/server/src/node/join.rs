@@ -36,8 +36,8 @@ pub(crate) async fn secured_members(address: &str, ca: &Path) -> anyhow::Result<
             Ok(status.members.into_iter().map(|member| member.rpc).collect())
         }
         Err(DialError::Hello { source: Broken::Http, .. }) => bail!(
-            "--join {address} is not the RPC port of a node: name that, or set \
-             TENURE_CREDENTIAL_FILE, because the HTTP port asks for a credential"
+            "--join {address} is not the RPC port of a node: use the RPC port, or set \
+             TENURE_CREDENTIAL_FILE, because the HTTP port requires a credential"
         ),
         // A member that does not answer yet is asked again later.
         Ok(_) | Err(_) => Ok(vec![address.to_owned()]),

@@ -69,8 +69,8 @@ fn check_listed(this: &NodeAddress, nodes: &[NodeAddress]) -> Result<(), Misconf
             this.http, this.rpc
         ))),
         None => Err(Misconfigured(format!(
-            "--bootstrap does not have node {id} itself: it names the first nodes of a new cluster; \
-             to add a node to a running cluster, give --join URL instead"
+            "--bootstrap does not include node {id} itself: it lists the initial nodes of a new \
+             cluster; to add a node to a running cluster, use --join URL instead"
         ))),
     }
 }

@@ -50,7 +50,7 @@ impl ThisProcess {
         std::thread::spawn(move || {
             std::thread::sleep(limit);
             tracing::warn!(
-                "the node does not stop, perhaps because its disk hangs: the process ends"
+                "the node did not stop in time, perhaps because its disk hangs: exiting"
             );
             log.flush();
             exit(0);

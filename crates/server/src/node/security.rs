@@ -17,7 +17,7 @@ const SECURED_TEXT: &str =
 pub(super) fn security(config: &Config) -> anyhow::Result<Security> {
     let Some(files) = &config.tls else { return Ok(Security::Open) };
     let cluster_id =
-        config.cluster_id.as_deref().context("the node's certificate names no cluster")?;
+        config.cluster_id.as_deref().context("the node's certificate has no cluster id")?;
     let tls = files.start(cluster_id, &config.node)?;
     Ok(Security::Secured { tls, first_admin: config.first_admin })
 }
@@ -29,7 +29,7 @@ pub(super) fn check_loopback(config: &Config) -> anyhow::Result<()> {
     }
     if config.insecure {
         tracing::warn!(
-            "INSECURE: nothing is encrypted, and everybody who reaches a port of this node can read \
+            "INSECURE: nothing is encrypted, and anyone who can connect to this node can read \
              and change every record"
         );
         return Ok(());
@@ -41,9 +41,9 @@ pub(super) fn check_loopback(config: &Config) -> anyhow::Result<()> {
         ensure!(
             loopback,
             Misconfigured(format!(
-                "{flag} {address} is not a loopback address, and the node has no certificate: everybody \
-             who reaches it could read and change every record. `tenure init` makes a secured \
-             cluster; --insecure allows this one"
+                "{flag} {address} is not a loopback address, and the node has no certificate: \
+                 anyone who can connect could read and change every record. Use `tenure init` to \
+                 create a secured cluster, or --insecure to allow this"
             ))
         );
     }
@@ -60,9 +60,10 @@ pub(super) fn check_secured(config: &Config, storage: &Storage) -> anyhow::Resul
     let is_secured = mark.exists() || !storage.state.access().is_empty();
     if is_secured && !config.insecure {
         bail!(Misconfigured(format!(
-            "{} is from a secured cluster, and the node has no certificate: everybody on this machine \
-             could read and change every record. Start it with the configuration that `tenure init` \
-             or `tenure cert node` has made; --insecure opens it, to look into a backup for example",
+            "{} is from a secured cluster, and the node has no certificate: anyone on this \
+             machine could read and change every record. Start it with the configuration from \
+             `tenure init` or `tenure cert node`, or pass --insecure, for example to examine a \
+             restored backup",
             config.data_dir.display()
         )));
     }

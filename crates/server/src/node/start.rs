@@ -54,7 +54,7 @@ async fn start_as(
     let audit = match &config.audit_log {
         Some(path) => {
             let file = AuditFile::open(path)
-                .with_context(|| format!("cannot write the audit to {}", path.display()))?;
+                .with_context(|| format!("cannot write the audit log to {}", path.display()))?;
             Some(Arc::new(file) as Arc<dyn AuditLog>)
         }
         None => None,

@@ -57,8 +57,9 @@ impl TlsFiles {
             .with_context(|| self.certificate.display().to_string())?;
         let id = own.peer_of().with_context(|| {
             format!(
-                "{} does not begin with the certificate of a node: that one is valid for [{}], and \
-                 lacks the URI urn:tenure:peer:CLUSTER_ID (see `tenure cert node --help`)",
+                "{} does not begin with a node certificate: its first certificate is valid for \
+                 [{}], and lacks the URI urn:tenure:peer:CLUSTER_ID (see `tenure cert node \
+                 --help`)",
                 self.certificate.display(),
                 own.valid_for().join(", ")
             )
@@ -101,7 +102,7 @@ impl TlsFiles {
             let how = match (Authority::has_name(&link.facts.issuer), link.is_in_bundle) {
                 (true, true) => "see `tenure cert ca --help`",
                 (true, false) => "see --renew in `tenure cert node --help`",
-                (false, _) => "ask your CA for the next one",
+                (false, _) => "request a new certificate from your CA",
             };
             let advice = format!("replace {}: {how}", file.display());
             End { until: Moment::from_unix(link.facts.not_after), link, file, advice }
@@ -219,8 +220,9 @@ impl Reload {
             // Not refused: the other nodes may be getting the same CA just now.
             if is_distrusted(files, &NodePem { certificate: old, ..pem }) {
                 tracing::warn!(
-                    "{} lacks the CA of the previous certificate: nodes that still have one of that \
-                     CA cannot connect to this one again. Trust both CAs until all are replaced",
+                    "{} lacks the CA of the previous certificate: nodes with a certificate from \
+                     that CA cannot reconnect to this node. Trust both CAs until all \
+                     certificates are replaced",
                     files.ca.display()
                 );
             }
@@ -231,7 +233,7 @@ impl Reload {
             None => tracing::info!(
                 certificate = %files.certificate.display(),
                 valid_until = %Moment::from_unix(tls.not_after().certificate.min(tls.not_after().ca)),
-                "certificates were read again; new connections use them"
+                "certificates were reloaded; new connections use them"
             ),
             Some(error) if asked || why != *refused => tracing::error!(
                 "new certificates are refused, and the old ones stay in use: {error}"
@@ -263,7 +265,7 @@ fn read_key(path: &Path) -> anyhow::Result<Vec<u8>> {
     let forbidden = if is_own { 0o077 } else { 0o007 };
     ensure!(
         facts.mode() & forbidden == 0,
-        "other users can read {}: do `chmod 600` on it",
+        "other users can read {}: run `chmod 600` on it",
         path.display()
     );
     let mut key = Vec::new();

@@ -61,7 +61,7 @@ impl Authority {
         // What it signs names its issuer in full. Only of the CAs of this program is that known.
         ensure!(
             Self::has_name(&certificate.subject),
-            "the CA was not made by this program: sign the nodes' certificates with its own tools"
+            "the CA was not created by Tenure: sign the node certificates with the CA's own tools"
         );
         let issuer = Issuer::new(signer(certificate.subject.clone()), key);
         Ok(Self { pem: certificate.pem(), certificate, issuer })
@@ -114,9 +114,9 @@ impl Authority {
     /// Signs the names and the key of a certificate again, also of one from another CA. The node's
     /// key is not needed for that, and stays in use. Returns the certificate as PEM.
     pub(crate) fn renew(&self, old: &Certificate, lifetime: Duration) -> anyhow::Result<String> {
-        ensure!(old.peer_of().is_some(), "it is not the certificate of a node");
+        ensure!(old.peer_of().is_some(), "it is not a node certificate");
         let key = NodeKey::read(&old.public_key)
-            .context("its key was not made by this program: make a new one with --out")?;
+            .context("its key was not created by Tenure: create a new one with --out")?;
         self.sign(old.names.clone(), &key, lifetime)
     }
 
@@ -127,7 +127,7 @@ impl Authority {
         lifetime: Duration,
     ) -> anyhow::Result<String> {
         let left = self.certificate.time_left();
-        ensure!(!left.is_zero(), "the CA has expired: make a new one with `tenure cert ca`");
+        ensure!(!left.is_zero(), "the CA has expired: create a new one with `tenure cert ca`");
         // A certificate is worth nothing without its CA, and its end should not be a surprise.
         let mut params = params(named("Tenure node"), lifetime.min(left), names)?;
         params.is_ca = IsCa::ExplicitNoCa;

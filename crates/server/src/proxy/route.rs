@@ -21,14 +21,14 @@ mod warnings;
 #[serde(default, deny_unknown_fields)]
 #[command(next_help_heading = "Route")]
 pub(super) struct RouteSettings {
-    /// Cover this path and all below it; {id} stands for any one segment [default: /]
+    /// Deduplicate requests to this path and below; {id} matches any one segment [default: /]
     #[arg(long, value_name = "PREFIX")]
     path: Option<String>,
-    /// Cover these methods [default: POST,PATCH; for webhooks also PUT]
+    /// Deduplicate these methods [default: POST,PATCH; for webhooks also PUT]
     #[arg(long, value_name = "METHOD,..")]
     #[serde(deserialize_with = "input::texts")]
     methods: Vec<String>,
-    /// How long retries wait after a crash of the proxy or an unknown outcome [default: 30s]
+    /// How long retries are blocked after a proxy crash or an unknown outcome [default: 30s]
     #[arg(long, value_name = "DURATION")]
     lease: Option<String>,
     /// How long a response is kept [default: 24h; for webhooks 7d]
@@ -37,60 +37,62 @@ pub(super) struct RouteSettings {
     /// How long a duplicate waits for the first response [default: 0s; for webhooks 8s]
     #[arg(long, value_name = "DURATION")]
     wait: Option<String>,
-    /// Time for the upstream's whole response [default: 60s]
+    /// Timeout for the upstream's complete response [default: 60s]
     #[arg(long, value_name = "DURATION")]
     timeout: Option<String>,
-    /// Largest body of a request [default: 1048576; for webhooks other than hmac 25 MiB]
+    /// Maximum request body size [default: 1048576; 25 MiB for webhooks other than hmac]
     #[arg(long, value_name = "BYTES")]
     max_body: Option<usize>,
-    /// Most requests that run or wait at a time [default: 1024]
+    /// Maximum requests running or waiting at a time [default: 1024]
     #[arg(long, value_name = "N")]
     max_running: Option<u32>,
-    /// More statuses that mean "try again", and are not stored
+    /// Additional status codes that mean "try again" and are not stored
     #[arg(long, value_name = "STATUS,..", value_delimiter = ',')]
     unstored_statuses: Vec<u16>,
-    /// Do not store a redirect whose Location begins like this, such as /login; may be repeated
+    /// Do not store redirects whose Location has this prefix, such as /login; may be repeated
     #[arg(long, value_name = "PREFIX")]
     #[serde(deserialize_with = "input::texts")]
     unstored_locations: Vec<String>,
-    /// Requests that differ in these header fields have separate keys, such as Host or X-GitHub-Hook-ID
+    /// Keep keys separate for requests that differ in these headers, such as Host or
+    /// X-GitHub-Hook-ID
     #[arg(long, value_name = "NAME,..")]
     #[serde(deserialize_with = "input::texts")]
     separate_by: Vec<String>,
-    /// The field with the key, or with hmac the id of the delivery [default: Idempotency-Key]
+    /// Header that contains the key or, with hmac, the delivery ID [default: Idempotency-Key]
     #[arg(long, value_name = "NAME")]
     key_header: Option<String>,
     /// An exception from a wider route, so only a file can have it.
     #[arg(skip)]
     pass_through: bool,
 
-    /// The caller is named in this field, by a gateway in front that has authenticated it
+    /// Header that identifies the caller, set by an authenticating gateway in front of the proxy
     #[arg(long, value_name = "NAME", help_heading = "Idempotency-Key")]
     principal_header: Option<String>,
-    /// The caller is named by this service, which is asked before each covered request
+    /// Service that identifies the caller; it is called before each request that is deduplicated
     #[arg(long, value_name = "URL", help_heading = "Idempotency-Key")]
     auth_url: Option<String>,
-    /// The field of its answer that names the caller [default: Tenure-Principal]
+    /// Header in the --auth-url response that identifies the caller [default: Tenure-Principal]
     #[arg(long, value_name = "NAME", help_heading = "Idempotency-Key")]
     auth_header: Option<String>,
-    /// All callers are one, and may read each other's responses
+    /// Treat all callers as one principal; they can read each other's responses
     #[arg(long, help_heading = "Idempotency-Key")]
     single_tenant: bool,
-    /// Let a request without a key pass through, instead of refusing it
+    /// Forward requests without a key instead of refusing them
     #[arg(long, help_heading = "Idempotency-Key")]
     optional: bool,
 
-    /// Requests are signed deliveries: standard, stripe, github, shopify, slack or hmac
+    /// Verify and deduplicate signed webhooks from this sender: standard, stripe, github, shopify,
+    /// slack or hmac
     #[arg(long, value_name = "SENDER", help_heading = "Webhooks")]
     webhook: Option<String>,
-    /// File with the signing secrets, one on each line; may be repeated
+    /// File with signing secrets, one per line; may be repeated
     #[arg(long, value_name = "FILE", help_heading = "Webhooks")]
     #[serde(deserialize_with = "paths")]
     pub(super) secret_file: Vec<PathBuf>,
-    /// How far a signed time may be from the clock [default: 5m]
+    /// Maximum difference between a signed timestamp and the local clock [default: 5m]
     #[arg(long, value_name = "DURATION", help_heading = "Webhooks")]
     tolerance: Option<String>,
-    /// With hmac: the field with the signature
+    /// With hmac: header that contains the signature
     #[arg(long, value_name = "NAME", help_heading = "Webhooks")]
     signature_header: Option<String>,
     /// With hmac: sha1, sha256 or sha512 [default: sha256]
@@ -99,7 +101,7 @@ pub(super) struct RouteSettings {
     /// With hmac: hex or base64 [default: hex]
     #[arg(long, value_name = "ENCODING", help_heading = "Webhooks")]
     signature_encoding: Option<String>,
-    /// With hmac: the JSON pointer to the id of the event (not of its object), such as /event_id
+    /// With hmac: JSON pointer to the ID of the event (not of its object), such as /event_id
     #[arg(long, value_name = "POINTER", help_heading = "Webhooks")]
     key_json: Option<String>,
 }
@@ -152,8 +154,9 @@ impl RouteSettings {
             let find = |name: &str| {
                 known.iter().find(|it| it.as_str().eq_ignore_ascii_case(name)).cloned()
             };
-            let wrong =
-                || Invalid::argument("methods", "must be of POST, PUT, PATCH, DELETE and GET");
+            let wrong = || {
+                Invalid::argument("methods", "must contain only POST, PUT, PATCH, DELETE and GET")
+            };
             route.methods = names.map(find).collect::<Option<_>>().ok_or_else(wrong)?;
         }
         route.path = self.path.as_deref().map_or(route.path, |path| trim(path).to_owned());
@@ -176,7 +179,7 @@ impl RouteSettings {
         let wrong = |reason| Invalid::argument("separate_by", reason);
         let names = self.separate_by.iter().flat_map(|names| list(names)).map(str::parse);
         let mut names: Vec<HeaderName> =
-            names.collect::<Result<_, _>>().map_err(|_| wrong("must name header fields"))?;
+            names.collect::<Result<_, _>>().map_err(|_| wrong("must be header names"))?;
         if names.iter().any(|name| name == "authorization" || name == "cookie") {
             return Err(wrong(
                 "must not name a credential: after a new login, a retry would run again",
@@ -219,7 +222,7 @@ impl RouteSettings {
         ];
         let mut chosen = choices.iter().filter(|(_, is_given)| *is_given).map(|(name, _)| *name);
         let Some(first) = chosen.next() else {
-            let reason = "must be given, or auth_url, single_tenant or webhook: say who a caller is, so that none gets the response of another";
+            let reason = "is required unless auth_url, single_tenant or webhook is set: identify callers, so that none gets another's response";
             return Err(Invalid::argument("principal_header", reason));
         };
         if let Some(second) = chosen.next() {
@@ -243,7 +246,7 @@ impl RouteSettings {
                 "tolerance",
                 self.tolerance.is_some() && matches!(scheme, Scheme::Hmac { .. } | Scheme::Shopify),
             )],
-            "needs a sender that signs its time",
+            "needs a sender that signs a timestamp",
         )?;
         let tolerance = duration("tolerance", &self.tolerance)?;
         Ok(Mode::Webhook(Webhook::new(scheme, &self.secrets()?, tolerance)?))
@@ -281,7 +284,7 @@ impl RouteSettings {
             ("key_header", self.key_header.is_some() && sender.is_some()),
             ("key_json", self.key_json.is_some()),
         ];
-        unused(&of_hmac, "needs the webhook hmac")?;
+        unused(&of_hmac, "needs webhook to be hmac")?;
         Ok(sender.flatten())
     }
 
@@ -308,7 +311,7 @@ impl RouteSettings {
                 (Some(_), Some(_)) | (None, None) => {
                     return Err(Invalid::argument(
                         "key_header",
-                        "must be given, or key_json, but not both",
+                        "is required unless key_json is set, and cannot be combined with it",
                     ));
                 }
             };
@@ -330,7 +333,7 @@ impl RouteSettings {
             if file.to_string_lossy().contains("whsec_") && !file.exists() {
                 return Err(Invalid::argument(
                     "secret_file",
-                    "must name a file that exists, not the secret",
+                    "must be the path of an existing file, not the secret itself",
                 ));
             }
             let text =

@@ -19,34 +19,35 @@ const DRAIN_DELAY: Duration = Duration::from_secs(5);
 #[serde(default, deny_unknown_fields)]
 #[command(next_help_heading = "Proxy")]
 pub(super) struct ProxySettings {
-    /// Address for callers
+    /// Address to listen on
     #[arg(long, value_name = "HOST:PORT")]
     listen: Option<String>,
-    /// The service behind the proxy
+    /// URL of the service to forward requests to
     #[arg(long, value_name = "URL")]
     upstream: Option<String>,
-    /// Name of the service: the start of its records' scopes, and the same on all its proxies
+    /// Service name, used as the prefix of its scopes; must be the same on all of its proxies
     #[arg(long, value_name = "NAME")]
     service: Option<String>,
     /// Address for /livez, /readyz and /metrics
     #[arg(long, value_name = "HOST:PORT")]
     admin_listen: Option<String>,
-    /// Certificate chain for callers, in PEM [default: they speak plain HTTP]
+    /// Certificate chain for HTTPS, in PEM [default: plain HTTP]
     #[arg(long, value_name = "FILE")]
     tls_cert: Option<PathBuf>,
-    /// Its key, in PEM
+    /// Private key of the certificate, in PEM
     #[arg(long, value_name = "FILE")]
     tls_key: Option<PathBuf>,
-    /// CA of an upstream or an --auth-url with https [default: the CAs that this machine trusts]
+    /// CA for an HTTPS upstream or --auth-url [default: the system's CAs]
     #[arg(long, value_name = "FILE")]
     upstream_ca: Option<PathBuf>,
-    /// Most connections of callers; further ones get 503 [default: 1024]
+    /// Maximum client connections; additional ones get 503 [default: 1024]
     #[arg(long, value_name = "N")]
     max_connections: Option<usize>,
-    /// How long it serves on after SIGTERM, while /readyz fails [default: 5s with --admin-listen, else 0s]
+    /// How long to keep serving after SIGTERM, while /readyz fails [default: 5s with
+    /// --admin-listen, otherwise 0s]
     #[arg(long, value_name = "DURATION")]
     drain_delay: Option<String>,
-    /// Format of the log on standard error [default: text]
+    /// Log format, on standard error [default: text]
     #[arg(long, value_enum)]
     log_format: Option<LogFormat>,
     #[arg(skip)]
@@ -129,10 +130,7 @@ impl ProxySettings {
             };
             (1..).zip(&given.routes).map(check).collect::<Result<_, Invalid>>()?
         } else {
-            return Err(Invalid::argument(
-                "config",
-                "has routes, so no flag of a route may be given",
-            ));
+            return Err(Invalid::argument("config", "has routes, so route flags cannot be used"));
         };
         let mut settings = Settings::new(upstream, routes);
         settings.tls = match (read("tls_cert", &given.tls_cert)?, read("tls_key", &given.tls_key)?)

@@ -40,69 +40,69 @@ pub(crate) struct Args {
     /// The key: 1 to 255 characters
     #[arg(long)]
     key: String,
-    /// The name of the caller, for people (default: user@host:pid)
+    /// Display name of the caller [default: user@host:pid]
     #[arg(long)]
     holder: Option<String>,
-    /// How long others wait if this process dies, and how long an outage of the cluster may last
-    /// before the command is stopped, less the time to stop it; heartbeats extend the lease while the
-    /// command runs
+    /// Lease duration, renewed while the command runs. Other callers wait this long if this process
+    /// dies. A cluster outage this long, minus the time to stop the command, stops the command
     #[arg(long, value_name = "DURATION", default_value_t = Millis(LEASE_DEFAULT_MS))]
     lease: Millis,
     /// How long the result is kept [default: 24h, or twice --every if that is longer]
     #[arg(long, value_name = "DURATION")]
     ttl: Option<Millis>,
-    /// How long to wait if another caller runs the command; if that one fails or dies meanwhile, this
+    /// How long to wait while another caller runs the command; if that caller fails or dies, this
     /// one runs it [default: 0s, or 24h with --lock-only]
     #[arg(short, long, value_name = "DURATION")]
     wait: Option<Millis>,
-    /// Do not wait, also with --lock-only
+    /// Do not wait, even with --lock-only
     #[arg(short, long, conflicts_with = "wait")]
     no_wait: bool,
-    /// Store no result: each caller runs the command, but never two at the same time
+    /// Use the key as a lock and store no result: callers run the command in turn. Runs can overlap
+    /// if a machine is paused for longer than the lease
     #[arg(long, conflicts_with_all = ["every", "ttl", "on_failure", "fingerprint"])]
     lock_only: bool,
-    /// With --lock-only: maximum callers that run the command at the same time, 1 to 256; the command
-    /// finds its slot in TENURE_SLOT [default: 1]
+    /// With --lock-only: maximum concurrent holders, 1 to 256. The command gets its slot in
+    /// TENURE_SLOT [default: 1]
     #[arg(long, value_name = "N", requires = "lock_only")]
     limit: Option<u16>,
-    /// Run once in each day, week (from Monday) or month, by the clock of this machine: the key becomes
-    /// KEY@2026-12-01, KEY@2026-W49 or KEY@2026-12. A duration, such as 1h, counts from 1970 in UTC:
-    /// KEY@2026-12-01T03:00:00Z
+    /// Run once per day, week (from Monday) or month, by this machine's clock. The key becomes
+    /// KEY@2026-12-01, KEY@2026-W49 or KEY@2026-12. A duration such as 1h counts from the Unix
+    /// epoch: KEY@2026-12-01T03:00:00Z
     #[arg(long, value_name = "PERIOD")]
     every: Option<Period>,
-    /// The time zone of --every day, week or month, such as Europe/London [default: that of this machine]
+    /// Time zone for --every day, week or month, such as Europe/London [default: local]
     #[arg(long, value_name = "ZONE", requires = "every", conflicts_with = "lock_only")]
     time_zone: Option<String>,
-    /// Stop the command unless its first process has succeeded by then; the exit code is 124, and
-    /// the record is abandoned
+    /// Stop the command if its main process has not succeeded by then; exit with 124 and abandon
+    /// the record
     #[arg(long, value_name = "DURATION")]
     timeout: Option<Millis>,
-    /// The command reads this file [default: the standard input of this process]
+    /// File to use as the command's standard input [default: inherited]
     #[arg(long, value_name = "FILE")]
     stdin: Option<PathBuf>,
-    /// Variables for the command: a dotenv file with lines of NAME=VALUE; $NAME is not expanded
+    /// Dotenv file with NAME=VALUE lines for the command's environment; $NAME is not expanded
     #[arg(long, value_name = "FILE")]
     env_file: Option<PathBuf>,
-    /// After running the command, post {scope, key, token, exit_code, seconds} there, once; a
-    /// duplicate posts nothing
+    /// After the command runs, POST {scope, key, token, exit_code, seconds} to this URL, without
+    /// retries. Duplicates send nothing
     #[arg(long, value_name = "URL")]
     notify_url: Option<Url>,
-    /// A hash of the request, 16 to 128 hex digits; the same key with another hash is refused
+    /// Hash of the request, 16 to 128 hex digits; reusing the key with a different hash is refused
     #[arg(long, value_name = "HEX")]
     fingerprint: Option<String>,
-    /// What happens to the record after a failure (an exit code other than 0, or a signal)
-    /// [default: release; abandon after a signal or a takeover, and in a manual scope]
+    /// What to do with the record after a nonzero exit code or a signal [default: release; abandon
+    /// after a signal or a takeover, and in a manual scope]
     #[arg(long, value_enum)]
     on_failure: Option<OnFailure>,
-    /// How long to try to store the result while the cluster does not answer, at most 24h
+    /// How long to retry storing the result while the cluster is unavailable, at most 24h
     #[arg(long, value_name = "DURATION", default_value_t = Millis(RECORD_WITHIN_MS))]
     record_for: Millis,
-    /// Print nothing if an earlier run is replayed, and only exit as it did: for machines whose cron
-    /// would mail the same output again
+    /// Print nothing when replaying an earlier run, and only return its exit code, so that cron
+    /// does not mail the output again
     #[arg(long)]
     quiet_replay: bool,
-    /// Most bytes of output to store for duplicates, at most 1 MiB less 5 bytes: of more, the
-    /// beginning and the end; all output is passed through
+    /// Maximum bytes of output to store, up to 1 MiB minus 5 bytes. Longer output is passed through
+    /// in full, but only its beginning and end are stored
     #[arg(long, value_name = "BYTES", default_value_t = OUTPUT_DEFAULT)]
     max_output: usize,
     /// Time from SIGTERM to SIGKILL when the lease is lost, at most two fifths of the lease
@@ -136,7 +136,8 @@ impl Args {
         let ttl = self.ttl.unwrap_or(Millis(TTL_DEFAULT_MS.max(longest.0.saturating_mul(2))));
         if ttl < longest {
             let reason = format!(
-                "must not be shorter than --every, up to {}: it would run again",
+                "must not be shorter than --every, up to {}: the command would run twice in one \
+                 period",
                 Rough(longest.0)
             );
             return Err(Invalid::argument("ttl", reason));

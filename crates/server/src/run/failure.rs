@@ -5,13 +5,13 @@ use tenure_client::{Cause, OnError};
 /// What to do with the record after a failure: an exit code other than 0, or a signal.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, clap::ValueEnum)]
 pub(crate) enum OnFailure {
-    /// Delete it, also after a takeover and in a manual scope: the command had no effect. After a
-    /// signal or --timeout it is abandoned
+    /// Delete the record, even after a takeover or in a manual scope, because the command had no
+    /// effect. After a signal or --timeout, the record is abandoned instead
     Release,
-    /// End its lease at once and leave it: the next caller is told in TENURE_TOOK_OVER that an
-    /// earlier run may have had its effect; in a manual scope it waits for an operator
+    /// End the lease now and keep the record. The next caller gets TENURE_TOOK_OVER; in a manual
+    /// scope, the record waits for an operator
     Abandon,
-    /// As abandon, but its lease has to run out first
+    /// Like abandon, but let the lease expire first
     Keep,
     /// Store the failure as the result
     Record,

@@ -31,7 +31,7 @@ impl FromStr for Period {
             _ => text
                 .parse()
                 .map(Self::Fixed)
-                .map_err(|why| format!("{why}; or write day, week or month")),
+                .map_err(|why| format!("{why}; or use day, week or month")),
         }
     }
 }
@@ -73,7 +73,7 @@ fn time_zone(name: Option<&str>) -> Result<TimeZone, Invalid> {
     TimeZone::get(trim(name)).map_err(|_| {
         Invalid::argument(
             "time-zone",
-            format!("{name:?} is unknown; write it like Europe/London or UTC"),
+            format!("{name:?} is unknown; use a name such as Europe/London or UTC"),
         )
     })
 }

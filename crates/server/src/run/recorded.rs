@@ -15,7 +15,7 @@ use crate::run::{ReadError, Run};
 pub(crate) struct Args {
     #[command(flatten)]
     name: Named,
-    /// Exit as the command did
+    /// Exit with the command's stored exit code
     #[arg(long)]
     exit_code: bool,
     #[command(flatten)]
@@ -43,7 +43,7 @@ impl Args {
             }
             Some((ViewState::InProgress { .. }, holder)) => {
                 let holder = holder.as_str();
-                say(format_args!("tenure: it is still in progress, by holder {holder:?}"));
+                say(format_args!("tenure: the record is still in progress, held by {holder:?}"));
                 Ok(exit(Code::InProgress.row().exit))
             }
             Some((ViewState::Complete { payload, .. }, _)) => self.print(payload.as_deref()),

@@ -164,7 +164,7 @@ pub(crate) enum ReadError {
     Foreign,
     #[error("the record is complete, but not by `tenure run`, and its result was not kept: {0}")]
     NotKept(String),
-    #[error("the record is complete, and what `tenure run` kept in it is damaged")]
+    #[error("the record is complete, but the output that `tenure run` stored is damaged")]
     Damaged,
 }
 

@@ -161,7 +161,7 @@ fn receive(line: &UnixStream) -> io::Result<([OwnedFd; 3], File)> {
     }
     let files = <[OwnedFd; 4]>::try_from(files);
     let [stdin, stdout, stderr, note] =
-        files.map_err(|_| io::Error::other("`tenure run` has ended before its command began"))?;
+        files.map_err(|_| io::Error::other("`tenure run` exited before its command started"))?;
     Ok(([stdin, stdout, stderr], note.into()))
 }
 

@@ -68,7 +68,7 @@ pub struct Begun {
 #[derive(Debug, thiserror::Error)]
 pub enum BeginError {
     /// The directory is in use, or was used before.
-    #[error("{dir} is not empty: name a new --data-dir")]
+    #[error("{dir} is not empty: choose a new --data-dir")]
     NotEmpty {
         /// The directory.
         dir: PathBuf,

@@ -9,13 +9,13 @@ use tenure_state_machine::{ClusterVersion, Versions};
 #[derive(Debug, thiserror::Error)]
 pub enum OpenError {
     /// Another process uses the directory.
-    #[error("{dir} is in use by another process: stop that one first, or name another --data-dir")]
+    #[error("{dir} is in use by another process: stop that process, or choose another --data-dir")]
     InUse {
         /// The directory.
         dir: PathBuf,
     },
     /// The directory belongs to another node.
-    #[error("{dir} belongs to node {found}, not to node {wanted}: name that node's own --data-dir")]
+    #[error("{dir} belongs to node {found}, not to node {wanted}: pass that node's own --data-dir")]
     OtherNode {
         /// The directory.
         dir: PathBuf,
@@ -26,7 +26,7 @@ pub enum OpenError {
     },
     /// The directory belongs to another cluster.
     #[error(
-        "{dir} belongs to cluster {found}, not to {wanted}: name that cluster's own --data-dir"
+        "{dir} belongs to cluster {found}, not to {wanted}: pass that cluster's own --data-dir"
     )]
     OtherCluster {
         /// The directory.
@@ -48,7 +48,7 @@ pub enum OpenError {
     },
     /// The cluster has a version that this build does not know.
     #[error(
-        "{dir} is of a cluster with version {found}, this build knows {known}: start a newer build"
+        "{dir} is from cluster version {found}, this build supports {known}: start a newer build"
     )]
     NewerCluster {
         /// The directory.
@@ -59,7 +59,7 @@ pub enum OpenError {
         known: Versions,
     },
     /// The directory is new, and the caller gave no cluster id.
-    #[error("{dir} is empty, and no cluster was named for it: give --bootstrap or --join")]
+    #[error("{dir} is empty, and no cluster is specified: pass --bootstrap or --join")]
     NoCluster {
         /// The directory.
         dir: PathBuf,

@@ -80,7 +80,8 @@ fn cut_file(path: &Path) -> io::Result<bool> {
     file.sync_all()?;
     tracing::warn!(
         file = %path.display(), bytes,
-        "the power went while the log was written: cutting off a record that was never acknowledged"
+        "the log ends in a partial write, as after a power failure: discarding a record that was \
+         never acknowledged"
     );
     Ok(true)
 }
@@ -105,7 +106,7 @@ pub(super) fn check_headers(disk: &RocksDisk, dir: &Path) -> io::Result<()> {
 pub(super) fn check_present(disk: &RocksDisk, dir: &Path) -> io::Result<()> {
     let was_opened = disk.list(dir)?.iter().any(|name| name.starts_with("OPTIONS-"));
     if was_opened && newest(disk, dir)?.is_none() {
-        let why = "the files log/*.log are gone, and with them the last entries and votes";
+        let why = "the files log/*.log are missing, so the last entries and votes are lost";
         return Err(io::Error::new(io::ErrorKind::InvalidData, why));
     }
     Ok(())

@@ -256,7 +256,7 @@ impl Receiver {
     pub fn add(&mut self, chunk: &Chunk) -> io::Result<()> {
         let refuse = |why: &str| Err(io::Error::new(io::ErrorKind::InvalidData, why.to_owned()));
         if chunk.bytes.len() > CHUNK_BYTES || crc32c::crc32c(&chunk.bytes) != chunk.checksum {
-            return refuse("a snapshot chunk was damaged on its way");
+            return refuse("a snapshot chunk was damaged in transit");
         }
         let follows = match &self.current {
             Some((file, length)) if *file == chunk.file => *length == chunk.offset,

@@ -45,13 +45,13 @@ pub(crate) fn check(code: Code, on: Option<Operation>) -> Result<(), String> {
         Code::InProgress | Code::FingerprintMismatch | Code::QuotaExceeded => &[Acquire],
         Code::LeaseLost => &[Complete, Release, Abandon, Extend],
         Code::TooLate => &[Acquire, Complete, Release, Abandon, Extend],
-        _ => return Err("is not an answer to a request for a record".to_owned()),
+        _ => return Err("is not an error that a record request can get".to_owned()),
     };
     if on.is_some_and(|on| possible.contains(&on)) {
         return Ok(());
     }
     let names: Vec<_> = possible.iter().map(|operation| operation.name()).collect();
-    Err(format!("is only an answer to: {}. Name one of them as `op`", names.join(", ")))
+    Err(format!("is only valid for: {}. Specify one of them as `op`", names.join(", ")))
 }
 
 /// The refusals by a node.

@@ -72,7 +72,7 @@ fn read_effect(fields: &Fields<'_>, raw: &RawValue) -> Result<Effect, Refusal> {
             let Fault { effect: answer, .. } = Fault::answer(code);
             match (answer, commit) {
                 (Effect::Answer { commits: false, .. }, Some(true)) => {
-                    Err(effect.refuse("commit", "would be false: this answer says refused"))
+                    Err(effect.refuse("commit", "contradicts this error, whose outcome is refused"))
                 }
                 (Effect::Answer { .. }, Some(false)) => Ok(Effect::Answer { code, commits: false }),
                 (answer, _) => Ok(answer),

@@ -70,7 +70,9 @@ impl Facts {
 pub(super) fn parse(der: &[u8]) -> Result<X509Certificate<'_>, TlsError> {
     match x509_parser::parse_x509_certificate(der).map_err(malformed)? {
         ([], certificate) => Ok(certificate),
-        _ => Err(malformed("other data follows it: `openssl x509 -in FILE` prints it without")),
+        _ => Err(malformed(
+            "other data follows it: extract the certificate with `openssl x509 -in FILE`",
+        )),
     }
 }
 
@@ -109,7 +111,7 @@ fn damaged(what: &str) -> TlsError {
 pub(super) fn key(pem: &[u8]) -> Result<PrivateKeyDer<'static>, TlsError> {
     let text = input::pem(pem);
     if text.contains("BEGIN ENCRYPTED ") || text.contains("Proc-Type: 4,ENCRYPTED") {
-        let why = "the key has a passphrase: `openssl pkey -in FILE` prints it without";
+        let why = "the key has a passphrase: remove it with `openssl pkey -in FILE`";
         return Err(TlsError::Unusable(why.to_owned()));
     }
     PrivateKeyDer::from_pem_slice(text.as_bytes()).map_err(|_| TlsError::Missing("the key"))

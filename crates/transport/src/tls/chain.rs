@@ -103,7 +103,7 @@ impl<'a> Known<'a> {
             return Ok(());
         };
         if !basic.value.ca {
-            return self.refuse("may sign no certificate: its basic constraints say CA:FALSE");
+            return self.refuse("cannot sign certificates: its basic constraints say CA:FALSE");
         }
         match basic.value.path_len_constraint {
             Some(most) if u64::from(most) < below as u64 => self.refuse(&format!(
@@ -224,7 +224,10 @@ fn check_node(
     hosts: &[String],
 ) -> Result<(), TlsError> {
     if node.link.facts.is_ca {
-        return node.refuse("is a CA's (CA:TRUE): a node's has CA:FALSE, and is first in its file");
+        return node.refuse(
+            "is a CA certificate (CA:TRUE): a node certificate has CA:FALSE, and \
+            comes first in its file",
+        );
     }
     node.check_both_uses()?;
     let usage = node.parsed.key_usage().map_err(malformed)?;

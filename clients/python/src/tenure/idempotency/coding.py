@@ -26,7 +26,7 @@ def acceptable(reply: Reply, accept_encoding: str | None) -> Reply:
     except Exception:  # noqa: BLE001 - each library has its own errors, and may be missing
         body = None
     if body is None or len(body) > DECODED_BYTES:
-        detail = f"it is not run again: send it again with Accept-Encoding: {coding}"
+        detail = f"the request is not run again: retry with Accept-Encoding: {coding}"
         raise Problem("coding_not_accepted", detail)
     fields = [(name, value) for name, value in reply.fields if name not in _OF_CODED_BYTES]
     return Reply(reply.status, fields, body)

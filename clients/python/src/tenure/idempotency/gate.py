@@ -45,7 +45,7 @@ log = logging.getLogger("tenure")
 
 NOT_RECORDED = ("idempotency-recorded", "false")
 """The header field of a response whose request may run again."""
-NOT_COMMITTED = "its transaction may not have committed: send it again with the same key"
+NOT_COMMITTED = "its transaction may not have committed: retry with the same key"
 
 Principal = Union[str, int, uuid.UUID, None]
 """The sender of a request. None and the empty text are nobody."""
@@ -66,11 +66,11 @@ class Gate:
             raise InvalidArgument(f"must be at most {PAYLOAD_BYTES} bytes", "response_limit")
         for name in ("methods", "unstored_headers"):
             if isinstance(getattr(options, name), str):
-                raise InvalidArgument("must be a list of names, not one text", name)
+                raise InvalidArgument("must be a list of names, not one string", name)
         for name in ("lease", "ttl", "wait", "disconnect_timeout"):
             milliseconds(getattr(options, name) or 0, name)
         if not re.fullmatch(r"[!#$%&'*+.^_`|~0-9A-Za-z-]+", options.header):
-            raise InvalidArgument("must be a valid field name", "header")
+            raise InvalidArgument("must be a valid header name", "header")
         if options.running_limit is not None and options.running_limit < 1:
             raise InvalidArgument("must be at least 1", "running_limit")
         self.options = options
@@ -103,14 +103,16 @@ class Gate:
             return scope_of(self._service, principal)
         except (InvalidArgument, UnicodeError):
             kind = type(principal).__name__
-        log.error("a principal must be a text in UTF-8, an integer or a UUID: this %s is not", kind)
+        log.error("a principal must be a UTF-8 string, an integer or a UUID: this %s is not", kind)
         raise Problem("internal")
 
     def check_size(self, size: int) -> None:
         """Refuses a request whose body has this many bytes, if that is over the limit."""
         limit = self.options.request_limit
         if size > limit:
-            raise Problem("body_too_large", f"nothing was run: the limit is {limit} bytes")
+            raise Problem(
+                "body_too_large", f"the request was not processed: the limit is {limit} bytes"
+            )
 
     def identity(
         self, request: Any, method: str, target: bytes, content_type: str | None, body: bytes
@@ -146,7 +148,7 @@ class Gate:
             return replayed(complete.replay.payload, accept_encoding)
         except PermissionDenied as error:
             role = f"worker:{self._service}.*"
-            log.warning("nothing was run: this service needs the role `%s` (%s)", role, error)
+            log.warning("request refused: this service needs the role `%s` (%s)", role, error)
             raise Problem("store_unreachable") from None
         except TenureError as error:
             raise _problem(error, identity) from None
@@ -274,7 +276,9 @@ class Gate:
                 status = int(payload.attributes["status"])
                 yield from holding.complete(stored.mark(status, "body-too-large"), limits)
         except TenureError as error:
-            log.warning("%s: a request was run, and is not recorded: %s", holding.scope, error)
+            log.warning(
+                "%s: a request ran, but its response is not recorded: %s", holding.scope, error
+            )
             return [NOT_RECORDED]
         finally:
             self.leave(holding, Cause.UNSURE)
@@ -302,14 +306,16 @@ def _problem(error: TenureError, identity: Identity) -> Problem:
         if error.fingerprint_differs and not identity.is_multipart:
             return Problem("key_reused")
         if error.expired:
-            until = "until an operator of the service has settled it"
+            until = "until an operator of the service resolves it"
             return Problem(
-                "in_progress", f"it may have run, and is not run again {until}", expired=True
+                "in_progress",
+                f"the request may have run, and is not run again {until}",
+                expired=True,
             )
         return Problem("in_progress", lease_left=error.retry_after_ms / 1000)
     if isinstance(error, FingerprintMismatch):
         return Problem("key_reused")
-    log.warning("no lease, nothing was run: %s", error)
+    log.warning("could not get a lease, so the request was not processed: %s", error)
     return Problem("internal" if isinstance(error, InvalidArgument) else "store_unreachable")
 
 
@@ -321,14 +327,14 @@ def _receipt_problem(blocker: Exception | None) -> Problem | None:
 
 def replayed(payload: Payload | None, accept_encoding: str | None) -> Reply:
     """The response for a retry. Raises :class:`Problem` if the payload has none."""
-    advice = "is not run again: read what it made by other means"
+    advice = "is not run again: look up its result in another way"
     if payload is None or payload == Payload() or is_mark(payload):
-        raise Problem("response_not_kept", f"it is done and {advice}")
+        raise Problem("response_not_kept", f"the request has completed and {advice}")
     found = stored.read(payload)
     if found is None:
         raise Problem("record_unreadable")
     if isinstance(found, int):
-        detail = f"it was answered with {found} and {advice}"
+        detail = f"the request got status {found} and {advice}"
         raise Problem("response_not_kept", detail, response_status=found)
     found = acceptable(found, accept_encoding)
     return replace(found, fields=[*found.fields, ("idempotent-replayed", "true")])

@@ -271,7 +271,7 @@ fn too_few_voters_are_a_finding() {
     for (members, reasons) in [
         ("ok", ""),
         ("ok, old, ok, learner", ""),
-        ("ok, learner, learner", "only 1 of 3 members may vote"),
+        ("ok, learner, learner", "only 1 of 3 members are voters"),
         ("voters=5, ok, ok", "the cluster has 3 of the 5 voters that --voters asks for"),
     ] {
         let mut cluster = Cluster::preferring(&[]);

@@ -112,6 +112,7 @@ pub(super) async fn search(
 
 fn reserve(app: &App, bytes: usize) -> Result<[Reservation; 2], Refusal> {
     let reservation = app.router.budget.answers.try_take(bytes);
-    let reservation = reservation.ok_or_else(|| overloaded("there is no room for the answer"))?;
+    let reservation =
+        reservation.ok_or_else(|| overloaded("not enough memory for the response"))?;
     Ok([Reservation::default(), reservation])
 }

@@ -40,9 +40,8 @@ pub(super) async fn run(
             say(format_args!("tenure: no backup was saved: {error:#}"));
             let code = exit_code_of(&error);
             if !is_stale && error.is::<Refused>() && code == Code::NoLeader.row().exit {
-                say(
-                    "Without a majority, --stale saves what one node has. Give it another file name.",
-                );
+                say("Without a majority, use --stale to save one node's local state, under a \
+                     different file name.");
             }
             return Ok(output::exit(code));
         }

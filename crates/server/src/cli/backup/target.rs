@@ -47,7 +47,7 @@ impl Target {
         };
         if out.is_terminal() {
             return Err(io::Error::other(
-                "a terminal would damage the backup: redirect the output",
+                "refusing to write a backup to a terminal: redirect the output",
             ));
         }
         let (copied, copy) = io::pipe()?;
@@ -74,7 +74,7 @@ impl Target {
     pub(super) fn restart(&mut self, written: u64) -> anyhow::Result<()> {
         match self {
             Self::Stream(_) => {
-                ensure!(written == 0, "the backup was cut off after {written} bytes")
+                ensure!(written == 0, "the backup was truncated after {written} bytes")
             }
             Self::File(partial) => {
                 partial.file.set_len(0)?;
@@ -109,7 +109,7 @@ impl Stream {
             }
             ensure!(
                 !is_closed && Instant::now() < deadline,
-                "the reader of the pipe has not read the backup to its end"
+                "the reader closed the pipe before the end of the backup"
             );
             sleep(DRAIN_POLL).await;
         }

@@ -89,11 +89,14 @@ impl Expected {
         };
         let best = self.best_leader.as_ref().map(|Best { region, first_attempt_ms }| {
             if *first_attempt_ms == self.first_attempt_ms {
-                return format!("best for the leader: {region}, where it is");
+                return format!("best region for the leader: {region}, its current region");
             }
             let prefer = shell::command(&format!("cluster prefer {region}"));
             let times = list(first_attempt_ms);
-            format!("best for the leader: {region}, with {times}; `{prefer}` moves it there")
+            format!(
+                "best region for the leader: {region}, with {times}; run `{prefer}` to move \
+                it there"
+            )
         });
         let now = format!("a first attempt takes {}", list(&self.first_attempt_ms));
         [now].into_iter().chain(best).collect()
@@ -241,10 +244,10 @@ mod tests {
             lines("eu us ap"),
             [
                 "a first attempt takes 150 ms from ap, 80 ms from eu, 80 ms from us",
-                "best for the leader: us, with 120 ms from ap, 80 ms from eu, 80 ms from us; \
-                 `tenure cluster prefer us` moves it there",
+                "best region for the leader: us, with 120 ms from ap, 80 ms from eu, 80 ms from us; \
+                 run `tenure cluster prefer us` to move it there",
             ]
         );
-        assert_eq!(lines("us eu ap")[1], "best for the leader: us, where it is");
+        assert_eq!(lines("us eu ap")[1], "best region for the leader: us, its current region");
     }
 }

@@ -81,10 +81,13 @@ fn print(
     let (verdict, fault) = match leader {
         None => ("no majority of the voters confirms a leader".to_owned(), Some(Code::NoLeader)),
         Some(id) if full.contains(&id) => (
-            format!("node {id} leads, and refuses acquires for lack of disk space"),
+            format!("node {id} is the leader, and refuses acquires for lack of disk space"),
             Some(Code::StorageFull),
         ),
-        Some(id) => (format!("node {id} leads, and {answering} of {all} voters answer"), None),
+        Some(id) => (
+            format!("node {id} is the leader, and {answering} of {all} voters are responding"),
+            None,
+        ),
     };
     if format == Format::Json {
         let silent = status.members.iter().filter(status::is_silent).map(|member| member.id);

@@ -28,7 +28,7 @@ fn version(status: &ClusterStatus<PlacedMember>) -> String {
     } else if oldest == newest {
         format!("{now}; `{finalize}` raises it to {newest}")
     } else {
-        format!("{now}; once all members know {newest}, `{finalize}` raises it")
+        format!("{now}; once all members know {newest}, run `{finalize}` to raise it")
     }
 }
 
@@ -113,7 +113,7 @@ fn regions(report: &ClusterReport) -> Vec<String> {
     let without = members.iter().filter(|member| has_regions && member.region.is_none());
     let without = without.map(|member| {
         format!(
-            "node {} has no region: no command gets an early answer by or through it",
+            "node {} has no region: requests to or through it must wait for the leader's response",
             member.id
         )
     });
@@ -147,12 +147,13 @@ pub(super) fn warnings(
     let (mut warnings, (answering, all)) = (Vec::from_iter(found.chain(silent)), voters(status));
     if answering <= all / 2 && all > 0 {
         warnings.push(
-            "no majority of the voters answers: nothing can be acquired or completed".to_owned(),
+            "no majority of the voters is responding: nothing can be acquired or completed"
+                .to_owned(),
         );
     } else if status.leader.is_none() {
-        warnings.push("this node hears no leader: requests through it wait".to_owned());
+        warnings.push("this node cannot reach a leader: requests through it wait".to_owned());
     } else if answering < all && answering == all / 2 + 1 {
-        warnings.push("one more failure of a voter stops all writes".to_owned());
+        warnings.push("one more voter failure stops all writes".to_owned());
     }
     let full = measured.storage_full.iter().filter(|_| measured.health.is_none());
     warnings.extend(full.map(|id| {
@@ -242,15 +243,15 @@ mod tests {
         assert_eq!(warnings(&status([90, 90]), &Measurements::default()), Vec::<String>::new());
         assert_eq!(
             warnings(&status([90, 12_345]), &Measurements::default()),
-            ["node 3 has been silent for 12.3 s", "one more failure of a voter stops all writes"]
+            ["node 3 has been silent for 12.3 s", "one more voter failure stops all writes"]
         );
         let stuck = warnings(&status([3000, 4000]), &Measurements::default());
         assert_eq!(stuck.len(), 3, "{stuck:?}");
-        assert!(stuck[2].starts_with("no majority of the voters answers"), "{stuck:?}");
+        assert!(stuck[2].starts_with("no majority of the voters is responding"), "{stuck:?}");
         let lost = ClusterStatus { leader: None, ..status([90, 90]) };
         assert_eq!(
             warnings(&lost, &Measurements::default()),
-            ["this node hears no leader: requests through it wait"]
+            ["this node cannot reach a leader: requests through it wait"]
         );
         let table = super::table(
             &report([90, 12_345], &Placement::default()),

@@ -35,7 +35,7 @@ impl Widget for &Seen {
         let total = |it: &Sample| rate(it.outcomes.values().map(|answers| answers.count).sum(), it);
         let rates: Vec<u64> = newest.map(total).collect();
         let most = rates.iter().max().unwrap_or(&0);
-        let title = format!("requests a second, up to {most}; E election, ! no leader, s slow");
+        let title = format!("requests per second, up to {most}; E election, ! no leader, s slow");
         let rates = Sparkline::default().data(&rates).direction(RenderDirection::RightToLeft);
         rates.block(Block::new().title(title.bold())).render(plot, buffer);
         let marked: String = self.history.samples.array_windows().map(mark).collect();
@@ -69,7 +69,7 @@ impl Seen {
         let Sample { waiters, purge_backlog, .. } =
             self.history.samples.last().cloned().unwrap_or_default();
         let facts = format!(
-            "waiters {waiters}, purge backlog {purge_backlog}; seen by node {}; q ends",
+            "waiters {waiters}, purge backlog {purge_backlog}; seen by node {}; q quits",
             status.id
         );
         vec![Line::from(state), Line::from(facts)].into()

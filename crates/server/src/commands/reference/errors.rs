@@ -11,38 +11,36 @@ fn advice(code: Code) -> &'static str {
         Code::Unauthenticated => {
             "Send [a credential](../operate/security.md#give-a-client-a-credential) that has not expired or been revoked"
         }
-        Code::Forbidden => {
-            "Add the host name to `--hosts`; pages of other origins are never served"
-        }
-        Code::PermissionDenied => "`verb` names what the credential lacks",
+        Code::Forbidden => "Add the host name to `--hosts`. Cross-origin requests are not allowed",
+        Code::PermissionDenied => "`verb` names the missing permission",
         Code::Absent => "It was never acquired, or was released, erased or has expired",
         Code::NotFound => "Check the path; an older build may lack the route",
-        Code::MethodNotAllowed => "The header `Allow` lists the methods",
+        Code::MethodNotAllowed => "The `Allow` header lists the methods",
         Code::InProgress => {
-            "Wait, or come back after `retry_after_ms`. With `expired: true`, [an operator has to act](../use/recipes.md#never-twice-without-a-person)"
+            "Wait, or retry after `retry_after_ms`. With `expired: true`, [an operator must resolve the lease](../use/recipes.md#never-twice-without-a-person)"
         }
-        Code::TooLate => "Send it with a later `not_after_ms`",
+        Code::TooLate => "Retry with a later `not_after_ms`",
         Code::VersionNotFinalized => "[Finish the upgrade](../operate/upgrade.md)",
-        Code::LastAdmin => "Create another one first",
+        Code::LastAdmin => "Create another admin credential first",
         Code::CredentialsFull => "Revoke unused credentials, or rotate with a shorter overlap",
         Code::PartlyComplete => "Read the record at `position`, or acquire the others without it",
         Code::LeaseLost => "Stop the action. `reason` is `absent`, `stolen` or `completed`",
-        Code::PayloadTooLarge => "The lease stays: complete with a smaller result",
-        Code::NotLeader => "The request forbade forwarding; send it to `leader`",
+        Code::PayloadTooLarge => "You still hold the lease: complete with a smaller result",
+        Code::NotLeader => "The request disabled forwarding; send it to `leader`",
         Code::FingerprintMismatch => {
             "Use a new key for [a different request](../use/values.md#fingerprints)"
         }
-        Code::Overloaded => "Come back after `retry_after_ms`",
+        Code::Overloaded => "Retry after `retry_after_ms`",
         Code::QuotaExceeded => {
             "Raise [the quota](../operate/quotas.md). A rate recovers after `retry_after_ms`"
         }
         Code::Internal => "Find `request_id` in the node's log, and report the bug",
         Code::NoLeader => {
-            "If it outlasts an election, see [the runbook](../operate/runbook.md#there-is-no-leader)"
+            "If it persists, see [the runbook](../operate/runbook.md#there-is-no-leader)"
         }
-        Code::ShuttingDown => "Ask another node",
+        Code::ShuttingDown => "Retry on another node",
         Code::Restoring => "[The hold](../operate/backup.md#restore) ends after `retry_after_ms`",
-        Code::OutcomeUnknown => "Send the same attempt or token again",
+        Code::OutcomeUnknown => "Retry with the same attempt or token",
         Code::StorageFull => "See [the runbook](../operate/runbook.md#a-disk-is-almost-full)",
     }
 }
@@ -76,11 +74,11 @@ fn the_page_of_errors_has_those_of_the_code() {
 An error is an RFC 9457 problem with `code`, `status`, `detail`, `outcome` and `retryable`.
 
 - `\"outcome\":\"refused\"`: this request changed nothing, and never will.
-- `\"outcome\":\"unknown\"`: it may have committed, or may still commit. The same holds if no answer arrives.
-  Sending the same attempt or token again is always safe, and the clients do it for you.
+- `\"outcome\":\"unknown\"`: it may have committed, or may still commit. The same holds if no response arrives.
+  A retry with the same attempt or token is safe, and the clients retry for you.
 
 {codes}
-`overloaded` and `no_leader` also have a `cause` if the code alone would mislead. Retry as for the code. More causes may
+`overloaded` and `no_leader` can also have a `cause`, which does not change how you retry. More causes may
 be added.
 
 | code | `cause` | meaning |
@@ -93,7 +91,7 @@ be added.
 | `no_leader` | `no_quorum` | There is a leader, but a majority of the voters has not responded to it in time. |
 | `no_leader` | `unreachable` | The leader, or the member that you named, cannot be reached from this node. |
 
-The [middleware](../use/middleware.md) has its own answers. The clients for [Rust](../use/rust.md),
+The [middleware](../use/middleware.md) has its own responses. The clients for [Rust](../use/rust.md),
 [Python](../../clients/python/README.md), [TypeScript](../../clients/typescript/README.md),
 [Java](../use/java.md) and [Go](../use/go.md) list their
 error types.
@@ -104,7 +102,7 @@ error types.
 {exit_codes}
 ```
 
-[`tenure chaos`](../use/testing.md#a-whole-service-under-faults) exits with its verdict. `tenure doctor`
+[`tenure chaos`](../use/testing.md#a-whole-service-under-faults) has its own exit codes. `tenure doctor`
 exits with 1 if it finds a problem.
 "
     );

@@ -38,27 +38,27 @@ fn records() -> String {
             time(limits::LEASE_MIN_MS), time(limits::LEASE_MAX_MS), time(limits::LEASE_DEFAULT_MS);
         "ttl" => "{} to {}; {} by default",
             time(limits::TTL_MIN_MS), time(limits::TTL_MAX_MS), time(limits::TTL_DEFAULT_MS);
-        "body of a result" => "{}", size(limits::BODY_BYTES);
-        "type of a result" => "{}", size(limits::TYPE_BYTES);
-        "attributes of a result" => "{}, with {} in all",
+        "result body" => "{}", size(limits::BODY_BYTES);
+        "result media type" => "{}", size(limits::TYPE_BYTES);
+        "result attributes" => "{}, with {} in total",
             limits::ATTRIBUTES, size(limits::ATTRIBUTES_BYTES);
-        "token" => "1 to {}, which JSON keeps exact", limits::TOKEN_MAX;
+        "token" => "1 to {}, the largest exact JSON integer", limits::TOKEN_MAX;
     }
 }
 
 fn requests() -> String {
     rows! {
-        "wait of one request" => "{}", time(limits::WAIT_MAX_MS);
+        "wait per request" => "{}", time(limits::WAIT_MAX_MS);
         "batch" => "{} commands, with {} of results",
             limits::BATCH_COMMANDS, size(limits::BATCH_BYTES);
-        "slots of a semaphore" => "{}", limits::SLOTS;
-        "records that change together" => "{}", limits::ALL_NAMES;
-        "page of a listing" => "{} records; {} by default", frame::PAGE_MAX, frame::PAGE_DEFAULT;
-        "one purge" => "{} records; {} by default", limits::PURGE_MAX, limits::PURGE_DEFAULT;
+        "semaphore slots" => "{}", limits::SLOTS;
+        "records per atomic command" => "{}", limits::ALL_NAMES;
+        "list page" => "{} records; {} by default", frame::PAGE_MAX, frame::PAGE_DEFAULT;
+        "purge" => "{} records; {} by default", limits::PURGE_MAX, limits::PURGE_DEFAULT;
         "HTTP body" => "{}", size(body::HTTP_BODY_BYTES);
-        "request in the native protocol" => "{}", size(frame::REQUEST_BYTES);
-        "requests in flight on a native connection" => "{}", frame::IN_FLIGHT;
-        "log entry" => "{} commands or names, and {}; a larger command gets its own",
+        "native request" => "{}", size(frame::REQUEST_BYTES);
+        "requests in flight per native connection" => "{}", frame::IN_FLIGHT;
+        "log entry" => "{} commands or names, and {}; a larger command gets its own entry",
             limits::ENTRY_COMMANDS.min(limits::ENTRY_NAMES), size(limits::ENTRY_BYTES);
     }
 }
@@ -66,17 +66,17 @@ fn requests() -> String {
 fn cluster() -> String {
     rows! {
         "quotas" => "{}", limits::QUOTAS;
-        "rate of a quota" => "{} records a second", limits::QUOTA_PER_SECOND;
-        "steal policies" => "{}, including exceptions", limits::POLICIES;
-        "credentials" => "{}, with {} in all; and {} more for admins that never expire",
+        "quota rate" => "{} records per second", limits::QUOTA_PER_SECOND;
+        "takeover policies" => "{}, including exceptions", limits::POLICIES;
+        "credentials" => "{}, with {} in total, plus {} for admins without expiry",
             limits::CREDENTIALS, size(limits::CREDENTIALS_BYTES), limits::CREDENTIALS_OF_ADMINS;
-        "id of a credential" => "{} characters", limits::CREDENTIAL_ID_CHARS;
-        "name of a credential" => "{} characters", limits::CREDENTIAL_NAME_CHARS;
-        "scopes of a credential" => "{}", limits::CREDENTIAL_GRANTS;
-        "life of a credential that expires" => "{}", time(limits::CREDENTIAL_MAX_MS);
-        "overlap of a rotation" => "{}, with {} valid secrets at once",
+        "credential ID" => "{} characters", limits::CREDENTIAL_ID_CHARS;
+        "credential name" => "{} characters", limits::CREDENTIAL_NAME_CHARS;
+        "scopes per credential" => "{}", limits::CREDENTIAL_GRANTS;
+        "credential expiry" => "{}", time(limits::CREDENTIAL_MAX_MS);
+        "rotation overlap" => "{}, with {} valid secrets at once",
             time(limits::OVERLAP_MAX_MS), limits::CREDENTIAL_SECRETS;
-        "name of a region" => "{} characters", placement::REGION_CHARS;
+        "region name" => "{} characters", placement::REGION_CHARS;
         "preferred regions" => "{}", placement::PREFERRED_MAX;
     }
 }
@@ -85,16 +85,16 @@ fn clients() -> String {
     rows! {
         "wait for a record in progress" => "{}, in several requests; {} ms by default",
             time(defaults::WAIT_MAX_MS), defaults::WAIT_MS;
-        "a call with all its retries" => "{}, plus its wait", time(defaults::TIMEOUT_MS);
-        "one send, before another node is asked" => "{}, plus its wait",
+        "call timeout, including retries" => "{}, plus its wait", time(defaults::TIMEOUT_MS);
+        "request timeout, before trying another node" => "{}, plus its wait",
             time(defaults::SEND_TIMEOUT_MS);
-        "making a connection" => "{}", time(defaults::DIAL_TIMEOUT_MS);
-        "pause between retries" => "{}, doubling up to {}, with jitter",
+        "connect timeout" => "{}", time(defaults::DIAL_TIMEOUT_MS);
+        "retry backoff" => "{}, doubling up to {}, with jitter",
             time(defaults::PAUSE_MIN_MS), time(defaults::PAUSE_MAX_MS);
-        "interval of heartbeats" => "1/{} of the lease", defaults::HEARTBEATS;
-        "a lease without heartbeats counts as lost" => "1/{} of the lease before its end",
+        "heartbeat interval" => "1/{} of the lease", defaults::HEARTBEATS;
+        "a lease without heartbeats counts as lost" => "1/{} of the lease before it expires",
             defaults::MARGIN_PART;
-        "recording the result of an action" => "{}", time(defaults::RECORD_WITHIN_MS);
+        "timeout for storing a result" => "{}", time(defaults::RECORD_WITHIN_MS);
     }
 }
 
@@ -112,7 +112,7 @@ fn the_page_of_limits_has_those_of_the_code() {
     let page = format!(
         "# Limits
 
-A value beyond its limit is [refused](errors.md), and never rounded or cut. The limits of a node, such as
+A value beyond its limit is [refused](errors.md), and not rounded or truncated. The limits of a node, such as
 connections, waiters and free disk space, are [settings](settings.md).
 
 ## Records

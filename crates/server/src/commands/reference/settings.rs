@@ -3,7 +3,7 @@
 use clap::{Arg, CommandFactory as _};
 
 use super::{check_page, table};
-use crate::commands::Cli;
+use crate::commands::{Cli, help};
 
 fn row(flag: &Arg) -> [String; 4] {
     let help = flag.get_help().unwrap().to_string();
@@ -33,7 +33,7 @@ fn row(flag: &Arg) -> [String; 4] {
 
 /// The table of a command's flags that `wanted` selects.
 fn flags(command: &str, wanted: impl Fn(&Arg) -> bool) -> String {
-    let mut tenure = Cli::command();
+    let mut tenure = help::grouped(Cli::command());
     tenure.build();
     let flags = tenure.find_subcommand(command).unwrap().get_arguments();
     let flags = flags.filter(|flag| !flag.is_hide_set() && wanted(flag));
@@ -43,7 +43,11 @@ fn flags(command: &str, wanted: impl Fn(&Arg) -> bool) -> String {
 #[test]
 fn the_page_of_settings_has_those_of_the_code() {
     let is_common = |flag: &Arg| ["help", "version", "output"].contains(&flag.get_id().as_str());
-    let node = flags("server", |flag| !is_common(flag));
+    let node = help::NODE_FLAGS.map(|(heading, _)| {
+        let table = flags("server", |flag| flag.get_help_heading() == Some(heading));
+        format!("### {heading}\n\n{table}")
+    });
+    let node = node.join("\n");
     let client = flags("acquire", |flag| {
         flag.get_id() == "output" || matches!(flag.get_help_heading(), Some("Cluster" | "Access"))
     });
@@ -55,23 +59,23 @@ fn the_page_of_settings_has_those_of_the_code() {
 
 ## A node
 
-`tenure server` and `tenure doctor` take these. A flag overrides a variable, and that overrides the TOML file
-of `--config`. The file's keys are the names of the flags, like `data_dir` or `data-dir`. `--id`, `--http`,
-`--rpc` and `--data-dir` are required. [Input](input.md) says how to write lists, addresses and durations.
+`tenure server` and `tenure doctor` take these settings. A flag overrides its environment variable, which overrides
+the TOML file of `--config`. The file's keys are the flag names, such as `data_dir` or `data-dir`. `--id`, `--http`,
+`--rpc` and `--data-dir` are required. [Input](input.md) has the syntax of lists, addresses and durations.
 
-Relative paths in the file begin at its folder. If that is `/etc/NAME`, the data and the audit log go to
+Paths in the file are relative to its directory. If that is `/etc/NAME`, the data and the audit log go to
 `/var/lib/NAME`, and the socket to `/run/NAME`.
 
 {node}
 ## The command line
 
-Commands that talk to a cluster take these. Operators' commands, like `tenure cluster`, have no `--region`,
-and a deadline of 30 s. `tenure COMMAND --help` has the flags of each.
+Commands that connect to a cluster take these flags. Operator commands, such as `tenure cluster`, have no `--region`,
+and their default deadline is 30 s. `tenure COMMAND --help` lists each command's other flags.
 
 {client}
 ## tenure run
 
-[`tenure run`](../use/run.md) also takes these.
+[`tenure run`](../use/run.md) also takes these flags.
 
 {run}
 ## Clients

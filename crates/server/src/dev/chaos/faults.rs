@@ -33,17 +33,17 @@ const PAUSE_MAX: Duration = Duration::from_secs(60);
 /// A kind of fault.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, clap::ValueEnum)]
 pub(super) enum Fault {
-    /// Kill a node, mostly the leader, and start it again
+    /// Kill and restart a node, usually the leader
     Kill,
-    /// Stop a node, mostly the leader, for a while
+    /// Pause a node, usually the leader
     Pause,
-    /// Cut a node off from the others, mostly the leader
+    /// Partition a node from the others, usually the leader
     Partition,
-    /// Break connections after the request was carried out
+    /// Drop connections after the request is executed
     LoseAnswer,
-    /// Carry requests out again later, like duplicates that were stuck in the network
+    /// Execute requests again later, like duplicates delayed in the network
     Repeat,
-    /// Stop the service for longer than its lease
+    /// Pause the service for longer than its lease
     PauseApp,
 }
 

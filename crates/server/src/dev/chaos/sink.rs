@@ -45,10 +45,12 @@ impl Sink {
         let unusable = |why: &dyn std::fmt::Display| Unusable(format!("{}: {why}", path.display()));
         match fs::metadata(path) {
             Ok(found) if !found.is_file() => {
-                return Err(unusable(&"is not a regular file: name one that is empty or missing"));
+                return Err(unusable(
+                    &"is not a regular file: use a file that is empty or does not exist",
+                ));
             }
             Ok(found) if found.len() > 0 => {
-                return Err(unusable(&"holds the effects of another run: take another file"));
+                return Err(unusable(&"contains the effects of another run: use another file"));
             }
             Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(unusable(&error)),
             Ok(_) | Err(_) => {}

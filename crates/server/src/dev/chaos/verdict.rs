@@ -59,13 +59,16 @@ pub(super) fn report(args: &Args, format: Format, ended: &Ended) -> anyhow::Resu
     let counts = Counts::of(ended);
     let mut missing = counts.missing(&args.faults);
     if effects.is_empty() {
-        missing.push("there was no effect: let CMD write each to the file in TENURE_EFFECTS");
+        missing.push(
+            "there was no effect: CMD must append each side effect to the file in \
+            TENURE_EFFECTS",
+        );
     }
     if ended.faults.is_empty() {
-        missing.push("there was no fault: let CMD work for as long as --seconds");
+        missing.push("there was no fault: CMD must keep working for --seconds");
     }
     if ended.has_failed {
-        missing.push("CMD has failed: let it go on after an error, and exit with 0");
+        missing.push("CMD has failed: it must continue after errors, and exit with 0");
     }
     let is_wrong = !wrong.is_empty() || args.exactly_once && !repeated.is_empty();
     let verdict = match (is_wrong, missing.is_empty()) {
@@ -88,7 +91,7 @@ pub(super) fn report(args: &Args, format: Format, ended: &Ended) -> anyhow::Resu
             "is_wrong": wrong.contains_key(name), "story": story.lines(), "page": page}));
     }
     if !findings.is_empty() {
-        say(format_args!("each finding has a page with its timeline in {}", args.report.display()));
+        say(format_args!("a timeline of each finding is in {}", args.report.display()));
     }
     if !repeated.is_empty() {
         let outcome = if args.exactly_once { "fails" } else { "would fail" };
@@ -141,14 +144,15 @@ impl Counts {
         let mut missing = Vec::new();
         if self.steals == 0 && has(&[Fault::PauseApp]) {
             missing.push(
-                "no lease was stolen: let CMD deliver each key several times, with short leases",
+                "no lease was taken over: CMD must deliver each key several times, with short \
+                 leases",
             );
         }
         if self.lost_answers == 0 && has(&[Fault::LoseAnswer]) {
-            missing.push("no answer was lost: let CMD ask more often, or run longer");
+            missing.push("no response was lost: make CMD send more requests, or run longer");
         }
         if self.fail_overs == 0 && has(&[Fault::Kill, Fault::Pause, Fault::Partition]) {
-            missing.push("no leader was replaced: run longer");
+            missing.push("the leader did not change: run longer");
         }
         missing
     }
@@ -178,7 +182,7 @@ impl Story {
                 continue;
             }
             let came = heard.map_or_else(
-                || "no answer: the connection broke".to_owned(),
+                || "no response: the connection broke".to_owned(),
                 |heard| {
                     let by = if heard.took_over { ", taken over" } else { "" };
                     let token = heard.token.map(|token| format!(", token {token}"));

@@ -15,7 +15,7 @@ pub(super) fn throughput(done: &[u64], step: Duration, killed_at: u64) -> String
     let most = columns.iter().copied().max().unwrap_or(0).max(1);
     let column_ms = step.as_millis() * steps as u128;
     let peak = u128::from(most) * 1000 / column_ms;
-    let mut text = format!("deliveries a second, up to {peak}; a column is {column_ms} ms\n");
+    let mut text = format!("deliveries per second, up to {peak}; a column is {column_ms} ms\n");
     for row in (0..ROWS).rev() {
         let eighths = |count: &u64| (count * ROWS * 8).div_ceil(most).saturating_sub(row * 8);
         let bar = |count| usize::try_from(eighths(count)).ok().and_then(|it| EIGHTHS.get(it));
@@ -32,7 +32,7 @@ mod tests {
     #[test]
     fn the_plot_has_a_gap_after_the_kill() {
         let text = throughput(&[0, 48, 96, 96, 96, 97, 145], Duration::from_millis(50), 90);
-        assert!(text.starts_with("deliveries a second, up to 960;"), "{text}");
+        assert!(text.starts_with("deliveries per second, up to 960;"), "{text}");
         assert!(text.ends_with("██   █\n██  ▁█\n─^ kill -9 of the leader\n"), "{text}");
     }
 }

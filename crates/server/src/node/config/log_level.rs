@@ -24,7 +24,8 @@ pub(super) fn filter(text: &str) -> anyhow::Result<String> {
             (Some(_), None) if part.ends_with(']') => part.to_owned(),
             (_, None) => {
                 bail!(
-                    "log_level {word:?} is not a log level: write error, warn, info, debug, trace or off"
+                    "log_level {word:?} is not a log level: use error, warn, info, debug, trace \
+                     or off"
                 )
             }
         });

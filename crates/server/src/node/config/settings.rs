@@ -17,22 +17,22 @@ use crate::node::memory::Memory;
 #[derive(Debug, Default, PartialEq, clap::Args, Deserialize)]
 #[serde(deny_unknown_fields, default)]
 pub(super) struct Settings {
-    /// The node's id: a whole number from 1, never used before in the cluster; or auto: then a node
-    /// with an empty data directory gets the next free id when it joins
+    /// Node ID: a positive integer not used before in the cluster, or auto to get the next free ID
+    /// on joining
     #[arg(long, env = "TENURE_ID", value_parser = given_id)]
     #[serde(deserialize_with = "id_in_file")]
     pub(super) id: Option<GivenId>,
-    /// Address for HTTP: the node listens there, and others connect to it
+    /// HTTP address to listen on and advertise
     #[arg(long, env = "TENURE_HTTP", value_name = "HOST:PORT")]
     pub(super) http: Option<String>,
-    /// Address for peers and native clients: the node listens there, and others connect to it
+    /// RPC address to listen on and advertise, for peers and native clients
     #[arg(long, env = "TENURE_RPC", value_name = "HOST:PORT")]
     pub(super) rpc: Option<String>,
-    /// Listen for HTTP on this address, if others reach the node at another one [default: --http]
+    /// HTTP listen address, if it differs from the advertised one [default: --http]
     #[arg(long, env = "TENURE_BIND_HTTP", value_name = "HOST:PORT")]
     #[serde(alias = "bind-http")]
     pub(super) bind_http: Option<String>,
-    /// Listen for peers and native clients on this address [default: --rpc]
+    /// RPC listen address, if it differs from the advertised one [default: --rpc]
     #[arg(long, env = "TENURE_BIND_RPC", value_name = "HOST:PORT")]
     #[serde(alias = "bind-rpc")]
     pub(super) bind_rpc: Option<String>,
@@ -40,134 +40,136 @@ pub(super) struct Settings {
     #[arg(long, env = "TENURE_DATA_DIR", value_name = "DIR")]
     #[serde(alias = "data-dir")]
     pub(super) data_dir: Option<PathBuf>,
-    /// One of the first nodes; repeat it for each, with the same list on all of them; ignored if
-    /// the node has a log
+    /// An initial member; repeat for each, with the same list on every node. Ignored if the node
+    /// has a log
     #[arg(long, env = "TENURE_BOOTSTRAP", value_name = "ID=HTTP,RPC", conflicts_with = "join")]
     #[serde(deserialize_with = "input::texts")]
     pub(super) bootstrap: Vec<String>,
-    /// With --bootstrap: the largest token that any sink remembers from an earlier cluster. All
-    /// tokens of the new one are larger. Give the same to all first nodes
+    /// With --bootstrap: issue only fencing tokens above N, the highest from an earlier cluster.
+    /// Use the same value on all initial members
     #[arg(long, env = "TENURE_TOKEN_FLOOR", value_name = "N")]
     #[serde(alias = "token-floor")]
     pub(super) token_floor: Option<u64>,
-    /// Join the cluster of this member as a learner; ignored if the node has a log
+    /// Join this member's cluster as a learner. Ignored if the node has a log
     #[arg(long, env = "TENURE_JOIN", value_name = "URL")]
     pub(super) join: Option<String>,
-    /// Where another member is, if the cluster does not know it, because too many have moved at
-    /// once; repeat it for each. Start the node without it when `cluster status` shows the addresses
+    /// Override a member's addresses after too many members moved at once; repeat for each. Remove
+    /// it once `cluster status` shows the new addresses
     #[arg(long, env = "TENURE_PEER", value_name = "ID=HTTP,RPC")]
     #[serde(deserialize_with = "input::texts")]
     pub(super) peer: Vec<String>,
-    /// The cluster's id [default: a hash of the bootstrap list]
+    /// Cluster ID [default: a hash of the bootstrap list]
     #[arg(long, env = "TENURE_CLUSTER_ID", value_name = "ID")]
     #[serde(alias = "cluster-id")]
     pub(super) cluster_id: Option<String>,
-    /// The node's region, like eu-west: clients of this region ask it first, and `tenure cluster
-    /// prefer` says in which region the leader should be
+    /// Region of the node, such as eu-west. Used by clients in that region and by `tenure cluster
+    /// prefer`
     #[arg(long, env = "TENURE_REGION", value_name = "NAME")]
     pub(super) region: Option<Region>,
-    /// Timing for the distance between the nodes, the same on all: lan for round trips up to 50 ms;
-    /// wan up to 300 ms (the next three settings become 400, 1500, 3000); auto measures [default: lan]
+    /// Timing preset, the same on all nodes: lan for round trips up to 50 ms, wan for up to 300 ms
+    /// (the next three settings become 400, 1500 and 3000), or auto to measure [default: lan]
     #[arg(long, env = "TENURE_PROFILE", value_name = "lan|wan|auto")]
     pub(super) profile: Option<Profile>,
-    /// Interval of the leader's heartbeats [default: 100]
+    /// Interval between the leader's heartbeats [default: 100]
     #[arg(long, env = "TENURE_HEARTBEAT_MS", value_name = "MS")]
     #[serde(alias = "heartbeat-ms")]
     pub(super) heartbeat_ms: Option<u64>,
-    /// Shortest time without a heartbeat before a follower starts an election [default: 500]
+    /// Minimum election timeout [default: 500]
     #[arg(long, env = "TENURE_ELECTION_MIN_MS", value_name = "MS")]
     #[serde(alias = "election-min-ms")]
     pub(super) election_min_ms: Option<u64>,
-    /// Longest time without a heartbeat before a follower starts an election [default: 1000]
+    /// Maximum election timeout [default: 1000]
     #[arg(long, env = "TENURE_ELECTION_MAX_MS", value_name = "MS")]
     #[serde(alias = "election-max-ms")]
     pub(super) election_max_ms: Option<u64>,
-    /// Number of log entries between two snapshots [default: 50000]
+    /// Log entries between snapshots [default: 50000]
     #[arg(long, env = "TENURE_SNAPSHOT_ENTRIES", value_name = "N")]
     #[serde(alias = "snapshot-entries")]
     pub(super) snapshot_entries: Option<u64>,
-    /// How often the leader purges expired records; 0 means never [default: 1000]
+    /// Interval between purges of expired records; 0 disables them [default: 1000]
     #[arg(long, env = "TENURE_PURGE_INTERVAL_MS", value_name = "MS")]
     #[serde(alias = "purge-interval-ms")]
     pub(super) purge_interval_ms: Option<u64>,
-    /// How often an idle leader writes cluster time to the log; 0 means never [default: 2000]
+    /// Interval at which an idle leader writes cluster time to the log; 0 disables it [default:
+    /// 2000]
     #[arg(long, env = "TENURE_IDLE_TICK_MS", value_name = "MS")]
     #[serde(alias = "idle-tick-ms")]
     pub(super) idle_tick_ms: Option<u64>,
-    /// Time limit for a request, not counting its wait [default: 3000]
+    /// Request timeout, excluding any wait [default: 3000]
     #[arg(long, env = "TENURE_REQUEST_TIMEOUT_MS", value_name = "MS")]
     #[serde(alias = "request-timeout-ms")]
     pub(super) request_timeout_ms: Option<u64>,
-    /// How long this node answers duplicates by itself after it has heard the leader's time; 0 means
-    /// never [default: 10000]
+    /// How long the node serves duplicates locally after it last received the leader's time; 0
+    /// disables it [default: 10000]
     #[arg(long, env = "TENURE_LOCAL_REPLAY_MS", value_name = "MS")]
     #[serde(alias = "local-replay-ms")]
     pub(super) local_replay_ms: Option<u64>,
-    /// Most requests that wait for a record at the same time [default: 100000]
+    /// Maximum requests waiting for records [default: 100000]
     #[arg(long, env = "TENURE_MAX_WAITERS", value_name = "N")]
     #[serde(alias = "max-waiters")]
     pub(super) max_waiters: Option<usize>,
-    /// Most connections on each port; less if the limit of open files is low [default: 11600]
+    /// Maximum connections per port; reduced if the open file limit is low [default: 11600]
     #[arg(long, env = "TENURE_MAX_CONNECTIONS", value_name = "N")]
     #[serde(alias = "max-connections")]
     pub(super) max_connections: Option<usize>,
-    /// Most connections of clients from one address, on each port; 0 means no limit [default: 0]
+    /// Maximum client connections per IP address and port; 0 means unlimited [default: 0]
     #[arg(long, env = "TENURE_CONNECTIONS_PER_ADDRESS", value_name = "N")]
     #[serde(alias = "connections-per-address")]
     pub(super) connections_per_address: Option<usize>,
-    /// Most requests of one credential at this node in a second. Heartbeats, completes, releases and
-    /// operators are never refused for it; 0 means no limit [default: 0]
+    /// Maximum requests per second per credential on this node; 0 means unlimited. Heartbeats,
+    /// completes, releases and operators are exempt [default: 0]
     #[arg(long, env = "TENURE_CREDENTIAL_RATE", value_name = "N")]
     #[serde(alias = "credential-rate")]
     pub(super) credential_rate: Option<u32>,
-    /// Number of threads that serve requests; 0 means one for each processor [default: 0]
+    /// Threads that serve requests; 0 means one per CPU [default: 0]
     #[arg(long, env = "TENURE_WORKER_THREADS", value_name = "N")]
     #[serde(alias = "worker-threads")]
     pub(super) worker_threads: Option<usize>,
-    /// Additional host names that HTTP clients may use for this node; IP addresses, localhost, the
-    /// node's own name and those in its certificate are always allowed
+    /// Additional host names that HTTP clients may use. IP addresses, localhost, the node's own
+    /// name and the names in its certificate are always allowed
     #[arg(long, env = "TENURE_HOSTS", value_name = "NAME,..")]
     #[serde(deserialize_with = "input::texts")]
     pub(super) hosts: Vec<String>,
-    /// Free disk space below which a leader hands over, or else refuses acquires, heartbeats,
-    /// completes and new credentials [default: 256]
+    /// Minimum free disk space. Below it, a leader transfers leadership, or else refuses acquires,
+    /// heartbeats, completes and new credentials [default: 256]
     #[arg(long, env = "TENURE_MIN_FREE_DISK_MB", value_name = "MB")]
     #[serde(alias = "min-free-disk-mb")]
     pub(super) min_free_disk_mb: Option<u64>,
-    /// Memory for the whole process, such as 512MiB or 8GiB; at least 256MiB [default: 2GiB, or three
-    /// quarters of the container's or the machine's memory if that is less]
+    /// Memory budget of the process, such as 8GiB; at least 256MiB [default: 2GiB, or 75% of the
+    /// container's or machine's memory if that is less]
     #[arg(long, env = "TENURE_MEMORY", value_name = "SIZE")]
     pub(super) memory: Option<Memory>,
-    /// Number of voters that the cluster should have. The leader promotes healthy learners that have
-    /// this setting too, until there are so many. Without it, learners stay learners
+    /// Target number of voters. Until it is reached, the leader promotes healthy learners that also
+    /// have this setting
     #[arg(long, env = "TENURE_VOTERS", value_name = "N")]
     pub(super) voters: Option<u32>,
-    /// The node's certificate, in PEM; with it, both ports speak TLS alone, and every client needs a
-    /// credential. `tenure init` makes all that is needed
+    /// Node certificate, in PEM (see `tenure init`). Requires TLS on both ports, and a credential
+    /// from every client
     #[arg(long, env = "TENURE_TLS_CERT", value_name = "FILE")]
     #[serde(alias = "tls-cert")]
     pub(super) tls_cert: Option<PathBuf>,
-    /// The key of the node's certificate, in PEM; only its owner may be able to read it
+    /// Private key of the certificate, in PEM; must be readable only by its owner
     #[arg(long, env = "TENURE_TLS_KEY", value_name = "FILE")]
     #[serde(alias = "tls-key")]
     pub(super) tls_key: Option<PathBuf>,
-    /// The CAs that sign the nodes' certificates, in PEM. All three files are read again when they
-    /// change, and on SIGHUP
+    /// CAs that sign node certificates, in PEM. All three TLS files are reloaded on change and on
+    /// SIGHUP
     #[arg(long, env = "TENURE_TLS_CA", value_name = "FILE")]
     #[serde(alias = "tls-ca")]
     pub(super) tls_ca: Option<PathBuf>,
-    /// HTTP clients also need a certificate that one of these CAs has signed, in PEM. That includes
-    /// probes; `tenure cluster` and its like then need a proxy, or a node without this setting
+    /// Require HTTP clients, including probes, to present a certificate from one of these CAs
+    /// (mTLS), in PEM. Commands such as `tenure cluster` then need a proxy, or a node without this
+    /// setting
     #[arg(long, env = "TENURE_HTTP_CLIENT_CA", value_name = "FILE")]
     #[serde(alias = "http-client-ca")]
     pub(super) http_client_ca: Option<PathBuf>,
-    /// The id of a first admin credential and the SHA-256 of its secret; it counts only while the
-    /// cluster has no credential
+    /// ID and secret hash of the first admin credential; used only while the cluster has no
+    /// credentials
     #[arg(long, env = "TENURE_FIRST_ADMIN", value_name = "ID:SHA256")]
     #[serde(alias = "first-admin")]
     pub(super) first_admin: Option<String>,
-    /// Show the metrics of a node with a certificate without a credential, too. On a loopback address
-    /// they always are [default: false]
+    /// Serve metrics without a credential on a TLS node. On a loopback address, they need none
+    /// anyway [default: false]
     #[arg(
         long,
         env = "TENURE_METRICS_OPEN",
@@ -179,8 +181,8 @@ pub(super) struct Settings {
     )]
     #[serde(alias = "metrics-open", deserialize_with = "switch_in_file")]
     pub(super) metrics_open: Option<bool>,
-    /// Allow addresses other than loopback without TLS: then everybody who reaches a port can read
-    /// and change every record [default: false]
+    /// Allow non-loopback addresses without TLS. Anyone who can connect can read and change every
+    /// record [default: false]
     #[arg(
         long,
         env = "TENURE_INSECURE",
@@ -192,35 +194,36 @@ pub(super) struct Settings {
     )]
     #[serde(deserialize_with = "switch_in_file")]
     pub(super) insecure: Option<bool>,
-    /// A socket through which root and the node's user get an admin credential when all are lost;
-    /// only with a certificate [default: /run/tenure/admin.sock, if that folder exists]
+    /// Socket for `tenure admin-credential`, usable by root and the node's user; requires TLS
+    /// [default: /run/tenure/admin.sock, if its directory exists]
     #[arg(long, env = "TENURE_ADMIN_SOCKET", value_name = "PATH")]
     #[serde(alias = "admin-socket")]
     pub(super) admin_socket: Option<PathBuf>,
-    /// A file for the audit: one JSON line for each refused caller and each change by an operator
-    /// [default: none]
+    /// Audit log file, with one JSON line per refused caller and per operator change [default:
+    /// none]
     #[arg(long, env = "TENURE_AUDIT_LOG", value_name = "FILE")]
     #[serde(alias = "audit-log")]
     pub(super) audit_log: Option<PathBuf>,
-    /// Log a request that takes longer, not counting its wait, with where its time went; at most one
-    /// line a second; 0 means never [default: 500]
+    /// Log a timing breakdown of requests slower than this, excluding any wait; at most one per
+    /// second. 0 disables it [default: 500]
     #[arg(long, env = "TENURE_SLOW_MS", value_name = "MS")]
     #[serde(alias = "slow-ms")]
     pub(super) slow_ms: Option<u64>,
-    /// Send traces to this OpenTelemetry collector, by OTLP over HTTP, like http://localhost:4318. A
-    /// request is traced if its caller has sampled it [default: no traces]
+    /// OpenTelemetry collector (OTLP over HTTP), such as http://localhost:4318. Requests that the
+    /// caller sampled are traced [default: no traces]
     #[arg(long, env = "TENURE_OTLP_ENDPOINT", value_name = "URL")]
     #[serde(alias = "otlp-endpoint")]
     pub(super) otlp_endpoint: Option<String>,
-    /// Also trace one in N of the requests that come without a trace; 0 means none [default: 0]
+    /// Also trace one in N requests that have no trace context; 0 means none [default: 0]
     #[arg(long, env = "TENURE_TRACE_ONE_IN", value_name = "N")]
     #[serde(alias = "trace-one-in")]
     pub(super) trace_one_in: Option<u32>,
-    /// Log level (error, warn, info, debug, trace or off), or a filter like tenure_network=debug,warn [default: info]
+    /// Log level (error, warn, info, debug, trace or off), or a filter such as
+    /// tenure_network=debug,warn [default: info]
     #[arg(long, env = "TENURE_LOG_LEVEL", value_name = "LEVEL")]
     #[serde(alias = "log-level")]
     pub(super) log_level: Option<String>,
-    /// Format of log lines [default: text]
+    /// Log format [default: text]
     #[arg(long, env = "TENURE_LOG_FORMAT", value_enum, hide_default_value = true)]
     #[serde(alias = "log-format")]
     pub(super) log_format: Option<LogFormat>,
@@ -256,7 +259,7 @@ pub(crate) enum LogFormat {
     /// Plain text.
     #[default]
     Text,
-    /// One JSON object in each line.
+    /// One JSON object per line.
     Json,
 }
 

@@ -70,7 +70,7 @@ impl RouteSettings {
             })
         };
         (self.pass_through && !all.iter().any(|other| !other.pass_through && overlaps(other)))
-            .then(|| format!("has no effect, because no other route covers {:?}", self.path()))
+            .then(|| format!("has no effect, because no other route matches {:?}", self.path()))
     }
 
     fn pointer(&self, pointer: &str) -> Option<String> {
@@ -111,7 +111,7 @@ fn path(path: &str) -> Option<String> {
     let meant = || segments(path.trim_end_matches('$')).map(respelled).collect::<String>();
     segments(path).any(is_pattern).then(|| {
         format!(
-            "{path:?} is matched literally, so the route may cover nothing: write {:?}",
+            "{path:?} is matched literally, so the route may match nothing: write {:?}",
             meant()
         )
     })

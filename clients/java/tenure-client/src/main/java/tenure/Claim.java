@@ -102,7 +102,7 @@ final class Claim {
                   || cause instanceof OutcomeUnknownException) {
                 cause =
                     new OutcomeUnknownException(
-                        "it was acquired, and no heartbeat was answered since",
+                        "it was acquired, and no heartbeat has succeeded since",
                         grant.attempt(),
                         (TenureException) cause);
               }

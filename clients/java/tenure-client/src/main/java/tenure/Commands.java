@@ -366,7 +366,7 @@ final class Commands {
       TenureException seen =
           answer instanceof InProgress held ? new InProgressException(held) : refusal;
       throw new OutcomeUnknownException(
-          "an earlier send had no answer, and this one does not tell what became of it: "
+          "an earlier send got no response, and this retry does not reveal its outcome: "
               + seen.code(),
           call.attempt(),
           seen);

@@ -151,7 +151,7 @@ public final class Fingerprints {
   private static String integer(BigInteger integer) {
     if (integer.abs().compareTo(LARGEST) > 0) {
       throw new InvalidArgumentException(
-          "fingerprint", "an integer beyond ±(2^53 - 1) has no portable form: give it as text");
+          "fingerprint", "an integer beyond ±(2^53 - 1) has no portable form: pass it as a string");
     }
     return integer.toString();
   }

@@ -32,9 +32,9 @@ public final class InProgressException extends TenureException {
   private static String describe(InProgress held) {
     String until =
         held.expired()
-            ? "its lease has expired in a manual scope, so an operator must look whether the action"
-                + " had its effect, and then complete or release the record"
-            : "its lease runs out in " + held.retryAfter().toMillis() + " ms unless it is extended";
+            ? "its lease has expired in a manual scope, so an operator must check whether the"
+                + " action had its effect, and then complete or release the record"
+            : "its lease expires in " + held.retryAfter().toMillis() + " ms unless it is extended";
     return "held by "
         + (held.holder().isEmpty() ? "another attempt" : held.holder())
         + ": "

@@ -59,7 +59,7 @@ sealed interface Exchange {
               false);
         } else if (cause instanceof UnresolvedAddressException
             || cause instanceof UnknownHostException) {
-          return new Failed(false, "its name is not known", false);
+          return new Failed(false, "its host name cannot be resolved", false);
         } else if (cause instanceof ConnectException
             || cause instanceof HttpConnectTimeoutException) {
           isUnsent = true;

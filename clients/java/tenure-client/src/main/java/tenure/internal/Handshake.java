@@ -80,7 +80,7 @@ final class Handshake {
         ByteBuffer.wrap(from.readNBytes(Integer.BYTES)).order(ByteOrder.LITTLE_ENDIAN);
     if (head.limit() < Integer.BYTES) {
       throw new IOException(
-          "it closes connections without an answer: if it is not a Tenure node, "
+          "it closes connections without responding: if it is not a Tenure node, "
               + ADVICE
               + "; if it expects TLS, give a ca");
     }

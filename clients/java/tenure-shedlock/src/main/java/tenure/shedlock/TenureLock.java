@@ -36,7 +36,7 @@ public final class TenureLock extends AbstractSimpleLock {
           () -> lockConfiguration.getLockAtLeastFor().minusNanos(System.nanoTime() - grantedAt));
     } catch (TenureException e) {
       throw new LockException(
-          "cannot unlock " + holding.name.key() + ", so its time runs out: " + e.getMessage(), e);
+          "cannot unlock " + holding.name.key() + ", so it will expire: " + e.getMessage(), e);
     }
   }
 

@@ -251,7 +251,7 @@ final class Uncommitted implements TransactionSynchronization {
 
   /** The transaction has committed, so an outage of the cluster must not fail its caller. */
   private Void notRecorded(Throwable error) {
-    LOG.warn(lease.name().scope() + ": committed, and the result is not recorded so far: " + error);
+    LOG.warn(lease.name().scope() + ": committed, and the result is not recorded yet: " + error);
     return null;
   }
 

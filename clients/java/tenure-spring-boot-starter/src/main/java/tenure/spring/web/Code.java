@@ -10,52 +10,57 @@ enum Code {
       "send an Idempotency-Key that is new for each new request, and the same for its retries"),
   KEY_MALFORMED(400, "Idempotency-Key is malformed", ""),
   BODY_BROKEN(
-      400, "The request body is truncated", "nothing was run: send it again with the same key"),
+      400,
+      "The request body is truncated",
+      "the request was not processed: retry with the same key"),
   NO_PRINCIPAL(
       403,
       "The request has no principal",
-      "keys are kept for each principal, and this request has none"),
-  CODING_NOT_ACCEPTED(406, "Run before, and the response is in another content coding", ""),
+      "keys are stored per principal, and this request has no principal"),
+  CODING_NOT_ACCEPTED(
+      406, "The request already ran, and its response has another content coding", ""),
   IN_PROGRESS(
       409,
       "A request is outstanding for this Idempotency-Key",
-      "it is being run: send it again with the same key for its response"),
+      "the request is in progress: retry with the same key to get its response"),
   RESPONSE_NOT_KEPT(
       409,
-      "Run before, and the response was not kept",
-      "it is done and is not run again: read what it made by other means"),
+      "The request already ran, and its response was not kept",
+      "the request has completed and is not run again: look up its result in another way"),
   BODY_TOO_LARGE(413, "The request's body is over the limit", ""),
   KEY_REUSED(
       422,
       "Idempotency-Key is already used",
-      "it came with another method, path, query or body: a new request takes a new key"),
+      "the key was used with a different method, path, query or body: use a new key for a new"
+          + " request"),
   RECORD_UNREADABLE(
       500,
       "The record holds no response",
-      "it is not run again: the record of this key was not written by this layer, or by a later"
-          + " version of it"),
+      "the request is not run again: another program or a later version wrote this record"),
   RESPONSE_BROKEN(
       500,
       "The response body is truncated",
-      "it ran in part, and may run again: send it again with the same key"),
+      "the request ran in part, and may run again: retry with the same key"),
   INTERNAL(
-      500, "The service hit an unexpected error", "nothing was run: the service's log has more"),
+      500,
+      "The service hit an unexpected error",
+      "the request was not processed: see the service's log"),
   STORE_UNREACHABLE(
       503,
-      "The store of idempotency keys does not answer",
-      "nothing was run: send it again with the same key"),
+      "The idempotency key store is unavailable",
+      "the request was not processed: retry with the same key"),
   TOO_MANY_RUNNING(
       503,
-      "Too many requests are being run",
-      "nothing was run: send it again later with the same key"),
+      "Too many requests are running",
+      "the request was not processed: retry later with the same key"),
   SHUTTING_DOWN(
       503,
       "The service is shutting down",
-      "nothing was run: send it again later with the same key"),
+      "the request was not processed: retry later with the same key"),
   LEASE_LOST(
       503,
       "The request was stopped: lease lost",
-      "it ran in part, and may run again: send it again with the same key");
+      "the request ran in part, and may run again: retry with the same key");
 
   final int status;
   final String title;

@@ -35,7 +35,7 @@ final class ContentCoding {
     } catch (IOException e) {
       throw new Refusal(
           Code.CODING_NOT_ACCEPTED,
-          "it is not run again: send it again with Accept-Encoding: " + coding);
+          "the request is not run again: retry with Accept-Encoding: " + coding);
     }
   }
 

@@ -417,7 +417,8 @@ final class Exchange implements AsyncListener {
       }
       return Recorded.AS_DUE;
     } catch (TenureException | ReceiptException e) {
-      LOG.warn(lease.name().scope() + ": a request was run, and is not recorded so far: " + e);
+      LOG.warn(
+          lease.name().scope() + ": a request ran, but its response is not recorded yet: " + e);
       boolean isLost =
           e instanceof LeaseLostException || e.getCause() instanceof LeaseLostException;
       return isLost ? Recorded.LOST : Recorded.NOT_YET;
@@ -490,7 +491,7 @@ final class Exchange implements AsyncListener {
     try {
       handlerDone();
     } catch (IOException | IllegalStateException e) {
-      LOG.debug("the client has left before its response", e);
+      LOG.debug("the client disconnected before the response", e);
     }
   }
 

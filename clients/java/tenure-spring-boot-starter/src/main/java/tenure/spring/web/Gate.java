@@ -113,7 +113,7 @@ final class Gate {
     try {
       return RequestBody.read(request, settings.requestLimit());
     } catch (IllegalStateException e) {
-      LOG.error("nothing was run: the filter must come before any that reads the body", e);
+      LOG.error("request refused: the filter must come before any that reads the body", e);
       throw new Refusal(Code.INTERNAL);
     }
   }
@@ -146,7 +146,7 @@ final class Gate {
     } catch (FingerprintMismatchException e) {
       throw new Refusal(Code.KEY_REUSED);
     } catch (TenureException e) {
-      LOG.warn(name.scope() + ": no lease, nothing was run: " + e);
+      LOG.warn(name.scope() + ": could not get a lease, so the request was not processed: " + e);
       throw new Refusal(
           e instanceof InvalidArgumentException ? Code.INTERNAL : Code.STORE_UNREACHABLE);
     } finally {

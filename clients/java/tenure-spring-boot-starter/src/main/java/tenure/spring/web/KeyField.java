@@ -39,7 +39,7 @@ final class KeyField {
   /** The key in one or more fields. With {@code strict}, only the quoted form is a key. */
   static String read(List<String> fields, boolean strict) throws Refusal {
     if (fields.size() > 1) {
-      throw malformed("the request has several Idempotency-Key fields");
+      throw malformed("the request has several Idempotency-Key headers");
     }
     String field = fields.get(0).trim();
     String key = strict || field.startsWith("\"") ? quoted(field) : bare(field);

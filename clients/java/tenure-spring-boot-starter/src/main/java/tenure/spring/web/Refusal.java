@@ -35,8 +35,8 @@ final class Refusal extends Exception {
     Code code = Code.IN_PROGRESS;
     String detail =
         held.expired()
-            ? "it may have run, and is not run again until an operator of the service has settled"
-                + " it"
+            ? "the request may have run, and is not run again until an operator of the service"
+                + " resolves it"
             : code.detail;
     Problem problem = new Problem(code, detail, OptionalInt.empty(), held.expired());
     return new Refusal(code, problem, held.expired() ? null : held.retryAfter());
@@ -50,21 +50,21 @@ final class Refusal extends Exception {
     if (failure instanceof InProgressException held) {
       return inProgress(held.inProgress());
     }
-    String detail = "its transaction may not have committed: send it again with the same key";
+    String detail = "its transaction may not have committed: retry with the same key";
     return status < 400 ? new Refusal(Code.RESPONSE_BROKEN, detail) : null;
   }
 
   /** What replaces a response that has not committed as its request's receipt. */
   static Refusal notCommitted(String why) {
-    return new Refusal(Code.RESPONSE_BROKEN, why + ": send it again with the same key");
+    return new Refusal(Code.RESPONSE_BROKEN, why + ": retry with the same key");
   }
 
   static Refusal notKept(int status) {
     Code code = Code.RESPONSE_NOT_KEPT;
     String detail =
-        "it was answered with "
+        "the request got status "
             + status
-            + " and is not run again: read what it made by other means";
+            + " and is not run again: look up its result in another way";
     return new Refusal(code, new Problem(code, detail, OptionalInt.of(status), false), null);
   }
 }

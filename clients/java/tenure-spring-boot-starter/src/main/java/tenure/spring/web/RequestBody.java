@@ -60,7 +60,8 @@ record RequestBody(byte[] bytes, boolean isRebuilt) {
 
   private static void checkSize(long size, int limit) throws Refusal {
     if (size > limit) {
-      throw new Refusal(Code.BODY_TOO_LARGE, "nothing was run: the limit is " + limit + " bytes");
+      throw new Refusal(
+          Code.BODY_TOO_LARGE, "the request was not processed: the limit is " + limit + " bytes");
     }
   }
 
