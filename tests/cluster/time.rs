@@ -8,7 +8,7 @@ use tenure_api::frame::Change;
 use tenure_api::{View, ViewState};
 use tenure_state_machine::{Acquire, Answer};
 use tenure_tests::{
-    Caller, Cluster, End, Options, acquire, eventually, name, release, seeds, token_of,
+    Caller, Cluster, End, Options, acquire, eventually, holds_for, name, release, seeds, token_of,
 };
 use tokio::time::Instant;
 
@@ -120,6 +120,9 @@ async fn entries_that_were_never_acknowledged_bring_the_leaders_time_too() {
     }
     cluster.crash(leader).await;
     cluster.links.sever(End::Node(leader), End::Node(fast));
+    // Meanwhile `fast` notices the hang-up, so it never answers the two appends.
+    let follows = async || cluster.node(fast).status().leader != Some(fast);
+    holds_for(ms(200), "a node whose log is stalled does not lead", follows).await;
     cluster.disk(fast).stall_log(false);
     assert_eq!(cluster.leader().await, fast);
     assert_eq!(left_ms(&cluster.leader_caller().await).await, 1000);
