@@ -40,6 +40,7 @@ mod rotation;
 mod secured;
 mod shutdown;
 mod slots;
+mod teams;
 mod time;
 mod versions;
 mod waiting;

@@ -123,8 +123,9 @@ pub enum Refusal {
 fn needed_role(verb: &str) -> &'static str {
     match verb {
         "run" => "; one with the role `worker:SCOPE` does",
-        "read" | "list" => "; one with the role `reader` does",
-        "erase" | "operate" => "; one with the role `operator` does",
+        "read" | "list" => "; one with the role `reader:SCOPE` does",
+        "erase" => "; one with the role `team:SCOPE` or `operator` does",
+        "operate" => "; one with the role `operator` does",
         "observe" => "; one with the role `monitoring` does",
         "admin" => "; one with the role `admin` does",
         // Only a node may do it.

@@ -326,7 +326,11 @@ impl LeaderService {
             Ask::Quotas => {
                 Box::pin(self.read_index(deadlines.answer)).await?;
                 let (quotas, applied) = self.state.quotas_at();
-                Ok(Reply::Quotas { quotas: ListedQuota::all(&quotas), at: read_at(applied) })
+                let mut quotas = ListedQuota::all(&quotas);
+                if let Some(grants) = self.grants(authority).map_err(Undecided::Refused)? {
+                    quotas.retain(|quota| authorize::shows_quota(&grants, &quota.scope));
+                }
+                Ok(Reply::Quotas { quotas, at: read_at(applied) })
             }
             Ask::Grants => {
                 self.read_index(deadlines.answer).await?;

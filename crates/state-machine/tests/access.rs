@@ -63,6 +63,11 @@ fn a_role_allows_what_it_says_and_nothing_else() {
     // Run, read, list and erase on both scopes; then observe, operate and admin.
     for (role, allowed) in [
         ("worker:mail", "xx-- ---- ---"),
+        ("reader:mail", "-xx- ---- ---"),
+        ("reader:mail*", "-xx- -xx- ---"),
+        ("reader:*", "-xx- -xx- ---"),
+        ("team:mail2, team:post", "---- xxxx ---"),
+        ("team:*", "xxxx xxxx ---"),
         ("reader", "-xx- -xx- x--"),
         ("operator", "--xx --xx xx-"),
         ("admin", "xxxx xxxx xxx"),
@@ -75,6 +80,29 @@ fn a_role_allows_what_it_says_and_nothing_else() {
     }
     for wrong in ["", "Admin", "worker", "worker:", "worker:a:b", "admin:mail", "read er"] {
         assert!(Grants::of_role(wrong).is_err(), "{wrong}");
+    }
+    for wrong in ["team", "team:", "reader:", "team:*a", "reader:a,team:b", "team:a,reader:b"] {
+        assert!(Grants::of_role(wrong).is_err(), "{wrong}");
+    }
+}
+
+#[test]
+fn a_listing_is_limited_to_the_grants_that_overlap_it() {
+    let service = [ScopePattern::Exact("shop".into()), ScopePattern::Prefix("shop.".into())];
+    for (role, expected) in [
+        ("admin", None),
+        ("operator", None),
+        ("team:sh*", None),
+        ("reader:shop,shop.*", None),
+        ("reader:shop,mail", Some("shop")),
+        ("reader:shop.,shop.a*,shops*", Some("shop. shop.a*")),
+        ("team:sho", Some("")),
+        ("worker:*", Some("")),
+    ] {
+        let grants = Grants::of_role(role).unwrap();
+        let text = |limits: Vec<_>| limits.iter().map(ToString::to_string).collect::<Vec<_>>();
+        let limits = grants.listing_limits(&service).map(|limits| text(limits).join(" "));
+        assert_eq!(limits.as_deref(), expected, "{role}");
     }
 }
 

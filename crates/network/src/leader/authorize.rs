@@ -17,7 +17,7 @@
 
 use tenure_api::Refusal;
 use tenure_api::frame::{Ask, Change};
-use tenure_state_machine::access::{Access, ClusterVerb, Grants, Need, Verb};
+use tenure_state_machine::access::{Access, ClusterVerb, Grants, Need, ScopePattern, Verb};
 use tenure_state_machine::{Command, Name};
 
 use crate::leader::LeaderService;
@@ -39,6 +39,12 @@ impl LeaderService {
             let runs =
                 |name: &Name| self.check(Some(&Need::Scope(name.scope(), Verb::Run)), authority);
             all.names.iter().try_for_each(runs)?;
+        }
+        let every_scope = || [ScopePattern::Prefix(String::new())];
+        if matches!(ask, Ask::Quotas)
+            && self.grants(authority)?.is_some_and(|it| it.allow_listing_some(&every_scope()))
+        {
+            return Ok(());
         }
         self.check(need(ask).as_ref(), authority)
     }
@@ -113,6 +119,13 @@ pub(crate) fn check(grants: Option<&Grants>, need: Option<&Need<'_>>) -> Result<
         }
         Some(_) | None => Ok(()),
     }
+}
+
+/// Whether a caller may see a quota: an operator sees all, and others see the quotas that apply to a
+/// scope that they may list.
+pub(super) fn shows_quota(grants: &Grants, quota: &ScopePattern) -> bool {
+    grants.allow(&Need::Cluster(ClusterVerb::Operate))
+        || grants.allow_listing_some(std::slice::from_ref(quota))
 }
 
 /// What a caller must be allowed to do for a request. None if it only needs a credential.

@@ -25,7 +25,7 @@ use tenure_api::erase::EraseWhat;
 use tenure_api::frame::{Ask, Change, Decided, Reply};
 use tenure_api::{NEXT_ID, Refusal};
 use tenure_state_machine::access::ScopePattern;
-use tenure_state_machine::access::{AccessChange, ClusterVerb, Grants, Need, Principal, Verb};
+use tenure_state_machine::access::{AccessChange, ClusterVerb, Grants, Need, Principal};
 use tenure_state_machine::limits::SCOPE_CHARS;
 use tenure_state_machine::quota::QuotaDone;
 use tenure_state_machine::{Answer, Command, Name, Transition};
@@ -102,15 +102,12 @@ impl Details {
 /// The role with these grants. For others, each scope with its verbs, and the verbs of the cluster:
 /// `mail=run,read shop*=list observe`.
 fn role(grants: &Grants) -> String {
-    let has_them = |role: &&str| Grants::of_role(role).is_ok_and(|of_role| of_role == *grants);
-    if let Some(role) = ["admin", "operator", "reader", "monitoring"].into_iter().find(has_them) {
-        return role.to_owned();
-    }
-    if let [only] = &grants.scopes[..]
-        && only.verbs.iter().eq(&[Verb::Run])
-        && grants.cluster.is_empty()
-    {
-        return format!("worker:{}", only.scope);
+    let listed: Vec<_> = grants.scopes.iter().map(|grant| grant.scope.to_string()).collect();
+    let scoped = ["worker", "reader", "team"].map(|role| format!("{role}:{}", listed.join(",")));
+    let mut roles =
+        ["admin", "operator", "reader", "monitoring"].map(str::to_owned).into_iter().chain(scoped);
+    if let Some(role) = roles.find(|role| Grants::of_role(role).is_ok_and(|it| it == *grants)) {
+        return role;
     }
     let scopes = grants.scopes.iter().map(|grant| {
         let verbs = grant.verbs.iter().map(|verb| Need::Scope("", *verb).verb());

@@ -20,6 +20,7 @@ use super::partial::Partial;
 #[derive(Debug, clap::Args)]
 #[command(after_help = "Examples:
   tenure credential create --role worker:mail --name 'mail workers' > mail.credential
+  tenure credential create --role 'team:team-a/*' --out team-a.credential
   tenure credential create --role monitoring --expires 90d --out prometheus.credential
   tenure credential rotate 4f0q2m1x9a7c --overlap 1h --out mail.credential   # 1h of overlap
   tenure credential revoke 4f0q2m1x9a7c                                      # immediately
@@ -36,8 +37,9 @@ pub(crate) struct Args {
 enum Action {
     /// Create a credential, and print it
     Create {
-        /// Permissions to grant: worker:SCOPE, reader, operator, admin or monitoring. A worker can
-        /// have several scopes and prefixes: 'worker:mail,team-a/*'
+        /// The role: worker:SCOPE runs actions; reader:SCOPE lists and reads records; team:SCOPE does
+        /// both, and settles and erases records. SCOPE can be a list with prefixes: 'team:mail,shop.*'.
+        /// The cluster-wide roles are reader, operator, admin and monitoring
         #[arg(long)]
         role: String,
         /// Display name
@@ -78,7 +80,7 @@ impl Action {
         let all = "/v1/credentials";
         match self {
             Self::Create { role, name, expires, .. } => {
-                let scopes = role.trim().strip_prefix("worker:").unwrap_or_default();
+                let scopes = role.split_once(':').unwrap_or_default().1;
                 for scope in scopes.split(',').map(|scope| scope.trim().trim_end_matches('*')) {
                     warn_of_pattern(scope, "separate scopes with commas");
                 }

@@ -129,11 +129,15 @@ impl Args {
             }
             Action::Policies => ("/v1/policies", None),
             Action::Complete(complete) => match complete.body() {
-                Ok(body) => return force_complete(&self.nodes, body, format).await,
+                Ok(body) => return settle(&self.nodes, "/v1/force_complete", body, format).await,
                 Err(failure) => return reply::print(format, Err(failure), ""),
             },
-            Action::HandOver(lease) => ("/v1/hand_over", Some(json!(lease))),
-            Action::Release(lease) => ("/v1/force_release", Some(json!(lease))),
+            Action::HandOver(lease) => {
+                return settle(&self.nodes, "/v1/hand_over", json!(lease), format).await;
+            }
+            Action::Release(lease) => {
+                return settle(&self.nodes, "/v1/force_release", json!(lease), format).await;
+            }
         };
         let method = if body.is_some() { Method::POST } else { Method::GET };
         self.nodes
@@ -143,8 +147,13 @@ impl Args {
     }
 }
 
-async fn force_complete(cluster: &Nodes, body: Value, format: Format) -> anyhow::Result<ExitCode> {
-    let answer = match cluster.request(Method::POST, "/v1/force_complete", Some(body)).await {
+async fn settle(
+    cluster: &Nodes,
+    path: &str,
+    body: Value,
+    format: Format,
+) -> anyhow::Result<ExitCode> {
+    let answer = match cluster.request(Method::POST, path, Some(body)).await {
         Ok(answer) => answer,
         Err(code) => return Ok(code),
     };
@@ -156,6 +165,11 @@ async fn force_complete(cluster: &Nodes, body: Value, format: Format) -> anyhow:
         }
         Some("already_complete") => {
             say("tenure: the record was already complete, and its result is unchanged")
+        }
+        Some("permission_denied") => {
+            say(
+                "tenure: settling a lease needs the role `operator`, or `team:SCOPE` for its scope",
+            );
         }
         // The usual advice for this problem is that for an acquire.
         Some("in_progress") if format == Format::Table => {

@@ -71,6 +71,13 @@ pub struct Grants {
     pub cluster: BTreeSet<ClusterVerb>,
 }
 
+/// The roles that take a list of scopes, and their verbs on those scopes.
+const SCOPED_ROLES: [(&str, &[Verb]); 3] = [
+    ("worker:", &[Verb::Run]),
+    ("reader:", &[Verb::Read, Verb::List]),
+    ("team:", &[Verb::Run, Verb::Read, Verb::List, Verb::Erase]),
+];
+
 impl Need<'_> {
     /// The name of the verb.
     #[must_use]
@@ -94,50 +101,90 @@ impl Grants {
         Self { scopes: Vec::new(), cluster: BTreeSet::from([ClusterVerb::Admin]) }
     }
 
-    /// The grants of a role: `worker:SCOPE`, `reader`, `operator`, `admin` or `monitoring`. A worker
-    /// may have several scopes, with commas between them. One that ends with `*` is a prefix.
+    /// The grants of a role: `worker:SCOPE`, `reader:SCOPE`, `team:SCOPE`, `reader`, `operator`,
+    /// `admin` or `monitoring`. `SCOPE` is a comma-separated list, in which a final `*` marks a
+    /// prefix. A role with scopes has no cluster verb.
     ///
     /// # Errors
     /// [`Invalid::Argument`] on `role`.
     pub fn of_role(role: &str) -> Result<Self, Invalid> {
-        let grant = |scope, verbs: &[Verb]| {
-            vec![ScopeGrant { scope, verbs: verbs.iter().copied().collect() }]
-        };
-        let everywhere = |verbs| grant(ScopePattern::Prefix(String::new()), verbs);
+        let everywhere = |verbs| vec![ScopeGrant::new(ScopePattern::Prefix(String::new()), verbs)];
         let with = |scopes, verb| Self { scopes, cluster: BTreeSet::from([verb]) };
-        let role = role.trim();
-        let unknown = || {
-            Invalid::argument("role", "must be worker:SCOPE, reader, operator, admin or monitoring")
-        };
-        match (role, role.strip_prefix("worker:")) {
-            ("reader", _) => Ok(with(everywhere(&[Verb::Read, Verb::List]), ClusterVerb::Observe)),
-            ("operator", _) => {
-                Ok(with(everywhere(&[Verb::List, Verb::Erase]), ClusterVerb::Operate))
-            }
-            ("admin", _) => Ok(Self::admin()),
-            ("monitoring", _) => Ok(with(Vec::new(), ClusterVerb::Observe)),
-            (_, Some(listed)) => {
-                let mut scopes = Vec::new();
-                for item in listed.split(',').map(str::trim).filter(|item| !item.is_empty()) {
-                    let item = item.strip_prefix("worker:").unwrap_or(item);
-                    check_scope(item).map_err(|_| unknown())?;
-                    let pattern = match item.split_once('*') {
-                        None => ScopePattern::Exact(item.to_owned()),
-                        Some((prefix, "")) => ScopePattern::Prefix(prefix.to_owned()),
-                        Some(_) => {
-                            let reason = "may have a * only at the end of a scope";
-                            return Err(Invalid::argument("role", reason));
-                        }
-                    };
-                    scopes.extend(grant(pattern, &[Verb::Run]));
-                }
-                if scopes.is_empty() {
-                    return Err(unknown());
-                }
-                Ok(Self { scopes, cluster: BTreeSet::new() })
-            }
-            (_, None) => Err(unknown()),
+        match role.trim() {
+            "reader" => Ok(with(everywhere(&[Verb::Read, Verb::List]), ClusterVerb::Observe)),
+            "operator" => Ok(with(everywhere(&[Verb::List, Verb::Erase]), ClusterVerb::Operate)),
+            "admin" => Ok(Self::admin()),
+            "monitoring" => Ok(with(Vec::new(), ClusterVerb::Observe)),
+            role => Self::of_scoped_role(role),
         }
+    }
+
+    fn of_scoped_role(role: &str) -> Result<Self, Invalid> {
+        let unknown = || {
+            let roles =
+                "worker:SCOPE, reader:SCOPE, team:SCOPE, reader, operator, admin or monitoring";
+            Invalid::argument("role", format!("must be {roles}"))
+        };
+        let (name, verbs) = SCOPED_ROLES
+            .into_iter()
+            .find(|(name, _)| role.starts_with(name))
+            .ok_or_else(unknown)?;
+        let listed = role.strip_prefix(name).unwrap_or_default();
+        let mut scopes = Vec::new();
+        for item in listed.split(',').map(str::trim).filter(|item| !item.is_empty()) {
+            let item = item.strip_prefix(name).unwrap_or(item);
+            if SCOPED_ROLES.iter().any(|(other, _)| item.starts_with(other)) {
+                return Err(Invalid::argument(
+                    "role",
+                    "must be one role: to mix verbs, use grants",
+                ));
+            }
+            check_scope(item).map_err(|_| unknown())?;
+            let pattern = match item.split_once('*') {
+                None => ScopePattern::Exact(item.to_owned()),
+                Some((prefix, "")) => ScopePattern::Prefix(prefix.to_owned()),
+                Some(_) => {
+                    let reason = "may have a * only at the end of a scope";
+                    return Err(Invalid::argument("role", reason));
+                }
+            };
+            scopes.push(ScopeGrant::new(pattern, verbs));
+        }
+        if scopes.is_empty() {
+            return Err(unknown());
+        }
+        Ok(Self { scopes, cluster: BTreeSet::new() })
+    }
+
+    /// Whether the grants allow settling the leases of a scope. A credential with `run`, `list` and
+    /// `erase` could already erase such a lease and store a result of its own.
+    #[must_use]
+    pub fn allow_settling(&self, scope: &str) -> bool {
+        let has = |verb| self.allow(&Need::Scope(scope, verb));
+        self.allow(&Need::Cluster(ClusterVerb::Operate))
+            || [Verb::Run, Verb::List, Verb::Erase].into_iter().all(has)
+    }
+
+    /// The granted patterns to which a listing of `wanted` is limited. None if the grants allow
+    /// listing all of `wanted`, and empty if they allow none of it.
+    #[must_use]
+    pub fn listing_limits(&self, wanted: &[ScopePattern]) -> Option<Vec<&ScopePattern>> {
+        let lists = self.scopes.iter().filter(|grant| grant.allows(Verb::List));
+        let granted = lists.map(|grant| &grant.scope);
+        let is_covered = |wanted| granted.clone().any(|granted| granted.covers(wanted));
+        if self.cluster.contains(&ClusterVerb::Admin) || wanted.iter().all(is_covered) {
+            return None;
+        }
+        let overlaps = |granted: &&ScopePattern| {
+            wanted.iter().any(|wanted| granted.covers(wanted) || wanted.covers(granted))
+        };
+        Some(granted.filter(overlaps).collect())
+    }
+
+    /// Whether the grants allow listing at least one scope of `wanted`.
+    #[must_use]
+    pub fn allow_listing_some(&self, wanted: &[ScopePattern]) -> bool {
+        self.listing_limits(wanted).is_none_or(|limits| !limits.is_empty())
     }
 
     /// Whether the grants allow this (AC1).
@@ -176,6 +223,10 @@ impl Grants {
 }
 
 impl ScopeGrant {
+    fn new(scope: ScopePattern, verbs: &[Verb]) -> Self {
+        Self { scope, verbs: verbs.iter().copied().collect() }
+    }
+
     fn allows(&self, verb: Verb) -> bool {
         // A worker could read the record by acquiring it.
         self.verbs.contains(&verb) || (verb == Verb::Read && self.verbs.contains(&Verb::Run))
@@ -227,6 +278,11 @@ impl ScopePattern {
             Self::Exact(exact) => scope == exact,
             Self::Prefix(prefix) => scope.starts_with(prefix),
         }
+    }
+
+    /// Whether it includes all scopes of `other`.
+    fn covers(&self, other: &Self) -> bool {
+        self.has(other.text()) && !matches!((self, other), (Self::Exact(_), Self::Prefix(_)))
     }
 
     fn text(&self) -> &str {

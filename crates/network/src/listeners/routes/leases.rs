@@ -1,4 +1,4 @@
-//! The routes with which an operator ends the lease of a holder.
+//! The routes with which an operator or a team settles a lease.
 
 use std::sync::Arc;
 
@@ -10,9 +10,10 @@ use tenure_api::frame::{Ask, Consistency, Decided, Reply};
 use tenure_api::{Refusal, Response, View, body};
 use tenure_state_machine::access::{ClusterVerb, Need};
 use tenure_state_machine::{Answer, Command, Fingerprint, Name, Release};
+use tokio::time::Instant;
 
 use super::{NO_BUDGET, Shared, allow, answer, invalid, read};
-use crate::leader::settle;
+use crate::leader::{authorize, settle};
 use crate::listeners::app::App;
 use crate::request::budget::Priority;
 use crate::request::origin::{Authority, Origin};
@@ -75,7 +76,8 @@ async fn force(
     (command, expected): (Command, Option<Fingerprint>),
     reason: String,
 ) -> Result<Response, Refusal> {
-    allow(&app, origin, what, Need::Cluster(ClusterVerb::Operate)).await?;
+    let allowed = may_settle(&app, origin, name.scope()).await;
+    allowed.inspect_err(|refusal| app.router.audit.denied(&origin, what, refusal))?;
     // In a task of its own, so that a caller cannot avoid the audit by hanging up.
     let forced = tokio::spawn(async move {
         // An operator need not be allowed to run actions in the scope.
@@ -85,6 +87,16 @@ async fn force(
         Ok(Response::reply(&reply?, ""))
     });
     forced.await.unwrap_or(Err(Refusal::OutcomeUnknown))
+}
+
+/// The leader decides (K3). A refusal names `operate`, the one verb that is enough by itself.
+async fn may_settle(app: &App, origin: Origin, scope: &str) -> Result<(), Refusal> {
+    let deadline = Instant::now() + app.config.request_timeout;
+    let grants = app.router.grants(origin.authority, deadline).await?;
+    if grants.as_ref().is_some_and(|grants| grants.allow_settling(scope)) {
+        return Ok(());
+    }
+    authorize::check(grants.as_ref(), Some(&Need::Cluster(ClusterVerb::Operate)))
 }
 
 async fn decide(
