@@ -301,6 +301,7 @@ fn the_answers_of_a_node_match_the_description() {
     check("GET", "/v1/scopes/s/keys?page_size=0", "/v1/scopes/{scope}/keys", &Value::Null);
     let records = "/v1/records";
     check("GET", "/v1/records?state=in_progress&page_size=2", records, &Value::Null);
+    check("GET", "/v1/records?service=s&page_size=1", records, &Value::Null);
     check("GET", "/v1/records?older_than_ms=soon", records, &Value::Null);
     let slot = |attempt: &str| json!({"scope": "s", "key": "lock", "attempt": attempt, "limit": 2});
     for attempt in ["a", "b", "c"] {

@@ -1,6 +1,7 @@
 //! What the roles of one team can see and change in a shared cluster.
 
 use serde_json::{Value, json};
+use tenure_api::find::principal_scope;
 use tenure_tests::Cluster;
 
 use crate::secured::{access, create, secured};
@@ -66,5 +67,70 @@ async fn a_team_sees_the_quotas_that_apply_to_its_scopes() {
         let listed = http.get("/v1/quotas").await.unwrap().json();
         let limits = listed["quotas"].as_array().unwrap().iter().map(|it| it["records"].clone());
         assert_eq!(limits.collect::<Value>(), expected);
+    }
+}
+
+#[tokio::test]
+async fn a_service_is_listed_in_pages_of_any_size_without_its_neighbours() {
+    let cluster = secured(1).await;
+    cluster.leader().await;
+    let of = |service, who| principal_scope(service, who).unwrap();
+    // No simple name sorts just before the scope `a;`, because a scope cannot contain a colon.
+    let own = ["shop".to_owned(), of("shop", "alice"), of("shop", "bob"), "a;".to_owned()];
+    let others = ["a", "a0", "shoo", "shoq", "shops", "shop.eu"].map(str::to_owned);
+    let long = [of("shoo", "alice"), of("shoq", "alice"), format!("shop.{}", "5x".repeat(32))];
+    for scope in own.iter().chain(&others).chain(&long) {
+        stuck(&cluster, scope, "1").await;
+        stuck(&cluster, scope, "2").await;
+    }
+    let list = async |query: String| {
+        let (mut scopes, mut token) = (Vec::new(), String::new());
+        loop {
+            let path = format!("/v1/records?{query}&page_token={token}");
+            let page = cluster.http(1).get(&path).await.unwrap().json();
+            scopes.extend(page["records"].as_array().unwrap().iter().map(|it| it["scope"].clone()));
+            let Some(next) = page["next_page_token"].as_str() else { return scopes };
+            token = next.to_owned();
+        }
+    };
+    let twice = |scopes: &[String]| -> Vec<_> {
+        scopes.iter().flat_map(|it| [json!(it), json!(it)]).collect()
+    };
+    for size in 1..=7 {
+        assert_eq!(list(format!("service=shop&page_size={size}")).await, twice(&own[..3]));
+        assert_eq!(list(format!("service=a;&page_size={size}")).await, twice(&own[3..]));
+    }
+    assert_eq!(list("service=shop&principal=bob".to_owned()).await, twice(&own[2..3]));
+    assert_eq!(list(format!("service={}", own[1])).await, twice(&own[1..2]));
+    for wrong in ["principal=bob", "service=a:b", "service=a&service=b"] {
+        let answer = cluster.http(1).get(&format!("/v1/records?{wrong}")).await.unwrap();
+        assert_eq!(answer.status, 400, "{wrong}");
+    }
+}
+
+#[tokio::test]
+async fn a_listing_says_what_it_leaves_out() {
+    let cluster = secured(1).await;
+    cluster.leader().await;
+    stuck(&cluster, &principal_scope("shop", "alice").unwrap(), "k").await;
+    let (exact, none) = (json!([{"scope": "shop"}]), Value::Null);
+    let scope = "/v1/scopes/shop/keys";
+    for (role, path, field, expected) in [
+        ("worker:shop", "/v1/records", "limited_to", json!([])),
+        ("team:shop*", "/v1/records", "limited_to", json!([{"scope_prefix": "shop"}])),
+        ("operator", "/v1/records", "limited_to", none.clone()),
+        ("team:shop*", "/v1/records?service=shop", "limited_to", none.clone()),
+        ("team:shop,mail", "/v1/records?service=shop", "limited_to", exact.clone()),
+        ("team:mail", "/v1/records?service=shop", "code", json!("permission_denied")),
+        ("team:shop", "/v1/find?scope_prefix=shop&key=k", "limited_to", exact),
+        ("team:shop*", scope, "has_principal_scopes", json!(true)),
+        ("team:shop", scope, "has_principal_scopes", none.clone()),
+        ("operator", "/v1/scopes/shoo/keys", "has_principal_scopes", none),
+    ] {
+        let (_, credential) = create(&cluster, json!({"role": role})).await;
+        let http = cluster.http(1).with(access(&cluster, Some(&credential)));
+        let answer = http.get(path).await.unwrap();
+        assert_eq!(answer.status == 200, field != "code", "{role} {path}");
+        assert_eq!(answer.json()[field], expected, "{role} {path}");
     }
 }

@@ -113,6 +113,45 @@ def test_expired_leases_of_all_pages_are_listed_oldest_first(secured):
     assert secured.run("list", "--expired", "--state=complete").returncode == 2
 
 
+def test_a_listing_covers_a_service_or_says_what_it_leaves_out(secured):
+    for scope, key in [(ALICE, "a"), (scope_of("shop", "bob"), "b"), ("shops", "c"), ("mail", "d")]:
+        secured.abandoned(scope, key)
+    each(secured, "complete", acquire(secured, ["shop", "quiet"], ["done"]))
+    for role, words, keys, notice in [
+        ("team:shop*", "--service shop --expired", "a b", ""),
+        ("team:shop*", "--service shop --prefix b", "b", ""),
+        ("team:shop*", "--service shop --page-size 1 --all", "a b done", ""),
+        ("team:shop*", "shop --principal alice --expired", "a", ""),
+        ("team:shop*", "shop --expired", "", "list --service=shop"),
+        ("team:shop*", "--expired", "a b c", "may list: shop*"),
+        ("team:shop*", "--service shopp --expired", "", "Check its name"),
+        ("reader:shop", "--service shop --expired", "", "may list: shop"),
+        ("reader:shop", "shop --expired", "", "shop.HASH, which this credential may not list"),
+        ("worker:shop*", "--expired", "", "may not list any scope"),
+        ("operator", "shpo --expired", "", "Check its name"),
+        ("operator", "quiet --expired", "", ""),
+    ]:
+        listed = secured.run("-o", "json", "list", *words.split(), **login(secured, role=role))
+        pages = [json.loads(line)["records"] for line in listed.stdout.splitlines()]
+        found = " ".join(sorted(record["key"] for page in pages for record in page))
+        assert (listed.returncode, found) == (0, keys), (role, words)
+        assert notice in listed.stderr if notice else listed.stderr == "", (role, words)
+    assert secured.run("list", "--service=shop", **login(secured, role="team:mail")).returncode == 12
+
+
+def test_a_team_erases_one_principal(secured):
+    team, bob = login(secured, role="team:shop*"), scope_of("shop", "bob")
+    each(secured, "complete", acquire(secured, [ALICE, bob], ["a", "b", "c"]))
+    assert "add --principal" in secured.run("erase", "shop", "--all", **team).stderr
+    for wrong in (["--principal="], ["--principal=alice", "--all-principals"]):
+        assert secured.run("erase", "shop", *wrong, "--expect=0..9", **team).returncode == 2
+    erase = ["erase", "shop", "--principal=alice"]
+    assert secured.json(*erase, **team)["to_delete"] == 3
+    assert secured.json(*erase, "--key=a", "--expect=1", **team)["deleted"] == 1
+    assert secured.json(*erase, "--expect=2", **team)["deleted"] == 2
+    assert [record["scope"] for record in secured.json("list")["records"]] == [bob] * 3
+
+
 def test_each_node_tells_a_takeover_and_a_refused_complete_from_the_accepted_one(dev):
     cluster = dev("--secure")
     operator, name = login(cluster, role="operator"), ("mail", "secret/key")

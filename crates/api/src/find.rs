@@ -43,7 +43,7 @@ impl Find {
             Some(_) if prefix.is_empty() => {
                 return Err(invalid("scope_prefix", "must name the service of the principal"));
             }
-            Some(principal) => service_prefix(prefix) + &sha256_hex(principal.as_bytes()),
+            Some(principal) => hashed_scope(prefix, principal),
             None => prefix.to_owned(),
         };
         if !scope_prefix.is_empty() && check_scope(&scope_prefix).is_err() {
@@ -59,6 +59,29 @@ impl Find {
 #[must_use]
 pub fn service_prefix(service: &str) -> String {
     format!("{}.", service.strip_suffix('.').unwrap_or(service))
+}
+
+/// The scope `SERVICE.HASH` in which the proxy and the middleware keep a principal's records. The
+/// service may be written as `shop`, `shop.` or `shop.*`.
+///
+/// # Errors
+/// [`Refusal::InvalidArgument`] on `service` or `principal`.
+pub fn principal_scope(service: &str, principal: &str) -> Result<String, Refusal> {
+    if principal.is_empty() {
+        return Err(invalid("principal", "must not be empty"));
+    }
+    let service = service.trim_end_matches('*');
+    let scope = hashed_scope(service, principal);
+    if service.is_empty() || check_scope(&scope).is_err() {
+        let reason =
+            format!("must have 1 to {} characters, and no ':'", SCOPE_CHARS - HASH_CHARS - 1);
+        return Err(invalid("service", &reason));
+    }
+    Ok(scope)
+}
+
+fn hashed_scope(service: &str, principal: &str) -> String {
+    service_prefix(service) + &sha256_hex(principal.as_bytes())
 }
 
 /// Whether a scope has the form `SERVICE.HASH`, as those of the proxy and the middleware have.

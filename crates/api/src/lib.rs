@@ -88,6 +88,7 @@ pub mod query;
 pub mod quotas;
 mod refusal;
 mod response;
+pub mod selection;
 mod shape;
 mod trace;
 mod view;

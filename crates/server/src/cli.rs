@@ -6,6 +6,7 @@ pub(crate) mod backup;
 pub(crate) mod cluster;
 pub(crate) mod completions;
 pub(crate) mod connect;
+mod coverage;
 pub(crate) mod credential;
 mod current;
 pub(crate) mod durations;

@@ -10,6 +10,7 @@ use tenure_api::erase::{EraseRequest, Erased};
 use tenure_api::extension::{Detail, Extension};
 use tenure_api::frame::{Ask, Consistency, Decided, IN_FLIGHT, List, Records, Reply, Waited};
 use tenure_api::{Listed, Refusal, TraceParent, View};
+use tenure_state_machine::access::Grants;
 use tenure_state_machine::{Answer, At, Command, Holder, Invalid, Name, Transition};
 use tokio::runtime::Handle;
 use tokio::sync::Semaphore;
@@ -399,6 +400,20 @@ impl Client {
             return Err(CallError::Unavailable { last: Obstacle::WrongAnswer });
         };
         Ok((records, next, at))
+    }
+
+    /// What the client's credential allows. None means everything, as in an open cluster.
+    ///
+    /// # Errors
+    /// [`CallError`], never `Unknown`.
+    ///
+    /// # Dropping
+    /// The request is cancelled on the node (CC6).
+    pub async fn grants(&self) -> Result<Option<Grants>, CallError> {
+        match self.deliver(|_| Ask::Grants, Repeat::Read, Duration::ZERO).await?.reply {
+            Reply::Grants(grants) => Ok(grants),
+            _ => Err(CallError::Unavailable { last: Obstacle::WrongAnswer }),
+        }
     }
 
     /// Deletes records of a scope for an operator, as many as fit into the time of a request. If

@@ -7,6 +7,7 @@ mod dispatch;
 mod find;
 mod history;
 mod leases;
+mod listings;
 mod locks;
 mod member;
 mod native;
@@ -43,7 +44,7 @@ use crate::listeners::answers::{plain, send, send_held};
 use crate::listeners::app::App;
 use crate::observe::exposition::Format;
 use crate::request::budget::{GrowingReservation, Priority, Reservations};
-use crate::request::origin::{Origin, Reach};
+use crate::request::origin::Origin;
 use crate::request::undecided::Undecided;
 use crate::request::weight;
 use crate::router::Answered;
@@ -109,9 +110,9 @@ fn router(app: Arc<App>) -> Router {
         .route(record, get(get_record))
         .route(&format!("{record}/payload"), get(get_payload))
         .route(&format!("{record}/history"), get(history::of_record))
-        .route("/v1/scopes/{scope}/keys", get(list))
+        .route("/v1/scopes/{scope}/keys", get(listings::of_scope))
         .route("/v1/find", get(find::by_key))
-        .route("/v1/records", get(records))
+        .route("/v1/records", get(listings::of_all_scopes))
         .route("/v1/cluster", get(cluster::status))
         .route("/v1/cluster/history", get(history::of_cluster))
         .route("/v1/cluster/time", get(history::cluster_time))
@@ -430,31 +431,6 @@ async fn get_payload(
             Response::payload(view.as_ref(), *at)
         };
         encode(&app, read, payload).await
-    };
-    answer(answered.await)
-}
-
-async fn list(
-    State(app): Shared,
-    path: Result<Path<String>, PathRejection>,
-    RawQuery(query): RawQuery,
-    origin: Origin,
-) -> AxumResponse {
-    let answered = async {
-        let Path(scope) = path.map_err(|_| invalid(None, "the path is not UTF-8"))?;
-        let pairs = pairs(query.as_deref());
-        let list = query::list(&scope, borrowed(&pairs))?;
-        let origin = Origin { reach: Reach::ThisNode, ..origin };
-        let listed = app.router.ask(Ask::List(list), NO_BUDGET, origin).await?;
-        encode(&app, listed, move |reply| Response::reply(&reply, &scope)).await
-    };
-    answer(answered.await)
-}
-
-async fn records(State(app): Shared, RawQuery(query): RawQuery, origin: Origin) -> AxumResponse {
-    let answered = async {
-        let records = query::records(borrowed(&pairs(query.as_deref())))?;
-        ask(&app, origin, Ask::Records(records)).await
     };
     answer(answered.await)
 }

@@ -4,14 +4,14 @@
 use std::io;
 use std::time::Duration;
 
-use tenure_api::find::Find;
+use tenure_api::find::{Find, is_principal_scope};
 use tenure_api::{Refusal, Response, View};
 use tenure_state_machine::access::{Grants, Need, ScopePattern, Verb};
 use tenure_state_machine::{Name, visible};
 use tenure_storage::StateStore;
 use tokio::time::Instant;
 
-use crate::leader::{authorize, read_at};
+use crate::leader::read_at;
 use crate::router::stale::next_listed;
 
 /// A page ends after this many scopes, this much time, or this many records or bytes of them.
@@ -20,18 +20,22 @@ const PAGE_TIME: Duration = Duration::from_millis(500);
 const PAGE_RECORDS: usize = 100;
 const PAGE_BYTES: usize = 4 * 1024 * 1024;
 
-/// Refuses a caller that may list no scope with the prefix. An empty result would read as "it never
-/// ran".
-pub(crate) fn check(grants: Option<&Grants>, prefix: &str) -> Result<(), Refusal> {
-    let lists_some = grants.iter().flat_map(|grants| &grants.scopes).any(|grant| {
-        let (ScopePattern::Exact(text) | ScopePattern::Prefix(text)) = &grant.scope;
-        grant.verbs.contains(&Verb::List) && text.starts_with(prefix)
-    });
-    if lists_some {
-        Ok(())
-    } else {
-        authorize::check(grants, Some(&Need::Scope(prefix, Verb::List)))
+/// Refuses a caller that may list none of the scopes. An empty result would read as "it never ran".
+pub(crate) fn check(grants: Option<&Grants>, scopes: &[ScopePattern]) -> Result<(), Refusal> {
+    if grants.is_none_or(|grants| grants.allow_listing_some(scopes)) {
+        return Ok(());
     }
+    Err(Refusal::PermissionDenied { verb: Need::Scope("", Verb::List).verb().to_owned() })
+}
+
+/// The scopes that a search covers.
+fn scopes(find: &Find) -> [ScopePattern; 1] {
+    let prefix = find.scope_prefix.clone();
+    [if is_principal_scope(&prefix) {
+        ScopePattern::Exact(prefix)
+    } else {
+        ScopePattern::Prefix(prefix)
+    }]
 }
 
 /// One page. Neither its records, its count nor its token tell of a scope that the grants hide. Blocks.
@@ -70,7 +74,8 @@ pub(crate) fn page(
             break;
         }
     }
-    Ok(Response::found(&records, next.as_ref(), scopes, read_at(applied)))
+    let limits = grants.and_then(|grants| grants.listing_limits(&self::scopes(find)));
+    Ok(Response::found(&records, next.as_ref(), scopes, read_at(applied)).limited_to(limits))
 }
 
 /// Sorts after all names of a scope: no UTF-8 text has this byte.

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use hyper::Method;
 use tenure_api::frame::{Consistency, List, Records};
+use tenure_api::selection::Selection;
 use tenure_api::{Listed, Refusal, View};
 use tenure_client::{CallError, Client, Config};
 use tenure_state_machine::{At, Name};
@@ -73,6 +74,15 @@ impl<'a> Lister<'a> {
     /// As [`Client::records`].
     pub(super) async fn records(self, page: Records) -> Page<(Name, View), Name> {
         self.page(async || self.client.records(page.clone()).await).await
+    }
+
+    /// The same for a selection.
+    pub(super) async fn selected(
+        self,
+        selection: &Selection,
+        page: &Records,
+    ) -> Page<(Name, View), Name> {
+        selection.page(page, |page| self.records(page)).await
     }
 
     async fn page<R, N>(

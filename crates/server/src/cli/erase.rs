@@ -5,6 +5,7 @@ use std::str::FromStr;
 
 use serde_json::json;
 use tenure_api::erase::{EraseFrom, EraseRequest, EraseWhat, Erased};
+use tenure_api::find::principal_scope;
 use tenure_api::frame::{List, PAGE_MAX, Records, Reply};
 use tenure_api::{Code, Listed, Refusal, Response, ViewState};
 use tenure_client::{CallError, Client, Config};
@@ -12,6 +13,7 @@ use tenure_state_machine::{Invalid, Name};
 
 use super::access::Keys;
 use super::connect::Connect;
+use super::coverage;
 use super::current::Lister;
 use super::erase_since::{self, Since};
 use super::input::warn_of_star;
@@ -37,7 +39,7 @@ pub(crate) struct Forget {
 #[derive(Debug, clap::Args)]
 #[command(group = clap::ArgGroup::new("keys"))]
 #[command(group = clap::ArgGroup::new("records")
-    .args(["key", "prefix", "all", "completed_since"]).multiple(true).required(true))]
+    .args(["key", "prefix", "all", "principal", "completed_since"]).multiple(true).required(true))]
 pub(crate) struct Erase {
     /// The scope
     scope: String,
@@ -50,6 +52,9 @@ pub(crate) struct Erase {
     /// Erase all records in the scope
     #[arg(long, group = "keys")]
     all: bool,
+    /// Erase this principal's records: SCOPE is then a service of the proxy or a middleware
+    #[arg(long, conflicts_with = "all_principals")]
+    principal: Option<String>,
     /// Erase records completed since this time, so that their actions run again. Given 15m or
     /// 2026-12-01T14:30:00Z, the command only counts them, and prints the cluster time to pass
     /// instead
@@ -120,15 +125,18 @@ impl Forget {
 impl Erase {
     /// Shows how many records there are. Deletes them if this is the expected number.
     pub(super) async fn run(self, format: Format) -> Result<anyhow::Result<ExitCode>, Failure> {
-        warn_of_star([&self.scope].into_iter().chain(&self.key).chain(&self.prefix));
+        let scope = self.principal.is_none().then_some(&self.scope);
+        warn_of_star(scope.into_iter().chain(&self.key).chain(&self.prefix));
+        let scope = match &self.principal {
+            Some(principal) => principal_scope(&self.scope, principal)?,
+            None => self.scope.clone(),
+        };
         let what = match (self.key.clone(), self.prefix.clone()) {
-            (Some(key), _) => EraseWhat::Record(Name::of_record(&self.scope, &key)?),
+            (Some(key), _) => EraseWhat::Record(Name::of_record(&scope, &key)?),
             (None, Some(prefix)) if prefix.is_empty() => {
                 return Err(Invalid::argument("prefix", "must not be empty: see --all").into());
             }
-            (None, prefix) => {
-                EraseWhat::Keys { scope: self.scope.clone(), prefix: prefix.unwrap_or_default() }
-            }
+            (None, prefix) => EraseWhat::Keys { scope, prefix: prefix.unwrap_or_default() },
         };
         let in_progress = self.in_progress == InProgress::Delete;
         let request = EraseRequest { what, in_progress, from: None, not_after_ms: None };
@@ -166,6 +174,11 @@ impl Erase {
     ) -> Result<Done, Failure> {
         let Found { complete, running } = Found::count(lister, &request.what).await?;
         let count = if request.in_progress { complete + running } else { complete };
+        if count == 0
+            && matches!(coverage::has_principals(lister, request.what.scope()).await, Ok(true))
+        {
+            say("tenure: this service stores its records per principal: add --principal NAME");
+        }
         if !self.expects(count) {
             say(format_args!(
                 "tenure: nothing was deleted yet. To delete {count}: --expect {count}"
@@ -205,7 +218,7 @@ impl Erase {
                 "tenure: nothing was deleted yet. To delete {count}: --completed-since {ms} \
                  --expect {count}"
             ));
-            if count == 0 && !self.all_principals {
+            if count == 0 && !self.all_principals && self.principal.is_none() {
                 say("tenure: if this is a service name of the proxy or middleware, add \
                     --all-principals");
             }

@@ -11,8 +11,9 @@ use hyper::Method;
 use jiff::Timestamp;
 use serde::Deserialize;
 use tenure_api::erase::EraseWhat;
-use tenure_api::find::{HASH_CHARS, is_principal_scope, service_prefix};
+use tenure_api::find::{HASH_CHARS, service_prefix};
 use tenure_api::frame::{List, PAGE_MAX, Records};
+use tenure_api::selection::Selection;
 use tenure_api::{View, ViewState};
 use tenure_client::{Client, Config};
 use tenure_state_machine::{Answer, Command, Erase, Invalid, Name};
@@ -195,22 +196,21 @@ async fn page_of_scope(lister: Lister<'_>, scope: &str, prefix: &str, after: Opt
     ))
 }
 
-/// The scopes of a service have one length, so their records are stored together.
 async fn page_of_service(lister: Lister<'_>, service: &str, after: Option<Name>) -> Page {
-    let prefix = service_prefix(service);
-    // A slash sorts before all hex digits.
-    let start = Name::new(&format!("{prefix}{}", "/".repeat(HASH_CHARS)), "/")?;
+    let principals = Selection::principals(service, "")?;
     if after.is_none() {
         // The listing below would pass over scopes that the caller may not list, and not say so.
-        page_of_scope(lister, start.scope(), "", None).await?;
+        page_of_scope(
+            lister,
+            &format!("{}{}", service_prefix(service), "/".repeat(HASH_CHARS)),
+            "",
+            None,
+        )
+        .await?;
     }
-    let range = Name::stored_prefix(start.scope().len(), &prefix);
-    let is_inside = |name: &Name| name.as_stored().starts_with(&range);
-    let after = after.or(Some(start));
     let page = Records { state: None, older_than_ms: 0, page_size: PAGE_MAX, after };
-    let (mut records, next, _) = lister.records(page).await?;
-    records.retain(|(name, _)| is_inside(name) && is_principal_scope(name.scope()));
-    Ok((records, next.filter(is_inside)))
+    let (records, next, _) = lister.selected(&principals, &page).await?;
+    Ok((records, next))
 }
 
 /// Returns how many records were deleted, and how many were kept because they are in progress again.

@@ -2,12 +2,16 @@
 
 use std::process::ExitCode;
 
+use tenure_api::find::principal_scope;
 use tenure_api::frame::{self, PAGE_MAX, Records, Reply};
-use tenure_api::{Listed, View, ViewState, query};
+use tenure_api::selection::{Page, Selection};
+use tenure_api::{Listed, Refusal, View, ViewState, query};
 use tenure_client::{Client, Config};
 use tenure_state_machine::Name;
+use tenure_state_machine::access::{Grants, ScopePattern};
 
 use super::connect::Connect;
+use super::coverage;
 use super::current::Lister;
 use super::durations::Millis;
 use super::input::warn_of_star;
@@ -15,11 +19,19 @@ use super::output::{self, Format, say};
 use super::reply::{Failure, print};
 
 #[derive(Debug, clap::Args)]
+#[command(group = clap::ArgGroup::new("scopes").args(["scope", "service"]))]
 pub(crate) struct List {
     /// Scope to list [default: all scopes]
     scope: Option<String>,
+    /// List a whole service: the scope NAME, and the scopes NAME.HASH in which the proxy and the
+    /// middleware store each principal's records
+    #[arg(long, value_name = "NAME")]
+    service: Option<String>,
+    /// List only this principal's records. The scope is then the name of a service
+    #[arg(long, requires = "scopes")]
+    principal: Option<String>,
     /// Only keys with this prefix
-    #[arg(long, requires = "scope", default_value = "", hide_default_value = true)]
+    #[arg(long, requires = "scopes", default_value = "", hide_default_value = true)]
     prefix: String,
     /// Only records that were acquired at least this long ago
     #[arg(long, value_name = "DURATION")]
@@ -50,62 +62,129 @@ pub(crate) struct List {
     connect: Connect,
 }
 
+/// The scopes that the arguments name.
+enum Scopes {
+    All,
+    One(String),
+    Service(Selection),
+}
+
 impl List {
     pub(super) async fn run(&self, format: Format) -> anyhow::Result<ExitCode> {
         let (client, config) = match self.connect.client_and_config() {
             Ok(both) => both,
             Err(invalid) => return print(format, Err(invalid.into()), ""),
         };
-        warn_of_star(self.scope.iter().chain([&self.prefix]));
-        let show = async || self.show(&client, &config, format).await;
+        let scopes = match self.scopes() {
+            Ok(scopes) => scopes,
+            Err(refusal) => return print(format, Err(refusal.into()), ""),
+        };
+        let names = self.scope.iter().chain(&self.service).filter(|_| self.principal.is_none());
+        warn_of_star(names.chain([&self.prefix]));
+        let listing = Listing { args: self, client, config, scopes };
+        let show = async || listing.show(format).await;
         if self.watch { output::watch(format, show).await } else { show().await }
     }
 
-    async fn show(
-        &self,
-        client: &Client,
-        config: &Config,
-        format: Format,
-    ) -> anyhow::Result<ExitCode> {
-        if self.expired {
-            return print(format, self.expired_leases(client, config).await, "");
-        }
-        let mut token = self.page_token.clone();
-        loop {
-            let mut page = self.page(client, config, &token).await;
-            let next = match &mut page {
-                Ok(Reply::List { next, .. }) if self.all => {
-                    next.take().as_deref().map(query::page_token)
+    fn scopes(&self) -> Result<Scopes, Refusal> {
+        Ok(match (self.scope.as_ref().or(self.service.as_ref()), &self.principal) {
+            (None, _) => Scopes::All,
+            (Some(service), Some(principal)) => Scopes::One(principal_scope(service, principal)?),
+            (Some(scope), None) if self.service.is_none() => Scopes::One(scope.clone()),
+            (Some(service), None) => Scopes::Service(Selection::service(service, &self.prefix)?),
+        })
+    }
+}
+
+struct Listing<'a> {
+    args: &'a List,
+    client: Client,
+    config: Config,
+    scopes: Scopes,
+}
+
+impl Listing<'_> {
+    async fn show(&self, format: Format) -> anyhow::Result<ExitCode> {
+        let args = self.args;
+        let (mut token, mut is_empty) = (args.page_token.clone(), args.page_token.is_empty());
+        let code = loop {
+            let mut page =
+                if args.expired { self.expired_leases().await } else { self.page(&token).await };
+            let (count, next) = match &mut page {
+                Ok(Reply::List { records, next, .. }) => {
+                    (records.len(), next.take_if(|_| args.all).as_deref().map(query::page_token))
                 }
-                Ok(Reply::Records { next, .. }) if self.all => {
-                    next.take().as_ref().map(query::page_token_of)
+                Ok(Reply::Records { records, next, .. }) => {
+                    (records.len(), next.take_if(|_| args.all).as_ref().map(query::page_token_of))
                 }
-                Ok(_) | Err(_) => None,
+                Ok(_) | Err(_) => return print(format, page, ""),
             };
-            let is_empty = matches!(&page, Ok(Reply::List { records, .. }) if records.is_empty());
-            let code = print(format, page, self.scope.as_deref().unwrap_or_default())?;
-            if is_empty && token.is_empty() && !self.prefix.is_empty() && format == Format::Table {
-                say("\nFor a request through the proxy or a middleware, see `tenure find --help`.");
-            }
+            is_empty &= count == 0;
+            let code = print(format, page, self.scope())?;
             match next.filter(|_| !output::is_unread()) {
                 Some(next) => token = next,
-                None => return Ok(code),
+                None => break code,
             }
+        };
+        if self.warn_of_gaps(is_empty).await.is_err() {
+            say("tenure: could not check whether the listing leaves out any scopes");
         }
+        if is_empty && !args.prefix.is_empty() && format == Format::Table {
+            say("\nFor a request through the proxy or a middleware, see `tenure find --help`.");
+        }
+        Ok(code)
+    }
+
+    /// The scope, if the listing has exactly one.
+    fn scope(&self) -> &str {
+        if let Scopes::One(scope) = &self.scopes { scope } else { "" }
+    }
+
+    async fn grants(&self) -> Result<Option<Grants>, Failure> {
+        if self.config.credential.is_none() {
+            return Ok(None);
+        }
+        Ok(self.client.grants().await?)
+    }
+
+    async fn warn_of_gaps(&self, is_empty: bool) -> Result<(), Failure> {
+        let lister = Lister::stale(&self.client);
+        match &self.scopes {
+            Scopes::All => {
+                let all = [ScopePattern::Prefix(String::new())];
+                coverage::warn_of_limits(self.grants().await?.as_ref(), &all);
+            }
+            Scopes::Service(selection) => {
+                coverage::warn_of_limits(self.grants().await?.as_ref(), &selection.scopes());
+                let service = self.args.service.as_deref().unwrap_or_default();
+                if is_empty && !coverage::has_any(lister, &Selection::service(service, "")?).await?
+                {
+                    say(format_args!(
+                        "tenure: the service {service:?} has no records that this listing can show. \
+                         Check its name"
+                    ));
+                }
+            }
+            Scopes::One(scope) if is_empty || self.args.expired => {
+                coverage::warn_of_scope(lister, self.grants().await?.as_ref(), scope).await?;
+            }
+            Scopes::One(_) => {}
+        }
+        Ok(())
     }
 
     /// Nodes list by name, so the oldest is known only after the last page.
-    async fn expired_leases(&self, client: &Client, config: &Config) -> Result<Reply, Failure> {
+    async fn expired_leases(&self) -> Result<Reply, Failure> {
         let (mut expired, mut token) = (Vec::new(), String::new());
-        let scope = self.scope.as_deref().unwrap_or_default();
         loop {
-            let (records, next, at) = match self.page(client, config, &token).await? {
+            let (records, next, at) = match self.page(&token).await? {
                 Reply::Records { records, next, at } => {
                     (records, next.as_ref().map(query::page_token_of), at)
                 }
                 Reply::List { records, next, at } => {
-                    let named =
-                        |it: Listed| Name::of_record(scope, &it.key).map(|name| (name, it.view));
+                    let named = |it: Listed| {
+                        Name::of_record(self.scope(), &it.key).map(|name| (name, it.view))
+                    };
                     let records = records.into_iter().map(named).collect::<Result<_, _>>()?;
                     (records, next.as_deref().map(query::page_token), at)
                 }
@@ -122,29 +201,40 @@ impl List {
         }
     }
 
-    async fn page(&self, client: &Client, config: &Config, token: &str) -> Result<Reply, Failure> {
-        let (page_size, state) = match self.expired {
+    async fn page(&self, token: &str) -> Result<Reply, Failure> {
+        let args = self.args;
+        let (page_size, state) = match args.expired {
             true => (PAGE_MAX.to_string(), "in_progress".to_owned()),
             false => {
-                (self.page_size.to_string(), self.state.to_lowercase().replace(['-', ' '], "_"))
+                (args.page_size.to_string(), args.state.to_lowercase().replace(['-', ' '], "_"))
             }
         };
         let parameters =
             [("state", state.as_str()), ("page_size", page_size.as_str()), ("page_token", token)];
-        let older_than_ms = self.older_than.map_or(0, |age| age.0);
-        let lister = async || match self.stale {
-            true => Ok(Lister::stale(client)),
-            false => Lister::current(client, config).await,
+        let older_than_ms = args.older_than.map_or(0, |age| age.0);
+        let lister = async || match args.stale {
+            true => Ok(Lister::stale(&self.client)),
+            false => Lister::current(&self.client, &self.config).await,
         };
-        let Some(scope) = &self.scope else {
-            let page = Records { older_than_ms, ..query::records(parameters)? };
-            return all_scopes(lister().await?, page).await;
+        let selection = match &self.scopes {
+            Scopes::All => None,
+            Scopes::Service(selection) => Some(selection),
+            Scopes::One(scope) => {
+                let parameters = parameters.into_iter().chain([("prefix", args.prefix.as_str())]);
+                return match (query::list(scope, parameters)?, older_than_ms) {
+                    (page, 0) => one_scope(lister().await?, page).await,
+                    (page, _) => older_in_scope(lister().await?, page, older_than_ms).await,
+                };
+            }
         };
-        let parameters = parameters.into_iter().chain([("prefix", self.prefix.as_str())]);
-        match (query::list(scope, parameters)?, older_than_ms) {
-            (page, 0) => one_scope(lister().await?, page).await,
-            (page, _) => older_in_scope(lister().await?, page, older_than_ms).await,
+        let page = Records { older_than_ms, ..query::records(parameters)? };
+        if let Some(selection) = selection
+            && self.grants().await?.is_some_and(|it| !it.allow_listing_some(&selection.scopes()))
+        {
+            return Err(Refusal::PermissionDenied { verb: "list".to_owned() }.into());
         }
+        let (records, next, at) = full_page(lister().await?, selection, page).await?;
+        Ok(Reply::Records { records, next, at })
     }
 }
 
@@ -154,16 +244,23 @@ fn lease(view: &View) -> Option<(u64, u64)> {
     Some((acquired_ms, lease_until_ms))
 }
 
-/// Lists records of all scopes until the page is full. A node stops earlier if few records match.
-async fn all_scopes(lister: Lister<'_>, mut page: Records) -> Result<Reply, Failure> {
+/// Lists a selection, or all scopes, until the page is full. A node stops earlier if few records match.
+async fn full_page(
+    lister: Lister<'_>,
+    selection: Option<&Selection>,
+    mut page: Records,
+) -> Result<Page, Failure> {
     let mut found = Vec::new();
     loop {
-        let (records, next, at) = lister.records(page.clone()).await?;
+        let (records, next, at) = match selection {
+            Some(selection) => lister.selected(selection, &page).await?,
+            None => lister.records(page.clone()).await?,
+        };
         page.page_size = room(page.page_size, &records);
         page.after.clone_from(&next);
         found.extend(records);
         if next.is_none() || page.page_size == 0 {
-            return Ok(Reply::Records { records: found, next, at });
+            return Ok((found, next, at));
         }
     }
 }
@@ -191,37 +288,13 @@ async fn older_in_scope(
     // That listing would pass over a scope that the caller may not list, and not say so.
     lister.list(frame::List { state: None, page_size: 1, ..list.clone() }).await?;
     let frame::List { scope, prefix, state, page_size, after } = list;
-    let range = [&*Name::scope_prefix(&scope), prefix.as_bytes()].concat();
-    let is_inside = |name: &Name| name.as_stored().starts_with(&range);
-    let after =
-        after.map(|key| Name::of_record(&scope, &key)).transpose()?.max(before(&scope, &prefix));
-    let (mut page, mut found) =
-        (Records { state, older_than_ms, page_size: PAGE_MAX, after }, vec![]);
-    loop {
-        let (records, next, at) = lister.records(page.clone()).await?;
-        for (name, view) in records.into_iter().filter(|(name, _)| is_inside(name)) {
-            if room(page_size, &found) == 0 {
-                let next = found.last().map(|last: &Listed| last.key.clone());
-                return Ok(Reply::List { records: found, next, at });
-            }
-            found.push(Listed { key: name.key().to_owned(), view });
-        }
-        page.after = next.filter(|next| is_inside(next) || next.as_stored() < &*range);
-        if page.after.is_none() {
-            return Ok(Reply::List { records: found, next: None, at });
-        }
-    }
-}
-
-/// A name that sorts shortly before all keys of the scope with this prefix, if there is a simple one.
-fn before(scope: &str, prefix: &str) -> Option<Name> {
-    let lower = |text: &str| {
-        let mut text = text.to_owned();
-        let last = char::from_u32(u32::from(text.pop()?).checked_sub(1)?)?;
-        Some(format!("{text}{last}"))
-    };
-    let in_scope = || Name::new(scope, &format!("{}{}", lower(prefix)?, char::MAX)).ok();
-    in_scope().or_else(|| Name::new(&lower(scope)?, &char::MAX.to_string()).ok())
+    let after = after.map(|key| Name::of_record(&scope, &key)).transpose()?;
+    let page = Records { state, older_than_ms, page_size, after };
+    let (records, next, at) =
+        full_page(lister, Some(&Selection::scope(&scope, &prefix)?), page).await?;
+    let listed = |(name, view): (Name, View)| Listed { key: name.key().to_owned(), view };
+    let records = records.into_iter().map(listed).collect();
+    Ok(Reply::List { records, next: next.map(|name| name.key().to_owned()), at })
 }
 
 /// How many more records fit into a page.

@@ -64,12 +64,14 @@ pub(crate) enum Command {
   tenure erase mail --prefix alice/                     # prints the count: 12
   tenure erase mail --prefix alice/ --expect 12 --scrub
   tenure erase mail --all --in-progress delete --expect 900..1100
+  tenure erase shop --principal alice --expect 3        # one user of the proxy or a middleware
   tenure erase mail --completed-since 15m               # prints the count and the cluster time")]
     Erase(Erase),
-    /// List the records of a scope, or of all scopes
+    /// List the records of a scope, of a service, or of all scopes
     #[command(after_help = "Examples:
   tenure list --expired                               # stuck leases, oldest first
   tenure list --state in_progress --older-than 10m    # long-running actions
+  tenure list --service shop --expired                # the scope shop and all shop.HASH
   tenure list mail --prefix order-")]
     List(List),
 }

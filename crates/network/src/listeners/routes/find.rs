@@ -3,6 +3,7 @@
 use axum::extract::{RawQuery, State};
 use axum::response::Response as AxumResponse;
 use tenure_api::find::Find;
+use tenure_state_machine::access::ScopePattern;
 use tokio::time::Instant;
 
 use super::history::search;
@@ -19,8 +20,9 @@ pub(super) async fn by_key(
         let wanted = Find::read(borrowed(&pairs(query.as_deref())))?;
         let deadline = Instant::now() + app.config.request_timeout;
         let grants = app.router.grants(origin.authority, deadline).await;
+        let scopes = [ScopePattern::Prefix(wanted.scope_prefix.clone())];
         let grants = grants
-            .and_then(|grants| find::check(grants.as_ref(), &wanted.scope_prefix).map(|()| grants))
+            .and_then(|grants| find::check(grants.as_ref(), &scopes).map(|()| grants))
             .inspect_err(|refusal| app.router.audit.denied(&origin, "find", refusal))?;
         app.router.check_readable()?;
         stale::refresh_clock(&app.router, origin, deadline).await;
