@@ -28,7 +28,9 @@ def pytest_generate_tests(metafunc: pytest.Metafunc) -> None:
     subjects = metafunc.config.getoption("subjects").split(",")
     if unknown := set(subjects) - catalog.SUBJECTS.keys():
         raise pytest.UsageError(f"not in subjects.yaml: {', '.join(unknown)}")
-    metafunc.parametrize("trial", list(catalog.trials(subjects)), ids=lambda trial: trial.name)
+    # A worker runs one cluster at a time, so the trials of a cluster stay together.
+    trials = sorted(catalog.trials(subjects), key=lambda trial: trial.scenario.get("cluster", ""))
+    metafunc.parametrize("trial", trials, ids=lambda trial: trial.name)
 
 
 @pytest.fixture(scope="session")

@@ -27,6 +27,20 @@ def trial_of(item: pytest.Function) -> Any:
     return item.callspec.params.get("trial") if hasattr(item, "callspec") else None
 
 
+def cluster_of(item: pytest.Function) -> str:
+    """Empty for the default cluster, and for a test that is no trial."""
+    return str(trial.scenario.get("cluster", "")) if (trial := trial_of(item)) else ""
+
+
+@pytest.fixture(autouse=True)
+def _no_idle_clusters(request: pytest.FixtureRequest) -> None:
+    """The runner of 731ba0c leaves every cluster running, and idle nodes use CPU."""
+    if trial_of(request.node):
+        clusters = request.getfixturevalue("stage")._clusters
+        for other in clusters.keys() - {cluster_of(request.node) or "one node"}:
+            clusters.pop(other).stop()
+
+
 def identity(item: pytest.Function) -> str:
     """Equal for trials with the same steps and players, and for tests with the same source."""
     if trial := trial_of(item):
@@ -59,7 +73,7 @@ def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Func
         if (same := identity(item)) not in played and not (is_skipped and same in skipped):
             kept.append(item)
             (skipped if is_skipped else played).add(same)
-    items[:] = kept
+    items[:] = sorted(kept, key=cluster_of)
     if listing:
         # Each worker writes the same list.
         own = listing.with_suffix(f".{os.getpid()}")

@@ -61,9 +61,10 @@ class Stage:
         return self._databases[dialect]
 
     def cluster(self, kind: str) -> Cluster:
-        # Idle nodes cost time, too, and few scenarios need three.
-        if "three nodes" in self._clusters:
-            self._clusters.pop("three nodes").stop()
+        """Stops the other clusters, because idle nodes use CPU. Three nodes serve one trial."""
+        for name in list(self._clusters):
+            if name != kind or name == "three nodes":
+                self._clusters.pop(name).stop()
         if kind not in self._clusters:
             self._clusters[kind] = CLUSTERS[kind](self.binary)
         cluster = self._clusters[kind]
