@@ -16,7 +16,7 @@ concurrency:
 jobs:
   ci:
     runs-on: ubuntu-24.04
-    timeout-minutes: 120
+    timeout-minutes: 150
     steps:
       - uses: actions/checkout@v5
         with:
@@ -34,7 +34,7 @@ jobs:
           key: ${{ runner.os }}-${{ hashFiles('Cargo.lock', 'rust-toolchain.toml', 'tests/releases/**') }}
           restore-keys: ${{ runner.os }}-
       - run: rustup toolchain install
-      - run: .ci/run
+      - run: .ci/run ${{ github.ref_type == 'tag' && '--full' || '' }}
 
   release:
     if: github.ref_type == 'tag'

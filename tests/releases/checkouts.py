@@ -13,6 +13,7 @@ HERE = Path(__file__).resolve().parent
 ROOT = HERE.parents[1]
 TARGET = (ROOT / os.environ.get("CARGO_TARGET_DIR", "target")).resolve()
 RELEASES = sorted(file.parent.name for file in HERE.glob("*/interface.txt"))
+IS_SHORT = bool(os.environ.get("TENURE_TEST_SHORT"))
 
 
 def output(*command: str | Path, cwd: Path = ROOT, **variables: str) -> str:

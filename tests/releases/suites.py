@@ -18,7 +18,7 @@ from pathlib import Path
 
 import pytest
 
-from checkouts import HERE, RELEASES, ROOT, source_of
+from checkouts import HERE, IS_SHORT, RELEASES, ROOT, source_of
 from programs import APPS, DRIVERS, RELEASE, Tree, rust_driver
 
 # The folder of each program that must be built, and the subjects or applications that it serves.
@@ -41,7 +41,7 @@ def build(tree: Tree, parent: str, wanted: set[str]) -> None:
 
 
 def prepare_clients(tree: Tree, arguments: list[str]) -> dict[str, str]:
-    """The last release's drivers and runner play the scenarios of every release."""
+    """The last release's drivers and runner play its scenarios, and those of earlier releases."""
     parser = argparse.ArgumentParser(add_help=False, allow_abbrev=False)
     parser.add_argument("--subjects", default="")
     subjects = set(parser.parse_known_args(arguments)[0].subjects.split(",")) - {""}
@@ -49,7 +49,7 @@ def prepare_clients(tree: Tree, arguments: list[str]) -> dict[str, str]:
     scenarios = tree.folder / "tests/clients/scenarios"
     shutil.rmtree(scenarios)
     scenarios.mkdir()
-    for release in RELEASES:
+    for release in [RELEASE] if IS_SHORT else RELEASES:
         for file in source_of(release).glob("tests/clients/scenarios/*.yaml"):
             shutil.copy(file, scenarios / f"{release}-{file.name}")
     if not subjects or subjects & {"rust", "rust-blocking"}:

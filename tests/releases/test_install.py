@@ -12,7 +12,7 @@ import zipfile
 
 import pytest
 
-from checkouts import ROOT, TARGET
+from checkouts import IS_SHORT, ROOT, TARGET
 from nodes import Nodes
 
 PYTHON = """
@@ -142,6 +142,8 @@ QUICK_JVM = ["-XX:TieredStopAtLevel=1", "-XX:+UseSerialGC"]
 MAVEN = ["env", f"MAVEN_OPTS={' '.join(QUICK_JVM)}", "mvn", "--batch-mode", "--quiet"]
 ONCE = "ran\nsent\nsent\n"
 
+slow = pytest.mark.skipif(IS_SHORT, reason="it builds the client and its dependencies again")
+
 
 @pytest.fixture(scope="module")
 def endpoint(tmp_path_factory):
@@ -170,6 +172,7 @@ def test_python(run, tmp_path, source):
     assert run(sys.executable, "-S", "-c", PYTHON, source) == ONCE
 
 
+@slow
 @pytest.mark.parametrize("source", ["tarball", "folder"])
 def test_typescript(run, tmp_path, source):
     run("git", "clone", "--quiet", ROOT, "clone")
@@ -206,6 +209,7 @@ def test_go(run, tmp_path, source):
     assert run("bash", "-ec", "\n".join(script)) == ONCE
 
 
+@slow
 def test_rust(run, tmp_path):
     run("cargo", "init", "--quiet", "--vcs=none", "--name=outside")
     with (tmp_path / "Cargo.toml").open("a") as manifest:
@@ -230,6 +234,7 @@ def installed_jars(tmp_path_factory):
     shutil.rmtree(clone)
 
 
+@slow
 @pytest.mark.usefixtures("installed_jars")
 @pytest.mark.parametrize(
     ("artifacts", "program", "main", "output"),

@@ -4,7 +4,7 @@ import os
 
 import pytest
 
-from checkouts import HERE, RELEASES, ROOT, source_of
+from checkouts import HERE, IS_SHORT, RELEASES, ROOT, source_of
 from interface import listing
 from languages import go, java, python, rust, typescript
 
@@ -39,6 +39,8 @@ def test_commands_and_routes_stay():
 
 @pytest.mark.parametrize(("release", "language"), PAIRS)
 def test_types_stay(release, language):
+    if IS_SHORT and release != os.environ["TENURE_RELEASE"]:
+        pytest.skip("the last release has the types of the earlier ones")
     found = set(LANGUAGES[language].breaks(release))
     excepted = {what for *where, what in EXCEPTIONS if where == [release, language]}
     lines = [f"broken: {what}" for what in sorted(found - excepted)]
