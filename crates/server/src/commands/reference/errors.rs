@@ -17,7 +17,7 @@ fn advice(code: Code) -> &'static str {
         Code::NotFound => "Check the path; an older build may lack the route",
         Code::MethodNotAllowed => "The `Allow` header lists the methods",
         Code::InProgress => {
-            "Wait, or retry after `retry_after_ms`. With `expired: true`, [an operator must resolve the lease](../use/recipes.md#never-twice-without-a-person)"
+            "Wait, or retry after `retry_after_ms`. With `expired: true`, [an operator must resolve the lease](../use/at-most-once.md)"
         }
         Code::TooLate => "Retry with a later `not_after_ms`",
         Code::VersionNotFinalized => "[Finish the upgrade](../operate/upgrade.md)",
