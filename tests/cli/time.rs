@@ -40,6 +40,18 @@ fn backup_age_seconds(node: &str) -> f64 {
     age.unwrap().parse().unwrap()
 }
 
+/// Returns when each node has synced its log, and so all that it had noted before.
+fn sync_all(cluster: &Cluster) {
+    let body = json!({ "scope": "sync", "key": "k" });
+    assert_eq!(http::post(&cluster.node(1).http, "/v1/acquire", &body).status, 200);
+    for node in cluster.nodes() {
+        eventually("the node has applied the entry", READY_WITHIN, || {
+            let read = http::get(&node.http, "/v1/scopes/sync/keys/k?consistency=stale");
+            read.ok().filter(|answer| answer.status == 200)
+        });
+    }
+}
+
 fn let_pass(moment: Instant) {
     eventually("the time has come", READY_WITHIN, || (Instant::now() > moment).then_some(()));
 }
@@ -84,6 +96,7 @@ fn ages_include_an_outage_and_a_restore() {
     cluster.wait_ready();
     complete(node, "old");
     succeed(&["backup", "save", backup.to_str().unwrap(), "--endpoints", node]);
+    sync_all(&cluster);
     (1..=3).for_each(|id| cluster.kill(id));
     let down = Instant::now();
     let_pass(down + OUTAGE);
