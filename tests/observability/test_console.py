@@ -1,6 +1,7 @@
 """The console in Chromium."""
 
 import os
+import re
 import shutil
 from pathlib import Path
 from urllib.parse import urlencode
@@ -193,6 +194,59 @@ def test_an_operator_finds_a_stuck_payment_and_records_that_it_happened(dev, bro
         "body": "eyJpZCI6IDE3fQ==",
         "attributes": {"http-response": "1", "status": "201", "fields": ""},
     }
+
+
+def test_a_team_sees_its_quota_and_records_and_settles_its_stuck_lease(dev, browser):
+    cluster = dev("--secure", "--nodes=1")
+    for scopes, records in [("shop*", "2"), ("other", "7")]:
+        assert cluster.run("quota", "set", scopes, "--records", records).returncode == 0
+    cluster.abandoned(scope_of("shop", "alice"), "pay-17")
+    cluster.abandoned("other", "secret")
+    cluster.client.once("shop", "report", lambda: None)
+    browser.get(cluster.url(1) + "/console/")
+    browser.log_in(cluster.credential("team:shop*"))
+    browser.shows("#state", "may list: shop*")
+    browser.shows("#quotas", "shop*\t2\t2\t100%")
+    browser.shows("#expired-note", "1 as of")
+    browser.shows("#own", "report")
+    assert "other" not in browser.text("main")
+    assert [browser.text(it) for it in ("#tiles", "#members", "#outcomes")] == [""] * 3
+    browser.inspect("team")
+    browser.emulate(380, "dark")
+    browser.inspect("team-380")
+
+    def search(**query):
+        browser.get(f"{cluster.url(1)}/console/#search?{urlencode(query)}")
+
+    search(scope="other", state="expired")
+    browser.shows("#found-note", "lacks the permission")
+    search(scope="shop")
+    browser.shows("#found-note", "2 found.")
+    search(scope="shop", principal="alice", state="expired")
+    browser.shows("#found-note", "1 found.")
+    browser.one("#found a").click()
+    browser.confirm("#force-release", "can happen twice", "it never ran")
+    browser.shows("#facts", "absent")
+
+    search(state="expired")
+    browser.shows("#found-note", "No record matches. This credential may list only: shop*")
+    browser.one("#log-out").click()
+    browser.log_in(cluster.credential("worker:shop"))
+    browser.shows("#found-note", "may not list any scope")
+
+
+def test_an_operator_sees_the_record_count_and_the_backup_of_another_node(dev, browser):
+    cluster = dev()
+    wait_for(lambda: cluster.has_lease_index(1), "the record count is exact")
+    for key in "abc":
+        cluster.client.once("mail", key, lambda: None)
+    browser.get(cluster.url(1) + "/console/")
+    browser.shows("#tiles", "Backup age\nnone")
+    save = ["backup", "save", str(cluster.folder / "backup")]
+    assert cluster.run(*save, "--endpoints", cluster.nodes[2]["http"]).returncode == 0
+    browser.refresh()
+    browser.shows("#tiles", "Records\n3\nBackup age")
+    assert re.search(r"Backup age\n.*\d (s|min)\n", browser.text("#tiles"))
 
 
 def test_what_callers_have_stored_is_shown_as_text(dev, browser):

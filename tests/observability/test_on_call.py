@@ -136,7 +136,9 @@ def test_a_listing_covers_a_service_or_says_what_it_leaves_out(secured):
         found = " ".join(sorted(record["key"] for page in pages for record in page))
         assert (listed.returncode, found) == (0, keys), (role, words)
         assert notice in listed.stderr if notice else listed.stderr == "", (role, words)
-    assert secured.run("list", "--service=shop", **login(secured, role="team:mail")).returncode == 12
+    assert (
+        secured.run("list", "--service=shop", **login(secured, role="team:mail")).returncode == 12
+    )
 
 
 def test_a_team_erases_one_principal(secured):

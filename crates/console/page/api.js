@@ -18,24 +18,33 @@ class Problem extends Error {
   }
 }
 
-/** Returns the body of the answer, or throws a Problem. */
-export async function call(method, path, body) {
-  const headers = isLoggedIn()
-    ? { authorization: `Bearer ${sessionStorage.getItem(CREDENTIAL)}` }
-    : {};
+/** Returns what `read` makes of a successful response, or throws a Problem. */
+async function send(method, path, { body, node, read }) {
+  const headers = {
+    ...(isLoggedIn() && { authorization: `Bearer ${sessionStorage.getItem(CREDENTIAL)}` }),
+    ...(node && { "x-tenure-node": node }),
+  };
   const signal = AbortSignal.timeout(method === "GET" ? 5e3 : 300e3);
   const request = { method, headers, signal, cache: "no-store", body: JSON.stringify(body) };
-  let response, answer;
+  let response, problem;
   try {
-    response = await fetch(`../v1/${path}`, request);
-    answer = await response.json();
+    response = await fetch(`../${path}`, request);
+    if (response.ok) return await read(response);
+    problem = await response.json();
   } catch {
     throw new Problem({ code: "no_answer", detail: "This node is not responding." });
   }
-  if (response.ok) return answer;
   if (response.status === 401) dispatchEvent(new Event("unauthenticated"));
-  throw new Problem(answer);
+  throw new Problem(problem);
 }
+
+/** Returns the body of the response, or throws a Problem. */
+export const call = (method, path, body) =>
+  send(method, `v1/${path}`, { body, read: (response) => response.json() });
+
+/** The metrics of a member, in the Prometheus text format. */
+export const metricsOf = (node) =>
+  send("GET", "metrics", { node, read: (response) => response.text() });
 
 let grants;
 
@@ -44,11 +53,22 @@ export async function readGrants() {
   grants = await call("GET", "grants").catch(() => undefined);
 }
 
-/** Whether the credential has this verb, on the cluster or on some scope. */
-export const may = (verb) =>
+const includes = ({ scope, scope_prefix }, wanted) =>
+  scope === undefined ? wanted.startsWith(scope_prefix) : wanted === scope;
+
+/** Whether the credential has this verb: on the cluster, or on `scope` (by default, on any scope). */
+export const may = (verb, scope) =>
   grants === undefined ||
-  grants.cluster.some((has) => has === verb || has === "admin") ||
-  grants.scopes.some(({ verbs }) => verbs.includes(verb));
+  grants.cluster.some((has) => [verb, "admin", verb === "observe" && "operate"].includes(has)) ||
+  grants.scopes.some(
+    (grant) => grant.verbs.includes(verb) && (scope === undefined || includes(grant, scope)),
+  );
+
+export const maySettle = (scope) =>
+  may("operate") || ["run", "list", "erase"].every((verb) => may(verb, scope));
+
+/** The grants that allow listing. */
+export const listable = () => grants?.scopes.filter(({ verbs }) => verbs.includes("list")) ?? [];
 
 /** A read for a page. It throws once the operator has left that page, so no late answer is shown. */
 export async function get(path, query, signal) {

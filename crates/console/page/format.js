@@ -23,4 +23,15 @@ export function duration(ms) {
   return minutes > 0 ? `${minutes} min ${seconds % 60} s` : `${seconds} s`;
 }
 
+/** Milliseconds in one unit, where two do not fit. */
+export function rough(ms) {
+  const units = { d: 86400e3, h: 3600e3, min: 60e3 };
+  const [name, unit] = Object.entries(units).find(([, unit]) => ms >= 2 * unit) ?? ["s", 1e3];
+  return `${Math.floor(ms / unit)} ${name}`;
+}
+
 export const words = (name) => name.replaceAll("_", " ");
+
+/** Scopes and prefixes, as a role names them. */
+export const patterns = (list) =>
+  list.map(({ scope, scope_prefix }) => scope ?? `${scope_prefix}*`).join(", ");

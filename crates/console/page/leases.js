@@ -2,6 +2,7 @@
 
 import { get, may, repeat } from "./api.js";
 import { bad, byId, row, update } from "./dom.js";
+import { patterns } from "./format.js";
 import { isExpired, oldestFirst, recordRow } from "./rows.js";
 
 const AGES = [
@@ -25,7 +26,7 @@ export function countLeases(signal) {
     const ages = AGES.map(([name, below]) => ({ name, below, all: 0, over: 0 }));
     const query = { state: "in_progress", page_size: 1000, page_token: "" };
     const expired = [];
-    let now_ms;
+    let now_ms, limits;
     button.disabled = true;
     try {
       for (let read = 1; query.page_token !== null && read <= pages; read++) {
@@ -37,13 +38,15 @@ export function countLeases(signal) {
         }
         expired.push(...page.records.filter(isExpired));
         now_ms = page.at.now_ms;
+        limits = page.limited_to;
         query.page_token = page.next_page_token;
         draw(ages);
         note.textContent = `Counting: page ${read}…`;
       }
       const time = new Date().toTimeString().slice(0, 8);
       const isAll = query.page_token === null;
-      drawExpired(expired, now_ms, isAll ? `as of ${time}` : "among the first records");
+      const extent = isAll ? `as of ${time}` : "among the first records";
+      drawExpired(expired, now_ms, limits ? `${extent}, in ${patterns(limits)}` : extent);
       note.textContent = isAll
         ? `As of ${time}, in the scopes that you can list.`
         : "Only the first records are counted. Counting all adds load on the leader.";

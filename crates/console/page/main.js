@@ -5,16 +5,20 @@ import { byId, html, update } from "./dom.js";
 import { countLeases } from "./leases.js";
 import { consoleOf, health } from "./members.js";
 import { drawOverview } from "./overview.js";
+import { watchQuotas } from "./quotas.js";
 import { openRecord } from "./record.js";
 import { openSearch } from "./search.js";
+import { readStorage } from "./storage.js";
+import { standing, watchRecords } from "./team.js";
 
 const PAGES = new Map([
-  ["overview", countLeases],
+  ["overview", openOverview],
   ["search", openSearch],
   ["record", openRecord],
 ]);
 const SAMPLES = 15 * 60;
 const POLL_MS = 2000;
+const STORAGE_POLL_MS = 30e3;
 
 /** Ends the requests of the page that is shown. */
 let visit = new AbortController();
@@ -37,8 +41,21 @@ function route() {
   const name = PAGES.has(wanted) ? wanted : "overview";
   const signal = show(name);
   drawOverview(seen);
-  repeat(signal, () => watchCluster(signal));
+  if (may("observe")) repeat(signal, () => watchCluster(signal));
+  else say(...standing());
   PAGES.get(name)(signal, new URLSearchParams(query));
+}
+
+function openOverview(signal) {
+  countLeases(signal);
+  watchQuotas(signal);
+  if (!may("observe")) return watchRecords(signal);
+  repeat(signal, async () => {
+    if (seen.cluster === undefined) return 200;
+    seen.storage = await readStorage(seen.cluster);
+    drawOverview(seen);
+    return STORAGE_POLL_MS;
+  });
 }
 
 function say(level, ...text) {
@@ -105,5 +122,10 @@ addEventListener("resize", () => drawOverview(seen));
 addEventListener("hashchange", route);
 await readGrants();
 for (const part of document.querySelectorAll("[data-needs]"))
-  part.hidden = !may(part.dataset.needs);
+  part.hidden = !part.dataset.needs.split(" or ").some((verb) => may(verb));
+if (!may("observe")) {
+  for (const title of document.querySelectorAll(".overview-title")) title.textContent = "Overview";
+  byId("own-records").hidden = !may("list");
+  byId("overview-page").classList.remove("loading");
+}
 if (byId("login-page").hidden) route();

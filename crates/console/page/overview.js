@@ -1,7 +1,8 @@
 // The first page: the figures of the cluster.
 
+import { may } from "./api.js";
 import { bad, byId, fact, html, row, update } from "./dom.js";
-import { count, latency, words } from "./format.js";
+import { count, latency, rough, words } from "./format.js";
 import { drawMembers } from "./members.js";
 import { linear, logarithmic, plot } from "./plot.js";
 
@@ -20,9 +21,15 @@ const answers = (sample, name) => sample.outcomes[name]?.count ?? 0;
 const rate = (sample, name) => (answers(sample, name) * 1000) / sample.length_ms;
 const p99 = (sample, name) => sample.outcomes[name]?.p99_us;
 
+/** A member that did not respond may have written a newer backup. */
+function backupAge({ backup_age_ms, isPartial }) {
+  if (backup_age_ms === Infinity) return isPartial ? "unknown" : bad("none");
+  return `${isPartial ? "≤ " : ""}${rough(backup_age_ms)}`;
+}
+
 /** Without a cluster it draws the same boxes, empty. */
-export function drawOverview({ cluster, history }) {
-  if (byId("overview-page").hidden) return;
+export function drawOverview({ cluster, history, storage }) {
+  if (byId("overview-page").hidden || !may("observe")) return;
   const [to, from] = [history.unix_ms, history.unix_ms - byId("window").value * 60e3];
   const samples = history.samples.filter((sample) => sample.unix_ms > from);
   const last = samples.at(-1);
@@ -30,6 +37,8 @@ export function drawOverview({ cluster, history }) {
   const tiles = {
     Leader: cluster && (cluster.leader ? `node ${cluster.leader.id}` : bad("none")),
     Term: cluster?.term,
+    Records: storage?.records === undefined ? undefined : count(storage.records),
+    "Backup age": storage && backupAge(storage),
     Steals: last && count(total("stolen")),
     "Lost leases": last && count(total("lease_lost")),
     Waiters: last && count(last.waiters),

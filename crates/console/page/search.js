@@ -2,6 +2,7 @@
 
 import { fitsPath, get, keysPath } from "./api.js";
 import { byId } from "./dom.js";
+import { patterns } from "./format.js";
 import { isExpired, oldestFirst, recordRow } from "./rows.js";
 
 /** The most pages of a listing that one click reads. A page may be empty if few records match. */
@@ -11,7 +12,7 @@ const ROWS = 1000;
 
 const [form, found, note, more] = ["search", "found", "found-note", "more-records"].map(byId);
 
-form.oninput = () => (form.scope.required = form.prefix.required = form.principal.value !== "");
+form.oninput = () => (form.scope.required = form.principal.value !== "");
 form.onsubmit = (event) => {
   event.preventDefault();
   // Setting the hash would do nothing for the same search again.
@@ -19,21 +20,21 @@ form.onsubmit = (event) => {
   dispatchEvent(new Event("hashchange"));
 };
 
-/** The requests of a search, in order: the scope itself, then the scopes that begin with it. */
+/** The requests of a search. For a key: the scope itself, then the scopes that begin with it. */
 function sourcesOf(scope, prefix, principal, state) {
   const query = state === "expired" ? { state: "in_progress", page_size: 1000 } : { state };
-  const isListed = (record) => (!scope || record.scope === scope) && record.key.startsWith(prefix);
-  const listing =
-    scope && fitsPath(scope)
-      ? { path: keysPath(scope), query: { ...query, prefix }, has: isListed }
-      : { path: "records", query, has: isListed };
+  if (!prefix)
+    return [{ path: "records", query: { ...query, service: scope, principal }, has: () => true }];
+  const isListed = (record) => record.scope === scope && record.key.startsWith(prefix);
+  const listing = fitsPath(scope)
+    ? { path: keysPath(scope), query: { ...query, prefix }, has: isListed }
+    : { path: "records", query, has: isListed };
   const byKey = {
     path: "find",
     query: { scope_prefix: scope, key: prefix, principal },
     has: (record) => record.scope !== scope,
   };
-  if (principal || (prefix && !scope)) return [byKey];
-  return prefix ? [listing, byKey] : [listing];
+  return principal || !scope ? [byKey] : [listing, byKey];
 }
 
 export function openSearch(signal, asked) {
@@ -44,7 +45,7 @@ export function openSearch(signal, asked) {
   const [sources, records] = [sourcesOf(scope, prefix, principal, state), []];
   const sorts = state === "expired";
   const inState = (record) => (sorts ? isExpired(record) : !state || record.state === state);
-  let scopes = 0;
+  let [scopes, limits] = [0, undefined];
 
   async function readPage() {
     const { path, query, has } = sources[0];
@@ -58,6 +59,7 @@ export function openSearch(signal, asked) {
     records.push(...news);
     if (sorts) found.replaceChildren(...records.sort(oldestFirst).slice(0, ROWS).map(row));
     else found.append(...news.map(row));
+    limits = page.limited_to;
     scopes += page.scopes_searched ?? 0;
     query.page_token = page.next_page_token;
     if (query.page_token === null) sources.shift();
@@ -68,8 +70,15 @@ export function openSearch(signal, asked) {
     if (sorts && records.length > ROWS) return `The oldest ${ROWS} of ${records.length}.`;
     if (records.length > 0) return `${records.length} found.`;
     if (prefix) return "No record matches. To search a service, enter the whole key.";
-    if (scope || state) return "No record matches.";
-    return "No records that you can list. Create one with: tenure acquire mail order-1";
+    if (scope) return "No record matches. Check the scope, or leave it empty to search all scopes.";
+    if (state) return "No record matches.";
+    return limits ? "No records." : "No records. Create one with: tenure acquire mail order-1";
+  }
+
+  function coverage() {
+    if (limits === undefined) return summary();
+    if (limits.length === 0) return "This credential may not list any scope.";
+    return `${summary()} This credential may list only: ${patterns(limits)}`;
   }
 
   async function search() {
@@ -85,7 +94,7 @@ export function openSearch(signal, asked) {
         note.textContent = scopes > 0 ? `Searching: ${scopes} scopes so far…` : "Searching…";
         await readPage();
       }
-      note.textContent = summary();
+      note.textContent = coverage();
       more.hidden = sources.length === 0;
     } catch (problem) {
       if (!signal.aborted) note.textContent = problem.message;

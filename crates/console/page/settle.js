@@ -1,6 +1,6 @@
-// The buttons with which an operator settles a record in progress.
+// The buttons with which an operator or a team settles a record in progress.
 
-import { call } from "./api.js";
+import { call, maySettle } from "./api.js";
 import { confirm } from "./confirm.js";
 import { byId } from "./dom.js";
 import { PRINCIPAL_HASH } from "./rows.js";
@@ -30,6 +30,7 @@ const ENDS = [
 
 export function offerEnds(name, { state, token, holder, lease_left_ms } = {}) {
   const isHttp = PRINCIPAL_HASH.test(name.scope);
+  byId("settle").hidden = !maySettle(name.scope);
   for (const { id, verb, effect, completes } of ENDS) {
     const change = async (form) => {
       const payload = completes ? payloadOf(form, isHttp) : undefined;

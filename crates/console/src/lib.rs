@@ -1,4 +1,4 @@
-//! The console: the page that an operator opens first. Each node serves it at `/console/`.
+//! The console: the page that an operator or a team opens first. Each node serves it at `/console/`.
 //!
 //! It is a few static files in `page/`, without a build step and without code of others. The scripts
 //! call the node's public HTTP API with the operator's credential. So the console can do exactly what
@@ -74,8 +74,11 @@ pub const FILES: &[File] = &[
     page!("members.js"),
     page!("overview.js"),
     page!("plot.js"),
+    page!("quotas.js"),
     page!("record.js"),
     page!("rows.js"),
     page!("search.js"),
     page!("settle.js"),
+    page!("storage.js"),
+    page!("team.js"),
 ];
