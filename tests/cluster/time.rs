@@ -121,7 +121,7 @@ async fn entries_that_were_never_acknowledged_bring_the_leaders_time_too() {
     cluster.crash(leader).await;
     cluster.links.sever(End::Node(leader), End::Node(fast));
     // Meanwhile `fast` notices the hang-up, so it never answers the two appends.
-    let follows = async || cluster.node(fast).status().leader != Some(fast);
+    let follows = async || cluster.node(fast).status().leader.is_none_or(|it| it.id != fast);
     holds_for(ms(200), "a node whose log is stalled does not lead", follows).await;
     cluster.disk(fast).stall_log(false);
     assert_eq!(cluster.leader().await, fast);
