@@ -19,6 +19,10 @@ CUSTOM_KINDS = {
 }
 
 
+def pytest_addoption(parser: pytest.Parser) -> None:
+    parser.addoption("--object-storage", action="store_true", help="also test backups to S3")
+
+
 def add_machines(api: ControlPlane) -> None:
     # Most are in one zone, so that pods are not spread by chance.
     for name in ("a1", "a2", "a3", "a4", "a5", "b1", "c1"):

@@ -6,6 +6,7 @@ import base64
 import json
 import os
 import re
+import shutil
 import ssl
 import subprocess
 from contextlib import closing, suppress
@@ -14,11 +15,8 @@ from pathlib import Path
 
 from control_plane import HOST, PORT, ApiError, ControlPlane, Json
 
-# As the image: the binary and libraries, and no shell.
-IMAGE = [
-    *("--ro-bind", os.environ["TENURE_BIN"], "/usr/bin/tenure"),
-    *(word for lib in ("/lib", "/lib64", "/usr/lib") for word in ("--ro-bind-try", lib, lib)),
-]
+# An image is a program and libraries, and no shell.
+LIBRARIES = [word for lib in ("/lib", "/lib64", "/usr/lib") for word in ("--ro-bind-try", lib, lib)]
 # A kubelet's probes check no certificate.
 UNVERIFIED = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
 UNVERIFIED.check_hostname = False
@@ -36,7 +34,10 @@ def expand(text: str, variables: dict[str, str]) -> str:
 class Container:
     def __init__(self, api: ControlPlane, pod: Json, ip: str, folder: Path, dns: Path) -> None:
         self.api, self.pod, self.ip, self.folder, self.dns = api, pod, ip, folder, dns
-        [self.spec] = pod["spec"]["containers"]
+        [last] = pod["spec"]["containers"]
+        # They run in turn, and `spec` is the current one.
+        self.waiting: list[Json] = [*pod["spec"].get("initContainers", []), last]
+        self.spec = self.waiting.pop(0)
         self.log = folder / "log"
         self.namespace = f"/api/v1/namespaces/{pod['metadata']['namespace']}"
         self.fields = {f"metadata.{key}": value for key, value in pod["metadata"].items()}
@@ -64,7 +65,10 @@ class Container:
     def command(self, arguments: list[str]) -> list[str]:
         user = str(self.pod["spec"]["securityContext"]["runAsUser"])
         words = ["bwrap", "--unshare-user", "--uid", user, "--cap-drop", "ALL", "--clearenv"]
-        words += ["--unshare-pid", "--as-pid-1", "--proc", "/proc", "--dev", "/dev", *IMAGE]
+        words += ["--unshare-pid", "--as-pid-1", "--proc", "/proc", "--dev", "/dev", *LIBRARIES]
+        program = "rclone" if "rclone" in self.spec["image"] else "tenure"
+        binary = shutil.which(program) if program == "rclone" else os.environ["TENURE_BIN"]
+        words += ["--ro-bind", str(binary), f"/usr/bin/{program}"]
         words += ["--ro-bind", str(self.dns), "/dns"]
         for name in ("hosts", "host.conf", "nsswitch.conf"):
             words += ["--symlink", f"/dns/{name}", f"/etc/{name}"]
@@ -75,7 +79,7 @@ class Container:
         variables = self._variables()
         for name, value in variables.items():
             words += ["--setenv", name, value]
-        words += ["--remount-ro", "/", "/usr/bin/tenure"]
+        words += ["--remount-ro", "/", f"/usr/bin/{program}"]
         return words + [expand(argument, variables) for argument in arguments]
 
     def probe(self, kind: str) -> bool:
@@ -123,6 +127,7 @@ class Container:
             projected = {**secret, "sources": [{"secret": {"name": secret["secretName"]}}]}
         for source in projected["sources"]:
             for name, text in self._files(source).items():
+                (folder / name).parent.mkdir(exist_ok=True)
                 (folder / name).write_text(text)
                 # There is one user here, who gets as the owner what fsGroup gives to the group.
                 (folder / name).chmod(projected["defaultMode"] & ~0o070)

@@ -6,8 +6,8 @@ import itertools
 import signal
 import subprocess
 import threading
-from collections.abc import Callable
-from contextlib import suppress
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager, suppress
 from datetime import datetime, timezone
 from http.client import HTTPException
 from pathlib import Path
@@ -34,12 +34,15 @@ class Pod(threading.Thread):
         while not self.deleted.is_set():
             with suppress(ApiError):
                 code = self._supervise(self.container.start())
+                if code == 0 and self.container.waiting:
+                    self.container.spec = self.container.waiting.pop(0)
+                    continue
                 if policy == "Never" or (policy == "OnFailure" and code == 0):
                     break
                 self._report("Running", is_ready=False)
             self.deleted.wait(1)
         self.has_ended = True
-        self._report("Failed" if code else "Succeeded", is_ready=False)
+        self._report("Failed" if code else "Succeeded", is_ready=False, code=code)
         self.deleted.wait()
         options = {"gracePeriodSeconds": 0, "preconditions": {"uid": self.metadata["uid"]}}
         with suppress(ApiError):
@@ -48,10 +51,13 @@ class Pod(threading.Thread):
     def _supervise(self, process: subprocess.Popen[bytes]) -> int:
         self._report("Running", is_ready=False)
         has_started = was_live = False
-        while process.poll() is None and not self.deleted.wait(1 if self.is_ready else 0.25):
+        is_job = self.spec["restartPolicy"] != "Always"
+        while process.poll() is None:
+            if self.deleted.wait(0.05 if is_job else 1 if self.is_ready else 0.25):
+                break
             has_started = has_started or self.container.probe("startup")
             was_live = was_live or (has_started and self.container.probe("liveness"))
-            is_ready = was_live and self.container.probe("readiness")
+            is_ready = not is_job and was_live and self.container.probe("readiness")
             if is_ready != self.is_ready:
                 self._report("Running", is_ready=is_ready)
         self._report("Running", is_ready=False)
@@ -65,15 +71,16 @@ class Pod(threading.Thread):
                 self.container.signal(signal.SIGKILL)
         return process.wait()
 
-    def _report(self, phase: str, *, is_ready: bool) -> None:
+    def _report(self, phase: str, *, is_ready: bool, code: int = 0) -> None:
         self.is_ready = is_ready
         self.on_change()
         now = datetime.now(timezone.utc).isoformat(timespec="seconds")
         ready = {"type": "Ready", "status": str(is_ready), "lastTransitionTime": now}
-        patch = {
-            "metadata": {"uid": self.metadata["uid"]},
-            "status": {"phase": phase, "conditions": [ready]},
-        }
+        status = {"phase": phase, "conditions": [ready]}
+        if code and self.spec["restartPolicy"] == "Never" and not self.container.waiting:
+            state = {"terminated": {"exitCode": code}}
+            status["containerStatuses"] = [{"name": self.container.spec["name"], "state": state}]
+        patch = {"metadata": {"uid": self.metadata["uid"]}, "status": status}
         with suppress(ApiError):
             self.container.api.call("PATCH", f"{self.path}/status", patch)
 
@@ -84,6 +91,7 @@ class Kubelet:
         self.pods: dict[str, Pod] = {}
         self.services: dict[str, Json] = {}
         self.hosts: list[tuple[str, str]] = []
+        self.lagging: set[str] = set()
         self.lock = threading.RLock()
         self.is_closed = False
         self.dns = folder / "dns"
@@ -109,6 +117,15 @@ class Kubelet:
 
     def resolve(self, name: str) -> list[str]:
         return [ip for ip, host in self.hosts if host == f"{name}.{self.namespace}.svc"]
+
+    @contextmanager
+    def dns_lags(self, service: str) -> Iterator[None]:
+        """Meanwhile, the Service's name does not resolve."""
+        self.lagging.add(service)
+        self._publish()
+        yield
+        self.lagging.remove(service)
+        self._publish()
 
     def _watch(self, resource: str, handle: Callable[[Json, bool], None]) -> None:
         with suppress(OSError, HTTPException):
@@ -142,7 +159,7 @@ class Kubelet:
             for (name, spec), pod in itertools.product(self.services.items(), self.pods.values()):
                 is_selected = spec["selector"].items() <= pod.metadata["labels"].items()
                 is_published = pod.is_ready or spec.get("publishNotReadyAddresses")
-                if is_selected and is_published and not pod.has_ended:
+                if is_selected and is_published and not pod.has_ended and name not in self.lagging:
                     domain = f"{name}.{self.namespace}.svc"
                     hosts.append((pod.container.ip, domain))
                     if pod.spec.get("subdomain") == name:

@@ -25,7 +25,9 @@ def test_a_result_outlives_every_procedure(desk: Workstation) -> None:
     token = desk.client("acquire pay order-1 --attempt a --lease 1h")["token"]
     desk.client(f"complete pay order-1 --token {token} --text paid")
     secrets = kept_secrets(desk)
-    for procedure in (monitor, scale, lose_a_volume, back_up, lose_all_volumes, reinstall):
+    # As a move that leaves it behind. The next upgrade creates it again, while the cluster runs.
+    desk.run("kubectl delete configmap tenure-state")
+    for procedure in (monitor, lose_a_volume, scale, back_up, lose_all_volumes, reinstall):
         procedure(desk)
         assert desk.client("get pay order-1")["state"] == "complete", procedure.__name__
         assert kept_secrets(desk) == secrets, procedure.__name__
@@ -33,14 +35,17 @@ def test_a_result_outlives_every_procedure(desk: Workstation) -> None:
 
 def test_a_backup_moves_to_a_new_release_with_cert_manager(desk: Workstation) -> None:
     options = "--set image.repository=tenure,replicas=1"
+    supplied = f"--from-literal=credential=tnr_admin_{'a' * 43}"
+    desk.run(f"kubectl create secret generic old-tenure-admin {supplied}")
     desk.run(f"helm install old ./chart {options},clusterId=shop --wait --wait-for-jobs")
     desk.run("helm uninstall old")
     options += ",backup.existingClaim=old-tenure-backup,tls.issuerRef.name=internal"
     restore = f"helm upgrade --install tenure ./chart {options},restore.from=latest"
-    desk.refused(f"{restore} --wait=legacy --wait-for-jobs")
-    assert "the backup is from cluster shop" in log(desk, "tenure-restore")
+    # Helm would take a minute to report the failed job.
+    desk.run(restore)
+    desk.wait_for_log("tenure-restore", "the backup is from cluster shop")
     desk.run(f"{restore},clusterId=shop --wait --wait-for-jobs")
-    assert "tnr_" not in log(desk, "tenure-restore")
+    assert "tnr_" not in desk.log("tenure-restore")
 
     spec = desk.get("certificates/tenure", "apis/cert-manager.io/v1")["spec"]
     kinds = {"URI": "uris", "DNS": "dnsNames", "IP": "ipAddresses"}
@@ -55,11 +60,9 @@ def test_a_backup_moves_to_a_new_release_with_cert_manager(desk: Workstation) ->
 
 
 def kept_secrets(desk: Workstation) -> Json:
-    return [desk.get(f"secrets/tenure-{name}")["data"] for name in ("admin", "ca", "tls")]
-
-
-def log(desk: Workstation, pod: str) -> str:
-    return desk.kubelet.pod(pod).container.log.read_text()
+    selector = "labelSelector=app.kubernetes.io/instance%3Dtenure"
+    [_admin, _ca, _tls] = secrets = desk.get(f"secrets?{selector}")["items"]
+    return [secret["data"] for secret in secrets]
 
 
 def volume(desk: Workstation, claim: str) -> Path:
@@ -121,7 +124,7 @@ def scale(desk: Workstation) -> None:
     before = desk.voters(3)
     desk.run(manual("Scale up"))
     *_, a, b = desk.voters(5)
-    assert "is still a member" in desk.refused(f"{UPGRADE} --set replicas=3")
+    assert "is still a member" in desk.hook("replicas=3")
     desk.run(f"A={a} B={b}\n{manual('Scale down')}")
     assert desk.voters(3) == before
 
@@ -129,7 +132,10 @@ def scale(desk: Workstation) -> None:
 def lose_a_volume(desk: Workstation) -> None:
     old, *others = desk.voters(3)
     delete, replace = manual("A volume is lost").splitlines()
-    desk.run(delete)
+    assert desk.get("configmaps/tenure-state")["data"]["founder"] == "undecided"
+    with desk.kubelet.dns_lags("tenure"):
+        desk.run(delete)
+        desk.wait_for_log("tenure-0", "empty volume yet: tenure-1, tenure-2")
 
     def has_caught_up() -> bool:
         members = desk.tenure("cluster status")["members"]
@@ -157,16 +163,28 @@ def back_up(desk: Workstation) -> None:
     desk.run(manual("Backups"))
     assert [file for file in older if not file.exists()] == older[:2]
     assert len(list(backups.iterdir())) == 24 + 1
-    assert desk.tenure("backup verify vault/tenure.backup")["records"] == 1
+    assert desk.tenure(f"backup verify {max(backups.iterdir())}")["records"] == 1
 
 
 def lose_all_volumes(desk: Workstation) -> None:
     assert "needs a stopped cluster" in desk.refused(f"{UPGRADE} --set restore.from=latest")
-    before, old = desk.tenure("cluster status")["incarnation"], desk.kubelet.pod("tenure-0")
-    desk.run("kubectl delete pvc,pod -l app.kubernetes.io/component=node")
-    eventually("a new pod", lambda: desk.kubelet.pod("tenure-0") is not old)
-    eventually("it waits to join", lambda: "no id yet" in log(desk, "tenure-0"))
-    assert not desk.kubelet.resolve("tenure")
+    assert "needs a stopped cluster" in desk.hook("restore.from=latest")
+    before = desk.tenure("cluster status")["incarnation"]
+
+    def lose(reason: str) -> None:
+        old = desk.kubelet.pod("tenure-0")
+        desk.run("kubectl delete pvc,pod -l app.kubernetes.io/component=node")
+        eventually("a new pod", lambda: desk.kubelet.pod("tenure-0") is not old)
+        desk.wait_for_log("tenure-0", reason)
+        assert not desk.kubelet.resolve("tenure")
+
+    lose("waiting to join")
+    # Now only the backups show that there was a cluster.
+    desk.run("kubectl delete configmap tenure-state")
+    desk.hook("replicas=3")
+    desk.run("kubectl create job first --from=cronjob/tenure-backup")
+    lose("backups of an earlier cluster")
+    desk.run("kubectl delete job first")
     desk.run(manual("Restore"))
     desk.voters(3)
     assert desk.tenure("cluster status")["incarnation"] != before
@@ -178,10 +196,10 @@ def reinstall(desk: Workstation) -> None:
     desk.run(manual("Uninstall"))
     claims = desk.get("persistentvolumeclaims")["items"]
     assert ["deletionTimestamp" in claim["metadata"] for claim in claims] == [False] * 4
-    assert "delete the claim" in desk.refused(f"{manual('Install')} --set restore.from=latest")
+    assert "delete the claims data-tenure-1, data-tenure-2" in desk.hook("restore.from=latest")
     desk.run("kubectl delete configmap tenure-state")
     desk.run(manual("Install"))
-    assert "founder" not in desk.get("configmaps/tenure-state")["data"]
+    assert "a volume has data" in desk.get("configmaps/tenure-state")["data"]["founder"]
 
     desk.run("sed -i 's/^appVersion:.*/appVersion: next/' chart/Chart.yaml")
     desk.run(manual("Upgrade"))

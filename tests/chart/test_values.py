@@ -6,6 +6,7 @@ import re
 import shutil
 
 import pytest
+import yaml
 
 from workstation import ROOT, Workstation
 
@@ -25,8 +26,23 @@ podLabels: {a: b}
 nodeSelector: {a: b}
 tolerations: [{operator: Exists}]
 priorityClassName: high
+loadBalancer: {enabled: true, className: a/b, sourceRanges: [10.0.0.0/8], annotations: {a: b}}
+networkPolicy: {enabled: true, httpClients: [{namespaceSelector: {}}]}
+serviceAccount: {name: mine, annotations: {a: b}}
+backup: {rclone: {remote: "s3:b", secret: s}}
 monitoring: {serviceMonitor: true, labels: {release: prometheus}}
 """
+POD_OPTIONS = """
+podLabels: {team: %(for)s}
+podAnnotations: {note: %(for)s}
+affinity: {nodeAffinity: {}}
+extraEnv: [{name: FOR, value: %(for)s}]
+extraVolumes: [{name: %(for)s, emptyDir: {}}]
+extraVolumeMounts: [{name: %(for)s, mountPath: /extra}]
+extraContainers: [{name: last, image: %(for)s}]
+initContainers: [{name: first, image: %(for)s}]
+"""
+RCLONE = "backup.rclone.remote=s3:b,backup.rclone.secret=s"
 
 
 @pytest.mark.parametrize(
@@ -38,6 +54,7 @@ monitoring: {serviceMonitor: true, labels: {release: prometheus}}
         ("settings.data-dir=/data", "settings.data_dir is set by the chart"),
         ("tls.existingSecret=a,tls.issuerRef.name=b", "exclude each other"),
         ("monitoring.serviceMonitor=true", "needs monitoring.credentialSecret"),
+        ("backup.rclone.remote=s3:b", "needs backup.rclone.secret"),
     ],
 )
 def test_wrong_values_are_refused(desk: Workstation, values: str, reason: str) -> None:
@@ -52,9 +69,44 @@ def test_the_api_server_accepts_all_options(desk: Workstation) -> None:
     assert 'value: "1000000"' in rendered
     assert "/stopz?wait_ms=300000" in rendered
     assert "/stopz" not in desk.run(f"{TEMPLATE},replicas=1")
+    named = {(it["kind"], it["metadata"]["name"]): it for it in yaml.safe_load_all(rendered) if it}
+    assert [it["port"] for it in named["Service", "tenure-http"]["spec"]["ports"]] == [7601]
+    inside, outside = named["NetworkPolicy", "tenure"]["spec"]["ingress"]
+    assert [list(peer) for peer in inside["from"]] == [["podSelector"]]
+    assert outside["ports"] == [{"port": 7601}]
     # A variable that the program does not know would be ignored in silence.
     known = desk.run("tenure server --help; tenure backup save --help")
     assert [it for it in re.findall(r"name: (TENURE_\w+)", rendered) if f"{it}=" not in known] == []
+
+
+def test_every_pod_has_the_conventional_values(desk: Workstation) -> None:
+    values = yaml.safe_load(POD_OPTIONS % {"for": "nodes"})
+    values["jobs"] = yaml.safe_load(POD_OPTIONS % {"for": "jobs"})
+    (desk.folder / "pods.yaml").write_text(yaml.dump(values))
+    common = "commonLabels.cost=a,openshift=true,serviceAccount.create=false,serviceAccount.name=me"
+    command = f"{TEMPLATE},{RCLONE},{common} -f pods.yaml"
+    rendered = desk.run(f"{command}; {command} --set restore.from=latest")
+    components = set()
+    for item in filter(None, yaml.safe_load_all(rendered)):
+        assert item["metadata"]["labels"]["cost"] == "a"
+        assert item["metadata"]["name"] != "me"
+        spec = item.get("spec", {})
+        if not (template := spec.get("jobTemplate", item).get("spec", {}).get("template")):
+            continue
+        labels, pod = template["metadata"]["labels"], template["spec"]
+        components.add(component := labels["app.kubernetes.io/component"])
+        own = "nodes" if component == "node" else "jobs"
+        assert (labels["cost"], labels["team"]) == ("a", own)
+        assert template["metadata"]["annotations"] == {"note": own}
+        assert "nodeAffinity" in pod["affinity"]
+        assert ("podAntiAffinity" in pod["affinity"]) == (component == "node")
+        assert pod["serviceAccountName"] == ("tenure-setup" if component == "setup" else "me")
+        assert not {"runAsUser", "runAsGroup", "fsGroup"} & set(pod["securityContext"])
+        first, *ours, last = pod["initContainers"] + pod["containers"]
+        assert (first["image"], last["image"], pod["volumes"][-1]["name"]) == (own, own, own)
+        added = {(it["env"][-1]["value"], it["volumeMounts"][-1]["name"]) for it in ours}
+        assert added == {(own, own)}
+    assert components == {"node", "setup", "backup", "restore"}
 
 
 def test_a_new_name_gets_a_certificate_of_the_same_ca(desk: Workstation) -> None:

@@ -27,16 +27,23 @@ tenure() {
     ((code >= 8 && code <= 10 && SECONDS < 100)) || return $code
   done
 }
-ssh() { mkdir -p "$1" && (cd "$1" && sh -c "${*:2}"); }
 [ ! -e exports ] || source ./exports
 """
 
 
+def section(heading: str) -> str:
+    page = (ROOT / "docs/operate/kubernetes.md").read_text()
+    return page.split(f"\n## {heading}\n")[1].split("\n## ")[0]
+
+
 def manual(heading: str) -> str:
     """The commands of a section."""
-    page = (ROOT / "docs/operate/kubernetes.md").read_text()
-    section = page.split(f"\n## {heading}\n")[1].split("\n## ")[0]
-    return "\n".join(re.findall(r"(?m)^    (.*)", section))
+    return "\n".join(re.findall(r"(?m)^    (.*)", section(heading)))
+
+
+def example_file(heading: str) -> str:
+    """The fenced block of a section."""
+    return section(heading).split("```")[1].partition("\n")[2]
 
 
 class PortForward(socketserver.ThreadingTCPServer):
@@ -117,6 +124,31 @@ class Workstation:
 
     def connect(self) -> None:
         self.run(manual("Connect") + "\ndeclare -p ${!TENURE_@} > exports")
+
+    def log(self, pod: str) -> str:
+        return self.kubelet.pod(pod).container.log.read_text()
+
+    def wait_for_log(self, pod: str, text: str) -> None:
+        def has_said() -> bool:
+            with suppress(StopIteration):
+                return text in self.log(pod)
+            return False
+
+        eventually(f"{pod} says {text!r}", has_said)
+
+    def hook(self, values: str) -> str:
+        """Runs the setup job as Argo CD does, from templates without `lookup`. Returns its log."""
+        before = self.kubelet.pod("tenure-setup")
+        template = "helm template tenure ./chart -s templates/setup.yaml"
+        self.run(f"{template} --set image.repository=tenure,{values} > hook.yaml")
+        self.run("kubectl create -f hook.yaml")
+
+        def has_ended() -> bool:
+            return (pod := self.kubelet.pod("tenure-setup")) is not before and pod.has_ended
+
+        eventually("the hook ends", has_ended)
+        self.run("kubectl delete -f hook.yaml --wait=false")
+        return self.log("tenure-setup")
 
     def get(self, path: str, group: str = "api/v1") -> Json:
         return self.kubelet.api.call("GET", f"/{group}/namespaces/{self.kubelet.namespace}/{path}")

@@ -294,6 +294,28 @@ fn each_restore_comes_after_the_one_before_whatever_its_backup() {
 }
 
 #[test]
+fn an_empty_cluster_does_not_prune_the_backups_of_the_one_that_it_replaced() {
+    let mut cluster = Cluster::of(1);
+    let (node, directory) = (cluster.node(1).clone(), tempfile::tempdir().unwrap());
+    let old = |day: u8| directory.path().join(format!("tenure-2020010{day}T000000Z.backup"));
+    let save = |file: &Path, more: &[&str]| {
+        run(&[&["backup", "save", text(file), "--endpoints", &node.http][..], more].concat())
+    };
+    let cluster_id = save(&old(1), &[]).1["cluster_id"].as_str().unwrap().to_owned();
+    assert_eq!(save(&old(2), &[]).0, 0);
+    cluster.kill(1);
+    let alone = format!("1={},{}", node.http, node.rpc);
+    let flags = ["--bootstrap", &alone, "--cluster-id", &cluster_id];
+    let _empty = serve(&node, &directory.path().join("data"), &flags);
+    assert_eq!(save(&old(3), &[]).0, 0);
+    let (code, _, err) = save(directory.path(), &["--keep", "1"]);
+    assert_eq!((code, [1, 2, 3].map(|day| old(day).exists())), (0, [true, true, false]), "{err}");
+    assert!(save(&old(1), &["--keep", "1"]).2.contains("needs an existing directory"));
+    let (code, _, err) = run(&["kubernetes", "restore", text(directory.path()), "latest"]);
+    assert!(code == 1 && err.matches(", incarnation 1-").count() == 3, "{code} {err}");
+}
+
+#[test]
 fn a_backup_is_current_or_says_that_it_is_stale() {
     let mut cluster = Cluster::start();
     let (node, directory) = (cluster.node(cluster.leader()).clone(), tempfile::tempdir().unwrap());

@@ -6,7 +6,9 @@
 mod api;
 mod backups;
 mod founder;
+mod guards;
 mod setup;
+mod state;
 
 use std::process::ExitCode;
 
@@ -20,9 +22,9 @@ pub(crate) struct Args {
 
 #[derive(Debug, clap::Subcommand)]
 enum Action {
-    /// Create the secrets of a release, unless they exist
+    /// Refuse an unsafe change, and create the secrets of a release unless they exist
     Setup(setup::Args),
-    /// Run `tenure server`, which joins unless this is the first volume of the first pod
+    /// Run `tenure server`, which joins a cluster, or bootstraps one if all volumes are empty
     Node(founder::Args),
     /// Save a backup into a directory, and delete the oldest ones
     Backup(backups::Save),
@@ -33,7 +35,7 @@ enum Action {
 impl Args {
     pub(crate) async fn run(self, format: Format) -> anyhow::Result<ExitCode> {
         match self.action {
-            Action::Setup(args) => args.run().await.map(|()| ExitCode::SUCCESS),
+            Action::Setup(args) => args.run().await,
             Action::Node(args) => args.run().await,
             Action::Backup(args) => args.run(format).await,
             Action::Restore(args) => args.run(format),

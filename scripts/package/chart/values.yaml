@@ -10,6 +10,11 @@ imagePullSecrets: []
 
 # The number of nodes, and their --voters. Remove members before you lower it.
 replicas: 3
+# When the release starts a new, empty cluster:
+#   auto           only if the volumes of all pods are empty, and there are no backups
+#   ignoreBackups  also if there are backups. Set it back afterwards
+#   never          only a restore creates the cluster. Set this in Git after the first install
+bootstrap: auto
 # How long a pod delays its stop while the other nodes are no healthy majority. 0 turns the check off.
 safeToStopSeconds: 300
 # Default: NAME.NAMESPACE. It never changes. To restore another cluster's backup, give that one's id.
@@ -25,15 +30,27 @@ storage:
   className: ""
 # Further settings of `tenure server`, like `profile: wan` or `log_format: json`.
 settings: {}
-# Further variables of the nodes, as in a container's `env`.
-extraEnv: []
 
 # "[::]" for IPv6. "$(POD_IP)" also works, but not with `kubectl port-forward`.
 bindAddress: 0.0.0.0
 clusterDomain: cluster.local
+# It has both ports. For clients outside Kubernetes, prefer `loadBalancer`.
 service:
   type: ClusterIP
   annotations: {}
+# A second Service, NAME-http, with only the HTTP port. Add its name to tls.extraHosts.
+loadBalancer:
+  enabled: false
+  annotations: {}
+  className: ""
+  sourceRanges: []
+# Admits only this release's pods, and these peers, written as in a NetworkPolicy's `from`.
+networkPolicy:
+  enabled: false
+  # Both ports.
+  clients: []
+  # Only the HTTP port, for example Prometheus and the load balancer's clients.
+  httpClients: []
 
 tls:
   # Further names and addresses that clients dial, like those of a load balancer.
@@ -41,7 +58,8 @@ tls:
   extraIPs: []
   # By default, the chart makes a CA. Or name a Secret with tls.crt, tls.key and ca.crt,
   existingSecret: ""
-  # or an issuer of cert-manager, like `{kind: ClusterIssuer, name: internal}`.
+  # or a cert-manager Issuer in this namespace, like `{kind: Issuer, name: tenure}`. Do not use a
+  # ClusterIssuer: it would give a node's certificate to any namespace.
   issuerRef: {}
 
 # `required` or `preferred`. With `required`, a pod stays pending rather than break the rule.
@@ -50,10 +68,41 @@ spread:
   hosts: required
   # Evenly over the zones. With `required`, machines need a zone label.
   zones: preferred
+
+# For the nodes' pods.
 podAnnotations: {}
 podLabels: {}
+# A podAntiAffinity here replaces spread.hosts.
+affinity: {}
+extraEnv: []
+extraVolumes: []
+extraVolumeMounts: []
+extraContainers: []
+initContainers: []
 
-# These also apply to the jobs.
+# The same for the pods of all jobs: setup, backup, restore and apply.
+jobs:
+  podAnnotations: {}
+  podLabels: {}
+  affinity: {}
+  extraEnv: []
+  # The setup job runs first, so it cannot mount what the release itself creates.
+  extraVolumes: []
+  extraVolumeMounts: []
+  # They must exit. List a sidecar under initContainers, with `restartPolicy: Always`.
+  extraContainers: []
+  initContainers: []
+
+# For every object and pod.
+commonLabels: {}
+# For all pods except the setup job's, which has its own account because it creates Secrets.
+serviceAccount:
+  create: true
+  # Default: the release's name.
+  name: ""
+  annotations: {}
+
+# For all pods.
 nodeSelector: {}
 tolerations: []
 priorityClassName: ""
@@ -65,8 +114,10 @@ podSecurityContext:
   fsGroupChangePolicy: OnRootMismatch
   seccompProfile:
     type: RuntimeDefault
+# Leaves runAsUser, runAsGroup and fsGroup unset, so that OpenShift assigns them.
+openshift: false
 
-# The jobs for the setup and for backups.
+# For the jobs. A restore has the nodes' resources.
 jobResources:
   requests:
     cpu: 100m
@@ -75,7 +126,7 @@ jobResources:
 backup:
   enabled: true
   schedule: "17 * * * *"
-  # The volume needs space for one more.
+  # The volume needs space for one more, and for the last backup of each earlier incarnation.
   keep: 24
   # A backup that takes longer is stopped, so that the next one can start.
   timeoutSeconds: 3300
@@ -84,6 +135,13 @@ backup:
     size: 100Gi
     className: ""
   existingClaim: ""
+  # Mirrors the backup volume to object storage.
+  rclone:
+    # A folder that only this cluster uses, like `s3:my-bucket/tenure`.
+    remote: ""
+    # A Secret with the key `rclone.conf`.
+    secret: ""
+    image: rclone/rclone:1.73.3
 
 restore:
   # `latest`, or a file on the backup volume. While it is set, no node runs.

@@ -1,4 +1,4 @@
-# Saves a backup each hour, and replaces the last one only when the next is whole. Give it a credential,
+# Saves a backup every hour, and keeps the newest one of each incarnation. Give it a credential,
 # and name this file in kustomization.yaml:
 #
 #   tenure credential create --role admin --name backup --out backup.credential
@@ -36,7 +36,7 @@ spec:
           containers:
             - name: backup
               image: tenure
-              args: ["backup", "save", "/backup/tenure.backup"]
+              args: ["backup", "save", "/backup", "--keep=1"]
               env:
                 - name: TENURE_ENDPOINTS
                   value: tenure.tenure.svc:7701
@@ -67,7 +67,7 @@ spec:
                 secretName: tenure-backup
                 defaultMode: 288 # 0440
 ---
-# Room for two backups. Choose a storage class that does not fail together with the nodes' disks.
+# Room for three backups. Choose a storage class that does not fail together with the nodes' disks.
 apiVersion: v1
 kind: PersistentVolumeClaim
 metadata:

@@ -1,20 +1,23 @@
 //! `tenure backup`: saves the state of a running cluster into a file, and checks and lists such
 //! files.
 
+mod directory;
 mod save;
 mod target;
 
 use std::fs::File;
 use std::io::{self, BufReader, Read, Write as _};
+use std::num::NonZeroUsize;
 use std::os::fd::AsFd as _;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
-use anyhow::Context as _;
+use anyhow::{Context as _, ensure};
 use serde_json::json;
 use tenure_state_machine::{Name, State};
 use tenure_storage::backup::{Reader, Summary};
 
+pub(crate) use self::directory::Directory;
 use super::access::Access;
 use super::http;
 use super::input::{List, list};
@@ -29,6 +32,7 @@ const SHOWN_BYTES: u64 = 1 << 24;
 #[derive(Debug, clap::Args)]
 #[command(after_help = "Examples:
   tenure backup save tenure.backup
+  tenure backup save /backups --keep 24
   tenure backup save - | ssh vault 'cat > tenure.backup'
   tenure backup verify tenure.backup
   tenure backup inspect tenure.backup --scope mail
@@ -66,6 +70,12 @@ enum Action {
         /// acknowledged results, and is marked as stale
         #[arg(long)]
         stale: bool,
+        /// Treat FILE as a directory: add a backup named by its time, and keep the newest N
+        ///
+        /// Deletes only backups of this cluster, or of one that it was restored after. The last backup
+        /// of each incarnation is always kept.
+        #[arg(long, value_name = "N", conflicts_with = "stale")]
+        keep: Option<NonZeroUsize>,
         #[command(flatten)]
         access: Access,
     },
@@ -88,9 +98,18 @@ impl Args {
     /// Runs the action. Returns the exit code.
     pub(crate) async fn run(self, format: Format) -> anyhow::Result<ExitCode> {
         match self.action {
-            Action::Save { file, endpoints, stale, access } => {
+            Action::Save { file, endpoints, stale, keep, access } => {
                 let (endpoints, keys) = access.cluster(&endpoints, super::connect::ENDPOINTS)?;
-                save::run(&file, &endpoints, &keys, stale, format).await
+                let Some(keep) = keep else {
+                    return save::run(&file, &endpoints, &keys, stale, format).await;
+                };
+                ensure!(file.is_dir(), "--keep needs an existing directory: {}", file.display());
+                let name = Directory::new_name();
+                let code = save::run(&file.join(&name), &endpoints, &keys, stale, format).await?;
+                if code == ExitCode::SUCCESS {
+                    Directory::read(&file)?.prune(&name, keep)?;
+                }
+                Ok(code)
             }
             Action::Verify { file } => {
                 let (reader, summary) = check(&file, input(&file)?)?;

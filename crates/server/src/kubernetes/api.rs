@@ -1,4 +1,4 @@
-//! Reads and writes the Secrets and ConfigMaps of a pod's namespace, as its service account.
+//! The Kubernetes API for a pod's namespace, as its service account.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -19,8 +19,8 @@ use tokio::time::timeout;
 const ACCOUNT: &str = "/var/run/secrets/kubernetes.io/serviceaccount";
 /// Time limit for a request. Kubernetes restarts a container that fails.
 const TIMEOUT: Duration = Duration::from_secs(20);
-/// An object has at most 1 MiB of data.
-const MAX_BODY_BYTES: usize = 4 << 20;
+/// Enough for a list of thousands of volume claims.
+const MAX_BODY_BYTES: usize = 32 << 20;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) enum Kind {
@@ -39,6 +39,10 @@ pub(super) struct Object {
 }
 
 impl Object {
+    pub(super) fn new(kind: Kind, name: &str) -> Self {
+        Self { kind, metadata: json!({ "name": name }), data: BTreeMap::new(), other: Map::new() }
+    }
+
     pub(super) fn name(&self) -> &str {
         self.metadata.get("name").and_then(Value::as_str).unwrap_or_default()
     }
@@ -59,6 +63,24 @@ impl Object {
         let value = if self.kind == Kind::Secret { STANDARD.encode(text) } else { text.to_owned() };
         self.data.insert(key.to_owned(), value);
     }
+
+    /// Adds to the `labels` or `annotations`, and keeps existing values. Returns whether any was new.
+    pub(super) fn describe(&mut self, field: &str, wanted: &Map<String, Value>) -> bool {
+        let Some(metadata) = self.metadata.as_object_mut() else { return false };
+        let entries = metadata.entry(field).or_insert_with(|| json!({}));
+        let Some(entries) = entries.as_object_mut() else { return false };
+        let before = entries.len();
+        for (key, value) in wanted {
+            entries.entry(key).or_insert_with(|| value.clone());
+        }
+        entries.len() > before
+    }
+}
+
+/// The volume claim of a StatefulSet's pod.
+pub(super) struct Claim {
+    pub(super) ordinal: u32,
+    pub(super) is_bound: bool,
 }
 
 pub(super) struct Api {
@@ -92,12 +114,7 @@ impl Api {
         let path = format!("{}/{name}", self.collection(kind));
         match self.request(Method::GET, &path, Bytes::new()).await? {
             Some(body) => serde_json::from_slice(&body).context(path),
-            None => Ok(Object {
-                kind,
-                metadata: json!({ "name": name }),
-                data: BTreeMap::new(),
-                other: Map::new(),
-            }),
+            None => Ok(Object::new(kind, name)),
         }
     }
 
@@ -110,6 +127,31 @@ impl Api {
         };
         let written = self.request(method, &path, serde_json::to_vec(object)?.into()).await?;
         written.map(drop).with_context(|| format!("{path} was deleted meanwhile"))
+    }
+
+    /// The number of pods that a StatefulSet asks for. 0 if it does not exist.
+    pub(super) async fn replicas(&self, set: &str) -> anyhow::Result<u64> {
+        let path = format!("/apis/apps/v1/namespaces/{}/statefulsets/{set}", self.namespace);
+        Ok(self.json(&path).await?.pointer("/spec/replicas").and_then(Value::as_u64).unwrap_or(0))
+    }
+
+    /// The claims `data-SET-N`. They are found by name, because a move may have dropped their labels.
+    pub(super) async fn claims(&self, set: &str) -> anyhow::Result<Vec<Claim>> {
+        let path = format!("/api/v1/namespaces/{}/persistentvolumeclaims", self.namespace);
+        let (list, prefix) = (self.json(&path).await?, format!("data-{set}-"));
+        let claim = |item: &Value| {
+            let name = item.pointer("/metadata/name")?.as_str()?;
+            let is_bound = item.pointer("/status/phase").is_some_and(|phase| phase == "Bound");
+            Some(Claim { ordinal: name.strip_prefix(&prefix)?.parse().ok()?, is_bound })
+        };
+        let items = list.get("items").and_then(Value::as_array);
+        Ok(items.into_iter().flatten().filter_map(claim).collect())
+    }
+
+    /// Null if there is no such object.
+    async fn json(&self, path: &str) -> anyhow::Result<Value> {
+        let body = self.request(Method::GET, path, Bytes::new()).await?;
+        body.map_or(Ok(Value::Null), |body| serde_json::from_slice(&body).context(path.to_owned()))
     }
 
     fn collection(&self, kind: Kind) -> String {

@@ -1,20 +1,20 @@
-//! A directory of backups that are named by their time.
+//! The jobs that use the backup volume.
 
 use std::fs;
 use std::num::NonZeroUsize;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::process::ExitCode;
 
-use anyhow::Context as _;
-use jiff::Timestamp;
-use jiff::civil::DateTime;
+use anyhow::{Context as _, ensure};
 
+use super::api::Api;
+use super::state::{BACKUPS, FOUNDER_VARIABLE, State, UNDECIDED};
+use crate::cli::backup::Directory;
 use crate::cli::output::{Format, say};
 use crate::cli::{backup, restore};
-use crate::pki::now;
 
-/// As those of `tenure-backup.service`. Files with other names are never deleted.
-const NAME: &str = "tenure-%Y%m%dT%H%M%SZ.backup";
+/// The pods write to the ConfigMap at the same time, once each.
+const REPORT_ATTEMPTS: usize = 10;
 
 #[derive(Debug, clap::Args)]
 pub(super) struct Save {
@@ -22,23 +22,43 @@ pub(super) struct Save {
     /// The number of backups that stay
     #[arg(long)]
     keep: NonZeroUsize,
+    /// The ConfigMap that `setup` has made
+    #[arg(long)]
+    config_map: Option<String>,
+    #[arg(long, env = FOUNDER_VARIABLE)]
+    founder: Option<String>,
 }
 
 impl Save {
     pub(super) async fn run(self, format: Format) -> anyhow::Result<ExitCode> {
-        let name = Timestamp::try_from(now())?.strftime(NAME).to_string();
-        let file = self.dir.join(&name).display().to_string();
-        let code = Box::pin(parse::<backup::Args>(["save".to_owned(), file])?.run(format)).await?;
-        if code != ExitCode::SUCCESS {
-            return Ok(code);
+        if let Some(config_map) = &self.config_map
+            && self.founder.as_deref() == Some(UNDECIDED)
+        {
+            for attempts_left in (0..REPORT_ATTEMPTS).rev() {
+                match self.report(config_map).await {
+                    Ok(()) => break,
+                    Err(error) if attempts_left == 0 => say(format_args!("tenure: {error:#}")),
+                    Err(_) => {}
+                }
+            }
         }
-        // The new one stays also if the clock has gone back.
-        let others = newest_first(&self.dir)?.into_iter().filter(|other| *other != name);
-        for old in others.skip(self.keep.get() - 1) {
-            fs::remove_file(self.dir.join(&old)).with_context(|| format!("cannot delete {old}"))?;
+        let words =
+            ["save".to_owned(), self.dir.display().to_string(), format!("--keep={}", self.keep)];
+        Box::pin(parse::<backup::Args>(words)?.run(format)).await
+    }
+
+    /// Tells the first pod whether an earlier cluster has left backups.
+    async fn report(&self, config_map: &str) -> anyhow::Result<()> {
+        let files = fs::read_dir(&self.dir).and_then(Iterator::collect::<Result<Vec<_>, _>>);
+        let files = files.with_context(|| format!("cannot list {}", self.dir.display()))?;
+        let is_empty =
+            !files.iter().any(|it| it.path().extension().is_some_and(|it| it == "backup"));
+        let api = Api::of_this_pod()?;
+        let mut state = State::read(&api, config_map).await?;
+        if state.report(BACKUPS, is_empty) {
+            api.write(&state.0).await?;
         }
-        say(format_args!("backups: {}", newest_first(&self.dir)?.join(", ")));
-        Ok(code)
+        Ok(())
     }
 }
 
@@ -55,26 +75,13 @@ pub(super) struct Restore {
 impl Restore {
     pub(super) fn run(self, format: Format) -> anyhow::Result<ExitCode> {
         let Self { dir, name, flags } = self;
-        let all = newest_first(&dir)?;
-        let chosen = if name == "latest" { all.first() } else { Some(&name) };
-        let file = chosen.map(|name| dir.join(name)).filter(|file| file.exists());
-        let file = file.with_context(|| {
-            format!("no backup {name:?} in {}, which has [{}]", dir.display(), all.join(", "))
-        })?;
+        let backups = Directory::read(&dir)?;
+        let file = dir.join(if name == "latest" { backups.latest()? } else { &name });
+        ensure!(file.exists(), "no backup {name:?} in {}, which has:{backups}", dir.display());
         say(format_args!("restoring {}", file.display()));
         let restore: restore::Args = parse([file.display().to_string()].into_iter().chain(flags))?;
         restore.run(format)
     }
-}
-
-fn newest_first(dir: &Path) -> anyhow::Result<Vec<String>> {
-    let mut names = Vec::new();
-    for entry in fs::read_dir(dir).with_context(|| format!("cannot list {}", dir.display()))? {
-        names.extend(entry?.file_name().into_string());
-    }
-    names.retain(|name| DateTime::strptime(NAME, name).is_ok());
-    names.sort_by(|a, b| b.cmp(a));
-    Ok(names)
 }
 
 /// The arguments of another command, from these words and the environment.

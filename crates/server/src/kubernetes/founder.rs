@@ -1,8 +1,8 @@
-//! Lets one volume bootstrap the cluster, once. All other empty volumes join.
+//! Starts a node. One volume bootstraps the cluster, once. All other empty volumes join.
 //!
-//! Pods cannot tell a first start from the loss of all volumes, so a ConfigMap remembers. The first pod
-//! writes a random ticket to its volume, and then swaps it for [`UNCLAIMED`] there. After a crash in
-//! between, it tries again with the same ticket. A pod with data never calls the Kubernetes API.
+//! [`super::state`] says when a bootstrap is allowed. The first pod then writes a random ticket to its
+//! volume, and then to the ConfigMap. After a crash in between, it tries again with the same ticket.
+//! Once the decision is made, a pod that starts does not call the Kubernetes API.
 
 use std::fs::{self, File};
 use std::io::Write as _;
@@ -10,16 +10,24 @@ use std::os::unix::fs::DirBuilderExt as _;
 use std::os::unix::process::CommandExt as _;
 use std::path::PathBuf;
 use std::process::{Command, ExitCode};
+use std::time::Duration;
 
-use anyhow::Context as _;
+use anyhow::{Context as _, ensure};
+use hyper::Method;
+use tokio::signal::unix::{SignalKind, signal};
+use tokio::time::sleep;
 
-use super::api::{Api, Kind};
+use super::api::Api;
+use super::state::{FIRST_ADMIN, FOUNDER_VARIABLE, State, UNDECIDED};
+use crate::cli::access::Access;
+use crate::cli::http;
 use crate::cli::output::say;
 
-/// The ticket's key in the ConfigMap, and its file in the data directory.
-pub(super) const FOUNDER: &str = "founder";
-/// Its value in the ConfigMap of a release that never had a cluster.
-pub(super) const UNCLAIMED: &str = "unclaimed";
+/// The ticket's file in the data directory.
+const TICKET: &str = "founder";
+const POLL: Duration = Duration::from_millis(500);
+/// Time limit for a peer's response.
+const PROBE: Duration = Duration::from_secs(2);
 
 #[derive(Debug, clap::Args)]
 pub(super) struct Args {
@@ -29,12 +37,19 @@ pub(super) struct Args {
     /// The name of this pod of a StatefulSet
     #[arg(long)]
     pod: String,
+    #[arg(long, env = FOUNDER_VARIABLE)]
+    founder: Option<String>,
     #[arg(long, env = "TENURE_DATA_DIR")]
     data_dir: PathBuf,
     #[arg(long, env = "TENURE_HTTP")]
     http: String,
     #[arg(long, env = "TENURE_RPC")]
     rpc: String,
+    /// The RPC address of the Service, which has only ready pods
+    #[arg(long, env = "TENURE_JOIN")]
+    join: String,
+    #[arg(long, env = "TENURE_TLS_CA")]
+    tls_ca: PathBuf,
 }
 
 impl Args {
@@ -42,51 +57,129 @@ impl Args {
     pub(super) async fn run(self) -> anyhow::Result<ExitCode> {
         let mut server = Command::new(std::env::current_exe()?);
         server.arg("server");
+        // Process 1 ignores a signal that it does not handle.
+        let mut stop = signal(SignalKind::terminate())?;
         let unknown = || format!("cannot tell whether {} may bootstrap", self.data_dir.display());
-        if self.pod.ends_with("-0") && self.is_founder().await.with_context(unknown)? {
+        let is_founder = tokio::select! {
+            _ = stop.recv() => return Ok(ExitCode::SUCCESS),
+            is_founder = self.is_founder(&mut server) => is_founder.with_context(unknown)?,
+        };
+        if is_founder {
             let bootstrap = format!("--bootstrap=1={},{}", self.http, self.rpc);
             server.env_remove("TENURE_JOIN").arg(bootstrap);
         }
         Err(server.exec()).context("cannot start the node")
     }
 
-    async fn is_founder(&self) -> anyhow::Result<bool> {
-        let (dir, file) = (&self.data_dir, self.data_dir.join(FOUNDER));
+    fn is_first(&self) -> bool {
+        self.pod.ends_with("-0")
+    }
+
+    async fn is_founder(&self, server: &mut Command) -> anyhow::Result<bool> {
+        let (dir, file) = (&self.data_dir, self.data_dir.join(TICKET));
         fs::DirBuilder::new().recursive(true).mode(0o700).create(dir)?;
         let entries = fs::read_dir(dir)?.collect::<Result<Vec<_>, _>>()?;
-        if entries.iter().any(|entry| entry.file_name() != FOUNDER) {
-            return Ok(file.exists());
+        if entries.iter().any(|entry| entry.file_name() != TICKET) {
+            self.rule_out_bootstrap("earlier cluster: a volume has data").await;
+            return Ok(self.is_first() && file.exists());
         }
-        let mut ticket = fs::read_to_string(&file).unwrap_or_default();
-        if ticket.is_empty() {
-            ticket = format!("{:032x}", rand::random::<u128>());
-            let mut file = File::create(&file)?;
-            file.write_all(ticket.as_bytes())?;
-            file.sync_all()?;
+        let founder = match self.founder.clone().filter(|founder| founder != UNDECIDED) {
+            Some(founder) => founder,
+            None => self.await_decision(server).await?,
+        };
+        if file.exists() {
+            if !founder.is_empty() && fs::read_to_string(&file)? == founder {
+                return Ok(true);
+            }
+            fs::remove_file(&file)?;
             File::open(dir)?.sync_all()?;
-            File::open(dir.join(".."))?.sync_all()?;
         }
-        if self.claim(&ticket).await? {
-            return Ok(true);
-        }
-        fs::remove_file(&file)?;
-        File::open(dir)?.sync_all()?;
-        say(
-            "tenure: this volume is empty, and the cluster was bootstrapped before: waiting to join \
-             it. If all volumes are lost, restore a backup",
-        );
+        say("tenure: this volume is empty: waiting to join the cluster. If all volumes are lost, \
+             restore a backup");
         Ok(false)
     }
 
-    async fn claim(&self, ticket: &str) -> anyhow::Result<bool> {
-        let api = Api::of_this_pod()?;
-        let mut state = api.read(Kind::ConfigMap, &self.config_map).await?;
-        let holder = state.get(FOUNDER).unwrap_or_default();
-        if holder != UNCLAIMED {
-            return Ok(holder == ticket);
+    /// Returns the founder, or nothing if the cluster is running.
+    async fn await_decision(&self, server: &mut Command) -> anyhow::Result<String> {
+        let peers = http::Client::new(Access::with_ca(&self.tls_ca).keys(&[])?);
+        let service = format!("{}:{}", split(&self.join).0, split(&self.http).1);
+        let mut said = String::new();
+        loop {
+            let probe = peers.request(&service, Method::GET, "/livez", None, PROBE).await;
+            if probe.is_ok_and(|response| response.status == 200) {
+                self.rule_out_bootstrap("earlier cluster: a peer is running").await;
+                return Ok(String::new());
+            }
+            let obstacle = match self.take_part().await {
+                Ok(state) if state.is_undecided() => {
+                    state.obstacle().unwrap_or_else(|| "the first pod will do it".to_owned())
+                }
+                Ok(state) => {
+                    // The ConfigMap may be newer than this container's variables.
+                    server.envs(state.0.get(FIRST_ADMIN).map(|it| ("TENURE_FIRST_ADMIN", it)));
+                    return Ok(state.founder());
+                }
+                Err(error) => format!("{error:#}"),
+            };
+            if obstacle != said {
+                say(format_args!("tenure: not bootstrapping a cluster: {obstacle}"));
+                said = obstacle;
+            }
+            sleep(POLL).await;
         }
-        state.set(FOUNDER, ticket);
-        api.write(&state).await?;
-        Ok(true)
     }
+
+    /// Reports this volume as empty, and claims the bootstrap if nothing stands against it.
+    async fn take_part(&self) -> anyhow::Result<State> {
+        let api = Api::of_this_pod()?;
+        let mut state = State::read(&api, &self.config_map).await?;
+        ensure!(state.0.exists(), "ConfigMap {} does not exist", self.config_map);
+        let has_reported = state.report(&self.pod, true);
+        let claims = self.is_first() && state.is_undecided() && state.obstacle().is_none();
+        if claims {
+            state.decide(&self.ticket()?);
+        }
+        if has_reported || claims {
+            api.write(&state.0).await?;
+        }
+        Ok(state)
+    }
+
+    /// Makes the loss of all volumes look different from a first start. A node starts even if this
+    /// fails: a pod that never reports an empty volume also prevents a bootstrap.
+    async fn rule_out_bootstrap(&self, reason: &str) {
+        let decide = async {
+            let api = Api::of_this_pod()?;
+            let mut state = State::read(&api, &self.config_map).await?;
+            if state.is_undecided() {
+                state.decide(reason);
+                api.write(&state.0).await?;
+            }
+            anyhow::Ok(())
+        };
+        if self.founder.as_deref() == Some(UNDECIDED)
+            && let Err(error) = decide.await
+        {
+            say(format_args!("tenure: cannot record that the cluster exists: {error:#}"));
+        }
+    }
+
+    /// This volume's ticket, which is durable when this returns.
+    fn ticket(&self) -> anyhow::Result<String> {
+        let (dir, path) = (&self.data_dir, self.data_dir.join(TICKET));
+        let mut ticket = fs::read_to_string(&path).unwrap_or_default();
+        if ticket.is_empty() {
+            ticket = format!("{:032x}", rand::random::<u128>());
+            File::create(&path)?.write_all(ticket.as_bytes())?;
+        }
+        for path in [&path, dir, &dir.join("..")] {
+            File::open(path)?.sync_all()?;
+        }
+        Ok(ticket)
+    }
+}
+
+/// The host and the port.
+fn split(address: &str) -> (&str, &str) {
+    address.rsplit_once(':').unwrap_or((address, ""))
 }

@@ -33,42 +33,139 @@
 {{ .Values.backup.existingClaim | default (print (include "tenure.name" .) "-backup") }}
 {{- end }}
 
-{{/* These two take a list: the root context, and a component. */}}
+{{- define "tenure.serviceAccount" -}}
+{{ (.Values.serviceAccount).name | default (include "tenure.name" .) }}
+{{- end }}
+
+{{/* The templates from here to "tenure.options" take a list: the root context, and a component. */}}
 {{- define "tenure.selector" -}}
 app.kubernetes.io/name: tenure
 app.kubernetes.io/instance: {{ (first .).Release.Name | quote }}
 app.kubernetes.io/component: {{ last . }}
 {{- end }}
 
+{{- define "tenure.labels" -}}
+{{ merge (include "tenure.selector" . | fromYaml) ((first .).Values.commonLabels | default dict) | toYaml }}
+{{- end }}
+
 {{- define "tenure.metadata" -}}
-namespace: {{ (first .).Release.Namespace | quote }}
+{{- $root := first . }}
+{{- $own := dict "app.kubernetes.io/version" $root.Chart.AppVersion "app.kubernetes.io/managed-by" $root.Release.Service -}}
+namespace: {{ $root.Release.Namespace | quote }}
 labels:
-  {{- include "tenure.selector" . | nindent 2 }}
-  app.kubernetes.io/version: {{ (first .).Chart.AppVersion | quote }}
-  app.kubernetes.io/managed-by: {{ (first .).Release.Service }}
+  {{- merge $own (include "tenure.labels" . | fromYaml) | toYaml | nindent 2 }}
 {{- end }}
 
+{{/* The values for this component's pods: the top level for the nodes, and `jobs` for all others. */}}
+{{- define "tenure.options" -}}
+{{ eq (last .) "node" | ternary (first .).Values ((first .).Values.jobs | default dict) | toJson }}
+{{- end }}
+
+{{/*
+A pod template with all conventional values. Takes the root context, a component, and the pod's own
+spec as YAML. A container runs Tenure unless it names an image.
+*/}}
 {{- define "tenure.pod" -}}
-# Service links would be variables that begin with TENURE_, as settings do.
-enableServiceLinks: false
-securityContext: {{ toJson .Values.podSecurityContext }}
-{{- range $key, $value := pick .Values "imagePullSecrets" "nodeSelector" "tolerations" "priorityClassName" }}
-{{- if $value }}
-{{ $key }}: {{ toJson $value }}
+{{- $root := first . }}
+{{- $of := slice . 0 2 }}
+{{- $values := $root.Values }}
+{{- $options := include "tenure.options" $of | fromJson }}
+{{- $spec := last . | fromYaml }}
+{{- with $spec.Error }}{{ fail . }}{{ end }}
+
+{{- $repository := required "image.repository is required: no public image exists" $values.image.repository }}
+{{- $defaults := dict
+  "image" (printf "%s:%s" $repository ($values.image.tag | default $root.Chart.AppVersion))
+  "imagePullPolicy" $values.image.pullPolicy
+  "resources" $values.jobResources
+  "terminationMessagePolicy" "FallbackToLogsOnError"
+  "securityContext" (dict "allowPrivilegeEscalation" false "readOnlyRootFilesystem" true "capabilities" (dict "drop" (list "ALL")))
+}}
+{{- range $container := concat ($spec.initContainers | default list) $spec.containers }}
+{{- range $key, $value := $defaults }}
+{{- if not (hasKey $container $key) }}{{ $_ := set $container $key $value }}{{ end }}
+{{- end }}
+{{- range $key, $extra := dict "env" $options.extraEnv "volumeMounts" $options.extraVolumeMounts }}
+{{- with $extra }}{{ $_ := set $container $key (concat (get $container $key | default list) .) }}{{ end }}
 {{- end }}
 {{- end }}
+{{- range $key, $extra := dict "containers" $options.extraContainers "volumes" $options.extraVolumes }}
+{{- with $extra }}{{ $_ := set $spec $key (concat (get $spec $key | default list) .) }}{{ end }}
+{{- end }}
+{{- with $options.initContainers }}
+{{- $_ := set $spec "initContainers" (concat . ($spec.initContainers | default list)) }}
 {{- end }}
 
-{{- define "tenure.container" -}}
-{{- $repository := required "image.repository is required: no public image exists" .Values.image.repository -}}
-image: {{ printf "%s:%s" $repository (.Values.image.tag | default .Chart.AppVersion) | quote }}
-imagePullPolicy: {{ .Values.image.pullPolicy }}
-terminationMessagePolicy: FallbackToLogsOnError
-securityContext:
-  allowPrivilegeEscalation: false
-  readOnlyRootFilesystem: true
-  capabilities:
-    drop: [ALL]
+{{- /* The user's affinity replaces ours only for the same kind, such as podAntiAffinity. */}}
+{{- range $kind, $rules := $options.affinity }}
+{{- $_ := set $spec "affinity" (set ($spec.affinity | default dict) $kind $rules) }}
+{{- end }}
+{{- range $key, $value := pick $values "imagePullSecrets" "nodeSelector" "tolerations" "priorityClassName" }}
+{{- with $value }}{{ $_ := set $spec $key . }}{{ end }}
+{{- end }}
+{{- $security := $values.podSecurityContext | default dict }}
+{{- if $values.openshift }}{{ $security = omit $security "runAsUser" "runAsGroup" "fsGroup" }}{{ end }}
+{{- $_ := set $spec "securityContext" $security }}
+{{- $_ := set $spec "serviceAccountName" ($spec.serviceAccountName | default (include "tenure.serviceAccount" $root)) }}
+{{- /* Service links would be variables that begin with TENURE_, as settings do. */}}
+{{- $_ := set $spec "enableServiceLinks" false }}
+
+{{- $labels := merge (include "tenure.selector" $of | fromYaml) ($options.podLabels | default dict) (include "tenure.labels" $of | fromYaml) }}
+{{- $metadata := dict "labels" $labels }}
+{{- with $options.podAnnotations }}{{ $_ := set $metadata "annotations" . }}{{ end }}
+{{- dict "metadata" $metadata "spec" $spec | toYaml }}
+{{- end }}
+
+{{/* Lets a container decide without the Kubernetes API, once the cluster is bootstrapped. */}}
+{{- define "tenure.founderVariable" -}}
+name: CLUSTER_FOUNDER
+valueFrom:
+  configMapKeyRef: { name: {{ include "tenure.name" . }}-state, key: founder, optional: true }
+{{- end }}
+
+{{/* The variables and the volume `access` with which a job calls the cluster as its admin. */}}
+{{- define "tenure.accessVariables" -}}
+- { name: TENURE_ENDPOINTS, value: "{{ include "tenure.serviceHost" . }}:7601" }
+- { name: TENURE_CA, value: /etc/tenure/ca.crt }
+- { name: TENURE_CREDENTIAL_FILE, value: /etc/tenure/credential }
+{{- end }}
+
+{{- define "tenure.accessVolume" -}}
+name: access
+projected:
+  defaultMode: 288 # 0440
+  sources:
+    - secret:
+        name: {{ include "tenure.name" . }}-admin
+        items: [{ key: credential, path: credential }]
+    - secret:
+        name: {{ include "tenure.tlsSecret" . }}
+        items: [{ key: ca.crt, path: ca.crt }]
+{{- end }}
+
+{{/* A container that copies backups. Takes the root context, and `download` or `upload`. */}}
+{{- define "tenure.rclone" -}}
+{{- $rclone := (first .).Values.backup.rclone -}}
+name: {{ last . }}
+image: {{ quote $rclone.image }}
+{{- /* Without a download before it, `sync` would let an empty volume empty the bucket. */}}
+{{- $copy := eq (last .) "download" | ternary (list "copy" $rclone.remote "/backup") (list "sync" "/backup" $rclone.remote) }}
+args: {{ concat $copy (list "--include=/tenure-*.backup" "--ignore-existing" "--config=/etc/rclone/rclone.conf" "--verbose") | toJson }}
+volumeMounts:
+  - { name: backup, mountPath: /backup }
+  - { name: rclone, mountPath: /etc/rclone, readOnly: true }
+{{- end }}
+
+{{- define "tenure.backupVolumes" -}}
+- name: backup
+  persistentVolumeClaim:
+    claimName: {{ include "tenure.backupClaim" . }}
+{{- if (.Values.backup.rclone).remote }}
+- name: rclone
+  secret:
+    secretName: {{ quote .Values.backup.rclone.secret }}
+    defaultMode: 288 # 0440
+{{- end }}
 {{- end }}
 
 {{- define "tenure.nodeResources" -}}

@@ -1,49 +1,55 @@
+{{- define "tenure.backupPod" -}}
+{{- $isMirrored := (.Values.backup.rclone).remote -}}
+restartPolicy: OnFailure
+{{- if $isMirrored }}
+containers:
+  - {{ include "tenure.rclone" (list . "upload") | indent 4 | trim }}
+initContainers:
+  - {{ include "tenure.rclone" (list . "download") | indent 4 | trim }}
+{{- else }}
+containers:
+{{- end }}
+  - name: backup
+    args:
+      - kubernetes
+      - backup
+      - /backup
+      - --keep={{ int .Values.backup.keep }}
+      - --config-map={{ include "tenure.name" . }}-state
+      - --output=json
+    env:
+      {{- include "tenure.accessVariables" . | nindent 6 }}
+      - {{ include "tenure.founderVariable" . | indent 8 | trim }}
+    volumeMounts:
+      - { name: backup, mountPath: /backup }
+      - { name: access, mountPath: /etc/tenure, readOnly: true }
+volumes:
+  {{- include "tenure.backupVolumes" . | nindent 2 }}
+  - {{ include "tenure.accessVolume" . | indent 4 | trim }}
+{{- end }}
+
 {{- define "tenure.backupJob" -}}
 activeDeadlineSeconds: {{ int .Values.backup.timeoutSeconds }}
 template:
-  metadata:
-    labels:
-      {{- include "tenure.selector" (list . "backup") | nindent 6 }}
-  spec:
-    {{- include "tenure.pod" . | nindent 4 }}
-    restartPolicy: OnFailure
-    automountServiceAccountToken: false
-    containers:
-      - name: backup
-        {{- include "tenure.container" . | nindent 8 }}
-        resources: {{ toJson .Values.jobResources }}
-        args: [kubernetes, backup, /backup, --keep={{ int .Values.backup.keep }}, --output=json]
-        env:
-          - name: TENURE_ENDPOINTS
-            value: {{ include "tenure.serviceHost" . }}:7601
-          - name: TENURE_CA
-            value: /etc/tenure/ca.crt
-          - name: TENURE_CREDENTIAL_FILE
-            value: /etc/tenure/credential
-        volumeMounts:
-          - name: backup
-            mountPath: /backup
-          - name: access
-            mountPath: /etc/tenure
-            readOnly: true
-    volumes:
-      - name: backup
-        persistentVolumeClaim:
-          claimName: {{ include "tenure.backupClaim" . }}
-      - name: access
-        projected:
-          defaultMode: 288 # 0440
-          sources:
-            - secret:
-                name: {{ include "tenure.name" . }}-admin
-            - secret:
-                name: {{ include "tenure.tlsSecret" . }}
-                items: [{ key: ca.crt, path: ca.crt }]
+  {{- include "tenure.pod" (list . "backup" (include "tenure.backupPod" .)) | nindent 2 }}
 {{- end }}
 
-{{- if .Values.backup.enabled }}
 {{- $name := print (include "tenure.name" .) "-backup" }}
+{{- $isRestoreTarget := and .Values.restore.from (.Values.backup.rclone).remote }}
+{{- if and (or .Values.backup.enabled $isRestoreTarget) (not .Values.backup.existingClaim) }}
+---
+apiVersion: v1
+kind: PersistentVolumeClaim
+metadata:
+  name: {{ $name }}
+  {{- include "tenure.metadata" (list . "backup") | nindent 2 }}
+  {{- include "tenure.keep" . | nindent 2 }}
+spec:
+  {{- include "tenure.claim" .Values.backup.storage | nindent 2 }}
+{{- end }}
+{{- if .Values.backup.enabled }}
 {{- $job := include "tenure.backupJob" . }}
+---
 apiVersion: batch/v1
 kind: CronJob
 metadata:
@@ -56,29 +62,21 @@ spec:
   jobTemplate:
     spec:
       {{- $job | nindent 6 }}
-{{- if not .Values.backup.existingClaim }}
+{{- /* `lookup` only saves a backup that is not needed. Without it, each change of the job takes one. */}}
+{{- $phase := lookup "v1" "PersistentVolumeClaim" .Release.Namespace (include "tenure.backupClaim" .) | dig "status" "phase" "" }}
+{{- $founder := lookup "v1" "ConfigMap" .Release.Namespace (print (include "tenure.name" .) "-state") | dig "data" "founder" "undecided" }}
+{{- if and (or (ne $phase "Bound") (has $founder (list "undecided" "unclaimed"))) (not .Values.restore.from) }}
 ---
-apiVersion: v1
-kind: PersistentVolumeClaim
-metadata:
-  name: {{ $name }}
-  {{- include "tenure.metadata" (list . "backup") | nindent 2 }}
-  {{- include "tenure.keep" . | nindent 2 }}
-spec:
-  {{- include "tenure.claim" .Values.backup.storage | nindent 2 }}
-{{- $phase := lookup "v1" "PersistentVolumeClaim" .Release.Namespace $name | dig "status" "phase" "" }}
-{{- if and (ne $phase "Bound") (not .Values.restore.from) }}
----
-# The first backup. Most claims are bound only when a pod uses them, and `helm --wait` waits for that.
+# The first backup. Before it, the job tells the nodes whether an earlier cluster has left backups.
+# Also, most claims are bound only when a pod uses them, and `helm --wait` waits for that.
 apiVersion: batch/v1
 kind: Job
 metadata:
-  name: {{ $name }}-{{ sha256sum $job | trunc 8 }}
+  name: {{ $name }}-{{ list $job .Values.bootstrap | toJson | sha256sum | trunc 8 }}
   {{- include "tenure.metadata" (list . "backup") | nindent 2 }}
 spec:
   # It fails until the nodes are up.
   backoffLimit: 100
   {{- $job | nindent 2 }}
-{{- end }}
 {{- end }}
 {{- end }}

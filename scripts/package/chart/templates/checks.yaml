@@ -1,6 +1,5 @@
-{{- /* Refuses what the schema cannot. `lookup` finds nothing under `helm template`. */}}
+{{- /* Refuses values that the schema cannot. The setup job refuses unsafe changes of a running release. */}}
 {{- $name := include "tenure.name" . }}
-{{- $namespace := .Release.Namespace }}
 
 {{- if not (regexMatch "^[a-z][-a-z0-9]{0,44}$" $name) }}
 {{- fail (printf "the name %s must begin with a letter, and have at most 45 letters, digits and dashes" $name) }}
@@ -16,26 +15,12 @@
 {{- end }}
 {{- end }}
 
-{{- $running := lookup "apps/v1" "StatefulSet" $namespace $name | dig "spec" "replicas" 0 | int }}
-
-{{- /* A node that was removed exits, so a ready pod is a member. */}}
-{{- range untilStep (int .Values.replicas) $running 1 }}
-{{- $pod := printf "%s-%d" $name . }}
-{{- range lookup "v1" "Pod" $namespace $pod | dig "status" "conditions" list }}
-{{- if and (eq .type "Ready") (eq .status "True") }}
-{{- fail (printf "%s is still a member: run `tenure cluster remove` before you lower replicas" $pod) }}
-{{- end }}
-{{- end }}
+{{- if and (.Values.backup.rclone).remote (not (.Values.backup.rclone).secret) }}
+{{- fail "backup.rclone.remote needs backup.rclone.secret" }}
 {{- end }}
 
-{{- if .Values.restore.from }}
-{{- if $running }}
+{{- /* Before the setup job could say this, Helm would refuse with advice to adopt the claim. */}}
+{{- $claim := lookup "v1" "PersistentVolumeClaim" .Release.Namespace (printf "data-%s-0" $name) }}
+{{- if and .Values.restore.from $claim (not (dig "metadata" "annotations" "meta.helm.sh/release-name" "" $claim)) }}
 {{- fail "restore.from needs a stopped cluster: run `helm uninstall`, and delete the data volumes" }}
-{{- end }}
-{{- /* The job itself refuses a first volume that is not empty. */}}
-{{- range (lookup "v1" "PersistentVolumeClaim" $namespace "").items }}
-{{- if regexMatch (printf "^data-%s-[1-9][0-9]*$" $name) .metadata.name }}
-{{- fail (printf "delete the claim %s before a restore: old nodes must never start again" .metadata.name) }}
-{{- end }}
-{{- end }}
 {{- end }}

@@ -1,3 +1,4 @@
+{{- define "tenure.nodePod" -}}
 {{- $name := include "tenure.name" . }}
 {{- $selector := include "tenure.selector" (list . "node") | fromYaml }}
 {{- $host := print "$(POD_NAME)." (include "tenure.nodesDomain" .) }}
@@ -27,6 +28,98 @@
 {{- end }}
 {{- $_ := set $settings $key $value }}
 {{- end }}
+affinity:
+  podAntiAffinity:
+    {{- $term := dict "topologyKey" "kubernetes.io/hostname" "labelSelector" (dict "matchLabels" $selector) }}
+    {{- if eq .Values.spread.hosts "required" }}
+    requiredDuringSchedulingIgnoredDuringExecution:
+      - {{ toJson $term }}
+    {{- else }}
+    preferredDuringSchedulingIgnoredDuringExecution:
+      - weight: 100
+        podAffinityTerm: {{ toJson $term }}
+    {{- end }}
+topologySpreadConstraints:
+  - topologyKey: topology.kubernetes.io/zone
+    maxSkew: 1
+    whenUnsatisfiable: {{ eq .Values.spread.zones "required" | ternary "DoNotSchedule" "ScheduleAnyway" }}
+    labelSelector:
+      matchLabels: {{ toJson $selector }}
+# After the preStop hook, a node hands over its leadership, and ends by itself within 20 s.
+terminationGracePeriodSeconds: {{ add $stopWait 30 }}
+containers:
+  - name: tenure
+    resources: {{ include "tenure.nodeResources" . }}
+    args: [kubernetes, node, --config-map={{ $name }}-state, --pod=$(POD_NAME)]
+    # Variables, so that `kubectl exec POD -- tenure doctor` has the settings, too.
+    env:
+      - name: POD_NAME
+        valueFrom:
+          fieldRef:
+            fieldPath: metadata.name
+      - name: POD_IP
+        valueFrom:
+          fieldRef:
+            fieldPath: status.podIP
+      - {{ include "tenure.founderVariable" . | indent 8 | trim }}
+      - name: TENURE_FIRST_ADMIN
+        valueFrom:
+          configMapKeyRef:
+            name: {{ $name }}-state
+            key: first-admin
+            optional: true
+      {{- range $key, $value := $settings }}
+      - name: TENURE_{{ upper $key }}
+        {{- /* `quote` alone would write a million as 1e+06. */}}
+        value: {{ kindIs "string" $value | ternary $value (toJson $value) | quote }}
+      {{- end }}
+    ports:
+      - name: http
+        containerPort: 7601
+      - name: rpc
+        containerPort: 7701
+    # A node may first have to apply its log again, or wait for a cluster to join.
+    startupProbe:
+      httpGet: { path: /livez, port: http, scheme: HTTPS }
+      periodSeconds: 2
+      timeoutSeconds: 2
+      failureThreshold: 450
+    livenessProbe:
+      httpGet: { path: /livez, port: http, scheme: HTTPS }
+      periodSeconds: 10
+      timeoutSeconds: 5
+      failureThreshold: 6
+    readinessProbe:
+      httpGet: { path: /readyz, port: http, scheme: HTTPS }
+      periodSeconds: 2
+      timeoutSeconds: 2
+    {{- if $stopWait }}
+    # Ready pods can forward requests, but may be unable to replace this one in the majority.
+    lifecycle:
+      preStop:
+        httpGet: { path: "/stopz?wait_ms={{ mul $stopWait 1000 }}", port: http, scheme: HTTPS }
+    {{- end }}
+    volumeMounts:
+      - name: data
+        mountPath: /var/lib/tenure
+      - name: run
+        mountPath: /run/tenure
+      - name: tls
+        mountPath: /etc/tenure
+        readOnly: true
+volumes:
+  - name: run
+    emptyDir:
+      medium: Memory
+      sizeLimit: 1Mi
+  - name: tls
+    secret:
+      secretName: {{ include "tenure.tlsSecret" . }}
+      defaultMode: 288 # 0440
+{{- end }}
+
+{{- $name := include "tenure.name" . }}
+{{- $selector := include "tenure.selector" (list . "node") | fromYaml }}
 apiVersion: apps/v1
 kind: StatefulSet
 metadata:
@@ -40,105 +133,7 @@ spec:
   selector:
     matchLabels: {{ toJson $selector }}
   template:
-    metadata:
-      labels: {{ merge (dict) $selector .Values.podLabels | toJson }}
-      {{- with .Values.podAnnotations }}
-      annotations: {{ toJson . }}
-      {{- end }}
-    spec:
-      {{- include "tenure.pod" . | nindent 6 }}
-      serviceAccountName: {{ $name }}
-      affinity:
-        podAntiAffinity:
-          {{- $term := dict "topologyKey" "kubernetes.io/hostname" "labelSelector" (dict "matchLabels" $selector) }}
-          {{- if eq .Values.spread.hosts "required" }}
-          requiredDuringSchedulingIgnoredDuringExecution:
-            - {{ toJson $term }}
-          {{- else }}
-          preferredDuringSchedulingIgnoredDuringExecution:
-            - weight: 100
-              podAffinityTerm: {{ toJson $term }}
-          {{- end }}
-      topologySpreadConstraints:
-        - topologyKey: topology.kubernetes.io/zone
-          maxSkew: 1
-          whenUnsatisfiable: {{ eq .Values.spread.zones "required" | ternary "DoNotSchedule" "ScheduleAnyway" }}
-          labelSelector:
-            matchLabels: {{ toJson $selector }}
-      # After the preStop hook, a node hands over its leadership, and ends by itself within 20 s.
-      terminationGracePeriodSeconds: {{ add $stopWait 30 }}
-      containers:
-        - name: tenure
-          {{- include "tenure.container" . | nindent 10 }}
-          resources: {{ include "tenure.nodeResources" . }}
-          args: [kubernetes, node, --config-map={{ $name }}-state, --pod=$(POD_NAME)]
-          # Variables, so that `kubectl exec POD -- tenure doctor` has the settings, too.
-          env:
-            - name: POD_NAME
-              valueFrom:
-                fieldRef:
-                  fieldPath: metadata.name
-            - name: POD_IP
-              valueFrom:
-                fieldRef:
-                  fieldPath: status.podIP
-            - name: TENURE_FIRST_ADMIN
-              valueFrom:
-                configMapKeyRef:
-                  name: {{ $name }}-state
-                  key: first-admin
-                  optional: true
-            {{- range $key, $value := $settings }}
-            - name: TENURE_{{ upper $key }}
-              {{- /* `quote` alone would write a million as 1e+06. */}}
-              value: {{ kindIs "string" $value | ternary $value (toJson $value) | quote }}
-            {{- end }}
-            {{- range .Values.extraEnv }}
-            - {{ toJson . }}
-            {{- end }}
-          ports:
-            - name: http
-              containerPort: 7601
-            - name: rpc
-              containerPort: 7701
-          # A node may first have to apply its log again, or wait for a cluster to join.
-          startupProbe:
-            httpGet: { path: /livez, port: http, scheme: HTTPS }
-            periodSeconds: 2
-            timeoutSeconds: 2
-            failureThreshold: 450
-          livenessProbe:
-            httpGet: { path: /livez, port: http, scheme: HTTPS }
-            periodSeconds: 10
-            timeoutSeconds: 5
-            failureThreshold: 6
-          readinessProbe:
-            httpGet: { path: /readyz, port: http, scheme: HTTPS }
-            periodSeconds: 2
-            timeoutSeconds: 2
-          {{- if $stopWait }}
-          # Ready pods can forward requests, but may be unable to replace this one in the majority.
-          lifecycle:
-            preStop:
-              httpGet: { path: "/stopz?wait_ms={{ mul $stopWait 1000 }}", port: http, scheme: HTTPS }
-          {{- end }}
-          volumeMounts:
-            - name: data
-              mountPath: /var/lib/tenure
-            - name: run
-              mountPath: /run/tenure
-            - name: tls
-              mountPath: /etc/tenure
-              readOnly: true
-      volumes:
-        - name: run
-          emptyDir:
-            medium: Memory
-            sizeLimit: 1Mi
-        - name: tls
-          secret:
-            secretName: {{ include "tenure.tlsSecret" . }}
-            defaultMode: 288 # 0440
+    {{- include "tenure.pod" (list . "node" (include "tenure.nodePod" .)) | nindent 4 }}
   volumeClaimTemplates:
     - apiVersion: v1
       kind: PersistentVolumeClaim

@@ -1,10 +1,15 @@
-{{- /* With an empty volume, the first pod asks the ConfigMap whether it may bootstrap the cluster. */}}
+{{- /* The nodes and the backup job decide in the ConfigMap whether to bootstrap a cluster. */}}
 {{- $name := include "tenure.name" . }}
+{{- if dig "create" true (.Values.serviceAccount | default dict) }}
 apiVersion: v1
 kind: ServiceAccount
 metadata:
-  name: {{ $name }}
+  name: {{ include "tenure.serviceAccount" . }}
   {{- include "tenure.metadata" (list . "node") | nindent 2 }}
+  {{- with (.Values.serviceAccount).annotations }}
+  annotations: {{ toJson . }}
+  {{- end }}
+{{- end }}
 ---
 apiVersion: rbac.authorization.k8s.io/v1
 kind: Role
@@ -28,4 +33,4 @@ roleRef:
   name: {{ $name }}
 subjects:
   - kind: ServiceAccount
-    name: {{ $name }}
+    name: {{ include "tenure.serviceAccount" . }}

@@ -1,7 +1,49 @@
 {{- /* Fills the volume of the first pod while no node runs. The other pods then join it. */}}
+{{- define "tenure.restorePod" -}}
+{{- $name := include "tenure.name" . }}
+{{- $host := printf "%s-0.%s" $name (include "tenure.nodesDomain" .) -}}
+restartPolicy: Never
+automountServiceAccountToken: false
+{{- if (.Values.backup.rclone).remote }}
+initContainers:
+  - {{ include "tenure.rclone" (list . "download") | indent 4 | trim }}
+{{- end }}
+containers:
+  - name: restore
+    resources: {{ include "tenure.nodeResources" . }}
+    args:
+      - kubernetes
+      - restore
+      - /backup
+      - {{ quote .Values.restore.from }}
+      - "--"
+      - --data-dir=/var/lib/tenure/data
+      - --id=1
+      - --http={{ $host }}:7601
+      - --rpc={{ $host }}:7701
+      - --cluster-id={{ include "tenure.clusterId" . }}
+      - --admin-credential-file=/etc/tenure/credential
+      - --old-cluster-stopped
+      {{- range .Values.restore.args }}
+      - {{ quote . }}
+      {{- end }}
+    volumeMounts:
+      - { name: data, mountPath: /var/lib/tenure }
+      - { name: backup, mountPath: /backup, readOnly: true }
+      - { name: admin, mountPath: /etc/tenure, readOnly: true }
+volumes:
+  - name: data
+    persistentVolumeClaim:
+      claimName: data-{{ $name }}-0
+  - name: admin
+    secret:
+      secretName: {{ $name }}-admin
+      defaultMode: 288 # 0440
+  {{- include "tenure.backupVolumes" . | nindent 2 }}
+{{- end }}
+
 {{- if .Values.restore.from }}
 {{- $name := include "tenure.name" . }}
-{{- $host := printf "%s-0.%s" $name (include "tenure.nodesDomain" .) }}
 apiVersion: v1
 kind: PersistentVolumeClaim
 metadata:
@@ -20,51 +62,5 @@ metadata:
 spec:
   backoffLimit: 0
   template:
-    metadata:
-      labels:
-        {{- include "tenure.selector" (list . "restore") | nindent 8 }}
-    spec:
-      {{- include "tenure.pod" . | nindent 6 }}
-      restartPolicy: Never
-      automountServiceAccountToken: false
-      containers:
-        - name: restore
-          {{- include "tenure.container" . | nindent 10 }}
-          resources: {{ include "tenure.nodeResources" . }}
-          args:
-            - kubernetes
-            - restore
-            - /backup
-            - {{ quote .Values.restore.from }}
-            - "--"
-            - --data-dir=/var/lib/tenure/data
-            - --id=1
-            - --http={{ $host }}:7601
-            - --rpc={{ $host }}:7701
-            - --cluster-id={{ include "tenure.clusterId" . }}
-            - --admin-credential-file=/etc/tenure/credential
-            - --old-cluster-stopped
-            {{- range .Values.restore.args }}
-            - {{ quote . }}
-            {{- end }}
-          volumeMounts:
-            - name: data
-              mountPath: /var/lib/tenure
-            - name: backup
-              mountPath: /backup
-              readOnly: true
-            - name: admin
-              mountPath: /etc/tenure
-              readOnly: true
-      volumes:
-        - name: data
-          persistentVolumeClaim:
-            claimName: data-{{ $name }}-0
-        - name: backup
-          persistentVolumeClaim:
-            claimName: {{ include "tenure.backupClaim" . }}
-        - name: admin
-          secret:
-            secretName: {{ $name }}-admin
-            defaultMode: 288 # 0440
+    {{- include "tenure.pod" (list . "restore" (include "tenure.restorePod" .)) | nindent 4 }}
 {{- end }}

@@ -29,3 +29,28 @@ spec:
   clusterIP: None
   publishNotReadyAddresses: true
   {{- include "tenure.service" . | nindent 2 }}
+{{- if (.Values.loadBalancer).enabled }}
+{{- $balancer := .Values.loadBalancer }}
+---
+# For clients outside Kubernetes. The RPC port, which nodes use for replication, stays inside.
+apiVersion: v1
+kind: Service
+metadata:
+  name: {{ include "tenure.name" . }}-http
+  {{- include "tenure.metadata" (list . "service") | nindent 2 }}
+  {{- with $balancer.annotations }}
+  annotations: {{ toJson . }}
+  {{- end }}
+spec:
+  type: LoadBalancer
+  {{- with $balancer.className }}
+  loadBalancerClass: {{ quote . }}
+  {{- end }}
+  {{- with $balancer.sourceRanges }}
+  loadBalancerSourceRanges: {{ toJson . }}
+  {{- end }}
+  selector:
+    {{- include "tenure.selector" (list . "node") | nindent 4 }}
+  ports:
+    - { name: http, port: 7601, appProtocol: https }
+{{- end }}

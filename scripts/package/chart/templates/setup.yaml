@@ -1,4 +1,37 @@
-{{- /* The job creates the Secrets and the ConfigMap. Helm does not own them, so it never replaces or deletes them. */}}
+{{- /*
+The job refuses unsafe changes, and creates the Secrets and the ConfigMap. Helm does not own those, so it
+never replaces or deletes them.
+*/}}
+{{- define "tenure.setupPod" -}}
+{{- $name := include "tenure.name" . }}
+{{- /* Argo CD would prune an object that has the release's label but is not in Git. */}}
+{{- $annotations := set (include "tenure.keep" . | fromYaml).annotations "argocd.argoproj.io/compare-options" "IgnoreExtraneous" -}}
+restartPolicy: Never
+serviceAccountName: {{ $name }}-setup
+containers:
+  - name: setup
+    args:
+      - kubernetes
+      - setup
+      - --name={{ $name }}
+      - --cluster-id={{ include "tenure.clusterId" . }}
+      - --replicas={{ int .Values.replicas }}
+      - --service={{ include "tenure.serviceHost" . }}:7601
+      - --tls-secret={{ include "tenure.tlsSecret" . }}
+      {{- $bootstrap := .Values.bootstrap | default "auto" }}
+      - --bootstrap={{ and (eq $bootstrap "auto") (not .Values.backup.enabled) | ternary "ignoreBackups" $bootstrap }}
+      - {{ include "tenure.labels" (list . "state") | fromYaml | toJson | print "--labels=" | quote }}
+      - {{ toJson $annotations | print "--annotations=" | quote }}
+      {{- if not (or .Values.tls.existingSecret .Values.tls.issuerRef) }}
+      {{- range concat (include "tenure.hosts" . | fromJsonArray) .Values.tls.extraIPs }}
+      - {{ print "--host=" . | quote }}
+      {{- end }}
+      {{- end }}
+      {{- if .Values.restore.from }}
+      - --restoring
+      {{- end }}
+{{- end }}
+
 {{- $name := include "tenure.name" . }}
 {{- define "tenure.setupMetadata" -}}
 name: {{ include "tenure.name" . }}-setup
@@ -6,6 +39,7 @@ name: {{ include "tenure.name" . }}-setup
 annotations:
   helm.sh/hook: pre-install,pre-upgrade,pre-rollback
   helm.sh/hook-delete-policy: before-hook-creation,hook-succeeded
+  helm.sh/hook-output-log-policy: hook-failed
 {{- end }}
 apiVersion: v1
 kind: ServiceAccount
@@ -29,6 +63,18 @@ rules:
     resources: [configmaps]
     resourceNames: [{{ $name }}-state]
     verbs: [get, update]
+  # For the checks before a scale-down or a restore.
+  - apiGroups: [""]
+    resources: [secrets]
+    resourceNames: [{{ include "tenure.tlsSecret" . | quote }}]
+    verbs: [get]
+  - apiGroups: [""]
+    resources: [persistentvolumeclaims]
+    verbs: [list]
+  - apiGroups: [apps]
+    resources: [statefulsets]
+    resourceNames: [{{ $name }}]
+    verbs: [get]
 ---
 apiVersion: rbac.authorization.k8s.io/v1
 kind: RoleBinding
@@ -50,28 +96,10 @@ metadata:
     helm.sh/hook-weight: "2"
 spec:
   backoffLimit: 2
+  # Exit code 2 is a refusal, which a retry would only repeat.
+  podFailurePolicy:
+    rules:
+      - action: FailJob
+        onExitCodes: { containerName: setup, operator: In, values: [2] }
   template:
-    metadata:
-      labels:
-        {{- include "tenure.selector" (list . "setup") | nindent 8 }}
-    spec:
-      {{- include "tenure.pod" . | nindent 6 }}
-      restartPolicy: Never
-      serviceAccountName: {{ $name }}-setup
-      containers:
-        - name: setup
-          {{- include "tenure.container" . | nindent 10 }}
-          resources: {{ toJson .Values.jobResources }}
-          args:
-            - kubernetes
-            - setup
-            - --name={{ $name }}
-            - --cluster-id={{ include "tenure.clusterId" . }}
-            {{- if not (or .Values.tls.existingSecret .Values.tls.issuerRef) }}
-            {{- range concat (include "tenure.hosts" . | fromJsonArray) .Values.tls.extraIPs }}
-            - {{ print "--host=" . | quote }}
-            {{- end }}
-            {{- end }}
-            {{- if .Values.restore.from }}
-            - --restoring
-            {{- end }}
+    {{- include "tenure.pod" (list . "setup" (include "tenure.setupPod" .)) | nindent 4 }}

@@ -1,0 +1,114 @@
+//! Refuses a change of the release that would lose the quorum, or start old nodes after a restore.
+//!
+//! A hook does this, because a template cannot look at the cluster under Argo CD or `helm template`.
+
+use anyhow::Context as _;
+use tenure_api::ClusterStatus;
+use tenure_api::handshake::Secret;
+use tenure_api::input::trim;
+use tenure_client::ClientTls;
+
+use super::api::{Api, Kind};
+use super::setup::CREDENTIAL;
+use super::state::State;
+use crate::cli::access::Keys;
+use crate::cli::http;
+use crate::init::CA;
+use crate::node::join;
+
+/// The release as it is about to be.
+#[derive(Debug, clap::Args)]
+pub(super) struct Release {
+    #[arg(long, required = false, requires_all = ["service", "tls_secret"])]
+    pub(super) replicas: u32,
+    /// The HTTP address of the Service
+    #[arg(long, required = false)]
+    service: String,
+    /// The Secret with the nodes' `ca.crt`
+    #[arg(long, required = false)]
+    tls_secret: String,
+}
+
+impl Release {
+    /// Why the change must not be applied. `name` is that of the StatefulSet.
+    pub(super) async fn refusal(
+        &self,
+        api: &Api,
+        name: &str,
+        is_restoring: bool,
+    ) -> anyhow::Result<Option<String>> {
+        let running = api.replicas(name).await?;
+        if is_restoring {
+            return restore_refusal(api, name, running).await;
+        }
+        if running <= u64::from(self.replicas) {
+            return Ok(None);
+        }
+        match self.status(api, name).await {
+            Ok(status) => {
+                let members = status.members.iter().map(|member| (member.id, member.rpc.as_str()));
+                Ok(scale_refusal(members, name, self.replicas))
+            }
+            // The pods may be waiting for one that cannot be scheduled.
+            Err(_) if State::read(api, &format!("{name}-state")).await?.is_undecided() => Ok(None),
+            Err(error) => {
+                Err(error).context("cannot lower replicas without checking the cluster's members")
+            }
+        }
+    }
+
+    async fn status(&self, api: &Api, name: &str) -> anyhow::Result<ClusterStatus> {
+        let ca = api.read(Kind::Secret, &self.tls_secret).await?.get(CA)?;
+        let credential = api.read(Kind::Secret, &format!("{name}-admin")).await?.get(CREDENTIAL)?;
+        let keys = Keys {
+            tls: Some(ClientTls::new(Some(ca.as_bytes()))?),
+            credential: Some(Secret(trim(&credential).to_owned())),
+            ..Keys::default()
+        };
+        join::status(&http::Client::new(keys), &self.service).await
+    }
+}
+
+async fn restore_refusal(api: &Api, name: &str, running: u64) -> anyhow::Result<Option<String>> {
+    if running > 0 {
+        let advice = format!("delete the StatefulSet {name} and its volume claims");
+        return Ok(Some(format!("restore.from needs a stopped cluster: {advice}")));
+    }
+    // The restore job itself refuses a first volume that is not empty.
+    let old = api.claims(name).await?.into_iter().filter(|claim| claim.ordinal > 0);
+    let old: Vec<_> = old.map(|claim| format!("data-{name}-{}", claim.ordinal)).collect();
+    Ok((!old.is_empty()).then(|| {
+        format!("old nodes must never start after a restore: delete the claims {}", old.join(", "))
+    }))
+}
+
+/// `members` are IDs and addresses.
+fn scale_refusal<'a>(
+    members: impl Iterator<Item = (u64, &'a str)>,
+    name: &str,
+    replicas: u32,
+) -> Option<String> {
+    let leaving = members.filter_map(|(id, address)| {
+        let pod = address.split('.').next()?;
+        let ordinal: u32 = pod.strip_prefix(name)?.strip_prefix('-')?.parse().ok()?;
+        let advice = format!("run `tenure cluster remove {id}` before you lower replicas");
+        (ordinal >= replicas).then(|| format!("{pod} is still a member: {advice}"))
+    });
+    leaving.reduce(|all, next| format!("{all}; {next}"))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_pod_may_go_only_after_its_node_was_removed() {
+        let members =
+            [(1, "db-0.db-nodes:7701"), (7, "db-2.db-nodes:7701"), (4, "db-10.db-nodes:1")];
+        let refusal = |replicas| scale_refusal(members.into_iter(), "db", replicas);
+        assert_eq!(refusal(11), None);
+        assert!(refusal(3).unwrap().starts_with("db-10 is still a member"));
+        let both = refusal(2).unwrap();
+        assert!(both.contains("remove 7") && both.contains("remove 4"), "{both}");
+    }
+}
