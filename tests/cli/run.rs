@@ -823,3 +823,15 @@ fn a_success_is_recorded_although_its_output_is_read_after_the_lease() {
     assert_eq!(run.ends_within(SOON).code(), Some(0));
     assert_eq!(bench.output("k", &[], "true").stdout.len(), 100_000);
 }
+
+#[test]
+fn a_run_whose_output_exceeds_the_maximum_result_size_warns_and_is_not_repeated() {
+    let cluster = Cluster::with(1, &[("TENURE_MAX_RESULT_SIZE", "test*=4KiB")]);
+    let bench = Bench { cluster, directory: tempfile::tempdir().unwrap() };
+    let script = "echo ran >> runs; head -c 5000 /dev/zero";
+    let [first, second] = [(); 2].map(|()| bench.output("k", &[], script));
+    assert_eq!((code(&first), first.stdout.len()), (0, 5000));
+    assert!(text(&first.stderr).contains("--max-output"), "{}", text(&first.stderr));
+    assert!(text(&second.stderr).contains("the limit of its scope is 4096"), "{second:?}");
+    assert_eq!((code(&second), bench.runs()), (1, 1));
+}

@@ -29,6 +29,7 @@ mod moving;
 mod observe;
 mod once;
 mod outcomes;
+mod oversized;
 mod policies;
 mod purge;
 mod quotas;

@@ -12,6 +12,7 @@ use tenure_state_machine::{Acquire, Attempt, ClusterVersion, Command, Holder, Na
 use crate::cause::Cause;
 use crate::frame::Ask;
 use crate::json::refuse;
+use crate::not_kept::Oversized;
 use crate::refusal::Refusal;
 
 /// The first protocol version with extensions and details.
@@ -53,6 +54,13 @@ pub enum Detail {
     Slot(u8),
     /// The cause of a [`Refusal::NoLeader`].
     Cause(Cause),
+    /// The record is complete, but the leader has stored a mark in place of the result.
+    NotKept {
+        /// The position of the complete in its batch. 0 for a single command.
+        position: usize,
+        /// The size of the result, and its limit.
+        oversized: Oversized,
+    },
 }
 
 impl Extension {
@@ -109,6 +117,31 @@ pub fn cause_of(details: &[Detail]) -> Option<Cause> {
     details
         .iter()
         .find_map(|detail| if let Detail::Cause(cause) = detail { Some(*cause) } else { None })
+}
+
+/// Why the result of the command at `position` was not kept, if the details say so.
+#[must_use]
+pub fn not_kept_of(details: &[Detail], position: usize) -> Option<Oversized> {
+    details.iter().find_map(|detail| match detail {
+        Detail::NotKept { position: at, oversized } if *at == position => Some(*oversized),
+        _ => None,
+    })
+}
+
+/// Renumbers the details of a part of a batch. `is_in_part` has an item for each command of the whole
+/// batch.
+#[must_use]
+pub fn in_whole_batch(
+    mut details: Vec<Detail>,
+    is_in_part: impl Iterator<Item = bool> + Clone,
+) -> Vec<Detail> {
+    for detail in &mut details {
+        if let Detail::NotKept { position, .. } = detail {
+            let mut part = is_in_part.clone().enumerate().filter(|(_, is_in)| *is_in);
+            *position = part.nth(*position).map_or(usize::MAX, |(whole, _)| whole);
+        }
+    }
+    details
 }
 
 /// The request that [`Extension::Withdraw`] follows. Without the extension it would be too late, so

@@ -82,6 +82,7 @@ pub mod history;
 pub mod input;
 mod json;
 pub mod locks;
+pub mod not_kept;
 mod parameters;
 mod problem;
 pub mod query;

@@ -13,6 +13,7 @@ use tenure_state_machine::{At, Name};
 use crate::cause::Cause;
 use crate::cluster::{ClusterReport, ClusterStatus, Measurements, SnapshotTaken};
 use crate::credentials::ListedCredential;
+use crate::extension::{Detail, in_whole_batch, not_kept_of};
 use crate::frame::{Decided, Reply, Waited};
 use crate::problem::{Code, Problem};
 use crate::query::{page_token, page_token_of};
@@ -66,8 +67,12 @@ impl Response {
     /// The response to a command.
     #[must_use]
     pub fn decided(decided: &Decided) -> Self {
+        Self::decided_with(decided, &[])
+    }
+
+    fn decided_with(decided: &Decided, details: &[Detail]) -> Self {
         match outcome_of(decided) {
-            Ok(outcome) => Self::ok(&outcome),
+            Ok(outcome) => Self::ok(&outcome.with_not_kept(not_kept_of(details, 0))),
             Err(problem) => Self::problem(&problem),
         }
     }
@@ -215,6 +220,13 @@ impl Response {
     pub fn sparse_batch<'r>(
         results: impl ExactSizeIterator<Item = Option<&'r Result<Decided, Refusal>>>,
     ) -> Self {
+        Self::sparse_batch_with(results, &[])
+    }
+
+    fn sparse_batch_with<'r>(
+        results: impl ExactSizeIterator<Item = Option<&'r Result<Decided, Refusal>>>,
+        details: &[Detail],
+    ) -> Self {
         #[derive(Serialize)]
         #[serde(untagged)]
         enum One<'a> {
@@ -226,7 +238,10 @@ impl Response {
         for (place, result) in results.enumerate() {
             let one = result.map(|result| {
                 match result.as_ref().map_err(Problem::refused).and_then(outcome_of) {
-                    Ok(body) => One::Answer { status: 200, body },
+                    Ok(body) => One::Answer {
+                        status: 200,
+                        body: body.with_not_kept(not_kept_of(details, place)),
+                    },
                     Err(body) => One::Problem { status: body.code.row().status, body },
                 }
             });
@@ -244,11 +259,31 @@ impl Response {
     /// each command of the request.
     #[must_use]
     pub fn partial_batch(invalid: Vec<Option<Refusal>>, reply: Reply) -> Self {
+        Self::partial_batch_with(invalid, reply, Vec::new())
+    }
+
+    /// As [`Response::partial_batch`], with the details of the reply.
+    #[must_use]
+    pub fn partial_batch_with(
+        invalid: Vec<Option<Refusal>>,
+        reply: Reply,
+        details: Vec<Detail>,
+    ) -> Self {
         let Reply::Batch(decided) = reply else { return Self::refused(&Refusal::OutcomeUnknown) };
+        let details = in_whole_batch(details, invalid.iter().map(Option::is_none));
         let mut decided = decided.into_iter();
         let mut next = || decided.next().unwrap_or(Err(Refusal::OutcomeUnknown));
         let results = invalid.into_iter().map(|invalid| invalid.map_or_else(&mut next, Err));
-        Self::batch(&results.collect::<Vec<_>>())
+        Self::sparse_batch_with(results.collect::<Vec<_>>().iter().map(Some), &details)
+    }
+
+    /// As [`Response::reply`], with the details of the reply to a single command.
+    #[must_use]
+    pub fn reply_with(reply: &Reply, details: &[Detail]) -> Self {
+        match reply {
+            Reply::Answer(decided) => Self::decided_with(decided, details),
+            _ => Self::reply(reply, ""),
+        }
     }
 
     /// The response to a request that came in a frame. `scope` is the scope of a listing.

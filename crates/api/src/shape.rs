@@ -14,6 +14,7 @@ use tenure_state_machine::{Answer, At, Completion, Name, Payload, Record, Replay
 use crate::credentials::CredentialLine;
 use crate::erase::{EraseFrom, Erased};
 use crate::frame::Decided;
+use crate::not_kept::Oversized;
 use crate::problem::Problem;
 use crate::quotas::QuotaLine;
 use crate::view::{View, ViewState};
@@ -38,6 +39,7 @@ pub(crate) fn outcome_of(decided: &Decided) -> Result<Outcome<'_>, Problem<'_>> 
             token: token.get(),
             completed_ms: *completed_ms,
             expires_ms: *expires_ms,
+            not_kept: None,
             at,
         },
         Answer::AlreadyComplete(Completion { token, completed_ms, expires_ms }) => {
@@ -45,6 +47,7 @@ pub(crate) fn outcome_of(decided: &Decided) -> Result<Outcome<'_>, Problem<'_>> 
                 token: token.get(),
                 completed_ms: *completed_ms,
                 expires_ms: *expires_ms,
+                not_kept: None,
                 at,
             }
         }
@@ -134,12 +137,16 @@ pub(crate) enum Outcome<'a> {
         token: u64,
         completed_ms: u64,
         expires_ms: u64,
+        #[serde(skip_serializing_if = "Option::is_none")]
+        not_kept: Option<Oversized>,
         at: At,
     },
     AlreadyComplete {
         token: u64,
         completed_ms: u64,
         expires_ms: u64,
+        #[serde(skip_serializing_if = "Option::is_none")]
+        not_kept: Option<Oversized>,
         at: At,
     },
     Released {
@@ -200,6 +207,17 @@ pub(crate) enum Outcome<'a> {
         retry_after_ms: u64,
         at: At,
     },
+}
+
+impl Outcome<'_> {
+    /// Adds to the outcome of a complete that its result was not kept.
+    pub(crate) fn with_not_kept(mut self, oversized: Option<Oversized>) -> Self {
+        if let Self::Completed { not_kept, .. } | Self::AlreadyComplete { not_kept, .. } = &mut self
+        {
+            *not_kept = oversized;
+        }
+        self
+    }
 }
 
 /// Everything up to this log index is done.

@@ -650,5 +650,8 @@ fn frames_keep_the_bytes_of_their_protocol_version() {
     add("Details", &codec::encode(&vec![Detail::Slot(2)]).unwrap());
     let causes = Vec::from_iter(tenure_api::Cause::ALL.iter().copied().map(Detail::Cause));
     add("Causes", &codec::encode(&causes).unwrap());
+    let result = tenure_state_machine::Payload::new(None, vec![0; 9], Default::default()).unwrap();
+    let oversized = tenure_api::not_kept::Oversized::of(&result, 8).unwrap();
+    add("NotKept", &codec::encode(&vec![Detail::NotKept { position: 3, oversized }]).unwrap());
     compare("tests/golden/frames.txt", &text);
 }

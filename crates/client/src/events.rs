@@ -5,11 +5,12 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
 use std::time::Duration;
 
+use tenure_api::not_kept::Oversized;
 use tenure_state_machine::Name;
 use tracing::{debug, info, warn};
 
 /// What has happened to a record. Commands that are sent singly ([`Client::acquire`] and the like)
-/// make no events.
+/// make no events but [`Event::OversizedResult`].
 ///
 /// [`Client::acquire`]: crate::Client::acquire
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -31,6 +32,9 @@ pub enum Event {
     /// A result decodes to different data. It is not stored, and duplicates get
     /// [`NotKept`](crate::NotKept).
     LossyResult,
+    /// A result exceeds the cluster's maximum result size for its scope. The record is complete, and
+    /// duplicates get [`NotKept`](crate::NotKept).
+    OversizedResult(Oversized),
 }
 
 /// Counts events ([`ClientBuilder::observer`](crate::ClientBuilder::observer)). It is called where
@@ -67,6 +71,9 @@ impl Events {
             }
             Event::LossyResult => {
                 warn!(scope, %record, "the result would replay as different data, so it is not stored");
+            }
+            Event::OversizedResult(oversized) => {
+                warn!(scope, %record, "the result was not kept, so duplicates will fail: {oversized}");
             }
         }
         let Some(observer) = &self.0 else { return };

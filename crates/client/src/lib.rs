@@ -243,6 +243,7 @@ pub use tenure_api::defaults;
 pub use tenure_api::erase::{EraseFrom, EraseRequest, EraseWhat, Erased};
 pub use tenure_api::frame::{Consistency, Decided, List, Records, Waited};
 pub use tenure_api::handshake::Secret;
+pub use tenure_api::not_kept::Oversized;
 pub use tenure_api::{Listed, NodeAddress, Refusal, TraceParent, View, ViewState};
 pub use tenure_state_machine::placement::Region;
 pub use tenure_state_machine::quota::QuotaExceeded;

@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use openraft::SnapshotPolicy;
 use serde::Deserialize;
+use tenure_state_machine::access::ScopePattern;
 use tenure_state_machine::placement::Region;
 use tenure_storage::Member;
 
@@ -158,6 +159,9 @@ pub struct Policy {
     /// As the leader, it commits an empty entry after this time without another one, so that a restart
     /// loses no more cluster time than that. Zero, the default, keeps the log of an idle cluster still.
     pub idle_tick: Duration,
+    /// As the leader, it stores the "not kept" mark in place of a result with more bytes than this. The
+    /// exact scope applies, or else the longest prefix. A limit below 4 KiB counts as 4 KiB.
+    pub max_result_sizes: BTreeMap<ScopePattern, u64>,
 }
 
 fn ms(duration: Duration) -> u64 {

@@ -141,7 +141,7 @@ impl Node {
             core.dialler.unconfirmed.clone(),
             Arc::clone(&core.offers),
         );
-        let router = core.router(read_index, roles, audit, tracing);
+        let router = core.router(read_index, roles, audit, tracing, &policy);
         let shared = core.app(&router, process);
         let measured = Arc::clone(&shared.measured);
         let node = Self {

@@ -18,6 +18,7 @@ pub(crate) mod logins;
 mod lookup;
 pub(crate) mod lost_admin;
 pub(crate) mod monitor;
+pub(crate) mod oversized;
 mod replay;
 mod route;
 pub(crate) mod stale;
@@ -42,6 +43,7 @@ use crate::request::usage::Usage;
 use crate::router::audit::Audit;
 use crate::router::forward::Forwarder;
 use crate::router::monitor::Monitor;
+use crate::router::oversized::ResultLimits;
 
 /// Answers all requests that arrive at this node.
 #[derive(Debug)]
@@ -58,6 +60,7 @@ pub(crate) struct Router {
     pub(crate) stopping: CancellationToken,
     pub(crate) budget: Budget,
     pub(crate) usage: Arc<Usage>,
+    pub(crate) result_limits: ResultLimits,
     /// Whether this node found corrupt data before its start.
     pub(crate) is_damaged: bool,
 }

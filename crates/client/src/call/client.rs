@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use tenure_api::defaults::{REQUEST_WAIT_MAX_MS, WAIT_MAX_MS};
 use tenure_api::erase::{EraseRequest, Erased};
-use tenure_api::extension::{Detail, Extension};
+use tenure_api::extension::{Detail, Extension, not_kept_of};
 use tenure_api::frame::{Ask, Consistency, Decided, IN_FLIGHT, List, Records, Reply, Waited};
 use tenure_api::{Listed, Refusal, TraceParent, View};
 use tenure_state_machine::access::Grants;
@@ -24,7 +24,7 @@ use crate::call::route::{CONNECTIONS, Route};
 use crate::call::send::{Failure, Patience, send};
 use crate::call::settle::{settle, settle_refusal};
 use crate::call::trace;
-use crate::events::Events;
+use crate::events::{Event, Events, Observer};
 use crate::lease::background::Background;
 use crate::lease::boottime::{BootTime, RealBootTime};
 use crate::lease::heartbeat::Keeper;
@@ -108,6 +108,17 @@ impl Client {
     /// [`Invalid`] if there are no endpoints, or if there is a credential without TLS.
     pub fn new(config: Config) -> Result<Self, Invalid> {
         Self::over(None, None, Events::default(), config)
+    }
+
+    /// As [`Client::new`], with an [`Observer`] of its events.
+    ///
+    /// # Errors
+    /// As [`Client::new`].
+    pub fn with_observer(
+        config: Config,
+        observer: impl Observer + 'static,
+    ) -> Result<Self, Invalid> {
+        Self::over(None, None, Events(Some(Arc::new(observer))), config)
     }
 
     /// Waits for all that goes on behind the calls of this client and its clones: results that are
@@ -298,7 +309,17 @@ impl Client {
         let delivered = self.deliver(ask, repeat, wait).await?;
         let Reply::Answer(decided) = delivered.reply else { return Err(CallError::foreign()) };
         self.shared.time.heard(decided.at, sent_at);
+        self.report_not_kept(std::slice::from_ref(&command), &delivered.details);
         settle(&command, decided, delivered.unsettled)
+    }
+
+    fn report_not_kept(&self, commands: &[Command], details: &[Detail]) {
+        for (position, command) in commands.iter().enumerate() {
+            let Some(oversized) = not_kept_of(details, position) else { continue };
+            for name in command.names() {
+                self.shared.events.emit(name, Event::OversizedResult(oversized));
+            }
+        }
     }
 
     /// Runs 1 to 128 independent commands, those on one record in their order. Each has its own
@@ -319,6 +340,7 @@ impl Client {
         if answers.len() != commands.len() {
             return Err(CallError::foreign());
         }
+        self.report_not_kept(&commands, &delivered.details);
         let settled = commands.iter().zip(answers).map(|(command, answer)| match answer {
             Ok(decided) => settle(command, decided, delivered.unsettled),
             Err(refusal) => Err(settle_refusal(refusal, delivered.unsettled)),

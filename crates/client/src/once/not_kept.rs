@@ -1,20 +1,13 @@
 //! The mark of a record whose action has run, and whose result is not kept.
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use tenure_api::not_kept::{self, ERROR, ERROR_CHARS, KIND, REASON_CHARS};
 use tenure_state_machine::Payload;
 
 /// The attribute of a record that is COMPLETE without a result, because the result was too large or
 /// could not be encoded. Its value is the reason.
-pub const UNWRITTEN: &str = "tenure-unwritten";
-/// The media type of the mark.
-const KIND: &str = "application/vnd.tenure.no-result";
-/// The attribute with the name of the cause.
-const ERROR: &str = "error";
-/// Longest name and longest reason in a mark, in characters.
-const ERROR_CHARS: usize = 64;
-const REASON_CHARS: usize = 512;
+pub const UNWRITTEN: &str = not_kept::UNWRITTEN;
 
 /// An action has run, and its record has no result. Clients of all languages write and read the
 /// same mark for this.
@@ -64,11 +57,7 @@ impl NotKept {
     /// The payload that says this, for [`Lease::complete`](crate::Lease::complete).
     #[must_use]
     pub fn mark(&self) -> Arc<Payload> {
-        let attributes = [(ERROR, &self.error), (UNWRITTEN, &self.reason)];
-        let attributes = BTreeMap::from(attributes.map(|(name, text)| (name.into(), text.clone())));
-        let mark = Payload::new(Some(KIND.to_owned()), Vec::new(), attributes);
-        let Ok(mark) = mark else { unreachable!("a mark is within the limits of a payload") };
-        Arc::new(mark)
+        not_kept::mark(&self.error, &self.reason)
     }
 
     /// The name of the cause: `too_large`, `unencodable`, `no_payload`, or what another client has
@@ -87,12 +76,15 @@ impl NotKept {
 
 #[cfg(test)]
 mod tests {
+    use std::collections::BTreeMap;
+
     use super::*;
 
     #[test]
     fn any_text_makes_a_mark_that_reads_back() {
         for text in [String::new(), "\0\n".to_owned(), "\u{10ffff}".repeat(5000)] {
             let not_kept = NotKept::new(&text, &text);
+            assert!(not_kept.mark().size() < not_kept::MARK_BYTES);
             assert_eq!(NotKept::of(&not_kept.mark()), Some(not_kept));
         }
     }

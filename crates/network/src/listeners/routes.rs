@@ -261,8 +261,9 @@ async fn encode(
 }
 
 async fn ask(app: &App, origin: Origin, ask: Ask) -> Result<EncodedResponse, Refusal> {
-    let answered = app.router.ask(ask, NO_BUDGET, origin).await?;
-    encode(app, answered, |reply| Response::reply(&reply, "")).await
+    let mut answered = app.router.ask(ask, NO_BUDGET, origin).await?;
+    let details = std::mem::take(&mut answered.details);
+    encode(app, answered, move |reply| Response::reply_with(&reply, &details)).await
 }
 
 async fn command(app: &App, origin: Origin, command: Command) -> Result<EncodedResponse, Refusal> {
@@ -363,7 +364,7 @@ async fn batch(State(app): Shared, origin: Origin, request: Request) -> AxumResp
         {
             return Err(refusal);
         }
-        let answered = if valid.is_empty() {
+        let mut answered = if valid.is_empty() {
             let deadline = Instant::now() + app.config.request_timeout;
             let allowed = app.router.authorize(None, origin.authority, deadline).await;
             allowed.inspect_err(|refusal| app.router.audit.denied(&origin, "batch", refusal))?;
@@ -372,7 +373,8 @@ async fn batch(State(app): Shared, origin: Origin, request: Request) -> AxumResp
         } else {
             app.router.ask(Ask::Batch(valid), NO_BUDGET, origin).await?
         };
-        encode(&app, answered, |reply| Response::partial_batch(invalid, reply)).await
+        let details = std::mem::take(&mut answered.details);
+        encode(&app, answered, |reply| Response::partial_batch_with(invalid, reply, details)).await
     };
     answer(answered.await)
 }

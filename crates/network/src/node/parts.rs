@@ -52,6 +52,7 @@ use crate::router::early::Early;
 use crate::router::forward::Forwarder;
 use crate::router::logins::Logins;
 use crate::router::monitor::Monitor;
+use crate::router::oversized::ResultLimits;
 use crate::security::Security;
 
 /// Timeout for a connection to a peer.
@@ -172,6 +173,7 @@ impl Core {
         roles: watch::Receiver<Roles>,
         audit: Option<Arc<dyn AuditLog>>,
         tracing: Option<Tracing>,
+        policy: &Policy,
     ) -> Arc<Router> {
         let Self { config, security, log, state, time, bound, waiters, .. } = self;
         let Self { metrics, dialler, raft, proposer, .. } = self;
@@ -230,6 +232,7 @@ impl Core {
             stopping: CancellationToken::new(),
             budget: Budget::new(config.memory),
             usage: Arc::new(Usage::new(config.credential_rate)),
+            result_limits: ResultLimits::new(policy.max_result_sizes.clone(), metrics),
         })
     }
 

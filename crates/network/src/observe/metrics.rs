@@ -16,6 +16,7 @@ use tenure_api::handshake::Build;
 use tenure_api::health::Health;
 use tenure_api::history::{OutcomeClass, Vitals};
 use tenure_state_machine::Via;
+use tenure_state_machine::access::ScopePattern;
 use tenure_storage::{LogCounters, StateCounters, StateStats};
 use tenure_transport::tls::NotAfter;
 
@@ -66,6 +67,7 @@ pub(crate) struct Metrics {
     leases_lost: Counter,
     slow: Counter,
     commands_per_entry: Histogram,
+    oversized: Family<Label<String>, Counter>,
     /// Leader changes that this node has seen.
     pub(crate) leader_changes: Counter,
     pub(crate) purged_unfinished: Counter,
@@ -145,6 +147,9 @@ impl Metrics {
         r.register("request_seconds", help, latencies.clone());
         let commands_per_entry = Histogram::new(exponential_buckets(1.0, 2.0, 9));
         r.register("commands_per_entry", "Commands per log entry", commands_per_entry.clone());
+        let oversized = Family::<Label<String>, Counter>::default();
+        let help = "Results that the leader has not kept, by the entry of `max_result_size`";
+        r.register("oversized_results", help, oversized.clone());
         register_storage(&mut r, log, state);
         let mut counter = |name, help| {
             let counter = Counter::default();
@@ -162,6 +167,7 @@ impl Metrics {
             leases_lost: counter("leases_lost", "Requests refused with lease_lost"),
             slow: counter("slow_requests", "Requests with a latency over `slow_ms`"),
             commands_per_entry,
+            oversized,
             leader_changes: counter("leader_changes", "Leader changes seen"),
             purged_unfinished: counter(
                 "purged_unfinished",
@@ -179,6 +185,11 @@ impl Metrics {
     /// Counts a proposed log entry, by its number of commands.
     pub(crate) fn entry_proposed(&self, commands: usize) {
         self.commands_per_entry.observe(f64::from(u32::try_from(commands).unwrap_or(u32::MAX)));
+    }
+
+    /// Counts results that exceed the maximum size for these scopes.
+    pub(crate) fn count_oversized(&self, scope: &ScopePattern, results: u64) {
+        self.oversized.get_or_create(&[("scope", scope.to_string())]).inc_by(results);
     }
 
     /// Counts a request. A refused one has no `via`.
@@ -421,6 +432,8 @@ Each node serves Prometheus metrics at `GET /metrics`. [The proxy](../use/proxy.
     fn the_page_of_metrics_has_those_of_the_code() {
         let metrics = Metrics::new(&Default::default(), &Default::default(), &Build::this());
         metrics.count("acquire", "acquired", Duration::ZERO, None);
+        let scope = ScopePattern::Exact("s".to_owned());
+        metrics.count_oversized(&scope, 0);
         let mut health = Health::default();
         health.members.push(Default::default());
         let mut store = StateStats::default();

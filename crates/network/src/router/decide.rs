@@ -22,6 +22,9 @@ impl Router {
             let erased = erase::run(&self.leader, &self.members, request, deadlines.answer);
             return Box::pin(erased).await;
         }
+        if self.result_limits.are_exceeded_by(ask) {
+            return Box::pin(self.decide_oversized(admitted)).await;
+        }
         self.leader.answer(admitted).await
     }
 
@@ -29,7 +32,7 @@ impl Router {
     /// [`crate::leader::LeaderService::decide`]. A listener may then call that itself, and needs no task.
     ///
     /// That is so for a single command without a wait, on the leader. The exceptions are commands for
-    /// the audit, and acquires that the leader may answer by its bound (L8).
+    /// the audit, oversized results, and acquires that the leader may answer by its bound (L8).
     pub(crate) fn decides_at_once(&self, admitted: &Admitted) -> bool {
         let Ask::Command { command, wait_ms: 0 } = &admitted.ask else { return false };
         let may_replay = matches!(command, Command::Acquire(_)) && self.bound.quorum_is_far();
@@ -37,6 +40,7 @@ impl Router {
             && admitted.extension.is_none()
             && self.serves()
             && !may_replay
+            && !self.result_limits.are_exceeded_by(&admitted.ask)
             && self.audit.skips(&admitted.ask, &admitted.origin)
     }
 }

@@ -1,6 +1,7 @@
 //! Duplicates: this node answers those that [`local_replay`] knows, and asks the leader for the rest.
 
 use tenure_api::Refusal;
+use tenure_api::extension::in_whole_batch;
 use tenure_api::frame::{Ask, Reply};
 use tenure_state_machine::{Command, Via};
 use tokio::time::Instant;
@@ -56,6 +57,8 @@ impl Router {
             Err(held @ Refusal::Restoring { .. }) => vec![Err(held); commands.len()],
             Err(refusal) => return Err(refusal),
         };
+        *admitted.details.lock() =
+            in_whole_batch(rest.details.into_inner(), known.iter().map(Option::is_none));
         let mut decided = decided.into_iter();
         let mut next = || decided.next().unwrap_or(Err(Refusal::OutcomeUnknown));
         let results = known.into_iter().map(|known| known.map_or_else(&mut next, Ok));

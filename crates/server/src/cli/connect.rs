@@ -2,12 +2,13 @@
 
 use std::time::Duration;
 
-use tenure_client::{Client, Config, Invalid, Region};
+use tenure_client::{Client, Config, Event, Invalid, Region};
 
 use super::access::{Access, Keys};
 use super::durations::Millis;
 use super::http;
 use super::input::{List, list};
+use super::output::say;
 
 /// The nodes that are called by default: those of `tenure dev`.
 pub(super) const ENDPOINTS: &str = "127.0.0.1:7701,127.0.0.1:7702,127.0.0.1:7703";
@@ -37,7 +38,7 @@ pub(crate) struct Connect {
 impl Connect {
     /// Fails if there is no endpoint, or if the CA or the credential cannot be read.
     pub(crate) fn client(&self) -> Result<Client, Invalid> {
-        Client::new(self.config(&[])?)
+        Client::with_observer(self.config(&[])?, warn)
     }
 
     /// As [`Connect::client`], with its settings. Their files are read once: they may be pipes.
@@ -67,5 +68,15 @@ impl Connect {
         config.credential = credential;
         config.credential_file = credential_file;
         Ok(config)
+    }
+}
+
+/// The command line has no log, in which the client would warn.
+fn warn(_scope: &str, event: Event) {
+    if let Event::OversizedResult(oversized) = event {
+        say(format_args!(
+            "tenure: the record is complete, but the result was not kept: {oversized}. Duplicates \
+             will fail. Store less, for example with `tenure run --max-output`"
+        ));
     }
 }

@@ -50,6 +50,7 @@ pub(super) const NODE_FLAGS: [(&str, &[&str]); 6] = [
             "connections_per_address",
             "max_waiters",
             "credential_rate",
+            "max_result_size",
         ],
     ),
     (

@@ -2,13 +2,14 @@
 //! this order. The keys in the file are the names of the flags.
 
 mod log_level;
+mod result_sizes;
 mod settings;
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::num::{NonZeroU32, NonZeroUsize};
 use std::path::PathBuf;
 use std::time::Duration;
-use tenure_state_machine::access::{CredentialId, Principal};
+use tenure_state_machine::access::{CredentialId, Principal, ScopePattern};
 use tenure_state_machine::restore::check_floor;
 use tenure_state_machine::{ClusterVersion, Versions};
 
@@ -120,6 +121,8 @@ pub(crate) struct Config {
     pub(crate) connections_per_address: Option<NonZeroUsize>,
     /// Most requests of one credential in a second.
     pub(crate) credential_rate: Option<NonZeroU32>,
+    /// Maximum bytes of a result, by scope.
+    pub(crate) max_result_sizes: BTreeMap<ScopePattern, u64>,
     /// Number of threads that serve requests, at most 1024. 0 means one for each processor.
     pub(crate) worker_threads: usize,
     /// Allowed host names for HTTP, besides IP addresses and localhost. The node's own is included.
@@ -286,6 +289,7 @@ impl Settings {
             max_connections,
             connections_per_address: self.connections_per_address.and_then(NonZeroUsize::new),
             credential_rate: self.credential_rate.and_then(NonZeroU32::new),
+            max_result_sizes: result_sizes::read(&self.max_result_size)?,
             worker_threads,
             hosts,
             min_free_disk_bytes: self

@@ -90,6 +90,7 @@ async fn start_as(
     let mut policy = Policy::default();
     policy.voters = config.voters;
     policy.idle_tick = config.idle_tick;
+    policy.max_result_sizes.clone_from(&config.max_result_sizes);
     Ok(Node::start_with(setup, policy).await?)
 }
 

@@ -162,7 +162,7 @@ pub(crate) struct Run {
 pub(crate) enum ReadError {
     #[error("the record is complete, but not by `tenure run`")]
     Foreign,
-    #[error("the record is complete, but not by `tenure run`, and its result was not kept: {0}")]
+    #[error("the record is complete, but its result was not kept: {0}")]
     NotKept(String),
     #[error("the record is complete, but the output that `tenure run` stored is damaged")]
     Damaged,

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use axum::body::Body;
 use axum::extract::State;
 use axum::response::Response as AxumResponse;
-use tenure_api::extension::Extension;
+use tenure_api::extension::{Detail, Extension};
 use tenure_api::frame::{Ask, Consistency, Decided, Reply};
 use tenure_api::{Refusal, Response, View, body};
 use tenure_state_machine::access::{ClusterVerb, Need};
@@ -83,8 +83,8 @@ async fn force(
         // An operator need not be allowed to run actions in the scope.
         let reply =
             decide(&app, command, expected, Origin { authority: Authority::Full, ..origin }).await;
-        app.router.audit.forced(&origin, what, &name, reason, reply.as_ref());
-        Ok(Response::reply(&reply?, ""))
+        app.router.audit.forced(&origin, what, &name, reason, reply.as_ref().map(|(it, _)| it));
+        reply.map(|(reply, details)| Response::reply_with(&reply, &details))
     });
     forced.await.unwrap_or(Err(Refusal::OutcomeUnknown))
 }
@@ -104,15 +104,15 @@ async fn decide(
     command: Command,
     expected: Option<Fingerprint>,
     as_node: Origin,
-) -> Result<Reply, Refusal> {
+) -> Result<(Reply, Vec<Detail>), Refusal> {
     let ask = |ask, extension| async move {
         let admitted = app.router.admit_extended(ask, extension, NO_BUDGET, as_node)?;
-        app.router.run(admitted).await.map(|answered| answered.reply.via(answered.via))
+        app.router.run(admitted).await.map(|it| (it.reply.via(it.via), it.details))
     };
     let mut extension = None;
     if let Command::Complete(complete) = &command {
         let get = Ask::Get { name: complete.name.clone(), consistency: Consistency::Linearizable };
-        let Reply::Record { view, at } = ask(get, None).await? else {
+        let (Reply::Record { view, at }, _) = ask(get, None).await? else {
             return Err(Refusal::NoLeader);
         };
         // A token never changes its fingerprint, and apply checks the token.
@@ -121,7 +121,7 @@ async fn decide(
         if let Some(answer) =
             mismatch.flatten().or_else(|| settle::refusal(complete, view, at.now_ms))
         {
-            return Ok(Reply::Answer(Decided { answer, at }));
+            return Ok((Reply::Answer(Decided { answer, at }), Vec::new()));
         }
         // Under an older leader, a heartbeat after this read does not stop the complete.
         extension = Some(Extension::IfExpired).filter(|it| it.needs() <= app.state.version());

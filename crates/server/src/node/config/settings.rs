@@ -121,6 +121,11 @@ pub(super) struct Settings {
     #[arg(long, env = "TENURE_CREDENTIAL_RATE", value_name = "N")]
     #[serde(alias = "credential-rate")]
     pub(super) credential_rate: Option<u32>,
+    /// Maximum result size in a scope, such as `team-a/*=64KiB`; at least 4KiB. A final `*` makes a
+    /// prefix, and the longest match applies. A larger result completes its record, but is not kept
+    #[arg(long, env = "TENURE_MAX_RESULT_SIZE", value_name = "SCOPE=SIZE,..")]
+    #[serde(alias = "max-result-size", deserialize_with = "input::texts")]
+    pub(super) max_result_size: Vec<String>,
     /// Threads that serve requests; 0 means one per CPU [default: 0]
     #[arg(long, env = "TENURE_WORKER_THREADS", value_name = "N")]
     #[serde(alias = "worker-threads")]
@@ -352,6 +357,11 @@ impl Settings {
             max_connections: self.max_connections.or(below.max_connections),
             connections_per_address: self.connections_per_address.or(below.connections_per_address),
             credential_rate: self.credential_rate.or(below.credential_rate),
+            max_result_size: if self.max_result_size.is_empty() {
+                below.max_result_size
+            } else {
+                self.max_result_size
+            },
             worker_threads: self.worker_threads.or(below.worker_threads),
             hosts: if self.hosts.is_empty() { below.hosts } else { self.hosts },
             memory: self.memory.or(below.memory),
