@@ -283,6 +283,10 @@ fn a_payload_that_is_too_large_exits_with_7_and_no_quorum_with_9_or_8() {
     let arguments = ["get", "s", "k", "--endpoints", &rpc, "--deadline", "700ms", "-o", "json"];
     let (code, body) = json_of(&tenure(&arguments).output().unwrap());
     assert_eq!((code, &body["code"]), (8, &json!("no_leader")));
+    eventually("the cause is shown", STARTS, || {
+        let (code, body) = json_of(&tenure(&arguments).output().unwrap());
+        (code == 8 && body["cause"] == "no_quorum").then_some(())
+    });
     for id in followers {
         cluster.resume(id);
     }

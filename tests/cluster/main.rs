@@ -12,6 +12,7 @@
 
 mod batches;
 mod blocking;
+mod causes;
 mod credentials;
 mod durability;
 mod early;

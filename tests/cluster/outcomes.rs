@@ -663,21 +663,3 @@ async fn a_leader_whose_disk_hangs_hands_leadership_over() {
     assert!(answer.is_ok() || answer == unknown, "{answer:?}");
     cluster.settled().await;
 }
-
-#[tokio::test(flavor = "multi_thread")]
-async fn a_refusal_names_its_cause() {
-    let options = Options { nodes: 2, ..Options::default() };
-    let options = options.with(|config| config.request_timeout = Duration::from_millis(300));
-    let mut cluster = Cluster::start_with(options).await;
-    let (leader, follower) = (cluster.leader().await, cluster.followers().await[0]);
-    cluster.crash(follower).await;
-    let http = cluster.http(leader);
-    let refused = http.get("/v1/scopes/test/keys/k").await.unwrap().json();
-    assert_eq!((&refused["code"], &refused["cause"]), (&json!("no_leader"), &json!("no_quorum")));
-    assert!(refused["detail"].as_str().unwrap().starts_with("there is a leader"), "{refused}");
-
-    let damaged = tenure_api::Response::refused(&tenure_api::Cause::Damaged.into());
-    let damaged: serde_json::Value = serde_json::from_slice(&damaged.body).unwrap();
-    assert_eq!((&damaged["code"], &damaged["cause"]), (&json!("overloaded"), &json!("damaged")));
-    assert_eq!(damaged["detail"], "the data of this node is damaged: ask another node");
-}

@@ -1,6 +1,8 @@
 //! What is behind `overloaded` and `no_leader`. These released codes tell a caller to retry, and also
 //! stand for conditions that are neither overload nor a missing leader.
 
+use std::fmt;
+
 use serde::{Deserialize, Serialize};
 
 use crate::problem::Code;
@@ -80,6 +82,12 @@ impl Cause {
 
     pub(crate) fn of_reason(reason: &str) -> Option<Self> {
         Self::ALL.iter().copied().find(|cause| cause.texts().1 == reason)
+    }
+}
+
+impl fmt::Display for Cause {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(self.texts().1)
     }
 }
 

@@ -239,6 +239,7 @@ pub use once::not_kept::{NotKept, UNWRITTEN};
 pub use once::policy::ErrorPolicy;
 pub use once::request::LeaseRequest;
 pub use once::run::{Done, Once};
+pub use tenure_api::Cause as RefusalCause;
 pub use tenure_api::defaults;
 pub use tenure_api::erase::{EraseFrom, EraseRequest, EraseWhat, Erased};
 pub use tenure_api::frame::{Consistency, Decided, List, Records, Waited};

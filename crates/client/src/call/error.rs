@@ -2,9 +2,9 @@
 
 use std::sync::Arc;
 
-use tenure_api::Refusal;
 use tenure_api::frame::Decided;
 use tenure_api::handshake::OTHER_CLUSTER;
+use tenure_api::{Cause, Refusal};
 
 use tenure_transport::{ConnectionError, DialError};
 
@@ -36,6 +36,16 @@ pub enum CallError {
 }
 
 impl CallError {
+    /// The cause that a node gave for its last `overloaded` or `no_leader`, if it gave one.
+    #[must_use]
+    pub fn refusal_cause(&self) -> Option<Cause> {
+        match self {
+            Self::Refused(refusal) => Cause::of(refusal),
+            Self::Unknown { last, .. } => last.as_ref()?.refusal_cause(),
+            Self::Unavailable { last } => last.refusal_cause(),
+        }
+    }
+
     /// For a reply that does not belong to the request. The outcome of the command is unknown.
     pub(crate) fn foreign() -> Self {
         Self::Unknown { seen: None, last: Some(Obstacle::WrongAnswer) }
@@ -64,6 +74,10 @@ pub enum Obstacle {
     /// The node's reply does not belong to the request.
     #[error("the node's response does not match the request")]
     WrongAnswer,
+    /// A node refused the request because the cluster's leader cannot decide it. If there is no leader
+    /// at all, the obstacle is [`Refusal::NoLeader`].
+    #[error("a node refused the request: {0}")]
+    Leader(Cause),
 }
 
 fn undialled(error: &DialError) -> &'static str {
@@ -77,6 +91,14 @@ fn undialled(error: &DialError) -> &'static str {
 }
 
 impl Obstacle {
+    fn refusal_cause(&self) -> Option<Cause> {
+        match self {
+            Self::Leader(cause) => Some(*cause),
+            Self::Refusal(refusal) => Cause::of(refusal),
+            _ => None,
+        }
+    }
+
     /// Whether only other settings of the client can remove it.
     pub(crate) fn is_lasting(&self) -> bool {
         matches!(self, Self::Dial(error) if matches!(**error, DialError::OnlyTls { .. }))

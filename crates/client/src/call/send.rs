@@ -81,7 +81,14 @@ pub(crate) async fn send(
     match connection.call_with(envelope, ask(wait), budget).await {
         Ok((frame, details)) => {
             route.heard(&connection, frame.leader.as_ref());
-            Ok((frame.reply.map_err(|refusal| refused(route, &connection, refusal))?, details))
+            let reply = frame.reply.map_err(|refusal| {
+                let failure = refused(route, &connection, refusal);
+                match extension::cause_of(&details) {
+                    Some(cause) => Failure { obstacle: Obstacle::Leader(cause), ..failure },
+                    None => failure,
+                }
+            });
+            Ok((reply?, details))
         }
         Err(error) => {
             let is_silent = now.elapsed() >= SILENCE.min(patience.send_timeout);

@@ -75,9 +75,12 @@ pub(super) fn print(
             if let CallError::Unavailable { last } = &error
                 && !matches!(last, Obstacle::Refusal(_))
             {
-                // No node has answered, so the cluster may well have a leader.
+                // The cluster has a leader, or no node has answered and it may well have one.
                 say(format_args!("tenure: {}", Story(&error)));
-                output::response(format, &Response::unreachable(&Story(last).to_string()))?;
+                let unreachable = || Response::unreachable(&Story(last).to_string());
+                let response =
+                    error.refusal_cause().map_or_else(unreachable, Response::refused_for);
+                output::response(format, &response)?;
                 return Ok(output::exit(exit_code(&Err(Refusal::NoLeader))));
             }
             Err(refusal_of(&error))
