@@ -63,6 +63,9 @@ func (c *Client) send(ctx context.Context, call *wire.Call) (wire.Reply, error) 
 	case !slices.Contains(outcomes[call.Op], reply.Outcome), call.Op == wire.OpAcquire && reply.Token == 0:
 		err, isUnknown = errors.New("tenure: the node's response does not match the command"), true
 	default:
+		if reply.NotKept != nil {
+			c.reportNotKept(&call.Command, reply.NotKept.Size, reply.NotKept.Limit)
+		}
 		return reply, nil
 	}
 	if !isUnknown || call.IsRead() {
@@ -73,6 +76,18 @@ func (c *Client) send(ctx context.Context, call *wire.Call) (wire.Reply, error) 
 		unknown.Attempt = *call.Command.Attempt
 	}
 	return wire.Reply{}, unknown
+}
+
+// reportNotKept warns of a result that exceeds the cluster's maximum result size.
+func (c *Client) reportNotKept(command *wire.Command, size, limit int) {
+	var scope string
+	if command.Name != nil {
+		scope = command.Scope
+	} else if len(command.Names) > 0 {
+		scope = command.Names[0].Scope
+	}
+	c.log().Warn("tenure: a result is too large for its scope, so duplicates get ErrNotKept", "scope", scope, "size", size, "limit", limit)
+	c.observe(Event{Kind: EventUnreplayable, Scope: scope})
 }
 
 // isEndedAnyway reports whether a release or an abandon that was sent again has what it wanted: the

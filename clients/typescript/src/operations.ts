@@ -317,6 +317,11 @@ export function settle(cluster: Cluster, command: Command, reply: Reply): Answer
     if (!(answer instanceof TenureError) && answer.at.slot !== null) {
       cluster.clock.heard(answer.at.nowMs);
     }
+    const notKept = reply.body["not_kept"];
+    if (notKept !== undefined) {
+      const what = "the result exceeds the cluster's maximum size, so duplicates get NoResult";
+      cluster.log.warn(`${command.scope}: ${what}: ${JSON.stringify(notKept)}`);
+    }
     const isGone = answer instanceof LeaseLost && ["absent", "stolen"].includes(answer.reason);
     if (reply.unsettled && isGone && (command.do === "release" || command.do === "abandon")) {
       const outcome = command.do === "release" ? "released" : "abandoned";

@@ -81,6 +81,10 @@ type Answer struct {
 	Payload      *Payload     `json:"payload"`
 	Deleted      int          `json:"deleted"`
 	More         bool         `json:"more"`
+	NotKept      *struct {
+		Size  int `json:"size"`
+		Limit int `json:"limit"`
+	} `json:"not_kept"`
 
 	Code               string `json:"code"`
 	Detail             string `json:"detail"`

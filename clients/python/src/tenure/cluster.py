@@ -106,6 +106,11 @@ class Cluster:
         self.read_back_failures += 1
         log.warning("an action in %s has run, but %s: check its return type", scope, error)
 
+    def not_kept(self, scope: str, size: object, limit: object) -> None:
+        """Logs a result that exceeds the cluster's maximum result size."""
+        what = "a result in %s was not kept: it has %s bytes, and the limit is %s"
+        log.warning(what, scope, size, limit)
+
     def happened(self, what: Happened, scope: str, seconds: float = 0.0) -> None:
         """Passes an event to the observer. Its errors are only logged."""
         if self.observer is None:

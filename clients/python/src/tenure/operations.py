@@ -405,6 +405,8 @@ def settle(cluster: Cluster, command: Command, reply: Reply) -> Answer:
     if not isinstance(answer, TenureError):
         if answer.at.slot is not None:
             cluster.clock.heard(answer.at.now_ms)
+        if isinstance(not_kept := reply.body.get("not_kept"), dict):
+            cluster.not_kept(command.scope, not_kept.get("size"), not_kept.get("limit"))
         if not reply.unsettled:
             return answer
     if reply.unsettled and isinstance(command, (Release, Abandon)):

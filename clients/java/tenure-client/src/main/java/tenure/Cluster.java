@@ -42,7 +42,7 @@ final class Cluster {
 
   Cluster(TenureBuilder settings) {
     wire = new Wire(settings.wire());
-    commands = new Commands(wire, settings.holder());
+    commands = new Commands(wire, settings.holder(), this::warn);
     timeout = Time.nanos(settings.timeout);
     sendTimeout = Time.nanos(settings.sendTimeout);
     recordWithin = Time.nanos(settings.recordWithin);

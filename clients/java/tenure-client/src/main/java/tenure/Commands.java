@@ -7,6 +7,7 @@ import java.util.OptionalLong;
 import java.util.Set;
 import java.util.concurrent.CompletableFuture;
 import java.util.concurrent.CompletionException;
+import java.util.function.Consumer;
 import java.util.function.Function;
 import java.util.function.Supplier;
 import tenure.internal.Call;
@@ -33,6 +34,7 @@ final class Commands {
 
   private final Wire wire;
   private final String holder;
+  private final Consumer<ResultWarning> warnings;
 
   /** Cluster time less this client's. The cluster may fall behind that, but hardly get ahead. */
   private volatile long clusterAhead = UNKNOWN;
@@ -40,8 +42,9 @@ final class Commands {
   /** An answer, and a time before its send. A lease began after that. */
   record Timed<T>(T answer, long sentAt) {}
 
-  Commands(Wire wire, String holder) {
+  Commands(Wire wire, String holder, Consumer<ResultWarning> warnings) {
     this.wire = wire;
+    this.warnings = warnings;
     this.holder = Text.wellFormed("holder", holder);
   }
 
@@ -214,7 +217,16 @@ final class Commands {
           }
           return new Call(target.kind(Call.Kind.ENDING), target.path("complete"), body);
         };
-    return command(call, limits, Answers::completed).thenApply(Timed::answer);
+    return command(call, limits, body -> completed(target, body)).thenApply(Timed::answer);
+  }
+
+  private Completed completed(Target target, JsonNode body) {
+    Completed completed = Answers.completed(body);
+    if (body.has("not_kept")) {
+      String limit = body.path("not_kept").path("limit").toString();
+      warnings.accept(ResultWarning.oversized(target.names().get(0).scope(), limit));
+    }
+    return completed;
   }
 
   private static void write(Payload payload, ObjectNode to) {

@@ -7,9 +7,19 @@ public final class ResultWarning {
   private final String detail;
 
   ResultWarning(String scope, ReadBackException difference) {
+    this(scope, difference.kind, difference.getMessage());
+  }
+
+  private ResultWarning(String scope, ReadBackException.Kind kind, String detail) {
     this.scope = scope;
-    kind = difference.kind;
-    detail = difference.getMessage();
+    this.kind = kind;
+    this.detail = detail;
+  }
+
+  /** The cluster has not kept a result, because it has more than {@code limit} bytes. */
+  static ResultWarning oversized(String scope, String limit) {
+    String detail = "result exceeds the scope's limit of " + limit + " bytes";
+    return new ResultWarning(scope, ReadBackException.Kind.OTHER_DATA, detail);
   }
 
   public String scope() {
