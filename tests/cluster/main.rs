@@ -40,6 +40,7 @@ mod regions;
 mod restore;
 mod rotation;
 mod secured;
+mod shares;
 mod shutdown;
 mod slots;
 mod teams;

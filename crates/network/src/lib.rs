@@ -51,9 +51,10 @@
 //!   disks.
 //! - **N1..N4** (`raft::send`): which votes and acknowledgements count, and when appends are sent.
 //! - **B1..B6** (`request::budget`): memory of requests and answers, and which are refused first.
+//! - **FS1, FS2** (`request::shares`): one credential cannot take all waiters or memory.
 //! - **O1, O2** (`listeners::outbox`): answers that a client does not read, and their order.
 //! - **V1..V4** (`raft::receive`): which messages of another node are accepted, and when.
-//! - **C1..C8** (`listeners::slots`): which connections a port keeps when it has too many.
+//! - **C1..C9** (`listeners::slots`): which connections a port keeps when it has too many.
 //! - **K1..K10** (`security`, `leader::authorize`, `leader::first_admin`, `router::logins`,
 //!   `listeners::intake`, `router::lost_admin`): which connections are encrypted, and what their
 //!   callers may do.

@@ -6,6 +6,7 @@ mod leaderless;
 mod moved;
 mod parts;
 mod peers;
+mod revocations;
 mod tasks;
 
 use std::collections::BTreeMap;
@@ -29,6 +30,7 @@ use crate::config::{Config, Policy};
 use crate::error::StartError;
 use crate::leader::read_index::ReadIndex;
 use crate::listeners::app::App;
+use crate::listeners::slots::Port;
 use crate::listeners::{http, rpc};
 use crate::node::parts::Core;
 use crate::observe::metrics::Process;
@@ -159,7 +161,6 @@ impl Node {
             identity: Arc::clone(&core.dialler.identity),
             security: shared.security.clone(),
             logins: Arc::clone(&shared.logins),
-            slots: core.config.places,
             router,
             peers: core.peers(&shared, &measured, heard_out),
             drain: node.drain.clone(),
@@ -170,9 +171,12 @@ impl Node {
         node.spawn(Arc::clone(&service.peers.resumable).expire());
         node.spawn_upkeep();
         node.spawn_for_regions(measured);
-        node.tasks.spawn(rpc::listen(rpc, Arc::clone(&service), node.cancel.clone()));
+        let ports = [(); 2].map(|()| Port::new(core.config.places));
+        node.spawn(revocations::run(Arc::clone(&shared.router.leader), ports.clone()));
+        let [rpc_port, http_port] = ports;
+        node.tasks.spawn(rpc::listen(rpc, rpc_port, Arc::clone(&service), node.cancel.clone()));
         if let Some(http) = http {
-            node.clients.spawn(http::listen(http, shared, service));
+            node.clients.spawn(http::listen(http, http_port, shared, service));
         }
         let entered = tokio::select! {
             biased;

@@ -4,6 +4,7 @@ pub(crate) mod admitted;
 pub(crate) mod budget;
 pub(crate) mod offeree;
 pub(crate) mod origin;
+pub(crate) mod shares;
 pub(crate) mod turns;
 pub(crate) mod undecided;
 pub(crate) mod usage;

@@ -22,6 +22,7 @@ use tenure_state_machine::{Command, Name};
 
 use crate::leader::LeaderService;
 use crate::request::origin::Authority;
+use crate::request::shares::Owner;
 
 impl LeaderService {
     /// Checks that the caller may do what it asks for. The commands of a batch are checked one by one
@@ -74,6 +75,11 @@ impl LeaderService {
             Authority::Full | Authority::Open => Ok(()),
             Authority::Client(_) => check(self.find(&self.state.access(), authority)?, need),
         }
+    }
+
+    /// The credential that the caller's resources are charged to.
+    pub(crate) fn owner(&self, authority: Authority) -> Owner {
+        authority.credential().filter(|_| self.check(None, authority).is_ok())
     }
 
     /// What the caller may do, by the credentials that this node has applied. None means everything.

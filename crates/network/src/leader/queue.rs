@@ -41,6 +41,7 @@ use crate::leader::cluster_time::LeaderTime;
 use crate::leader::propose::ProposalCaller;
 use crate::leader::recent::Recent;
 use crate::request::budget::overloaded;
+use crate::request::shares::{Owner, Share, Shares};
 use crate::request::undecided::Undecided;
 
 /// How long an attempt keeps its position without a request.
@@ -56,6 +57,7 @@ pub(crate) struct Waiters {
     table: Mutex<Table>,
     count: AtomicUsize,
     max: usize,
+    shares: Shares,
     time: Arc<LeaderTime>,
 }
 
@@ -101,7 +103,7 @@ impl Waiters {
     pub(crate) fn new(max: usize, time: Arc<LeaderTime>) -> Arc<Self> {
         let kept = Recent::new(KEPT, KEPT_POSITIONS);
         let table = Mutex::new(Table { queues: HashMap::new(), kept, last_position: 0 });
-        Arc::new(Self { table, count: AtomicUsize::new(0), max, time })
+        Arc::new(Self { table, count: AtomicUsize::new(0), max, shares: Shares::new(max), time })
     }
 
     /// The number of waiters.
@@ -119,50 +121,62 @@ impl Waiters {
         Acquire { name, attempt, holder, .. }: &Acquire,
         limit: u16,
         arrived_ms: u64,
+        owner: Owner,
     ) -> Result<Place, Undecided> {
         let Table { queues, kept, last_position } = &mut *self.table.lock();
-        let older = queues.get_mut(name).and_then(|line| line.supersede(attempt));
-        if older.is_none() {
-            self.add()?;
-        }
+        let (older, share) = match queues.get_mut(name).and_then(|line| line.supersede(attempt)) {
+            Some((position, share)) => (Some(position), share),
+            None => (None, self.add(owner)?),
+        };
         let position = older.or_else(|| kept.remove(&(name.clone(), attempt.clone())));
         *last_position += 1;
         let rank = Rank { limit, position: position.unwrap_or(*last_position) };
-        let waiter = Waiter::new(attempt.clone(), holder.clone(), arrived_ms);
+        let waiter = Waiter::new(attempt.clone(), holder.clone(), arrived_ms, share);
         let signal = Arc::clone(&waiter.signal);
         queues.entry(name.clone()).or_default().insert(rank, waiter);
         Ok(Place { waiters: Arc::clone(self), name: name.clone(), rank, signal, is_kept: true })
     }
 
     /// Registers a watcher that must see the record between two holders.
-    pub(crate) fn watch(self: &Arc<Self>, name: &Name) -> Result<Watch, Undecided> {
-        self.register(name, Watcher::OfState)
+    pub(crate) fn watch(self: &Arc<Self>, name: &Name, owner: Owner) -> Result<Watch, Undecided> {
+        self.register(name, Watcher::OfState, owner)
     }
 
     /// Registers a watcher that compares tokens.
-    pub(crate) fn watch_holder(self: &Arc<Self>, name: &Name) -> Result<Watch, Undecided> {
-        self.register(name, Watcher::OfHolder)
+    pub(crate) fn watch_holder(
+        self: &Arc<Self>,
+        name: &Name,
+        owner: Owner,
+    ) -> Result<Watch, Undecided> {
+        self.register(name, Watcher::OfHolder, owner)
     }
 
-    fn register(self: &Arc<Self>, name: &Name, kind: Watcher) -> Result<Watch, Undecided> {
+    fn register(
+        self: &Arc<Self>,
+        name: &Name,
+        kind: Watcher,
+        owner: Owner,
+    ) -> Result<Watch, Undecided> {
         let Table { queues, last_position, .. } = &mut *self.table.lock();
-        self.add()?;
+        let _share = self.add(owner)?;
         *last_position += 1;
         let (name, id, wake) = (name.slot(0), (kind, *last_position), Arc::new(Notify::new()));
         queues.entry(name.clone()).or_default().watchers.insert(id, Arc::clone(&wake));
-        Ok(Watch { waiters: Arc::clone(self), name, id, wake })
+        Ok(Watch { waiters: Arc::clone(self), name, id, wake, _share })
     }
 
     /// Counts a waiter. The caller holds the lock.
-    fn add(&self) -> Result<(), Undecided> {
-        if self.count() >= self.max {
-            return Err(too_many());
-        }
+    fn add(&self, owner: Owner) -> Result<Option<Share>, Undecided> {
+        let share = if self.count() >= self.max {
+            Some(self.shares.borrow(owner, 1).ok_or_else(too_many)?)
+        } else {
+            self.shares.charge(owner, 1)
+        };
         self.count.fetch_add(1, Ordering::Relaxed);
-        Ok(())
+        Ok(share)
     }
 
-    /// Wakes all waiters: this node no longer leads, or any record may have changed.
+    /// Wakes all waiters: this node no longer leads, or any record or credential may have changed.
     pub(crate) fn wake_all(&self) {
         self.table.lock().queues.values().for_each(Line::wake_all);
     }
@@ -230,6 +244,7 @@ pub(crate) struct Watch {
     name: Name,
     id: (Watcher, u64),
     wake: Arc<Notify>,
+    _share: Option<Share>,
 }
 
 impl Watch {

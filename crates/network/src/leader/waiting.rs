@@ -114,7 +114,8 @@ impl LeaderService {
         let Waiting { acquire, limit, deadlines, authority, mut is_confirmed } = waiting;
         let (arrived, deadline) = (self.present()?, deadlines.answer);
         let until = deadlines.wait.unwrap_or_else(Instant::now);
-        let mut place = self.waiters.queue_up(acquire, limit, arrived.ms)?;
+        let mut place =
+            self.waiters.queue_up(acquire, limit, arrived.ms, authority.credential())?;
         let need = Need::Scope(acquire.name.scope(), Verb::Run);
         // UL1: a request that has waited is not charged.
         let mut is_charged = is_confirmed;

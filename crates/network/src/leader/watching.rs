@@ -23,7 +23,7 @@ impl LeaderService {
         let need = Need::Scope(name.scope(), Verb::Read);
         let until = deadlines.wait.unwrap_or_else(Instant::now);
         self.read_index(deadlines.answer).await?;
-        let watch = self.waiters.watch(name)?;
+        let watch = self.waiters.watch(name, authority.credential())?;
         loop {
             // W1: read after registering, so that no change is missed.
             let (record, applied) = self.read_current(name, deadlines.answer).await?;
@@ -70,7 +70,7 @@ impl LeaderService {
         let until = deadlines.wait.unwrap_or_else(Instant::now);
         let mut over = Instant::now() >= until;
         self.read_index(deadlines.answer).await?;
-        let watch = self.waiters.watch_holder(name)?;
+        let watch = self.waiters.watch_holder(name, authority.credential())?;
         loop {
             let (record, applied) = self.read_current(name, deadlines.answer).await?;
             let is_valid = |record: &&Record| {

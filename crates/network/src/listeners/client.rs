@@ -169,6 +169,7 @@ async fn read_requests(
         let may_forward = if request.forwarded { connected.check_forwards() } else { Ok(()) };
         let may_ask = client.login.as_ref().map_or(Ok(()), Login::check);
         let is_authenticated = client.login.as_ref().is_none_or(Login::is_authenticated);
+        slot.note_caller(client.login.as_ref().and_then(Login::principal));
         let accepted = may_ask
             .and_then(|()| may_forward.inspect_err(|refusal| client.forged(connected, refusal)))
             .and_then(|()| accept(slot, &permits, &request, is_authenticated));
@@ -316,7 +317,8 @@ impl PendingCommand {
     /// repeats the request (B3 of the budget).
     fn decided(self, decided: Decided, command: &Command) {
         let answers = &self.client.router.budget.answers;
-        let Some(reservation) = answers.try_take(weight::answer(&decided.answer)) else {
+        let Some(reservation) = answers.try_take(weight::answer(&decided.answer), self.credential)
+        else {
             return self.move_to_task(command.clone(), decided.at.slot.is_some());
         };
         if let Some(mut waiting) = self.client.pending.take(self.number) {
@@ -328,7 +330,7 @@ impl PendingCommand {
 
     /// Starts a task that sends the command to the current leader, on this node or another.
     fn move_to_task(self, command: Command, has_run: bool) {
-        let Self { client, number, .. } = self;
+        let Self { client, number, credential } = self;
         let Some((deadline, origin, stopwatch)) = client.pending.move_to_task(number) else {
             return;
         };
@@ -345,6 +347,7 @@ impl PendingCommand {
                 details: parking_lot::Mutex::default(),
                 deadlines,
                 origin,
+                owner: credential,
                 stopwatch,
                 is_authorized,
                 reservation,

@@ -43,8 +43,12 @@ const HEAD_BYTES: usize = 16 * 1024;
 const DRAIN: Duration = Duration::from_secs(10);
 
 /// Accepts connections until the node drains, then waits for requests in flight.
-pub(crate) async fn listen(listener: Box<dyn Listener>, app: Arc<App>, native: Arc<rpc::Service>) {
-    let port = Port::new(app.config.places);
+pub(crate) async fn listen(
+    listener: Box<dyn Listener>,
+    port: Arc<Port>,
+    app: Arc<App>,
+    native: Arc<rpc::Service>,
+) {
     let router = Routes::new(&app);
     let mut connections = JoinSet::new();
     while let Some((socket, peer, slot)) = socket::accept(&*listener, &port, &native.drain).await {
@@ -87,6 +91,7 @@ async fn serve(
         let origin = Origin::of(request.headers(), from, app);
         let login = Login::new(&app.logins, from, origin.authority);
         let is_authenticated = login.as_ref().is_none_or(Login::is_authenticated);
+        slot.note_caller(login.as_ref().and_then(Login::principal));
         let begun = begin(slot, &mut request, is_authenticated);
         slot.check_operator(|| login.as_ref().is_none_or(Login::operates));
         request.extensions_mut().insert(origin);

@@ -70,7 +70,7 @@ pub(crate) async fn next(
         }
         if let Some((size, received)) =
             frames.arriving().filter(|(_, received)| received.len() > FREE)
-            && let Err(refusal) = admit(size, received.len(), &mut reservation, router)
+            && let Err(refusal) = admit(size, received.len(), &mut reservation, router, login)
         {
             let id = id(received)?;
             frames.give_up();
@@ -93,13 +93,15 @@ fn admit(
     received: usize,
     reservation: &mut GrowingReservation,
     router: &Router,
+    login: Option<&Login>,
 ) -> Result<(), Refusal> {
     if size > REQUEST_BYTES {
         let limit = u64::try_from(BATCH_BYTES).unwrap_or(u64::MAX);
         let size = u64::try_from(size).unwrap_or(u64::MAX);
         return Err(Refusal::PayloadTooLarge { limit, size });
     }
-    router.budget.arriving.try_grow(reservation, received, size, Priority::Holder)
+    let owner = login.and_then(|login| router.leader.owner(login.origin().authority));
+    router.budget.arriving.try_grow(reservation, received, size, Priority::Holder, owner)
 }
 
 /// Decodes a frame. Refuses a batch with too many commands before decoding it.

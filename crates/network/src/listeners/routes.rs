@@ -199,14 +199,24 @@ impl Deref for ReceivedBody {
 }
 
 /// Reads the whole body, within the limits on size, time and memory.
-async fn read(app: &App, body: Body, priority: Priority) -> Result<ReceivedBody, Refusal> {
-    let received = timeout(BODY, collect(app, body, priority)).await;
+async fn read(
+    app: &App,
+    origin: Origin,
+    body: Body,
+    priority: Priority,
+) -> Result<ReceivedBody, Refusal> {
+    let received = timeout(BODY, collect(app, origin, body, priority)).await;
     received.unwrap_or_else(|_| Err(invalid(None, "the body did not arrive in time")))
 }
 
 /// A large body waits for a reservation. Until then, the rest of it stays in the socket (B2 and B6
 /// of the budget).
-async fn collect(app: &App, body: Body, priority: Priority) -> Result<ReceivedBody, Refusal> {
+async fn collect(
+    app: &App,
+    origin: Origin,
+    body: Body,
+    priority: Priority,
+) -> Result<ReceivedBody, Refusal> {
     let mut body = Limited::new(body, HTTP_BODY_BYTES);
     let announced = body.size_hint().upper().and_then(|bytes| usize::try_from(bytes).ok());
     let most = announced.unwrap_or(HTTP_BODY_BYTES).min(HTTP_BODY_BYTES);
@@ -228,7 +238,8 @@ async fn collect(app: &App, body: Body, priority: Priority) -> Result<ReceivedBo
         if size > FREE {
             let deadline = Instant::now() + app.config.request_timeout;
             let arriving = &app.router.budget.arriving;
-            arriving.grow(&mut received.reservation, size, most, priority, deadline).await?;
+            let owner = app.router.leader.owner(origin.authority);
+            arriving.grow(&mut received.reservation, size, most, priority, owner, deadline).await?;
         }
         received.bytes.extend_from_slice(&data);
     }
@@ -275,7 +286,7 @@ async fn acquire(State(app): Shared, origin: Origin, body: Body) -> AxumResponse
         async {
             // The body's memory is released before the wait.
             let (acquire, wait_ms) =
-                body::acquire(&read(&app, body, Priority::Other).await?, fresh_attempt)?;
+                body::acquire(&read(&app, origin, body, Priority::Other).await?, fresh_attempt)?;
             let command = Command::Acquire(acquire);
             ask(&app, origin, Ask::Command { command, wait_ms }).await
         }
@@ -288,7 +299,7 @@ macro_rules! commands {
     ($($handler:ident: $read:ident => $command:path, $priority:ident);*) => {$(
         async fn $handler(State(app): Shared, origin: Origin, body: Body) -> AxumResponse {
             let answered = async {
-                let parsed = body::$read(&read(&app, body, Priority::$priority).await?)?;
+                let parsed = body::$read(&read(&app, origin, body, Priority::$priority).await?)?;
                 command(&app, origin, $command(parsed)).await
             };
             answer(answered.await)
@@ -309,7 +320,7 @@ async fn all(State(app): Shared, uri: Uri, origin: Origin, body: Body) -> AxumRe
     let answered = async {
         let name = uri.path().trim_start_matches("/v1/");
         let priority = if name == "acquire_all" { Priority::Other } else { Priority::Holder };
-        let parsed = body::all(name, &read(&app, body, priority).await?, fresh_attempt)?;
+        let parsed = body::all(name, &read(&app, origin, body, priority).await?, fresh_attempt)?;
         command(&app, origin, parsed).await
     };
     answer(answered.await)
@@ -317,7 +328,7 @@ async fn all(State(app): Shared, uri: Uri, origin: Origin, body: Body) -> AxumRe
 
 async fn erase(State(app): Shared, origin: Origin, body: Body) -> AxumResponse {
     let answered = async {
-        let request = EraseRequest::read(&read(&app, body, Priority::Other).await?)?;
+        let request = EraseRequest::read(&read(&app, origin, body, Priority::Other).await?)?;
         ask(&app, origin, Ask::Erase(request)).await
     };
     answer(answered.await.or_else(|refusal| Ok(Response::refused_erase(&refusal).into())))
@@ -325,7 +336,7 @@ async fn erase(State(app): Shared, origin: Origin, body: Body) -> AxumResponse {
 
 async fn wait(State(app): Shared, origin: Origin, body: Body) -> AxumResponse {
     let answered = async {
-        let (name, timeout_ms) = body::wait(&read(&app, body, Priority::Other).await?)?;
+        let (name, timeout_ms) = body::wait(&read(&app, origin, body, Priority::Other).await?)?;
         ask(&app, origin, Ask::Wait { name, timeout_ms }).await
     };
     answer(answered.await)
@@ -334,7 +345,7 @@ async fn wait(State(app): Shared, origin: Origin, body: Body) -> AxumResponse {
 /// How the logs of this cluster name a record. Says nothing about whether the record exists.
 async fn log_name(State(app): Shared, origin: Origin, body: Body) -> AxumResponse {
     let answered = async {
-        let name = body::name(&read(&app, body, Priority::Other).await?)?;
+        let name = body::name(&read(&app, origin, body, Priority::Other).await?)?;
         let leader = &app.router.leader;
         // Either verb will do. This node only chooses which one the leader checks.
         let [list, get] = [Verb::List, Verb::Read].map(|verb| Need::Scope(name.scope(), verb));
@@ -352,7 +363,7 @@ async fn batch(State(app): Shared, origin: Origin, request: Request) -> AxumResp
     let answered = async {
         let (mut head, body) = request.into_parts();
         let parsed = {
-            let received = read(&app, body, Priority::Holder).await?;
+            let received = read(&app, origin, body, Priority::Holder).await?;
             app.router.budget.decoders.wait(received.len()).await;
             body::batch(&received, fresh_attempt)?
         };
@@ -444,6 +455,10 @@ async fn allow(
     what: &'static str,
     need: Need<'_>,
 ) -> Result<(), Refusal> {
+    // Requests about the cluster are those of operators and of monitoring.
+    if let Need::Scope(..) = need {
+        app.router.charge(&origin)?;
+    }
     let deadline = Instant::now() + app.config.request_timeout;
     let allowed = app.router.authorize(Some(need), origin.authority, deadline).await;
     allowed.inspect_err(|refusal| app.router.audit.denied(&origin, what, refusal))

@@ -16,7 +16,7 @@ use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
 use crate::listeners::client::{self, Session};
-use crate::listeners::slots::{self, Port, Slot, Slots};
+use crate::listeners::slots::{self, Port, Slot};
 use crate::listeners::socket;
 use crate::membership::copies;
 use crate::raft::identity::Identity;
@@ -36,7 +36,6 @@ pub(crate) struct Service {
     pub(crate) identity: Arc<Identity>,
     pub(crate) security: Security,
     pub(crate) logins: Arc<Logins>,
-    pub(crate) slots: Slots,
     pub(crate) router: Arc<Router>,
     pub(crate) peers: PeerService,
     /// Cancelled to close the client connections after their requests are answered.
@@ -48,10 +47,10 @@ pub(crate) struct Service {
 /// Accepts connections until it is cancelled, then closes all of them.
 pub(crate) async fn listen(
     listener: Box<dyn Listener>,
+    port: Arc<Port>,
     service: Arc<Service>,
     cancel: CancellationToken,
 ) {
-    let port = Port::new(service.slots);
     let mut connections = JoinSet::new();
     while let Some((socket, peer, slot)) = socket::accept(&*listener, &port, &cancel).await {
         let service = Arc::clone(&service);

@@ -25,6 +25,9 @@
 //!   client can keep the operator from revoking its credential.
 //! - **C8** One address has at most [`Slots::per_address`] slots of clients. Beyond that, C1 and C3
 //!   hold among its own connections.
+//! - **C9** If all slots of clients are taken, a credential replaces a connection of the credential that
+//!   has the most, if that has at least two more. It takes an idle one if there is any, and else the
+//!   newest, even with requests in flight. So one credential cannot keep the others out.
 
 use std::collections::BTreeMap;
 use std::io::{self, IoSlice};
@@ -39,6 +42,7 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use tenure_api::Refusal;
 use tenure_api::frame::IN_FLIGHT;
+use tenure_state_machine::access::{CredentialId, Principal};
 use tenure_transport::Socket;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
@@ -46,6 +50,7 @@ use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;
 
 use crate::request::budget::overloaded;
+use crate::request::shares::Owner;
 
 /// Most requests in flight on one connection. A client keeps to [`IN_FLIGHT`], but requests that it
 /// has given up may still run here.
@@ -150,6 +155,8 @@ struct Connection {
     has_unread: AtomicBool,
     /// C6, as of the last request.
     is_authenticated: AtomicBool,
+    /// The credential of the last request.
+    caller: Mutex<Option<Principal>>,
     /// Requests in flight hold its permits, [`MAX_REQUESTS`] at most.
     requests: Arc<Semaphore>,
     /// Cancelled when another connection gets its slot.
@@ -180,6 +187,7 @@ impl Port {
             state: AtomicU8::new(ACTIVE),
             has_unread: AtomicBool::new(false),
             is_authenticated: AtomicBool::new(false),
+            caller: Mutex::default(),
             requests: Arc::new(Semaphore::new(MAX_REQUESTS)),
             evicted: CancellationToken::new(),
         });
@@ -196,6 +204,24 @@ impl Port {
         let open = Arc::clone(&self.open).acquire_owned().await;
         slot.open = Some(open.map_err(io::Error::other)?);
         Ok(slot)
+    }
+
+    /// Takes the protection of C6 from the connections whose credential is no longer valid. They stay
+    /// open, so that their callers learn why, unless they hold memory for answers that nobody reads.
+    pub(crate) fn demote(&self, is_valid: impl Fn(Principal) -> bool) {
+        let all: Vec<_> = {
+            let roles = &self.connections.lock().roles;
+            roles.values().flat_map(|role| role.connections.values().cloned()).collect()
+        };
+        for connection in all {
+            let caller = *connection.caller.lock();
+            if caller.is_some_and(|caller| !is_valid(caller)) {
+                connection.is_authenticated.store(false, Ordering::Relaxed);
+                if connection.has_unread.load(Ordering::Relaxed) {
+                    connection.evicted.cancel();
+                }
+            }
+        }
     }
 }
 
@@ -218,7 +244,9 @@ impl Connections {
                 let greedy = role_group.greedy();
                 greedy.and_then(|from| role_group.idle(|connection| connection.from == from))
             } else {
-                role_group.idle(|connection| !connection.is_authenticated())
+                let owner = connection.owner().filter(|_| role == Role::Client);
+                let outsider = role_group.idle(|connection| !connection.is_authenticated());
+                outsider.or_else(|| role_group.reclaim_for(owner?))
             };
             let idle = first.or_else(|| role_group.idle(|_| true))?;
             role_group.evict(idle);
@@ -249,6 +277,20 @@ impl SameRole {
         found.map(|(number, _)| *number)
     }
 
+    /// C9: the connection that `owner` may replace. None if no credential has two more than it.
+    fn reclaim_for(&self, owner: CredentialId) -> Option<u64> {
+        let mut counts: BTreeMap<CredentialId, usize> = BTreeMap::new();
+        for other in self.connections.values().filter_map(|connection| connection.owner()) {
+            *counts.entry(other).or_default() += 1;
+        }
+        let own = counts.get(&owner).copied().unwrap_or(0);
+        let largest = counts.into_iter().max_by_key(|(_, count)| *count);
+        let (largest, _) = largest.filter(|(_, count)| *count > own + 1)?;
+        let is_its = |connection: &Connection| connection.owner() == Some(largest);
+        let newest = || self.connections.iter().rfind(|(_, it)| is_its(it)).map(|(it, _)| *it);
+        self.idle(is_its).or_else(|| self.idle(|_| true)).or_else(newest)
+    }
+
     /// C5: the address with more than a quarter of all connections. The one with most, if there are
     /// several.
     fn greedy(&self) -> Option<IpAddr> {
@@ -264,6 +306,10 @@ impl SameRole {
 impl Connection {
     fn is_authenticated(&self) -> bool {
         self.is_authenticated.load(Ordering::Relaxed)
+    }
+
+    fn owner(&self) -> Owner {
+        self.caller.lock().as_ref().filter(|_| self.is_authenticated()).map(|caller| caller.id)
     }
 
     fn is_idle(&self) -> bool {
@@ -283,6 +329,11 @@ impl Connection {
 }
 
 impl Slot {
+    /// Notes the credential of a request. Called before each [`Slot::take`].
+    pub(crate) fn note_caller(&self, caller: Option<Principal>) {
+        *self.connection.caller.lock() = caller;
+    }
+
     /// Gives the connection a slot of this role, or that of a client if its caller is not authenticated
     /// (C6). Called before each request.
     ///
@@ -553,6 +604,24 @@ mod tests {
         let (b, c) = (client(&port).await.unwrap(), client(&port).await.unwrap());
         assert!(outsiders.iter().all(|(_, slot)| is_closed(slot)), "C6");
         assert!([&a, &b, &c].into_iter().all(|slot| !is_closed(slot)));
+    }
+
+    #[tokio::test]
+    async fn a_revoked_credential_loses_its_slots_first_and_its_unread_answers_at_once() {
+        let port = port();
+        let mut clients = Vec::new();
+        for id in ["valid", "revoked", "revoked"] {
+            let slot = stranger(&port).await;
+            slot.note_caller(Some(Principal { id: CredentialId::new(id).unwrap(), hash: [0; 32] }));
+            slot.take(Role::Client, true).unwrap();
+            clients.push((slot.requests().try_acquire_owned().unwrap(), slot));
+        }
+        let closed = || Vec::from_iter(clients.iter().map(|(_, slot)| is_closed(slot)));
+        clients[2].1.connection.has_unread.store(true, Ordering::Relaxed);
+        port.demote(|caller| caller.id.as_str() == "valid");
+        assert_eq!(closed(), [false, false, true]);
+        client(&port).await.unwrap();
+        assert_eq!(closed(), [false, true, true]);
     }
 
     #[tokio::test(start_paused = true)]

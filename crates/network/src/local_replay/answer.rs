@@ -81,7 +81,8 @@ fn completed(
 
 /// Returns when this node knows the answer to a request that waits.
 pub(crate) async fn wait(leader: &LeaderService, bound: &Bound, admitted: &Admitted) -> Reply {
-    let place = name_of(&admitted.ask).and_then(|name| leader.waiters.watch(name).ok());
+    let place =
+        name_of(&admitted.ask).and_then(|name| leader.waiters.watch(name, admitted.owner).ok());
     let (Some(place), false) = (place, bound.fresh().is_zero()) else {
         // The leader answers alone.
         return std::future::pending().await;

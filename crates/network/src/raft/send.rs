@@ -715,7 +715,7 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn a_commit_is_not_held_back_while_a_request_waits() {
         let (peer, there) = peer();
-        let _waiter = peer.dialler.waiters.watch(&Name::new("s", "k").unwrap()).unwrap();
+        let _waiter = peer.dialler.waiters.watch(&Name::new("s", "k").unwrap(), None).unwrap();
         assert_eq!(arrivals(peer, there, &[(0, true), (10, false)]).await, [(0, 0), (1, 10)]);
     }
 

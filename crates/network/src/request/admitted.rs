@@ -11,6 +11,7 @@ use crate::observe::stages::Stopwatch;
 use crate::request::budget::Reservation;
 use crate::request::offeree::MaybeOfferee;
 use crate::request::origin::Origin;
+use crate::request::shares::Owner;
 
 /// A request that was checked, with its memory and its deadlines.
 #[derive(Debug)]
@@ -21,6 +22,7 @@ pub(crate) struct Admitted {
     pub(crate) details: Mutex<Vec<Detail>>,
     pub(crate) deadlines: Deadlines,
     pub(crate) origin: Origin,
+    pub(crate) owner: Owner,
     pub(crate) stopwatch: Stopwatch,
     /// Whether the caller was authorized, because this node led when the request arrived (K4).
     pub(crate) is_authorized: bool,

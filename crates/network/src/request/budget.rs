@@ -21,12 +21,16 @@
 //!   client cannot block others by announcing a large request. If the pool is empty, one request
 //!   that has begun to arrive goes on without a reservation. Otherwise requests that have half
 //!   arrived could wait for each other for ever.
+//!
+//! Each pool has [`Shares`], so one credential cannot take it from the others.
 
 use std::sync::Arc;
 
 use tenure_api::Refusal;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::time::{Instant, timeout_at};
+
+use crate::request::shares::{Owner, Share, Shares};
 
 use super::turns::Turns;
 
@@ -80,7 +84,10 @@ impl Priority {
 
 /// Reserved memory. Dropping it returns the memory to its pool.
 #[derive(Debug, Default)]
-pub(crate) struct Reservation(Option<OwnedSemaphorePermit>);
+pub(crate) struct Reservation {
+    permit: Option<OwnedSemaphorePermit>,
+    share: Option<Share>,
+}
 
 /// The reservation of a request, and that of the payloads in its answer.
 pub(crate) type Reservations = [Reservation; 2];
@@ -90,12 +97,14 @@ pub(crate) type Reservations = [Reservation; 2];
 pub(crate) struct Pool {
     left: Arc<Semaphore>,
     units: u32,
+    shares: Shares,
 }
 
 impl Pool {
     fn new(bytes: usize) -> Self {
         let units = u32::try_from(bytes / UNIT).unwrap_or(u32::MAX).max(1);
-        Self { left: Arc::new(Semaphore::new(units as usize)), units }
+        let all = units as usize;
+        Self { left: Arc::new(Semaphore::new(all)), units, shares: Shares::new(all) }
     }
 
     /// The permits for this many bytes. Less than one unit needs none: the reservation of the
@@ -105,15 +114,22 @@ impl Pool {
         u32::try_from(bytes / UNIT).unwrap_or(u32::MAX).min(self.units)
     }
 
+    fn charged(&self, permit: OwnedSemaphorePermit, owner: Owner) -> Reservation {
+        let share = self.shares.charge(owner, permit.num_permits());
+        Reservation { permit: Some(permit), share }
+    }
+
     /// Reserves memory for this many bytes. None if the pool has too little.
-    pub(crate) fn try_take(&self, bytes: usize) -> Option<Reservation> {
-        match self.units(bytes) {
-            0 => Some(Reservation::default()),
-            units => {
-                let taken = Arc::clone(&self.left).try_acquire_many_owned(units);
-                taken.ok().map(|permit| Reservation(Some(permit)))
-            }
+    pub(crate) fn try_take(&self, bytes: usize, owner: Owner) -> Option<Reservation> {
+        let units = self.units(bytes);
+        if units == 0 {
+            return Some(Reservation::default());
         }
+        if let Ok(permit) = Arc::clone(&self.left).try_acquire_many_owned(units) {
+            return Some(self.charged(permit, owner));
+        }
+        let share = self.shares.borrow(owner, units as usize)?;
+        Some(Reservation { permit: None, share: Some(share) })
     }
 
     /// Waits for memory until `deadline`, in order of arrival.
@@ -123,36 +139,42 @@ impl Pool {
     pub(crate) async fn take(
         &self,
         bytes: usize,
+        owner: Owner,
         deadline: Instant,
     ) -> Result<Reservation, Refusal> {
-        if let Some(reservation) = self.try_take(bytes) {
+        if let Some(reservation) = self.try_take(bytes, owner) {
             return Ok(reservation);
         }
         let taken = Arc::clone(&self.left).acquire_many_owned(self.units(bytes));
         match timeout_at(deadline, taken).await {
-            Ok(Ok(permit)) => Ok(Reservation(Some(permit))),
+            Ok(Ok(permit)) => Ok(self.charged(permit, owner)),
             Ok(Err(_)) | Err(_) => Err(full()),
         }
     }
 
     /// Changes the size of a reservation to this many bytes. Returns false if the pool has too
     /// little for that.
-    pub(crate) fn fit(&self, reservation: &mut Reservation, bytes: usize) -> bool {
-        let wanted = self.units(bytes) as usize;
-        let has = reservation.0.as_ref().map_or(0, OwnedSemaphorePermit::num_permits);
-        if wanted <= has {
-            drop(reservation.0.as_mut().and_then(|permit| permit.split(has - wanted)));
+    pub(crate) fn fit(&self, reservation: &mut Reservation, bytes: usize, owner: Owner) -> bool {
+        let (wanted, Reservation { permit, share }) = (self.units(bytes) as usize, reservation);
+        let borrowed = share.as_ref().map_or(0, Share::borrowed);
+        let has = permit.as_ref().map_or(0, OwnedSemaphorePermit::num_permits) + borrowed;
+        if let Some(spare) = has.checked_sub(wanted) {
+            drop(permit.as_mut().and_then(|permit| permit.split(spare.saturating_sub(borrowed))));
+            share.iter_mut().for_each(|share| share.give_back(spare));
             return true;
         }
-        let Some(Reservation(more)) = self.try_take((wanted - has) * UNIT) else { return false };
-        reservation.0 = match (reservation.0.take(), more) {
-            (Some(mut permit), Some(more)) => {
-                permit.merge(more);
-                Some(permit)
-            }
-            (permit, more) => permit.or(more),
-        };
+        let Some(more) = self.try_take((wanted - has) * UNIT, owner) else { return false };
+        merge(permit, more.permit, OwnedSemaphorePermit::merge);
+        merge(share, more.share, Share::merge);
         true
+    }
+}
+
+fn merge<T>(into: &mut Option<T>, more: Option<T>, add: impl FnOnce(&mut T, T)) {
+    match (into.as_mut(), more) {
+        (Some(into), Some(more)) => add(into, more),
+        (None, more) => *into = more,
+        (Some(_), None) => {}
     }
 }
 
@@ -177,10 +199,11 @@ impl RequestPool {
         &self,
         bytes: usize,
         priority: Priority,
+        owner: Owner,
     ) -> Result<Reservation, Refusal> {
         let bytes = bytes + UNIT;
-        let kept = || priority.is_holders().then(|| self.holders.try_take(bytes)).flatten();
-        self.all.try_take(bytes).or_else(kept).ok_or_else(full)
+        let kept = || priority.is_holders().then(|| self.holders.try_take(bytes, owner)).flatten();
+        self.all.try_take(bytes, owner).or_else(kept).ok_or_else(full)
     }
 
     /// Waits for memory until `deadline`.
@@ -191,12 +214,13 @@ impl RequestPool {
         &self,
         bytes: usize,
         priority: Priority,
+        owner: Owner,
         deadline: Instant,
     ) -> Result<Reservation, Refusal> {
         tokio::select! {
             biased;
-            reservation = self.all.take(bytes, deadline) => reservation,
-            reservation = self.holders.take(bytes, deadline), if priority.is_holders() => {
+            reservation = self.all.take(bytes, owner, deadline) => reservation,
+            reservation = self.holders.take(bytes, owner, deadline), if priority.is_holders() => {
                 reservation
             }
         }
@@ -235,9 +259,10 @@ impl Arriving {
         received: usize,
         size: usize,
         priority: Priority,
+        owner: Owner,
     ) -> Result<(), Refusal> {
         let Some(more) = growing.lacks(received, size) else { return Ok(()) };
-        match self.pool.try_take(more, priority) {
+        match self.pool.try_take(more, priority, owner) {
             Ok(reservation) => growing.add(reservation, more),
             Err(refusal) => {
                 let last = || Arc::clone(&self.last).try_acquire_owned().ok();
@@ -258,13 +283,14 @@ impl Arriving {
         received: usize,
         size: usize,
         priority: Priority,
+        owner: Owner,
         deadline: Instant,
     ) -> Result<(), Refusal> {
         let Some(more) = growing.lacks(received, size) else { return Ok(()) };
         let last = Arc::clone(&self.last);
         tokio::select! {
             biased;
-            reservation = self.pool.take(more, priority, deadline) => {
+            reservation = self.pool.take(more, priority, owner, deadline) => {
                 growing.add(reservation?, more);
             }
             last = last.acquire_owned(), if growing.has_begun() => growing.last = last.ok(),
@@ -304,6 +330,7 @@ mod tests {
     use std::time::Duration;
 
     use futures_util::FutureExt;
+    use tenure_state_machine::access::CredentialId;
 
     use super::*;
 
@@ -311,13 +338,15 @@ mod tests {
     fn holders_are_the_last_to_be_refused() {
         let pool = RequestPool::new(64 * UNIT);
         let others: Vec<Reservation> =
-            std::iter::from_fn(|| pool.try_take(0, Priority::Other).ok()).take(100).collect();
+            std::iter::from_fn(|| pool.try_take(0, Priority::Other, None).ok()).take(100).collect();
         assert_eq!(others.len(), 56);
         let holders: Vec<Reservation> =
-            std::iter::from_fn(|| pool.try_take(0, Priority::Holder).ok()).take(100).collect();
+            std::iter::from_fn(|| pool.try_take(0, Priority::Holder, None).ok())
+                .take(100)
+                .collect();
         assert_eq!(holders.len(), 8);
         drop(others);
-        assert!(pool.try_take(0, Priority::Other).is_ok());
+        assert!(pool.try_take(0, Priority::Other, None).is_ok());
     }
 
     #[tokio::test(start_paused = true)]
@@ -327,31 +356,49 @@ mod tests {
         let size = 64 * UNIT;
         let mut all = [(); 5].map(|()| GrowingReservation::default());
         for growing in &mut all {
-            arriving.grow(growing, 5 * UNIT, size, Priority::Other, soon()).await.unwrap();
+            arriving.grow(growing, 5 * UNIT, size, Priority::Other, None, soon()).await.unwrap();
         }
         let mut late = GrowingReservation::default();
-        assert!(arriving.try_grow(&mut late, 5 * UNIT, size, Priority::Other).is_err());
+        assert!(arriving.try_grow(&mut late, 5 * UNIT, size, Priority::Other, None).is_err());
         let [first, second, ..] = &mut all;
-        arriving.grow(first, size, size, Priority::Other, soon()).await.unwrap();
-        let waits = arriving.grow(second, size / 2, size, Priority::Other, soon()).await;
+        arriving.grow(first, size, size, Priority::Other, None, soon()).await.unwrap();
+        let waits = arriving.grow(second, size / 2, size, Priority::Other, None, soon()).await;
         assert!(matches!(waits, Err(Refusal::Overloaded { .. })));
-        assert!(arriving.try_grow(second, size / 2, size, Priority::Other).is_err());
+        assert!(arriving.try_grow(second, size / 2, size, Priority::Other, None).is_err());
         *first = GrowingReservation::default();
-        arriving.try_grow(second, size / 2, size, Priority::Other).unwrap();
+        arriving.try_grow(second, size / 2, size, Priority::Other, None).unwrap();
     }
 
     #[tokio::test(start_paused = true)]
     async fn an_answer_of_any_size_gets_memory_and_returns_what_it_does_not_need() {
         let pool = Pool::new(8 * UNIT);
         let soon = || Instant::now() + Duration::from_secs(1);
-        let mut all = pool.take(100 * UNIT, soon()).await.unwrap();
-        assert!(pool.try_take(UNIT).is_none());
-        assert!(pool.try_take(UNIT - 1).is_some(), "the reservation of its request covers it");
-        assert!(matches!(pool.take(UNIT, soon()).await, Err(Refusal::Overloaded { .. })));
-        assert!(pool.fit(&mut all, 3 * UNIT));
-        let mut other = pool.take(4 * UNIT, soon()).now_or_never().unwrap().unwrap();
-        assert!(pool.fit(&mut other, 5 * UNIT) && !pool.fit(&mut other, 6 * UNIT));
+        let mut all = pool.take(100 * UNIT, None, soon()).await.unwrap();
+        assert!(pool.try_take(UNIT, None).is_none());
+        assert!(
+            pool.try_take(UNIT - 1, None).is_some(),
+            "the reservation of its request covers it"
+        );
+        assert!(matches!(pool.take(UNIT, None, soon()).await, Err(Refusal::Overloaded { .. })));
+        assert!(pool.fit(&mut all, 3 * UNIT, None));
+        let mut other = pool.take(4 * UNIT, None, soon()).now_or_never().unwrap().unwrap();
+        assert!(pool.fit(&mut other, 5 * UNIT, None) && !pool.fit(&mut other, 6 * UNIT, None));
         drop(all);
-        assert!(pool.fit(&mut other, 100 * UNIT));
+        assert!(pool.fit(&mut other, 100 * UNIT, None));
+    }
+
+    #[test]
+    fn a_reservation_from_the_reserve_grows_shrinks_and_returns_everything() {
+        let pool = Pool::new(32 * UNIT);
+        let [greedy, modest] = ["a", "b"].map(|id| CredentialId::new(id).ok());
+        let mut small = pool.try_take(2 * UNIT, modest).unwrap();
+        let most = pool.try_take(30 * UNIT, greedy).unwrap();
+        assert!(pool.try_take(UNIT, greedy).is_none());
+        assert!(pool.fit(&mut small, 8 * UNIT, modest) && !pool.fit(&mut small, 9 * UNIT, modest));
+        assert!(pool.fit(&mut small, UNIT, modest));
+        assert_eq!(pool.left.available_permits(), 1);
+        drop((small, most));
+        let _all = pool.try_take(32 * UNIT, greedy).unwrap();
+        assert!(pool.try_take(8 * UNIT, modest).is_some());
     }
 }

@@ -39,6 +39,7 @@ impl Router {
         origin: Origin,
     ) -> Result<Admitted, Refusal> {
         let (arrived, is_authorized) = (Instant::now(), self.serves());
+        let owner = self.leader.owner(origin.authority);
         let allowed = || match is_authorized {
             true => self.leader.authorize(&ask, origin.authority),
             // The leader decides.
@@ -46,8 +47,10 @@ impl Router {
         };
         let reservation = allowed().and_then(|()| ask.check()).and_then(|()| {
             extension.iter().try_for_each(|extension| extension.check(&ask))?;
-            self.check_rate(&ask, &origin)?;
-            self.budget.requests.try_take(weight::request(&ask), weight::priority(&ask))
+            let count = if let Ask::Batch(commands) = &ask { commands.len() } else { 1 };
+            let priority = weight::priority(&ask);
+            self.check_rate(&origin, count, priority)?;
+            self.budget.requests.try_take(weight::request(&ask), priority, owner)
         });
         let deadlines = Deadlines::new(arrived, wait_ms(&ask), budget, self.request_timeout);
         let stopwatch = Stopwatch::since(arrived);
@@ -60,6 +63,7 @@ impl Router {
                     details: parking_lot::Mutex::default(),
                     deadlines,
                     origin,
+                    owner,
                     stopwatch,
                     is_authorized,
                     reservation,
@@ -74,17 +78,21 @@ impl Router {
         }
     }
 
+    /// Takes a request that is not admitted, such as a search, from the rate of its credential.
+    pub(crate) fn charge(&self, origin: &Origin) -> Result<(), Refusal> {
+        self.check_rate(origin, 1, Priority::Other)
+    }
+
     /// The node that the client has asked keeps its rate. Holders and operators have none.
-    fn check_rate(&self, ask: &Ask, origin: &Origin) -> Result<(), Refusal> {
+    fn check_rate(&self, origin: &Origin, count: usize, priority: Priority) -> Result<(), Refusal> {
         let Authority::Client(Some(principal)) = &origin.authority else { return Ok(()) };
         let is_limited = || {
             let operates =
                 self.leader.check(Some(&Need::Cluster(ClusterVerb::Operate)), origin.authority);
             matches!(operates, Err(Refusal::PermissionDenied { .. }))
                 && origin.reach != Reach::Forwarded
-                && weight::priority(ask) == Priority::Other
+                && priority == Priority::Other
         };
-        let count = if let Ask::Batch(commands) = ask { commands.len() } else { 1 };
         self.usage.take(principal.id, count.try_into().unwrap_or(u32::MAX), is_limited)
     }
 }

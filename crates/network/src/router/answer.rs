@@ -47,20 +47,20 @@ impl Router {
         &self,
         admitted: &Admitted,
     ) -> Result<(Reply, Via, Reservation), Refusal> {
-        let Admitted { deadlines, has_run, .. } = admitted;
+        let Admitted { deadlines, has_run, owner, .. } = admitted;
         let mut expected = self.load(admitted).await;
         let mut has_run = *has_run;
         loop {
             // A command that was decided is never reported as refused.
             let certain = |refusal| if has_run { Refusal::OutcomeUnknown } else { refusal };
-            let reservation = self.budget.answers.take(expected, deadlines.answer).await;
+            let reservation = self.budget.answers.take(expected, *owner, deadlines.answer).await;
             let mut reservation = reservation.map_err(certain)?;
             let (mut reply, via) = self.route(admitted).await.map_err(certain)?;
             if let Reply::Batch(results) = &mut reply {
                 limit_replays(results);
             }
             let weight = weight::reply(&reply);
-            if !self.budget.answers.fit(&mut reservation, weight) {
+            if !self.budget.answers.fit(&mut reservation, weight, *owner) {
                 let Reply::Batch(results) = &mut reply else {
                     expected = weight;
                     has_run |= is_logged(&reply);

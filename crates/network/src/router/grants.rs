@@ -61,6 +61,7 @@ impl Router {
                 needs_leader: false,
             },
             stopwatch: Stopwatch::since(Instant::now()),
+            owner: None,
             is_authorized: false,
             reservation: Reservation::default(),
             has_run: false,

@@ -14,7 +14,7 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 use tenure_api::Refusal;
-use tenure_state_machine::access::{ClusterVerb, Need};
+use tenure_state_machine::access::{ClusterVerb, Need, Principal};
 use tokio::time::Instant;
 
 use crate::leader::LeaderService;
@@ -123,6 +123,11 @@ impl Login {
             span: None,
             needs_leader: false,
         }
+    }
+
+    /// The credential that the caller has presented, valid or not.
+    pub(crate) fn principal(&self) -> Option<Principal> {
+        if let Authority::Client(principal) = self.authority { principal } else { None }
     }
 
     /// Whether the credential is valid by what this node has applied.

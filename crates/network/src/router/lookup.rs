@@ -34,7 +34,8 @@ impl Router {
         }
         let admitted = self.admit(Ask::Batch(acquires.to_vec()), self.request_timeout, origin)?;
         let expected = self.load(&admitted).await;
-        let mut reservation = self.budget.answers.take(expected, admitted.deadlines.answer).await?;
+        let mut reservation =
+            self.budget.answers.take(expected, admitted.owner, admitted.deadlines.answer).await?;
         let replays = match self.may_replay(&origin) {
             true => local_replay::batch(&self.leader, &self.bound, acquires, origin.authority),
             false => vec![None; acquires.len()],
@@ -47,7 +48,7 @@ impl Router {
             .unzip();
         limit_replays(&mut results);
         let weight = results.iter().flatten().map(|it| weight::answer(&it.answer)).sum();
-        if !self.budget.answers.fit(&mut reservation, weight) {
+        if !self.budget.answers.fit(&mut reservation, weight, admitted.owner) {
             drop_payloads(&mut results);
         }
         let mut known: Known = vec![None; acquires.len()];

@@ -10,6 +10,7 @@ use tenure_state_machine::{Attempt, Holder, Token};
 use tokio::sync::Notify;
 
 use super::{Successor, Turn};
+use crate::request::shares::Share;
 
 /// Acquirers are sorted by their limits first, because a slot is only for limits above its number.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Default)]
@@ -43,13 +44,19 @@ pub(super) struct Waiter {
     arrived_ms: u64,
     is_dismissed: bool,
     standby: Option<Standby>,
+    share: Option<Share>,
     pub(super) signal: Arc<Signal>,
 }
 
 impl Waiter {
-    pub(super) fn new(attempt: Attempt, holder: Holder, arrived_ms: u64) -> Self {
+    pub(super) fn new(
+        attempt: Attempt,
+        holder: Holder,
+        arrived_ms: u64,
+        share: Option<Share>,
+    ) -> Self {
         let signal = Arc::default();
-        Self { attempt, holder, arrived_ms, is_dismissed: false, standby: None, signal }
+        Self { attempt, holder, arrived_ms, is_dismissed: false, standby: None, share, signal }
     }
 
     fn wake(&self) {
@@ -91,13 +98,14 @@ impl Line {
         self.acquirers.insert(rank, waiter);
     }
 
-    /// Removes the request with which an attempt waits, and returns its position.
-    pub(super) fn supersede(&mut self, attempt: &Attempt) -> Option<u64> {
+    /// Removes the request with which an attempt waits, and returns its position and its share.
+    pub(super) fn supersede(&mut self, attempt: &Attempt) -> Option<(u64, Option<Share>)> {
         let rank = self.ranks.remove(attempt)?;
-        self.acquirers.remove(&rank)?.wake();
+        let older = self.acquirers.remove(&rank)?;
+        older.wake();
         // The new request may have another limit.
         self.first_of(rank.limit).inspect(|(_, first)| first.wake());
-        Some(rank.position)
+        Some((rank.position, older.share))
     }
 
     /// Removes an acquirer, unless it was superseded, and returns its attempt.

@@ -26,7 +26,7 @@ fn acquire(name: &Name, attempt: &str) -> Acquire {
 }
 
 fn queue_up(waiters: &Arc<Waiters>, name: &Name, attempt: &str) -> Result<Place, Undecided> {
-    waiters.queue_up(&acquire(name, attempt), 1, 0)
+    waiters.queue_up(&acquire(name, attempt), 1, 0, None)
 }
 
 fn change(waiters: &Waiters, names: &[Name]) {
@@ -83,7 +83,7 @@ fn the_same_attempt_sent_again_keeps_its_place() {
 #[test]
 fn waiters_over_the_limit_are_refused() {
     let waiters = waiters(1);
-    let place = waiters.watch(&name("k")).unwrap();
+    let place = waiters.watch(&name("k"), None).unwrap();
     assert_eq!(queue_up(&waiters, &name("k"), "a").err(), Some(too_many()));
     drop(place);
     let place = queue_up(&waiters, &name("k"), "a").unwrap();
@@ -115,7 +115,7 @@ fn a_result_is_passed_down_the_queue_without_waking_all_at_once() {
 async fn watchers_see_every_change_and_do_not_block_the_queue() {
     let waiters = waiters(10);
     let k = name("k");
-    let watcher = waiters.watch(&k).unwrap();
+    let watcher = waiters.watch(&k, None).unwrap();
     let first = queue_up(&waiters, &k, "a").unwrap();
     assert!(first.turn() == Turn::First);
     change(&waiters, std::slice::from_ref(&k));
@@ -140,7 +140,8 @@ async fn a_position_is_kept_between_requests_but_not_for_ever() {
 fn a_waiter_with_a_smaller_limit_does_not_block_the_slots_beyond_it() {
     let (waiters, k) = (waiters(10), name("k"));
     let mutex = queue_up(&waiters, &k, "a").unwrap();
-    let [first, second] = ["b", "c"].map(|it| waiters.queue_up(&acquire(&k, it), 3, 0).unwrap());
+    let [first, second] =
+        ["b", "c"].map(|it| waiters.queue_up(&acquire(&k, it), 3, 0, None).unwrap());
     assert!(second.reserve(&[0, 1, 2], false, 1).is_none());
     let reserved = [&first, &second, &mutex].map(|it| it.reserve(&[0, 1, 2], false, 1).unwrap());
     assert_eq!(reserved.each_ref().map(|it| it.slot), [1, 2, 0]);
@@ -149,7 +150,7 @@ fn a_waiter_with_a_smaller_limit_does_not_block_the_slots_beyond_it() {
 #[test]
 fn a_retry_waits_for_the_proposal_of_a_request_that_has_ended() {
     let (waiters, k) = (waiters(10), name("k"));
-    let queue_up = || waiters.queue_up(&acquire(&k, "a"), 2, 0).unwrap();
+    let queue_up = || waiters.queue_up(&acquire(&k, "a"), 2, 0, None).unwrap();
     let reservation = queue_up().reserve(&[0, 1], false, 1).unwrap();
     let retry = queue_up();
     assert_eq!(retry.turn(), Turn::Proposed);

@@ -70,7 +70,7 @@ pub(super) async fn status(
 
 pub(super) async fn add_member(State(app): Shared, origin: Origin, body: Body) -> AxumResponse {
     let answered = async {
-        let node = body::member(&read(&app, body, Priority::Other).await?)?;
+        let node = body::member(&read(&app, origin, body, Priority::Other).await?)?;
         ask(&app, origin, Ask::Change(Change::Add(node))).await
     };
     answer(answered.await)
@@ -83,8 +83,10 @@ pub(super) async fn relocate(
     body: Body,
 ) -> AxumResponse {
     let answered = async {
-        let node =
-            body::address_of(body::node_id(&id)?, &read(&app, body, Priority::Other).await?)?;
+        let node = body::address_of(
+            body::node_id(&id)?,
+            &read(&app, origin, body, Priority::Other).await?,
+        )?;
         allow(&app, origin, "add_member", Need::Cluster(ClusterVerb::Operate)).await?;
         // The leader would add an unknown node.
         if !app.members.status().members.iter().any(|member| member.id == node.id) {
@@ -97,7 +99,7 @@ pub(super) async fn relocate(
 
 pub(super) async fn transfer(State(app): Shared, origin: Origin, body: Body) -> AxumResponse {
     let answered = async {
-        let to = body::transfer(&read(&app, body, Priority::Other).await?)?;
+        let to = body::transfer(&read(&app, origin, body, Priority::Other).await?)?;
         ask(&app, origin, Ask::Change(Change::Transfer { to })).await
     };
     answer(answered.await)
@@ -105,7 +107,7 @@ pub(super) async fn transfer(State(app): Shared, origin: Origin, body: Body) -> 
 
 pub(super) async fn prefer(State(app): Shared, origin: Origin, body: Body) -> AxumResponse {
     let answered = async {
-        let prefer = body::prefer(&read(&app, body, Priority::Other).await?)?;
+        let prefer = body::prefer(&read(&app, origin, body, Priority::Other).await?)?;
         app.router.ask(Ask::Change(Change::Prefer(prefer.clone())), NO_BUDGET, origin).await?;
         Ok(Response::preferred(&prefer))
     };
@@ -152,7 +154,7 @@ pub(super) async fn snapshot(State(app): Shared, origin: Origin) -> AxumResponse
 
 pub(super) async fn scrub(State(app): Shared, origin: Origin, body: Body) -> AxumResponse {
     let answered = async {
-        let index = body::scrub(&read(&app, body, Priority::Other).await?)?;
+        let index = body::scrub(&read(&app, origin, body, Priority::Other).await?)?;
         allow(&app, origin, "scrub", Need::Cluster(ClusterVerb::Operate)).await?;
         let done = scrub::request(&app, &origin, index).await?;
         Ok(Response::ok(&Scrubbed { id: app.members.dialler.identity.node_id, done }))
@@ -200,7 +202,7 @@ pub(super) async fn backup(
 /// Only the caller knows whether a backup has reached its disk.
 pub(super) async fn confirm_backup(State(app): Shared, origin: Origin, body: Body) -> AxumResponse {
     let answered = async {
-        let body = read(&app, body, Priority::Other).await?;
+        let body = read(&app, origin, body, Priority::Other).await?;
         let mut fields = Fields::read(&body)?;
         let clock_ms = fields.need_number("clock_ms")?;
         fields.finish()?;

@@ -40,7 +40,7 @@ pub(super) async fn grants(State(app): Shared, origin: Origin) -> AxumResponse {
 
 pub(super) async fn create(State(app): Shared, origin: Origin, body: Body) -> AxumResponse {
     let answered = async {
-        let body = read(&app, body, Priority::Other).await?;
+        let body = read(&app, origin, body, Priority::Other).await?;
         let id = CredentialId::draw(rand::random());
         issue(&app, origin, id, |principal| credentials::create(&body, principal)).await
     };
@@ -55,7 +55,7 @@ pub(super) async fn rotate(
 ) -> AxumResponse {
     let answered = async {
         let id = id(path)?;
-        let body = read(&app, body, Priority::Other).await?;
+        let body = read(&app, origin, body, Priority::Other).await?;
         issue(&app, origin, id, |principal| credentials::rotate(&body, principal)).await
     };
     answer(answered.await)

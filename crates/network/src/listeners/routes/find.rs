@@ -18,6 +18,7 @@ pub(super) async fn by_key(
 ) -> AxumResponse {
     let answered = async {
         let wanted = Find::read(borrowed(&pairs(query.as_deref())))?;
+        app.router.charge(&origin)?;
         let deadline = Instant::now() + app.config.request_timeout;
         let grants = app.router.grants(origin.authority, deadline).await;
         let scopes = [ScopePattern::Prefix(wanted.scope_prefix.clone())];
@@ -26,7 +27,7 @@ pub(super) async fn by_key(
             .inspect_err(|refusal| app.router.audit.denied(&origin, "find", refusal))?;
         app.router.check_readable()?;
         stale::refresh_clock(&app.router, origin, deadline).await;
-        search(&app, move |state| find::page(state, &wanted, grants.as_ref())).await
+        search(&app, origin, move |state| find::page(state, &wanted, grants.as_ref())).await
     };
     answer(answered.await)
 }

@@ -33,7 +33,7 @@ pub(super) async fn of_cluster(
         let after_ms = query::only_number("after_ms", borrowed(&pairs(query.as_deref())))?;
         let history = app.recorder.after(after_ms.unwrap_or(0));
         let weight = history.samples.len() * SAMPLE_BYTES;
-        let reservations = reserve(&app, weight)?;
+        let reservations = reserve(&app, origin, weight)?;
         let response = app.router.encode(weight, move || Response::ok(&history)).await?;
         Ok(EncodedResponse { response, reservations })
     };
@@ -62,7 +62,7 @@ pub(super) async fn of_record(
             };
             Ok(Response::ok(&record::search(&log, &outcomes, &name, before, age_ms)?))
         };
-        search(&app, page).await
+        search(&app, origin, page).await
     };
     answer(answered.await)
 }
@@ -84,6 +84,7 @@ pub(super) async fn cluster_time(
         let age_ms = query::only_number("age_ms", borrowed(&pairs(query.as_deref())))?;
         let checked = app.router.leader.check(None, origin.authority);
         checked.inspect_err(|refusal| app.router.audit.denied(&origin, "cluster_time", refusal))?;
+        app.router.charge(&origin)?;
         catch_up(&app.router).await?;
         let (lags, now_ms) = dates::agreed(&app).await?;
         let waited_ms = u64::try_from(arrived.elapsed().as_millis()).unwrap_or(u64::MAX);
@@ -97,6 +98,7 @@ pub(super) async fn cluster_time(
 /// Runs one page of a search, once this node has all that was acknowledged. One runs at a time.
 pub(super) async fn search(
     app: &App,
+    origin: Origin,
     page: impl FnOnce(&StateStore) -> io::Result<Response> + Send + 'static,
 ) -> Result<EncodedResponse, Refusal> {
     catch_up(&app.router).await?;
@@ -107,11 +109,12 @@ pub(super) async fn search(
         page(state)
     });
     let response = found.await.map_err(|error| internal(&error))?;
-    Ok(EncodedResponse { reservations: reserve(app, response.body.len())?, response })
+    Ok(EncodedResponse { reservations: reserve(app, origin, response.body.len())?, response })
 }
 
-fn reserve(app: &App, bytes: usize) -> Result<[Reservation; 2], Refusal> {
-    let reservation = app.router.budget.answers.try_take(bytes);
+fn reserve(app: &App, origin: Origin, bytes: usize) -> Result<[Reservation; 2], Refusal> {
+    let owner = app.router.leader.owner(origin.authority);
+    let reservation = app.router.budget.answers.try_take(bytes, owner);
     let reservation =
         reservation.ok_or_else(|| overloaded("not enough memory for the response"))?;
     Ok([Reservation::default(), reservation])

@@ -30,7 +30,7 @@ pub(super) async fn hand_over(State(app): Shared, origin: Origin, body: Body) ->
 pub(super) async fn force_complete(State(app): Shared, origin: Origin, body: Body) -> AxumResponse {
     let answered = async {
         // The body's reservation stands for the payload until the command is decided.
-        let received = read(&app, body, Priority::Other).await?;
+        let received = read(&app, origin, body, Priority::Other).await?;
         let (complete, reason, fingerprint) = body::forced_complete(&received)?;
         let name = complete.name.clone();
         force(
@@ -63,7 +63,7 @@ async fn end(
     what: &'static str,
     command: fn(Release) -> Command,
 ) -> Result<Response, Refusal> {
-    let (release, reason) = body::with_reason(&read(&app, body, Priority::Other).await?)?;
+    let (release, reason) = body::with_reason(&read(&app, origin, body, Priority::Other).await?)?;
     force(app, origin, what, release.name.clone(), (command(release), None), reason).await
 }
 

@@ -28,7 +28,7 @@ pub(super) async fn holder(State(app): Shared, origin: Origin, body: Body) -> Ax
 
 async fn run(app: &App, origin: Origin, body: Body, parse: Parse) -> AxumResponse {
     let answered = async {
-        let (ask, extension) = parse(&read(app, body, Priority::Other).await?)?;
+        let (ask, extension) = parse(&read(app, origin, body, Priority::Other).await?)?;
         let Some(name) = ask.name().cloned() else { unreachable!("each names one record") };
         let admitted = app.router.admit_extended(ask, Some(extension), NO_BUDGET, origin)?;
         let mut answered = app.router.run(admitted).await?;

@@ -27,7 +27,7 @@ pub(super) async fn list(State(app): Shared, origin: Origin) -> AxumResponse {
 /// may, the answer comes before it, and a listing says that it still counts.
 pub(super) async fn set(State(app): Shared, origin: Origin, body: Body) -> AxumResponse {
     let answered = async {
-        let change = quotas::set(&read(&app, body, Priority::Other).await?)?;
+        let change = quotas::set(&read(&app, origin, body, Priority::Other).await?)?;
         let until = Instant::now() + app.config.request_timeout;
         let scope = change.scope().clone();
         let answered = command(&app, origin, Command::Quota(change)).await?;

@@ -13,7 +13,7 @@ use crate::request::weight;
 
 pub(super) async fn find(State(app): Shared, origin: Origin, body: Body) -> AxumResponse {
     let answered = async {
-        let parsed = body::batch(&read(&app, body, Priority::Other).await?, fresh_attempt)?;
+        let parsed = body::batch(&read(&app, origin, body, Priority::Other).await?, fresh_attempt)?;
         let (mut acquires, mut results) = (Vec::new(), Vec::new());
         for (place, command) in parsed.into_iter().enumerate() {
             results.push(match command {

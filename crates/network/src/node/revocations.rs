@@ -1,0 +1,30 @@
+//! Frees the waiters and connections of a credential that was revoked.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use tokio::time::sleep;
+
+use crate::leader::LeaderService;
+use crate::listeners::slots::Port;
+use crate::request::origin::Authority;
+
+/// Pause between two checks. Many changes in a row then wake the waiters only a few times.
+const EVERY: Duration = Duration::from_millis(500);
+
+pub(super) async fn run(leader: Arc<LeaderService>, ports: [Arc<Port>; 2]) {
+    let mut known = leader.state.access();
+    loop {
+        sleep(EVERY).await;
+        let access = leader.state.access();
+        if Arc::ptr_eq(&access, &known) {
+            continue;
+        }
+        known = access;
+        for port in &ports {
+            port.demote(|caller| leader.check(None, Authority::Client(Some(caller))).is_ok());
+        }
+        // Each waiter checks its credential when it wakes (K3).
+        leader.waiters.wake_all();
+    }
+}
