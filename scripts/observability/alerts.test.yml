@@ -311,3 +311,39 @@ tests:
       - alertname: TenureWriteStalls
         eval_time: 60m
         exp_alerts: []
+  - interval: 1m
+    input_series:
+      - { series: 'tenure_quota_records{job="tenure",instance="a",quota="team-a/*"}', values: '91+0x60' }
+      - { series: 'tenure_quota_records_limit{job="tenure",instance="a",quota="team-a/*"}', values: '100+0x60' }
+    alert_rule_test:
+      - alertname: TenureQuotaNearLimit
+        eval_time: 60m
+        exp_alerts:
+          - exp_labels: { job: tenure, quota: team-a/*, severity: warning }
+            exp_annotations:
+              summary: A quota is over 90% full, and will reject new keys. See tenure quota list.
+  - interval: 1m
+    input_series:
+      - { series: 'tenure_quota_records{job="tenure",instance="a",quota="team-a/*"}', values: '90+0x60' }
+      - { series: 'tenure_quota_records_limit{job="tenure",instance="a",quota="team-a/*"}', values: '100+0x60' }
+    alert_rule_test:
+      - alertname: TenureQuotaNearLimit
+        eval_time: 60m
+        exp_alerts: []
+  - interval: 1m
+    input_series:
+      - { series: 'tenure_quota_rejections_total{job="tenure",instance="a",quota="team-a/*",limit="rate"}', values: '0+1x60' }
+    alert_rule_test:
+      - alertname: TenureQuotaRejections
+        eval_time: 60m
+        exp_alerts:
+          - exp_labels: { job: tenure, quota: team-a/*, limit: rate, severity: warning }
+            exp_annotations:
+              summary: A quota is rejecting new keys. Raise it with tenure quota set, or have its team send less.
+  - interval: 1m
+    input_series:
+      - { series: 'tenure_quota_rejections_total{job="tenure",instance="a",quota="team-a/*",limit="rate"}', values: '0+0x56 50+0x3' }
+    alert_rule_test:
+      - alertname: TenureQuotaRejections
+        eval_time: 60m
+        exp_alerts: []

@@ -99,6 +99,18 @@ groups:
         labels: { severity: warning }
         annotations:
           summary: The node is near its limit of waiting requests. Look for a stuck holder, or raise max_waiters.
+      - alert: TenureQuotaNearLimit
+        expr: max by (job, quota) (tenure_quota_records / tenure_quota_records_limit) > 0.9
+        for: 10m
+        labels: { severity: warning }
+        annotations:
+          summary: A quota is over 90% full, and will reject new keys. See tenure quota list.
+      - alert: TenureQuotaRejections
+        expr: sum by (job, quota, limit) (rate(tenure_quota_rejections_total[2m])) > 0
+        for: 5m
+        labels: { severity: warning }
+        annotations:
+          summary: A quota is rejecting new keys. Raise it with tenure quota set, or have its team send less.
       - alert: TenureBackupOld
         expr: min by (job) (tenure_backup_age_seconds) > 2 * 3600
         for: 10m

@@ -232,3 +232,30 @@ async fn a_prefix_counts_its_scopes_of_every_length_and_reads_no_others() {
     assert_eq!(used(&http).await, 300);
     assert!(entries <= 5, "{entries} entries for two steps");
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn metrics_show_the_usage_the_limits_and_the_rejections_of_each_quota() {
+    let cluster = Cluster::start(2).await;
+    let (leader, follower) = (cluster.leader().await, cluster.followers().await[0]);
+    let http = cluster.http(follower);
+    set(&http, json!({"scope_prefix": "te", "records": 1})).await;
+    set(&http, json!({"scope": "a\"b", "per_second": 1})).await;
+    assert_eq!(acquire_over_http(&http, "first").await.0, 200);
+    assert_eq!(acquire_over_http(&http, "second").await.0, 429);
+    cluster.caller(leader).await.acquire(acquire("third"), 0).await.unwrap_err();
+    let commands = ["a", "b", "c"].map(|key| json!({"acquire": {"scope": "a\"b", "key": key}}));
+    http.post("/v1/batch", json!({"commands": commands})).await.unwrap();
+    cluster.settled().await;
+    for (id, name, value) in [
+        (follower, "quotas", 2),
+        (follower, r#"quota_records{quota="te*"}"#, 1),
+        (follower, r#"quota_records_limit{quota="te*"}"#, 1),
+        (follower, r#"quota_rate_limit{quota="a\"b"}"#, 1),
+        (follower, r#"quota_rejections_total{quota="te*",limit="records"}"#, 1),
+        (follower, r#"quota_rejections_total{quota="a\"b",limit="rate"}"#, 2),
+        (leader, r#"quota_rejections_total{quota="te*",limit="records"}"#, 1),
+        (leader, r#"quota_rejections_total{quota="a\"b",limit="rate"}"#, 0),
+    ] {
+        assert_eq!(cluster.metric(id, name).await, value, "{name} of node {id}");
+    }
+}

@@ -24,6 +24,7 @@ def test_each_alert_has_a_case_that_fires_and_one_that_is_silent():
 
 def test_all_metrics_exist_all_panels_have_data_and_dead_nodes_raise_alerts(dev):
     cluster = dev("--secure")
+    assert cluster.run("quota", "set", "mail", "--records", "10").returncode == 0
     cluster.client.once("mail", "k", lambda: None)
     job = {
         "job_name": "tenure",

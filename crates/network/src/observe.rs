@@ -16,6 +16,7 @@ pub(crate) mod exposition;
 pub(crate) mod metrics;
 pub(crate) mod names;
 pub(crate) mod outcomes;
+mod quotas;
 pub(crate) mod rate_limit;
 pub(crate) mod record;
 pub(crate) mod spans;

@@ -83,6 +83,7 @@ impl App {
             min_free_disk: self.config.min_free_disk,
             present_ms,
             store,
+            quotas: self.state.quotas_at().0,
             has_leader: self.hears_leader(),
             voters: voters.count() as u64,
             voters_heard: heard.count() as u64,

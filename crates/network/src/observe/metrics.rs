@@ -15,13 +15,14 @@ use prometheus_client::registry::Registry;
 use tenure_api::handshake::Build;
 use tenure_api::health::Health;
 use tenure_api::history::{OutcomeClass, Vitals};
-use tenure_state_machine::Via;
 use tenure_state_machine::access::ScopePattern;
+use tenure_state_machine::{Quotas, Via};
 use tenure_storage::{LogCounters, StateCounters, StateStats};
 use tenure_transport::tls::NotAfter;
 
 use crate::observe::exposition::Format;
 use crate::observe::names::class;
+use crate::observe::quotas::Rejections;
 use crate::observe::spans::Span;
 use crate::observe::store;
 use crate::observe::tally::{Counts, Tally};
@@ -68,6 +69,7 @@ pub(crate) struct Metrics {
     slow: Counter,
     commands_per_entry: Histogram,
     oversized: Family<Label<String>, Counter>,
+    pub(crate) quota_rejections: Rejections,
     /// Leader changes that this node has seen.
     pub(crate) leader_changes: Counter,
     pub(crate) purged_unfinished: Counter,
@@ -121,6 +123,7 @@ pub(crate) struct GaugeValues {
     /// None for a node without certificates.
     pub(crate) not_after: Option<NotAfter>,
     pub(crate) store: Option<StateStats>,
+    pub(crate) quotas: Quotas,
     pub(crate) process: ProcessUsage,
 }
 
@@ -168,6 +171,7 @@ impl Metrics {
             slow: counter("slow_requests", "Requests with a latency over `slow_ms`"),
             commands_per_entry,
             oversized,
+            quota_rejections: Rejections::default(),
             leader_changes: counter("leader_changes", "Leader changes seen"),
             purged_unfinished: counter(
                 "purged_unfinished",
@@ -242,6 +246,7 @@ impl Metrics {
         values.register_others(&mut moment);
         values.register_health(&mut moment);
         values.store.iter().for_each(|stats| store::register(stats, &mut moment));
+        self.quota_rejections.register(&values.quotas, &mut moment);
         values.process.register(&mut moment);
         let mut text = String::new();
         if format.write(&mut text, &self.registry, &moment).is_err() {
@@ -396,6 +401,8 @@ impl ProcessUsage {
 mod tests {
     use std::io::Write as _;
 
+    use tenure_state_machine::quota::{Quota, QuotaLimits};
+
     use super::*;
 
     const HEAD: &str = "# Metrics
@@ -434,12 +441,14 @@ Each node serves Prometheus metrics at `GET /metrics`. [The proxy](../use/proxy.
         metrics.count("acquire", "acquired", Duration::ZERO, None);
         let scope = ScopePattern::Exact("s".to_owned());
         metrics.count_oversized(&scope, 0);
+        let limits = QuotaLimits { records: Some(1), per_second: Some(1) };
         let mut health = Health::default();
         health.members.push(Default::default());
         let mut store = StateStats::default();
         store.leases = Some((0, 0));
         let values = GaugeValues {
             store: Some(store),
+            quotas: Quotas::from_parts(vec![Quota { scope, limits, counting: None }], Vec::new()),
             health: Some(health),
             vitals: Vitals { disk_free_bytes: Some(1), ..Vitals::default() },
             silent_ms: vec![(2, 0)],

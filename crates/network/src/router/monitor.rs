@@ -60,6 +60,7 @@ impl Monitor {
         answer: Result<(&Reply, Via), &Refusal>,
     ) {
         let reply = answer.map(|(reply, _)| reply);
+        self.refused(origin, reply.err());
         let end = End {
             operation: extension.map_or_else(|| ask_name(ask), Extension::operation),
             outcome: reply.map_or_else(refusal_name, reply_name),
@@ -70,6 +71,7 @@ impl Monitor {
         let (Ask::Batch(commands), Ok(Reply::Batch(results))) = (ask, reply) else {
             return self.ended(end, origin, stopwatch, [(end.operation, end.outcome)]);
         };
+        self.refused(origin, results.iter().filter_map(|result| result.as_ref().err()));
         // Its entry, if it has one.
         let at =
             results.iter().flatten().map(|decided| decided.at).min_by_key(|at| at.slot.is_none());
@@ -91,10 +93,17 @@ impl Monitor {
         stopwatch: &Stopwatch,
         decided: Result<&Decided, &Refusal>,
     ) {
+        self.refused(origin, decided.err());
         let outcome = decided.map_or_else(refusal_name, answer_name);
         let (via, at) = decided.ok().map(|decided| (Via::Leader, decided.at)).unzip();
         let end = End { operation, outcome, via, at, may_take_long: false };
         self.ended(end, origin, stopwatch, [(operation, outcome)]);
+    }
+
+    fn refused<'r>(&self, origin: &Origin, refusals: impl IntoIterator<Item = &'r Refusal>) {
+        if origin.reach != Reach::Forwarded {
+            refusals.into_iter().for_each(|refusal| self.metrics.quota_rejections.count(refusal));
+        }
     }
 
     /// `counted` has the operation and the outcome of each command in the request.
