@@ -91,6 +91,7 @@ async fn force(
 
 /// The leader decides (K3). A refusal names `operate`, the one verb that is enough by itself.
 async fn may_settle(app: &App, origin: Origin, scope: &str) -> Result<(), Refusal> {
+    app.router.charge(&origin)?;
     let deadline = Instant::now() + app.config.request_timeout;
     let grants = app.router.grants(origin.authority, deadline).await?;
     if grants.as_ref().is_some_and(|grants| grants.allow_settling(scope)) {
