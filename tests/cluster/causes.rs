@@ -3,7 +3,8 @@
 use std::time::Duration;
 
 use serde_json::{Value, json};
-use tenure_client::{Client, Config, Consistency, RefusalCause, Retry};
+use tenure_api::Refusal;
+use tenure_client::{CallError, Client, Config, Consistency, Obstacle, RefusalCause, Retry};
 use tenure_tests::{Cluster, End, Options, eventually, name};
 
 async fn cluster(nodes: u64) -> Cluster {
@@ -38,6 +39,10 @@ async fn a_leader_without_a_quorum_says_so_also_through_a_follower_and_the_clien
     config.retry = Retry::new(config.timeout * 4, config.timeout * 4);
     let client = Client::new(config).unwrap();
     let error = client.get(&name("k"), Consistency::Linearizable).await.unwrap_err();
+    let is_as_released =
+        matches!(error, CallError::Unavailable { last: Obstacle::Refusal(Refusal::NoLeader) });
+    assert!(is_as_released, "{error:?}");
+    let error = client.with_causes().get(&name("k"), Consistency::Linearizable).await.unwrap_err();
     assert_eq!(error.refusal_cause(), Some(RefusalCause::NoQuorum), "{error:?}");
     let message = std::error::Error::source(&error).unwrap().to_string();
     assert!(message.contains("a majority of the voters has not responded"), "{message}");
@@ -58,6 +63,6 @@ fn an_overloaded_refusal_names_its_cause() {
     let damaged: Value = serde_json::from_slice(&damaged.body).unwrap();
     assert_eq!((&damaged["code"], &damaged["cause"]), (&json!("overloaded"), &json!("damaged")));
     assert_eq!(damaged["detail"], "the data of this node is damaged: ask another node");
-    let error = tenure_client::CallError::Refused(RefusalCause::Damaged.into());
+    let error = CallError::Refused(RefusalCause::Damaged.into());
     assert_eq!(error.refusal_cause(), Some(RefusalCause::Damaged));
 }

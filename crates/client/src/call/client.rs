@@ -53,6 +53,7 @@ pub struct Client {
     pub(crate) near: Option<Arc<Near>>,
     timeout: Duration,
     trace: Option<TraceParent>,
+    reports_causes: bool,
     /// Once this is set, calls send nothing more.
     has_left: Option<Arc<AtomicBool>>,
     /// Calls set this while one of their sends may have committed.
@@ -202,6 +203,7 @@ impl Client {
             near,
             timeout,
             trace: None,
+            reports_causes: false,
             has_left: None,
             in_doubt: None,
         })
@@ -216,6 +218,13 @@ impl Client {
     #[must_use]
     pub fn with_timeout(&self, timeout: Duration) -> Self {
         Self { timeout, ..self.clone() }
+    }
+
+    /// The same client, which reports a leader that cannot decide a request as [`Obstacle::Leader`].
+    /// By default that is [`Refusal::NoLeader`], like a missing leader.
+    #[must_use]
+    pub fn with_causes(&self) -> Self {
+        Self { reports_causes: true, ..self.clone() }
     }
 
     /// The same client, whose calls are part of a trace: the spans of the nodes become children of
@@ -541,7 +550,12 @@ impl Client {
                 }
                 Err(Failure { end: None, obstacle, unknown, pause }) => {
                     unsettled |= unknown && repeat != Repeat::Read;
-                    (obstacle, pause)
+                    match obstacle {
+                        Obstacle::Leader(_) if !self.reports_causes => {
+                            (Obstacle::Refusal(Refusal::NoLeader), pause)
+                        }
+                        obstacle => (obstacle, pause),
+                    }
                 }
             };
             if let (Some(region), Some(failed), None) = (&self.near, &near, &before) {

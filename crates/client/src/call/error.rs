@@ -36,7 +36,8 @@ pub enum CallError {
 }
 
 impl CallError {
-    /// The cause that a node gave for its last `overloaded` or `no_leader`, if it gave one.
+    /// The cause that a node gave for its last `overloaded` or `no_leader`, if it gave one. That of
+    /// `no_leader` needs [`Client::with_causes`](crate::Client::with_causes).
     #[must_use]
     pub fn refusal_cause(&self) -> Option<Cause> {
         match self {
@@ -74,8 +75,8 @@ pub enum Obstacle {
     /// The node's reply does not belong to the request.
     #[error("the node's response does not match the request")]
     WrongAnswer,
-    /// A node refused the request because the cluster's leader cannot decide it. If there is no leader
-    /// at all, the obstacle is [`Refusal::NoLeader`].
+    /// A node refused the request because the cluster's leader cannot decide it. Only a client
+    /// [with causes](crate::Client::with_causes) reports this.
     #[error("a node refused the request: {0}")]
     Leader(Cause),
 }
