@@ -10,6 +10,7 @@
 )]
 
 mod answers;
+mod apply;
 mod bad_input;
 mod chaos;
 mod command_line;

@@ -369,6 +369,11 @@ fn the_answers_about_credentials_match_the_description() {
     let (rotate, revoke) = ("/v1/credentials/{id}/rotate", "/v1/credentials/{id}");
     check("POST", &format!("{one}/rotate"), rotate, &json!({ "overlap_ms": 1000 }), 200);
     check("POST", &filled(rotate), rotate, &json!({ "overlap_ms": 1000 }), 404);
+    let declared = |role: &str, hex: &str| json!({ "role": role, "secret_sha256": hex.repeat(64), "overlap_ms": 0 });
+    assert_eq!(check("PUT", &one, revoke, &declared("reader", "a"), 200)["outcome"], "rotated");
+    assert_eq!(check("PUT", &one, revoke, &declared("reader", "A"), 200)["outcome"], "unchanged");
+    assert_eq!(check("PUT", &one, revoke, &declared("reader", "g"), 400)["field"], "secret_sha256");
+    assert_eq!(check("PUT", &one, revoke, &declared("admin", "a"), 400)["field"], "role");
     check("DELETE", &one, revoke, &Value::Null, 200);
     check("DELETE", &one, revoke, &Value::Null, 404);
     check("DELETE", &format!("{credentials}/admin"), revoke, &Value::Null, 409);

@@ -22,7 +22,7 @@ use tenure_transport::{Dialler as _, Socket};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 
 /// Each kind of request, with a role that may send it. The scope is `test`.
-const REQUESTS: [(&str, &str, &str, &str); 50] = [
+const REQUESTS: [(&str, &str, &str, &str); 51] = [
     ("POST", "/v1/acquire", r#"{"scope":"test","key":"k"}"#, "worker:test"),
     ("POST", "/v1/complete", r#"{"scope":"test","key":"k","token":1}"#, "worker:test"),
     ("POST", "/v1/release", r#"{"scope":"test","key":"k","token":1}"#, "worker:test"),
@@ -107,6 +107,13 @@ const REQUESTS: [(&str, &str, &str, &str); 50] = [
     ("GET", "/v1/credentials", "", "admin"),
     ("POST", "/v1/credentials", r#"{"role":"reader"}"#, "admin"),
     ("POST", "/v1/credentials/none/rotate", r#"{"overlap_ms":0}"#, "admin"),
+    (
+        "PUT",
+        "/v1/credentials/dry",
+        r#"{"role":"reader","overlap_ms":0,"dry_run":true,
+            "secret_sha256":"0000000000000000000000000000000000000000000000000000000000000000"}"#,
+        "admin",
+    ),
     ("DELETE", "/v1/credentials/none", "", "admin"),
 ];
 

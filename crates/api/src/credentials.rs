@@ -1,7 +1,8 @@
-//! Credentials over HTTP: the bodies that create and rotate them, and how they are listed.
+//! Credentials over HTTP: the bodies that create, rotate and declare them, and how they are listed.
 //!
 //! A node draws the secret of a credential when it reads the body. The secret is in the answer and
-//! nowhere else: [`AccessChange`] has only its hash.
+//! nowhere else: [`AccessChange`] has only its hash. A [`Declaration`] brings the hash of the caller's
+//! own secret instead.
 
 use std::collections::BTreeSet;
 
@@ -28,13 +29,55 @@ pub fn create(body: &[u8], principal: Principal) -> Result<AccessChange, Refusal
     let grants = fields.object("grants")?.map(grants).transpose()?;
     let expires_in_ms = fields.number("expires_in_ms")?;
     fields.finish()?;
-    let grants = match (role, grants) {
-        (Some(role), None) => Grants::of_role(&role)?,
-        (None, Some(grants)) => grants,
-        (Some(_), Some(_)) => return Err(fields.refuse("grants", "cannot be combined with role")),
-        (None, None) => return Err(fields.refuse("role", "is required unless grants is given")),
-    };
+    let grants = role_or_grants(&fields, role.as_deref(), grants)?;
     Ok(AccessChange::create(principal, &name.unwrap_or_default(), grants, expires_in_ms)?)
+}
+
+fn role_or_grants(
+    fields: &Fields<'_>,
+    role: Option<&str>,
+    grants: Option<Grants>,
+) -> Result<Grants, Refusal> {
+    match (role, grants) {
+        (Some(role), None) => Ok(Grants::of_role(role)?),
+        (None, Some(grants)) => Ok(grants),
+        (Some(_), Some(_)) => Err(fields.refuse("grants", "cannot be combined with role")),
+        (None, None) => Err(fields.refuse("role", "is required unless grants is given")),
+    }
+}
+
+/// The desired state of a credential: see [`Access::declare`].
+#[derive(Debug, Clone, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Declaration {
+    /// Its id, and the hash of its secret.
+    pub principal: Principal,
+    /// Its display name.
+    pub name: String,
+    /// What it allows.
+    pub grants: Grants,
+    /// How long earlier secrets stay valid after a rotation, in milliseconds.
+    pub overlap_ms: u64,
+    /// Whether to report the change without making it.
+    pub dry_run: bool,
+}
+
+/// `{name?, role? | grants?, secret_sha256, overlap_ms, dry_run?}`
+///
+/// # Errors
+/// [`Refusal::InvalidArgument`].
+pub fn declare(body: &[u8], id: CredentialId) -> Result<Declaration, Refusal> {
+    let mut fields = Fields::read(body)?;
+    let (name, role) = (fields.text("name")?, fields.text("role")?);
+    let grants = fields.object("grants")?.map(grants).transpose()?;
+    let (hex, overlap_ms) = (fields.need_text("secret_sha256")?, fields.need_number("overlap_ms")?);
+    let dry_run = fields.flag("dry_run")?.unwrap_or(false);
+    fields.finish()?;
+    let principal = Principal::from_hex(id, &hex)
+        .ok_or_else(|| fields.refuse("secret_sha256", "must be 64 hex digits"))?;
+    let grants = role_or_grants(&fields, role.as_deref(), grants)?;
+    let name = name.unwrap_or_default().into_owned();
+    Ok(Declaration { principal, name, grants, overlap_ms, dry_run })
 }
 
 /// `{overlap_ms}`. The credential gets the secret of `principal`.

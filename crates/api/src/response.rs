@@ -5,7 +5,7 @@
 
 use serde::Serialize;
 use tenure_state_machine::access::Grants;
-use tenure_state_machine::access::{CredentialId, CredentialText};
+use tenure_state_machine::access::{AccessChange, CredentialId, CredentialText};
 use tenure_state_machine::placement::{Placement, Preference};
 use tenure_state_machine::policy::{Policies, Steal};
 use tenure_state_machine::{At, Name};
@@ -339,6 +339,18 @@ impl Response {
     #[must_use]
     pub fn preferred(prefer: &Preference) -> Self {
         Self::ok(&serde_json::json!({ "outcome": "preferred", "prefer": prefer }))
+    }
+
+    /// The response to `PUT /v1/credentials/{id}`, for the change that it needs.
+    #[must_use]
+    pub fn declared(change: Option<&AccessChange>, dry_run: bool) -> Self {
+        let outcome = match change {
+            None => "unchanged",
+            Some(AccessChange::Create(_)) => "created",
+            Some(AccessChange::Rotate { .. }) => "rotated",
+            Some(AccessChange::Revoke(_)) => "revoked",
+        };
+        Self::ok(&serde_json::json!({ "outcome": outcome, "dry_run": dry_run }))
     }
 
     /// The response to `GET /v1/policies`.

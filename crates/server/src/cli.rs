@@ -2,6 +2,7 @@
 //! client, and output.
 
 pub(crate) mod access;
+pub(crate) mod apply;
 pub(crate) mod backup;
 pub(crate) mod cluster;
 pub(crate) mod completions;

@@ -15,7 +15,7 @@ use tenure_api::input::trim;
 
 use crate::cli::output::{self, Format};
 use crate::cli::{
-    backup, cluster, completions, credential, find, history, lease, log_name, nodes, quota,
+    apply, backup, cluster, completions, credential, find, history, lease, log_name, nodes, quota,
     records, recover, restore, test, top,
 };
 use crate::dev::{self, bench, chaos, demo, replay};
@@ -165,6 +165,11 @@ pub(crate) enum Command {
     Credential(credential::Args),
     /// Set, list or remove quotas on a scope's record count and creation rate
     Quota(quota::Args),
+    /// Declare quotas, takeover policies and credentials in a file
+    ///
+    /// Validates the whole file, and then creates or updates what differs in the cluster. It is safe
+    /// to run again. It removes nothing, and lists what the file does not declare.
+    Apply(apply::Args),
     /// Set the takeover policy, or resolve a stuck lease
     #[command(visible_alias = "steal")]
     Lease(lease::Args),
@@ -278,6 +283,7 @@ impl Cli {
             Command::Top(nodes) => block_on(Threads::One, top::run(nodes, format)),
             Command::Credential(args) => block_on(Threads::One, args.run(format)),
             Command::Quota(args) => block_on(Threads::One, args.run(format)),
+            Command::Apply(args) => block_on(Threads::One, args.run(format)),
             Command::Lease(args) => block_on(Threads::One, args.run(format)),
             Command::AdminCredential(args) => args.run(),
             Command::LogName(args) => block_on(Threads::One, args.run(format)),

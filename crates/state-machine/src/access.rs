@@ -19,6 +19,7 @@
 //! - **AC6** Sending the same creation or rotation again changes nothing and is no error.
 
 mod change;
+mod declare;
 mod grants;
 mod principal;
 

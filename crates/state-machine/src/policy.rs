@@ -19,6 +19,7 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
+use crate::access::ScopePattern;
 use crate::limits::POLICIES;
 
 /// A deadline that never comes. It is the largest number that every reader of JSON keeps exact.
@@ -102,6 +103,14 @@ impl Policies {
             let shared = text.chars().zip(last.chars()).take_while(|(one, other)| one == other);
             text = text.split_at(shared.map(|(one, _)| one.len_utf8()).sum()).0;
         }
+    }
+
+    /// Sets a policy, as its command does. False if there is no room for another policy.
+    pub fn set(&mut self, scopes: &ScopePattern, steal: Steal) -> bool {
+        self.change(|new| match scopes {
+            ScopePattern::Exact(scope) => new.scopes.insert(scope.clone(), steal),
+            ScopePattern::Prefix(prefix) => new.prefixes.insert(prefix.clone(), steal),
+        })
     }
 
     /// False if there is no room for another policy.

@@ -108,7 +108,7 @@ impl LeaderService {
 }
 
 /// K10: clients of an open node cannot change credentials.
-fn check_open(command: &Command, authority: Authority) -> Result<(), Refusal> {
+pub(crate) fn check_open(command: &Command, authority: Authority) -> Result<(), Refusal> {
     if let (Command::Access(_), Authority::Open) = (command, authority) {
         let reason = "this cluster is open: it asks nobody for a credential, and has none. \
                       `tenure init --help` says how to secure it";

@@ -28,7 +28,7 @@ use axum::http::header::{ACCEPT, VARY};
 use axum::http::request::Parts;
 use axum::http::{StatusCode, Uri};
 use axum::response::Response as AxumResponse;
-use axum::routing::{get, post};
+use axum::routing::{get, post, put};
 use http_body_util::{BodyExt, LengthLimitError, Limited};
 use hyper::body::{Body as _, Frame};
 use percent_encoding::percent_decode_str;
@@ -126,7 +126,7 @@ fn router(app: Arc<App>) -> Router {
         .route("/v1/cluster/snapshot", post(cluster::snapshot))
         .route("/v1/cluster/scrub", post(cluster::scrub))
         .route("/v1/credentials", get(credentials::list).post(credentials::create))
-        .route("/v1/credentials/{id}", axum::routing::delete(credentials::revoke))
+        .route("/v1/credentials/{id}", put(credentials::declare).delete(credentials::revoke))
         .route("/v1/credentials/{id}/rotate", post(credentials::rotate))
         .route("/v1/grants", get(credentials::grants))
         .route("/v1/quotas", get(quotas::list).post(quotas::set).delete(quotas::remove))

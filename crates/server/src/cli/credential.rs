@@ -8,7 +8,7 @@ use anyhow::Context as _;
 use hyper::Method;
 use serde::Deserialize;
 use serde_json::{Value, json};
-use tenure_state_machine::access::CredentialId;
+use tenure_state_machine::access::{CredentialId, Principal};
 
 use super::durations::Millis;
 use super::http::{self, Answer};
@@ -35,6 +35,21 @@ pub(crate) struct Args {
 
 #[derive(Debug, clap::Subcommand)]
 enum Action {
+    #[command(flatten)]
+    Request(Request),
+    /// Generate a credential for `tenure apply`, without contacting a cluster
+    Generate {
+        /// Its ID: 1 to 16 lower-case letters and digits
+        #[arg(value_parser = CredentialId::new)]
+        id: CredentialId,
+        /// Write it to a file that only you can read, instead of printing it. Replaces the file
+        #[arg(long, value_name = "FILE")]
+        out: Option<PathBuf>,
+    },
+}
+
+#[derive(Debug, clap::Subcommand)]
+enum Request {
     /// Create a credential, and print it
     Create {
         /// The role: worker:SCOPE runs actions; reader:SCOPE lists and reads records; team:SCOPE does
@@ -75,7 +90,7 @@ enum Action {
     },
 }
 
-impl Action {
+impl Request {
     fn request(&self) -> (Method, String, Option<Value>) {
         let all = "/v1/credentials";
         match self {
@@ -112,24 +127,42 @@ impl Action {
 impl Args {
     /// Runs the action and prints the answer. Returns the exit code.
     pub(crate) async fn run(self, format: Format) -> anyhow::Result<ExitCode> {
+        match self.action {
+            Action::Request(request) => request.send(&self.nodes, format).await,
+            Action::Generate { id, out } => generate(id, out.as_deref(), format),
+        }
+    }
+}
+
+fn generate(id: CredentialId, out: Option<&Path>, format: Format) -> anyhow::Result<ExitCode> {
+    let out = out.map(|path| Out::new(path, true)).transpose()?;
+    // The generator of `rand::random` is cryptographically secure.
+    let (_, text) = Principal::draw(id, &rand::random());
+    let body = json!({ "id": id, "credential": text.as_str() }).to_string();
+    show_issued(format, body.as_bytes(), out)?;
+    Ok(ExitCode::SUCCESS)
+}
+
+impl Request {
+    async fn send(self, cluster: &Nodes, format: Format) -> anyhow::Result<ExitCode> {
         // The file is made first: a credential that could not be written would be lost.
-        let out = self.action.out()?;
-        let (method, path, body) = self.action.request();
+        let out = self.out()?;
+        let (method, path, body) = self.request();
         let body = body.map(|body| body.to_string());
         let ask = async |client: &http::Client, address: &str, limit| {
             client.request(address, method.clone(), &path, body.clone(), limit).await
         };
-        let answer = match self.nodes.ask(!matches!(self.action, Action::List), ask).await {
+        let answer = match cluster.ask(!matches!(self, Self::List), ask).await {
             Ok(answer) => answer,
             Err(code) => return Ok(code),
         };
         if answer.status >= 400 {
             return nodes::print(format, &answer);
         }
-        match self.action {
-            Action::Create { .. } | Action::Rotate { .. } => show_issued(format, &answer, out)?,
-            Action::List if format == Format::Table => output::line(table(&answer)?)?,
-            Action::List | Action::Revoke { .. } => return nodes::print(format, &answer),
+        match self {
+            Self::Create { .. } | Self::Rotate { .. } => show_issued(format, &answer.body, out)?,
+            Self::List if format == Format::Table => output::line(table(&answer)?)?,
+            Self::List | Self::Revoke { .. } => return nodes::print(format, &answer),
         }
         Ok(ExitCode::SUCCESS)
     }
@@ -137,9 +170,8 @@ impl Args {
 
 /// Prints a new credential, or writes it to its file. In the table format it is the only thing on
 /// standard output.
-fn show_issued(format: Format, answer: &Answer, out: Option<Out>) -> anyhow::Result<()> {
-    let mut body: Value =
-        serde_json::from_slice(&answer.body).context("the response is not JSON")?;
+fn show_issued(format: Format, json: &[u8], out: Option<Out>) -> anyhow::Result<()> {
+    let mut body: Value = serde_json::from_slice(json).context("the response is not JSON")?;
     let text = |name: &str| body.get(name).and_then(Value::as_str).map(str::to_owned);
     let (credential, id) =
         text("credential").zip(text("id")).context("the response has no credential")?;
@@ -154,7 +186,7 @@ fn show_issued(format: Format, answer: &Answer, out: Option<Out>) -> anyhow::Res
         return Ok(());
     }
     match format {
-        Format::Json => output::line(String::from_utf8_lossy(&answer.body).trim_end()),
+        Format::Json => output::line(String::from_utf8_lossy(json).trim_end()),
         Format::Table => {
             say(format_args!("credential {id}: save it now, because it is shown only once"));
             output::line(credential)

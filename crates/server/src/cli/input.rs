@@ -131,10 +131,13 @@ pub(crate) fn read_text(file: &Path) -> Result<String, String> {
 
 /// Reads a TOML file. The error names the line and does not show it: it may have a credential.
 pub(crate) fn read_toml<T: DeserializeOwned>(file: &Path) -> Result<T, String> {
-    let text = read_text(file)?;
-    toml::from_str(&text).map_err(|mut error| {
-        let before = error.span().and_then(|span| text.get(..span.start)).unwrap_or_default();
-        let line = before.matches('\n').count() + 1;
+    parse_toml(file, &read_text(file)?)
+}
+
+/// As [`read_toml`], with the text of the file.
+pub(super) fn parse_toml<T: DeserializeOwned>(file: &Path, text: &str) -> Result<T, String> {
+    toml::from_str(text).map_err(|mut error| {
+        let line = line_at(text, error.span().map_or(0, |span| span.start));
         error.set_input(None);
         let reason = error.to_string().trim_end().replace('\n', " ");
         // Text from a web page has them, and an editor shows them as spaces.
@@ -142,6 +145,11 @@ pub(crate) fn read_toml<T: DeserializeOwned>(file: &Path) -> Result<T, String> {
         let hint = if is_odd { " (the line has a no-break space)" } else { "" };
         format!("{} is not a valid configuration: line {line}: {reason}{hint}", file.display())
     })
+}
+
+/// The number of the line that has the byte at `offset`.
+pub(super) fn line_at(text: &str, offset: usize) -> usize {
+    text.get(..offset).unwrap_or_default().matches('\n').count() + 1
 }
 
 #[cfg(test)]

@@ -56,11 +56,22 @@ impl Nodes {
         path: &str,
         body: Option<serde_json::Value>,
     ) -> Result<Answer, ExitCode> {
+        self.request_to(&self.cluster()?, method, path, body).await
+    }
+
+    /// As [`Nodes::request`], for a series of requests that reads the CA and the credential once.
+    pub(super) async fn request_to(
+        &self,
+        cluster: &(Vec<String>, Keys),
+        method: Method,
+        path: &str,
+        body: Option<serde_json::Value>,
+    ) -> Result<Answer, ExitCode> {
         let body = body.map(|body| body.to_string());
         let ask = async |client: &http::Client, address: &str, limit| {
             client.request(address, method.clone(), path, body.clone(), limit).await
         };
-        self.ask(method != Method::GET, ask).await
+        self.ask_in(cluster, method != Method::GET, ask).await
     }
 
     /// Calls `ask` with a client, the address of the first node that answers, and the time limit.
@@ -73,20 +84,28 @@ impl Nodes {
         changes: bool,
         ask: impl AsyncFn(&http::Client, &str, Duration) -> Result<Answer, HttpError>,
     ) -> Result<Answer, ExitCode> {
-        let (endpoints, keys) = self.cluster()?;
+        self.ask_in(&self.cluster()?, changes, ask).await
+    }
+
+    async fn ask_in(
+        &self,
+        (endpoints, keys): &(Vec<String>, Keys),
+        changes: bool,
+        ask: impl AsyncFn(&http::Client, &str, Duration) -> Result<Answer, HttpError>,
+    ) -> Result<Answer, ExitCode> {
         let (client, limit) = (http::Client::new(keys.clone()), self.deadline.duration());
         let fail = |error: HttpError, code: Code| {
             say(format_args!("tenure: {:#}", anyhow::Error::from(error)));
             output::exit(code.row().exit)
         };
-        let address = match self.responsive(&client, &endpoints).await {
+        let address = match self.responsive(&client, endpoints).await {
             Ok(address) => address,
             Err(Some(error)) => return Err(fail(error, Code::NoLeader)),
             Err(None) => return Err(output::exit(Code::NoLeader.row().exit)),
         };
         let answer = match ask(&client, address, limit).await {
             // It may be an RPC port. Then the request had no effect there.
-            Err(error @ HttpError::Http { .. }) => match http_address(&keys, address).await {
+            Err(error @ HttpError::Http { .. }) => match http_address(keys, address).await {
                 Ok(http) => ask(&client, &http, limit).await.map_err(|error| error.behind(address)),
                 Err(dial) if matches!(dial.downcast_ref(), Some(DialError::Protocol { .. })) => {
                     say(format_args!("tenure: {dial}"));
@@ -136,7 +155,7 @@ impl Nodes {
         self.cluster().map(|(_, keys)| http::Client::new(keys))
     }
 
-    fn cluster(&self) -> Result<(Vec<String>, Keys), ExitCode> {
+    pub(super) fn cluster(&self) -> Result<(Vec<String>, Keys), ExitCode> {
         self.access.cluster(&self.endpoints, ENDPOINTS).map_err(|invalid| {
             say(format_args!("tenure: {invalid}"));
             output::exit(Code::InvalidArgument.row().exit)

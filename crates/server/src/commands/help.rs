@@ -16,7 +16,10 @@ const GROUPS: [(&str, &[&str]); 6] = [
     ),
     (
         "Commands for nodes and clusters",
-        &["server", "status", "top", "doctor", "cluster", "quota", "backup", "restore", "recover"],
+        &[
+            "server", "status", "top", "doctor", "cluster", "apply", "quota", "backup", "restore",
+            "recover",
+        ],
     ),
     ("Commands for security", &["init", "cert", "credential", "admin-credential", "log-name"]),
     ("Commands for tests", &["test", "chaos", "bench", "replay"]),

@@ -314,24 +314,14 @@ impl Settings {
 
 /// A first admin credential, as it stands in a configuration: ID:SHA256.
 pub(crate) fn first_admin_text(admin: &Principal) -> String {
-    let hash: String = admin.hash.iter().map(|byte| format!("{byte:02x}")).collect();
-    format!("{}:{hash}", admin.id)
+    format!("{}:{}", admin.id, admin.hex())
 }
 
 fn first_admin(text: &str) -> anyhow::Result<Principal> {
     let form = || "first_admin must be the id of a credential, a colon, and 64 hex digits";
     let (id, hex) = text.split_once(':').with_context(form)?;
     let id = CredentialId::new(id).with_context(form)?;
-    let mut hash = [0; 32];
-    ensure!(
-        hex.len() == 2 * hash.len() && hex.bytes().all(|digit| digit.is_ascii_hexdigit()),
-        form()
-    );
-    for (place, byte) in hash.iter_mut().enumerate() {
-        let digits = hex.get(2 * place..2 * place + 2).with_context(form)?;
-        *byte = u8::from_str_radix(digits, 16).with_context(form)?;
-    }
-    Ok(Principal { id, hash })
+    Principal::from_hex(id, hex).with_context(form)
 }
 
 /// The id of a node that does not say it: the one that it has in the list of first nodes.

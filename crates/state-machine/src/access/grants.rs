@@ -264,7 +264,7 @@ impl ScopePattern {
     ///
     /// # Errors
     /// [`Invalid::Argument`] on `scope` or `scope_prefix`.
-    pub(crate) fn check(&self) -> Result<(), Invalid> {
+    pub fn check(&self) -> Result<(), Invalid> {
         match self {
             Self::Exact(scope) => check_scope(scope),
             Self::Prefix(prefix) => in_length("scope_prefix", prefix, 0, SCOPE_CHARS),

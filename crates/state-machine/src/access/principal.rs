@@ -109,6 +109,21 @@ impl Principal {
         (Self::of(id, &secret), CredentialText(format!("{PREFIX}{id}_{secret}")))
     }
 
+    /// Reads the hash of a secret. None unless it is 64 hex digits.
+    #[must_use]
+    pub fn from_hex(id: CredentialId, hex: &str) -> Option<Self> {
+        let digit = |digit: u8| u8::try_from(char::from(digit).to_digit(16)?).ok();
+        let (pairs, []) = hex.as_bytes().as_chunks() else { return None };
+        let bytes = pairs.iter().map(|[high, low]| Some(digit(*high)? << 4 | digit(*low)?));
+        Some(Self { id, hash: bytes.collect::<Option<Vec<u8>>>()?.try_into().ok()? })
+    }
+
+    /// The hash of the secret, as 64 hex digits.
+    #[must_use]
+    pub fn hex(&self) -> String {
+        self.hash.iter().map(|byte| format!("{byte:02x}")).collect()
+    }
+
     fn of(id: CredentialId, secret: &str) -> Self {
         Self { id, hash: Sha256::digest(secret).into() }
     }

@@ -1,19 +1,23 @@
 //! The routes of credentials. This node draws the secret of a new one, and shows it in the answer.
-//! Only the hash of the secret leaves the node, in the command.
+//! Only the hash of the secret leaves the node, in the command. The secret of a declared credential
+//! never reaches a node.
 
 use axum::body::Body;
 use axum::extract::rejection::PathRejection;
 use axum::extract::{Path, State};
 use axum::response::Response as AxumResponse;
+use tenure_api::credentials::Declaration;
 use tenure_api::frame::{Ask, Reply};
 use tenure_api::{Refusal, Response, credentials};
 use tenure_state_machine::Command;
-use tenure_state_machine::access::{AccessChange, CredentialId, Principal};
+use tenure_state_machine::access::{AccessChange, ClusterVerb, CredentialId, Need, Principal};
 
-use super::{EncodedResponse, NO_BUDGET, Shared, answer, command, encode, invalid, read};
+use super::{EncodedResponse, NO_BUDGET, Shared, allow, answer, command, encode, invalid, read};
+use crate::leader::authorize::check_open;
 use crate::listeners::app::App;
 use crate::request::budget::Priority;
 use crate::request::origin::Origin;
+use crate::router::catch_up::catch_up;
 
 pub(super) async fn list(State(app): Shared, origin: Origin) -> AxumResponse {
     let answered = async {
@@ -57,6 +61,36 @@ pub(super) async fn rotate(
         let id = id(path)?;
         let body = read(&app, origin, body, Priority::Other).await?;
         issue(&app, origin, id, |principal| credentials::rotate(&body, principal)).await
+    };
+    answer(answered.await)
+}
+
+/// Creates or rotates a credential, unless it already has the declared secret.
+pub(super) async fn declare(
+    State(app): Shared,
+    path: Result<Path<String>, PathRejection>,
+    origin: Origin,
+    body: Body,
+) -> AxumResponse {
+    let answered = async {
+        let Declaration { principal, name, grants, overlap_ms, dry_run, .. } =
+            credentials::declare(&read(&app, body, Priority::Other).await?, id(path)?)?;
+        allow(&app, origin, "declare_credential", Need::Cluster(ClusterVerb::Admin)).await?;
+        catch_up(&app.router).await?;
+        let clock_ms = app.time.estimate_ms().unwrap_or(0).max(app.state.applied().clock_ms);
+        let change = app.state.access().declare(principal, &name, &grants, overlap_ms, clock_ms)?;
+        let declared = Response::declared(change.as_ref(), dry_run);
+        if let Some(change) = change {
+            let command = Command::Access(change);
+            check_open(&command, origin.authority)?;
+            if !dry_run {
+                let changed = super::command(&app, origin, command).await?;
+                if changed.response.status != 200 {
+                    return Ok(changed);
+                }
+            }
+        }
+        Ok(declared.into())
     };
     answer(answered.await)
 }

@@ -1,0 +1,193 @@
+//! `tenure apply`: brings quotas, takeover policies and credentials to the state in a file, over HTTP.
+
+mod file;
+mod plan;
+
+use std::path::PathBuf;
+use std::process::ExitCode;
+
+use anyhow::Context as _;
+use hyper::Method;
+use serde::de::DeserializeOwned;
+use serde_json::{Value, json};
+use tenure_api::Code;
+use tenure_state_machine::access::Principal;
+
+use self::file::Declared;
+use self::plan::{Item, Plan, Request};
+use super::access::Keys;
+use super::http::{self, Answer};
+use super::nodes::{self, Nodes};
+use super::output::{self, Format, say};
+use super::terminal::{harmless, harmless_json};
+
+#[derive(Debug, clap::Args)]
+#[command(after_help = r#"Example:
+  tenure credential generate payments --out payments.credential
+  tenure apply teams.toml --dry-run
+
+With this teams.toml:
+  [[quota]]
+  scope = "payments/*"                  # a final * makes a prefix
+  records = 1_000_000
+  per_second = 500
+
+  [[policy]]
+  scope = "payments/payouts"
+  takeover = "manual"                   # or "auto"
+
+  [[credential]]
+  id = "payments"
+  role = "worker:payments/*"            # a different role needs a new id
+  secret_file = "payments.credential"   # relative to teams.toml
+  name = "payment workers"              # optional
+  overlap = "1h"                        # how long the old secret works after a change; default 1h
+
+Exit code 2 means that the file was refused, and that nothing was changed."#)]
+pub(crate) struct Args {
+    /// The TOML file
+    file: PathBuf,
+    /// Validate the file and show the changes, without making them
+    #[arg(long)]
+    dry_run: bool,
+    #[command(flatten)]
+    nodes: Nodes,
+}
+
+/// Why the command ends early.
+enum Stop {
+    /// The file is invalid, or conflicts with the cluster.
+    Refused(Vec<String>),
+    /// A node responded with an error.
+    Problem(Answer),
+    /// The reason is already printed.
+    Exit(ExitCode),
+    Failed(anyhow::Error),
+}
+
+impl Args {
+    pub(crate) async fn run(self, format: Format) -> anyhow::Result<ExitCode> {
+        match self.apply(format).await {
+            Ok(()) => Ok(ExitCode::SUCCESS),
+            Err(Stop::Refused(problems)) => {
+                problems.iter().for_each(|problem| say(format_args!("tenure: {problem}")));
+                say("tenure: refused: nothing was changed");
+                Ok(output::exit(Code::InvalidArgument.row().exit))
+            }
+            Err(Stop::Problem(answer)) => nodes::print(format, &answer),
+            Err(Stop::Exit(code)) => Ok(code),
+            Err(Stop::Failed(error)) => Err(error),
+        }
+    }
+
+    async fn apply(&self, format: Format) -> Result<(), Stop> {
+        let declared = file::read(&self.file).map_err(Stop::Refused)?;
+        let cluster =
+            Cluster { nodes: &self.nodes, access: self.nodes.cluster().map_err(Stop::Exit)? };
+        let Plan { items, problems } = cluster.plan(&declared).await?;
+        if !problems.is_empty() {
+            return Err(Stop::Refused(problems));
+        }
+        let changes: Vec<_> =
+            items.iter().flat_map(|item| Some(item).zip(item.request.as_ref())).collect();
+        if !self.dry_run {
+            for (made, (Item { action, kind, name, .. }, request)) in changes.iter().enumerate() {
+                cluster.send::<Value>(request).await.inspect_err(|_| {
+                    say(format_args!(
+                        "tenure: stopped at \"{action} {kind} {name}\", after {made} of {} changes. \
+                         It is safe to run this command again",
+                        changes.len()
+                    ));
+                })?;
+            }
+        }
+        self.report(&items, changes.len(), format).map_err(Stop::Failed)
+    }
+
+    fn report(&self, items: &[Item], changes: usize, format: Format) -> anyhow::Result<()> {
+        if format == Format::Json {
+            let report = json!({ "dry_run": self.dry_run, "changes": changes, "items": items });
+            return output::line(harmless_json(&report.to_string()));
+        }
+        let mut table = output::table();
+        table.set_header(["action", "kind", "name", "detail"]);
+        for Item { action, kind, name, detail, .. } in items {
+            table.add_row([*action, kind, &harmless(name), &harmless(detail)]);
+        }
+        output::line(table.trim_fmt())?;
+        let changes = if changes == 1 { "1 change".into() } else { format!("{changes} changes") };
+        say(if self.dry_run {
+            format!("dry run: {changes} to make")
+        } else {
+            format!("{changes} made")
+        });
+        Ok(())
+    }
+}
+
+struct Cluster<'a> {
+    nodes: &'a Nodes,
+    /// Read once: the files may be pipes.
+    access: (Vec<String>, Keys),
+}
+
+impl Cluster<'_> {
+    /// Limits come before credentials, so that a new team never runs without its quota.
+    async fn plan(&self, declared: &Declared) -> Result<Plan, Stop> {
+        let mut plan = Plan::default();
+        plan.quotas(&declared.quotas, self.get("/v1/quotas").await?);
+        plan.policies(&declared.policies, self.get("/v1/policies").await?);
+        let listing = match self.get("/v1/credentials").await {
+            Err(Stop::Problem(denied))
+                if denied.status == 403 && declared.credentials.is_empty() =>
+            {
+                say("tenure: undeclared credentials are not listed: that needs the admin role");
+                return Ok(plan);
+            }
+            listing => listing?,
+        };
+        // The caller's own secret is rotated last, because its overlap can be zero.
+        let own = self.access.1.credential.as_ref().and_then(|it| Principal::from_text(&it.0).ok());
+        let mut credentials: Vec<_> = declared.credentials.iter().collect();
+        credentials.sort_by_key(|(id, _)| own.is_some_and(|own| own.id == **id));
+        for (id, credential) in credentials {
+            match self.send(&credential.request(true)).await {
+                Ok(change) => plan.credential(credential, &change, &listing),
+                Err(Stop::Problem(invalid)) if invalid.status == 400 => {
+                    let detail = http::detail(&invalid).replace("secret_sha256", "secret_file");
+                    plan.problems.push(format!("credential {id}: {detail}"));
+                }
+                Err(Stop::Problem(unknown)) if unknown.status == 405 => {
+                    let why = "this node is too old to declare credentials: upgrade it to 0.3.0";
+                    return Err(Stop::Refused(vec![why.to_owned()]));
+                }
+                Err(stop) => return Err(stop),
+            }
+        }
+        plan.undeclared_credentials(&declared.credentials, listing);
+        Ok(plan)
+    }
+
+    async fn get<T: DeserializeOwned>(&self, path: &str) -> Result<T, Stop> {
+        self.request(Method::GET, path, None).await
+    }
+
+    async fn send<T: DeserializeOwned>(&self, request: &Request) -> Result<T, Stop> {
+        self.request(request.method.clone(), &request.path, Some(request.body.clone())).await
+    }
+
+    async fn request<T: DeserializeOwned>(
+        &self,
+        method: Method,
+        path: &str,
+        body: Option<Value>,
+    ) -> Result<T, Stop> {
+        let sent = self.nodes.request_to(&self.access, method, path, body);
+        let answer = sent.await.map_err(Stop::Exit)?;
+        if answer.status >= 400 {
+            return Err(Stop::Problem(answer));
+        }
+        let read = serde_json::from_slice(&answer.body);
+        read.with_context(|| format!("the response of {path} is invalid")).map_err(Stop::Failed)
+    }
+}

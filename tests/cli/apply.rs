@@ -1,0 +1,212 @@
+//! `tenure apply`, against a real node.
+
+use std::fs;
+use std::process::{Command, Output};
+
+use serde_json::{Value, json};
+use tempfile::TempDir;
+use tenure_jepsen::cluster::Cluster;
+use tenure_jepsen::process::tenure;
+use tenure_jepsen::secured::Secured;
+
+const LIMITS: &str = r#"
+[[quota]]
+scope = "pay/*"
+records = 1_000
+per_second = 50
+
+[[policy]]
+scope = "pay/receipts"
+takeover = "auto"
+
+[[policy]]
+scope = "pay/*"
+takeover = "manual"
+"#;
+
+const WORKER: &str = r#"
+[[credential]]
+id = "pay"
+role = "worker:pay/*,mail"
+secret_file = "pay"
+"#;
+
+/// A folder with the declared file and its secrets, and the variables that reach a cluster.
+struct Operator {
+    folder: TempDir,
+    variables: Vec<(&'static str, String)>,
+}
+
+impl Operator {
+    fn at(endpoints: String) -> Self {
+        let variables = vec![("TENURE_ENDPOINTS", endpoints)];
+        let operator = Self { folder: tempfile::tempdir().unwrap(), variables };
+        operator.json("credential generate pay --out pay");
+        operator
+    }
+
+    fn admin_of(cluster: &Secured) -> Self {
+        let mut operator = Self::at(cluster.ports.http(1));
+        operator.variables.extend([
+            ("TENURE_CA", cluster.ca.display().to_string()),
+            ("TENURE_CREDENTIAL_FILE", cluster.credential_file.display().to_string()),
+        ]);
+        operator
+    }
+
+    fn command(&self, line: &str) -> Command {
+        let mut command = tenure(&line.split_whitespace().collect::<Vec<_>>());
+        command.envs(self.variables.clone()).env("TENURE_OUTPUT", "json").current_dir(&self.folder);
+        command
+    }
+
+    fn json(&self, line: &str) -> Value {
+        let output = self.command(line).output().unwrap();
+        assert!(output.status.success(), "{line}: {output:?}");
+        serde_json::from_slice(&output.stdout).unwrap()
+    }
+
+    fn write(&self, file: &str, text: &str) {
+        fs::write(self.folder.path().join(file), text).unwrap();
+    }
+
+    fn read(&self, file: &str) -> String {
+        fs::read_to_string(self.folder.path().join(file)).unwrap()
+    }
+
+    /// Applies a file, and returns each line of the report without its detail.
+    fn apply(&self, file: &str, flags: &str) -> Vec<String> {
+        self.write("teams.toml", file);
+        let report = self.json(&format!("apply teams.toml {flags}"));
+        let line = |item: &Value| {
+            ["action", "kind", "name"].map(|it| item[it].as_str().unwrap()).join(" ")
+        };
+        report["items"].as_array().unwrap().iter().map(line).collect()
+    }
+
+    /// The messages for a file that is refused, with and without `--dry-run`.
+    fn refused(&self, file: &str) -> String {
+        self.write("teams.toml", file);
+        let [dry, real] = ["apply teams.toml --dry-run", "apply teams.toml"]
+            .map(|line| self.command(line).output().unwrap());
+        assert_eq!(dry, real);
+        let Output { status, stderr, .. } = real;
+        let messages = String::from_utf8(stderr).unwrap();
+        assert_eq!(status.code(), Some(2), "{messages}");
+        messages
+    }
+
+    fn logs_in(&self, credential: &str) -> bool {
+        let mut get = self.command(&format!("get mail k --credential-file {credential}"));
+        match get.output().unwrap().status.code() {
+            Some(3) => true,
+            Some(12) => false,
+            other => panic!("exit code {other:?}"),
+        }
+    }
+}
+
+#[test]
+fn a_file_is_applied_once_and_nothing_is_removed() {
+    let cluster = Secured::of(1);
+    let operator = Operator::admin_of(&cluster);
+    operator.json("quota set old --records 1");
+    operator.json("lease policy old manual");
+    let file = format!("{LIMITS}{WORKER}");
+    let created = [
+        "create quota pay/*",
+        "undeclared quota old",
+        "create policy pay/*",
+        "create policy pay/receipts",
+        "undeclared policy old",
+        "create credential pay",
+        "undeclared credential admin",
+    ];
+    assert_eq!(operator.apply(&file, "--dry-run"), created);
+    assert!(!operator.logs_in("pay"));
+    assert_eq!(operator.apply(&file, ""), created);
+    assert!(operator.logs_in("pay"));
+    assert_eq!(
+        operator.json("lease policies"),
+        json!({ "manual": ["old"], "manual_prefixes": ["pay/"], "auto": ["pay/receipts"] })
+    );
+
+    let reordered = file.replace("pay/*,mail", "mail, pay/*");
+    assert_eq!(operator.apply(&reordered, ""), created.map(|it| it.replace("create", "unchanged")));
+    assert_eq!(operator.json("apply teams.toml")["changes"], 0);
+
+    // An operator can apply a file without credentials, and only such a file.
+    operator.json("credential create --role operator --out operator");
+    let changed = LIMITS.replace("per_second = 50", "");
+    assert_eq!(operator.apply(&changed, "--credential-file operator")[0], "update quota pay/*");
+    operator.write("teams.toml", &file);
+    let denied = operator.command("apply teams.toml --credential-file operator").output().unwrap();
+    assert_eq!(denied.status.code(), Some(12));
+    let quota = &operator.json("quota list")["quotas"][1];
+    assert_eq!((&quota["records"], &quota["per_second"]), (&json!(1000), &Value::Null));
+}
+
+#[test]
+fn a_new_secret_rotates_and_a_conflict_changes_nothing() {
+    let cluster = Secured::of(1);
+    let operator = Operator::admin_of(&cluster);
+    operator.apply(WORKER, "");
+    let rotate = |file: &str| {
+        operator.json("credential generate pay --out pay");
+        assert_eq!(operator.apply(file, "")[0], "rotate credential pay");
+    };
+    operator.write("first", &operator.read("pay"));
+    rotate(WORKER);
+    assert!(operator.logs_in("first") && operator.logs_in("pay"));
+
+    let file = format!("{LIMITS}{WORKER}");
+    let reverted = file.replace(r#"secret_file = "pay""#, r#"secret_file = "first""#);
+    assert!(
+        operator.refused(&reverted).contains("credential pay: secret_file is an earlier secret")
+    );
+    assert!(operator.refused(&file.replace(",mail", "")).contains("under a new id"));
+    rotate(WORKER);
+    rotate(WORKER);
+    operator.json("credential generate pay --out pay");
+    assert!(operator.refused(&file).contains("4 secrets are still valid"));
+    assert_eq!(operator.json("quota list")["quotas"], json!([]));
+
+    // The caller's own secret ends at once, and the other changes are still made.
+    operator.json("credential generate admin --out admin");
+    let admin =
+        "[[credential]]\nid = 'admin'\nrole = 'admin'\nsecret_file = 'admin'\noverlap = '0s'";
+    let report = operator.apply(&format!("{admin}{WORKER}overlap = '0s'"), "");
+    assert_eq!(report, ["rotate credential pay", "rotate credential admin"]);
+    assert!(!operator.logs_in("first") && operator.logs_in("pay") && operator.logs_in("admin"));
+}
+
+#[test]
+fn an_invalid_file_is_refused_with_each_line_and_no_secret() {
+    let cluster = Cluster::of(1);
+    let operator = Operator::at(cluster.endpoints());
+    let secret = operator.read("pay");
+    operator.write("cut", &secret[..40]);
+    let file = format!("{LIMITS}{WORKER}");
+    let with_secret_file = |path: &str| format!("secret_file = '{path}'");
+    for (old, new, message) in [
+        ("1_000", "1.000", "line 4: must be a whole number"),
+        ("per_second = 50", "per_second = 0", "line 2: quota: per_second:"),
+        ("per_second", "per_sec", "line 5: unknown field `per_sec`"),
+        ("pay/receipts", "pay/*", "line 11: policy: pay/* is declared twice"),
+        ("pay/receipts", "*/receipts", "line 7: policy: scope: may have a * only at the end"),
+        ("\"auto\"", "'never'", "line 7: policy: takeover: must be auto or manual"),
+        ("worker:", "root:", "line 15: credential: role:"),
+        ("id = \"pay\"", "id = 'mail'", "holds the credential pay, not mail"),
+        ("secret_file = \"pay\"", &with_secret_file("none"), "cannot read none"),
+        ("secret_file = \"pay\"", &with_secret_file("cut"), "cut must hold one line: tnr_pay_"),
+        ("secret_file = \"pay\"", &with_secret_file(secret.trim()), "not the credential itself"),
+        ("", "", "credential pay: this cluster is open"),
+    ] {
+        let messages = operator.refused(&file.replacen(old, new, 1));
+        assert!(messages.contains(message) && !messages.contains(&secret[8..30]), "{messages}");
+    }
+    let messages = operator.refused(&file.replace("pay/", "pay/*/"));
+    assert_eq!(messages.matches("teams.toml: line").count(), 4, "{messages}");
+    assert_eq!(operator.json("quota list")["quotas"], json!([]));
+    assert_eq!(operator.apply(LIMITS, "").len(), 3);
+}
