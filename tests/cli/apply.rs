@@ -191,7 +191,7 @@ fn an_invalid_file_is_refused_with_each_line_and_no_secret() {
     for (old, new, message) in [
         ("1_000", "1.000", "line 4: must be a whole number"),
         ("per_second = 50", "per_second = 0", "line 2: quota: per_second:"),
-        ("per_second", "per_sec", "line 5: unknown field `per_sec`"),
+        ("per_second", "per_sec", "line 5: unknown field `per_sec`: did you mean `per_second`?"),
         ("pay/receipts", "pay/*", "line 11: policy: pay/* is declared twice"),
         ("pay/receipts", "*/receipts", "line 7: policy: scope: may have a * only at the end"),
         ("\"auto\"", "'never'", "line 7: policy: takeover: must be auto or manual"),

@@ -4,8 +4,9 @@ use std::fs;
 use std::process::Command;
 
 use serde_json::{Value, json};
-use tenure_jepsen::cluster::Cluster;
-use tenure_jepsen::process::tenure;
+use tenure_jepsen::cluster::{Cluster, Ports, READY_WITHIN};
+use tenure_jepsen::eventually;
+use tenure_jepsen::process::{Process, tenure};
 
 /// What a command that succeeds prints.
 fn printed(command: &mut Command) -> String {
@@ -117,4 +118,38 @@ fn a_switch_is_on_or_off_by_any_usual_word() {
         let said = String::from_utf8_lossy(&output.stderr);
         assert!(said.contains(if is_on { "cannot be combined" } else { "cannot read" }), "{said}");
     }
+}
+
+#[test]
+fn a_node_warns_of_a_misspelled_variable_and_writes_its_audit_log_to_stdout() {
+    let (ports, folder) = (Ports::draw(), tempfile::tempdir().unwrap());
+    let (http, rpc, path) = (ports.http(1), ports.rpc(1), |name: &str| folder.path().join(name));
+    let settings = format!(
+        "id = 1\nhttp = '{http}'\nrpc = '{rpc}'\nbootstrap = '1={http},{rpc}'\naudit_log = '-'"
+    );
+    fs::write(path("tenure.toml"), settings).unwrap();
+    let node = |command: &str| {
+        let mut node = tenure(&[command, "--config", path("tenure.toml").to_str().unwrap()]);
+        node.env("TENURE_DATADIR", "typo");
+        node
+    };
+    let warning = "TENURE_DATADIR is not a setting: did you mean TENURE_DATA_DIR?";
+    let refused = String::from_utf8(node("server").output().unwrap().stderr).unwrap();
+    assert!(refused.contains(warning) && refused.contains("--data-dir is required"), "{refused}");
+    assert!(String::from_utf8(node("doctor").output().unwrap().stdout).unwrap().contains(warning));
+
+    let [out, err] = ["out", "err"].map(|name| fs::File::create(path(name)).unwrap());
+    let _node =
+        Process::start(node("server").env("TENURE_DATA_DIR", path("data")).stdout(out).stderr(err));
+    let read = |name: &str| fs::read_to_string(path(name)).unwrap();
+    eventually("the node warns", READY_WITHIN, || read("err").contains(warning).then_some(()));
+    eventually("a quota is set", READY_WITHIN, || {
+        let mut set = tenure(&["quota", "set", "s", "--records=1", "--endpoints", &http]);
+        set.output().unwrap().status.success().then_some(())
+    });
+    eventually("the audit log has the change", READY_WITHIN, || {
+        let lines =
+            read("out").lines().map(serde_json::from_str).collect::<Result<Vec<Value>, _>>();
+        lines.ok()?.iter().any(|line| line["on"] == "s").then_some(())
+    });
 }

@@ -4,6 +4,7 @@ mod help;
 mod man;
 #[cfg(test)]
 mod reference;
+mod variables;
 
 use std::future::Future;
 use std::path::PathBuf;
@@ -252,6 +253,11 @@ impl Cli {
         help::grouped(lenient(Self::command()))
     }
 
+    fn unknown_variables() -> Vec<String> {
+        let names = std::env::vars_os().filter_map(|(name, _)| name.into_string().ok());
+        variables::unknown(&Self::command(), &names.collect())
+    }
+
     /// Runs the command. Returns the exit code. Errors have exit code 1.
     pub(crate) fn run(self) -> anyhow::Result<ExitCode> {
         let format = self.output;
@@ -263,10 +269,12 @@ impl Cli {
                 );
                 Ok(ExitCode::from(2))
             }
-            Command::Server(args) => node::run(*args),
+            Command::Server(args) => node::run(*args, &Self::unknown_variables()),
             Command::Init(args) => init::run(args, format),
             Command::Cert(args) => args.run(format),
-            Command::Doctor(args) => block_on(Threads::One, doctor::run(*args, format)),
+            Command::Doctor(args) => {
+                block_on(Threads::One, doctor::run(*args, Self::unknown_variables(), format))
+            }
             Command::Dev(args) => block_on(Threads::One, dev::run(args, format)),
             Command::Demo(args) => block_on(Threads::Many, demo::run(args, format)),
             Command::Record(command) => block_on(Threads::One, command.run(format)),

@@ -73,8 +73,14 @@ impl Finding {
 }
 
 /// Prints all findings. The exit code is 1 if one of them is a problem.
-pub(crate) async fn run(args: config::Args, format: Format) -> anyhow::Result<ExitCode> {
-    let findings = examine(args).await;
+pub(crate) async fn run(
+    args: config::Args,
+    unknown_variables: Vec<String>,
+    format: Format,
+) -> anyhow::Result<ExitCode> {
+    let mut findings = examine(args).await;
+    let unknown = |found| Finding::warning("variable", found, "correct its name, or unset it");
+    findings.extend(unknown_variables.into_iter().map(unknown));
     match format {
         Format::Json => {
             let findings = serde_json::to_value(&findings).context("cannot write the findings")?;

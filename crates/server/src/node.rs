@@ -38,6 +38,7 @@ use tokio::sync::mpsc;
 use tokio::task::JoinHandle;
 use tracing_subscriber::EnvFilter;
 
+use crate::cli::output::say;
 use crate::cli::reply::Story;
 use crate::node::admin_socket::AdminSocket;
 use crate::node::config::{Args, Config, LogFormat, Misconfigured};
@@ -62,11 +63,11 @@ const END_WITHIN: Duration = Duration::from_secs(3);
 /// Time limit for a node that was asked to stop. It drains its requests for up to 10 s of this.
 const STOP_WITHIN: Duration = Duration::from_secs(20);
 
-/// Runs a node until a signal stops it.
+/// Runs a node until a signal stops it. `warnings` are about its settings.
 ///
 /// # Errors
 /// When the log cannot be started. All later errors are logged, and are in the exit code.
-pub(crate) fn run(args: Args) -> anyhow::Result<ExitCode> {
+pub(crate) fn run(args: Args, warnings: &[String]) -> anyhow::Result<ExitCode> {
     let checked = args.resolve().and_then(|config| {
         let (filter, security) = (log_filter(&config)?, security(&config)?);
         Ok((config, filter, security))
@@ -74,6 +75,8 @@ pub(crate) fn run(args: Args) -> anyhow::Result<ExitCode> {
     let (config, filter, security) = match checked {
         Ok(checked) => checked,
         Err(error) => {
+            // A misspelled setting may be the cause.
+            warnings.iter().for_each(|warning| say(format_args!("tenure: {warning}")));
             // An exit code of its own, because a restart by a supervisor cannot help here.
             let _ = writeln!(std::io::stderr(), "tenure: {}", Story(&*error));
             return Ok(ExitCode::from(USAGE));
@@ -81,6 +84,7 @@ pub(crate) fn run(args: Args) -> anyhow::Result<ExitCode> {
     };
     let log = Log::start("log", std::io::stderr()).context("cannot set up logging")?;
     trace(filter, config.log_format, &log);
+    warnings.iter().for_each(|warning| tracing::warn!("{warning}"));
     let process = ThisProcess::new(Arc::clone(&log));
     process.end_on_panic();
     let ended = run_node(config, security, &process);

@@ -140,11 +140,28 @@ pub(super) fn parse_toml<T: DeserializeOwned>(file: &Path, text: &str) -> Result
         let line = line_at(text, error.span().map_or(0, |span| span.start));
         error.set_input(None);
         let reason = error.to_string().trim_end().replace('\n', " ");
+        let reason = with_nearest_key(&reason).unwrap_or(reason);
         // Text from a web page has them, and an editor shows them as spaces.
         let is_odd = text.lines().nth(line - 1).is_some_and(|line| line.contains('\u{a0}'));
         let hint = if is_odd { " (the line has a no-break space)" } else { "" };
         format!("{} is not a valid configuration: line {line}: {reason}{hint}", file.display())
     })
+}
+
+/// For an unknown key, names the nearest one in place of serde's list of all keys.
+fn with_nearest_key(reason: &str) -> Option<String> {
+    let (key, expected) = reason.strip_prefix("unknown field `")?.split_once("`, expected ")?;
+    let keys = expected.split('`').skip(1).step_by(2).filter(|key| !key.contains('-'));
+    let nearest = nearest(&key.to_lowercase().replace('-', "_"), keys)?;
+    Some(format!("unknown field `{key}`: did you mean `{nearest}`?"))
+}
+
+/// The name that `wrong` is most likely a misspelling of, if any is similar.
+pub(crate) fn nearest<'a>(wrong: &str, names: impl Iterator<Item = &'a str>) -> Option<&'a str> {
+    const SIMILAR: f64 = 0.8;
+    let scored = names.map(|name| (strsim::jaro_winkler(wrong, name), name));
+    let (score, name) = scored.max_by(|one, other| one.0.total_cmp(&other.0))?;
+    (score >= SIMILAR).then_some(name)
 }
 
 /// The number of the line that has the byte at `offset`.

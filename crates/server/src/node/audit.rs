@@ -1,4 +1,4 @@
-//! The file with a node's audit: one line of JSON for each event.
+//! A node's audit log, in a file or on standard output: one line of JSON for each event.
 //!
 //! A full file is renamed to `NAME.1`, the one before it to `NAME.2`, and so on. So the audit takes
 //! a bounded part of the disk. A request never waits for the file: see [`crate::node::log`]. If the disk
@@ -30,8 +30,16 @@ impl AuditFile {
     /// # Errors
     /// If it cannot be written.
     pub(crate) fn open(path: &Path) -> io::Result<Self> {
-        Ok(Self(Log::start("audit", Rotated::open(path.to_owned(), FILE_BYTES)?)?))
+        Ok(Self(match is_stdout(path) {
+            true => Log::start("audit", io::stdout())?,
+            false => Log::start("audit", Rotated::open(path.to_owned(), FILE_BYTES)?)?,
+        }))
     }
+}
+
+/// Whether a path names standard output. It is neither reopened nor rotated.
+pub(super) fn is_stdout(path: &Path) -> bool {
+    path == Path::new("-") || path == Path::new("/dev/stdout")
 }
 
 impl AuditLog for AuditFile {
@@ -62,8 +70,10 @@ struct Rotated {
 impl Rotated {
     fn open(path: PathBuf, most: u64) -> io::Result<Self> {
         let file = OpenOptions::new().append(true).create(true).mode(0o600).open(&path)?;
-        let bytes = file.metadata()?.len();
-        Ok(Self { path, file, bytes, most })
+        let metadata = file.metadata()?;
+        // A pipe or a device is never full, and must keep its name.
+        let most = if metadata.is_file() { most } else { u64::MAX };
+        Ok(Self { path, file, bytes: metadata.len(), most })
     }
 
     fn rotate(&mut self) -> io::Result<()> {
@@ -105,6 +115,16 @@ mod tests {
     use std::os::unix::fs::PermissionsExt as _;
 
     use super::*;
+
+    #[test]
+    fn a_device_is_never_renamed() {
+        let dir = tempfile::tempdir().unwrap();
+        let path = dir.path().join("audit.log");
+        std::os::unix::fs::symlink("/dev/null", &path).unwrap();
+        let mut file = Rotated::open(path.clone(), 1).unwrap();
+        file.write_all(b"1\n").and_then(|()| file.write_all(b"2\n")).unwrap();
+        assert!(path.is_symlink());
+    }
 
     #[test]
     fn a_full_file_is_renamed_and_the_oldest_one_is_deleted() {

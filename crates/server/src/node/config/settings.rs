@@ -11,6 +11,7 @@ use tenure_network::Profile;
 use tenure_state_machine::placement::Region;
 
 use crate::cli::input;
+use crate::node::audit::is_stdout;
 use crate::node::memory::Memory;
 
 /// The settings from one source. None means that the source does not set it.
@@ -204,8 +205,8 @@ pub(super) struct Settings {
     #[arg(long, env = "TENURE_ADMIN_SOCKET", value_name = "PATH")]
     #[serde(alias = "admin-socket")]
     pub(super) admin_socket: Option<PathBuf>,
-    /// Audit log file, with one JSON line per refused caller and per operator change [default:
-    /// none]
+    /// Audit log file, or - for standard output, with one JSON line per refused caller and per
+    /// operator change [default: none]
     #[arg(long, env = "TENURE_AUDIT_LOG", value_name = "FILE")]
     #[serde(alias = "audit-log")]
     pub(super) audit_log: Option<PathBuf>,
@@ -313,9 +314,11 @@ impl Settings {
             audit_log,
             ..
         } = &mut self;
+        let audit_file =
+            if audit_log.as_deref().is_some_and(is_stdout) { &mut None } else { audit_log };
         for (home, paths) in [
             (&homes.reads, vec![tls_cert, tls_key, tls_ca, http_client_ca]),
-            (&homes.writes, vec![data_dir, audit_log]),
+            (&homes.writes, vec![data_dir, audit_file]),
             (&homes.socket, vec![admin_socket]),
         ] {
             for path in paths.into_iter().flatten() {
@@ -396,6 +399,16 @@ mod tests {
         std::fs::write(&path, "\ncredential = 'tnr_a_b'\n").unwrap();
         let error = format!("{:#}", read(&path).map(drop).unwrap_err());
         assert!(error.contains("line 2") && !error.contains("tnr_a_b"), "{error}");
+    }
+
+    #[test]
+    fn a_misspelled_key_names_the_nearest_one() {
+        let file = tempfile::NamedTempFile::new().unwrap();
+        for (wrong, right) in [("hartbeat-ms", "heartbeat_ms"), ("DataDir", "data_dir")] {
+            std::fs::write(&file, format!("{wrong} = 5")).unwrap();
+            let error = read(file.path()).unwrap_err().to_string();
+            assert!(error.ends_with(&format!("`{wrong}`: did you mean `{right}`?")), "{error}");
+        }
     }
 
     #[test]
