@@ -24,13 +24,24 @@ def pytest_addoption(parser: pytest.Parser) -> None:
     )
 
 
-def pytest_generate_tests(metafunc: pytest.Metafunc) -> None:
-    subjects = metafunc.config.getoption("subjects").split(",")
+def chosen(config: pytest.Config) -> list[str]:
+    subjects: list[str] = config.getoption("subjects").split(",")
     if unknown := set(subjects) - catalog.SUBJECTS.keys():
         raise pytest.UsageError(f"not in subjects.yaml: {', '.join(unknown)}")
-    # A worker runs one cluster at a time, so the trials of a cluster stay together.
-    trials = sorted(catalog.trials(subjects), key=lambda trial: trial.scenario.get("cluster", ""))
-    metafunc.parametrize("trial", trials, ids=lambda trial: trial.name)
+    return subjects
+
+
+def pytest_generate_tests(metafunc: pytest.Metafunc) -> None:
+    if "trial" in metafunc.fixturenames:
+        trials = list(catalog.trials(chosen(metafunc.config)))
+        # A worker runs one cluster at a time, so the trials of a cluster stay together.
+        trials.sort(key=lambda trial: trial.scenario.get("cluster", ""))
+        metafunc.parametrize("trial", trials, ids=lambda trial: trial.name)
+
+
+@pytest.fixture
+def subjects(pytestconfig: pytest.Config) -> list[str]:
+    return chosen(pytestconfig)
 
 
 @pytest.fixture(scope="session")

@@ -4,6 +4,8 @@ from __future__ import annotations
 
 import http.client
 import json
+from collections.abc import Mapping
+from types import MappingProxyType
 from typing import Any
 from urllib.parse import quote
 from urllib.request import urlopen
@@ -14,6 +16,9 @@ from tenure import testing
 
 
 class Cluster:
+    variables: Mapping[str, str] = MappingProxyType({})
+    """What its clients need in their environment."""
+
     def __init__(self, binary: str, nodes: int = 1) -> None:
         # While time stands still, only an abandon can leave a lease with no time left.
         self._dev = testing.Cluster(nodes=nodes, manual_time=nodes == 1, binary=binary).__enter__()

@@ -63,9 +63,10 @@ class Command(Caller):
         flags = [flag.format(options[name]) for name, flag in FLAGS.items() if name in options]
         flags += [f"--scope={self.scope}", f"--key={options['key']}"]
         self.inbox.story.append((f"> {call}", {"flags": flags}))
+        variables = {"PATH": os.environ["PATH"], "TENURE_ENDPOINTS": ",".join(self.cluster.rpc)}
         process = self._processes[call] = subprocess.Popen(
             [*self.program, *flags, "--", *(["/missing"] if options.get("missing") else action)],
-            env={"PATH": os.environ["PATH"], "TENURE_ENDPOINTS": ",".join(self.cluster.rpc)},
+            env={**variables, **self.cluster.variables},
             stdin=subprocess.DEVNULL,
             stdout=subprocess.PIPE,
             stderr=subprocess.PIPE,

@@ -83,10 +83,11 @@ class Stage:
         command = self.commands.get(subject, SUBJECTS[subject]["command"])
         return [word.format(**places) for word in shlex.split(command)]
 
-    def driver(self, subject: str) -> Driver:
+    def driver(self, subject: str, cluster: Cluster) -> Driver:
         if subject not in self._drivers or self._drivers[subject].process.poll() is not None:
             # A credential or a region in the environment is for another cluster.
             environment = {n: v for n, v in os.environ.items() if not n.startswith("TENURE_")}
+            environment |= cluster.variables
             environment["PYTHONPATH"] = str(ROOT / "../../clients/python/src")
             self._drivers[subject] = Driver(self.command(subject), environment)
         return self._drivers[subject]
@@ -98,7 +99,7 @@ class Stage:
         if wrapper.subject == "run":
             command = LockCommand if wrapper.kind == "lock" else Command
             return command(cluster, inbox, scope, self.command(wrapper.subject), settings)
-        driver = self.driver(wrapper.subject)
+        driver = self.driver(wrapper.subject, cluster)
         make = CLIENTS.get(wrapper.kind, Client)
         client = make(cluster, inbox, scope, driver, wrapper.name, settings)
         if wrapper.kind == "middleware":

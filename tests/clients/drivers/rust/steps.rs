@@ -1,6 +1,7 @@
 //! The steps, through the async client or the blocking one.
 
 use std::collections::BTreeMap;
+use std::path::Path;
 use std::sync::Arc;
 
 use anyhow::Context as _;
@@ -9,9 +10,9 @@ use futures_util::future::BoxFuture;
 use serde_json::{Value, json};
 use tenure_client::receipts::SCHEMA;
 use tenure_client::{
-    At, CallError, Client, Codec, CompleteError, Extend, ExtendOutcome, Fingerprint, Key,
-    LeaseRequest, Leased, Name, NotKept, OnError, Once, OnceError, OnceMany, Outcomes, Payload,
-    Replay, Token, blocking, portable_fingerprint,
+    At, CallError, Client, ClientTls, Codec, CompleteError, Extend, ExtendOutcome, Fingerprint,
+    Key, LeaseRequest, Leased, Name, NotKept, OnError, Once, OnceError, OnceMany, Outcomes,
+    Payload, Replay, Token, blocking, portable_fingerprint,
 };
 use tokio::runtime::Handle;
 use tokio::sync::oneshot;
@@ -97,6 +98,13 @@ fn client(driver: &Driver, step: &Line) -> Performed {
     }
     if let Some(region) = step.text("region") {
         builder = builder.region(region);
+    }
+    // The other clients read these variables themselves.
+    if let Some(ca) = std::env::var_os("TENURE_CA") {
+        builder = builder.tls(ClientTls::from_file(Path::new(&ca))?);
+    }
+    if let Some(file) = std::env::var_os("TENURE_CREDENTIAL_FILE") {
+        builder = builder.credential_file(file);
     }
     driver.clients.lock().insert(step.need("client")?.to_owned(), builder.build()?);
     Ok(plain("ok"))
