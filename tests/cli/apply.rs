@@ -6,7 +6,7 @@ use std::process::{Command, Output};
 use serde_json::{Value, json};
 use tempfile::TempDir;
 use tenure_jepsen::cluster::Cluster;
-use tenure_jepsen::process::tenure;
+use tenure_jepsen::process::{binary, tenure};
 use tenure_jepsen::secured::Secured;
 
 const LIMITS: &str = r#"
@@ -209,4 +209,29 @@ fn an_invalid_file_is_refused_with_each_line_and_no_secret() {
     assert_eq!(messages.matches("teams.toml: line").count(), 4, "{messages}");
     assert_eq!(operator.json("quota list")["quotas"], json!([]));
     assert_eq!(operator.apply(LIMITS, "").len(), 3);
+}
+
+#[test]
+fn the_manual_declares_three_teams_and_one_resolves_its_own_lease() {
+    let page = include_str!("../../docs/operate/teams.md");
+    let toml: Vec<_> =
+        page.split("```toml\n").filter_map(|rest| rest.split("```").next()).collect();
+    let commands: Vec<_> = page.split("\n\n").filter(|block| block.starts_with("    ")).collect();
+    let cluster = Secured::of(1);
+    let operator = Operator::admin_of(&cluster);
+    let run = |script: &str| {
+        let mut shell = Command::new("bash");
+        shell.env_clear().envs(operator.variables.clone()).current_dir(&operator.folder);
+        shell.arg("-ec").arg(format!("tenure() {{ \"$0\" \"$@\"; }}\n{script}")).arg(binary());
+        let output = shell.output().unwrap();
+        assert!(output.status.success(), "{script}\n{output:?}");
+        String::from_utf8(output.stdout).unwrap()
+    };
+    operator.write("teams.toml", toml[1]);
+    assert_eq!(run(commands[0]).matches(" create ").count(), 2 * 7);
+    let token = &operator.json("acquire payments/payouts 2026-12")["token"];
+    operator.json(&format!("abandon payments/payouts 2026-12 --token {token}"));
+    let printed = run(&format!("token={token}\n{}", commands[1]));
+    assert!(printed.contains("payments/*") && !printed.contains("mail/*"), "{printed}");
+    assert_eq!(operator.json("get payments/payouts 2026-12")["state"], "complete");
 }

@@ -32,7 +32,7 @@ fn advice(code: Code) -> &'static str {
         }
         Code::Overloaded => "Retry after `retry_after_ms`",
         Code::QuotaExceeded => {
-            "Raise [the quota](../operate/quotas.md). A rate recovers after `retry_after_ms`"
+            "Raise [the quota](../operate/teams.md#quotas). A rate recovers after `retry_after_ms`"
         }
         Code::Internal => "Find `request_id` in the node's log, and report the bug",
         Code::NoLeader => {
