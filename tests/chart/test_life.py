@@ -15,7 +15,7 @@ import yaml
 
 from container import decoded
 from control_plane import ApiError, Json, eventually
-from workstation import ROOT, Workstation, manual
+from workstation import ROOT, Workstation, example_file, manual
 
 UPGRADE = "helm upgrade tenure ./chart --reset-then-reuse-values"
 
@@ -54,9 +54,16 @@ def test_a_backup_moves_to_a_new_release_with_cert_manager(desk: Workstation) ->
     desk.kubelet.api.issue("tls", names, usages)
     files = f"--from-file={desk.kubelet.api.folder}/{{tls.crt,tls.key,ca.crt}}"
     desk.run(f"kubectl create secret generic {spec['secretName']} {files}")
-    desk.run(f"{UPGRADE} --set restore.from= --wait")
+    (desk.folder / "teams.toml").write_text(example_file("Declare teams"))
+    desk.run(f"{manual('Declare teams')} --set restore.from=,auditLog=stdout")
     desk.connect()
-    assert len(desk.tenure("credential list")["credentials"]) == 2
+    # The backup's admin, this release's admin, and the declared team.
+    ids = {it["id"] for it in desk.tenure("credential list")["credentials"]}
+    assert len(ids) == 3
+    assert {"admin", "payments"} < ids
+    lines = desk.log("tenure-0").splitlines()
+    assert any(line.startswith("{") and "payments" in line for line in lines), "no audit event"
+    assert "TENURE_" not in desk.log("tenure-0"), "a warning about a variable of the chart"
 
 
 def kept_secrets(desk: Workstation) -> Json:

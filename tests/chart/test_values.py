@@ -30,6 +30,7 @@ loadBalancer: {enabled: true, className: a/b, sourceRanges: [10.0.0.0/8], annota
 networkPolicy: {enabled: true, httpClients: [{namespaceSelector: {}}]}
 serviceAccount: {name: mine, annotations: {a: b}}
 backup: {rclone: {remote: "s3:b", secret: s}}
+auditLog: stdout
 monitoring: {serviceMonitor: true, labels: {release: prometheus}}
 """
 POD_OPTIONS = """

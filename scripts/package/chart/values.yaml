@@ -30,6 +30,15 @@ storage:
   className: ""
 # Further settings of `tenure server`, like `profile: wan` or `log_format: json`.
 settings: {}
+# `file` is audit.log on each node's volume. `stdout` is for your log collector.
+auditLog: file
+
+# Runs `tenure apply` after each install and upgrade.
+apply:
+  # The text of the file, which declares quotas, takeover policies and credentials.
+  file: ""
+  # Secrets with the key `credential`. The file refers to each as `secret_file = "secrets/NAME"`.
+  secrets: []
 
 # "[::]" for IPv6. "$(POD_IP)" also works, but not with `kubectl port-forward`.
 bindAddress: 0.0.0.0

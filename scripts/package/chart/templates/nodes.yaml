@@ -15,7 +15,7 @@
   "bind_http" (print .Values.bindAddress ":7601")
   "bind_rpc" (print .Values.bindAddress ":7701")
   "data_dir" "/var/lib/tenure/data"
-  "audit_log" "/var/lib/tenure/audit.log"
+  "audit_log" (eq (toString .Values.auditLog) "stdout" | ternary "-" "/var/lib/tenure/audit.log")
   "admin_socket" "/run/tenure/admin.sock"
   "tls_cert" "/etc/tenure/tls.crt"
   "tls_key" "/etc/tenure/tls.key"

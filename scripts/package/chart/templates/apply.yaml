@@ -1,0 +1,56 @@
+{{- /* Runs `tenure apply` after each install and upgrade. A hook also runs when only a Secret has changed. */}}
+{{- define "tenure.applyPod" -}}
+restartPolicy: Never
+automountServiceAccountToken: false
+containers:
+  - name: apply
+    args: [apply, /etc/tenure-apply/apply.toml]
+    env:
+      {{- include "tenure.accessVariables" . | nindent 6 }}
+    volumeMounts:
+      - { name: access, mountPath: /etc/tenure, readOnly: true }
+      - { name: apply, mountPath: /etc/tenure-apply, readOnly: true }
+volumes:
+  - {{ include "tenure.accessVolume" . | indent 4 | trim }}
+  - name: apply
+    projected:
+      defaultMode: 288 # 0440
+      sources:
+        - configMap:
+            name: {{ include "tenure.name" . }}-apply
+        {{- range .Values.apply.secrets }}
+        - secret:
+            name: {{ quote . }}
+            items: [{ key: credential, path: {{ print "secrets/" . | quote }} }]
+        {{- end }}
+{{- end }}
+
+{{- if and (.Values.apply).file (not .Values.restore.from) }}
+{{- $name := print (include "tenure.name" .) "-apply" }}
+apiVersion: v1
+kind: ConfigMap
+metadata:
+  name: {{ $name }}
+  {{- include "tenure.metadata" (list . "apply") | nindent 2 }}
+data:
+  apply.toml: {{ toJson .Values.apply.file }}
+---
+apiVersion: batch/v1
+kind: Job
+metadata:
+  name: {{ $name }}
+  {{- include "tenure.metadata" (list . "apply") | nindent 2 }}
+  annotations:
+    helm.sh/hook: post-install,post-upgrade
+    helm.sh/hook-delete-policy: before-hook-creation
+    helm.sh/hook-output-log-policy: hook-failed
+spec:
+  # It fails until the nodes are up. Exit code 2 means that the file is refused.
+  backoffLimit: 6
+  podFailurePolicy:
+    rules:
+      - action: FailJob
+        onExitCodes: { containerName: apply, operator: In, values: [2] }
+  template:
+    {{- include "tenure.pod" (list . "apply" (include "tenure.applyPod" .)) | nindent 4 }}
+{{- end }}
