@@ -74,7 +74,7 @@ pub(super) async fn declare(
 ) -> AxumResponse {
     let answered = async {
         let Declaration { principal, name, grants, overlap_ms, dry_run, .. } =
-            credentials::declare(&read(&app, body, Priority::Other).await?, id(path)?)?;
+            credentials::declare(&read(&app, origin, body, Priority::Other).await?, id(path)?)?;
         allow(&app, origin, "declare_credential", Need::Cluster(ClusterVerb::Admin)).await?;
         catch_up(&app.router).await?;
         let clock_ms = app.time.estimate_ms().unwrap_or(0).max(app.state.applied().clock_ms);
