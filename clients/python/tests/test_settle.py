@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import json
 import pickle
+from pathlib import Path
 from typing import Any
 
 import pytest
@@ -47,6 +48,7 @@ from tenure import (
     StorageFull,
     TenureError,
     TooLate,
+    Unauthenticated,
     Unavailable,
     operations,
 )
@@ -57,6 +59,7 @@ from tenure.hello import check
 from tenure.http1 import Response
 from tenure.operations import PAYLOAD_BYTES
 from tenure.route import Route
+from tenure.security import find_credential
 from tenure.steps import Call, Event, NoAnswer, Pause, Returned, Send
 
 LIMITS = Limits(timeout=5, send_timeout=1)
@@ -402,3 +405,17 @@ def test_a_gateway_s_code_of_any_shape_is_followed_by_another_send() -> None:
     odd = respond(502, {"code": {"upstream": "reset"}})
     answer, _, _ = drive(complete(cluster()), odd, respond(200, COMPLETED))
     assert isinstance(answer, Completed)
+
+
+def test_a_request_that_outlasts_its_secret_is_sent_again_with_the_new_one(tmp_path: Path) -> None:
+    file, secured = tmp_path / "credential", cluster()
+    file.write_text("tnr_a_" + "1" * 43)
+    secured.route.credential_file = find_credential(None, file)[1]
+    expired = respond(401, {"code": "unauthenticated", "outcome": "refused"})
+    with pytest.raises(Unauthenticated):
+        drive(acquire(secured), expired)
+    file.write_text("tnr_a_" + "2" * 43)
+    assert isinstance(drive(acquire(secured), expired, respond(200, ACQUIRED))[0], Acquired)
+    file.write_text("tnr_a_" + "3" * 43)
+    with pytest.raises(Unauthenticated):
+        drive(acquire(secured), expired, expired)

@@ -250,6 +250,9 @@ def deliver(
                     raise OutcomeUnknown(str(refusal), seen=refusal) if unsettled else refusal
                 elif code in UNPROPOSED:
                     route.leave(address, asked_pause)
+                elif code == "unauthenticated" and route.has_newer_credential(now):
+                    # A wait can outlast the overlap of a rotation.
+                    continue
                 elif code == "overloaded":
                     # The cause may be another command of its batch.
                     rest, is_alone = asked_pause, True

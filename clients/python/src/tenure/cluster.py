@@ -68,7 +68,6 @@ class Cluster:
     record_within: float = RECORD_WITHIN
     strict_results: bool = False
     read_back_failures: int = 0
-    credential_file: Watched[str] | None = field(default=None, repr=False)
     ca_file: Watched[ssl.SSLContext] | None = field(default=None, repr=False)
     _warned: set[str] = field(default_factory=set, repr=False)
 
@@ -79,7 +78,8 @@ class Cluster:
 
     def current_credential(self) -> str | None:
         """The credential for the next request."""
-        return self.credential if self.credential_file is None else self.credential_file.get()
+        file = self.route.credential_file
+        return self.credential if file is None else file.get()
 
     def current_tls(self) -> ssl.SSLContext:
         """The TLS settings for the next connection."""

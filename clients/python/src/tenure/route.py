@@ -14,6 +14,7 @@ from typing import Callable, NamedTuple
 from tenure.errors import InvalidArgument
 from tenure.inputs import items, trim
 from tenure.near import Near
+from tenure.security import Watched
 
 HINT_REST = 1.0
 """For how many seconds a leader's address is not preferred after it has failed."""
@@ -104,6 +105,7 @@ class Route:
         region: str | None = None,
     ) -> None:
         self.near: Near[Address] = Near(region)
+        self.credential_file: Watched[str] | None = None
         given = items(endpoints if isinstance(endpoints, str) else ",".join(endpoints))
         self._endpoints = [parse(endpoint, tls) for endpoint in given]
         if not self._endpoints:
@@ -125,6 +127,10 @@ class Route:
         self._incarnation: str | None = None
         self._http: dict[Address, Address] = {}
         """The HTTP address behind each endpoint that is an RPC port."""
+
+    def has_newer_credential(self, sent_at: float) -> bool:
+        """Whether a request from that moment may have had an outdated credential."""
+        return self.credential_file is not None and self.credential_file.has_changed_since(sent_at)
 
     def is_encrypted(self) -> bool:
         """Whether all endpoints use TLS."""

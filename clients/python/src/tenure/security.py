@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import logging
+import math
 import os
 import re
 import ssl
@@ -37,17 +38,25 @@ class Watched(Generic[T]):
         self._file = Path(file).absolute()
         self._parse, self._interval = parse, interval
         self._latest: tuple[bytes | None, T] = content, value
-        self._read_at = time.monotonic()
+        self._read_at, self._changed_at = time.monotonic(), -math.inf
 
     def get(self) -> T:
         """The current value."""
-        now, (known, value) = time.monotonic(), self._latest
-        if now - self._read_at < self._interval:
-            return value
-        self._read_at, content = now, None
+        is_recent = time.monotonic() - self._read_at < self._interval
+        return self._latest[1] if is_recent else self._read()
+
+    def has_changed_since(self, moment: float) -> bool:
+        """Reads the file now. True if :meth:`get` may have had an older value at ``moment``."""
+        self._read()
+        return self._changed_at >= moment
+
+    def _read(self) -> T:
+        known, value = self._latest
+        self._read_at, content = time.monotonic(), None
         try:
             content = self._file.read_bytes()
-            value = value if content == known else self._parse(content)
+            if content != known:
+                value, self._changed_at = self._parse(content), time.monotonic()
         except (OSError, ValueError) as error:
             if content != known:
                 log.warning(

@@ -64,6 +64,7 @@ class Settings:
             tls=is_secured,
             region=region or inputs.variable("TENURE_REGION"),
         )
+        route.credential_file = watched_credential
         if secret is not None and not route.is_encrypted():
             raise InvalidArgument(
                 "a credential is not sent over http://: use https://", "endpoints"
@@ -81,7 +82,6 @@ class Settings:
             dial_timeout=seconds(dial_timeout, "dial_timeout"),
             tls=tls,
             credential=secret,
-            credential_file=watched_credential,
             ca_file=watched_ca,
             observer=observer,
             record_within=seconds(record_within, "record_within"),

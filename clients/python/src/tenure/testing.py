@@ -110,7 +110,7 @@ class Cluster:
         self._attached.callback(vars(cluster).update, vars(cluster).copy())
         cluster.route = Route(self.endpoints, follow_leader=True, cluster_id=None)
         cluster.clock, cluster.tls, cluster.credential = ClusterClock(), None, None
-        cluster.ca_file = cluster.credential_file = None
+        cluster.ca_file = None
         if isinstance(client, Client):
             self._attached.callback(client.close)
         return client
