@@ -61,7 +61,7 @@ def test_width_colour_and_relative_times_are_for_terminals_only(dev):
     cluster.kill(3)
     watch.shows(r"\x1b\[[\d;]+m(this node cannot reach|no majority)")
     assert "\x1b" not in Terminal(cluster, "cluster", "status", NO_COLOR="1").shows(
-        "no (leader|majority)"
+        "cannot reach a leader|no majority"
     )
     assert "\x1b" not in cluster.run("cluster", "status").stdout
 
