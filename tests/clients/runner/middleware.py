@@ -122,7 +122,7 @@ def _answer(response: http.client.HTTPResponse) -> Fields:
     problem: Fields = {}
     if headers.get("content-type") == "application/problem+json":
         with suppress(ValueError):
-            problem = json.loads(body)
+            problem = json.loads(seen.get("text", ""))
     if "code" in problem:
         seen |= {"problem": problem, "message": problem.get("detail")}
         seen["expired"] = problem.get("expired", False)
