@@ -603,14 +603,14 @@ fn the_backup_service_keeps_the_newest_backups() {
     let left = machines.run(&format!(
         "{}{set_up}
          export KEEP=2 TENURE_CREDENTIAL_FILE=backup.credential $(cat backup.env)
-         touch tenure-2001.backup tenure-2002.backup
+         for year in 2001 2002; do tenure backup save tenure-${{year}}0101T000000Z.backup; done
          {}
-         tenure backup verify tenure-*Z.backup
+         tenure backup verify tenure-20[2-9]*Z.backup
          echo; ls tenure-200*",
         access(),
         commands.replace("/usr/bin/tenure", "tenure")
     ));
-    assert!(left.ends_with("\n\ntenure-2002.backup\n"), "{left}");
+    assert!(left.ends_with("\n\ntenure-20020101T000000Z.backup\n"), "{left}");
 }
 
 #[test]

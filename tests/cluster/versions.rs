@@ -108,7 +108,7 @@ async fn an_older_build_neither_starts_on_newer_data_nor_joins_a_newer_cluster()
 
     cluster.install(4, OLD).await;
     let message = cluster.join(4).await.unwrap_err().to_string();
-    assert!(message.contains(&format!("version {NEW}, this build supports 1")), "{message}");
+    assert!(message.contains(&format!("version {NEW}, this build knows 1")), "{message}");
 }
 
 #[tokio::test(flavor = "multi_thread")]
