@@ -40,7 +40,7 @@ pub(crate) struct Args {
     /// The key: 1 to 255 characters
     #[arg(long)]
     key: String,
-    /// Display name of the caller [default: user@host:pid]
+    /// Display name of the caller (default: user@host:pid)
     #[arg(long)]
     holder: Option<String>,
     /// Lease duration, renewed while the command runs. Other callers wait this long if this process
