@@ -40,7 +40,8 @@ pub(crate) struct Args {
     /// The key: 1 to 255 characters
     #[arg(long)]
     key: String,
-    /// Display name of the caller (default: user@host:pid)
+    // In a doc comment, rustdoc would read the brackets as a link.
+    #[arg(help = "Display name of the caller [default: user@host:pid]")]
     #[arg(long)]
     holder: Option<String>,
     /// Lease duration, renewed while the command runs. Other callers wait this long if this process
