@@ -59,8 +59,9 @@ async fn a_leader_whose_reads_hang_is_replaced() {
 #[tokio::test(start_paused = true)]
 async fn a_leader_whose_disk_stalls_periodically_is_replaced() {
     let cluster = Cluster::with(Config::default()).await;
-    tokio::spawn(cluster.caller(2).await.load(300, ms(50), 0));
-    for _ in 0..3 {
+    tokio::spawn(cluster.caller(2).await.load(400, ms(50), 0));
+    // A stall covers five or six of the leader's rounds. With five, the fourth stall decides.
+    for _ in 0..5 {
         cluster.set_sync(1, ms(1500));
         sleep(ms(100)).await;
         cluster.set_sync(1, ms(1));
