@@ -209,6 +209,18 @@ async fn read(
     received.unwrap_or_else(|_| Err(invalid(None, "the body did not arrive in time")))
 }
 
+/// Reads the commands of a batch. Decoding them is expensive, so large batches take turns.
+async fn read_batch(
+    app: &App,
+    origin: Origin,
+    body: Body,
+    priority: Priority,
+) -> Result<Vec<Result<Command, Refusal>>, Refusal> {
+    let received = read(app, origin, body, priority).await?;
+    app.router.budget.decoders.wait(received.len()).await;
+    body::batch(&received, fresh_attempt)
+}
+
 /// A large body waits for a reservation. Until then, the rest of it stays in the socket (B2 and B6
 /// of the budget).
 async fn collect(
@@ -362,11 +374,7 @@ async fn log_name(State(app): Shared, origin: Origin, body: Body) -> AxumRespons
 async fn batch(State(app): Shared, origin: Origin, request: Request) -> AxumResponse {
     let answered = async {
         let (mut head, body) = request.into_parts();
-        let parsed = {
-            let received = read(&app, origin, body, Priority::Holder).await?;
-            app.router.budget.decoders.wait(received.len()).await;
-            body::batch(&received, fresh_attempt)?
-        };
+        let parsed = read_batch(&app, origin, body, Priority::Holder).await?;
         let mut valid = Vec::with_capacity(parsed.len());
         let sort = |command: Result<_, _>| command.map(|command| valid.push(command)).err();
         let invalid: Vec<Option<Refusal>> = parsed.into_iter().map(sort).collect();

@@ -3,17 +3,17 @@
 use axum::body::Body;
 use axum::extract::State;
 use axum::response::Response as AxumResponse;
-use tenure_api::{Response, body};
+use tenure_api::Response;
 use tenure_state_machine::Command;
 
-use super::{EncodedResponse, Shared, answer, fresh_attempt, invalid, read};
+use super::{EncodedResponse, Shared, answer, invalid, read_batch};
 use crate::request::budget::Priority;
 use crate::request::origin::Origin;
 use crate::request::weight;
 
 pub(super) async fn find(State(app): Shared, origin: Origin, body: Body) -> AxumResponse {
     let answered = async {
-        let parsed = body::batch(&read(&app, origin, body, Priority::Other).await?, fresh_attempt)?;
+        let parsed = read_batch(&app, origin, body, Priority::Other).await?;
         let (mut acquires, mut results) = (Vec::new(), Vec::new());
         for (place, command) in parsed.into_iter().enumerate() {
             results.push(match command {
