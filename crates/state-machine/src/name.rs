@@ -99,6 +99,7 @@ impl Name {
     /// [`Invalid::Argument`] if [`Name::of_record`] could not have made these bytes.
     pub fn from_stored(stored: &[u8]) -> Result<Self, Invalid> {
         let (scope, key) = split(stored)
+            .and_then(|(scope, key)| text(scope).zip(text(key)))
             .ok_or_else(|| Invalid::argument("scope", "the stored name is not well formed"))?;
         check_scope(scope)?;
         check("key", split_slot(key).0, KEY_CHARS)?;
@@ -114,13 +115,13 @@ impl Name {
     /// The scope.
     #[must_use]
     pub fn scope(&self) -> &str {
-        split(&self.0).map_or("", |(scope, _)| scope)
+        split(&self.0).and_then(|(scope, _)| text(scope)).unwrap_or("")
     }
 
     /// The key.
     #[must_use]
     pub fn key(&self) -> &str {
-        split(&self.0).map_or("", |(_, key)| key)
+        split(&self.0).and_then(|(_, key)| text(key)).unwrap_or("")
     }
 }
 
@@ -138,7 +139,7 @@ pub fn check_scope(scope: &str) -> Result<(), Invalid> {
 
 fn check(field: &'static str, text: &str, max: usize) -> Result<(), Invalid> {
     // Every node checks every name that it decodes. Most are plain ASCII, which needs one pass.
-    if (1..=max).contains(&text.len()) && text.bytes().all(|byte| byte.is_ascii_graphic()) {
+    if (1..=max).contains(&text.len()) && is_plain(text) {
         return Ok(());
     }
     in_length(field, text, 1, max)?;
@@ -151,6 +152,11 @@ fn check(field: &'static str, text: &str, max: usize) -> Result<(), Invalid> {
     Ok(())
 }
 
+/// Without an early exit, the compiler checks many bytes at once.
+fn is_plain(text: &str) -> bool {
+    text.bytes().fold(true, |is_plain, byte| is_plain & byte.is_ascii_graphic())
+}
+
 /// The plain key and the slot. A number has only one spelling, so that a slot has only one name.
 fn split_slot(key: &str) -> (&str, u8) {
     let slot = key.rsplit_once(SLOT_MARK).and_then(|(plain, digits)| {
@@ -160,10 +166,13 @@ fn split_slot(key: &str) -> (&str, u8) {
     slot.unwrap_or((key, 0))
 }
 
-fn split(stored: &[u8]) -> Option<(&str, &str)> {
+fn split(stored: &[u8]) -> Option<(&[u8], &[u8])> {
     let (prefix, rest) = stored.split_first_chunk::<PREFIX>()?;
-    let (scope, key) = rest.split_at_checked(usize::from(u16::from_be_bytes(*prefix)))?;
-    Some((std::str::from_utf8(scope).ok()?, std::str::from_utf8(key).ok()?))
+    rest.split_at_checked(usize::from(u16::from_be_bytes(*prefix)))
+}
+
+fn text(bytes: &[u8]) -> Option<&str> {
+    std::str::from_utf8(bytes).ok()
 }
 
 impl fmt::Display for Name {
