@@ -44,6 +44,7 @@ type Answered = (ApplyResponder<TypeConfig>, Answers);
 struct Decided {
     meta: Meta,
     changes: Vec<(Key, Changed)>,
+    purged_ms: u64,
     answered: Vec<Answered>,
     watched: Vec<AppliedAnswers>,
 }
@@ -109,16 +110,23 @@ impl Shared {
                 None => {}
             }
         }
-        Ok(Decided { meta, changes: txn.into_changes(), answered, watched })
+        Ok(Decided {
+            meta,
+            purged_ms: txn.purged_ms,
+            changes: txn.into_changes(),
+            answered,
+            watched,
+        })
     }
 
     fn publish(&self, decided: Decided) -> (Vec<Answered>, usize) {
-        let Decided { meta, changes, answered, watched } = decided;
+        let Decided { meta, changes, purged_ms, answered, watched } = decided;
         let applied = meta.applied();
         let names: Vec<Name> = changes.iter().map(|(key, _)| Name::clone(key)).collect();
         let active_bytes = {
             let mut live = self.live.write();
             live.meta = meta;
+            live.tree.purged(purged_ms);
             live.tree.merge(changes)
         };
         self.notify(applied, Some(&names));

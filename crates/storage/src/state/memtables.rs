@@ -9,6 +9,7 @@
 
 use std::collections::hash_map::Entry;
 use std::io;
+use std::ops::Range;
 use std::sync::Arc;
 
 use tenure_state_machine::{Name, Record};
@@ -25,6 +26,10 @@ use super::stored::{Indexed, Summary, deadline_key, read_record, seal_record};
 /// that most are completed before the flush, and few enough that the flush hardly slows others.
 /// With 8 MiB, a flush stalls requests for 40 ms at the p99.
 pub(super) const MEMTABLE_BYTES: usize = 2 * 1024 * 1024;
+
+/// Each range deletion slows later searches of the index, so it must replace this many keys. Property
+/// tests have only a few records.
+const RANGE_KEYS: usize = if cfg!(test) { 2 } else { 256 };
 
 /// A changed record.
 #[derive(Debug, Clone)]
@@ -45,11 +50,14 @@ pub(crate) struct Memtable {
     bytes: usize,
     /// A lower bound of all deadlines in it, in milliseconds.
     first_ms: u64,
+    /// The deadline of the last record that it purges. Purges go by deadline, so the state has no record
+    /// with an earlier one.
+    purged_ms: u64,
 }
 
 impl Default for Memtable {
     fn default() -> Self {
-        Self { changes: Changes::default(), bytes: 0, first_ms: u64::MAX }
+        Self { changes: Changes::default(), bytes: 0, first_ms: u64::MAX, purged_ms: 0 }
     }
 }
 
@@ -145,6 +153,13 @@ impl Memtables {
         }
     }
 
+    /// Notes the deadline of the last record that a merged step has purged.
+    pub(super) fn purged(&mut self, deadline_ms: u64) {
+        if deadline_ms > self.unflushed.active.purged_ms {
+            Arc::make_mut(&mut self.unflushed.active).purged_ms = deadline_ms;
+        }
+    }
+
     /// Size of the active memtable in bytes.
     pub(crate) fn active_bytes(&self) -> usize {
         self.unflushed.active.bytes
@@ -199,6 +214,11 @@ pub(crate) fn batch(
         immutable.changes.iter().map(|(key, changed)| (&**key, changed)).collect();
     sorted.sort_unstable_by_key(|(name, _)| *name);
     let mut batch = Batch::default();
+    let purged = purged_range(immutable);
+    if !purged.is_empty() {
+        let [from, to] = [purged.start, purged.end].map(|ms| ms.to_be_bytes().to_vec());
+        batch.delete_range(Family::Deadlines, from, to);
+    }
     // Keys of the deadline index, each with its value or none to delete it.
     let mut index = Vec::with_capacity(sorted.len());
     for (name, Changed { previous, now }) in sorted {
@@ -221,7 +241,8 @@ pub(crate) fn batch(
         let previous_ms = previous.map(|previous| previous.deadline_ms);
         let now_ms = now.as_ref().map(|record| record.deadline_ms());
         if previous_ms != now_ms {
-            index.extend(previous_ms.map(|ms| (deadline_key(ms, name), None)));
+            let stale_ms = previous_ms.filter(|ms| !purged.contains(ms));
+            index.extend(stale_ms.map(|ms| (deadline_key(ms, name), None)));
         }
         if (previous_ms, before) != (now_ms, summary) {
             index.extend(now_ms.map(|ms| (deadline_key(ms, name), Some(Summary::encode(summary)))));
@@ -236,6 +257,14 @@ pub(crate) fn batch(
     }
     catalog.map(|catalog| catalog.write(&mut batch)).transpose()?;
     Ok(batch)
+}
+
+/// The deadlines of which the index keeps no key, if one deletion of them all is worthwhile.
+fn purged_range(immutable: &Memtable) -> Range<u64> {
+    let previous = immutable.changes.values().filter_map(|changed| changed.previous);
+    let gone = previous.map(|it| it.deadline_ms).filter(|ms| *ms < immutable.purged_ms);
+    let (keys, first_ms) = gone.fold((0, u64::MAX), |(keys, first), ms| (keys + 1, ms.min(first)));
+    if keys < RANGE_KEYS { 0..0 } else { first_ms..immutable.purged_ms }
 }
 
 #[cfg(test)]
@@ -277,7 +306,7 @@ mod tests {
         let changes = batch.changes.into_iter().map(|change| match change {
             Change::Put(family, key, _) => (true, family, key),
             Change::Delete(family, key) => (false, family, key),
-            Change::DeleteRange(..) => panic!("a memtable deletes key by key"),
+            Change::DeleteRange(..) => panic!("nothing was purged"),
         });
         changes.collect()
     }
@@ -340,6 +369,25 @@ mod tests {
         change(&mut memtables, 1, Some(9), record(1, 11));
         change(&mut memtables, 1, Some(11), record(2, 9));
         assert_eq!(written(&memtables.freeze()), [(true, Family::Records, key)]);
+    }
+
+    #[test]
+    fn one_range_deletes_the_keys_before_the_last_purged_deadline() {
+        let mut memtables = Memtables::default();
+        change(&mut memtables, 1, Some(5), None);
+        change(&mut memtables, 2, Some(6), record(1, 20));
+        // Another record with this deadline may still be there.
+        change(&mut memtables, 3, Some(7), None);
+        memtables.purged(7);
+        let db = crate::SimulatedDisk::default().open("state".as_ref(), Layout::State).unwrap();
+        let deleted = batch(&memtables.freeze(), &*db, None).unwrap().changes.into_iter();
+        let deleted = deleted.filter_map(|change| match change {
+            Change::Delete(Family::Deadlines, key) => Some(vec![key]),
+            Change::DeleteRange(_, from, to) => Some(vec![from, to]),
+            Change::Put(..) | Change::Delete(..) => None,
+        });
+        let range = [5_u64, 7].map(|ms| ms.to_be_bytes().to_vec()).to_vec();
+        assert_eq!(Vec::from_iter(deleted), [range, vec![deadline_key(7, &name(3))]]);
     }
 
     #[test]

@@ -135,6 +135,11 @@ impl Tree {
         self.memtables.active_bytes()
     }
 
+    /// See [`Memtables::purged`].
+    pub(crate) fn purged(&mut self, deadline_ms: u64) {
+        self.memtables.purged(deadline_ms);
+    }
+
     /// Makes the active memtable immutable and returns it: see [`Memtables::freeze`].
     pub(crate) fn freeze(&mut self) -> Arc<Memtable> {
         self.memtables.freeze()

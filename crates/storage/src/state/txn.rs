@@ -29,6 +29,8 @@ pub(crate) struct Txn {
     due: RefCell<NameMap<Indexed>>,
     /// The records in progress that were dropped because their ttl had passed.
     pub(super) unfinished: Vec<Name>,
+    /// The deadline of the last purged record.
+    pub(crate) purged_ms: u64,
 }
 
 struct Touched {
@@ -46,6 +48,7 @@ impl Txn {
             deadlines: OnceCell::new(),
             due: RefCell::default(),
             unfinished: Vec::new(),
+            purged_ms: 0,
         };
         for key in names.iter().copied().map(Key::from) {
             let known = tree.get_in_memory(&key);
@@ -155,6 +158,7 @@ impl Store for Txn {
         if summary.is_some_and(|summary| summary.is_lease) {
             self.unfinished.push(name.clone());
         }
+        self.purged_ms = deadline_ms;
         self.change(key, Some(Indexed { deadline_ms, summary, lease_until_ms: None }), None);
         Ok(())
     }

@@ -18,7 +18,7 @@ use crate::state::{Changed, Indexed, Memtable, Meta, Tree, batch, names};
 use crate::{Changes, Disk, LogEntry, Observer, Page, SimulatedDisk};
 
 /// Compares reads that must be right at any time.
-fn assert_reads(node: &Node, reference: &Reference) {
+pub(super) fn assert_reads(node: &Node, reference: &Reference) {
     let state = &node.storage.state;
     let applied = state.applied();
     assert_eq!(applied.clock_ms, reference.counters.clock_ms);
@@ -185,6 +185,7 @@ fn a_transaction_gives_the_same_answers_as_the_store_in_memory() {
                     assert_eq!(apply(&mut counters, &mut txn, entry).unwrap(), expected);
                 }
             }
+            tree.purged(txn.purged_ms);
             let changes = txn.into_changes();
             tree.merge(changes);
             // In every second run, all reads of flushed records go to the database.
