@@ -14,7 +14,7 @@
 //! | 5 | [`Command::Abandon`](crate::Command::Abandon), also of several records, [`Command::PrefixPolicy`](crate::Command::PrefixPolicy) |
 //! | 6 | a hand-over in a manual scope is never purged; the page token of an erase has its time |
 //! | 7 | on disk: an index of the records in progress, and results in compressed blocks |
-//! | 8 | the names of [slots](crate::Name::slot) |
+//! | 8 | the names of [slots](crate::Name::slot); on disk: compressed log entries |
 //!
 //! A new command, or a change of apply, needs a new version. Add a row to this table, and raise
 //! [`ClusterVersion::NEWEST`]. Then add a branch on the version to apply, or the new command to

@@ -29,7 +29,7 @@ use tokio::time::Instant;
 
 use crate::budget::Budget;
 use crate::data_dir::DirLock;
-use crate::disk::compactor::{Compactor, Rewrite, Slice};
+use crate::disk::compactor::Compactor;
 use crate::disk::{Batch, Database, Family};
 use crate::encoded;
 use crate::fail::FailStop;
@@ -37,8 +37,10 @@ use crate::observe::LogCounters;
 use crate::types::{LogEntry, LogId, StoredMembership, TypeConfig, Vote, founding};
 use crate::work::Workers;
 
+mod compressed;
 mod latency;
 mod memory;
+mod purged;
 mod stored;
 mod synced;
 mod times;
@@ -48,10 +50,10 @@ mod writer;
 use latency::Latency;
 use memory::{Memory, Reading};
 pub(crate) use stored::required_version;
-use stored::{PURGED, REQUIRED_VERSION, VOTE, key};
+use stored::{REQUIRED_VERSION, VOTE, key};
 pub use synced::SyncedLog;
 pub use times::{EntryTimes, LogTimes};
-use writer::{Completion, Writer};
+use writer::{Appended, Completion, Writer};
 
 /// A read for replication stops at this size, in bytes, but returns at least one entry.
 const READ_BYTES: usize = 2 * 1024 * 1024;
@@ -258,7 +260,7 @@ impl LogStore {
     pub(crate) fn submit_value(&self, name: &[u8], value: Vec<u8>) -> io::Result<()> {
         let mut batch = Batch::default();
         batch.put(Family::Meta, name, value);
-        self.submit(&mut self.shared.memory.write(), batch, 0, Completion::Ignored).map(drop)
+        self.submit(&mut self.shared.memory.write(), batch, Completion::Ignored).map(drop)
     }
 
     /// The id of the last entry; if there is none, of the last purged one.
@@ -276,8 +278,8 @@ impl LogStore {
         if memory.last.is_some_and(|last| last.index >= installed.index) {
             return Ok(());
         }
-        let batch = purge(&mut memory, installed)?;
-        self.submit(&mut memory, batch, 0, Completion::Ignored).map(drop)
+        let batch = self.shared.purge(&mut memory, installed)?;
+        self.submit(&mut memory, batch, Completion::Ignored).map(drop)
     }
 
     /// The first incarnation in the log from index `first` on. Reads one chunk of the log.
@@ -328,7 +330,7 @@ impl LogStore {
         memory.state_version = version;
         let mut batch = Batch::default();
         batch.put(Family::Meta, REQUIRED_VERSION, stored::seal(&memory.required_version())?);
-        self.submit(&mut memory, batch, 0, Completion::Ignored).map(drop)
+        self.submit(&mut memory, batch, Completion::Ignored).map(drop)
     }
 
     pub(crate) fn set_budget(&self, budget: Budget) {
@@ -337,15 +339,6 @@ impl LogStore {
 
     pub(crate) fn compactor(&self) -> Option<&dyn Compactor> {
         self.shared.db.compactor()
-    }
-
-    /// Frees the space of the purged entries. Blocks.
-    pub(crate) fn compact_purged(&self) -> io::Result<()> {
-        let Some(compactor) = self.compactor() else { return Ok(()) };
-        let last = Some(key(self.bounds().0));
-        compactor.flush()?;
-        let purged = Slice { family: Family::Logs, first: None, last, has_tombstones: false };
-        compactor.compact(&purged, Rewrite::Changed)
     }
 
     /// Returns once everything that was submitted to this log is durable.
@@ -358,17 +351,11 @@ impl LogStore {
 
     /// Submits a write to the writer. The caller holds the lock on `memory`, so that writes are
     /// submitted in the order in which memory changes.
-    fn submit(
-        &self,
-        memory: &mut Memory,
-        batch: Batch,
-        entries: u64,
-        done: Completion,
-    ) -> io::Result<u64> {
+    fn submit(&self, memory: &mut Memory, batch: Batch, done: Completion) -> io::Result<u64> {
         self.shared.fail.check()?;
         memory.submitted += 1;
         self.shared.latency.lock().submitted();
-        self.writer.send(memory.submitted, entries, batch, done)?;
+        self.writer.send(memory.submitted, batch, done)?;
         Ok(memory.submitted)
     }
 
@@ -381,7 +368,7 @@ impl LogStore {
         {
             let mut memory = self.shared.memory.write();
             let batch = change(&mut memory)?;
-            self.submit(&mut memory, batch, 0, Completion::Reply(reply))?;
+            self.submit(&mut memory, batch, Completion::Reply(reply))?;
         }
         done.await.map_err(|_| writer::stopped())?
     }
@@ -544,19 +531,14 @@ impl RaftLogStorage<TypeConfig> for LogStore {
         I::IntoIter: OptionalSend,
     {
         let entries: Vec<LogEntry> = entries.into_iter().collect();
-        let mut batch = Batch::default();
-        for entry in &entries {
-            self.check_version(entry)?;
-            let sealed = stored::seal(&encoded::Entry::from(entry));
-            let sealed = self.shared.fail.guard("an entry has no encoding", sealed)?;
-            batch.put(Family::Logs, key(entry.index()), sealed);
-        }
-        let count = u64::try_from(entries.len()).unwrap_or(u64::MAX);
+        entries.iter().try_for_each(|entry| self.check_version(entry))?;
         let mut memory = self.shared.memory.write();
         let follows = memory.check_follows(&entries);
         self.shared.fail.guard("the log may not be written", follows)?;
+        let (mut batch, version) = (Batch::default(), memory.required_version());
         change_entries(&mut memory, &mut batch, |memory| memory.add_raises(&entries))?;
-        let sequence = self.submit(&mut memory, batch, count, Completion::Append(flushed))?;
+        let appended = Appended { entries: entries.clone(), version, flushed };
+        let sequence = self.submit(&mut memory, batch, Completion::Append(appended))?;
         entries.iter().for_each(|entry| self.shared.times.appended(entry.index()));
         memory.append(sequence, entries);
         Ok(())
@@ -578,7 +560,7 @@ impl RaftLogStorage<TypeConfig> for LogStore {
         if self.shared.memory.read().purged.is_some_and(|purged| purged.index >= upto.index) {
             return Ok(());
         }
-        self.write_through(|memory| purge(memory, upto)).await
+        self.write_through(|memory| self.shared.purge(memory, upto)).await
     }
 }
 
@@ -591,7 +573,7 @@ pub(crate) fn beginning_after(
 ) -> io::Result<Batch> {
     let mut batch = Batch::default();
     batch.put(Family::Meta, stored::CALENDAR, stored::seal(&calendar)?);
-    mark_purged(&mut batch, last)?;
+    purged::mark(&mut batch, last)?;
     // As if this node had led in the term of `last`. With a vote that no majority has granted, the
     // log could not have an entry of that term.
     let vote = Vote::new_committed(last.committed_leader_id().term, node_id);
@@ -614,20 +596,5 @@ fn change_entries(
     if required != before {
         batch.put(Family::Meta, REQUIRED_VERSION, stored::seal(&required)?);
     }
-    Ok(())
-}
-
-/// Purges the log from memory, and returns the batch that does the same on disk.
-fn purge(memory: &mut Memory, upto: LogId) -> io::Result<Batch> {
-    let mut batch = Batch::default();
-    change_entries(memory, &mut batch, |memory| memory.purge(upto))?;
-    mark_purged(&mut batch, upto)?;
-    Ok(batch)
-}
-
-/// Deletes all entries up to this one from disk.
-fn mark_purged(batch: &mut Batch, upto: LogId) -> io::Result<()> {
-    batch.put(Family::Meta, PURGED, stored::seal(&encoded::LogId::from(upto))?);
-    batch.delete_range(Family::Logs, key(0), key(upto.index + 1));
     Ok(())
 }

@@ -2,6 +2,7 @@
 
 mod aged;
 mod backups;
+mod churn;
 mod crash_images;
 mod filled;
 mod generate;
@@ -9,6 +10,7 @@ mod golden;
 mod group_commit;
 mod kill;
 mod log;
+mod log_space;
 mod node;
 mod opening;
 mod power_cut;

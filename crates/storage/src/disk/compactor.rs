@@ -19,6 +19,9 @@ pub(crate) trait Compactor {
     fn slices(&self, family: Family, bytes: u64) -> io::Result<Vec<Slice>>;
     /// Compacts a range down to the last level, which drops what was deleted in it.
     fn compact(&self, slice: &Slice, rewrite: Rewrite) -> io::Result<()>;
+    /// Deletes compacted tables that have no key after `last`. Other keys up to it stay, and deleted
+    /// ones may come back.
+    fn drop_tables(&self, family: Family, last: &[u8]) -> io::Result<()>;
 }
 
 /// The space of a database, in bytes.

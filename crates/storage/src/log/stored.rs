@@ -10,12 +10,15 @@ use serde::de::DeserializeOwned;
 use tenure_state_machine::ClusterVersion;
 use tenure_state_machine::codec::{self, DecodeError};
 
+use super::compressed::{self, Compressed, Head};
 use crate::disk::{Database, Family};
 use crate::encoded;
 use crate::types::{LogEntry, LogId};
 
 /// The format of sealed values in the log's database.
 const VERSION: u8 = 1;
+/// The bytes of a sealed value before its encoding: version and checksum.
+const SEAL: usize = 5;
 /// The first byte of a *stuffed* value. The same byte also follows each run of at most [`RUN`]
 /// bytes, so that the value has no long run of zeros.
 const STUFFED: u8 = 2;
@@ -45,10 +48,24 @@ pub(super) fn damaged(what: &str, error: impl std::fmt::Display) -> io::Error {
 }
 
 pub(super) fn seal<T: Serialize>(value: &T) -> io::Result<Vec<u8>> {
-    let sealed = codec::seal(VERSION, value).map_err(io::Error::other)?;
+    codec::seal(VERSION, value).map(without_zero_sectors).map_err(io::Error::other)
+}
+
+/// `version` is the cluster version that a build must know to open the log before this entry.
+pub(super) fn seal_entry(entry: &LogEntry, version: ClusterVersion) -> io::Result<Vec<u8>> {
+    let sealed = codec::seal(VERSION, &encoded::Entry::from(entry)).map_err(io::Error::other)?;
+    let encoding = sealed.get(SEAL..).filter(|_| version >= compressed::SINCE);
+    let sealed = match encoding.and_then(|it| Compressed::of(entry.log_id.into(), it)) {
+        Some(smaller) => codec::seal(compressed::VERSION, &smaller).map_err(io::Error::other)?,
+        None => sealed,
+    };
+    Ok(without_zero_sectors(sealed))
+}
+
+fn without_zero_sectors(sealed: Vec<u8>) -> Vec<u8> {
     let is_zero = |run: &[u8]| run.iter().all(|byte| *byte == 0);
     // A sector (512 bytes) of zeros would contain at least one of these chunks.
-    Ok(if sealed.chunks_exact(RUN).any(is_zero) { stuff(&sealed) } else { sealed })
+    if sealed.chunks_exact(RUN).any(is_zero) { stuff(&sealed) } else { sealed }
 }
 
 fn stuff(sealed: &[u8]) -> Vec<u8> {
@@ -86,19 +103,40 @@ pub(crate) fn required_version(db: &dyn Database) -> io::Result<ClusterVersion> 
 }
 
 fn unseal_entry(index: u64, bytes: &[u8]) -> io::Result<LogEntry> {
-    let unsealed = unseal::<encoded::Entry>(bytes);
-    let entry = unsealed.map_err(|error| damaged(&format!("log entry {index}"), error))?;
+    let entry = decode_entry(&unstuff(bytes));
+    let entry = entry.map_err(|error| damaged(&format!("log entry {index}"), error))?;
     let entry = entry.into_log_entry()?;
     check_index(index, entry.index())?;
     Ok(entry)
 }
 
-/// Checks the whole entry by its checksum, and decodes only its first field.
-fn unseal_id(index: u64, bytes: &[u8]) -> io::Result<LogId> {
-    let id = codec::check_seal(VERSION, &unstuff(bytes)).and_then(codec::decode_beginning);
-    let id: encoded::LogId = id.map_err(|error| damaged(&format!("log entry {index}"), error))?;
+fn decode_entry(sealed: &[u8]) -> Result<encoded::Entry, Box<dyn std::error::Error>> {
+    if !is_compressed(sealed) {
+        return Ok(codec::unseal(VERSION, sealed)?);
+    }
+    let compressed: Compressed = codec::unseal(compressed::VERSION, sealed)?;
+    Ok(codec::decode(&compressed.encoding()?)?)
+}
+
+fn is_compressed(sealed: &[u8]) -> bool {
+    sealed.first() == Some(&compressed::VERSION)
+}
+
+/// Checks the whole entry by its checksum, and decodes only its id. Also returns its size before
+/// compression.
+fn unseal_id(index: u64, bytes: &[u8]) -> io::Result<(LogId, usize)> {
+    let sealed = unstuff(bytes);
+    let head = if is_compressed(&sealed) {
+        let head =
+            codec::check_seal(compressed::VERSION, &sealed).and_then(codec::decode_beginning);
+        head.map(|head: Head| (head.id, head.bytes as usize))
+    } else {
+        let id = codec::check_seal(VERSION, &sealed).and_then(codec::decode_beginning);
+        id.map(|id| (id, bytes.len()))
+    };
+    let (id, bytes) = head.map_err(|error| damaged(&format!("log entry {index}"), error))?;
     check_index(index, id.index)?;
-    Ok(id.into())
+    Ok((id.into(), bytes))
 }
 
 fn check_index(index: u64, found: u64) -> io::Result<()> {
@@ -155,14 +193,15 @@ pub(super) fn read(
 }
 
 /// Checks the place and the checksum of each entry from `first` on, without decoding its commands.
-/// Calls `visit` with its id and its stored size in bytes.
+/// Calls `visit` with its id and its size in bytes before compression.
 pub(super) fn check(
     db: &dyn Database,
     first: u64,
     visit: &mut dyn FnMut(LogId, usize),
 ) -> io::Result<()> {
     scan(db, first, &mut |index, value| {
-        visit(unseal_id(index, value)?, value.len());
+        let (id, bytes) = unseal_id(index, value)?;
+        visit(id, bytes);
         Ok(ControlFlow::Continue(()))
     })
 }

@@ -5,12 +5,13 @@ use std::ops::ControlFlow;
 use std::sync::Arc;
 
 use openraft::storage::IOFlushed;
+use tenure_state_machine::ClusterVersion;
 use tokio::sync::oneshot;
 use tokio::time::Instant;
 
 use crate::disk::{Batch, Durability, Family};
 use crate::encoded;
-use crate::types::TypeConfig;
+use crate::types::{LogEntry, TypeConfig, command_bytes};
 use crate::work::{Queue, Work, Worker, Workers};
 
 use super::Shared;
@@ -26,15 +27,22 @@ pub(super) struct Writer(Worker<Write>);
 /// A submitted write.
 pub(super) struct Write {
     sequence: u64,
-    entries: u64,
     batch: Batch,
     done: Completion,
+}
+
+/// Entries that the writer encodes itself, so that Raft's task does not wait for their compression.
+pub(super) struct Appended {
+    pub(super) entries: Vec<LogEntry>,
+    /// The cluster version that a build must know to open the log before them.
+    pub(super) version: ClusterVersion,
+    pub(super) flushed: IOFlushed<TypeConfig>,
 }
 
 /// Where the result of a write goes when it is durable or has failed.
 pub(super) enum Completion {
     /// To openraft.
-    Append(IOFlushed<TypeConfig>),
+    Append(Appended),
     /// To the caller, which waits for it.
     Reply(oneshot::Sender<io::Result<()>>),
     /// Nowhere: the caller does not wait.
@@ -46,14 +54,8 @@ impl Writer {
         workers.start("log", GroupCommit(shared)).map(Self)
     }
 
-    pub(super) fn send(
-        &self,
-        sequence: u64,
-        entries: u64,
-        batch: Batch,
-        done: Completion,
-    ) -> io::Result<()> {
-        self.0.submit(Write { sequence, entries, batch, done }).ok_or_else(stopped)
+    pub(super) fn send(&self, sequence: u64, batch: Batch, done: Completion) -> io::Result<()> {
+        self.0.submit(Write { sequence, batch, done }).ok_or_else(stopped)
     }
 }
 
@@ -71,9 +73,9 @@ impl Work for GroupCommit {
 
     fn process(&mut self, first: Write, more: &mut Queue<Write>) -> ControlFlow<()> {
         let shared = &self.0;
-        let (group, mut batch) = gather(first, more);
-        let entries = group.iter().map(|write| write.entries).sum();
-        let written = shared.fail.check().and_then(|()| {
+        let mut group = vec![first];
+        let gathered = gather(&mut group, more);
+        let written = shared.fail.check().and(gathered).and_then(|(mut batch, entries)| {
             let last = group.last().map_or(0, |write| write.sequence);
             add_committed(shared, last, &mut batch)?;
             let bytes = batch.bytes;
@@ -107,13 +109,19 @@ fn add_committed(shared: &Shared, sequence: u64, batch: &mut Batch) -> io::Resul
     Ok(())
 }
 
-/// Collects the waiting writes into one batch.
-fn gather(first: Write, writes: &mut Queue<Write>) -> (Vec<Write>, Batch) {
-    let mut group = vec![first];
-    let mut batch = Batch::default();
+/// Adds the waiting writes to a group of one. Returns their batch, and the number of its entries.
+fn gather(group: &mut Vec<Write>, writes: &mut Queue<Write>) -> io::Result<(Batch, u64)> {
+    let (mut batch, mut count, mut bytes) = (Batch::default(), 0, 0);
     while let Some(write) = group.last_mut() {
         batch.extend(std::mem::take(&mut write.batch));
-        if batch.bytes >= GROUP_BYTES {
+        if let Completion::Append(Appended { entries, version, .. }) = &mut write.done {
+            for entry in std::mem::take(entries) {
+                let sealed = stored::seal_entry(&entry, *version)?;
+                batch.put(Family::Logs, stored::key(entry.log_id.index), sealed);
+                (count, bytes) = (count + 1, bytes + command_bytes(&entry));
+            }
+        }
+        if batch.bytes.max(bytes) >= GROUP_BYTES {
             break;
         }
         match writes.try_recv() {
@@ -121,7 +129,7 @@ fn gather(first: Write, writes: &mut Queue<Write>) -> (Vec<Write>, Batch) {
             Err(_) => break,
         }
     }
-    (group, batch)
+    Ok((batch, count))
 }
 
 /// Reports the result of a group to openraft and to waiting callers (SL2).
@@ -140,7 +148,7 @@ fn finish(shared: &Shared, group: Vec<Write>, written: &io::Result<()>) {
     }
     for write in group {
         match write.done {
-            Completion::Append(flushed) => flushed.io_completed(result()),
+            Completion::Append(appended) => appended.flushed.io_completed(result()),
             // The caller may have stopped waiting. Then the send fails, and that is no error.
             Completion::Reply(reply) => drop(reply.send(result())),
             Completion::Ignored => {}

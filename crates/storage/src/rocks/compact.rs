@@ -102,6 +102,10 @@ impl Compactor for Rocks {
         // RocksDB's C interface does not report how a compaction has ended.
         self.check()
     }
+
+    fn drop_tables(&self, family: Family, last: &[u8]) -> io::Result<()> {
+        self.db.delete_file_in_range_cf(self.handle(family)?, &[][..], last).map_err(error)
+    }
 }
 
 impl Rocks {

@@ -143,7 +143,10 @@ impl RocksDisk {
             }
             // A scan of the lease index steps over all tombstones that are not compacted yet.
             Family::Meta => options.set_level_zero_file_num_compaction_trigger(2),
-            Family::Deadlines | Family::Logs => {}
+            // Its tables do not overlap, so they move down without a rewrite. Only there can they be
+            // deleted whole.
+            Family::Logs => options.set_level_zero_file_num_compaction_trigger(1),
+            Family::Deadlines => {}
         }
         options.set_block_based_table_factory(&table);
         Ok(ColumnFamilyDescriptor::new(family.name(), options))

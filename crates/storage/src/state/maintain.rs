@@ -36,7 +36,7 @@ impl StateStore {
         tokio::join!(
             convert,
             repeat(WATCH, now, |since| self.watch(reserve, since)),
-            repeat(ROUND, 0, |first| self.trim_log(reserve, first)),
+            repeat(ROUND, (0, 0), |trimmed| self.trim_log(reserve, trimmed)),
             repeat(ROUND, (0, now), |grown| self.reclaim(reserve, grown)),
         );
     }
@@ -74,22 +74,23 @@ impl StateStore {
         Ok(if self.unpin_beyond(most).await? > little { since } else { Instant::now() })
     }
 
-    /// RocksDB drops purged entries only after hundreds of MiB of new ones, which a full disk never
-    /// gets. `trimmed` is the log's first index at the last trim.
-    async fn trim_log(&self, reserve: u64, trimmed: u64) -> io::Result<u64> {
-        let first = self.log.bounds().0;
-        if first == trimmed {
-            return Ok(trimmed);
+    /// Frees the space of purged entries. `trimmed` is the log's first index at the last drop of
+    /// tables, and at the last compaction.
+    async fn trim_log(&self, reserve: u64, trimmed: (u64, u64)) -> io::Result<(u64, u64)> {
+        let (first, (dropped, compacted)) = (self.log.bounds().0, trimmed);
+        if first != dropped {
+            self.log.drop_purged_tables().await?;
         }
-        let trim = move |state: &Self| {
-            let Some(log) = state.log.compactor() else { return Ok(first) };
-            let usage = log.usage()?;
-            if usage.free > reserve.saturating_add(256 * MIB) || !has_room(usage) {
-                return Ok(trimmed);
-            }
-            state.log.compact_purged().map(|()| first)
-        };
-        self.blocking(trim).await
+        if first == compacted {
+            return Ok((first, compacted));
+        }
+        // The other entries go only after hundreds of MiB of new ones, which a full disk never gets.
+        let usage = self.blocking(|state| state.log.compactor().map(|it| it.usage()).transpose());
+        let usage = usage.await?.unwrap_or_default();
+        if usage.free > reserve.saturating_add(256 * MIB) || !has_room(usage) {
+            return Ok((first, compacted));
+        }
+        self.log.compact_purged().await.map(|()| (first, first))
     }
 
     /// `grown` is the dead bytes at the last call, and when they last grew.

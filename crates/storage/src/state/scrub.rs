@@ -62,8 +62,8 @@ impl StateStore {
     }
 
     async fn scrub_log(&self) -> io::Result<()> {
-        // A write-ahead log without a new record is not replaced.
-        self.log.sync().await?;
+        // This also gives the write-ahead log a new record, without which it is not replaced.
+        self.log.delete_purged().await?;
         let dir = self.shared.dir.with_file_name(LOG);
         let mut old = self.files_in(&dir).await?;
         old.retain(|file| is_data(file) || file.ends_with(".log"));

@@ -20,7 +20,7 @@ fn blanks(indexes: std::ops::Range<u64>) -> Vec<LogEntry> {
 }
 
 /// An entry with a payload of this size, in bytes.
-fn large(index: u64, bytes: usize) -> LogEntry {
+pub(super) fn large(index: u64, bytes: usize) -> LogEntry {
     let complete = Complete {
         name: Name::new("s", "k").unwrap(),
         token: Token::new(1).unwrap(),
