@@ -13,6 +13,7 @@ import uuid
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
+from statistics import fmean
 from typing import Any
 
 import disks
@@ -22,6 +23,8 @@ from stores import Node, Tenure, output, until
 DAY_MS = 86_400_000
 BATCH = 128
 HOUR = 3600
+OPS_PER_RECORD = 1.9 / 0.9
+"""In `steady`, nine of ten acquires leave a record, and each of those has a complete."""
 RECORD_BYTES = 300
 RESERVE = 2 << 30
 """Bytes that `grow` leaves free on the disk."""
@@ -173,6 +176,39 @@ class Parts:
                 served = self.steady(tenure, records)
                 row(f"`--memory {budget}`", [f"{served}; peak {peak_memory(tenure)}"])
 
+    def turnover(self) -> None:
+        """one node replaces all of 2 million records, and of a twentieth, by continuous expiry"""
+        most = self.args.records or 2_000_000
+        with self.cluster() as tenure:
+            rate = self.bench(tenure, seconds=5, ttl="5s")["ops_per_s"] / OPS_PER_RECORD
+        for records in (most // 20, most):
+            # The size follows from the TTL and the rate. The next TTL uses the rate of this store.
+            rate = self.turn_over(max(1, round(records / rate))) / OPS_PER_RECORD
+
+    def turn_over(self, ttl: int) -> float:
+        """Measures for at least one TTL, after a TTL of warm-up. Returns operations per second."""
+        samples: list[list[float]] = []
+        names = ("records", "state_disk_bytes", "compaction_debt_bytes")
+        seconds = max(ttl, self.args.seconds or 20)
+        with self.cluster() as tenure:
+
+            def sample() -> None:
+                samples.append([tenure.leader.metric(f"tenure_{name}") for name in names])
+
+            with disks.repeating(sample, seconds / 20):
+                flags = {"seconds": seconds, "ttl": f"{ttl}s", "data-dir": tenure.folder}
+                results = self.bench(tenure, **flags)
+            records, sizes, debts = zip(*samples[-18:], strict=True)
+            figures = (
+                f"{summary(results)}; per record "
+                f"{results['server_cpu_us_per_op'] * OPS_PER_RECORD:.0f} us of CPU, "
+                f"{(results['device_bytes_per_op'] or 0) * OPS_PER_RECORD:.0f} bytes written, "
+                f"{fmean(sizes) / fmean(records):.0f} on disk; compaction debt "
+                f"{mb(fmean(debts[:9]))}, then {mb(fmean(debts[9:]))}; peak {peak_memory(tenure)}"
+            )
+        row(f"{fmean(records):.0f} live records, a TTL of {ttl} s", [figures])
+        return float(results["ops_per_s"])
+
     def grow(self) -> None:
         """one node up to 2 million records; then the steady state, a restart, a backup, a join"""
         records, filled = self.args.records or 2_000_000, 0
@@ -247,7 +283,10 @@ def maintain(tenure: Tenure) -> None:
     row("peak memory since the restart", [peak_memory(tenure)])
 
 
-PARTS = {it.__name__: it for it in (Parts.cold, Parts.space, Parts.full, Parts.memory, Parts.grow)}
+PARTS = {
+    it.__name__: it
+    for it in (Parts.cold, Parts.space, Parts.full, Parts.memory, Parts.turnover, Parts.grow)
+}
 
 
 def main() -> None:
