@@ -61,7 +61,7 @@ pub(crate) async fn measure(
     rounds: u32,
 ) -> anyhow::Result<Table> {
     let tenure = Tenure::<false>::start(programs, &place.join("tenure")).await?;
-    let redis = Redis::start(programs, &place.join("redis")).await?;
+    let redis = Redis::<0>::start(programs, &place.join("redis")).await?;
     let connection = redis.connect(1, false, b"null").await?.pop().context("no connection")?;
     let stores = Stores { tenure: tenure.client()?, redis: connection };
     let mut table = Table::new();

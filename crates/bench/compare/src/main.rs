@@ -10,7 +10,7 @@ use std::process::ExitCode;
 use std::time::Duration;
 
 use anyhow::{Context as _, bail, ensure};
-use clap::Parser as _;
+use clap::{Parser as _, ValueEnum as _};
 use indicatif::{ProgressBar, ProgressStyle};
 use tempfile::TempDir;
 use tenure_bench::{CLIENTS_MAX, Device, Meters, Running, Steady, random_bytes};
@@ -19,6 +19,12 @@ use tokio::time::sleep;
 
 use cell::{Cell, Measured};
 use plan::{Load, Plan, Workload};
+use systems::etcd::Etcd;
+use systems::nats::Nats;
+use systems::postgres::Postgres;
+use systems::redis::Redis;
+use systems::tenure::Tenure;
+use systems::zookeeper::ZooKeeper;
 use systems::{Peer, Programs};
 
 mod cell;
@@ -37,7 +43,7 @@ const WARM_UP: Duration = Duration::from_millis(700);
 #[command(name = "tenure-compare")]
 struct Args {
     /// Which systems; those that are not installed are left out
-    #[arg(long, value_enum, value_delimiter = ',', default_values_t = SystemName::ALL)]
+    #[arg(long, value_enum, value_delimiter = ',', default_values_t = SystemName::value_variants().to_vec())]
     systems: Vec<SystemName>,
     /// What the clients do
     #[arg(long, value_delimiter = ',', value_parser = Workload::parse, default_value = "steady,cycle,duplicates,heartbeat")]
@@ -70,6 +76,12 @@ struct Args {
     /// The program `tenure`
     #[arg(long, value_name = "FILE")]
     tenure: PathBuf,
+    /// Another build of `tenure`, which is measured as tenure-before
+    #[arg(long, value_name = "FILE")]
+    before: Option<PathBuf>,
+    /// The program `etcd`, instead of the one in --peers
+    #[arg(long, value_name = "FILE")]
+    etcd: Option<PathBuf>,
     /// Where `etcd` and `nats-server` are, if not in the path
     #[arg(long, value_name = "DIR")]
     peers: PathBuf,
@@ -85,36 +97,19 @@ struct Args {
 enum SystemName {
     Tenure,
     TenureSecure,
+    TenureSingle,
+    TenureBefore,
     Etcd,
     Zookeeper,
     Nats,
     RedisAlways,
+    RedisReplicated,
     Postgres,
-}
-
-impl SystemName {
-    const ALL: [Self; 7] = [
-        Self::Tenure,
-        Self::TenureSecure,
-        Self::Etcd,
-        Self::Zookeeper,
-        Self::Nats,
-        Self::RedisAlways,
-        Self::Postgres,
-    ];
 }
 
 impl std::fmt::Display for SystemName {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.write_str(match self {
-            Self::Tenure => "tenure",
-            Self::TenureSecure => "tenure-secure",
-            Self::Etcd => "etcd",
-            Self::Zookeeper => "zookeeper",
-            Self::Nats => "nats",
-            Self::RedisAlways => "redis-always",
-            Self::Postgres => "postgres",
-        })
+        f.write_str(self.to_possible_value().ok_or(std::fmt::Error)?.get_name())
     }
 }
 
@@ -174,7 +169,11 @@ fn main() -> ExitCode {
 async fn run(args: Args) -> anyhow::Result<()> {
     let rounds = args.rounds.unwrap_or(if args.quick { 1 } else { 3 });
     let place = temporary_directory(&args.data_dir)?;
-    let programs = Programs { tenure: args.tenure.clone(), peers: args.peers.clone() };
+    let programs = Programs {
+        tenure: args.tenure.clone(),
+        peers: args.peers.clone(),
+        etcd: args.etcd.clone(),
+    };
     if args.consumer {
         return print(&format!("{}\n", consumer::measure(&programs, place.path(), rounds).await?));
     }
@@ -239,34 +238,28 @@ impl Visit<'_> {
         cells: &mut Vec<Cell>,
     ) -> anyhow::Result<()> {
         match self.system {
-            SystemName::Tenure => {
-                self.measure_system::<systems::tenure::Tenure<false>>(programs, directory, cells)
-                    .await
-            }
+            SystemName::Tenure => self.visit::<Tenure<false>>(programs, directory, cells).await,
             SystemName::TenureSecure => {
-                self.measure_system::<systems::tenure::Tenure<true>>(programs, directory, cells)
-                    .await
+                self.visit::<Tenure<true>>(programs, directory, cells).await
             }
-            SystemName::Etcd => {
-                self.measure_system::<systems::etcd::Etcd>(programs, directory, cells).await
+            SystemName::TenureSingle => {
+                self.visit::<Tenure<false, 1>>(programs, directory, cells).await
             }
-            SystemName::Zookeeper => {
-                self.measure_system::<systems::zookeeper::ZooKeeper>(programs, directory, cells)
-                    .await
+            SystemName::TenureBefore => {
+                let tenure = self.args.before.clone().context("--before names no program")?;
+                let programs = Programs { tenure, ..programs.clone() };
+                self.visit::<Tenure<false>>(&programs, directory, cells).await
             }
-            SystemName::Nats => {
-                self.measure_system::<systems::nats::Nats>(programs, directory, cells).await
-            }
-            SystemName::RedisAlways => {
-                self.measure_system::<systems::redis::Redis>(programs, directory, cells).await
-            }
-            SystemName::Postgres => {
-                self.measure_system::<systems::postgres::Postgres>(programs, directory, cells).await
-            }
+            SystemName::Etcd => self.visit::<Etcd>(programs, directory, cells).await,
+            SystemName::Zookeeper => self.visit::<ZooKeeper>(programs, directory, cells).await,
+            SystemName::Nats => self.visit::<Nats>(programs, directory, cells).await,
+            SystemName::RedisAlways => self.visit::<Redis>(programs, directory, cells).await,
+            SystemName::RedisReplicated => self.visit::<Redis<2>>(programs, directory, cells).await,
+            SystemName::Postgres => self.visit::<Postgres>(programs, directory, cells).await,
         }
     }
 
-    async fn measure_system<P: Peer>(
+    async fn visit<P: Peer>(
         &self,
         programs: &Programs,
         directory: &Path,

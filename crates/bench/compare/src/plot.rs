@@ -53,10 +53,13 @@ fn colour(system: SystemName) -> RGBColor {
     match system {
         SystemName::Tenure => RGBColor(200, 30, 45),
         SystemName::TenureSecure => RGBColor(235, 130, 140),
+        SystemName::TenureSingle => RGBColor(120, 20, 30),
+        SystemName::TenureBefore => RGBColor(130, 130, 130),
         SystemName::Etcd => RGBColor(30, 110, 190),
         SystemName::Zookeeper => RGBColor(120, 90, 60),
         SystemName::Nats => RGBColor(40, 150, 90),
         SystemName::RedisAlways => RGBColor(230, 140, 20),
+        SystemName::RedisReplicated => RGBColor(190, 170, 30),
         SystemName::Postgres => RGBColor(110, 70, 160),
     }
 }

@@ -29,7 +29,7 @@ impl Peer for Etcd {
     const CONNECTIONS: usize = 16;
 
     async fn start(programs: &Programs, directory: &Path) -> anyhow::Result<Self> {
-        let program = programs.peer("etcd")?;
+        let program = programs.etcd.clone().map_or_else(|| programs.peer("etcd"), Ok)?;
         ports_are_free(PORTS.iter().flat_map(|(client, peer)| [*client, *peer]))?;
         let mut processes = Processes::new(directory)?;
         let url = |port: u16| format!("http://127.0.0.1:{port}");

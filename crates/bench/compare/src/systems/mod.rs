@@ -7,6 +7,7 @@
 //! | zookeeper | create | setData with version | the same |
 //! | nats | KV create | KV update with revision | the same |
 //! | redis-always | script: GET, INCR, SET PX | script: compare, SET PX | script: compare, PEXPIRE |
+//! | redis-replicated | the same, then WAITAOF 1 1 | the same | the same |
 //! | postgres | INSERT ON CONFLICT | UPDATE with token | the same |
 //!
 //! In `duplicates`, an acquire starts with a linearizable read if the system does that faster than
@@ -62,6 +63,8 @@ pub(crate) struct Programs {
     pub(crate) tenure: PathBuf,
     /// The directory of `etcd` and `nats-server`.
     pub(crate) peers: PathBuf,
+    /// Overrides the `etcd` in `peers`.
+    pub(crate) etcd: Option<PathBuf>,
 }
 
 impl Programs {

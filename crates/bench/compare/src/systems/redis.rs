@@ -1,4 +1,5 @@
-//! One Redis server without replication. It syncs its log to disk before each answer.
+//! Redis, which syncs its log before each response. With replicas, each call also waits until one of
+//! them has synced, as a majority of three nodes would.
 
 use std::path::Path;
 use std::process::Command;
@@ -7,8 +8,8 @@ use std::time::Duration;
 
 use anyhow::{bail, ensure};
 use redis::aio::MultiplexedConnection;
-use redis::{AsyncConnectionConfig, Client, Script, Value};
-use tenure_bench::{Acquired, Expiring, LEASE_MS, System};
+use redis::{AsyncConnectionConfig, Client, FromRedisValue, Script, ScriptInvocation, Value};
+use tenure_bench::{Acquired, CLIENTS_MAX, Expiring, LEASE_MS, System};
 
 use super::{CALL_WITHIN, Peer, Programs, TTL, complete, in_path, replayed};
 use crate::processes::{Processes, ports_are_free};
@@ -31,22 +32,30 @@ if redis.call('GET', KEYS[1]) ~= 'P' .. ARGV[1] then return 0 end
 return redis.call('PEXPIRE', KEYS[1], ARGV[2])";
 
 #[derive(Debug)]
-pub(crate) struct Redis {
+pub(crate) struct Redis<const REPLICAS: u16 = 0> {
     processes: Processes,
 }
 
-impl Peer for Redis {
+impl<const REPLICAS: u16> Peer for Redis<REPLICAS> {
     type Driver = Connection;
-    const CONNECTIONS: usize = 16;
+    /// WAITAOF blocks its connection, so clients that shared one would wait for each other.
+    const CONNECTIONS: usize = if REPLICAS == 0 { 16 } else { CLIENTS_MAX as usize };
 
     async fn start(_programs: &Programs, directory: &Path) -> anyhow::Result<Self> {
-        ports_are_free([PORT])?;
+        ports_are_free(PORT..=PORT + REPLICAS)?;
         let mut processes = Processes::new(directory)?;
-        let mut server = Command::new(in_path("redis-server")?);
-        server.args(["--bind", "127.0.0.1", "--port", &PORT.to_string(), "--save", ""]);
-        server.args(["--appendonly", "yes", "--appendfsync", "always", "--dir"]).arg(directory);
-        processes.spawn("redis", &mut server)?;
-        processes.until(async || connect().await).await?;
+        for port in PORT..=PORT + REPLICAS {
+            let data = directory.join(port.to_string());
+            std::fs::create_dir(&data)?;
+            let mut server = Command::new(in_path("redis-server")?);
+            server.args(["--bind", "127.0.0.1", "--port", &port.to_string(), "--save", ""]);
+            server.args(["--appendonly", "yes", "--appendfsync", "always", "--dir"]).arg(data);
+            if port != PORT {
+                server.args(["--replicaof", "127.0.0.1", &PORT.to_string()]);
+            }
+            processes.spawn(&format!("redis-{port}"), &mut server)?;
+        }
+        processes.until(async || all_have_synced(REPLICAS).await).await?;
         Ok(Self { processes })
     }
 
@@ -68,11 +77,27 @@ impl Peer for Redis {
                 complete: Script::new(COMPLETE),
                 extend: Script::new(EXTEND),
                 payload: payload.to_vec(),
+                is_replicated: REPLICAS > 0,
             };
+            // A pipeline does not load a missing script.
+            for script in [&connection.acquire, &connection.complete, &connection.extend] {
+                script.load_async(&mut connection.redis.clone()).await?;
+            }
             connected.push(Arc::new(connection));
         }
         Ok(connected)
     }
+}
+
+async fn all_have_synced(replicas: u16) -> anyhow::Result<()> {
+    let mut redis = connect().await?;
+    if replicas > 0 {
+        let mut write = redis::pipe();
+        write.set("token", 0).ignore().cmd("WAITAOF").arg(&[1, replicas, 1000]);
+        let ((_, synced),): ((u16, u16),) = write.query_async(&mut redis).await?;
+        ensure!(synced == replicas, "{synced} of {replicas} replicas have synced");
+    }
+    Ok(())
 }
 
 async fn connect() -> anyhow::Result<MultiplexedConnection> {
@@ -89,14 +114,27 @@ pub(crate) struct Connection {
     complete: Script,
     extend: Script,
     payload: Vec<u8>,
+    is_replicated: bool,
+}
+
+impl Connection {
+    async fn call<T: FromRedisValue>(&self, script: &ScriptInvocation<'_>) -> anyhow::Result<T> {
+        let mut redis = self.redis.clone();
+        if !self.is_replicated {
+            return Ok(script.invoke_async(&mut redis).await?);
+        }
+        let mut calls = redis::pipe();
+        calls.invoke_script(script).cmd("WAITAOF").arg(&[1, 1, 0]).ignore();
+        let (result,) = calls.query_async(&mut redis).await?;
+        Ok(result)
+    }
 }
 
 impl System for Connection {
     type Held = i64;
 
     async fn acquire(&self, key: &str) -> anyhow::Result<Acquired<i64>> {
-        let call = self.acquire.key(key).arg(LEASE_MS).invoke_async(&mut self.redis.clone()).await;
-        let found: Value = call?;
+        let found: Value = self.call(self.acquire.key(key).arg(LEASE_MS)).await?;
         if let Value::Int(token) = found {
             return Ok(Acquired::Held(token));
         }
@@ -111,9 +149,7 @@ impl System for Connection {
     }
 
     async fn extend(&self, key: &str, token: &mut i64) -> anyhow::Result<()> {
-        let mut call = self.extend.key(key);
-        let done: i64 =
-            call.arg(*token).arg(LEASE_MS).invoke_async(&mut self.redis.clone()).await?;
+        let done: i64 = self.call(self.extend.key(key).arg(*token).arg(LEASE_MS)).await?;
         ensure!(done == 1, "the lease is lost");
         Ok(())
     }
@@ -129,7 +165,7 @@ impl Expiring for Connection {
     ) -> anyhow::Result<()> {
         let mut call = self.complete.key(key);
         call.arg(token).arg(complete(&result, ttl)).arg(u64::try_from(ttl.as_millis())?);
-        let done: i64 = call.invoke_async(&mut self.redis.clone()).await?;
+        let done: i64 = self.call(&call).await?;
         ensure!(done == 1, "the lease is lost");
         Ok(())
     }

@@ -1,4 +1,4 @@
-//! Three nodes, started by `tenure dev`.
+//! A cluster, started by `tenure dev`.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -16,7 +16,7 @@ use crate::processes::Processes;
 
 /// With `SECURE`, all connections speak TLS, and the clients have a credential.
 #[derive(Debug)]
-pub(crate) struct Tenure<const SECURE: bool> {
+pub(crate) struct Tenure<const SECURE: bool, const NODES: u8 = 3> {
     _processes: Processes,
     ready: Ready,
 }
@@ -35,7 +35,7 @@ struct Node {
     pid: u32,
 }
 
-impl<const SECURE: bool> Tenure<SECURE> {
+impl<const SECURE: bool, const NODES: u8> Tenure<SECURE, NODES> {
     pub(crate) fn client(&self) -> anyhow::Result<Client> {
         let endpoints: Vec<_> = self.ready.nodes.iter().map(|node| node.rpc.clone()).collect();
         let mut config = Config::new(endpoints);
@@ -47,7 +47,7 @@ impl<const SECURE: bool> Tenure<SECURE> {
     }
 }
 
-impl<const SECURE: bool> Peer for Tenure<SECURE> {
+impl<const SECURE: bool, const NODES: u8> Peer for Tenure<SECURE, NODES> {
     type Driver = Native;
     /// The client opens its own connections.
     const CONNECTIONS: usize = 1;
@@ -56,7 +56,7 @@ impl<const SECURE: bool> Peer for Tenure<SECURE> {
         let mut processes = Processes::new(directory)?;
         let mut dev = Command::new(&programs.tenure);
         dev.args(["-o", "json", "dev", "--base-port", "0", "--data-dir"]);
-        dev.arg(directory.join("data"));
+        dev.arg(directory.join("data")).arg(format!("--nodes={NODES}"));
         if SECURE {
             dev.arg("--secure");
         }
