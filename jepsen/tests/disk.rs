@@ -84,9 +84,11 @@ fn a_node_far_behind_installs_a_snapshot_of_more_than_100_mib_under_load() {
         eventually("it has caught up", Duration::from_secs(60), || {
             (metric(&late, "applied_index") + 50 > metric(&node, "applied_index")).then_some(())
         });
+        eventually("the load has run", Duration::from_secs(60), || {
+            (cycles.load(Ordering::Relaxed) > 10).then_some(())
+        });
     });
     eprintln!("{} cycles meanwhile", cycles.load(Ordering::Relaxed));
-    assert!(cycles.load(Ordering::Relaxed) > 10);
 
     let late = cluster.node(behind).http.clone();
     let (mine, theirs) = eventually("both are at one index", Duration::from_secs(30), || {

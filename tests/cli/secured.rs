@@ -9,7 +9,7 @@ use std::fs::{self, File, OpenOptions};
 use std::os::unix::fs::{PermissionsExt as _, symlink};
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU16, Ordering};
 use std::time::Duration;
 
 use rustix::process::{Pid, Signal, kill_process};
@@ -420,30 +420,32 @@ fn certificates_and_the_ca_are_replaced_without_a_failed_request() {
     machines.start();
     let document = document("certificates.md");
     let old = fs::read(machines.path("own/cluster/ca.crt")).unwrap();
-    let is_done = AtomicBool::new(false);
+    let (is_done, served) = (AtomicBool::new(false), AtomicU16::new(0));
     std::thread::scope(|scope| {
         // Also if a command fails: the scope waits for the load.
-        let done = SetAtEnd(&is_done);
+        let _done = SetAtEnd(&is_done);
         // Each request has its own connection, and so its own handshake.
         let load = scope.spawn(|| {
-            let mut requests: u16 = 0;
             while !is_done.load(Ordering::Relaxed) {
+                let requests = served.load(Ordering::Relaxed);
                 let body = format!(r#"-d '{{"scope":"s","key":"{requests}"}}'"#);
                 let answer =
                     machines.curl(requests % 3 + 1, "/v1/acquire", &format!("{ADMIN} {body}"));
                 assert_eq!(answer.as_ref().map(|(status, _)| *status), Some(200), "{answer:?}");
-                requests += 1;
+                served.fetch_add(1, Ordering::Relaxed);
             }
-            requests
         });
         for heading in ["## Renew a node's certificate", "## Replace the CA"] {
             for block in blocks(&document, heading) {
                 machines.run(&block);
                 machines.reload();
+                let before = served.load(Ordering::Relaxed);
+                eventually("each node has served a request since", SOON, || {
+                    assert!(!load.is_finished(), "a request has failed");
+                    (served.load(Ordering::Relaxed) > before + 3).then_some(())
+                });
             }
         }
-        drop(done);
-        assert!(load.join().unwrap() > 10);
     });
     assert!(!machines.logs().contains(DISTRUSTS), "{}", machines.logs());
     // No node or client accepts the old CA's certificates any more, and the nodes have none.

@@ -631,6 +631,10 @@ async fn transfers_under_load_neither_lose_nor_repeat_commands() {
                 cluster.caller(leader).await.change(Change::Transfer { to }).await.ok();
                 sleep(ms(rng.random_range(0..100))).await;
             }
+            eventually("enough commands are applied", async || {
+                (cluster.node(cluster.leader().await).state().last_token() > 500).then_some(())
+            })
+            .await;
         })
         .await;
         eprintln!("seed {seed}: (acknowledged, refused, unknown) = {counts:?}");
