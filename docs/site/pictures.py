@@ -142,14 +142,13 @@ def throughput() -> Shapes:
     """The table of the steady state in performance.md, as bars."""
     page = (Path(__file__).parents[1] / "reference/performance.md").read_text()
     table = page.split("| store | ops/s |")[1].split("\n\n")[0]
-    rows = re.findall(r"(?m)^\| (\w+)[^|]*\| ([\d,]+) \|", table)
+    rows = re.findall(r"(?m)^\| (\w[^|]*) \| ([\d,]+) \|", table)
     rates = {store: int(rate.replace(",", "")) for store, rate in rows}
     yield from label(360, 26, "Operations per second, with 256 clients", 'font-weight="bold"')
     for row, (store, rate) in enumerate(rates.items()):
         y, width = 42 + 32 * row, 440 * rate // max(rates.values())
-        name = f"{store}, {'not replicated' if store == 'Redis' else '3 nodes'}"
-        yield from label(170, y + 17, name, 'text-anchor="end"')
-        yield from box(180, y, (width, 24), "", BLUE if store == "Tenure" else "#bbb")
+        yield from label(170, y + 17, store, 'text-anchor="end"')
+        yield from box(180, y, (width, 24), "", BLUE if "Tenure" in store else "#bbb")
         yield from label(188 + width, y + 17, f"{rate:,}".replace(",", " "), 'text-anchor="start"')
 
 
@@ -160,7 +159,7 @@ def files() -> Iterator[tuple[Path, str]]:
         "states": svg(292, states()),
         "architecture": svg(274, architecture()),
         "regions": svg(262, regions()),
-        "throughput": svg(144, throughput()),
+        "throughput": svg(208, throughput()),
     }
     for name, lines in pictures.items():
         yield Path(__file__).parents[1] / f"pictures/{name}.svg", "\n".join(lines)
