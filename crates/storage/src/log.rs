@@ -343,10 +343,7 @@ impl LogStore {
 
     /// Returns once everything that was submitted to this log is durable.
     pub(crate) async fn sync(&self) -> io::Result<()> {
-        let mut batch = Batch::default();
-        // There is no sync without a write.
-        batch.put(Family::Meta, stored::BARRIER, Vec::new());
-        self.write_through(|_| Ok(batch)).await
+        self.write_through(|_| Ok(barrier())).await
     }
 
     /// Submits a write to the writer. The caller holds the lock on `memory`, so that writes are
@@ -419,6 +416,13 @@ impl Shared {
             }
         }
     }
+}
+
+/// A batch without an effect. There is no sync without a write.
+fn barrier() -> Batch {
+    let mut batch = Batch::default();
+    batch.put(Family::Meta, stored::BARRIER, Vec::new());
+    batch
 }
 
 /// The first index of a range, inclusive, and its end, exclusive.

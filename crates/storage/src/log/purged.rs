@@ -8,7 +8,7 @@ use std::io;
 
 use super::memory::Memory;
 use super::stored::{self, PURGED, key};
-use super::{LogStore, Shared, change_entries};
+use super::{LogStore, Shared, barrier, change_entries};
 use crate::disk::compactor::{Rewrite, Slice};
 use crate::disk::{Batch, Family};
 use crate::encoded;
@@ -57,9 +57,7 @@ impl LogStore {
     /// Deletes each purged entry, so that the next compaction drops it. Durable when it returns.
     pub(crate) async fn delete_purged(&self) -> io::Result<()> {
         self.write_through(|memory| {
-            let mut batch = Batch::default();
-            // There is no sync without a write.
-            batch.put(Family::Meta, stored::BARRIER, Vec::new());
+            let mut batch = barrier();
             delete(&mut batch, memory);
             Ok(batch)
         })
