@@ -3,8 +3,9 @@
 pub(crate) const MIB: usize = 1024 * 1024;
 /// The storage's share of a node's default budget.
 const DEFAULT_BYTES: usize = 1472 * MIB;
-/// The memory of one disk read: the largest result, as it is stored and as it is decoded.
-pub(crate) const READ_BYTES: usize = 2 * MIB;
+/// The memory of one disk read outside of the block cache: the largest result, first as it is stored
+/// and then as it is decoded.
+pub(crate) const READ_BYTES: usize = MIB;
 
 /// The memory of all caches, filters and memtables, in bytes.
 #[derive(Debug, Clone, Copy)]
@@ -32,11 +33,10 @@ impl Budget {
         (self.0 / 32).min(16 * MIB)
     }
 
-    /// The concurrent disk reads of each of the two pools. The size of a record is known only after
-    /// its read, so each counts as [`READ_BYTES`]. At a millisecond for each, 64 are more than most
-    /// volumes deliver.
+    /// The concurrent disk reads of requests. The size of a record is known only after its read, so
+    /// each counts as [`READ_BYTES`]. With fewer than 24, a cloud volume would be mostly idle.
     pub(crate) fn readers(self) -> usize {
-        (self.0 / 24 / READ_BYTES).clamp(4, 64)
+        (self.0 / 12 / READ_BYTES).clamp(24, 128)
     }
 }
 
@@ -55,6 +55,6 @@ impl Budget {
     pub(crate) fn block_cache(self) -> usize {
         let memtables = 4 * self.state_memtable() + 2 * self.log_memtable();
         let recent = self.log_tail() + 2 * (self.recent_changes() + self.recent_reads());
-        (self.0 - memtables - recent).saturating_sub(2 * self.readers() * READ_BYTES)
+        (self.0 - memtables - recent).saturating_sub(self.readers() * READ_BYTES)
     }
 }

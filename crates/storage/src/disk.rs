@@ -110,6 +110,10 @@ pub(crate) enum Cached {
 /// A database: sorted keys and values in families. A batch is written completely or not at all.
 pub(crate) trait Database: Debug + Send + Sync {
     fn get(&self, family: Family, key: &[u8]) -> io::Result<Option<Vec<u8>>>;
+    /// Like [`Database::get`], without a copy. Does not call `found` if there is no value.
+    fn lend(&self, family: Family, key: &[u8], found: &mut dyn FnMut(&[u8])) -> io::Result<()> {
+        self.get(family, key).map(|value| value.as_deref().map_or((), found))
+    }
     /// A sealed record, from memtables, filters and caches alone. An error shows when it is read
     /// from disk.
     fn cached(&self, _name: &[u8]) -> Cached {

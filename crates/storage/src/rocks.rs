@@ -239,6 +239,11 @@ impl Database for Rocks {
         self.db.get_cf(self.handle(family)?, key).map_err(error)
     }
 
+    fn lend(&self, family: Family, key: &[u8], found: &mut dyn FnMut(&[u8])) -> io::Result<()> {
+        let pinned = self.db.get_pinned_cf(self.handle(family)?, key).map_err(error);
+        pinned.map(|value| value.as_deref().map_or((), found))
+    }
+
     // One key at a time: a MultiGet reads data blocks from disk in spite of the read tier.
     fn cached(&self, name: &[u8]) -> Cached {
         let Ok(records) = self.handle(Family::Records) else { return Cached::Unknown };

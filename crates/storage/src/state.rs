@@ -56,6 +56,7 @@ mod meta;
 pub(crate) mod names;
 mod pending;
 mod read_cache;
+mod read_pool;
 mod reads;
 mod records;
 mod scrub;
@@ -116,7 +117,7 @@ struct Shared {
     snapshot_lock: Arc<tokio::sync::Mutex<()>>,
     /// One sweep runs at a time.
     sweep_lock: tokio::sync::Mutex<()>,
-    pools: reads::Pools,
+    read_pool: read_pool::ReadPool,
     events: stats::Events,
     snapshots: Snapshots,
     current: Mutex<Option<Arc<Snapshot>>>,
@@ -162,7 +163,7 @@ impl StateStore {
         }
         let applied = watch::Sender::new(live.meta.applied());
         let flushed = Mutex::new(live.meta.clone());
-        let pools = reads::Pools::new(disk.budget());
+        let read_pool = read_pool::ReadPool::new(disk.budget());
         let shared = Shared {
             disk,
             dir,
@@ -170,7 +171,7 @@ impl StateStore {
             flushed,
             snapshot_lock: Arc::default(),
             sweep_lock: tokio::sync::Mutex::default(),
-            pools,
+            read_pool,
             events: stats::Events::default(),
             snapshots,
             current: Mutex::new(current),

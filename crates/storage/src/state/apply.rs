@@ -78,7 +78,7 @@ impl StateStore {
         let missing = std::mem::take(&mut txn.missing);
         self.shared.events.cache_misses.inc_by(missing.len() as u64);
         let mut reads = Vec::new();
-        for part in missing.chunks(self.shared.pools.part(missing.len())) {
+        for part in missing.chunks(self.shared.read_pool.part(missing.len())) {
             let (part, reader, mut bytes) = (part.to_vec(), txn.view.reader.clone(), 0);
             let read = move |key: Key| {
                 let known = (bytes < AHEAD_BYTES).then(|| reader.get(&key)).transpose()?;

@@ -97,8 +97,9 @@ pub(crate) fn unseal_record(sealed: &[u8]) -> io::Result<Record> {
 
 /// Blocks.
 pub(super) fn read_record(db: &dyn Database, name: &Name) -> io::Result<Stored> {
-    let sealed = db.get(Family::Records, name.as_stored())?;
-    sealed.map(|sealed| unseal_record(&sealed).map(Arc::new)).transpose()
+    let mut record = None;
+    db.lend(Family::Records, name.as_stored(), &mut |sealed| record = Some(unseal_record(sealed)))?;
+    Ok(record.transpose()?.map(Arc::new))
 }
 
 fn damaged(error: &dyn std::fmt::Display) -> io::Error {

@@ -274,7 +274,7 @@ async fn a_scrub_waits_for_a_backup_however_long_it_takes() {
     scrub.await.unwrap();
 }
 
-/// Reads that are counted run in the pools, and not on a thread of the runtime.
+/// Reads that are counted run in the pool, and not on a thread of the runtime.
 #[tokio::test]
 async fn apply_counts_each_record_that_it_reads_from_disk() {
     let (_path, mut filled) = of_version(7).await;
