@@ -144,7 +144,10 @@ impl Args {
 }
 
 fn main() -> ExitCode {
-    let args = Args::parse();
+    let mut args = Args::parse();
+    if args.before.is_none() && args.systems == SystemName::value_variants() {
+        args.systems.retain(|system| *system != SystemName::TenureBefore);
+    }
     let runtime = tokio::runtime::Builder::new_multi_thread().enable_all().build();
     let ran = runtime.context("cannot start a runtime").and_then(|runtime| {
         runtime.block_on(async {
