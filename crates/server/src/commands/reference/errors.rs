@@ -30,16 +30,18 @@ fn advice(code: Code) -> &'static str {
         Code::FingerprintMismatch => {
             "Use a new key for [a different request](../use/values.md#fingerprints)"
         }
-        Code::Overloaded => "Retry after `retry_after_ms`",
+        Code::Overloaded => "Retry after the seconds in the `Retry-After` header",
         Code::QuotaExceeded => {
-            "Raise [the quota](../operate/teams.md#quotas). A rate recovers after `retry_after_ms`"
+            "Raise [the quota](../operate/teams.md#quotas). A rate recovers after `Retry-After` seconds"
         }
         Code::Internal => "Find `request_id` in the node's log, and report the bug",
         Code::NoLeader => {
             "If it persists, see [the runbook](../operate/runbook.md#there-is-no-leader)"
         }
         Code::ShuttingDown => "Retry on another node",
-        Code::Restoring => "[The hold](../operate/backup.md#restore) ends after `retry_after_ms`",
+        Code::Restoring => {
+            "[The hold](../operate/backup.md#restore) ends after `Retry-After` seconds"
+        }
         Code::OutcomeUnknown => "Retry with the same attempt or token",
         Code::StorageFull => "See [the runbook](../operate/runbook.md#a-disk-is-almost-full)",
     }

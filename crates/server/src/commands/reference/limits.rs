@@ -49,7 +49,7 @@ fn records() -> String {
 fn requests() -> String {
     rows! {
         "wait per request" => "{}", time(limits::WAIT_MAX_MS);
-        "batch" => "{} commands, with {} of results",
+        "batch" => "{} commands, with {} of results, including their media types and attributes",
             limits::BATCH_COMMANDS, size(limits::BATCH_BYTES);
         "semaphore slots" => "{}", limits::SLOTS;
         "records per atomic command" => "{}", limits::ALL_NAMES;
