@@ -69,7 +69,14 @@ export function hold(
     });
 }
 
-export function busy(answer: InProgress): AlreadyInProgress {
+/** The other holder that a resent acquire has found, although its first send is still unknown. */
+export function busyBehind(error: unknown): AlreadyInProgress | undefined {
+  const seen =
+    error instanceof OutcomeUnknown ? (error.seen as AcquireOutcome | undefined) : undefined;
+  return seen?.outcome === "in_progress" ? busy(seen) : undefined;
+}
+
+function busy(answer: InProgress): AlreadyInProgress {
   const { expired, fingerprintDiffers, holder, retryAfterMs, token } = answer;
   return new AlreadyInProgress(retryAfterMs, holder, token, fingerprintDiffers, expired);
 }

@@ -14,6 +14,7 @@ import {
   Unauthenticated,
   Unavailable,
 } from "./errors.js";
+import { denialIn, denied } from "./outage.js";
 import type { Body } from "./reading.js";
 import { attend, sleep } from "./timers.js";
 import { type Answered, type Failed, LATE, isGatewayLimit } from "./wire/http.js";
@@ -135,6 +136,8 @@ class Delivery implements Send {
   #isRetry = false;
   /** The credential before the present send. */
   #credential: string | undefined;
+  /** Why a response has refused this caller, if one has. */
+  #denial: string | undefined;
   /** When to warn that an endless wait gets no response. */
   #warnAt: number | undefined;
 
@@ -325,6 +328,7 @@ class Delivery implements Send {
       throw this.#tooLarge(address);
     }
     this.#note(address, describeAnswer(answered));
+    this.#denial ??= denialIn(answered);
     if (UNPROPOSED.includes(code)) {
       route.leave(address, retryAfterMs);
       return 0;
@@ -391,9 +395,10 @@ class Delivery implements Send {
 
   #failure(): TenureError {
     const causes = [...(this.#obstacles ?? [])].map((cause) => cause.join(": ")).join("; ");
-    return this.#unsettled
+    const error = this.#unsettled
       ? new OutcomeUnknown(causes)
       : new Unavailable(`no node accepted the request in time: ${causes}`);
+    return denied(error, this.#denial);
   }
 }
 

@@ -101,7 +101,11 @@ export class Client implements AsyncDisposable {
       }
       led.acquired();
       const value = await perform(held, fn, run.signal);
-      led.share(await run.record(held, value, "later"));
+      const payload = await run.record(held, value, "later");
+      // A joined result may still be rolled back.
+      if (held.joins === undefined) {
+        led.share(payload);
+      }
       return { outcome: "ran", value };
     } catch (error) {
       led.fail(error);
@@ -352,6 +356,16 @@ export class Client implements AsyncDisposable {
     const done = send(this.#cluster, command, this.#cluster.limits({ timeoutMs }));
     this.#cluster.recordings.add({ done });
     return attend(done, signal);
+  }
+
+  /** How many requests have run without a lease, under the middleware's option `fallback`. */
+  get fallbacks(): number {
+    return this.#cluster.fallbacks;
+  }
+
+  /** @internal The default codec of results. */
+  get codec(): Codec {
+    return this.#codec;
   }
 
   /** @internal For the adapters of this package. */

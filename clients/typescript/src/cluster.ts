@@ -88,6 +88,9 @@ export interface ClusterSettings {
 export class Cluster {
   readonly clock = new ClusterClock();
   readonly recordings = new Recordings();
+  /** The requests that have run without a lease. */
+  fallbacks = 0;
+  hasWarnedOfJoin = false;
   readonly lanes: Lanes;
   /** The region's node has its own, so that neither it nor the leader holds up the other. */
   readonly nearLanes: Lanes;
@@ -175,4 +178,12 @@ export function duration(ms: number, name: string): number {
     throw new InvalidArgument("must be a finite number of milliseconds, not negative", name);
   }
   return ms;
+}
+
+/** Checks a limit on a number of things. It may be infinite. */
+export function count(limit: number, name: string): number {
+  if (!(limit >= 1 && Math.floor(limit) === limit)) {
+    throw new InvalidArgument("must be an integer of at least 1", name);
+  }
+  return limit;
 }

@@ -8,7 +8,8 @@
 import { sql } from "drizzle-orm";
 
 import { InvalidArgument } from "./errors.js";
-import type { AdapterOptions, ReceiptAdapter } from "./receipts/adapter.js";
+import { type AdapterOptions, type ReceiptAdapter, poolSize } from "./receipts/adapter.js";
+import { guardDrizzle } from "./receipts/drizzle-guard.js";
 
 /** The part of Drizzle's transaction that receipts use. */
 export interface DrizzleTransaction {
@@ -20,12 +21,32 @@ export interface DrizzleDatabase<Tx> {
   transaction(fn: (tx: Tx) => Promise<unknown>, config?: never): PromiseLike<unknown>;
 }
 
+interface Emitter {
+  on(event: string, listener: (client: Emitter) => void): unknown;
+  off(event: string, listener: (client: Emitter) => void): unknown;
+}
+
+/** The pools of pg and postgres have `options`. A promise pool of mysql2 wraps one with `config`. */
+interface Pool extends Emitter {
+  readonly options?: { max?: unknown };
+  readonly config?: { connectionLimit?: unknown };
+  readonly pool?: Pool;
+}
+
+const ignore = () => undefined;
+
+/** Without a listener, a connection that the database closes would end the process. Its queries fail. */
+function listenForErrors(client: Emitter): void {
+  client.off("error", ignore);
+  client.on("error", ignore);
+}
+
 export function drizzleAdapter<Tx extends DrizzleTransaction>(
   db: DrizzleDatabase<Tx>,
   { schema }: AdapterOptions = {},
 ): ReceiptAdapter<Tx> {
   // A nested transaction is only a savepoint, and calls on one connection would share a transaction.
-  const { $client } = Object(db) as { $client?: object };
+  const { $client } = Object(db) as { $client: Pool };
   const has = (member: string) => member in Object($client);
   const [isPg, isMySql, isPostgresJs] = [has("totalCount"), has("getConnection"), has("reserve")];
   if (!isPg && !isMySql && !isPostgresJs) {
@@ -33,9 +54,16 @@ export function drizzleAdapter<Tx extends DrizzleTransaction>(
       "must be a Drizzle database on a pool of pg, mysql2 or postgres, not a transaction";
     throw new InvalidArgument(detail, "db");
   }
+  if (isPg) {
+    $client.off("acquire", listenForErrors);
+    $client.on("acquire", listenForErrors);
+  }
+  const pool = $client.pool ?? $client;
   return {
     dialect: isMySql ? "mysql" : "postgresql",
     schema,
+    guardQueries: guardDrizzle,
+    poolInfo: { pool, size: poolSize(pool.options?.max ?? pool.config?.connectionLimit) },
     transaction: (fn) => db.transaction(fn),
     transactionAt: (isolationLevel, fn) => db.transaction(fn, { isolationLevel } as never),
     query: async (tx, _, values, parts) => {

@@ -20,6 +20,7 @@ import { runningOf } from "./idempotency/requests.js";
 import { Running } from "./idempotency/running.js";
 import type { Lease } from "./lease.js";
 
+export type { FallbackOptions } from "./idempotency/options.js";
 export { transactionOf } from "./idempotency/requests.js";
 export type { HandlerResponse, IdempotencyOptions, MaybePrincipal, Problem };
 
@@ -46,6 +47,23 @@ export function failResponse(request: IncomingMessage, error?: unknown): void {
 }
 
 /**
+ * Shows the middleware what a handler has thrown, which `rollbackOnError` and `Unsure` need. Add it
+ * after the routes, and before your own error handlers: `app.use(reportErrors)`.
+ */
+export function reportErrors(
+  error: unknown,
+  request: IncomingMessage,
+  _response: ServerResponse,
+  next: (error: unknown) => void,
+): void {
+  const running = runningOf(request);
+  if (running !== undefined) {
+    running.thrown = error;
+  }
+  next(error);
+}
+
+/**
  * Makes the middleware. `service` is the name of the service, which becomes part of the records'
  * scopes. `principal` gives the sender of a request. It must use what an earlier authentication has
  * left in the request, and not what every client can write.
@@ -61,14 +79,13 @@ export function idempotency<R extends IncomingMessage>(
     const admitted = await admit(gate, request, request, response);
     if (admitted instanceof Running) {
       new HeldResponse(admitted, response);
-    } else if (admitted !== "pass") {
-      // An outer timeout may have answered meanwhile.
-      if (!response.writableEnded) {
-        answer(response, admitted);
-      }
-      return;
+      admitted.enter(next);
+    } else if (admitted === "pass") {
+      next();
+    } else if (!response.writableEnded) {
+      // Otherwise an outer timeout has responded meanwhile.
+      answer(response, admitted);
     }
-    next();
   };
   const middleware = (request: R, response: ServerResponse, next: (error?: unknown) => void) => {
     run(request, response, next).catch(next);

@@ -20,6 +20,7 @@ import { Running } from "./idempotency/running.js";
 import type { Field, Reply } from "./idempotency/stored.js";
 import type { Lease } from "./lease.js";
 
+export type { FallbackOptions } from "./idempotency/options.js";
 export { transactionOf } from "./idempotency/requests.js";
 export type { HandlerResponse, IdempotencyOptions, MaybePrincipal, Problem };
 
@@ -80,11 +81,12 @@ export function idempotency<R extends FastifyRequest>(
     const admitted = await admit(gate, request, request.raw, reply.raw);
     if (admitted instanceof Running) {
       hold(reply, admitted);
-    } else if (admitted !== "pass") {
+      admitted.enter(next);
+    } else if (admitted === "pass") {
+      next();
+    } else {
       send(reply, admitted);
-      return;
     }
-    next();
   };
   // The hook must not be async. Fastify would go on to the handler unless the answer is written
   // already, and any `onSend` hook may delay that.

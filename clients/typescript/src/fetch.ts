@@ -18,6 +18,7 @@ import { Running } from "./idempotency/running.js";
 import { admit, readBody, respond, toResponse } from "./idempotency/web.js";
 import type { Lease } from "./lease.js";
 
+export type { FallbackOptions } from "./idempotency/options.js";
 export { transactionOf } from "./idempotency/requests.js";
 export type { HandlerResponse, IdempotencyOptions, MaybePrincipal, Problem };
 

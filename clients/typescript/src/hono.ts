@@ -16,6 +16,7 @@ import { Running } from "./idempotency/running.js";
 import { type RequestBody, admit, readBody, respond, toResponse } from "./idempotency/web.js";
 import type { Lease } from "./lease.js";
 
+export type { FallbackOptions } from "./idempotency/options.js";
 export { transactionOf } from "./idempotency/requests.js";
 export type { HandlerResponse, IdempotencyOptions, MaybePrincipal, Problem };
 

@@ -6,11 +6,18 @@ import { type Codec, json, markOf } from "./codec.js";
 import type { Complete } from "./commands.js";
 import { PAUSE_MAX_MS } from "./defaults.js";
 import { type Cause, type Ending, causeOf, chooseEnding } from "./ending.js";
-import { InvalidArgument, LeaseLost, OutcomeUnknown, PayloadTooLarge } from "./errors.js";
+import {
+  InvalidArgument,
+  LeaseLost,
+  OutcomeUnknown,
+  PayloadTooLarge,
+  ReceiptError,
+} from "./errors.js";
 import { Heartbeats, definiteLoss } from "./heartbeats.js";
 import { checkSize, complete } from "./operations.js";
 import type { ReceiptAdapter } from "./receipts/adapter.js";
 import type { Db } from "./receipts/database.js";
+import type { Join } from "./receipts/joinable.js";
 import type { PgClient, PgPool } from "./receipts/pg.js";
 import { Steps } from "./receipts/steps.js";
 import { type TransactionOptions, transact } from "./receipts/transaction.js";
@@ -34,6 +41,8 @@ export interface Grant {
   readonly maxHoldMs?: number | undefined;
   /** Whether to log a loss when the lease ends. */
   readonly warnsOfLoss?: boolean | undefined;
+  /** Whether the action may continue after a loss, because its receipt decides. */
+  readonly hidesLoss?: boolean | undefined;
   /** Only a lock has one. */
   readonly slot?: number | undefined;
 }
@@ -65,6 +74,7 @@ export class Lease implements AsyncDisposable {
   /** Whether the action is over, so that no transaction may begin. */
   #isSealed = false;
   #steps: Steps | undefined;
+  #joins: Join[] | undefined;
   /** The complete that is on its way, or the recording that goes on after it. */
   #recording: Promise<unknown> | undefined;
   /** Gives up a recording that goes on after its call. */
@@ -102,7 +112,7 @@ export class Lease implements AsyncDisposable {
    * effect. See also {@link mayHaveRun}.
    */
   get tookOver(): TookOver | null {
-    return this.acquired.tookOver;
+    return this.#grant.acquired.tookOver;
   }
 
   /**
@@ -126,11 +136,14 @@ export class Lease implements AsyncDisposable {
    * still held, it is a new signal.
    */
   get lost(): AbortSignal {
-    return this.#beats.signal;
+    return this.#grant.hidesLoss === true ? new AbortController().signal : this.#beats.signal;
   }
 
   /** Throws {@link LeaseLost} if the lease counts as lost. */
   check(): void {
+    if (this.#grant.hidesLoss === true) {
+      return;
+    }
     const over = this.#beats.catchUp().over(this.token);
     if (over !== undefined) {
       throw new LeaseLost(over.reason, over.currentToken);
@@ -163,6 +176,12 @@ export class Lease implements AsyncDisposable {
     body: (tx: C) => T | Promise<T>,
     options?: TransactionOptions,
   ): Promise<T>;
+  /** In a request's transaction, from `transactionOf`, the receipt is a savepoint. */
+  transaction<T, Tx extends object>(
+    tx: Tx,
+    body: (tx: Tx) => T | Promise<T>,
+    options?: TransactionOptions,
+  ): Promise<T>;
   async transaction<T, Tx>(
     db: Db<Tx>,
     body: (tx: Tx) => T | Promise<T>,
@@ -173,7 +192,8 @@ export class Lease implements AsyncDisposable {
     }
     const { codec = json, fingerprint, key, scope } = this.#grant;
     this.#steps ??= new Steps();
-    return transact({ codec, fingerprint, key, scope }, this.#steps, db, body, options);
+    const owner = { codec, fingerprint, key, scope, lease: this, log: this.#cluster.log };
+    return transact(owner, this.#steps, db, body, options);
   }
 
   /**
@@ -183,6 +203,21 @@ export class Lease implements AsyncDisposable {
    */
   get receiptError(): Error | undefined {
     return this.#steps?.blocker;
+  }
+
+  /** @internal The record may be completed only after this work has committed. */
+  join(join: Join): void {
+    (this.#joins ??= []).push(join);
+  }
+
+  /** @internal Undefined unless the lease has joined a request's transaction. */
+  get joins(): readonly Join[] | undefined {
+    return this.#joins;
+  }
+
+  /** @internal Whether a receipt exists, or may. */
+  get hasReceipt(): boolean {
+    return this.#steps?.hasReceipt ?? false;
   }
 
   /** @internal The action begins, and with it `maxHoldMs`. */
@@ -227,7 +262,7 @@ export class Lease implements AsyncDisposable {
   ): Promise<Completed> {
     const { key, scope, token } = this;
     const { timeoutMs, ttlMs } = options;
-    const blocker = this.seal();
+    const blocker = this.seal() ?? (this.#joins && (await whyUncommitted(this.#joins)));
     if (blocker !== undefined) {
       await this.endAfter("cut_off");
       throw blocker;
@@ -288,7 +323,7 @@ export class Lease implements AsyncDisposable {
       isKept: this.#isKept,
       isLost: deadline.look() !== undefined,
       onError: this.#grant.onError,
-      hasReceipt: this.#steps?.hasReceipt ?? false,
+      hasReceipt: this.hasReceipt,
       isLock: this.#grant.slot !== undefined,
     });
     if (ending === "keep") {
@@ -451,6 +486,16 @@ export class Lease implements AsyncDisposable {
       throw error;
     }
   }
+}
+
+async function whyUncommitted(joins: readonly Join[]): Promise<ReceiptError | undefined> {
+  for (const { committed, transaction } of joins) {
+    if (transaction.isOpen || !(await committed)) {
+      const why = "the request's transaction has not committed";
+      return new ReceiptError(`${why}: use once, which completes the record after the commit`);
+    }
+  }
+  return undefined;
 }
 
 /** Whether a complete has failed for what it carries, so that no retry helps. */

@@ -1,12 +1,12 @@
 /** Mutexes, semaphores and leader election, on the leases of ordinary records. */
 
-import { busy } from "./acquire.js";
-import type { InProgress, TookOver } from "./answers.js";
+import { busyBehind } from "./acquire.js";
+import type { TookOver } from "./answers.js";
 import { type Call, deliver, isUnsupported } from "./call.js";
 import type { CallOptions, Cluster } from "./cluster.js";
 import { json } from "./codec.js";
 import { type Key, keyText } from "./commands.js";
-import { AlreadyComplete, InvalidArgument, OutcomeUnknown, Refused } from "./errors.js";
+import { AlreadyComplete, InvalidArgument, Refused } from "./errors.js";
 import { Lease } from "./lease.js";
 import { reading } from "./operations.js";
 import * as read from "./reading.js";
@@ -173,15 +173,10 @@ export class Locks {
       }
       throw new AlreadyComplete(held);
     } catch (error) {
-      const seen =
-        error instanceof OutcomeUnknown
-          ? (error.seen as Partial<InProgress> | undefined)
-          : undefined;
       // The attempt is being withdrawn, so only the timeout concerns the caller.
-      if (seen?.outcome === "in_progress") {
-        throw busy(seen as InProgress);
-      }
-      throw isUnsupported(error) ? tooOld("a lock with a limit above 1") : error;
+      throw (
+        busyBehind(error) ?? (isUnsupported(error) ? tooOld("a lock with a limit above 1") : error)
+      );
     } finally {
       dispose();
     }

@@ -6,7 +6,14 @@
  */
 
 import { InvalidArgument } from "./errors.js";
-import type { AdapterOptions, Dialect, ReceiptAdapter } from "./receipts/adapter.js";
+import {
+  type AdapterOptions,
+  type Dialect,
+  type PoolInfo,
+  type ReceiptAdapter,
+  poolSize,
+} from "./receipts/adapter.js";
+import { guardPrisma } from "./receipts/prisma-guard.js";
 
 /** The part of Prisma's transaction client that receipts use. */
 export interface PrismaTransaction {
@@ -28,6 +35,8 @@ export interface PrismaAdapterOptions extends AdapterOptions {
   readonly maxWait?: number;
 }
 
+const PG_POOL_SIZE = 10;
+const CONFLICTS = { postgresql: "40001", mysql: "1213" };
 const LEVELS = {
   "read committed": "ReadCommitted",
   "repeatable read": "RepeatableRead",
@@ -36,6 +45,7 @@ const LEVELS = {
 
 /** Where Prisma keeps the code of the database, with a driver adapter and with its own engine. */
 interface PrismaError {
+  readonly code?: string;
   readonly originalCode?: string;
   readonly meta?: { code?: string; driverAdapterError?: { cause?: PrismaError } };
 }
@@ -56,8 +66,31 @@ export function prismaAdapter<Tx extends PrismaTransaction>(
       prisma.$transaction(fn, { ...limits, isolationLevel: LEVELS[isolation] } as never),
     query: (tx, sql, values) => tx.$queryRawUnsafe(sql, ...values),
     errorCode: (error) => {
-      const { meta, originalCode } = Object(error) as PrismaError;
-      return originalCode ?? meta?.driverAdapterError?.cause?.originalCode ?? meta?.code;
+      const { code, meta, originalCode } = Object(error) as PrismaError;
+      const conflict = code === "P2034" ? CONFLICTS[dialect] : undefined;
+      return (
+        originalCode ?? meta?.driverAdapterError?.cause?.originalCode ?? meta?.code ?? conflict
+      );
     },
+    guardQueries: guardPrisma,
+    poolInfo: poolOf(prisma, limits.timeout),
+  };
+}
+
+/** Prisma has no public way to read its configuration. */
+interface Internals {
+  readonly _engineConfig?: {
+    readonly adapter?: { adapterName?: string; externalPool?: object; config?: { max?: unknown } };
+    readonly transactionOptions?: { timeout?: number };
+  };
+}
+
+function poolOf(prisma: object, timeout: number | undefined): PoolInfo {
+  const { adapter, transactionOptions } = (prisma as Internals)._engineConfig ?? {};
+  const config = adapter?.adapterName === "@prisma/adapter-pg" ? adapter.config : undefined;
+  return {
+    pool: adapter?.externalPool ?? adapter ?? prisma,
+    size: config && (poolSize(config.max) ?? PG_POOL_SIZE),
+    timeoutMs: timeout ?? transactionOptions?.timeout,
   };
 }

@@ -1,11 +1,23 @@
-/** Adapters for `lease.transaction`, and the upkeep of its table `tenure_receipts`. */
+/** Receipts without a lease, adapters, and the upkeep of the table `tenure_receipts`. */
 
 import { duration } from "./cluster.js";
+import { json } from "./codec.js";
+import { type Key, keyText } from "./commands.js";
 import { InvalidArgument } from "./errors.js";
-import type { AdapterOptions } from "./receipts/adapter.js";
+import type { AdapterOptions, ReceiptAdapter } from "./receipts/adapter.js";
 import { Database, type Db, statementsOf, tableOf } from "./receipts/database.js";
+import type { PgClient, PgPool } from "./receipts/pg.js";
+import { Steps } from "./receipts/steps.js";
+import { type TransactionOptions, transact } from "./receipts/transaction.js";
 
-export type { AdapterOptions, Dialect, Isolation, ReceiptAdapter } from "./receipts/adapter.js";
+export type {
+  AdapterOptions,
+  Dialect,
+  Isolation,
+  PoolInfo,
+  QueryGuard,
+  ReceiptAdapter,
+} from "./receipts/adapter.js";
 export { pgAdapter } from "./receipts/pg.js";
 
 const SWEEP_BATCH = 1000;
@@ -15,6 +27,67 @@ export interface SweepOptions {
   readonly olderThanMs: number;
   /** Most receipts that one transaction deletes: 1000. */
   readonly batch?: number | undefined;
+}
+
+export interface ReceiptOptions extends TransactionOptions {
+  /** A hash of the request: see `portableFingerprint`. A receipt with another one is refused. */
+  readonly fingerprint?: string | undefined;
+}
+
+/**
+ * As `lease.transaction`, without a cluster. Both use the same row, so each returns the other's result.
+ * The default codec is `json`.
+ */
+export function transaction<T, Tx>(
+  db: ReceiptAdapter<Tx>,
+  scope: string,
+  key: Key,
+  body: (tx: Tx) => T | Promise<T>,
+  options?: ReceiptOptions,
+): Promise<T>;
+export function transaction<T, C extends PgClient = PgClient>(
+  db: PgPool<C> | C,
+  scope: string,
+  key: Key,
+  body: (tx: C) => T | Promise<T>,
+  options?: ReceiptOptions,
+): Promise<T>;
+/** In a request's transaction, from `transactionOf`, the receipt is a savepoint. */
+export function transaction<T, Tx extends object>(
+  tx: Tx,
+  scope: string,
+  key: Key,
+  body: (tx: Tx) => T | Promise<T>,
+  options?: ReceiptOptions,
+): Promise<T>;
+export async function transaction<T, Tx>(
+  db: Db<Tx>,
+  scope: string,
+  key: Key,
+  body: (tx: Tx) => T | Promise<T>,
+  options: ReceiptOptions = {},
+): Promise<T> {
+  const { fingerprint } = options;
+  checkName(scope, "scope", /^[^:]{1,128}$/u, "1 to 128 characters, and no ':'");
+  checkName(keyText(key), "key", /^.{1,255}$/su, "1 to 255 characters");
+  if (fingerprint !== undefined) {
+    checkName(fingerprint, "fingerprint", /^[\da-f]{16,128}$/i, "16 to 128 hex digits");
+  }
+  const owner = { scope, key: keyText(key), fingerprint, codec: json };
+  return transact(owner, new Steps(), db, body, options);
+}
+
+/** Applies the cluster's rules. MySQL would truncate a long key, and so merge it with another. */
+function checkName(text: unknown, field: string, form: RegExp, rule: string): void {
+  if (typeof text !== "string" || !form.test(text)) {
+    throw new InvalidArgument(`must have ${rule}`, field);
+  }
+  if (/^\p{White_Space}+$|[\p{Cc}\p{Cs}]/u.test(text)) {
+    throw new InvalidArgument(
+      "must be valid Unicode, not blank, and without control characters",
+      field,
+    );
+  }
 }
 
 /** The statements that create the table, for a migration. The client never runs them. */

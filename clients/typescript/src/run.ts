@@ -5,6 +5,7 @@ import type { Payload, Replay } from "./answers.js";
 import { type CallOptions, type Cluster, duration } from "./cluster.js";
 import { type Codec, decode, markOf } from "./codec.js";
 import { type Key, keyText, newAttempt } from "./commands.js";
+import { Context } from "./context.js";
 import { LEASE_MS, WAIT_MS } from "./defaults.js";
 import type { Ending } from "./ending.js";
 import {
@@ -16,6 +17,7 @@ import {
 } from "./errors.js";
 import { Lease, isUnfit } from "./lease.js";
 import { type Patience, waitLeftMs } from "./queue.js";
+import { type Join, Joinable } from "./receipts/joinable.js";
 import { attend, within } from "./timers.js";
 
 const ENDINGS: unknown[] = [undefined, "release", "abandon", "keep"];
@@ -57,6 +59,13 @@ export interface OnceOptions<T> extends LeaseOptions {
    * and the heartbeats stop. A result that comes later is still recorded, unless it was taken over.
    */
   readonly maxHoldMs?: number | undefined;
+  /**
+   * For a call in a handler with a whole-request receipt. With `true`, the record is completed only
+   * after the request commits: use it if the action writes through the request's transaction. `false`
+   * completes it at once, as for an email. Where a callback has lost the request's async context,
+   * pass the value of `transactionOf` in place of `true`.
+   */
+  readonly join?: boolean | object | undefined;
   /** Makes a smaller value from a result over the limit of 1 MiB. */
   readonly shrink?: ((value: T) => unknown) | undefined;
 }
@@ -72,7 +81,16 @@ export interface Role {
   readonly hidesAttempt?: boolean;
   /** Whether nothing else would tell the program that its lease was lost. */
   readonly warnsOfLoss?: boolean;
+  /** Whether the action may continue after a loss. */
+  readonly hidesLoss?: boolean;
   readonly lock?: { readonly limit: number; readonly holder: string; readonly waitMs: number };
+}
+
+/** A result and its payload, which is a mark after a failure. */
+interface Encoded<T> {
+  readonly value: T;
+  readonly payload: Payload | null;
+  readonly failure?: ResultNotSerializable;
 }
 
 /** One call for one record. */
@@ -89,6 +107,8 @@ export class Run<T> implements Patience {
   readonly #leaseMs: number;
   readonly #options: OnceOptions<T>;
   readonly #role: Role;
+  /** The request's transaction around the call. */
+  readonly #outer: Joinable | undefined;
 
   constructor(
     cluster: Cluster,
@@ -104,6 +124,17 @@ export class Run<T> implements Patience {
     }
     if (!ENDINGS.includes(options.onError)) {
       throw new InvalidArgument('must be "release", "abandon" or "keep"', "onError");
+    }
+    const { join = false } = options;
+    this.#outer = typeof join === "boolean" ? Joinable.current : Joinable.of(join);
+    if (typeof join !== "boolean" && this.#outer === undefined) {
+      throw new InvalidArgument("must be a boolean, or the value of transactionOf", "join");
+    }
+    if (join === true && !Context.isSupported) {
+      throw new InvalidArgument(
+        "this runtime has no AsyncLocalStorage: pass the transaction",
+        "join",
+      );
     }
     this.waitMs = role.lock?.waitMs ?? waitMs;
     this.timeoutMs = cluster.limits(options, waitMs).timeoutMs;
@@ -151,7 +182,7 @@ export class Run<T> implements Patience {
     const leaseMs = this.#leaseMs;
     const { sendTimeoutMs } = cluster;
     const { fingerprint, maxHoldMs, onError, ttlMs } = this.#options;
-    const { hidesAttempt = false, lock, warnsOfLoss } = this.#role;
+    const { hidesAttempt = false, hidesLoss, lock, warnsOfLoss } = this.#role;
     const { holder } = lock ?? cluster;
     const knownTo = hidesAttempt
       ? "nobody"
@@ -189,6 +220,7 @@ export class Run<T> implements Patience {
             onError,
             maxHoldMs,
             warnsOfLoss,
+            hidesLoss,
             slot: lock && slot,
             signal,
           }),
@@ -212,9 +244,56 @@ export class Run<T> implements Patience {
    * Records what the action has returned, and ends the lease. Returns the stored payload, or throws
    * {@link NotRecorded}. `marks` says when a result that is too large is marked as not kept.
    */
-  async record(lease: Lease, value: T, marks: "now" | "later"): Promise<Payload | null> {
+  record(lease: Lease, value: T, marks: "now" | "later"): Promise<Payload | null> {
+    const encoded = this.#encode(lease, value);
+    if (this.#outer !== undefined) {
+      this.#joinOrWarn(lease, this.#outer);
+    }
+    return lease.joins === undefined
+      ? this.#record(lease, encoded, marks)
+      : this.#recordAfter(lease.joins, lease, encoded);
+  }
+
+  #joinOrWarn(lease: Lease, outer: Joinable): void {
+    const { join } = this.#options;
+    if (join) {
+      lease.join(outer.join());
+    } else if (join === undefined && !lease.hasReceipt && !this.#cluster.hasWarnedOfJoin) {
+      this.#cluster.hasWarnedOfJoin = true;
+      this.#cluster.log.warn(
+        `${this.#scope}: once has completed inside a request's transaction, which may still roll back. ` +
+          "Pass join: true if the action writes through that transaction, and otherwise join: false",
+      );
+    }
+  }
+
+  /** Returns at once, because the commit waits for the caller. */
+  async #recordAfter(
+    joins: readonly Join[],
+    lease: Lease,
+    encoded: Encoded<T>,
+  ): Promise<Payload | null> {
+    const ending = Promise.all(joins.map(({ committed }) => committed))
+      .then<unknown>((committed) =>
+        committed.every(Boolean) ? this.#record(lease, encoded, "now") : lease.endAfter("cut_off"),
+      )
+      .catch((error: unknown) => {
+        this.#cluster.log.warn(`${this.#scope}: ${String(error)}`);
+      });
+    joins.forEach(({ transaction }) => transaction.endings.push(ending));
+    if (encoded.failure !== undefined) {
+      throw encoded.failure;
+    }
+    return encoded.payload;
+  }
+
+  async #record(
+    lease: Lease,
+    encoded: Encoded<T>,
+    marks: "now" | "later",
+  ): Promise<Payload | null> {
     try {
-      const payload = await this.#store(lease, value);
+      const payload = await this.#store(lease, encoded);
       void lease.endAfter("left");
       return payload;
     } catch (error) {
@@ -227,17 +306,22 @@ export class Run<T> implements Patience {
     }
   }
 
-  async #store(lease: Lease, value: T): Promise<Payload | null> {
-    const { timeoutMs } = this;
-    const { shrink, strictResults } = this.#options;
-    let payload: Payload | null;
-    let failure: ResultNotSerializable | undefined;
+  #encode(lease: Lease, value: T): Encoded<T> {
+    const { strictResults } = this.#options;
     try {
-      payload = this.#cluster.encode(this.#scope, this.#codec, value, strictResults);
+      return {
+        value,
+        payload: this.#cluster.encode(this.#scope, this.#codec, value, strictResults),
+      };
     } catch (error) {
-      payload = markOf(error);
-      failure = new ResultNotSerializable(value, lease.token, error);
+      const failure = new ResultNotSerializable(value, lease.token, error);
+      return { value, payload: markOf(error), failure };
     }
+  }
+
+  async #store(lease: Lease, { failure, payload, value }: Encoded<T>): Promise<Payload | null> {
+    const { timeoutMs } = this;
+    const { shrink } = this.#options;
     try {
       try {
         await lease.complete(payload, { timeoutMs });

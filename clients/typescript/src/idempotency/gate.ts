@@ -1,9 +1,10 @@
 /** Decides whether a request is passed through, refused, replayed or run. */
 
+import { busyBehind } from "../acquire.js";
 import type { Payload } from "../answers.js";
 import { sha256 } from "../bytes.js";
 import type { Client } from "../client.js";
-import { duration } from "../cluster.js";
+import { count, duration } from "../cluster.js";
 import { isMark } from "../codec.js";
 import { LEASE_MS, WAIT_MS } from "../defaults.js";
 import {
@@ -17,7 +18,10 @@ import type { Lease } from "../lease.js";
 import { harmless } from "../log.js";
 import { checkIsolation } from "../receipts/adapter.js";
 import { Database } from "../receipts/database.js";
+import { isPoolBusy } from "../receipts/pool.js";
+import { payloadIn } from "../receipts/receipt.js";
 import { recode } from "./coding.js";
+import { Fallback } from "./fallback.js";
 import { type Identity, identify } from "./identity.js";
 import { readKey } from "./key.js";
 import type { IdempotencyOptions, MaybePrincipal, Settings } from "./options.js";
@@ -25,7 +29,7 @@ import { type Code, KEY_HEADER, type More, problem } from "./problem.js";
 import { RequestReceipt } from "./receipt.js";
 import { register } from "./requests.js";
 import { Running } from "./running.js";
-import { BODY_BYTES, type Reply, read } from "./stored.js";
+import { BODY_BYTES, type Reply, read, whyNotKept } from "./stored.js";
 
 /** Default for the number of handlers that may run at a time. */
 const RUNNING = 1024;
@@ -35,6 +39,14 @@ const RUNNING = 1024;
  */
 const RETRY_AFTER_MS = 1000;
 const HIDE_DISCONNECT_MS = 300_000;
+const QUEUE_TIMEOUT_MS = 30_000;
+const OF_RECEIPTS = [
+  "isolation",
+  "transactionLimit",
+  "queueTimeoutMs",
+  "rollbackOnError",
+  "fallback",
+] as const;
 const EXPIRED =
   "the request may have run, and is not run again until an operator of the service resolves it";
 
@@ -61,6 +73,7 @@ export class Gate<R> {
   readonly #principal: Principal<R>;
   readonly #settings: Settings<R>;
   readonly #database: Database | undefined;
+  readonly #fallback: Fallback | undefined;
   readonly #idle = new Set<() => void>();
   #running = 0;
   #isClosed = false;
@@ -93,6 +106,7 @@ export class Gate<R> {
       unstoredHeaders: ["set-cookie"],
       hideDisconnectMs: HIDE_DISCONNECT_MS,
       runningLimit: RUNNING,
+      queueTimeoutMs: QUEUE_TIMEOUT_MS,
       ...Object.fromEntries(Object.entries(options).filter(([, value]) => value !== undefined)),
       log: harmless(options.log ?? { warn }),
     };
@@ -109,12 +123,35 @@ export class Gate<R> {
     if (!(runningLimit >= 1)) {
       throw new InvalidArgument("must be at least 1", "runningLimit");
     }
-    const { isolation, receipt } = options;
+    const {
+      fallback = false,
+      isolation,
+      log,
+      queueTimeoutMs,
+      receipt,
+      transactionLimit = 1,
+    } = this.#settings;
+    duration(queueTimeoutMs, "queueTimeoutMs");
+    count(transactionLimit, "transactionLimit");
+    if (typeof fallback !== "boolean" && Object(fallback) !== fallback) {
+      throw new InvalidArgument("must be a boolean or an object", "fallback");
+    }
     this.#database = receipt && new Database(receipt);
-    if (this.#database !== undefined) {
-      checkIsolation(isolation, this.#database.adapter);
-    } else if (isolation !== undefined) {
-      throw new InvalidArgument("it needs the setting receipt", "isolation");
+    if (this.#database === undefined) {
+      const stray = OF_RECEIPTS.find((name) => (options[name] ?? false) !== false);
+      if (stray !== undefined) {
+        throw new InvalidArgument("it needs the setting receipt", stray);
+      }
+      return;
+    }
+    checkIsolation(isolation, this.#database.adapter);
+    if (fallback !== false) {
+      this.#fallback = new Fallback(
+        client.cluster,
+        this.#database,
+        log,
+        fallback === true ? {} : fallback,
+      );
     }
   }
 
@@ -179,47 +216,90 @@ export class Gate<R> {
       return this.#refuse(this.#isClosed ? "shutting_down" : "too_many_running", { retryAfterS });
     }
     this.#running += 1;
-    const replay = (payload: Payload | null) =>
-      this.#replay(payload, incoming.field("accept-encoding"));
-    let running: Running;
+    const { gone } = incoming;
+    const acquiring = this.#fallback
+      ? this.#acquireOrFallBack(this.#fallback, name, identity, incoming)
+      : this.#acquire(name, identity, gone, this.#settings.waitMs);
+    let lease: Lease | Reply | undefined;
     try {
-      const lease = await this.#acquire(name, identity, incoming.gone);
-      const { isolation } = this.#settings;
-      running = new Running(lease, this.#settings, {
-        receipt: this.#database && new RequestReceipt(this.#database, lease, isolation),
-        leave: () => {
-          this.#leave();
-        },
-        refuse: (code, more) => this.#refuse(code, more),
-        replay,
-        retryAfterS: this.#retryAfterS(),
-      });
+      lease = await acquiring.catch((error: unknown) => this.#answer(error, identity, incoming));
+    } finally {
+      if (lease === undefined || "status" in lease) {
+        this.#leave();
+      }
+    }
+    if ("status" in lease) {
+      return lease;
+    }
+    const running = new Running(lease, this.#settings, {
+      receipt:
+        this.#database && new RequestReceipt(this.#database, lease, this.#settings, identity),
+      fallback: this.#fallback,
+      leave: () => {
+        this.#leave();
+      },
+      refuse: (code, more) => this.#refuse(code, more),
+      replay: (payload) => this.#replay(payload, incoming.field("accept-encoding")),
+      retryAfterS: this.#retryAfterS(),
+    });
+    try {
+      return (await running.begin(gone)) ?? register(incoming.request as object, running);
     } catch (error) {
-      this.#leave();
       return this.#answer(error, identity, incoming);
     }
+  }
+
+  /** The first acquire does not wait for another holder, so that it notices an outage in time. */
+  async #acquireOrFallBack(
+    fallback: Fallback,
+    name: { scope: string; key: string },
+    identity: Identity,
+    incoming: Incoming<R>,
+    waitMs = 0,
+  ): Promise<Lease | Reply> {
+    let refusal: unknown;
     try {
-      return (await running.begin(incoming.gone)) ?? register(incoming.request as object, running);
+      return (
+        (await fallback.acquire(
+          () => this.#acquire(name, identity, incoming.gone, waitMs),
+          waitMs,
+        )) ??
+        fallback.admit({ ...name, fingerprint: identity.fingerprint, codec: this.#client.codec }) ??
+        this.#refuse("too_many_running", { retryAfterS: this.#retryAfterS() })
+      );
     } catch (error) {
-      return this.#answer(error, identity, incoming);
+      refusal = busyBehind(error) ?? error;
     }
+    const row = isConflict(refusal) ? await fallback.read(name) : undefined;
+    if (row !== undefined) {
+      return row.fingerprint === null || (await identity.accepts(row.fingerprint))
+        ? this.#replay(payloadIn(row), incoming.field("accept-encoding"))
+        : this.#refuse("key_reused");
+    }
+    if (refusal instanceof AlreadyInProgress && waitMs < this.#settings.waitMs) {
+      return this.#acquireOrFallBack(fallback, name, identity, incoming, this.#settings.waitMs);
+    }
+    throw refusal;
   }
 
   async #acquire(
     { key, scope }: { scope: string; key: string },
     identity: Identity,
     gone: AbortSignal,
+    waitMs: number,
   ): Promise<Lease> {
-    const { leaseMs, ttlMs, waitMs } = this.#settings;
+    const { leaseMs, ttlMs } = this.#settings;
+    const role = { hidesAttempt: true, hidesLoss: this.#fallback !== undefined };
     // Without a wait the answer is near, and `drain` covers the end of its lease.
     const signal = waitMs > 0 ? gone : undefined;
     const acquire = (fingerprint: string) =>
-      this.#client.leaseAs({ hidesAttempt: true }, scope, key, {
+      this.#client.leaseAs(role, scope, key, {
         leaseMs,
         ttlMs,
         waitMs,
         fingerprint,
         signal,
+        timeoutMs: this.#fallback?.timeoutMs,
       });
     return acquire(identity.fingerprint).catch(async (error: unknown) => {
       if (error instanceof FingerprintMismatch && error.stored === (await identity.ofBytes())) {
@@ -248,6 +328,9 @@ export class Gate<R> {
     }
     if (!incoming.gone.aborted) {
       this.#settings.log.warn(`a request was refused without running: ${String(error)}`);
+    }
+    if (isPoolBusy(error)) {
+      return this.#refuse("too_many_running", { retryAfterS });
     }
     return error instanceof InvalidArgument || error instanceof ReceiptError
       ? this.#refuse("internal")
@@ -308,6 +391,17 @@ function principalText(principal: unknown): string | undefined {
   }
   const isInteger = typeof principal === "bigint" || Number.isSafeInteger(principal);
   return isInteger ? String(principal) : undefined;
+}
+
+/** Whether the cluster's response leads to a 409 or 422 of the middleware. */
+function isConflict(error: unknown): boolean {
+  if (error instanceof AlreadyComplete) {
+    const { payload } = error.replay;
+    return (
+      payload === null || isEmpty(payload) || isMark(payload) || whyNotKept(payload) !== undefined
+    );
+  }
+  return error instanceof AlreadyInProgress || error instanceof FingerprintMismatch;
 }
 
 function isEmpty({ attributes, body, type }: Payload): boolean {

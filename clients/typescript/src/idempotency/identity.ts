@@ -10,6 +10,8 @@ export interface Identity {
   readonly isMultipart: boolean;
   /** The hash of method, target and body as received, which a record may hold instead. */
   ofBytes(): Promise<string>;
+  /** Whether a stored fingerprint is either of these two. */
+  readonly accepts: (stored: string) => Promise<boolean>;
 }
 
 /** `type` is the request's Content-Type. `own` is the user's word on what the request means. */
@@ -33,7 +35,9 @@ export async function identify(
   } else {
     fingerprint = await hash(frame(split(body, `--${boundary}`)), toUtf8("multipart"));
   }
-  return { fingerprint, isMultipart: boundary !== "", ofBytes: () => hash(body) };
+  const ofBytes = () => hash(body);
+  const accepts = async (stored: string) => stored === fingerprint || stored === (await ofBytes());
+  return { fingerprint, isMultipart: boundary !== "", ofBytes, accepts };
 }
 
 /** The boundary of a multipart body. Empty if there is none. */

@@ -17,6 +17,15 @@ export interface HandlerResponse {
   body: Uint8Array;
 }
 
+export interface FallbackOptions {
+  /** How long to wait for the cluster, before the handler and again after it: 1 s. */
+  readonly timeoutMs?: number | undefined;
+  /** Maximum number of fallbacks and receipt reads at a time: 32. Further fallbacks get 503. */
+  readonly limit?: number | undefined;
+  /** How long requests skip the cluster after a failure: 5 s. */
+  readonly cooldownMs?: number | undefined;
+}
+
 /** `R` is the framework's request, or its context. */
 export interface IdempotencyOptions<R = unknown> {
   /**
@@ -57,6 +66,23 @@ export interface IdempotencyOptions<R = unknown> {
   readonly receipt?: Db;
   /** The isolation level of that transaction. By default that of the connection. */
   readonly isolation?: Isolation;
+  /**
+   * Maximum number of open request transactions on the pool. By default one less than the pool's
+   * size, and no limit if the adapter does not know that size.
+   */
+  readonly transactionLimit?: number;
+  /** How long a request waits for its transaction before it gets 503: 30 s. */
+  readonly queueTimeoutMs?: number;
+  /**
+   * Rolls back and responds with 500 if an error handler turns the handler's error into a status
+   * below 400. By default that response commits, with a warning. Express needs `reportErrors`.
+   */
+  readonly rollbackOnError?: boolean;
+  /**
+   * Runs a request on its receipt alone while the cluster is unavailable. It then cannot see a record
+   * without a receipt, or a manual policy: docs/use/receipts.md says when that is safe.
+   */
+  readonly fallback?: boolean | FallbackOptions;
   /** How long a handler is protected without a heartbeat: 30 s. */
   readonly leaseMs?: number;
   /**
@@ -92,7 +118,17 @@ export interface IdempotencyOptions<R = unknown> {
 }
 
 type Hook =
-  "ttlMs" | "store" | "stores" | "strip" | "fingerprint" | "refusal" | "receipt" | "isolation";
+  | "ttlMs"
+  | "store"
+  | "stores"
+  | "strip"
+  | "fingerprint"
+  | "refusal"
+  | "receipt"
+  | "isolation"
+  | "transactionLimit"
+  | "rollbackOnError"
+  | "fallback";
 
 /** The options with their defaults. */
 export type Settings<R> = Required<Omit<IdempotencyOptions<R>, Hook>> &

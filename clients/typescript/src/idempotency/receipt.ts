@@ -3,36 +3,51 @@
 import type { Payload } from "../answers.js";
 import { ReceiptError } from "../errors.js";
 import type { Lease } from "../lease.js";
-import type { Isolation } from "../receipts/adapter.js";
 import type { Database } from "../receipts/database.js";
+import { Joinable } from "../receipts/joinable.js";
+import type { Lifetime } from "../receipts/lifetime.js";
+import { enterPool } from "../receipts/pool.js";
 import { Receipt, type ReceiptTerms } from "../receipts/receipt.js";
+import type { Identity } from "./identity.js";
+import type { Settings } from "./options.js";
 
 /** `lease.transaction` refuses control characters, so no handler can use this step. */
-const STEP = "\x1frequest";
+export const REQUEST_STEP = "\x1frequest";
 
 type Outcome = Awaited<ReturnType<Receipt<unknown>["write"]>>;
 
 export class RequestReceipt {
-  /** The handler's transaction. It throws once that has ended. */
-  tx: unknown;
-  readonly #database: Database;
+  /** Undefined until the receipt is claimed. */
+  transaction: Joinable | undefined;
   readonly #terms: ReceiptTerms;
   /** Ends the body of the open transaction. Without a payload, it rolls back. */
   #finish: ((payload?: Payload) => void) | undefined;
   #outcome: Promise<Outcome> = Promise.resolve("written");
+  #leavePool: (() => void) | undefined;
 
-  constructor(database: Database, lease: Lease, isolation: Isolation | undefined) {
+  constructor(
+    private readonly database: Database,
+    private readonly lease: Lease,
+    private readonly settings: Settings<never>,
+    { accepts }: Identity,
+  ) {
     const { fingerprint, key, scope } = lease;
-    this.#database = database;
-    this.#terms = { scope, key, step: STEP, fingerprint, isolation };
+    const { isolation, log } = settings;
+    this.#terms = { scope, key, step: REQUEST_STEP, fingerprint, accepts, isolation, log };
   }
 
   /** Claims the receipt and leaves the transaction open, or returns the receipt that exists. */
-  open(): Promise<"open" | Outcome> {
+  async open(gone: AbortSignal): Promise<"open" | Outcome> {
+    const { adapter } = this.database;
+    this.#leavePool = await enterPool(adapter.poolInfo ?? { pool: adapter }, this.settings, gone);
     return new Promise((opened, failed) => {
-      const body = (tx: unknown) =>
+      const body = (tx: unknown, lifetime: Lifetime) =>
         new Promise<Payload>((resolve, reject) => {
-          this.tx = untilEnd(tx, () => this.#finish === undefined);
+          const committed = this.#outcome.then(
+            () => true,
+            () => false,
+          );
+          this.transaction = new Joinable(lifetime, tx, this.lease, committed);
           this.#finish = (payload) => {
             this.#finish = undefined;
             if (payload === undefined) {
@@ -43,7 +58,7 @@ export class RequestReceipt {
           };
           opened("open");
         });
-      this.#outcome = new Receipt(this.#database, this.#terms).write(body);
+      this.#outcome = new Receipt(this.database, this.#terms).write(body);
       this.#outcome.then(opened, failed);
     });
   }
@@ -56,41 +71,18 @@ export class RequestReceipt {
 
   /** Commits an error response without the handler's work. Another holder may get in between. */
   async commitAlone(payload: Payload): Promise<Outcome> {
-    await this.rollback();
-    return new Receipt(this.#database, this.#terms).write(async () => payload);
+    await this.#rollback();
+    return new Receipt(this.database, this.#terms).write(async () => payload);
   }
 
-  /** Does nothing after a commit. */
-  async rollback(): Promise<void> {
+  /** Rolls back unless it has committed, and lets the next request have the connection. */
+  async close(): Promise<void> {
+    await this.#rollback();
+    this.#leavePool?.();
+  }
+
+  async #rollback(): Promise<void> {
     this.#finish?.();
     await this.#outcome.catch(() => undefined);
   }
-}
-
-/**
- * A handler may go on after its response, or after a timeout. Its connection is then back in the pool,
- * where a query would commit without a receipt.
- */
-function untilEnd(tx: unknown, hasEnded: () => boolean): unknown {
-  const check = () => {
-    if (hasEnded()) {
-      throw new ReceiptError(
-        "the request's transaction has ended: use it before the response ends",
-      );
-    }
-  };
-  const guard = (target: object, owner?: object): object =>
-    new Proxy(target, {
-      get: (_, name) => {
-        const value: unknown = Reflect.get(target, name);
-        const isMethod =
-          typeof value === "function" && owner === undefined && name !== "constructor";
-        return isMethod ? guard(value, target) : value;
-      },
-      apply: (_, self, given: unknown[]) => {
-        check();
-        return Reflect.apply(target as () => unknown, owner ?? self, given) as unknown;
-      },
-    });
-  return Object(tx) === tx ? guard(tx as object) : tx;
 }

@@ -9,12 +9,13 @@ import {
   PayloadTooLarge,
 } from "../errors.js";
 import type { Lease } from "../lease.js";
+import { type Fallback, FallbackLease } from "./fallback.js";
 import { retryCause } from "./finality.js";
 import type { Settings } from "./options.js";
 import type { Code, More } from "./problem.js";
 import type { RequestReceipt } from "./receipt.js";
 import { type Result, payloadOf } from "./result.js";
-import { type Field, type NotKept, type Reply, mark, whyNotKept } from "./stored.js";
+import { type Field, type Reply, mark, whyNotKept } from "./stored.js";
 
 /**
  * How long a response may stand still when nobody waits for it. No framework tells when a handler
@@ -29,11 +30,13 @@ const UNSTORABLE = {
   "fields-too-large": "the headers of its response are too large to store",
   "body-broken": "its response bypassed the middleware",
   "hook-failed": "a hook failed",
+  threw: "its handler threw an error",
 };
 
 /** What a request has from the gate. */
 interface Admission {
   readonly receipt: RequestReceipt | undefined;
+  readonly fallback: Fallback | undefined;
   /** Gives its place among the running handlers back. */
   leave(): void;
   refuse(code: Code, more?: More): Reply;
@@ -51,6 +54,8 @@ export class Running {
   #failure: { readonly error: unknown } | undefined;
   /** Whether the handler could see a disconnect. That may be the cause of its error. */
   sawDisconnect = false;
+  /** What the handler has thrown, if an error middleware has reported it. */
+  thrown: unknown;
 
   constructor(lease: Lease, settings: Settings<never>, admission: Admission) {
     this.lease = lease;
@@ -65,7 +70,7 @@ export class Running {
   async begin(gone: AbortSignal): Promise<Reply | undefined> {
     const { receipt } = this.#admission;
     try {
-      const opened = gone.aborted ? undefined : await receipt?.open();
+      const opened = gone.aborted ? undefined : await receipt?.open(gone);
       if (typeof opened === "object") {
         await this.#complete(opened.found);
         return await this.#admission.replay(opened.found);
@@ -78,8 +83,14 @@ export class Running {
     return undefined;
   }
 
+  /** Calls the handler, so that a `once` in it finds the request's transaction. */
+  enter<T>(handler: () => T): T {
+    const transaction = this.#admission.receipt?.transaction;
+    return transaction === undefined ? handler() : transaction.enter(handler);
+  }
+
   transactionOn(db: unknown): unknown {
-    return db === this.#settings.receipt ? this.#admission.receipt?.tx : undefined;
+    return db === this.#settings.receipt ? this.#admission.receipt?.transaction?.handle : undefined;
   }
 
   /** Most bytes of a body that is stored. */
@@ -162,7 +173,7 @@ export class Running {
     return this.#admission.refuse("response_broken", { detail });
   }
 
-  #rolledBack(why: NotKept | "declined"): Reply {
+  #rolledBack(why: keyof typeof UNSTORABLE): Reply {
     const detail = `the request was rolled back, because ${UNSTORABLE[why]}`;
     this.#settings.log.warn(`${this.lease.scope}: ${detail}`);
     return this.#admission.refuse("internal", { detail });
@@ -174,7 +185,7 @@ export class Running {
   }
 
   /** The response has stopped before its end. It is no result, and the handler may have had its effect. */
-  breakOff(error?: unknown): Promise<void> {
+  breakOff(error = this.thrown): Promise<void> {
     return this.#end(causeOf(error) === "unsure" ? "unsure" : "cut_off");
   }
 
@@ -188,7 +199,7 @@ export class Running {
    * the framework tells. Resolves when this is done, or takes longer than the client's timeout.
    * Returns the header fields that say so, or the answer to send in place of the response.
    */
-  async conclude(result: Result, error?: unknown): Promise<readonly Field[] | Reply> {
+  async conclude(result: Result, error = this.thrown): Promise<readonly Field[] | Reply> {
     const { receipt } = this.#admission;
     this.lease.seal();
     const payload = this.hasFailed ? undefined : await payloadOf(result, this.#settings);
@@ -202,6 +213,16 @@ export class Running {
       const cause = causeOf(error);
       await this.#end(cause === "failed" ? (retryCause(result) ?? cause) : cause);
       return [];
+    }
+    if (receipt && isSuccess && error !== undefined) {
+      if (this.#settings.rollbackOnError === true) {
+        await this.#end(causeOf(error));
+        return this.#rolledBack("threw");
+      }
+      const what = `an error handler responded with ${String(result.status)}, so a failed handler's writes commit`;
+      this.#settings.log.warn(
+        `${this.lease.scope}: ${what}. Set rollbackOnError to roll them back`,
+      );
     }
     let outcome;
     try {
@@ -220,13 +241,9 @@ export class Running {
   async #complete(payload: Payload | null): Promise<readonly Field[]> {
     const { lease } = this;
     try {
-      await lease.complete(payload).catch((refusal: unknown) => {
-        if (!(refusal instanceof PayloadTooLarge)) {
-          throw refusal;
-        }
-        this.#settings.log.warn(`${lease.scope}: a response is not kept: ${refusal.message}`);
-        return lease.complete(mark(Number(payload?.attributes["status"]), "body-too-large"));
-      });
+      await this.#afterTransaction(
+        async () => lease instanceof FallbackLease || this.#record(payload),
+      );
       return [];
     } catch (failure) {
       const what = `${lease.scope}: a request ran, but its response is not recorded yet`;
@@ -235,6 +252,25 @@ export class Running {
     } finally {
       void this.#end("unsure");
     }
+  }
+
+  #record(payload: Payload | null): Promise<unknown> {
+    const { lease } = this;
+    return lease.complete(payload).catch((refusal: unknown) => {
+      if (!(refusal instanceof PayloadTooLarge)) {
+        throw refusal;
+      }
+      this.#settings.log.warn(`${lease.scope}: a response is not kept: ${refusal.message}`);
+      return lease.complete(mark(Number(payload?.attributes["status"]), "body-too-large"));
+    });
+  }
+
+  /** Frees the connection, and then waits for `end` and for the leases that joined the transaction. */
+  async #afterTransaction(end: () => Promise<unknown>): Promise<void> {
+    const { fallback, receipt } = this.#admission;
+    await receipt?.close();
+    const ended = Promise.all([end(), ...(receipt?.transaction?.endings.splice(0) ?? [])]);
+    await (fallback?.attend(ended) ?? ended);
   }
 
   async #end(cause: Cause): Promise<void> {
@@ -247,9 +283,13 @@ export class Running {
     } else if (cause !== "unsure" && (this.#failure !== undefined || this.sawDisconnect)) {
       cause = "cut_off";
     }
-    await this.#admission.receipt?.rollback();
-    await this.lease.endAfter(cause);
-    void this.lease.settled().then(() => {
+    const { lease } = this;
+    await this.#afterTransaction(() => lease.endAfter(cause));
+    if (lease instanceof FallbackLease) {
+      lease.leave();
+    }
+    // Responses that wait for the end of an outage must not take the places of the fallbacks.
+    void (this.#admission.fallback ? Promise.resolve() : lease.settled()).then(() => {
       this.#admission.leave();
     });
   }

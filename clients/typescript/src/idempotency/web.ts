@@ -83,7 +83,7 @@ async function conclude(
     });
   });
   let error: unknown;
-  const reading = handle().then((handled) => {
+  const reading = running.enter(handle).then((handled) => {
     error = handled?.error;
     return handled && readResponse(handled.response, running, gone);
   });

@@ -32,6 +32,37 @@ export interface ReceiptAdapter<Tx = unknown> {
    * `errno`, of the error or of a cause. A commit whose error has none counts as unknown.
    */
   errorCode?(error: unknown): string | number | undefined;
+  /**
+   * Returns the object that the body gets in place of `tx`, which sends each query through `guard`.
+   * By default that is a proxy, whose methods throw once the body has ended.
+   */
+  guardQueries?(tx: Tx, guard: QueryGuard): Tx | undefined;
+  /** Lets whole-request receipts keep one connection of the pool free. */
+  readonly poolInfo?: PoolInfo | undefined;
+}
+
+/** Confines queries to the body of a receipt. */
+export interface QueryGuard {
+  /** Sends one query, or rejects if the body has ended. The commit or rollback waits for it. */
+  run<T>(send: () => PromiseLike<T>): Promise<T>;
+  /** Throws if the body has ended. */
+  check(): void;
+  /** Reports that the transaction has a lower level: by rejecting, or in the log if none was chosen. */
+  requireIsolation(level: string): Promise<void>;
+}
+
+export interface PoolInfo {
+  /** Adapters with the same object share one queue of requests. */
+  readonly pool: object;
+  /** The maximum number of connections, if it is known. */
+  readonly size?: number | undefined;
+  /** After this long, the library ends a transaction and returns its connection. */
+  readonly timeoutMs?: number | undefined;
+}
+
+/** Reads the size of a pool from its configuration, where it may be an environment variable's text. */
+export function poolSize(configured: unknown): number | undefined {
+  return Number(configured) >= 1 ? Number(configured) : undefined;
 }
 
 export interface AdapterOptions {

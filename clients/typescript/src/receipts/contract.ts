@@ -13,6 +13,7 @@ import type { Query } from "./dialect.js";
 import { Receipt, type ReceiptTerms } from "./receipt.js";
 
 const CASE_MS = 30_000;
+const GUARD = "implement guardQueries";
 const YEAR_MS = 365 * 86_400_000;
 const PAYLOAD: Payload = {
   body: Uint8Array.from({ length: 256 }, (_, byte) => byte),
@@ -63,7 +64,9 @@ class Rig {
     const transaction = adapter.transaction.bind(adapter);
     const errorCode = (error: unknown) => adapter.errorCode?.(error);
     const { dialect, schema } = adapter;
-    this.database = new Database({ dialect, schema, transaction, query, errorCode });
+    const guardQueries: ReceiptAdapter["guardQueries"] = (tx, guard) =>
+      adapter.guardQueries?.(tx, guard);
+    this.database = new Database({ dialect, schema, transaction, query, errorCode, guardQueries });
     this.table = this.database.table;
     this.#key = { sql: dialect === "mysql" ? "`key`" : "key" };
   }
@@ -134,6 +137,28 @@ const CASES: Cases = {
     assert.equal(await rig.write(), "written");
   },
 
+  nesting: async (rig) => {
+    const undo = new Error("the outer transaction rolls back");
+    let inner: unknown;
+    const outer = rig.run(async () => {
+      // An adapter may refuse to nest.
+      inner = await rig.write().catch(() => undefined);
+      throw undo;
+    });
+    await assert.rejects(outer, undo);
+    assert.equal(
+      await rig.rows(),
+      inner === "written" ? 2 : 0,
+      "the transaction is only a savepoint",
+    );
+  },
+
+  "late query": async (rig) => {
+    let kept: Query | undefined;
+    await rig.write((query) => (kept = query));
+    await assert.rejects(async () => kept?.(["SELECT 1"]), `a query runs after its body: ${GUARD}`);
+  },
+
   race: async (rig) => {
     let second: Promise<unknown> | undefined;
     await rig.write(
@@ -172,6 +197,18 @@ const POSTGRESQL_CASES: Cases = {
   "bounded wait": async (rig) => {
     await rig.write(() => assert.rejects(rig.write(undefined, { waitMs: 50 })));
     assert.equal(await rig.rows(), 2);
+  },
+
+  "query that is not awaited": async (rig) => {
+    const forget = (query: Query) => {
+      query`SELECT 1`.then(() => query`SELECT 1 / 0`).catch(() => undefined);
+    };
+    const outcome = await rig.write(forget).catch(() => undefined);
+    assert.equal(
+      await rig.rows(),
+      outcome === "written" ? 2 : 0,
+      `a rollback counts as a commit: ${GUARD}`,
+    );
   },
 
   "refused commit": async (rig) => {

@@ -3,7 +3,7 @@
 import { fromUtf8 } from "../bytes.js";
 import { InvalidArgument, ReceiptError } from "../errors.js";
 import type { Isolation, ReceiptAdapter } from "./adapter.js";
-import type { Failure, Query, Statements, Verbatim } from "./dialect.js";
+import type { Failure, Name, Query, Row, Statements, Verbatim } from "./dialect.js";
 import { mysql } from "./mysql.js";
 import { type PgClient, type PgPool, pgAdapter } from "./pg.js";
 import { postgresql } from "./postgresql.js";
@@ -83,6 +83,24 @@ export class Database<Tx = unknown> {
       throw seen.end.error;
     }
     return seen.end.value;
+  }
+
+  /** Reads a receipt that has its result, without waiting for an open transaction. */
+  async finished(name: Name): Promise<Row | undefined> {
+    // Under SERIALIZABLE, MySQL locks what it reads.
+    const level = "transactionAt" in this.adapter ? "read committed" : undefined;
+    const row = await this.transaction(
+      (query) => this.statements.read(query, this.table, name),
+      level,
+    );
+    return row?.result === null ? undefined : row;
+  }
+
+  /** Whether the error of a query has ended its transaction. */
+  async hasRolledBack(tx: Tx, error: unknown): Promise<boolean> {
+    const failure = this.classify(error);
+    const asked = failure && this.statements.hasRolledBack?.(this.queryIn(tx), failure);
+    return asked?.catch(() => true) ?? false;
   }
 
   classify(thrown: unknown): Failure | undefined {

@@ -13,11 +13,15 @@ export interface Verbatim {
   readonly sql: string;
 }
 
-/** One try to write a receipt. */
-export interface Claim {
+/** The primary key of a receipt. */
+export interface Name {
   readonly scope: string;
   readonly key: string;
   readonly step: string;
+}
+
+/** One try to write a receipt. */
+export interface Claim extends Name {
   readonly fingerprint: string | null;
   readonly attempt: string;
   readonly waitMs: number;
@@ -52,6 +56,11 @@ export interface Statements {
   classify(code: string): Failure | undefined;
   schema(table: string): string;
   claim(query: Query, table: Verbatim, claim: Claim): Promise<Claimed>;
+  /** Takes no lock. */
+  read(query: Query, table: Verbatim, name: Name): Promise<Row | undefined>;
+  isolation(query: Query): Promise<string>;
+  /** Only for a database in which an error can end the transaction, so that later statements commit. */
+  hasRolledBack?(query: Query, failure: Failure): Promise<boolean>;
   /** Returns the number of deleted rows. */
   sweep(query: Query, table: Verbatim, olderThanMs: number, batch: number): Promise<number>;
 }

@@ -3,8 +3,11 @@
 import {
   type Columns,
   type Failure,
+  type Name,
+  type Query,
   type Row,
   type Statements,
+  type Verbatim,
   textOfHex,
   toHex,
 } from "./dialect.js";
@@ -43,21 +46,7 @@ export const mysql: Statements = {
   async claim(query, table, claim) {
     const [scope, key, step] = [hex(claim.scope), hex(claim.key), hex(claim.step)];
     const attempt = hex(claim.attempt);
-    const read = async (): Promise<Row | undefined> => {
-      const [row] = await query`
-SELECT HEX(fingerprint) AS fingerprint, HEX(attempt) AS attempt, HEX(result) AS result,
-  HEX(result_type) AS type, HEX(result_attributes) AS attributes
-FROM ${table} WHERE scope = UNHEX(${scope}) AND \`key\` = UNHEX(${key}) AND step = UNHEX(${step}) LOCK IN SHARE MODE`;
-      return (
-        row && {
-          fingerprint: textOfHex(row["fingerprint"]),
-          attempt: textOfHex(row["attempt"]),
-          result: row["result"] ?? null,
-          type: textOfHex(row["type"]),
-          attributes: textOfHex(row["attributes"]),
-        }
-      );
-    };
+    const read = () => select(query, table, claim, " LOCK IN SHARE MODE");
     const store = async ({ attributes, result, type }: Columns) => {
       await query`
 UPDATE ${table} SET result = UNHEX(${result}), result_type = UNHEX(${hex(type)}), result_attributes = UNHEX(${hex(attributes)})
@@ -73,6 +62,22 @@ VALUES (UNHEX(${scope}), UNHEX(${key}), UNHEX(${step}), UNHEX(${hex(claim.finger
     return row?.attempt === claim.attempt && row.result === null ? { store } : row;
   },
 
+  read: select,
+
+  async isolation(query) {
+    const [row] =
+      await query`SELECT /*!80000 @@transaction_isolation AS level, */ /*M! @@tx_isolation AS level, */ 1`;
+    return row?.["level"] ?? "unknown";
+  },
+
+  async hasRolledBack(query, failure) {
+    if (failure !== "locked") {
+      return failure === "conflict";
+    }
+    const [row] = await query`SELECT IF(@@innodb_rollback_on_timeout, 'yes', 'no') AS whole`;
+    return row?.["whole"] !== "no";
+  },
+
   async sweep(query, table, olderThanMs, batch) {
     await query`
 DELETE FROM ${table} WHERE written_at < UTC_TIMESTAMP(6) - INTERVAL ${whole(olderThanMs * 1000)} MICROSECOND
@@ -81,3 +86,25 @@ ORDER BY written_at LIMIT ${whole(batch)}`;
     return Number(counted?.["deleted"]);
   },
 };
+
+async function select(
+  query: Query,
+  table: Verbatim,
+  name: Name,
+  lock = "",
+): Promise<Row | undefined> {
+  const [scope, key, step] = [hex(name.scope), hex(name.key), hex(name.step)];
+  const [row] = await query`
+SELECT HEX(fingerprint) AS fingerprint, HEX(attempt) AS attempt, HEX(result) AS result,
+  HEX(result_type) AS type, HEX(result_attributes) AS attributes
+FROM ${table} WHERE scope = UNHEX(${scope}) AND \`key\` = UNHEX(${key}) AND step = UNHEX(${step})${{ sql: lock }}`;
+  return (
+    row && {
+      fingerprint: textOfHex(row["fingerprint"]),
+      attempt: textOfHex(row["attempt"]),
+      result: row["result"] ?? null,
+      type: textOfHex(row["type"]),
+      attributes: textOfHex(row["attributes"]),
+    }
+  );
+}

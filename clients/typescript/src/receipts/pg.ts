@@ -1,7 +1,13 @@
 /** The adapter for `pg`. The package is never imported, so its types are restated. */
 
 import { InvalidArgument, ReceiptError } from "../errors.js";
-import type { AdapterOptions, Isolation, ReceiptAdapter } from "./adapter.js";
+import {
+  type AdapterOptions,
+  type Isolation,
+  type QueryGuard,
+  type ReceiptAdapter,
+  poolSize,
+} from "./adapter.js";
 
 export interface QueryResult {
   readonly command: string;
@@ -42,7 +48,33 @@ export function pgAdapter<C extends PgClient = PgClient>(
     transaction: (fn) => transactionAt(undefined, fn),
     transactionAt,
     query: async (tx, sql, values) => (await (busy.get(tx) ?? tx).query(sql, values)).rows,
+    // A client that the program has passed remains the program's to use.
+    guardQueries: (tx, guard) =>
+      tx === db ? tx : busy.has(tx) ? guardClient(tx, guard) : undefined,
+    poolInfo: {
+      pool: db,
+      size: isPool(db) ? poolSize((db as { options?: { max?: unknown } }).options?.max) : 1,
+    },
   };
+}
+
+function guardClient<C extends PgClient>(client: C, guard: QueryGuard): C {
+  const query = (...given: unknown[]): unknown => {
+    const send = () => client.query(...(given as [string]));
+    // A cursor or a stream is returned as it is.
+    if ("submit" in Object(given[0])) {
+      guard.check();
+      return send();
+    }
+    const [sent, callback] = [guard.run(send), given.at(-1)];
+    return typeof callback === "function" ? void sent.catch(callback as () => void) : sent;
+  };
+  // If the body replaces `query`, that must not outlive it on the pooled client.
+  const own = { query };
+  return new Proxy(client, {
+    get: (_, name): unknown => Reflect.get(name === "query" ? own : client, name),
+    set: (_, name, value) => Reflect.set(name === "query" ? own : client, name, value),
+  });
 }
 
 /** The clients that are in use. Two calls on one would share a transaction. */

@@ -68,6 +68,15 @@ RETURNING attempt,
     if (claim["claimed"] === "1") {
       return { store };
     }
+    return this.read(query, table, { scope, key, step });
+  },
+
+  async isolation(query) {
+    const [row] = await query`SELECT current_setting('transaction_isolation') AS level`;
+    return String(row?.["level"]);
+  },
+
+  async read(query, table, { key, scope, step }) {
     const [row] = await query`
 SELECT fingerprint, attempt, encode(result, 'hex') AS result, result_type AS type, result_attributes AS attributes
 FROM ${table}

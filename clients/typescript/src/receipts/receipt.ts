@@ -9,10 +9,12 @@ import {
   NoResult,
   ReceiptError,
 } from "../errors.js";
+import type { Log } from "../log.js";
 import { randomUuid } from "../uuid.js";
 import { type Isolation, checkIsolation } from "./adapter.js";
 import type { Database } from "./database.js";
 import { type Claim, type Columns, type Row, fromHex, toHex } from "./dialect.js";
+import { Lifetime } from "./lifetime.js";
 import type { StepState } from "./steps.js";
 
 const CLAIM_WAIT_MS = 5000;
@@ -24,16 +26,21 @@ export interface ReceiptTerms {
   readonly key: string;
   readonly step: string;
   readonly fingerprint?: string | undefined;
+  /** Whether another fingerprint stands for the same request. */
+  readonly accepts?: (stored: string) => Promise<boolean>;
+  readonly log?: Pick<Log, "warn">;
   readonly waitMs?: number | undefined;
   readonly isolation?: Isolation | undefined;
 }
+
+type Body<Tx> = (tx: Tx, lifetime: Lifetime<Tx>) => Promise<Payload | null>;
 
 export class Receipt<Tx> {
   /** What became of the receipt. Undefined as long as nothing has. */
   state: StepState | undefined;
   readonly #database: Database<Tx>;
   readonly #claim: Claim;
-  readonly #isolation: Isolation | undefined;
+  readonly #terms: ReceiptTerms;
 
   constructor(database: Database<Tx>, terms: ReceiptTerms) {
     const { fingerprint, isolation, key, scope, step, waitMs = CLAIM_WAIT_MS } = terms;
@@ -42,7 +49,7 @@ export class Receipt<Tx> {
     }
     checkIsolation(isolation, database.adapter);
     this.#database = database;
-    this.#isolation = isolation;
+    this.#terms = terms;
     this.#claim = {
       scope,
       key,
@@ -55,16 +62,14 @@ export class Receipt<Tx> {
   }
 
   /** Commits the payload of `body`. If a receipt exists, `body` does not run, and that is returned. */
-  async write(
-    body: (tx: Tx) => Promise<Payload | null>,
-  ): Promise<"written" | { readonly found: Payload | null }> {
+  async write(body: Body<Tx>): Promise<"written" | { readonly found: Payload | null }> {
     for (let tries = 0; tries < CLAIM_TRIES; tries += 1) {
       const outcome = await this.#try(body);
       if (outcome === "locked") {
         break;
       }
       if (outcome !== "again") {
-        return outcome === "written" ? outcome : { found: this.#replay(outcome) };
+        return outcome === "written" ? outcome : { found: await this.#replay(outcome) };
       }
     }
     const locked = new AlreadyInProgress(RETRY_AFTER_MS, "", null);
@@ -73,11 +78,11 @@ export class Receipt<Tx> {
   }
 
   /** "again": the receipt is newer than the snapshot, or was swept since the insert. */
-  async #try(
-    body: (tx: Tx) => Promise<Payload | null>,
-  ): Promise<"written" | "again" | "locked" | Row> {
+  async #try(body: Body<Tx>): Promise<"written" | "again" | "locked" | Row> {
     const database = this.#database;
+    const { isolation, log } = this.#terms;
     let phase = "claim" as "claim" | "body" | "commit";
+    let lifetime: Lifetime<Tx> | undefined;
     try {
       const outcome = await database.transaction(async (query, tx) => {
         const claimed = await database.statements.claim(query, database.table, this.#claim);
@@ -85,13 +90,15 @@ export class Receipt<Tx> {
           return claimed ?? "again";
         }
         phase = "body";
-        if (!(await claimed.store(columnsOf(await body(tx))))) {
+        const own = (lifetime = new Lifetime(database, tx, isolation, log));
+        const payload = await own.cover((handle) => body(handle, own));
+        if (!(await claimed.store(columnsOf(payload)))) {
           const why = "the transaction has ended in its body, or the receipt was changed";
           throw this.#block(new ReceiptError(`the result cannot be stored: ${why}`));
         }
         phase = "commit";
         return "written";
-      }, this.#isolation);
+      }, isolation);
       if (outcome === "written") {
         this.state = "committed";
       }
@@ -108,12 +115,16 @@ export class Receipt<Tx> {
         throw database.explain(error);
       }
       return failure === "locked" ? failure : "again";
+    } finally {
+      lifetime?.close();
     }
   }
 
-  #replay({ attributes, fingerprint, result, type }: Row): Payload | null {
+  async #replay(row: Row): Promise<Payload | null> {
+    const { fingerprint, result } = row;
     const own = this.#claim.fingerprint;
-    if (fingerprint !== null && own !== null && fingerprint !== own) {
+    const differs = fingerprint !== null && own !== null && fingerprint !== own;
+    if (differs && (await this.#terms.accepts?.(fingerprint)) !== true) {
       throw this.#block(new FingerprintMismatch(fingerprint, own));
     }
     if (result === null) {
@@ -121,14 +132,19 @@ export class Receipt<Tx> {
       throw this.#block(new ReceiptError(`${why}. Check its effect, and repair or delete the row`));
     }
     this.state = "committed";
-    return type === null
-      ? null
-      : { body: fromHex(result), type: type || null, attributes: readAttributes(attributes) };
+    return payloadIn(row);
   }
 
   #block(error: unknown): Error {
     return (this.state = error instanceof Error ? error : new ReceiptError(String(error)));
   }
+}
+
+/** The result of a finished receipt. */
+export function payloadIn({ attributes, result, type }: Row): Payload | null {
+  return type === null
+    ? null
+    : { body: fromHex(result ?? ""), type: type || null, attributes: readAttributes(attributes) };
 }
 
 function columnsOf(payload: Payload | null): Columns {

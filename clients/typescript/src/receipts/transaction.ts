@@ -3,10 +3,12 @@
 import type { Payload } from "../answers.js";
 import { type Codec, decode } from "../codec.js";
 import { InvalidArgument, ReceiptError } from "../errors.js";
+import type { Log } from "../log.js";
 import { checkSize } from "../operations.js";
 import { encodeLossless } from "../read-back.js";
 import type { Isolation } from "./adapter.js";
 import { Database, type Db } from "./database.js";
+import { type Join, Joinable } from "./joinable.js";
 import { Receipt } from "./receipt.js";
 import type { Steps } from "./steps.js";
 
@@ -28,6 +30,8 @@ interface Owner {
   readonly key: string;
   readonly fingerprint: string | undefined;
   readonly codec: Codec;
+  readonly log?: Log;
+  readonly lease?: { join(join: Join): void };
 }
 
 export async function transact<T, Tx>(
@@ -41,11 +45,18 @@ export async function transact<T, Tx>(
   if (typeof step !== "string" || !/^[^\p{Cc}\p{Cs}]{0,64}$/u.test(step)) {
     throw new InvalidArgument("must have up to 64 characters, and no control character", "step");
   }
-  const receipt = new Receipt(new Database(db), { ...owner, isolation, step, waitMs });
+  const outer = Joinable.of(db);
+  const database = (outer?.savepoints() as Database<Tx> | undefined) ?? new Database(db);
+  const receipt = new Receipt(database, { ...owner, isolation, step, waitMs });
   const before = steps.begin(step);
   try {
     let value: unknown;
     const outcome = await receipt.write(async (tx) => payloadOf(codec, (value = await body(tx))));
+    if (outer !== undefined && outer.owner !== owner.lease) {
+      // The handler may yet roll back a savepoint of its own around this receipt.
+      const exists = () => outer.lifetime.database.finished({ ...owner, step }).then(Boolean);
+      owner.lease?.join(outer.join(exists));
+    }
     return (outcome === "written" ? value : decode(codec, outcome.found)) as T;
   } finally {
     steps.end(step, receipt.state ?? before);

@@ -1,5 +1,7 @@
 /** The lines of the protocol in `tests/clients/README.md`, and the gates at which actions wait. */
 
+import { once } from "node:events";
+
 import { Lease, type Lock, type PgClient, Unsure } from "tenure";
 
 import { type Database, connected } from "./databases.js";
@@ -56,6 +58,7 @@ export interface Step {
 export interface Open {
   readonly gate: number;
   readonly keep?: boolean;
+  readonly until_lost?: boolean;
   readonly block_ms?: number;
   readonly first?: Step;
   readonly then: "return" | "throw" | "unsure" | "release" | "leave" | "transaction";
@@ -115,6 +118,10 @@ export class Gates {
       lease.keep();
     }
     Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, open.block_ms ?? 0);
+    for (const lease of open.until_lost === true ? leases : []) {
+      const lost = lease instanceof Lease ? lease.lost : lease.signal;
+      await (lost.aborted || once(lost, "abort"));
+    }
     if (open.first !== undefined) {
       await this.perform(open.first);
     }

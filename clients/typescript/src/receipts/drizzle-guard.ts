@@ -1,0 +1,54 @@
+/** Routes the queries of Drizzle's transaction through a guard. Drizzle has no public hook for that. */
+
+import type { QueryGuard } from "./adapter.js";
+
+interface Session {
+  prepareQuery(...given: unknown[]): { execute(...given: unknown[]): Promise<unknown> };
+}
+
+interface Transaction {
+  readonly session?: Session;
+  readonly query?: Record<string, object>;
+  transaction(work: (tx: object) => unknown, config?: { isolationLevel?: string }): unknown;
+}
+
+const guarded = new WeakSet<Session>();
+
+/** Every query builder sends through its session, so this also covers a builder that is awaited late. */
+export function guardDrizzle<Tx extends object>(given: Tx, guard: QueryGuard): Tx | undefined {
+  const tx = given as Transaction;
+  if (typeof tx.session?.prepareQuery !== "function") {
+    return undefined;
+  }
+  const session = guarded.has(tx.session) ? tx.session : guardSession(tx.session, guard);
+  const tables = Object.entries(tx.query ?? {});
+  const handle: Transaction = copyOf(tx, {
+    session,
+    query: Object.fromEntries(tables.map(([name, table]) => [name, copyOf(table, { session })])),
+    transaction: async (work, config) => {
+      if (config?.isolationLevel !== undefined) {
+        await guard.requireIsolation(config.isolationLevel);
+      }
+      guard.check();
+      return tx.transaction.call(handle, (inner) => work(guardDrizzle(inner, guard) ?? inner));
+    },
+  });
+  return handle as Tx;
+}
+
+function guardSession(session: Session, guard: QueryGuard): Session {
+  const copy = copyOf(session, {
+    prepareQuery: (...given) => {
+      const prepared = session.prepareQuery(...given);
+      const execute = prepared.execute.bind(prepared);
+      prepared.execute = (...values) => guard.run(() => execute(...values));
+      return prepared;
+    },
+  });
+  guarded.add(copy);
+  return copy;
+}
+
+function copyOf<T extends object>(original: T, changes: Partial<T>): T {
+  return Object.assign(Object.create(Reflect.getPrototypeOf(original)) as T, original, changes);
+}

@@ -1,0 +1,83 @@
+/** The transaction of a whole request, as the calls in its handler see it. */
+
+import { Context } from "../context.js";
+import { InvalidArgument } from "../errors.js";
+import type { ReceiptAdapter } from "./adapter.js";
+import { Database } from "./database.js";
+import { type Lifetime, guardMethods } from "./lifetime.js";
+
+const running = new Context<Joinable>();
+const byHandle = new WeakMap<object, Joinable>();
+
+/** Work whose record may be completed only if a request commits it. */
+export interface Join {
+  readonly transaction: Joinable;
+  readonly committed: Promise<boolean>;
+}
+
+export class Joinable {
+  /** What `transactionOf` returns. */
+  readonly handle: unknown;
+  /** False once the outcome is known. */
+  isOpen = true;
+  /** The endings of the leases that have joined. */
+  readonly endings: Promise<unknown>[] = [];
+  readonly #committed: Promise<boolean>;
+
+  constructor(
+    readonly lifetime: Lifetime,
+    tx: unknown,
+    /** The request's own lease, which is completed with the response. */
+    readonly owner: object,
+    committed: Promise<boolean>,
+  ) {
+    this.handle = guardMethods(tx, lifetime);
+    this.#committed = committed.finally(() => (this.isOpen = false));
+    byHandle.set(Object(this.handle) as object, this);
+  }
+
+  /** The open transaction of the handler that is running. */
+  static get current(): Joinable | undefined {
+    const { current } = running;
+    return current?.isOpen === true ? current : undefined;
+  }
+
+  static of(handle: unknown): Joinable | undefined {
+    return byHandle.get(handle as object);
+  }
+
+  enter<T>(handler: () => T): T {
+    return running.run(this, handler);
+  }
+
+  /** Joins the work of the running code. `verify` checks it in the database after the commit. */
+  join(verify?: () => Promise<boolean>): Join {
+    const { span } = this.lifetime;
+    const committed = this.#committed
+      .then((isCommitted) => isCommitted && !span.isUndone && (verify?.() ?? true))
+      .catch(() => false);
+    return { transaction: this, committed };
+  }
+
+  /** A database whose transactions are savepoints of this transaction. */
+  savepoints(): Database {
+    if (!Context.isSupported) {
+      throw new InvalidArgument("a savepoint needs a runtime with AsyncLocalStorage", "db");
+    }
+    const { handle, lifetime } = this;
+    const { adapter } = lifetime.database;
+    const transaction = (fn: (tx: unknown) => Promise<void>) =>
+      lifetime.savepoint(() => fn(handle));
+    const savepoints: ReceiptAdapter = {
+      dialect: adapter.dialect,
+      schema: adapter.schema,
+      transaction,
+      transactionAt: (level, fn) =>
+        lifetime.requireIsolation(level, true).then(() => transaction(fn)),
+      query: (_, ...statement) => lifetime.run(() => adapter.query(lifetime.tx, ...statement)),
+      errorCode: (error) => adapter.errorCode?.(error),
+      guardQueries: (tx) => tx,
+    };
+    return new Database(savepoints);
+  }
+}
