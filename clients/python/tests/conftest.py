@@ -64,6 +64,11 @@ def _warnings_are_logged(caplog: pytest.LogCaptureFixture) -> None:
 
 
 @pytest.fixture
+def anyio_backend() -> str:
+    return "asyncio"
+
+
+@pytest.fixture
 def key() -> str:
     return str(uuid.uuid4())
 

@@ -3,8 +3,11 @@ settings, so test_requests.py runs it as a program."""
 
 from __future__ import annotations
 
+import asyncio
+import contextlib
 import os
 import sys
+import threading
 import uuid
 from typing import Any
 from unittest import mock
@@ -12,7 +15,7 @@ from unittest import mock
 import django
 from django.conf import settings
 
-from tenure import Client, current_lease
+from tenure import Client, current_lease, receipts
 from tenure.idempotency import scope_of
 
 client = Client()
@@ -46,22 +49,27 @@ settings.configure(
         "client": client,
         "principal": "tenure.django.principals.drf_user",
         "response_limit": 100,
-        "store": lambda reply: reply.status < 500 and b"declined" not in reply.body,
+        "store": lambda reply: (
+            reply.status < 500 and reply.status != 401 and b"declined" not in reply.body
+        ),
     },
 )
 django.setup()
 
 from django.contrib.auth.models import Group, User
+from django.core.handlers.asgi import ASGIHandler
 from django.core.management import call_command
 from django.db import connection, transaction
-from django.http import StreamingHttpResponse
+from django.http import HttpResponse, StreamingHttpResponse
 from django.test import TransactionTestCase
 from django.test.runner import DiscoverRunner
 from rest_framework import routers, serializers, viewsets
+from rest_framework.authentication import TokenAuthentication
 from rest_framework.authtoken.models import Token
 from rest_framework.response import Response
 
 from tenure.django.models import Receipt
+from tenure.django.principals import drf_user
 
 
 class Groups(viewsets.ModelViewSet):
@@ -176,6 +184,111 @@ class Requests(TransactionTestCase):
             response = self.post()
             assert (response.status_code, detail in response.json()["detail"]) == (403, True)
         assert not Group.objects.exists()
+
+    def configure(self, **options: Any) -> None:
+        changed = self.settings(TENURE_IDEMPOTENCY={**settings.TENURE_IDEMPOTENCY, **options})
+        changed.enable()
+        self.addCleanup(changed.disable)
+        self.client.handler.load_middleware()
+
+    def test_a_view_can_keep_its_writes_with_a_4xx(self) -> None:
+        def refuse(_: Any) -> Any:
+            receipts.keep_writes()
+            return Response("no", status)
+
+        for status, counts in ((500, (0, 0)), (401, (1, 0)), (403, (2, 1)), (403, (2, 1))):
+            assert self.post(refuse, str(status)).status_code == status
+            assert (Group.objects.count(), Receipt.objects.count()) == counts
+
+    def test_a_request_is_authenticated_once(self) -> None:
+        nonces = ["valid once"]
+
+        class Signed(TokenAuthentication):
+            def authenticate(self, request: Any) -> Any:
+                request.nonce = request._request.signed = nonces.pop()
+                return super().authenticate(request)
+
+        def check(_: Any, request: Any) -> None:
+            assert isinstance(request.successful_authenticator, Signed)
+            assert request.nonce == request._request.signed == "valid once"
+            assert request.user == request._request.user == request.auth.user == self.user
+
+        with mock.patch.multiple(Groups, authentication_classes=[Signed], check_permissions=check):
+            assert self.post().status_code == 201
+
+    def test_tenants_do_not_share_responses(self) -> None:
+        self.configure(principal=lambda request: drf_user(request, tenant=tenant))
+        tenants: list[Any] = [None, "a", lambda _: "b"]
+        for tenant in tenants:
+            assert self.post(name=type(tenant).__name__).status_code == 201
+        self.forget()
+
+    def test_an_exception_handler_that_reports_success(self) -> None:
+        def undone(_: Any) -> None:
+            with transaction.atomic():
+                Group.objects.create(name="undone")
+                raise KeyError
+
+        with mock.patch.object(Groups, "get_exception_handler", return_value=lambda *_: Response()):
+            assert (self.post(undone).status_code, Group.objects.count()) == (500, 0)
+            with self.assertLogs("tenure") as logged:
+                assert (self.post(lambda _: 1 / 0).status_code, Group.objects.count()) == (200, 1)
+            assert "rollback_on_error" in logged.output[0]
+        self.configure(rollback_on_error=True)
+        self.key += "2"
+        redirect = mock.Mock(return_value=HttpResponse(status=302))
+        with mock.patch.dict(globals(), handler500=redirect):
+            response = self.post(lambda _: 1 / 0, "other")
+        assert (redirect.called, response.status_code, Group.objects.count()) == (True, 500, 1)
+
+    def test_a_joined_once_follows_the_request_and_its_savepoints(self) -> None:
+        def write(response: Any) -> Any:
+            client.once(self.key, 1, lambda: Group.objects.create(name="joined").pk, join=True)
+            return response
+
+        def twice(response: Any) -> Any:
+            with contextlib.suppress(KeyError), transaction.atomic():
+                raise write(KeyError())
+            return write(response)
+
+        assert self.post(lambda _: write(Response(status=503))).status_code == 503
+        assert self.post(twice).status_code == 201
+        assert client.once(self.key, 1, int).value == Group.objects.get(name="joined").pk
+
+    def test_an_outer_transaction_is_refused(self) -> None:
+        with transaction.atomic():
+            assert "already open" in str(self.post().exc_info[1])
+
+    def test_a_disconnect_under_asgi_does_not_roll_back(self) -> None:
+        begun, cancelled = threading.Event(), threading.Event()
+        fields = {**self.headers, "idempotency-key": self.key, "content-type": "application/json"}
+        body = b'{"name": "staff"}'
+        fields["content-length"] = str(len(body))
+        scope: Any = {"type": "http", "method": "POST", "path": "/groups/"}
+        scope["headers"] = [(name.encode(), value.encode()) for name, value in fields.items()]
+        unread = [{"type": "http.request", "body": body}]
+
+        def slow(response: Any) -> Any:
+            begun.set()
+            assert cancelled.wait(60)
+            return response
+
+        async def receive() -> Any:
+            if unread:
+                return unread.pop()
+            await asyncio.to_thread(begun.wait, 60)
+            return {"type": "http.disconnect"}
+
+        async def get_response(handler: Any, request: Any) -> Any:
+            try:
+                return await handler.get_response_async(request)
+            finally:
+                cancelled.set()
+
+        with mock.patch.object(Groups, "then", staticmethod(slow)):
+            with mock.patch.object(ASGIHandler, "run_get_response", get_response):
+                asyncio.run(ASGIHandler()(scope, receive, mock.AsyncMock()))
+        assert (Group.objects.count(), self.post()["idempotent-replayed"]) == (1, "true")
 
     async def test_it_works_under_asgi(self) -> None:
         headers = {**self.headers, "idempotency-key": self.key}

@@ -7,6 +7,7 @@ from __future__ import annotations
 import asyncio
 import inspect
 from collections.abc import Awaitable, Coroutine, Iterator, MutableMapping
+from functools import partial
 from typing import Any, Callable
 from urllib.parse import quote
 
@@ -15,19 +16,18 @@ from tenure.ending import Cause
 from tenure.errors import InvalidArgument
 from tenure.held import current
 from tenure.holding import Holding
-from tenure.idempotency import Options, Principal
+from tenure.idempotency import Fallback, Options, Principal
 from tenure.idempotency.asgi_receipt import HeldBack, text_of
 from tenure.idempotency.finality import declared_length, is_truncated
 from tenure.idempotency.gate import Gate
 from tenure.idempotency.problem import Problem
 from tenure.idempotency.stored import Fields, Reply
-from tenure.idempotency.whole import WholeRequest
+from tenure.idempotency.whole import Backend, WholeRequest
 from tenure.receipts import drivers
-from tenure.steps import Call
 from tenure.tasks.client import AsyncClient
 from tenure.tasks.lease import AsyncLease
 
-__all__ = ["Idempotency", "Options", "Reply"]
+__all__ = ["Fallback", "Idempotency", "Options", "Reply"]
 
 Scope = MutableMapping[str, Any]
 """What ASGI calls a scope: the head of a request. It is not the scope of a record."""
@@ -68,10 +68,10 @@ class Idempotency:
         self._app = app
         self._client = client
         self._principal = principal
-        self._gate = Gate(client, service, options or Options())
+        self._gate = Gate(client, service, options or Options(), has_receipt=receipt is not None)
         self._header = self._gate.options.header.lower().encode()
         self._background = _Background()
-        self._receipt, self._schema = receipt, receipt_schema
+        self._backend = None if receipt is None else _backend(client, receipt, receipt_schema)
         if receipt is not None and self._gate.options.disconnect_timeout is not None:
             raise InvalidArgument("cannot be combined with a receipt", "disconnect_timeout")
 
@@ -108,16 +108,19 @@ class Idempotency:
             identity = gate.identity(scope, scope["method"], _target(scope), kind, body)
             # After the body, a server has nothing to tell but that the client has gone.
             gone = asyncio.ensure_future(receive())
-            admitting = gate.admit(name, key, identity, _field(scope, b"accept-encoding"))
-            admitted = await self._admitted(admitting, gone)
+            request = name, key, identity, _field(scope, b"accept-encoding")
+            whole = None if self._backend is None else WholeRequest(gate, self._backend, *request)
+            drive = self._client._connections().drive
+            admit = partial(drive, gate.admit(*request)) if whole is None else whole.admit
+            admitted = await self._admitted(admit, gone)
             if isinstance(admitted, Reply):
                 await _answer(send, admitted)
                 return
             offered = scope.get("extensions") or {}
             scope["extensions"] = {name: it for name, it in offered.items() if name not in _UNSEEN}
-            if self._receipt is not None:
+            if whole is not None:
                 held = HeldBack(body, gate.options.response_limit, gone)
-                await self._run_with_receipt(admitted, held, scope, send)
+                await self._run_with_receipt(whole, admitted, held, scope, send)
             else:
                 running = _Running(gate, self._client, self._background, admitted, body, gone, send)
                 await running.run(self._app, scope)
@@ -128,10 +131,8 @@ class Idempotency:
                 gone.cancel()
 
     async def _run_with_receipt(
-        self, holding: Holding, held: HeldBack, scope: Scope, send: Send
+        self, whole: WholeRequest, holding: Holding, held: HeldBack, scope: Scope, send: Send
     ) -> None:
-        whole = WholeRequest(self._gate, holding, self._schema, _field(scope, b"accept-encoding"))
-
         async def handle(tx: Any) -> Any:
             scope.setdefault("state", {})["transaction"] = tx
             try:
@@ -140,19 +141,13 @@ class Idempotency:
                 # It must not use the connection after the rollback.
                 await held.stop()
                 raise
-            return whole.result_of(reply)
-
-        async def transact(work: drivers.Work[Any]) -> Any:
-            if not callable(self._receipt):
-                return await drivers.arun(self._receipt, work)
-            async with self._receipt() as db:
-                return await drivers.arun(db, work)
+            return whole.result_of(reply, has_raised=held.has_raised)
 
         lease = AsyncLease._of(holding, self._client._connections)
         current.set((lease,))
         try:
             lease._enter()
-            replacement = await whole.run(handle, transact, self._client._connections().drive)
+            replacement = await whole.run(holding, handle)
             await (held.send(send) if replacement is None else _answer(send, replacement))
         finally:
             self._gate.leave(holding, Cause.UNSURE)
@@ -171,13 +166,12 @@ class Idempotency:
                 return bytes(body)
 
     async def _admitted(
-        self, admitting: Call[Holding | Reply], gone: asyncio.Future[Message]
+        self, acquire: Callable[[], Awaitable[Holding | Reply]], gone: asyncio.Future[Message]
     ) -> Holding | Reply:
         """Acquires the record, unless the client hangs up first."""
-        drive = self._client._connections().drive
 
         async def admit() -> Holding | Reply:
-            admitted = await drive(admitting)
+            admitted = await acquire()
             if _has_gone(gone) and isinstance(admitted, Holding):
                 self._gate.leave(admitted, Cause.NOT_BEGUN)
                 raise Problem("store_unreachable")
@@ -198,6 +192,16 @@ class Idempotency:
             if not _has_gone(gone):
                 raise
             raise Problem("store_unreachable") from None
+
+
+def _backend(client: AsyncClient, source: Any, schema: str | None) -> Backend:
+    return Backend(
+        drive=lambda call: client._connections().drive(call),
+        transact=partial(drivers.arun_from, source),
+        peek=lambda work, timeout: asyncio.wait_for(drivers.arun_from(source, work), timeout),
+        source=source,
+        schema=schema,
+    )
 
 
 class _Background:

@@ -164,6 +164,7 @@ def deliver(
     parks = request.op is None
     pause = poll = PAUSE_MIN
     defects = 0
+    throttled: str | None = None
     obstacles: dict[Address, str] = {}
     trace = traceparent()
     half = began + limits.timeout / 2
@@ -256,6 +257,8 @@ def deliver(
                 elif code == "overloaded":
                     # The cause may be another command of its batch.
                     rest, is_alone = asked_pause, True
+                    throttled = _throttle_in(reply) or throttled
+                    obstacles[address] += f" ({throttled})" if throttled else ""
                 elif reply.get("outcome") != "refused" and (
                     code != "internal" or defects < DEFECTS
                 ):
@@ -298,9 +301,33 @@ def deliver(
         pause = min(pause * 2, PAUSE_MAX)
     causes = "; ".join(f"{node}: {why}" for node, why in obstacles.items())
     causes = causes or "the deadline had passed before the first send"
-    if unsettled:
-        raise OutcomeUnknown(causes)
-    raise Unavailable(f"no node accepted the request in time: {causes}")
+    refused = f"no node accepted the request in time: {causes}"
+    error = OutcomeUnknown(causes) if unsettled else Unavailable(refused)
+    error._throttled = throttled
+    raise error
+
+
+def _throttle_in(overloaded: dict[str, Any]) -> str | None:
+    """Why a refusal is aimed at this caller, unless the node itself is overloaded."""
+    if "without a valid credential" in str(overloaded.get("detail")):
+        return "unauthenticated"
+    return "rate_limit" if overloaded.get("cause") == "rate_limit" else None
+
+
+def root_of(error: TenureError) -> object:
+    """The last answer or error behind an unknown outcome."""
+    found: object = error
+    while isinstance(found, OutcomeUnknown) and found.seen is not None:
+        found = found.seen
+    return found
+
+
+def is_outage(error: TenureError) -> bool:
+    """Whether the cluster cannot serve anyone now, as opposed to refusing this caller."""
+    root = root_of(error)
+    if isinstance(root, Refused):
+        return root.code in ("restoring", "internal")
+    return isinstance(root, (Unavailable, OutcomeUnknown, StorageFull)) and not root._throttled
 
 
 def _needs_lookup(kind: Kind, event: Event) -> bool:

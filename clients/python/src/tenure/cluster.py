@@ -70,6 +70,7 @@ class Cluster:
     read_back_failures: int = 0
     ca_file: Watched[ssl.SSLContext] | None = field(default=None, repr=False)
     _warned: set[str] = field(default_factory=set, repr=False)
+    fallbacks: int = 0
 
     @property
     def holder(self) -> str:

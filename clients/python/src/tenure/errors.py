@@ -18,6 +18,9 @@ class TenureError(Exception):
     can_commit: bool = False
     """Whether the write may have committed, or may still commit."""
 
+    _throttled: str | None = None
+    """Why a node has throttled this caller: "rate_limit" or "unauthenticated"."""
+
     def __reduce__(self) -> tuple[Any, ...]:
         return _restore, (type(self), self.args, self.__dict__)
 

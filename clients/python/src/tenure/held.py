@@ -9,15 +9,15 @@ from typing import Any, Callable
 
 from tenure.answers import Acquired, Completed, Payload, TookOver
 from tenure.cluster import Cluster
-from tenure.codec import Codec, Json, annotated
+from tenure.codec import Codec
 from tenure.commands import Acquire, Duration
 from tenure.deadline import Flag, LeaseDeadline
 from tenure.ending import Cause
-from tenure.errors import InvalidArgument, PayloadTooLarge, ReceiptError
+from tenure.errors import PayloadTooLarge, ReceiptError
 from tenure.holding import Holding
 from tenure.keeper import Keeper
 from tenure.receipts import drivers
-from tenure.receipts.protocol import WAIT, Name, Transaction, check_step
+from tenure.receipts.protocol import WAIT, Name, Transaction, check_step, codec_of
 from tenure.steps import Call, T
 
 
@@ -111,6 +111,7 @@ class Held:
         returns: Any = None,
         schema: str | None = None,
         join: bool | None = None,
+        isolation: str | None = None,
     ) -> T:
         """Runs ``body`` in a SQL transaction that also stores its result, as a *receipt*. If the
         record's name has a receipt already, this returns its result, and ``body`` does not run. So
@@ -119,6 +120,7 @@ class Held:
         ``db`` is a connection of psycopg 3 or Django, an Engine, Connection or Session of
         SQLAlchemy, or a :class:`tenure.receipts.Adapter`. ``body`` gets the library's transaction
         object, and must not commit or roll back. ``schema`` is that of the table of receipts.
+        ``isolation`` is "read committed", "repeatable read" or "serializable".
 
         The receipt joins an open transaction of Django or of a Session, and the record is completed
         only after you commit that. This logs a warning unless ``join`` is True, and is refused if
@@ -134,7 +136,7 @@ class Held:
         if the action returns.
         """
         work: drivers.Work[T] = self._transaction(
-            body, step, wait, codec, returns, schema, join
+            body, step, wait, codec, returns, schema, join, isolation
         ).run
         return drivers.run(db, work)
 
@@ -149,13 +151,14 @@ class Held:
         returns: Any = None,
         schema: str | None = None,
         join: bool | None = None,
+        isolation: str | None = None,
     ) -> T:
         """As :meth:`transaction`, for a Pool or Connection of asyncpg, an AsyncConnection of
         psycopg 3, SQLAlchemy's asyncio classes, or a :class:`tenure.receipts.AsyncAdapter`."""
         work: drivers.Work[T] = self._transaction(
-            body, step, wait, codec, returns, schema, join
+            body, step, wait, codec, returns, schema, join, isolation
         ).run
-        return await drivers.arun(db, work, self._holding.open_ledger().request)
+        return await drivers.arun(db, work)
 
     def _transaction(
         self,
@@ -166,18 +169,23 @@ class Held:
         returns: Any,
         schema: str | None,
         join: bool | None,
+        isolation: str | None,
     ) -> Transaction:
         holding = self._holding
-        if returns is not None:
-            if codec is not None:
-                raise InvalidArgument("is for the default codec: give only one of them", "returns")
-            codec = Json(returns)
-        elif codec is None:
-            codec = (type(holding.codec) is Json and annotated(body)) or holding.codec
+        codec = codec_of(body, codec, returns, holding.codec)
         check_step(step)
         ledger, name = holding.open_ledger(), Name(self.scope, self.key, step)
         return Transaction(
-            ledger, name, holding.fingerprint, body, codec, wait, schema, join, holding.cluster
+            ledger,
+            name,
+            holding.fingerprint,
+            body,
+            codec,
+            wait,
+            schema,
+            join,
+            holding.cluster,
+            isolation,
         )
 
     def _enter(self) -> None:

@@ -160,6 +160,10 @@ class Holding:
 
     ledger: Ledger | None = None
     is_lock = False
+    patience = math.inf
+    """The maximum time of one try to release or abandon it, in seconds."""
+    is_backed = False
+    """Whether retries find its result in a receipt, so that recording it is only a cleanup."""
     commit_due = math.inf
     """When a caller that has not committed its receipt gets a warning."""
     _is_handed_over = False
@@ -442,7 +446,9 @@ class Holding:
 
     def _last_limits(self) -> Limits:
         """After the lease, a release or an abandon is of no use."""
-        return self.cluster.limits(max(0.0, min(self.time.left(), self.cluster.timeout)))
+        return self.cluster.limits(
+            max(0.0, min(self.time.left(), self.cluster.timeout, self.patience))
+        )
 
     def _quietly(self, call: Call[object]) -> Call[None]:
         try:

@@ -25,7 +25,8 @@ from tenure.errors import (
 )
 from tenure.holding import Holding, hold, in_progress
 from tenure.keeper import Keeper
-from tenure.once import Options, Ran, Replayed, Result, why
+from tenure.once import Options, Ran, Replayed, Result, join_or_block, why
+from tenure.receipts.request import open_request
 from tenure.steps import Call, Pause, together
 from tenure.withdrawal import withdraw
 
@@ -141,6 +142,7 @@ class Many:
         self._entries = entries
         self._options = options
         self._as_one = as_one
+        self._request = open_request()
         self._first: dict[str, Entry] = {}
         self._held: list[Entry] = []
         for entry in entries:
@@ -231,7 +233,7 @@ class Many:
         """Notes the result of an action."""
         values = _spread(value, len(group)) if self._as_one else [value]
         for entry in group:
-            if (blocker := entry.holding.defer_or_block()) is None:
+            if (blocker := join_or_block(entry.holding, self._options.join, self._request)) is None:
                 entry.holding.time.kept = True
             else:
                 entry.outcome = _undone(blocker)

@@ -28,6 +28,7 @@ from tenure.errors import (
 from tenure.holding import Holding, hold
 from tenure.keeper import Keeper
 from tenure.receipts.drivers import warn_in_django_transaction
+from tenure.receipts.request import JOIN_STEP, OpenRequest, open_request
 from tenure.steps import Call, Pause
 
 T = TypeVar("T")
@@ -67,6 +68,7 @@ class Options:
     max_hold: float = math.inf
     hides_attempt: bool = False
     """Whether no error of the call reaches the program, which therefore cannot resume it."""
+    join: bool | None = None
 
 
 class NotBegun(TypeError):
@@ -103,6 +105,24 @@ def why(error: BaseException) -> Cause:
     return Cause.NOT_BEGUN if isinstance(error, NotBegun) else cause_of(error)
 
 
+def join_or_block(
+    holding: Holding, join: bool | None, request: OpenRequest | None
+) -> Exception | None:
+    """As :meth:`Holding.defer_or_block`, for an action that may have begun in a request."""
+    if join and request is not None:
+        request.join(holding.open_ledger(), JOIN_STEP)
+    elif join is not False and holding.ledger is None:
+        if request is None:
+            warn_in_django_transaction(holding.scope)
+        else:
+            holding.cluster.warn_once(
+                "an action has returned inside a request's transaction. If that rolls back, the "
+                "action's writes are lost and it does not run again. Pass join=True if it writes "
+                "through that transaction, and join=False if its effect is elsewhere"
+            )
+    return holding.defer_or_block()
+
+
 class Result:
     """What an action has returned. From its making on, it is owed to the record.
 
@@ -124,8 +144,6 @@ class Result:
             )
         holding.time.kept = True
         self._owe()
-        if holding.ledger is None:
-            warn_in_django_transaction(holding.scope)
 
     @property
     def _waits_for_less(self) -> bool:
@@ -233,6 +251,7 @@ class Run:
         self._name = name
         self._attempt = attempt
         self._options = options
+        self._request = open_request()
         self._began = time.monotonic()
         self._followers: dict[Pause, None] = {}
         self.holding: Holding | None = None
@@ -298,7 +317,7 @@ class Run:
     def record(self, value: object) -> Call[None]:
         """Records what the action has returned."""
         assert self.holding is not None
-        if (blocker := self.holding.defer_or_block()) is not None:
+        if (blocker := join_or_block(self.holding, self._options.join, self._request)) is not None:
             yield from self.holding.end(Cause.CUT_OFF)
             raise blocker
         result = Result(self.holding, value, self._options)

@@ -106,6 +106,11 @@ class Settings:
         """The number of results so far that did not decode to an equal value."""
         return self._cluster.read_back_failures
 
+    @property
+    def fallbacks(self) -> int:
+        """The number of requests so far that a middleware has admitted without a lease."""
+        return self._cluster.fallbacks
+
     def _options(
         self,
         lease: Duration,
@@ -116,17 +121,21 @@ class Settings:
         codec: Codec | None = None,
         shrink: Callable[[Any], Any] | None = None,
         max_hold: Duration | None = None,
+        join: bool | None = None,
     ) -> Options:
         """Checks the options of a call. Most calls have those of the one before."""
         codec = self.codec if codec is None else codec
-        given, (before, options) = (lease, ttl, wait, timeout, on_error, max_hold), self._latest
+        given = lease, ttl, wait, timeout, on_error, max_hold, join
+        before, options = self._latest
         if options and given == before and options.codec is codec and options.shrink is shrink:
             return options
         if on_error not in (None, "release", "abandon", "keep"):
             raise InvalidArgument('must be "release", "abandon" or "keep"', "on_error")
         limits = self._cluster.limits(timeout, wait)
         held, kept = seconds(lease, "lease"), None if ttl is None else seconds(ttl, "ttl")
-        options = Options(held, kept, limits, codec, shrink, on_error, hold_limit(max_hold))
+        options = Options(
+            held, kept, limits, codec, shrink, on_error, hold_limit(max_hold), join=join
+        )
         self._latest = given, options
         return options
 

@@ -3,9 +3,12 @@ its response commits in that transaction as the receipt. It works under WSGI and
 
 from __future__ import annotations
 
+import contextlib
 import itertools
+from collections.abc import Iterator
 from typing import Any, Callable
 
+from asgiref.sync import SyncToAsync
 from django.conf import settings
 from django.core.exceptions import ImproperlyConfigured
 from django.db import DEFAULT_DB_ALIAS, connections
@@ -21,9 +24,10 @@ from tenure.idempotency.gate import Gate
 from tenure.idempotency.options import Options
 from tenure.idempotency.problem import Problem
 from tenure.idempotency.stored import Reply
-from tenure.idempotency.whole import WholeRequest
+from tenure.idempotency.whole import Backend, WholeRequest
 from tenure.receipts import drivers
 from tenure.receipts.database import run_blocking
+from tenure.receipts.on_django import is_write
 from tenure.threads.client import Client
 from tenure.threads.lease import Lease
 
@@ -49,7 +53,7 @@ class Idempotency:
         self._principal = _imported(given.pop("principal", principals.user))
         self._client: Client = _imported(given.pop("client", None)) or Client()
         self._alias: str = given.pop("database", DEFAULT_DB_ALIAS)
-        self._schema: str | None = given.pop("schema", None)
+        schema = given.pop("schema", None)
         paths = given.pop("paths", "/")
         self._paths = (paths,) if isinstance(paths, str) else tuple(paths)
         service = given.pop("service")
@@ -59,7 +63,14 @@ class Idempotency:
             raise ImproperlyConfigured(f"{SETTING}: {error}") from None
         if not isinstance(self._client, Client) or self._alias not in connections:
             raise ImproperlyConfigured(f"{SETTING} needs a tenure.Client and an alias of DATABASES")
-        self._gate = Gate(self._client, service, options)
+        self._gate = Gate(self._client, service, options, has_receipt=True)
+        self._backend = Backend(self._drive, self._transact, self._transact, self, schema)
+
+    async def _drive(self, call: Any) -> Any:
+        return self._client._connections().drive(call)
+
+    async def _transact(self, work: drivers.Work[Any], _: float = 0.0) -> Any:
+        return drivers.run(connections[self._alias], work)
 
     def __call__(self, request: Any) -> Any:
         gate, field = self._gate, request.headers.get(self._gate.options.header)
@@ -73,17 +84,22 @@ class Idempotency:
                 return principal
             scope, kind = gate.scope(principal), request.META.get("CONTENT_TYPE")
             identity = gate.identity(request, request.method, _target(request), kind, body)
-            admitted = self._client._connections().drive(gate.admit(scope, key, identity, accepted))
+            whole = WholeRequest(gate, self._backend, scope, key, identity, accepted)
+            admitted = run_blocking(whole.admit())
         except Problem as problem:
             return _response_of(gate.refusal(problem))
         if isinstance(admitted, Reply):
             return _response_of(admitted)
-        return self._run(request, admitted, accepted)
+        return self._run(request, admitted, whole)
 
     def process_view(self, request: Any, view: Any, *_: object) -> None:
         running: _View | None = getattr(request, "_tenure_view", None)
         if running is not None and self._alias not in getattr(view, "_non_atomic_requests", ()):
             running.expect_savepoint()
+
+    def process_exception(self, request: Any, _: Exception) -> None:
+        if (running := getattr(request, "_tenure_view", None)) is not None:
+            running.has_raised = True
 
     def _read(self, request: Any) -> bytes:
         length = request.META.get("CONTENT_LENGTH") or ""
@@ -98,26 +114,22 @@ class Idempotency:
             raise Problem("body_broken")
         return body
 
-    def _run(self, request: Any, holding: Holding, accepted: str | None) -> Any:
+    def _run(self, request: Any, holding: Holding, whole: WholeRequest) -> Any:
         connection = connections[self._alias]
-        whole = WholeRequest(self._gate, holding, self._schema, accepted)
         view = request._tenure_view = _View(connection, self._gate.options.response_limit)
 
         def handle(tx: Any) -> Any:
             reply = view.run(self._get_response, request)
-            return whole.result_of(reply, is_rolled_back=view.is_rolled_back)
-
-        async def transact(work: drivers.Work[Any]) -> Any:
-            return drivers.run(connection, work)
-
-        async def drive(call: Any) -> Any:
-            return self._client._connections().drive(call)
+            return whole.result_of(
+                reply, is_rolled_back=view.is_rolled_back, has_raised=view.has_raised
+            )
 
         lease = Lease._of(holding, self._client._connections)
         outer, is_sent = current.set((lease,)), False
         try:
             lease._enter()
-            replacement = run_blocking(whole.run(handle, transact, drive))
+            with _ignoring_disconnect():
+                replacement = run_blocking(whole.run(holding, handle))
             is_sent = replacement is None
             return view.response if replacement is None else _response_of(replacement)
         finally:
@@ -136,7 +148,11 @@ class _View:
         self._expects_savepoint = False
         self._rollback = ""
         """The statement that undoes all of the view's work."""
-        self.is_rolled_back = False
+        self._writes = 0
+        self._writes_before: dict[str, int] = {}
+        """By the statement that rolls a savepoint back."""
+        self._has_undone_writes = False
+        self.is_rolled_back = self.has_raised = False
         self.response: Any = None
 
     def expect_savepoint(self) -> None:
@@ -147,16 +163,24 @@ class _View:
         with self._connection.execute_wrapper(self._observe):
             response = self.response = get_response(request)
             body = self._gather() if response.streaming else response.content
+        # Django REST Framework handles exceptions within the view, and marks the response.
+        self.has_raised |= getattr(response, "exception", False) is True
         self.is_rolled_back |= self._connection.needs_rollback
+        self.is_rolled_back |= self.has_raised and self._has_undone_writes
         cookies = [("set-cookie", cookie.OutputString()) for cookie in response.cookies.values()]
         return Reply(response.status_code, [*response.items(), *cookies], body)
 
     def _observe(self, execute: Callable[..., Any], sql: Any, *more: Any) -> Any:
-        if self._expects_savepoint and isinstance(sql, str) and sql.startswith("SAVEPOINT "):
-            self._expects_savepoint, self._rollback = False, f"ROLLBACK TO {sql}"
-        elif sql == self._rollback:
-            self.is_rolled_back = True
-        return execute(sql, *more)
+        result, text = execute(sql, *more), str(sql)
+        if text.startswith("SAVEPOINT "):
+            self._writes_before[f"ROLLBACK TO {text}"] = self._writes
+            if self._expects_savepoint:
+                self._expects_savepoint, self._rollback = False, f"ROLLBACK TO {text}"
+        elif text in self._writes_before:
+            self.is_rolled_back |= text == self._rollback
+            self._has_undone_writes |= self._writes > self._writes_before[text]
+        self._writes += is_write(text)
+        return result
 
     def _gather(self) -> bytes:
         """Reads a stream to its end or beyond the limit, and puts it back."""
@@ -172,6 +196,17 @@ class _View:
         """Closes the files of a response that is not sent. Its ``close`` would end the request."""
         for close in getattr(self.response, "_resource_closers", ()):
             close()
+
+
+@contextlib.contextmanager
+def _ignoring_disconnect() -> Iterator[None]:
+    """Under ASGI, a disconnect cancels the tasks that this thread has registered with asgiref."""
+    local = SyncToAsync.threadlocal
+    registered, local.task_context = getattr(local, "task_context", None), None
+    try:
+        yield
+    finally:
+        local.task_context = registered
 
 
 def _imported(given: Any) -> Any:

@@ -3,18 +3,38 @@
 from __future__ import annotations
 
 import copy
-from typing import Any
+import functools
+import json
+from typing import Any, Callable, Union
 
 from django.urls import Resolver404, resolve
 
+from tenure.commands import Key, key_text
+from tenure.errors import InvalidArgument
 
-def user(request: Any) -> str | None:
-    """The primary key of ``request.user``, if that is logged in."""
+Tenant = Union[Key, Callable[[Any], Union[Key, None]], None]
+"""A tenant's name or id, or a function that finds it in the authenticated request."""
+
+_BODY_STATE = ("_post", "_files", "_stream", "_read_started")
+
+
+def user(request: Any, *, tenant: Tenant = None) -> str | None:
+    """The primary key of ``request.user``, if that is logged in.
+
+    Pass ``tenant`` if users of different tenants can have the same primary key, as with a schema
+    per tenant. Otherwise they get each other's responses.
+    """
     found = getattr(request, "user", None)
-    return str(found.pk) if found is not None and found.is_authenticated else None
+    if found is None or not found.is_authenticated:
+        return None
+    name = tenant(request) if callable(tenant) else tenant
+    try:
+        return str(found.pk) if name is None else json.dumps([key_text(name), str(found.pk)])
+    except InvalidArgument as error:
+        raise InvalidArgument(error.detail, "tenant") from None
 
 
-def drf_user(request: Any) -> Any:
+def drf_user(request: Any, *, tenant: Tenant = None) -> Any:
     """The primary key of the user that the authenticators of a Django REST Framework view find.
 
     Without one, this returns the view's own 401 or 403. For another view, it is :func:`user`.
@@ -26,9 +46,9 @@ def drf_user(request: Any) -> Any:
     try:
         match = resolve(request.path_info, getattr(request, "urlconf", None))
     except Resolver404:
-        return user(request)
+        return user(request, tenant=tenant)
     if not hasattr(getattr(match.func, "cls", None), "get_authenticators"):
-        return user(request)
+        return user(request, tenant=tenant)
     view = match.func.cls(**match.func.initkwargs)
     # DRF sets the user of the request, which SessionAuthentication would later take for a login.
     own = copy.copy(request)
@@ -36,8 +56,17 @@ def drf_user(request: Any) -> Any:
     view.action_map = getattr(match.func, "actions", {})
     view.setup(own, *match.args, **match.kwargs)
     view.request = view.initialize_request(own, *match.args, **match.kwargs)
+    before, drf_before = dict(vars(own)), set(vars(view.request))
     try:
-        if (found := user(view.request)) is not None:
+        if (found := user(view.request, tenant=tenant)) is not None:
+            changed = {
+                name: value
+                for name, value in vars(own).items()
+                if name not in _BODY_STATE and (name not in before or before[name] is not value)
+            }
+            added = {name: it for name, it in vars(view.request).items() if name not in drf_before}
+            request._tenure_login = type(view), changed, added
+            _reuse_logins()
             return found
         error = NotAuthenticated()
     except APIException as refusal:
@@ -46,3 +75,26 @@ def drf_user(request: Any) -> Any:
     view.format_kwarg = view.get_format_suffix(**match.kwargs)
     response = view.finalize_response(view.request, view.handle_exception(error))
     return response.render() if hasattr(response, "render") else response
+
+
+@functools.cache
+def _reuse_logins() -> None:
+    """Gives a view the result of :func:`drf_user`, because a signature may be valid only once.
+
+    DRF has no hook for this. Its forced authentication would replace ``successful_authenticator``,
+    which permissions check, and lose what the authenticator has set on the request.
+    """
+    from rest_framework.request import Request
+
+    authenticate = Request._authenticate
+
+    @functools.wraps(authenticate)
+    def reuse(request: Any) -> None:
+        login = vars(request._request).pop("_tenure_login", None)
+        if login is None or login[0] is not type(request.parser_context.get("view")):
+            authenticate(request)
+        else:
+            vars(request._request).update(login[1])
+            vars(request).update(login[2])
+
+    Request._authenticate = reuse

@@ -5,7 +5,7 @@ services in both languages can serve the same keys.
 """
 
 from tenure.idempotency.gate import Principal, scope_of
-from tenure.idempotency.options import Options, is_last_word
+from tenure.idempotency.options import Fallback, Options, is_last_word
 from tenure.idempotency.stored import Reply
 
-__all__ = ["Options", "Principal", "Reply", "is_last_word", "scope_of"]
+__all__ = ["Fallback", "Options", "Principal", "Reply", "is_last_word", "scope_of"]

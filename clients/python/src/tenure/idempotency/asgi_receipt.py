@@ -3,12 +3,15 @@
 from __future__ import annotations
 
 import asyncio
+import sys
+from collections import UserDict
 from collections.abc import Awaitable, MutableMapping
 from typing import Any, Callable
 
 from tenure.errors import ReceiptError
 from tenure.idempotency.finality import declared_length, is_truncated
 from tenure.idempotency.stored import Reply
+from tenure.receipts.lifetime import after_response
 
 Message = MutableMapping[str, Any]
 
@@ -25,11 +28,17 @@ class HeldBack:
         self._has_responded: asyncio.Future[None] = asyncio.get_running_loop().create_future()
         self._is_sent = asyncio.Event()
         self._task: asyncio.Future[None] | None = None
+        self.has_raised = False
+        """Whether Starlette has looked for an exception handler before the response began."""
 
     async def respond(self, app: Callable[..., Awaitable[None]], scope: Message) -> Reply:
         """Runs the application until its response is whole, or a success is over the limit."""
-        self._task = task = asyncio.ensure_future(app(scope, self._receive, self._take))
+        watched = _WatchedScope(scope)
+        watched.on_exception = self._note_exception
+        self._task = task = asyncio.ensure_future(app(watched, self._receive, self._take))
         await asyncio.wait([task, self._has_responded], return_when=asyncio.FIRST_COMPLETED)
+        # Outer middleware reads what the router has added.
+        scope.update(watched)
         if not self._has_responded.done():
             task.result()
             raise ReceiptError("the application returned without a whole response")
@@ -59,6 +68,11 @@ class HeldBack:
         if self._task is not None and self._task.cancel():
             await asyncio.gather(self._task, return_exceptions=True)
 
+    def _note_exception(self) -> None:
+        # An HTTPException with a 3xx is a way to redirect.
+        status = getattr(sys.exc_info()[1], "status_code", None)
+        self.has_raised |= self._head is None and status not in range(200, 400)
+
     async def _receive(self) -> Message:
         if self._unread:
             return self._unread.pop()
@@ -76,6 +90,31 @@ class HeldBack:
             if is_too_large or not message.get("more_body"):
                 self._has_responded.set_result(None)
                 await self._is_sent.wait()
+                after_response.set(True)
+
+
+class _WatchedScope(dict[str, Any]):
+    """Starlette has no hook for a handled exception, but passes its handlers through the scope."""
+
+    on_exception: Callable[[], None]
+
+    def __setitem__(self, name: str, value: Any) -> None:
+        if name == "starlette.exception_handlers":
+            value = tuple(_WatchedHandlers(handlers, self.on_exception) for handlers in value)
+        super().__setitem__(name, value)
+
+
+class _WatchedHandlers(UserDict[Any, Any]):
+    def __init__(self, handlers: dict[Any, Any], on_lookup: Callable[[], None]) -> None:
+        self.data, self._on_lookup = handlers, on_lookup
+
+    def __contains__(self, key: object) -> bool:
+        self._on_lookup()
+        return key in self.data
+
+    def __getitem__(self, key: object) -> Any:
+        self._on_lookup()
+        return self.data[key]
 
 
 def text_of(given: bytes | str) -> str:

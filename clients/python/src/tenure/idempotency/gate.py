@@ -13,6 +13,7 @@ from dataclasses import replace
 from typing import Any, Union
 
 from tenure.answers import Payload, Replay
+from tenure.call import is_outage, root_of
 from tenure.codec import is_mark
 from tenure.commands import key_text, milliseconds, seconds
 from tenure.ending import Cause, cause_of, is_interrupt
@@ -23,11 +24,13 @@ from tenure.errors import (
     InvalidArgument,
     PayloadTooLarge,
     PermissionDenied,
+    Refused,
     TenureError,
 )
 from tenure.holding import Holding
 from tenure.idempotency import stored
 from tenure.idempotency.coding import acceptable
+from tenure.idempotency.fallback import Breaker, Unleased
 from tenure.idempotency.finality import retry_cause
 from tenure.idempotency.identity import Identity, fingerprint_of, identity_of
 from tenure.idempotency.key import read_key
@@ -36,6 +39,7 @@ from tenure.idempotency.problem import Problem
 from tenure.idempotency.stored import Fields, Reply
 from tenure.once import Run
 from tenure.operations import PAYLOAD_BYTES
+from tenure.receipts.isolation import checked_level
 from tenure.settings import Settings
 from tenure.steps import Call, Pause
 
@@ -59,7 +63,9 @@ def scope_of(service: str, principal: str | int | uuid.UUID) -> str:
 class Gate:
     """The rules of one middleware. Its methods raise :class:`Problem` to refuse a request."""
 
-    def __init__(self, client: Settings, service: str, options: Options) -> None:
+    def __init__(
+        self, client: Settings, service: str, options: Options, *, has_receipt: bool = False
+    ) -> None:
         if not service.strip() or len(service) > 63 or ":" in service or not service.isprintable():
             raise InvalidArgument("must have 1 to 63 characters and no ':'", "service")
         if options.response_limit > PAYLOAD_BYTES:
@@ -67,20 +73,32 @@ class Gate:
         for name in ("methods", "unstored_headers"):
             if isinstance(getattr(options, name), str):
                 raise InvalidArgument("must be a list of names, not one string", name)
-        for name in ("lease", "ttl", "wait", "disconnect_timeout"):
+        for name in ("lease", "ttl", "wait", "disconnect_timeout", "queue_timeout"):
             milliseconds(getattr(options, name) or 0, name)
         if not re.fullmatch(r"[!#$%&'*+.^_`|~0-9A-Za-z-]+", options.header):
             raise InvalidArgument("must be a valid header name", "header")
         if options.running_limit is not None and options.running_limit < 1:
             raise InvalidArgument("must be at least 1", "running_limit")
+        limit = options.transaction_limit
+        if limit is not None and (type(limit) is not int or limit < 1):
+            raise InvalidArgument("must be an integer of at least 1", "transaction_limit")
+        for name in ("fallback", "transaction_limit", "rollback_on_error", "isolation"):
+            if getattr(options, name) not in (None, False) and not has_receipt:
+                raise InvalidArgument("needs whole-request receipts", name)
+        checked_level(options.isolation)
+        self.breaker: Breaker | None = None
+        if options.fallback not in (None, False):
+            self.breaker = Breaker(client._keeper, service, options.fallback)
         self.options = options
         self._retry_after = seconds(options.retry_after, "retry_after")
         # Threads share these sets without a lock.
         self._running: set[object] = set()
         self._drains: set[object] = set()
         self._keeper = client._keeper
-        calls = client._options(options.lease, options.ttl, options.wait, None, None)
+        self._timeout = None if self.breaker is None else self.breaker.timeout
+        calls = client._options(options.lease, options.ttl, options.wait, self._timeout, None)
         self._calls = replace(calls, hides_attempt=True)
+        self._tries = replace(self._calls, limits=calls.limits._replace(wait=0.0))
         self._service = service
         self._methods = {method.upper() for method in options.methods}
 
@@ -126,7 +144,13 @@ class Gate:
         return identity._replace(fingerprint=own.hexdigest())
 
     def admit(
-        self, scope: str, key: str, identity: Identity, accept_encoding: str | None
+        self,
+        scope: str,
+        key: str,
+        identity: Identity,
+        accept_encoding: str | None,
+        *,
+        waits: bool = True,
     ) -> Call[Holding | Reply]:
         """Gets the lease for a request, or the response to an earlier one. With a lease, the
         request counts as running until it is concluded, or until :meth:`leave`."""
@@ -139,11 +163,11 @@ class Gate:
             if limit is not None and len(self._running) > limit:
                 raise Problem("too_many_running")
             try:
-                return (yield from self._acquire(scope, key, identity.fingerprint))
+                return (yield from self._acquire(scope, key, identity.fingerprint, waits))
             except FingerprintMismatch as mismatch:
                 if mismatch.stored != identity.raw:
                     raise
-            return (yield from self._acquire(scope, key, identity.raw))
+            return (yield from self._acquire(scope, key, identity.raw, waits))
         except AlreadyComplete as complete:
             return replayed(complete.replay.payload, accept_encoding)
         except PermissionDenied as error:
@@ -180,9 +204,13 @@ class Gate:
         while self._running:
             yield Pause(0.01)
 
-    def _acquire(self, scope: str, key: str, fingerprint: str) -> Call[Holding]:
-        run = Run(self._keeper, {}, (scope, key, fingerprint), None, self._calls)
-        answer = yield from run.acquire()
+    def _acquire(self, scope: str, key: str, fingerprint: str, waits: bool) -> Call[Holding]:
+        name = scope, key, fingerprint
+        run = Run(self._keeper, {}, name, None, self._calls if waits else self._tries)
+        if self.breaker is None:
+            answer = yield from run.acquire()
+        else:
+            answer = (yield from self.breaker.acquire(run)) or self.breaker.admit(*name)
         if isinstance(answer, Replay):
             self._keeper.cluster.happened("replayed", scope)
             raise AlreadyComplete(answer)
@@ -229,10 +257,14 @@ class Gate:
 
     def end(self, holding: Holding, cause: Cause) -> Call[bool]:
         """Ends the lease without a result. Returns whether it was lost before."""
-        was_lost = holding.time.was_lost()
-        yield from holding.end(cause)
+        was_lost = holding.time.was_lost() and self.breaker is None
+        if not self._skips_cluster():
+            yield from holding.end(cause)
         self.leave(holding, cause)
         return was_lost
+
+    def _skips_cluster(self) -> bool:
+        return self.breaker is not None and self.breaker.is_open
 
     def _is_final(self, reply: Reply) -> bool:
         stores = self.options.stores
@@ -264,9 +296,11 @@ class Gate:
 
     def record(self, holding: Holding, payload: Payload) -> Call[Fields]:
         """Completes the record with a response. Returns header fields to add."""
-        limits = holding.cluster.limits(None)
+        limits = holding.cluster.limits(self._timeout)
         try:
-            if holding.is_deferred:
+            if isinstance(holding, Unleased):
+                return [NOT_RECORDED]
+            if holding.is_deferred or self._skips_cluster():
                 holding.owe(payload)
                 return [NOT_RECORDED]
             try:
@@ -276,6 +310,8 @@ class Gate:
                 status = int(payload.attributes["status"])
                 yield from holding.complete(stored.mark(status, "body-too-large"), limits)
         except TenureError as error:
+            if self.breaker is not None and is_outage(error):
+                self.breaker.failed(error)
             log.warning(
                 "%s: a request ran, but its response is not recorded: %s", holding.scope, error
             )
@@ -316,6 +352,12 @@ def _problem(error: TenureError, identity: Identity) -> Problem:
     if isinstance(error, FingerprintMismatch):
         return Problem("key_reused")
     log.warning("could not get a lease, so the request was not processed: %s", error)
+    root = root_of(error)
+    is_quota = isinstance(root, Refused) and root.code == "quota_exceeded"
+    if is_quota or error._throttled == "rate_limit":
+        cause = f"the service has exceeded its {'quota' if is_quota else 'rate limit'}"
+        detail = f"the request was not processed, because {cause}: retry with the same key"
+        return Problem("store_unreachable", detail)
     return Problem("internal" if isinstance(error, InvalidArgument) else "store_unreachable")
 
 

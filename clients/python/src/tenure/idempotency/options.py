@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Collection
+from collections.abc import Collection, Mapping
 from dataclasses import dataclass
 from typing import Any, Callable
 
@@ -18,6 +18,18 @@ TURNED_AWAY = (307, 308, 401, 407, 421, 425)
 def is_last_word(status: int) -> bool:
     """Whether a status is final for its request. The others ask the client to retry."""
     return 200 <= status < 500 and status not in (*TURNED_AWAY, 408, 419, 429)
+
+
+@dataclass(frozen=True)
+class Fallback:
+    """The limits for requests that run on their receipts alone, during an outage."""
+
+    timeout: Duration = 1.0
+    """How long a request waits for its lease, and again for the recording of its response."""
+    limit: int = 32
+    """The maximum number of fallbacks and receipt reads at a time. Further requests get 503."""
+    cooldown: Duration = 5.0
+    """How long requests skip the cluster after a failure, before one of them tries it again."""
 
 
 @dataclass(frozen=True)
@@ -64,3 +76,15 @@ class Options:
     disconnect_timeout: Duration | None = None
     """For how long after a client has disconnected an ASGI application does not see that. By
     default, until the response is recorded or over the limit. WSGI has no such signal."""
+    fallback: bool | Fallback | Mapping[str, Any] = False
+    """Runs requests on their receipts alone while the cluster is unavailable. This option and
+    the following ones need whole-request receipts."""
+    transaction_limit: int | None = None
+    """The maximum number of open request transactions. Further requests queue. The default is one
+    less than the size of the pool, if that is known."""
+    queue_timeout: Duration = 30.0
+    """How long a request queues for its transaction before it gets 503."""
+    rollback_on_error: bool = False
+    """Rolls back and responds with 500 if an exception handler turns an error into a success."""
+    isolation: str | None = None
+    """The isolation level of a request's transaction. The default is the connection's."""

@@ -4,19 +4,25 @@ receipt. Every stored response is committed before it is sent."""
 from __future__ import annotations
 
 from collections.abc import Awaitable
+from dataclasses import dataclass
 from typing import Any, Callable
 
 from tenure.answers import Payload
+from tenure.commands import seconds
 from tenure.ending import Cause, is_interrupt
-from tenure.errors import AlreadyInProgress, FingerprintMismatch
+from tenure.errors import AlreadyInProgress, FingerprintMismatch, InvalidArgument
 from tenure.holding import Holding
 from tenure.idempotency.finality import retry_cause
 from tenure.idempotency.gate import NOT_COMMITTED, Gate, log, replayed
+from tenure.idempotency.identity import Identity
 from tenure.idempotency.problem import Problem
 from tenure.idempotency.stored import Reply
-from tenure.receipts.drivers import Work
-from tenure.receipts.protocol import REQUEST_STEP, Name, Payloads, Transaction
+from tenure.receipts.database import Database
+from tenure.receipts.drivers import Work, is_pool_exhausted, pool_of
+from tenure.receipts.protocol import REQUEST_STEP, Name, Payloads, Receipt, Transaction, read
+from tenure.receipts.request import OpenRequest, handling
 from tenure.steps import Call
+from tenure.turns import Turn
 
 _ROLLED_BACK = "it reported success after a rollback of its work"
 _NOT_KEPT = {
@@ -35,80 +41,178 @@ class _RollBack(Exception):
         self.reply, self.payload, self.cause = reply, payload, cause
 
 
+@dataclass
+class Backend:
+    """How a middleware reaches the cluster and the database. With threads, nothing suspends."""
+
+    drive: Callable[[Call[Any]], Awaitable[Any]]
+    transact: Callable[[Work[Any]], Awaitable[Any]]
+    peek: Callable[[Work[Any], float], Awaitable[Any]]
+    """As ``transact``, within a time limit if the library allows that."""
+    source: object
+    """Where the connections come from. Requests queue by its pool."""
+    schema: str | None
+
+
 class WholeRequest:
-    """One request that holds its record."""
+    """One request, from its admission to its commit."""
 
     def __init__(
-        self, gate: Gate, holding: Holding, schema: str | None, accept_encoding: str | None
+        self,
+        gate: Gate,
+        backend: Backend,
+        scope: str,
+        key: str,
+        identity: Identity,
+        accept_encoding: str | None,
     ) -> None:
-        self._gate, self._holding, self._schema = gate, holding, schema
+        self._gate, self._backend, self._identity = gate, backend, identity
+        self._name = Name(scope, key, REQUEST_STEP)
+        self._fingerprints = identity.fingerprint, identity.raw
         self._accept_encoding = accept_encoding
-        self._ledger = holding.open_ledger()
 
-    def result_of(self, reply: Reply, *, is_rolled_back: bool = False) -> Payload:
-        """The receipt for the handler's response. Raises if the handler's work must not commit."""
+    async def admit(self, *, is_second_try: bool = False) -> Holding | Reply:
+        """As :meth:`Gate.admit`. With a fallback, a finished receipt overrides a 409 or a 422."""
+        gate, (scope, key, _) = self._gate, self._name
+        # A wait would hide an outage, and a crashed holder's receipt.
+        waits = is_second_try or gate.breaker is None
+        try:
+            call = gate.admit(scope, key, self._identity, self._accept_encoding, waits=waits)
+            admitted: Holding | Reply = await self._backend.drive(call)
+        except Problem as problem:
+            found = await self._peek() if problem.document["status"] in (409, 422) else None
+            if found is not None and found.is_finished:
+                if found.fingerprint not in (None, *self._fingerprints):
+                    raise Problem("key_reused") from None
+                return replayed(found.payload, self._accept_encoding)
+            if waits or not gate.options.wait or problem.document["code"] != "in_progress":
+                raise
+            return await self.admit(is_second_try=True)
+        return admitted
+
+    async def _peek(self) -> Receipt | None:
+        async def work(database: Database) -> Receipt | None:
+            table = database.dialect.table(self._backend.schema)
+            return await database.transaction(
+                lambda tx: read(database, tx, table, name, locks=False)
+            )
+
+        breaker, name = self._gate.breaker, self._name
+        found: Receipt | None = None
+        if breaker is not None and breaker.enter(name.scope, name.key):
+            try:
+                found = await self._backend.peek(work, breaker.timeout)
+            except Exception as error:
+                if is_interrupt(error):
+                    raise
+                # The message of the error may have the key.
+                log.warning("%s: a receipt could not be read: %s", name.scope, type(error).__name__)
+            finally:
+                breaker.leave(name.scope, name.key)
+        return found
+
+    def result_of(
+        self, reply: Reply, *, is_rolled_back: bool = False, has_raised: bool = False
+    ) -> Payload | None:
+        """The receipt for the handler's response, or None if its work commits without one. Raises
+        if its work must not commit. ``has_raised`` means that it raised an exception."""
+        self._reply = reply
         blocker = self._ledger.blocker(ignoring=REQUEST_STEP)
         if self._holding.is_response_broken or isinstance(
             blocker, (AlreadyInProgress, FingerprintMismatch)
         ):
             raise _RollBack(reply)
         payload = self._gate.payload(self._holding, reply)
+        is_intact = not is_rolled_back and blocker is None
+        if self._request.keeps_writes and 400 <= reply.status < 500 and is_intact:
+            return payload
         if reply.status >= 400 or retry_cause(reply) is not None:
             raise _RollBack(reply, payload)
-        if is_rolled_back or blocker is not None:
+        if not is_intact:
             raise _RollBack(reply, cause=_ROLLED_BACK)
         if payload is None:
             raise _RollBack(reply, cause="the store hook declined its response")
         if (why := payload.attributes.get("not-kept")) is not None:
             raise _RollBack(reply, cause=_NOT_KEPT[why])
+        if has_raised:
+            if self._gate.options.rollback_on_error:
+                raise _RollBack(reply, cause="it raised an exception")
+            log.warning(
+                "%s: an exception handler has turned an error into status %d, so the writes before "
+                "the error are committed. Set rollback_on_error to roll them back",
+                self._name.scope,
+                reply.status,
+            )
         return payload
 
-    async def run(
-        self,
-        handle: Callable[[Any], Any],
-        transact: Callable[[Work[Any]], Awaitable[Any]],
-        drive: Callable[[Call[Any]], Awaitable[Any]],
-    ) -> Reply | None:
+    async def run(self, holding: Holding, handle: Callable[[Any], Any]) -> Reply | None:
         """Returns what is sent in place of the handler's response, if anything.
 
         ``handle`` gets the transaction, runs the handler, and returns :meth:`result_of`.
         """
+        self._holding, self._ledger = holding, holding.open_ledger()
+        self._request = OpenRequest(self._ledger)
+        drive = self._backend.drive
         try:
-            try:
-                ending = await self._commit(handle, transact)
-            except _RollBack as undone:
-                payload = undone.payload
-                if payload is None:
-                    ending = self._unstored(undone)
-                else:
-                    # Without a receipt, a paused earlier holder could still commit a success.
-                    ending = await self._commit(lambda _: payload, transact)
+            ending = await self._in_turn(handle)
         except GeneratorExit:
             raise
         except BaseException as error:
-            answer: Reply | None = await drive(self._failed(error))
+            is_busy = self._request.adapter is None and is_pool_exhausted(error)
+            answer: Reply | None = await drive(self._busy() if is_busy else self._failed(error))
             if answer is None:
                 raise
             return answer
         replacement: Reply | None = await drive(ending)
         return replacement
 
-    async def _commit(
-        self, body: Callable[[Any], Any], transact: Callable[[Work[Any]], Awaitable[Any]]
-    ) -> Call[Reply | None]:
-        holding = self._holding
-        name = Name(holding.scope, holding.key, REQUEST_STEP)
+    async def _in_turn(self, handle: Callable[[Any], Any]) -> Call[Reply | None]:
+        """Leaves a connection of the pool free, because handlers may also read through the pool."""
+        options, (pool, size) = self._gate.options, pool_of(self._backend.source)
+        limit = options.transaction_limit or (size and max(1, size - 1))
+        if not limit:
+            return await self._handle(handle)
+        turn, timeout = Turn(id(pool), limit), seconds(options.queue_timeout, "queue_timeout")
+        try:
+            has_come = await self._backend.drive(turn.wait(timeout))
+            return await self._handle(handle) if has_come else self._busy()
+        finally:
+            turn.leave()
+
+    async def _handle(self, handle: Callable[[Any], Any]) -> Call[Reply | None]:
+        try:
+            return await self._commit(handle, self._request)
+        except _RollBack as undone:
+            if (payload := undone.payload) is None:
+                return self._unstored(undone)
+        # Without a receipt, a paused earlier holder could still commit a success.
+        return await self._commit(lambda _: payload, OpenRequest(self._ledger))
+
+    async def _commit(self, body: Callable[[Any], Any], request: OpenRequest) -> Call[Reply | None]:
         transaction = _RequestTransaction(
             self._ledger,
-            name,
-            holding.fingerprint,
+            self._name,
+            self._holding.fingerprint,
             body,
             Payloads(),
-            schema=self._schema,
-            join=False,
+            schema=self._backend.schema,
+            isolation=self._gate.options.isolation,
+            also_accepts=self._fingerprints,
         )
-        payload = await transact(transaction.run)
+        transaction.request, has_committed = request, False
+        try:
+            payload = await self._backend.transact(transaction.run)
+            has_committed = True
+        finally:
+            request.end(has_committed=has_committed)
+        if payload is None and transaction.found is None:
+            return self._unstored(_RollBack(self._reply))
         return self._record(payload, is_replay=transaction.found is not None)
+
+    def _busy(self) -> Call[Reply | None]:
+        log.warning("%s: a request got no database connection in time", self._name.scope)
+        yield from self._gate.end(self._holding, Cause.NOT_BEGUN)
+        return self._gate.refusal(Problem("too_many_running"))
 
     def _record(self, payload: Payload, *, is_replay: bool) -> Call[Reply | None]:
         # If this fails, a retry finds the receipt, so the response needs no warning.
@@ -139,12 +243,33 @@ class WholeRequest:
 
 
 class _RequestTransaction(Transaction):
-    async def run_body(self, database: Any, tx: Any) -> Any:
+    request: OpenRequest
+
+    async def run_body(self, database: Database, tx: Any) -> Any:
+        request, outer = self.request, handling.get()
+
         def body(given: Any) -> Any:
-            self.ledger.request = given, database.adapter
+            request.tx, request.adapter = given, database.adapter
             return self.body(given)
 
+        handling.set(request)
         try:
-            return await database.call(tx, body)
+            payload = await database.call(tx, body)
         finally:
-            self.ledger.request = None
+            request.tx = None
+            handling.set(outer)
+        for confirm in request.before_commit:
+            await confirm(tx)
+        return payload
+
+    def _check_join(self, database: Database) -> None:
+        raise InvalidArgument(
+            "a request must commit before its response is stored, but a transaction is already "
+            "open: open that transaction inside the idempotency middleware"
+        )
+
+    async def _store(self, database: Database, tx: Any) -> None:
+        await super()._store(database, tx)
+        # The store has proved that the claim is still this transaction's.
+        if self._value is None:
+            await database.execute(tx, database.dialect.unclaim, self._table, *self.name)

@@ -1,19 +1,23 @@
 """Receipts: the result of an action commits in the same SQL transaction as its effect.
 
-:meth:`tenure.Held.transaction` writes them. This module has the table's schema and its upkeep, and
-the interface for other database libraries.
+:meth:`tenure.Held.transaction` writes them under a lease, and :func:`transaction` without one. This
+module also has the table's schema and its upkeep, and the interface for other database libraries.
 """
 
 from __future__ import annotations
 
 import importlib
-from typing import Any
+from collections.abc import Awaitable
+from typing import Any, Callable
 
-from tenure.commands import Duration, seconds
+from tenure.codec import Codec, Json
+from tenure.commands import Duration, Key, key_text, seconds
 from tenure.errors import InvalidArgument
 from tenure.receipts import contract, drivers, protocol
-from tenure.receipts.adapter import Adapter, AsyncAdapter, CommitHook, Rows
+from tenure.receipts.adapter import Adapter, AsyncAdapter, CommitHook, Rows, T
 from tenure.receipts.dialects import dialect_of
+from tenure.receipts.ledger import Ledger
+from tenure.receipts.request import keep_writes
 
 __all__ = [
     "Adapter",
@@ -22,11 +26,65 @@ __all__ = [
     "Rows",
     "acheck_adapter",
     "asweep",
+    "atransaction",
     "check_adapter",
+    "keep_writes",
     "schema",
     "sqlalchemy_table",
     "sweep",
+    "transaction",
 ]
+
+
+def transaction(
+    db: Any,
+    scope: str,
+    key: Key,
+    body: Callable[[Any], T],
+    *,
+    fingerprint: str | None = None,
+    step: str = "",
+    wait: Duration = protocol.WAIT,
+    codec: Codec | None = None,
+    returns: Any = None,
+    schema: str | None = None,
+    join: bool | None = None,
+    isolation: str | None = None,
+) -> T:
+    """As :meth:`tenure.Held.transaction`, without a lease or a cluster. Both use the same row, so
+    each returns the other's result. A concurrent duplicate waits in the database."""
+    name = protocol.Name(scope, key_text(key), step)
+    protocol.check_name(name, fingerprint)
+    codec = protocol.codec_of(body, codec, returns, Json())
+    work: drivers.Work[T] = protocol.Transaction(
+        Ledger(), name, fingerprint, body, codec, wait, schema, join, isolation=isolation
+    ).run
+    return drivers.run(db, work)
+
+
+async def atransaction(
+    db: Any,
+    scope: str,
+    key: Key,
+    body: Callable[[Any], Awaitable[T]],
+    *,
+    fingerprint: str | None = None,
+    step: str = "",
+    wait: Duration = protocol.WAIT,
+    codec: Codec | None = None,
+    returns: Any = None,
+    schema: str | None = None,
+    join: bool | None = None,
+    isolation: str | None = None,
+) -> T:
+    """As :func:`transaction`, for an asynchronous ``db``."""
+    name = protocol.Name(scope, key_text(key), step)
+    protocol.check_name(name, fingerprint)
+    codec = protocol.codec_of(body, codec, returns, Json())
+    work: drivers.Work[T] = protocol.Transaction(
+        Ledger(), name, fingerprint, body, codec, wait, schema, join, isolation=isolation
+    ).run
+    return await drivers.arun(db, work)
 
 
 def schema(dialect: str, *, schema: str | None = None) -> list[str]:
@@ -58,7 +116,8 @@ def check_adapter(db: Any, other: Any = None, *, schema: str | None = None) -> N
     """Tests an :class:`Adapter`, and raises AssertionError with the first case that it fails.
 
     It needs the table of receipts, and no cluster. Some cases use a second connection, from another
-    thread: pass an adapter for it as ``other``, unless ``db`` has a pool.
+    thread: pass an adapter for it as ``other``, unless ``db`` has a pool. One case nests two
+    transactions, so a blocking pool needs two connections or a timeout.
     """
     contract.check(db, db if other is None else other, schema)
 

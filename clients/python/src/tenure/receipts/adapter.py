@@ -42,6 +42,10 @@ class _Common:
         """Escapes a quoted table name, so that the library finds no placeholder in it."""
         return name.replace("%", "%%") if self.placeholder == "%s" else name
 
+    def _takes_isolation(self, level: str) -> bool:
+        """Called with the option ``isolation``. Returns whether to apply it."""
+        return True
+
 
 class Adapter(_Common, ABC):
     """Lets receipts use a blocking library. Test it with :func:`tenure.receipts.check_adapter`."""
@@ -49,7 +53,9 @@ class Adapter(_Common, ABC):
     @abstractmethod
     def transaction(self, fn: Callable[[Any], T]) -> T:
         """Calls ``fn(tx)`` once in a new transaction. Commits if it returns, and rolls back if it
-        raises. ``tx`` is the library's own object, which the body gets too."""
+        raises. ``tx`` is the library's own object, which the body gets too.
+
+        If the library would only nest a savepoint, raise, or implement :meth:`in_transaction`."""
 
     @abstractmethod
     def query(self, tx: Any, sql: str, values: Sequence[Any]) -> Rows:

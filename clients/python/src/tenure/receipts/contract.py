@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import asyncio
 import os
+import sys
 import time
 from collections.abc import Awaitable, Coroutine
 from concurrent.futures import ThreadPoolExecutor
@@ -15,6 +16,7 @@ from typing import Any, Callable
 from tenure.answers import Payload
 from tenure.errors import AlreadyInProgress, FingerprintMismatch
 from tenure.receipts import drivers, protocol
+from tenure.receipts.adapter import Adapter
 from tenure.receipts.database import Database
 from tenure.receipts.dialects import MYSQL, POSTGRESQL
 from tenure.receipts.ledger import Ledger
@@ -23,6 +25,8 @@ from tenure.receipts.protocol import Name, Payloads, Transaction
 Body = Callable[[Any], Coroutine[Any, Any, object]]
 RESULT = Payload(bytes(range(256)), "application/octet-stream", {"é": "'"})
 PATIENCE = 30.0
+NESTING_WAIT = 3.0
+"""For how many seconds a nested transaction may wait for the only connection of a pool."""
 HEAD_START = 0.1
 """For how many seconds a racing call gets to reach the receipt. A slower one must pass, too."""
 
@@ -90,6 +94,15 @@ async def _error_of(work: Awaitable[object]) -> Exception | None:
     return None
 
 
+async def _within(seconds: float, work: Awaitable[object]) -> None:
+    if sys.version_info < (3, 11):
+        await asyncio.wait_for(work, seconds)
+    else:
+        # This stays in the task, where a library may keep its open transaction.
+        async with asyncio.timeout(seconds):
+            await work
+
+
 async def _nothing(_: Any) -> None:
     pass
 
@@ -103,7 +116,7 @@ class _Contract:
 
     async def run(self) -> None:
         cases = [self.values, self.commit, self.replay, self.rollback, self.failed_statement]
-        cases += [self.race, self.sweep]
+        cases += [self.race, self.sweep, self.nesting]
         if self._database.dialect is POSTGRESQL:
             cases += [self.one_transaction, self.bounded_wait, self.refused_commit]
         try:
@@ -202,6 +215,26 @@ class _Contract:
         count = await protocol.sweep(self._database, 99 * 365 * 86400.0, 2, self._schema)
         _require(count == 3, f"3 receipts are old, and {count} were deleted")
         _require(await self._has("commit", "")(self._database), "a new receipt must stay")
+
+    async def nesting(self) -> None:
+        database, adapter = self._database, self._database.adapter
+        has_succeeded = False
+
+        async def outer(tx: Any) -> None:
+            nonlocal has_succeeded
+            # Some libraries begin a transaction only with its first statement.
+            await database.execute(tx, "SELECT 1", "")
+            if not isinstance(adapter, Adapter):
+                await _within(NESTING_WAIT, self._call("nested").run(database))
+                has_succeeded = True
+            elif not adapter.in_transaction():
+                await self._call("nested").run(database)
+                has_succeeded = True
+            raise _Undo
+
+        await _error_of(database.transaction(outer))
+        is_lost = has_succeeded and not await self._has("nested", "")(database)
+        _require(not is_lost, "transaction must raise where it would only nest as a savepoint")
 
     async def one_transaction(self) -> None:
         async def body(tx: Any) -> None:

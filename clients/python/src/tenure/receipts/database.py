@@ -28,8 +28,10 @@ class Executed(NamedTuple):
 class Database:
     """An adapter of either kind."""
 
-    def __init__(self, adapter: Adapter | AsyncAdapter) -> None:
+    def __init__(self, adapter: Adapter | AsyncAdapter, *, is_savepoint: bool = False) -> None:
         self.adapter = adapter
+        self.is_savepoint = is_savepoint
+        """Whether its transactions are savepoints in that of a whole request."""
         self.dialect = dialect_of(adapter.dialect)
         self.is_joined = isinstance(adapter, Adapter) and adapter.in_transaction()
 

@@ -40,6 +40,16 @@ class Dialect:
     count: str = ""
     """How many rows the sweep has deleted."""
 
+    @property
+    def peek(self) -> str:
+        """As ``read``, but it takes no lock and waits for none."""
+        return self.read.removesuffix(" LOCK IN SHARE MODE")
+
+    @property
+    def unclaim(self) -> str:
+        """Deletes the receipt that ``read`` would find."""
+        return "DELETE FROM {table}" + self.peek.partition("FROM {table}")[2]  # noqa: S608
+
     def table(self, schema: str | None) -> str:
         if schema is None:
             return TABLE

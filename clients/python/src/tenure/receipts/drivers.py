@@ -12,12 +12,14 @@ from typing import Any, Callable, TypeVar
 from tenure.errors import InvalidArgument
 from tenure.receipts.adapter import Adapter, AsyncAdapter, Rows
 from tenure.receipts.database import Database, run_blocking
+from tenure.receipts.request import open_request
 
 T = TypeVar("T")
 Work = Callable[[Database], Coroutine[Any, Any, T]]
 
 log = logging.getLogger("tenure")
 _has_warned = False
+_ASYNC_ALCHEMY = "sqlalchemy.ext.asyncio"
 
 
 @functools.cache
@@ -53,24 +55,25 @@ def run(db: Any, work: Work[T]) -> T:
     return run_blocking(work(Database(db)))
 
 
-async def arun(db: Any, work: Work[T], request: tuple[Any, Any] | None = None) -> T:
-    """``request`` is the transaction of a whole request and its adapter, if one is open."""
-    if request is not None and db is request[0] and isinstance(request[1], AsyncAdapter):
-        db = _Savepoint(*request)
-    elif _is(db, "sqlalchemy.ext.asyncio", "AsyncEngine"):
-        async with db.connect() as connection:
-            return await arun(connection, work)
-    elif _is(db, "sqlalchemy.ext.asyncio", "AsyncConnection", "AsyncSession"):
-        is_nested = request is not None and db is request[0]
-        result: T = await db.run_sync(_adapter("sqlalchemy").run, work, db, is_nested)
+async def arun(db: Any, work: Work[T], *, is_owned: bool = False) -> T:
+    """``is_owned`` means that Tenure has checked ``db`` out, so that it ends with the body."""
+    request = open_request()
+    is_nested = request is not None and db is request.tx
+    if request is not None and is_nested and isinstance(request.adapter, AsyncAdapter):
+        return await work(Database(_Savepoint(db, request.adapter), is_savepoint=True))
+    if _is(db, _ASYNC_ALCHEMY, "async_scoped_session"):
+        return await arun(db(), work)
+    if _is(db, _ASYNC_ALCHEMY, "AsyncEngine"):
+        return await arun_from(db.connect, work)
+    if _is(db, "asyncpg", "Pool"):
+        return await arun_from(db.acquire, work)
+    if _is(db, _ASYNC_ALCHEMY, "AsyncConnection", "AsyncSession"):
+        result: T = await db.run_sync(_adapter("sqlalchemy").run, work, db, is_nested, is_owned)
         return result
-    elif _is(db, "psycopg", "AsyncConnection"):
-        db = _adapter("psycopg").AsyncPsycopg(db)
-    elif _is(db, "asyncpg", "Pool"):
-        async with db.acquire() as connection:
-            return await arun(connection, work)
+    if _is(db, "psycopg", "AsyncConnection"):
+        db = _adapter("psycopg").AsyncPsycopg(db, is_owned)
     elif _is(db, "asyncpg", "Connection"):
-        db = _adapter("asyncpg").Asyncpg(db)
+        db = _adapter("asyncpg").Asyncpg(db, is_owned)
     if not isinstance(db, AsyncAdapter):
         raise InvalidArgument(
             "must be a Pool or Connection of asyncpg, an AsyncConnection of psycopg 3, an "
@@ -79,6 +82,45 @@ async def arun(db: Any, work: Work[T], request: tuple[Any, Any] | None = None) -
             "db",
         )
     return await work(Database(db))
+
+
+async def arun_from(source: Any, work: Work[T]) -> T:
+    """As :func:`arun`. ``source`` may also be a function that checks a connection out."""
+    if not callable(source):
+        return await arun(source, work)
+    async with source() as db:
+        # A scoped session stays in its registry, for other users.
+        return await arun(
+            db, work, is_owned=not _is(source, _ASYNC_ALCHEMY, "async_scoped_session")
+        )
+
+
+def pool_of(source: Any) -> tuple[object, int | None]:
+    """The pool behind a source of connections, and its maximum size if that is known."""
+    pool = getattr(source, "__self__", source)
+    if _is(pool, _ASYNC_ALCHEMY, "async_scoped_session"):
+        pool = pool.session_factory
+    if _is(pool, _ASYNC_ALCHEMY, "async_sessionmaker") or _is(
+        pool, "sqlalchemy.orm", "sessionmaker"
+    ):
+        pool = pool.kw.get("bind") or pool
+    if _is(pool, _ASYNC_ALCHEMY, "AsyncEngine"):
+        pool = pool.pool
+    if _is(pool, "sqlalchemy", "QueuePool") and pool._max_overflow >= 0:
+        return pool, pool.size() + pool._max_overflow
+    if _is(pool, "asyncpg", "Pool"):
+        return pool, pool.get_max_size()
+    if _is(pool, "psycopg_pool", "AsyncConnectionPool"):
+        return pool, pool.max_size or None
+    return pool, None
+
+
+def is_pool_exhausted(error: BaseException) -> bool:
+    # Django wraps the pool's error.
+    return _is(error, "sqlalchemy.exc", "TimeoutError") or any(
+        _is(one, "psycopg_pool", "PoolTimeout", "TooManyRequests")
+        for one in (error, error.__cause__)
+    )
 
 
 class _Savepoint(AsyncAdapter):

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from typing import Any, Callable
+from typing import Callable
 
 from tenure import native
 from tenure.errors import InvalidArgument, ReceiptError
@@ -18,8 +18,6 @@ class Ledger:
         self._committed: set[str] = set()
         self._blocked: dict[str, Exception] = {}
         self._on_settled: Callable[[bool], None] | None = None
-        self.request: tuple[Any, Any] | None = None
-        """The transaction of a whole request and its adapter, while the handler runs in it."""
 
     def begin(self, step: str) -> None:
         with self._lock:

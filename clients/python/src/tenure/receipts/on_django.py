@@ -48,8 +48,7 @@ class Django(Adapter):
 
         def observe(execute: Callable[..., Any], sql: Any, *more: Any) -> Any:
             other = more[-1]["connection"]
-            is_write = str(sql).lstrip()[:6].upper() in ("INSERT", "UPDATE", "DELETE")
-            if is_write and not vars(other).get(_IN_RECEIPT):
+            if is_write(sql) and not vars(other).get(_IN_RECEIPT):
                 written.add(other.alias)
             return execute(sql, *more)
 
@@ -65,11 +64,19 @@ class Django(Adapter):
     def in_transaction(self) -> bool:
         return _is_open(self._connection)
 
+    def _takes_isolation(self, level: str) -> bool:
+        # The transaction around a TestCase has begun already, and nothing runs concurrently.
+        return _is_open(self._connection)
+
     def watch(self, hook: CommitHook) -> None:
         # Django has no hook for a rollback, but it drops this one, also when the connection closes.
         self._connection.on_commit(lambda: hook.committed(self._connection))
         vars(self._connection).setdefault(_HOOKS, weakref.WeakSet()).add(hook)
         request_finished.connect(_end_request)
+
+
+def is_write(sql: object) -> bool:
+    return str(sql).lstrip()[:6].upper() in ("INSERT", "UPDATE", "DELETE")
 
 
 def _end_request(**_: object) -> None:

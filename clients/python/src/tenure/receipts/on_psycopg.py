@@ -2,7 +2,9 @@
 
 from __future__ import annotations
 
-from collections.abc import Awaitable, Sequence
+import contextlib
+import functools
+from collections.abc import AsyncIterator, Awaitable, Sequence
 from typing import Any, Callable
 
 import psycopg
@@ -11,6 +13,7 @@ from psycopg.rows import tuple_row
 
 from tenure.receipts.adapter import Adapter, AsyncAdapter, Rows, T
 from tenure.receipts.database import already_in_transaction
+from tenure.receipts.lifetime import Lifetime, unawaited_failure
 
 
 def _require_idle(connection: psycopg.BaseConnection[Any]) -> None:
@@ -43,15 +46,54 @@ class Psycopg(Adapter):
 class AsyncPsycopg(AsyncAdapter):
     dialect = "postgresql"
 
-    def __init__(self, connection: psycopg.AsyncConnection[Any]) -> None:
+    def __init__(self, connection: psycopg.AsyncConnection[Any], is_owned: bool = False) -> None:
         _require_idle(connection)
-        self._connection = connection
+        self._connection, self._is_owned = connection, is_owned
 
     async def transaction(self, fn: Callable[[Any], Awaitable[T]]) -> T:
-        async with self._connection.transaction():
-            return await fn(self._connection)
+        connection = self._connection
+        _require_idle(connection)
+        self._lifetime = Lifetime()
+        async with connection.transaction():
+            value = await fn(connection)
+            # Another task's query may have followed the store. A COMMIT would hide its failure.
+            async with connection.lock:
+                if connection.info.transaction_status == TransactionStatus.INERROR:
+                    raise unawaited_failure()
+            self._lifetime.check()
+        return value
+
+    async def run_body(self, tx: Any, body: Callable[[Any], Any]) -> Any:
+        self._lifetime = lifetime = Lifetime()
+        return await lifetime.run(
+            body, _guarded(tx.__class__)(tx, lifetime) if self._is_owned else tx
+        )
 
     async def query(self, tx: Any, sql: str, values: Sequence[Any]) -> Rows:
         async with psycopg.AsyncCursor(tx, row_factory=tuple_row) as cursor:
             await cursor.execute(sql, values)
             return await cursor.fetchall() if cursor.description else []
+
+
+@functools.cache
+def _guarded(base: Any) -> Any:
+    class Guarded(base):  # type: ignore[misc]
+        """Shares the state of a connection, which a pool hands to its next user unchanged."""
+
+        __slots__ = ("_lifetime",)
+
+        def __init__(self, connection: Any, lifetime: Lifetime) -> None:
+            self.__dict__, self._lifetime = vars(connection), lifetime  # type: ignore[misc]
+
+        def __del__(self) -> None:
+            """The connection stays open."""
+
+        @property
+        @contextlib.asynccontextmanager
+        async def lock(self) -> AsyncIterator[None]:
+            """Every operation of a connection or of its cursors takes this lock."""
+            with self._lifetime:
+                async with vars(self)["lock"]:
+                    yield
+
+    return Guarded

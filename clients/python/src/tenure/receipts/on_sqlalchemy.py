@@ -2,7 +2,9 @@
 
 from __future__ import annotations
 
-from collections.abc import Coroutine, Sequence
+import asyncio
+import contextlib
+from collections.abc import Coroutine, Iterator, Sequence
 from typing import Any, Callable
 
 from sqlalchemy import Connection, Engine, event, text
@@ -16,13 +18,16 @@ from sqlalchemy.orm import (
 from sqlalchemy.util import await_only
 
 from tenure.errors import InvalidArgument, ReceiptError
-from tenure.receipts.adapter import Adapter, CommitHook, Rows, T, awaited
+from tenure.receipts.adapter import Adapter, CommitHook, Rows, T
 from tenure.receipts.database import (
     Database,
     already_in_transaction,
+    log,
     run_blocking,
     warn_of_other_database,
 )
+from tenure.receipts.isolation import is_higher
+from tenure.receipts.lifetime import Lifetime, after_response
 
 
 def run(
@@ -30,21 +35,26 @@ def run(
     work: Callable[[Database], Coroutine[Any, Any, T]],
     facade: object = None,
     is_nested: bool = False,
+    is_owned: bool = False,
 ) -> T:
     """``facade`` is the asyncio object around ``db``, which the body gets instead. ``is_nested``
-    means that ``db`` is the transaction of a whole request."""
+    means that ``db`` is the transaction of a whole request, and ``is_owned`` that Tenure has
+    checked it out."""
     if isinstance(db, Engine):
         with db.connect() as connection:
             return run(connection, work)
     if isinstance(db, Connection):
-        return run_blocking(work(Database(SQLAlchemyConnection(db, facade, is_nested))))
+        adapter = SQLAlchemyConnection(db, facade, is_nested, is_owned)
+        return run_blocking(work(Database(adapter, is_savepoint=is_nested)))
     session = db() if isinstance(db, scoped_session) else db
-    return run_blocking(work(Database(SQLAlchemySession(session, facade))))
+    return run_blocking(work(Database(SQLAlchemySession(session, facade, is_owned))))
 
 
 class _SQLAlchemy(Adapter):
     placeholder = ":p{}"
     _facade: object
+    _is_owned: bool
+    _lifetime: Lifetime | None = None
 
     def escape(self, name: str) -> str:
         return name.replace(":", "\\:")
@@ -58,31 +68,69 @@ class _SQLAlchemy(Adapter):
         return result.all() if result.returns_rows else result.rowcount
 
     def run_body(self, tx: Any, body: Callable[[Any], Any]) -> Any:
-        return body(tx) if self._facade is None else await_only(awaited(body(self._facade)))
+        if self._facade is None:
+            return body(tx)
+        self._lifetime = lifetime = Lifetime()
+        if self._is_owned:
+            connection = tx.connection() if isinstance(tx, Session) else tx
+            for method in ("execute", "scalar", "exec_driver_sql"):
+                _guard(connection, method, lifetime)
+            if isinstance(tx, Session):
+                # A closed session would check out another connection.
+                _guard(tx, "get_bind", lifetime)
+        return await_only(lifetime.run(body, self._facade))
+
+    def _call(self, fn: Callable[[Any], T], tx: Any) -> T:
+        value = fn(tx)
+        if self._lifetime is not None:
+            self._lifetime.check()
+        return value
+
+
+def _guard(target: Any, name: str, lifetime: Lifetime) -> None:
+    """Ties a method of one object to a lifetime, except for the task that commits."""
+    method, owner = getattr(type(target), name), asyncio.current_task()
+
+    def guarded(*args: Any, **kwargs: Any) -> Any:
+        is_exempt = after_response.get() or _current_task() is owner
+        with contextlib.nullcontext() if is_exempt else lifetime:
+            return method(target, *args, **kwargs)
+
+    setattr(target, name, guarded)
+
+
+def _current_task() -> object:
+    try:
+        return asyncio.current_task()
+    except RuntimeError:
+        return None
 
 
 class SQLAlchemyConnection(_SQLAlchemy):
-    def __init__(self, connection: Connection, facade: object, is_nested: bool) -> None:
+    def __init__(
+        self, connection: Connection, facade: object, is_nested: bool, is_owned: bool
+    ) -> None:
         # A connection has no event that comes after its commit.
         if connection.in_transaction() and not is_nested:
             raise already_in_transaction()
-        self._connection, self._facade = connection, facade
+        self._connection, self._facade, self._is_owned = connection, facade, is_owned
         self._begin = connection.begin_nested if is_nested else connection.begin
         self.dialect = connection.dialect.name
 
     def transaction(self, fn: Callable[[Any], T]) -> T:
         with self._begin():
             _ensure_transaction(self._connection)
-            return fn(self._connection)
+            return self._call(fn, self._connection)
 
 
 class SQLAlchemySession(_SQLAlchemy):
-    def __init__(self, session: Session, facade: object) -> None:
+    def __init__(self, session: Session, facade: object, is_owned: bool) -> None:
         bind = session.get_bind()
         if isinstance(bind, Connection) and bind.in_transaction():
             raise already_in_transaction()
         self._session, self._facade, self._engine = session, facade, bind.engine
-        self.dialect = bind.dialect.name
+        self.dialect, self._is_owned = bind.dialect.name, is_owned
+        self._isolation: str | None = None
         if _Events not in session.info:
             session.info[_Events] = _Events(session)
         self._events: _Events = session.info[_Events]
@@ -91,16 +139,17 @@ class SQLAlchemySession(_SQLAlchemy):
         if self._session.in_transaction():
             _ensure_transaction(self._session.connection())
             with self._session.begin_nested():
-                return fn(self._session)
+                return self._call(fn, self._session)
         with self._session.begin():
             _ensure_transaction(self._session.connection())
-            return fn(self._session)
+            return self._call(fn, self._session)
 
     def run_body(self, tx: Any, body: Callable[[Any], Any]) -> Any:
         events = self._events
         events.in_body.append(_innermost(tx))
         try:
-            value = super().run_body(tx, body)
+            with self._checking_isolation():
+                value = super().run_body(tx, body)
             # The result may hold an entity whose id the database assigns.
             tx.flush()
         finally:
@@ -109,6 +158,40 @@ class SQLAlchemySession(_SQLAlchemy):
         for engine in written:
             warn_of_other_database(str(engine.url.database))
         return value
+
+    def _takes_isolation(self, level: str) -> bool:
+        self._isolation = level
+        return True
+
+    @contextlib.contextmanager
+    def _checking_isolation(self) -> Iterator[None]:
+        """A session that has begun ignores the level that ``connection()`` is asked for."""
+        session, connect = self._session, self._session.connection
+
+        def connection(bind_arguments: Any = None, execution_options: Any = None) -> Connection:
+            options = dict(execution_options or {})
+            arguments = dict(bind_arguments or {})
+            if "isolation_level" in options and session.get_bind(**arguments) is session.get_bind():
+                actual = self._isolation or connect().get_isolation_level()
+                self._require_level(options.pop("isolation_level"), actual)
+            return connect(bind_arguments, options or None)
+
+        is_outermost = vars(session).setdefault("connection", connection) is connection
+        try:
+            yield
+        finally:
+            if is_outermost:
+                del vars(session)["connection"]
+
+    def _require_level(self, wanted: str, actual: str) -> None:
+        if is_higher(wanted, actual):
+            message = (
+                f"a body asks for {wanted}, but its receipt's transaction runs at {actual}: "
+                f'set the option isolation="{wanted.lower()}"'
+            )
+            if self._isolation is not None:
+                raise InvalidArgument(message, "isolation")
+            log.error("%s", message)
 
     def in_transaction(self) -> bool:
         return self._session.in_transaction()

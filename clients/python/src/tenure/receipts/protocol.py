@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import functools
 import inspect
 import json
 import logging
@@ -14,7 +15,7 @@ from typing import Any, Callable, NamedTuple
 
 from tenure.answers import Payload
 from tenure.cluster import Cluster
-from tenure.codec import Codec, ReadBackError, decode, encode
+from tenure.codec import Codec, Json, ReadBackError, annotated, decode, encode
 from tenure.commands import Duration, seconds
 from tenure.ending import is_interrupt
 from tenure.errors import (
@@ -27,7 +28,9 @@ from tenure.operations import check_size
 from tenure.receipts.adapter import Adapter, CommitHook
 from tenure.receipts.database import Database, run_blocking
 from tenure.receipts.dialects import POSTGRESQL, Fault
+from tenure.receipts.isolation import checked_level, set_level
 from tenure.receipts.ledger import Ledger
+from tenure.receipts.request import open_request
 
 log = logging.getLogger("tenure")
 
@@ -37,7 +40,7 @@ MAX_WAIT = 24 * 3600
 TRIES = 3
 REQUEST_STEP = "\x1frequest"
 """The step of a whole HTTP request. No program can choose it."""
-_STEP = re.compile(r"[^\x00-\x1f\x7f-\x9f\ud800-\udfff]{0,64}")
+_TEXT = re.compile(r"[^\x00-\x1f\x7f-\x9f\ud800-\udfff]*")
 
 
 class Name(NamedTuple):
@@ -76,8 +79,40 @@ class Payloads:
 
 
 def check_step(step: object) -> None:
-    if not isinstance(step, str) or not _STEP.fullmatch(step):
+    if not isinstance(step, str) or len(step) > 64 or not _TEXT.fullmatch(step):
         raise InvalidArgument("must be up to 64 characters, without control characters", "step")
+
+
+def check_name(name: Name, fingerprint: object) -> None:
+    """The cluster's rules, for a receipt without a lease. MySQL would truncate a longer name."""
+    for field, text, most in (("scope", name.scope, 128), ("key", name.key, 255)):
+        if not (isinstance(text, str) and text.strip() and _TEXT.fullmatch(text)):
+            raise InvalidArgument(
+                "must be text that is not blank, without control characters", field
+            )
+        if len(text) > most:
+            raise InvalidArgument(f"must be at most {most} characters", field)
+    if ":" in name.scope:
+        raise InvalidArgument("must not contain ':'", "scope")
+    check_step(name.step)
+    is_hex = isinstance(fingerprint, str) and re.fullmatch("[0-9a-fA-F]{16,128}", fingerprint)
+    if fingerprint is not None and not is_hex:
+        raise InvalidArgument("must be 16 to 128 hex digits", "fingerprint")
+
+
+def codec_of(
+    body: Callable[[Any], Any], codec: Codec | None, returns: Any, default: Codec
+) -> Codec:
+    if returns is None:
+        return ((type(default) is Json and annotated(body)) or default) if codec is None else codec
+    if codec is not None:
+        raise InvalidArgument("is for the default codec: give only one of them", "returns")
+    return Json(returns)
+
+
+@functools.cache
+def _warn_once(warning: str) -> None:
+    log.warning("%s", warning)
 
 
 @dataclass
@@ -93,12 +128,16 @@ class Transaction:
     schema: str | None = None
     join: bool | None = None
     cluster: Cluster | None = None
+    isolation: str | None = None
+    also_accepts: tuple[str, ...] = ()
+    """Other fingerprints that the same request may have had."""
 
     def __post_init__(self) -> None:
         self._wait = max(0.001, seconds(self.wait, "wait"))
         if self._wait > MAX_WAIT:
             raise InvalidArgument("must be at most 24 hours", "wait")
         self.fingerprint = self.fingerprint.lower() if self.fingerprint else None
+        self.isolation = checked_level(self.isolation)
         self.found: Receipt | None = None
         """The receipt of an earlier run, if the body did not run because of it."""
         self._attempt = os.urandom(16).hex()
@@ -110,12 +149,17 @@ class Transaction:
         self._table = database.dialect.table(self.schema)
         if database.is_joined:
             self._check_join(database)
+        request = open_request() if database.is_savepoint else None
         self.ledger.begin(step)
         try:
             self.found = found = await self._with_retries(database)
-            self.ledger.succeed(step, is_pending=database.is_joined)
+            attempt = self._attempt if found is None else found.attempt
+            if request is not None and request.ledger is not self.ledger:
+                request.join(self.ledger, step)
+                request.before_commit.append(functools.partial(self._confirm, database, attempt))
+            else:
+                self.ledger.succeed(step, is_pending=database.is_joined)
             if database.is_joined and isinstance(adapter, Adapter):
-                attempt = self._attempt if found is None else found.attempt
                 adapter.watch(_ReadBack(database, self._table, self.ledger, self.name, attempt))
         finally:
             self.ledger.end(step)
@@ -124,11 +168,17 @@ class Transaction:
     async def run_body(self, database: Database, tx: Any) -> Any:
         return await database.call(tx, self.body)
 
+    async def _confirm(self, database: Database, attempt: str, tx: Any) -> None:
+        """The handler may have rolled back a savepoint around this receipt."""
+        if not _is_own(await read(database, tx, self._table, self.name), attempt):
+            self.ledger.settle(self.name.step, False)
+
     def _check_join(self, database: Database) -> None:
         if self.join is False:
             raise InvalidArgument("is False, but a transaction is open: end it first", "join")
-        if self.join is None and self.cluster is not None and self.ledger.request is None:
-            self.cluster.warn_once(
+        if self.join is None and open_request() is None:
+            warn = _warn_once if self.cluster is None else self.cluster.warn_once
+            warn(
                 f"a receipt has joined an open transaction of {type(database.adapter).__name__}, "
                 "so its writes are lost unless you commit that transaction. If you do, pass "
                 "join=True. Pass join=False to make this an error"
@@ -155,6 +205,8 @@ class Transaction:
                 if has_begun:
                     raise ReceiptError("the adapter must call its function only once")  # noqa: TRY301
                 has_begun = True
+                if self.isolation is not None:
+                    await set_level(database, tx, self.isolation)
                 found = await self._claim(database, tx)
                 if found is None:
                     self._value = await self.run_body(database, tx)
@@ -200,7 +252,8 @@ class Transaction:
             raise _Retry
         if found.attempt == self._attempt and not found.is_finished:
             return None
-        if found.fingerprint and self.fingerprint and found.fingerprint != self.fingerprint:
+        accepted = (self.fingerprint, *self.also_accepts)
+        if found.fingerprint and self.fingerprint and found.fingerprint not in accepted:
             raise self._block(FingerprintMismatch(found.fingerprint, self.fingerprint))
         if not found.is_finished:
             advice = "a body committed by itself. Check its effect, then delete the receipt"
@@ -256,9 +309,12 @@ class Transaction:
             try:
                 payload = encode(self.codec, self._value)
             except ReadBackError as error:
-                if error.replay != "converted" or not self.cluster or self.cluster.strict_results:
+                if error.replay != "converted" or (self.cluster and self.cluster.strict_results):
                     raise
-                self.cluster.read_back_failed(self.name.scope, error)
+                if self.cluster is None:
+                    log.warning("a body in %s has run, but %s", self.name.scope, error)
+                else:
+                    self.cluster.read_back_failed(self.name.scope, error)
                 payload = error.payload
             check_size(payload)
         except Exception as error:
@@ -325,8 +381,11 @@ async def sweep(database: Database, age: float, batch: int, schema: str | None) 
     return total
 
 
-async def read(database: Database, tx: Any, table: str, name: Name) -> Receipt | None:
-    row, _ = await database.execute(tx, database.dialect.read, table, *name)
+async def read(
+    database: Database, tx: Any, table: str, name: Name, *, locks: bool = True
+) -> Receipt | None:
+    statement = database.dialect.read if locks else database.dialect.peek
+    row, _ = await database.execute(tx, statement, table, *name)
     if row is None:
         return None
     body = row.pop(2)

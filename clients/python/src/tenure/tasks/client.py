@@ -367,6 +367,7 @@ class AsyncClient(Settings):
         on_error: Ending | None = ...,
         timeout: Duration | None = ...,
         max_hold: Duration | None = ...,
+        join: bool | None = ...,
     ) -> Awaitable[Outcome[T]]: ...
 
     @overload
@@ -387,6 +388,7 @@ class AsyncClient(Settings):
         on_error: Ending | None = ...,
         timeout: Duration | None = ...,
         max_hold: Duration | None = ...,
+        join: bool | None = ...,
     ) -> Callable[[Callable[P, Awaitable[T]]], Callable[P, Coroutine[Any, Any, T]]]: ...
 
     def once(
@@ -406,6 +408,7 @@ class AsyncClient(Settings):
         on_error: Ending | None = None,
         timeout: Duration | None = None,
         max_hold: Duration | None = None,
+        join: bool | None = None,
     ) -> Any:
         """Runs ``fn`` once for a scope and key. Duplicates get what it returned.
 
@@ -435,16 +438,21 @@ class AsyncClient(Settings):
         that a hung ``fn`` does not block the key forever. With asyncio, ``fn`` is cancelled then,
         or at an earlier loss. A result that still comes is stored, unless the key was taken over.
 
+        Inside a whole-request receipt, ``join=True`` completes the record only after the request
+        commits, and ``join=False`` completes it at once. The default is the latter, with a warning.
+
         If the complete fails, :class:`NotRecorded` carries the value. The client goes on recording
         it in the background, as it does if the caller is cancelled after ``fn`` has returned.
         """
         if fn is not None:
             chosen = self._codec(codec, returns, fn)
-            options = self._options(lease, ttl, wait, timeout, on_error, chosen, shrink, max_hold)
+            options = self._options(
+                lease, ttl, wait, timeout, on_error, chosen, shrink, max_hold, join
+            )
             if callable(key) or callable(fingerprint) or callable(attempt):
                 raise only_for_decorator(key=key, fingerprint=fingerprint, attempt=attempt)
             return self._once((scope, key_text(key), fingerprint), attempt, fn, options)
-        checked = self._options(lease, ttl, wait, timeout, on_error, codec, shrink, max_hold)
+        checked = self._options(lease, ttl, wait, timeout, on_error, codec, shrink, max_hold, join)
 
         def decorate(action: Callable[..., Awaitable[Any]]) -> Callable[..., Any]:
             # An annotation may name a class that is defined after the function.
@@ -501,6 +509,7 @@ class AsyncClient(Settings):
         returns: Any = ...,
         on_error: Ending | None = ...,
         timeout: Duration | None = ...,
+        join: bool | None = ...,
     ) -> Outcomes[T]: ...
 
     @overload
@@ -518,6 +527,7 @@ class AsyncClient(Settings):
         codec: Codec | None = ...,
         returns: Any = ...,
         timeout: Duration | None = ...,
+        join: bool | None = ...,
     ) -> Outcomes[T]: ...
 
     async def once_many(
@@ -535,6 +545,7 @@ class AsyncClient(Settings):
         returns: Any = None,
         on_error: Ending | None = None,
         timeout: Duration | None = None,
+        join: bool | None = None,
     ) -> Outcomes[Any]:
         """Runs ``action`` once for each item, such as the messages of one poll of a queue.
 
@@ -550,7 +561,7 @@ class AsyncClient(Settings):
         The other options are those of :meth:`once`.
         """
         chosen = self._codec(codec, returns, action, together)
-        options = self._options(lease, ttl, 0, timeout, on_error, chosen)
+        options = self._options(lease, ttl, 0, timeout, on_error, chosen, join=join)
         entries = [Entry(item, key, fingerprint) for item in items]
         many, connections = (
             Many(self._keeper, scope, entries, options, together),

@@ -366,6 +366,7 @@ class Client(Settings):
         on_error: Ending | None = ...,
         timeout: Duration | None = ...,
         max_hold: Duration | None = ...,
+        join: bool | None = ...,
     ) -> Outcome[T]: ...
 
     @overload
@@ -386,6 +387,7 @@ class Client(Settings):
         on_error: Ending | None = ...,
         timeout: Duration | None = ...,
         max_hold: Duration | None = ...,
+        join: bool | None = ...,
     ) -> Callable[[Callable[P, T]], Callable[P, T]]: ...
 
     def once(
@@ -405,6 +407,7 @@ class Client(Settings):
         on_error: Ending | None = None,
         timeout: Duration | None = None,
         max_hold: Duration | None = None,
+        join: bool | None = None,
     ) -> Any:
         """Runs ``fn`` once for a scope and key. Duplicates get what it returned.
 
@@ -434,16 +437,21 @@ class Client(Settings):
         that a hung ``fn`` does not block the key forever. With asyncio, ``fn`` is cancelled then,
         or at an earlier loss. A result that still comes is stored, unless the key was taken over.
 
+        Inside a whole-request receipt, ``join=True`` completes the record only after the request
+        commits, and ``join=False`` completes it at once. The default is the latter, with a warning.
+
         If the complete fails, :class:`NotRecorded` carries the value. The client goes on recording
         it in the background, as it does if the caller is cancelled after ``fn`` has returned.
         """
         if fn is not None:
             chosen = self._codec(codec, returns, fn)
-            options = self._options(lease, ttl, wait, timeout, on_error, chosen, shrink, max_hold)
+            options = self._options(
+                lease, ttl, wait, timeout, on_error, chosen, shrink, max_hold, join
+            )
             if callable(key) or callable(fingerprint) or callable(attempt):
                 raise only_for_decorator(key=key, fingerprint=fingerprint, attempt=attempt)
             return self._once((scope, key_text(key), fingerprint), attempt, fn, options)
-        checked = self._options(lease, ttl, wait, timeout, on_error, codec, shrink, max_hold)
+        checked = self._options(lease, ttl, wait, timeout, on_error, codec, shrink, max_hold, join)
 
         def decorate(action: Callable[..., Any]) -> Callable[..., Any]:
             # An annotation may name a class that is defined after the function.
@@ -500,6 +508,7 @@ class Client(Settings):
         returns: Any = ...,
         on_error: Ending | None = ...,
         timeout: Duration | None = ...,
+        join: bool | None = ...,
     ) -> Outcomes[T]: ...
 
     @overload
@@ -517,6 +526,7 @@ class Client(Settings):
         codec: Codec | None = ...,
         returns: Any = ...,
         timeout: Duration | None = ...,
+        join: bool | None = ...,
     ) -> Outcomes[T]: ...
 
     def once_many(
@@ -534,6 +544,7 @@ class Client(Settings):
         returns: Any = None,
         on_error: Ending | None = None,
         timeout: Duration | None = None,
+        join: bool | None = None,
     ) -> Outcomes[Any]:
         """Runs ``action`` once for each item, such as the messages of one poll of a queue.
 
@@ -549,7 +560,7 @@ class Client(Settings):
         The other options are those of :meth:`once`.
         """
         chosen = self._codec(codec, returns, action, together)
-        options = self._options(lease, ttl, 0, timeout, on_error, chosen)
+        options = self._options(lease, ttl, 0, timeout, on_error, chosen, join=join)
         entries = [Entry(item, key, fingerprint) for item in items]
         many, connections = (
             Many(self._keeper, scope, entries, options, together),

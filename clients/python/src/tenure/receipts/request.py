@@ -1,0 +1,74 @@
+"""The transaction of a whole request, as the code in its handler sees it."""
+
+from __future__ import annotations
+
+from collections.abc import Awaitable
+from contextvars import ContextVar
+from typing import Any, Callable
+
+from tenure.receipts.adapter import Adapter, AsyncAdapter, CommitHook
+from tenure.receipts.ledger import Ledger
+
+JOIN_STEP = "\x1fjoin"
+"""The ledger's entry for an action that has joined the request. It has no row."""
+
+
+class OpenRequest:
+    """Other leases can join it, so that they are completed only if the handler's work commits."""
+
+    def __init__(self, ledger: Ledger) -> None:
+        self.ledger = ledger
+        self.adapter: Adapter | AsyncAdapter | None = None
+        """None until the handler begins."""
+        self.tx: Any = None
+        """What the handler writes through. None unless the handler is running."""
+        self.keeps_writes = False
+        self.before_commit: list[Callable[[Any], Awaitable[None]]] = []
+        self._joined: list[tuple[Ledger, str]] = []
+        self._has_committed: bool | None = None
+
+    def join(self, ledger: Ledger, step: str) -> None:
+        ledger.succeed(step, is_pending=True)
+        self._joined.append((ledger, step))
+        if self._has_committed is not None:
+            ledger.settle(step, self._has_committed)
+        elif isinstance(self.adapter, Adapter) and self.adapter.in_transaction():
+            self.adapter.watch(_SavepointWatch(ledger, step))
+
+    def end(self, *, has_committed: bool) -> None:
+        self._has_committed = has_committed
+        for ledger, step in self._joined:
+            ledger.settle(step, has_committed)
+
+
+class _SavepointWatch(CommitHook):
+    """Notices the rollback of a savepoint around a joined action."""
+
+    def __init__(self, ledger: Ledger, step: str) -> None:
+        self._ledger, self._step = ledger, step
+        self._is_committed = False
+
+    def committed(self, connection: Any) -> None:
+        self._is_committed = True
+
+    def rolled_back(self) -> None:
+        if not self._is_committed:
+            self._ledger.settle(self._step, False)
+
+    __del__ = rolled_back
+
+
+handling: ContextVar[OpenRequest | None] = ContextVar("tenure_request", default=None)
+
+
+def open_request() -> OpenRequest | None:
+    """The request whose handler the caller is running in."""
+    request = handling.get()
+    return None if request is None or request.tx is None else request
+
+
+def keep_writes() -> None:
+    """Commits the writes of this request even if its response is a 4xx, as for a count of failed
+    logins. Outside of a whole-request receipt, this does nothing."""
+    if (request := open_request()) is not None:
+        request.keeps_writes = True
