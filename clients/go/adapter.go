@@ -49,7 +49,8 @@ type Adapter[Tx any] struct {
 
 	// Transaction calls f once, in a new transaction that is not nested in another. It commits if f
 	// returns nil, and rolls back after an error or a panic. [sql.LevelDefault] must leave the
-	// isolation level as the connection has it.
+	// isolation level as the connection has it. Afterwards, statements through the Tx must fail. On MySQL,
+	// autocommit must be off meanwhile, or a body that ignores a deadlock commits its later writes.
 	Transaction func(ctx context.Context, level sql.IsolationLevel, f func(Tx) error) error
 	// Query runs one statement, which has the dialect's placeholders. Each value is a string or nil.
 	// If the body has ended tx, the error should be [sql.ErrTxDone].

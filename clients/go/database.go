@@ -3,6 +3,7 @@ package tenure
 import (
 	"context"
 	"database/sql"
+	"database/sql/driver"
 	"time"
 )
 
@@ -19,6 +20,11 @@ func Transaction[T any](ctx context.Context, lease *Lease, db Database, body fun
 	return Transact(ctx, lease, db.Adapter(), body, opts...)
 }
 
+// TransactionWithoutLease is [TransactWithoutLease] for database/sql.
+func TransactionWithoutLease[T any, K Key](ctx context.Context, db Database, scope string, key K, body func(ctx context.Context, tx *sql.Tx) (T, error), opts ...Option) (T, error) {
+	return TransactWithoutLease(ctx, db.Adapter(), scope, key, body, opts...)
+}
+
 // Sweep is [Adapter.Sweep].
 func (db Database) Sweep(ctx context.Context, olderThan time.Duration, batch int) (deleted int64, err error) {
 	return db.Adapter().Sweep(ctx, olderThan, batch)
@@ -31,6 +37,9 @@ func (db Database) Adapter() Adapter[*sql.Tx] {
 		Transaction: func(ctx context.Context, level sql.IsolationLevel, f func(*sql.Tx) error) error {
 			if db.Pool == nil {
 				return invalid("Pool", "must not be nil")
+			}
+			if db.Dialect == MySQL {
+				return db.withoutAutocommit(ctx, level, f)
 			}
 			tx, err := db.Pool.BeginTx(ctx, &sql.TxOptions{Isolation: level})
 			if err != nil {
@@ -53,4 +62,46 @@ func (db Database) Adapter() Adapter[*sql.Tx] {
 			return result.RowsAffected()
 		},
 	}
+}
+
+// withoutAutocommit runs a transaction on MySQL. A deadlock ends that, and with autocommit each later
+// statement of f would commit by itself.
+func (db Database) withoutAutocommit(ctx context.Context, level sql.IsolationLevel, f func(*sql.Tx) error) error {
+	conn, err := db.Pool.Conn(ctx)
+	if err != nil {
+		return err
+	}
+	defer conn.Close()
+	var wasOn, hasEnded bool
+	if err := conn.QueryRowContext(ctx, "SELECT @@autocommit").Scan(&wasOn); err != nil {
+		return err
+	}
+	if wasOn {
+		defer func() { restoreAutocommit(ctx, conn, hasEnded) }()
+		if _, err := conn.ExecContext(ctx, "SET autocommit = 0"); err != nil {
+			return err
+		}
+	}
+	tx, err := conn.BeginTx(ctx, &sql.TxOptions{Isolation: level})
+	if err != nil {
+		return err
+	}
+	defer func() { hasEnded = hasEnded || tx.Rollback() == nil }()
+	if err := f(tx); err != nil {
+		return err
+	}
+	err = tx.Commit()
+	hasEnded = err == nil
+	return err
+}
+
+// restoreAutocommit would commit an open transaction. So unless the transaction has certainly ended, it
+// removes the connection from its pool instead.
+func restoreAutocommit(ctx context.Context, conn *sql.Conn, hasEnded bool) {
+	if hasEnded {
+		if _, err := conn.ExecContext(ctx, "SET autocommit = 1"); err == nil {
+			return
+		}
+	}
+	conn.Raw(func(any) error { return driver.ErrBadConn })
 }

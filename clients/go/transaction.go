@@ -8,21 +8,27 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"regexp"
 	"strings"
 	"time"
 	"unicode"
 	"unicode/utf8"
 
 	"tenure/internal/defaults"
+	"tenure/internal/input"
 	"tenure/internal/receipts"
 )
 
 const (
-	claimWait      = 5 * time.Second
-	claimTries     = 3
-	stepCharacters = 64
-	mediaTypeBytes = 255
+	claimWait       = 5 * time.Second
+	claimTries      = 3
+	stepCharacters  = 64
+	mediaTypeBytes  = 255
+	scopeCharacters = 128
+	keyCharacters   = 255
 )
+
+var fingerprintForm = regexp.MustCompile(`^[0-9A-Fa-f]{16,128}$`)
 
 // Transact runs body in a SQL transaction, and commits its result there as a receipt. If the
 // lease's record has a receipt already, body does not run, and that result is returned. So what body
@@ -34,12 +40,21 @@ const (
 // It does not complete the record. After [ErrFingerprintMismatch], [ErrInProgress] or a commit whose
 // outcome is unknown, nothing does, even if the action ignores the error: see [Lease.ReceiptErr].
 func Transact[T, Tx any](ctx context.Context, lease *Lease, db Adapter[Tx], body func(ctx context.Context, tx Tx) (T, error), opts ...Option) (T, error) {
-	var none, value T
-	table, err := db.open()
+	var none T
+	switch {
+	case lease == nil:
+		return none, invalid("lease", "must not be nil")
+	case len(lease.records.Names) > 1:
+		return none, invalid("lease", "it holds several records, and a receipt belongs to one")
+	}
+	inherited := *lease.options
+	inherited.wait, inherited.step = claimWait, ""
+	o, err := inherited.with(opts)
 	if err != nil {
 		return none, err
 	}
-	t, err := newTransaction(lease, table, opts)
+	o.fingerprint = lease.options.fingerprint
+	t, err := newTransaction(db, lease.Name(), o)
 	if err != nil {
 		return none, err
 	}
@@ -47,6 +62,37 @@ func Transact[T, Tx any](ctx context.Context, lease *Lease, db Adapter[Tx], body
 		return none, err
 	}
 	defer func() { lease.endStep(t.step) }()
+	return commitOnce(ctx, t, db, body)
+}
+
+// TransactWithoutLease is [Transact] without a client or a cluster. It uses the same receipt as a lease
+// on this scope and key, and also takes [WithFingerprint]. After any error, it is safe to call it again.
+func TransactWithoutLease[T, Tx any, K Key](ctx context.Context, db Adapter[Tx], scope string, key K, body func(ctx context.Context, tx Tx) (T, error), opts ...Option) (T, error) {
+	var none T
+	o, err := options{wait: claimWait, timeout: defaults.Timeout, concurrency: 1, limit: 1}.with(opts)
+	if err != nil {
+		return none, err
+	}
+	// No node checks these, and MySQL would truncate them.
+	name := Name{scope, KeyOf(key)}
+	switch {
+	case !input.IsScope(name.Scope, scopeCharacters):
+		return none, invalid("scope", "must be 1 to %d characters, not blank, without ':' or control characters", scopeCharacters)
+	case !input.IsKey(name.Key, keyCharacters):
+		return none, invalid("key", "must be 1 to %d characters, not blank, without control characters", keyCharacters)
+	case o.fingerprint != nil && !fingerprintForm.MatchString(*o.fingerprint):
+		return none, invalid("fingerprint", "must be 16 to 128 hex digits")
+	}
+	t, err := newTransaction(db, name, o)
+	if err != nil {
+		return none, err
+	}
+	return commitOnce(ctx, t, db, body)
+}
+
+func commitOnce[T, Tx any](ctx context.Context, t *transaction, db Adapter[Tx], body func(context.Context, Tx) (T, error)) (none T, err error) {
+	var value T
+	table := t.table
 	for range claimTries {
 		var existing *receipts.Row
 		var refusal error // of the claim
@@ -93,16 +139,8 @@ type transaction struct {
 	step    step // what the lease is to remember
 }
 
-func newTransaction(lease *Lease, table receiptTable, opts []Option) (*transaction, error) {
-	if lease == nil {
-		return nil, invalid("lease", "must not be nil")
-	}
-	if len(lease.records.Names) > 1 {
-		return nil, invalid("lease", "it holds several records, and a receipt belongs to one")
-	}
-	inherited := *lease.options
-	inherited.wait, inherited.step = claimWait, ""
-	o, err := inherited.with(opts)
+func newTransaction[Tx any](db Adapter[Tx], name Name, o *options) (*transaction, error) {
+	table, err := db.open()
 	if err != nil {
 		return nil, err
 	}
@@ -111,9 +149,8 @@ func newTransaction(lease *Lease, table receiptTable, opts []Option) (*transacti
 	}
 	var attempt [16]byte
 	rand.Read(attempt[:])
-	name := lease.Name()
 	claim := &receipts.Claim{Scope: name.Scope, Key: name.Key, Step: o.step, Attempt: hex.EncodeToString(attempt[:]), Wait: o.wait}
-	if hash := lease.options.fingerprint; hash != nil {
+	if hash := o.fingerprint; hash != nil {
 		claim.Fingerprint = sql.NullString{String: strings.ToLower(*hash), Valid: true}
 	}
 	return &transaction{table: table, options: o, claim: claim}, nil
@@ -156,7 +193,7 @@ func storeReceipt[T any](ctx context.Context, t *transaction, tx receipts.Tx, va
 	case err != nil && !errors.Is(err, sql.ErrTxDone):
 		return err
 	case !isStored:
-		return t.block(fmt.Errorf("%w: the result cannot be stored: the transaction has ended in its body, or the receipt was changed", ErrReceipt))
+		return t.block(fmt.Errorf("%w: the result cannot be stored: the transaction has ended in its body, for example in a deadlock, or the receipt was changed", ErrReceipt))
 	}
 	return nil
 }

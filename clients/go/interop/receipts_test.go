@@ -108,6 +108,28 @@ func TestAReceiptKeepsEachKindOfPayload(t *testing.T) {
 	})
 }
 
+func writeWithoutLease[K tenure.Key](db tenure.Database, scope string, key K, value int, opts ...tenure.Option) (int, error) {
+	return tenure.TransactionWithoutLease(context.Background(), db, scope, key, func(context.Context, *sql.Tx) (int, error) { return value, nil }, opts...)
+}
+
+func TestAReceiptIsTheSameWithAndWithoutALease(t *testing.T) {
+	withEachDriver(t, func(t *testing.T, db tenure.Database) {
+		same, other := tenure.WithFingerprint("AAAAAAAAAAAAAAAA"), tenure.WithFingerprint("bbbbbbbbbbbbbbbb")
+		scope, lease, second := t.Name(), hold(t, same), tenure.WithStep("second")
+		equal(t, must(writeWithoutLease(db, scope, "k", 1, same)), 1)
+		equal(t, must(write(lease, db, 2)), 1)
+		equal(t, must(write(lease, db, 3, second)), 3)
+		equal(t, must(writeWithoutLease(db, scope, "k", 4, same, second)), 3)
+		is(t, errOf(writeWithoutLease(db, scope, "k", 5, other)), tenure.ErrFingerprintMismatch)
+		equal(t, must(writeWithoutLease(db, scope, 7, 6)), must(writeWithoutLease(db, scope, "7", 7)))
+		equal(t, must(writeWithoutLease(db, scope, strings.Repeat("😀", 255), 8)), 8)
+		for _, name := range [][2]string{{"a:b", "k"}, {"", "k"}, {scope, " "}, {scope, "a\n"}, {scope, "\xff"}, {scope, strings.Repeat("k", 256)}} {
+			is(t, errOf(writeWithoutLease(db, name[0], name[1], 1)), tenure.ErrInvalidArgument)
+		}
+		is(t, errOf(writeWithoutLease(db, scope, "k", 1, tenure.WithFingerprint("990"))), tenure.ErrInvalidArgument)
+	})
+}
+
 func TestAPanicOrAnUnreadableResultRollsBack(t *testing.T) {
 	withEachDriver(t, func(t *testing.T, db tenure.Database) {
 		lease := hold(t)

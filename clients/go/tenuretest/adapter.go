@@ -22,6 +22,9 @@ func CheckAdapter[Tx any](t *testing.T, db tenure.Adapter[Tx], opts ...Option) {
 	t.Run("values come back unchanged", c.values)
 	t.Run("a commit is replayed", c.replay)
 	t.Run("an error or a panic rolls back", c.rollback)
+	t.Run("a transaction is not a savepoint", c.nesting)
+	t.Run("a transaction cannot be used after its end", c.lifetime)
+	t.Run("nothing commits after an ignored abort", c.ignoredAbort)
 	t.Run("a second holder waits for the first", c.race)
 	t.Run("a failed statement is an error", c.failedStatement)
 	t.Run("a sweep deletes only old receipts", c.sweep)
@@ -154,6 +157,51 @@ func (c contract[Tx]) rollback(t *testing.T) {
 	}()
 	c.expectEffects(t, "rollback", 0)
 	c.expectResult(t, lease, "retry", "retry")
+}
+
+func (c contract[Tx]) nesting(t *testing.T) {
+	var inner error
+	c.db.Transaction(t.Context(), sql.LevelDefault, func(Tx) error {
+		// A pool of one connection has none left.
+		ctx, cancel := context.WithTimeout(t.Context(), 5*time.Second)
+		defer cancel()
+		inner = c.db.Transaction(ctx, sql.LevelDefault, func(tx Tx) error { return c.writeEffect(tx, "nesting") })
+		return errors.New("the outer transaction rolls back")
+	})
+	if inner == nil {
+		c.expectEffects(t, "nesting", 1)
+	}
+}
+
+func (c contract[Tx]) lifetime(t *testing.T) {
+	for _, failure := range []error{errors.New("the body has failed"), nil} {
+		var leaked Tx
+		_, err := c.write(c.lease(t, "lifetime"), "", func(tx Tx) error { leaked = tx; return failure })
+		check(t, err, failure)
+		if c.writeEffect(leaked, "lifetime") == nil {
+			t.Error("a goroutine that outlives the body can still write")
+		}
+	}
+	c.expectEffects(t, "lifetime", 1)
+}
+
+// ignoredAbort lets the database abort the transaction, as MySQL does after a deadlock.
+func (c contract[Tx]) ignoredAbort(t *testing.T) {
+	abort := "SELECT no_such_column FROM tenure_receipts"
+	if c.db.Dialect == tenure.MySQL {
+		abort = "ROLLBACK"
+	}
+	_, err := c.write(c.lease(t, "aborted"), "aborted", func(tx Tx) error {
+		c.query(tx, abort)
+		c.writeEffect(tx, "aborted")
+		return nil
+	})
+	if err == nil {
+		t.Error("an aborted transaction has succeeded")
+	}
+	if c.expectResult(t, c.lease(t, "aborted"), "retry", "retry"); t.Failed() && c.db.Dialect == tenure.MySQL {
+		t.Log("turn autocommit off in Transaction, or build on that of tenure.Database.Adapter")
+	}
 }
 
 func (c contract[Tx]) race(t *testing.T) {

@@ -131,7 +131,10 @@ func fromUTF16(file []byte, order binary.ByteOrder) []byte {
 }
 
 // IsScope reports whether a node takes text as a scope, and it has at most so many characters.
-func IsScope(text string, most int) bool {
+func IsScope(text string, most int) bool { return IsKey(text, most) && !strings.Contains(text, ":") }
+
+// IsKey reports whether a text is a valid key of at most this many characters.
+func IsKey(text string, most int) bool {
 	return utf8.ValidString(text) && utf8.RuneCountInString(text) <= most && strings.TrimSpace(text) != "" &&
-		!strings.ContainsFunc(text, func(r rune) bool { return r == ':' || unicode.IsControl(r) })
+		!strings.ContainsFunc(text, unicode.IsControl)
 }
