@@ -126,6 +126,50 @@ func TestARunThatAShutdownInterruptsIsNotComplete(t *testing.T) {
 	}
 }
 
+// lateUnlock lets gocron cancel a job's context first, which is otherwise a race.
+type lateUnlock struct {
+	locker   gocron.Locker
+	lock     gocron.Lock
+	job      context.Context
+	unlocked chan error
+}
+
+func (l lateUnlock) Lock(ctx context.Context, job string) (gocron.Lock, error) {
+	l.job, l.lock = ctx, must(l.locker.Lock(ctx, job))
+	return l, nil
+}
+
+func (l lateUnlock) Unlock(ctx context.Context) error {
+	<-l.job.Done()
+	l.unlocked <- l.lock.Unlock(ctx)
+	return nil
+}
+
+func TestARunIsRecordedIfOnlyItsJobEnds(t *testing.T) {
+	t.Parallel()
+	client := tenuretest.Start(t, tenuretest.ManualClock()).Client()
+	locker, unlocked := must(tenuregocron.NewLocker(client, "cron", time.Hour)), make(chan error)
+	for _, name := range []string{"limited", "updated", "interrupted"} {
+		scheduler := must(gocron.NewScheduler(gocron.WithDistributedLocker(lateUnlock{locker: locker, unlocked: unlocked})))
+		defer scheduler.Shutdown()
+		hourly := gocron.DurationJob(time.Hour)
+		task := gocron.NewTask(func() {
+			if name != "limited" {
+				must(scheduler.Update(scheduler.Jobs()[0].ID(), hourly, gocron.NewTask(func() {})))
+			}
+			if name == "interrupted" {
+				locker.Interrupted(name)
+			}
+		})
+		must(scheduler.NewJob(hourly, task, gocron.WithName(name), gocron.WithLimitedRuns(1), gocron.WithStartAt(gocron.WithStartImmediately())))
+		scheduler.Start()
+		is(t, <-unlocked, nil)
+		if isComplete := must(client.Get(t.Context(), "cron", name)).Complete; isComplete == (name == "interrupted") {
+			t.Errorf("%s: the record is complete: %v", name, isComplete)
+		}
+	}
+}
+
 func TestOutagesAreReportedApart(t *testing.T) {
 	t.Parallel()
 	cluster := tenuretest.Start(t, tenuretest.ManualClock())

@@ -49,7 +49,7 @@ func OnOutage(report func(key string, err error)) Option {
 }
 
 // CompleteOnShutdown is for a [Locker] whose jobs ignore their context, and so always finish. By
-// default, a run whose context gocron has cancelled counts as interrupted, because gocron does not tell
+// default, a run that a shutdown has cancelled counts as interrupted, because gocron does not tell
 // a locker how a job ended.
 func CompleteOnShutdown() Option {
 	return func(o *options) { o.alwaysFinishes = true }
@@ -80,13 +80,14 @@ func (o *options) skip(ctx context.Context, key string, err error) error {
 // A Locker is a [gocron.Locker]. Its keys are the names of the jobs, so give each job one with
 // [gocron.WithName].
 type Locker struct {
-	client  *tenure.Client
-	scope   string
-	gap     time.Duration
-	options options
-	held    sync.Map // the *tenure.Lease of each job that runs here
-	ended   sync.Map // the *lock of each job's last run here
-	seen    sync.Map // the *sighting of each job's last tick here
+	client      *tenure.Client
+	scope       string
+	gap         time.Duration
+	options     options
+	held        sync.Map // the *tenure.Lease of each job that runs here
+	ended       sync.Map // the *lock of each job's last run here
+	seen        sync.Map // the *sighting of each job's last tick here
+	interrupted sync.Map // has the leases of the runs that have called Interrupted
 }
 
 // NewLocker returns a locker under which two runs of a job never overlap, and begin at least gap
@@ -218,7 +219,8 @@ type lock struct {
 
 // Unlock completes the record, for what is left of the gap. A release would let in the next instance.
 func (l *lock) Unlock(ctx context.Context) error {
-	isInterrupted := l.job.Err() != nil && !l.locker.options.alwaysFinishes
+	_, isInterrupted := l.locker.interrupted.LoadAndDelete(l.lease)
+	isInterrupted = isInterrupted || isShutDown(l.job) && !l.locker.options.alwaysFinishes
 	l.locker.ended.Store(l.lease.Name().Key, l)
 	context.AfterFunc(l.lease.Context(), func() { l.locker.ended.CompareAndDelete(l.lease.Name().Key, l) })
 	l.locker.held.CompareAndDelete(l.lease.Name().Key, l.lease)

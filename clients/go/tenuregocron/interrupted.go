@@ -1,0 +1,29 @@
+package tenuregocron
+
+import (
+	"context"
+	"reflect"
+)
+
+// Interrupted is for a running job that stops before it has finished. The run is then not recorded, and
+// the next run has MayHaveRun. Without this call, only a shutdown counts as an interruption.
+func (l *Locker) Interrupted(job string) {
+	if lease := l.Lease(job); lease != nil {
+		l.interrupted.Store(lease, true)
+	}
+}
+
+// isShutDown reports whether a job's context has ended because its scheduler's has, or the one of
+// [gocron.WithContext]. gocron also cancels the job's own context at an Update and after a last run, with
+// the same error. Only the parent shows the difference, and package context has no accessor for it.
+// Without a parent that can end, any cancellation counts.
+func isShutDown(job context.Context) bool {
+	if child := reflect.Indirect(reflect.ValueOf(job)); job.Err() != nil && child.Kind() == reflect.Struct {
+		if field := child.FieldByName("Context"); field.IsValid() && field.CanInterface() {
+			if parent, ok := field.Interface().(context.Context); ok && parent.Done() != nil {
+				return parent.Err() != nil
+			}
+		}
+	}
+	return job.Err() != nil
+}
