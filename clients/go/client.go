@@ -17,9 +17,11 @@ type Client struct {
 	cluster *wire.Cluster
 	// pending counts what must reach the cluster before the process may exit.
 	pending tally.Tally
-	// closing ends when Shutdown begins, and alive when it gives up.
-	closing, alive     context.Context
-	beginClose, giveUp context.CancelFunc
+	// Shutdown waits only briefly for these: the calls of Lock, and the cleanup of unused acquires.
+	locks, withdrawals tally.Tally
+	// closing ends when Shutdown begins, closed when it stops waiting for locks, and alive when it gives up.
+	closing, closed, alive       context.Context
+	beginClose, endClose, giveUp context.CancelFunc
 	// flawedTypes has the result types that a warning has named.
 	flawedTypes sync.Map
 }
@@ -35,6 +37,7 @@ func NewClient(config Config) (*Client, error) {
 	}
 	c := &Client{config: config, cluster: wire.New(settings)}
 	c.closing, c.beginClose = context.WithCancel(context.Background())
+	c.closed, c.endClose = context.WithCancel(context.Background())
 	c.alive, c.giveUp = context.WithCancel(context.Background())
 	return c, nil
 }
@@ -45,14 +48,27 @@ func (c *Client) Close() error {
 }
 
 // Shutdown refuses further acquires, cancels the calls of [Client.Lock] that wait, and waits for the
-// results, endings and withdrawals still on their way. Call it before the process exits. It does not
-// wait for actions that are running: they keep their leases, and can still end them.
+// results and endings still on their way. Call it before the process exits. It does not wait for actions
+// that are running: they keep their leases, and can still end them.
+//
+// Withdrawals and the running functions of Lock get [Config.CloseTimeout] to end. Meanwhile, Lock still
+// works with the context of such a function, or of an action.
 //
 // If ctx ends first, all heartbeats and recordings stop, and those actions may run again.
 func (c *Client) Shutdown(ctx context.Context) error {
 	defer c.cluster.CloseIdleConnections()
 	c.beginClose()
+	brief, cancel := context.WithTimeout(ctx, c.config.CloseTimeout)
+	defer cancel()
+	c.locks.Wait(brief)
+	c.endClose()
 	err := c.pending.Wait(ctx)
+	if c.withdrawals.Wait(brief) != nil {
+		err = ctx.Err()
+	}
+	if locks, withdrawals := c.locks.Count(), c.withdrawals.Count(); locks+withdrawals > 0 {
+		c.log().Warn("tenure: closed with unfinished work, whose leases may have to expire", "locks", locks, "withdrawals", withdrawals)
+	}
 	if err != nil {
 		c.giveUp()
 	}

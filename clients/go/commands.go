@@ -202,7 +202,7 @@ func (c *Client) acquireAlone(ctx context.Context, records wire.Command, opts []
 
 // acquire also returns the reply. The lease began after that was sent.
 func (c *Client) acquire(ctx context.Context, records wire.Command, o *options) (*Grant, wire.Reply, error) {
-	if c.closing.Err() != nil {
+	if c.closing.Err() != nil && !o.isLock {
 		return nil, wire.Reply{}, ErrClosed
 	}
 	if records.Names != nil && o.wait > 0 {
@@ -211,7 +211,9 @@ func (c *Client) acquire(ctx context.Context, records wire.Command, o *options) 
 	command := records
 	command.Holder, command.Fingerprint, command.Limit = o.holder, o.fingerprint, o.slots()
 	command.LeaseMs, command.TTLMs = milliseconds(&o.lease), milliseconds(o.ttl)
-	if command.Attempt = o.attempt; o.attempt == nil {
+	if command.Attempt = o.attempt; o.isLock {
+		command.Attempt = &o.waiter.attempt
+	} else if o.attempt == nil {
 		attempt := NewAttempt()
 		command.Attempt = &attempt
 	}
@@ -220,9 +222,15 @@ func (c *Client) acquire(ctx context.Context, records wire.Command, o *options) 
 	if o.attempt != nil {
 		adoptOrphan(ctx, *o.attempt)
 	} else {
-		call.Orphans, call.Orphan = &c.pending, func() func(wire.Reply) { return c.orphan(ctx, records, *command.Attempt, o) }
+		call.Orphans, call.Orphan = &c.withdrawals, func() func(wire.Reply) { return c.orphan(ctx, records, *command.Attempt, o) }
+	}
+	if o.isLock {
+		call.OnRetry = o.waiter.noteRetry
 	}
 	reply, err := c.send(ctx, call)
+	if o.isLock && reply.Unsettled {
+		o.waiter.isInDoubt = true
+	}
 	switch {
 	case err != nil:
 		return nil, reply, c.abandonAttempt(records, err, o)

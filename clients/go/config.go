@@ -72,6 +72,10 @@ type Config struct {
 	// StrictResults returns [ErrUnencodable] to the first caller if its result cannot be read back as
 	// the same value. By default that caller succeeds, with a warning and an [EventUnreplayable].
 	StrictResults bool
+
+	// CloseTimeout is how long [Client.Shutdown] waits for the functions of [Client.Lock] and for
+	// withdrawals, all together. The default is 3 s.
+	CloseTimeout time.Duration
 }
 
 var regionForm = regexp.MustCompile(`^[a-z0-9-]{0,63}$`)
@@ -87,6 +91,7 @@ func (c *Config) fill() error {
 		{"SendTimeout", &c.SendTimeout, defaults.SendTimeout},
 		{"DialTimeout", &c.DialTimeout, defaults.DialTimeout},
 		{"RecordWithin", &c.RecordWithin, defaults.RecordWithin},
+		{"CloseTimeout", &c.CloseTimeout, defaults.CloseTimeout},
 	} {
 		if *limit.value = min(cmp.Or(*limit.value, limit.fallback), forever); *limit.value < time.Millisecond {
 			return invalid(limit.name, "must be at least 1ms, and is %v", *limit.value)

@@ -9,6 +9,7 @@ import (
 
 	"tenure/internal/clock"
 	"tenure/internal/defaults"
+	"tenure/internal/tally"
 	"tenure/internal/wire"
 )
 
@@ -23,6 +24,10 @@ type Lease struct {
 	parent  context.Context
 	ctx     context.Context
 	cancel  context.CancelCauseFunc
+	// endings counts the release or the abandon, for a shutdown.
+	endings *tally.Tally
+	// afterRelease may be nil.
+	afterRelease func()
 
 	mu sync.Mutex
 	// On [clock.Now]: until when the lease is certainly held, and when the next heartbeat is due.
@@ -105,11 +110,18 @@ func (c *Client) lease(ctx context.Context, records wire.Command, o *options) (*
 	}
 	held, sentAt := granted(records, reply.Answer, o), reply.SentAt
 	// A lease counts from the send, and after a long wait much of it is over on that count.
-	ends := time.Now().Add(o.timeout)
+	ends, confirming := time.Now().Add(o.timeout), ctx
+	if o.attempt != nil {
+		confirming = c.alive // it is never withdrawn, so it must become a lease that can be ended
+	}
 	for clock.Now() >= sentAt+o.lease/defaults.Heartbeats {
-		if sentAt, err = c.beat(c.alive, held, grant.Token, o, time.Until(ends)); err != nil {
+		if sentAt, err = c.beat(confirming, held, grant.Token, o, time.Until(ends)); err != nil {
 			if lost, ok := as[*LeaseLostError](err); ok {
 				return nil, lost
+			}
+			if o.attempt == nil && ctx.Err() != nil {
+				c.giveUpAttempt(records, grant.Attempt, o)
+				return nil, interruption(ctx)
 			}
 			why := errors.New("it was acquired, and no heartbeat succeeded in time: " + unprefixed(err))
 			return nil, c.abandonAttempt(records, &UnknownError{Attempt: grant.Attempt, Err: why}, o)
@@ -118,21 +130,29 @@ func (c *Client) lease(ctx context.Context, records wire.Command, o *options) (*
 	lease := c.newLease(ctx, held, grant, sentAt, o)
 	lease.slot = reply.Slot
 	if ctx.Err() != nil {
-		c.pending.Go(func() { lease.End(ErrNotBegun) })
+		c.withdrawals.Go(lease.endUnused)
 		return nil, interruption(ctx)
 	}
 	return lease, nil
 }
 
 func (c *Client) newLease(ctx context.Context, records wire.Command, grant *Grant, sentAt time.Duration, o *options) *Lease {
-	l := &Lease{client: c, records: records, grant: grant, options: o, parent: ctx}
-	l.ctx, l.cancel = context.WithCancelCause(ctx)
+	l := &Lease{client: c, records: records, grant: grant, options: o, parent: ctx, endings: &c.pending}
+	l.ctx, l.cancel = context.WithCancelCause(context.WithValue(ctx, leaseKey{c}, l))
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	l.renew(sentAt)
 	// Most actions end before their first heartbeat, and need no goroutine.
 	l.firstBeat = time.AfterFunc(l.nextBeat-clock.Now(), l.sendHeartbeats)
 	return l
+}
+
+type leaseKey struct{ *Client }
+
+// isInAction reports whether ctx comes from a lease that this client still holds.
+func (c *Client) isInAction(ctx context.Context) bool {
+	lease, ok := ctx.Value(leaseKey{c}).(*Lease)
+	return ok && lease.Err() == nil
 }
 
 func firstName(records *wire.Command) Name {
@@ -237,8 +257,8 @@ func (l *Lease) End(err error) { l.end(err) }
 
 // end returns a [LeaseLostError] if only the ending has found out that the lease was lost.
 func (l *Lease) end(err error) *LeaseLostError {
-	l.client.pending.Add()
-	defer l.client.pending.Done()
+	l.endings.Add()
+	defer l.endings.Done()
 	l.mu.Lock()
 	hadEnded := l.hasEnded
 	l.hasEnded = true

@@ -2,7 +2,6 @@ package tenure
 
 import (
 	"context"
-	"errors"
 	"iter"
 	"time"
 
@@ -39,6 +38,7 @@ func (l *Lock) Keep() { l.lease.Keep() }
 // Lock runs f while it holds a distributed lock. It waits its turn in FIFO order until ctx ends, or
 // for the time of [WithWait], after which the error matches [ErrInProgress]. WithWait(0) does not wait.
 // It also takes [WithLimit], [WithLease], [WithHolder] and [WithMaxHold]. It is not reentrant.
+// The wait continues through an outage, with a warning after [Config.Timeout].
 //
 // The lock is released when f returns or panics. In a manual scope, an error or a panic leaves it for
 // an operator. After [Unsure] or [Lock.Keep], its lease expires instead.
@@ -51,6 +51,8 @@ func (c *Client) Lock(ctx context.Context, scope, key string, f func(context.Con
 		return err
 	}
 	o.fingerprint, o.onError = nil, ""
+	c.locks.Add()
+	defer c.locks.Done()
 	waiting, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
 	lease, err := c.awaitLock(waiting, cancel, one(scope, key), o)
@@ -68,28 +70,6 @@ func (c *Client) Lock(ctx context.Context, scope, key string, f func(context.Con
 		return lost
 	}
 	return nil
-}
-
-// awaitLock acquires a lock. A shutdown cancels the wait, and waits for its cleanup.
-func (c *Client) awaitLock(ctx context.Context, cancel context.CancelCauseFunc, record wire.Command, o *options) (*Lease, error) {
-	c.pending.Add()
-	defer c.pending.Done()
-	detach := context.AfterFunc(c.closing, func() { cancel(ErrClosed) })
-	lease, err := c.lease(ctx, record, o)
-	if !detach() {
-		if err == nil {
-			lease.End(ErrNotBegun)
-		}
-		return nil, ErrClosed
-	}
-	// The attempt is withdrawn, so the caller only needs to know why it has no lock.
-	if unknown, ok := err.(*UnknownError); ok && (errors.Is(err, ErrInProgress) || ctx.Err() != nil) {
-		err = unknown.Err
-	}
-	if o.slots() != nil {
-		err = needsVersion8("a lock with a limit above 1", err)
-	}
-	return lease, err
 }
 
 // A Holder has a valid lease on a record.

@@ -156,3 +156,52 @@ func TestBadOptionsOfALockAreRefused(t *testing.T) {
 	}
 	is(t, errOf(client.Lease(ctx, "s", "k", tenure.WithLimit(2))), tenure.ErrInvalidArgument)
 }
+
+func TestCloseWaitsForALockAndAdmitsOnlyItsNestedLocks(t *testing.T) {
+	n := start(t, &node{})
+	c, sent := clientOf(tenure.Config{CloseTimeout: time.Hour}, n), make(chan []string, 1)
+	is(t, c.Lock(ctx, "s", "k", func(held context.Context, _ *tenure.Lock) error {
+		go func() { c.Close(); sent <- n.paths() }()
+		// The key is not valid, so nothing is sent.
+		eventually(t, func() bool { return errors.Is(c.Lock(ctx, "s", "\xff", nothing), tenure.ErrClosed) })
+		return c.Lock(held, "s", "nested", nothing)
+	}), nil)
+	equal(t, <-sent, []string{"/v1/acquire", "/v1/acquire", "/v1/release", "/v1/release"})
+	is(t, c.Lock(ctx, "s", "k", nothing), tenure.ErrClosed)
+}
+
+// warnings receives the lines of a log.
+type warnings chan string
+
+func (w warnings) Write(line []byte) (int, error) { w <- string(line); return len(line), nil }
+func (w warnings) logger() *slog.Logger           { return slog.New(slog.NewTextHandler(w, nil)) }
+
+func TestALockThatOutlastsCloseIsLoggedAndStaysHeld(t *testing.T) {
+	log := make(warnings, 10)
+	c := clientOf(tenure.Config{CloseTimeout: time.Millisecond, Logger: log.logger()}, start(t, &node{}))
+	is(t, c.Lock(ctx, "s", "k", func(context.Context, *tenure.Lock) error { return c.Close() }), nil)
+	equal(t, len(log) == 1 && strings.Contains(<-log, "locks=1"), true)
+}
+
+func TestAWaitWarnsOfAnOutageAndEndsOnlyAtALastingRefusal(t *testing.T) {
+	t.Parallel()
+	for _, outage := range []string{"no_leader", "restoring"} {
+		log := make(warnings, 10)
+		n := start(t, &node{intercept: func(w http.ResponseWriter, r *http.Request) bool {
+			switch {
+			case r.Method != "POST":
+				return false
+			case len(log) == 0:
+				http.Error(w, `{"outcome":"refused","code":"`+outage+`"}`, http.StatusServiceUnavailable)
+			default:
+				http.Error(w, `{"outcome":"refused","code":"unauthenticated"}`, http.StatusUnauthorized)
+			}
+			return true
+		}})
+		c := clientOf(tenure.Config{Timeout: 50 * time.Millisecond, DialTimeout: time.Minute, Logger: log.logger()}, n)
+		waiting, cancel := context.WithTimeout(ctx, 20*time.Second)
+		defer cancel()
+		is(t, c.Lock(waiting, "s", "k", nothing), tenure.ErrUnauthenticated)
+		equal(t, len(log) == 1 && strings.Contains(<-log, outage), true)
+	}
+}

@@ -30,6 +30,7 @@ type options struct {
 	maxHold               time.Duration
 	limit                 int
 	isLock, isUnresumable bool
+	waiter                *waiter // of a lock
 }
 
 // WithLease sets how long the holder is protected without a heartbeat. The default is 30 s.

@@ -16,18 +16,19 @@ var pastTense = map[Ending]string{Release: "released", Abandon: "abandoned", Kee
 // background for the rest of the lease.
 func (l *Lease) sendEnding(ctx context.Context, ending Ending, timeout time.Duration) error {
 	c := l.client
-	c.pending.Add()
-	defer c.pending.Done()
+	l.endings.Add()
+	defer l.endings.Done()
 	call := c.holderCall(ctx, string(ending), l.records, l.Token(), l.options)
 	call.Timeout = timeout
 	_, err := c.send(ctx, call)
 	if !isUnanswered(err) || l.isResumable() {
+		l.afterEnding(ending)
 		return err
 	}
 	l.mu.Lock()
 	call.Timeout = min(l.safeUntil-clock.Now(), c.config.RecordWithin)
 	l.mu.Unlock()
-	c.pending.Go(func() {
+	l.endings.Go(func() {
 		ctx, stop := context.WithTimeout(c.alive, call.Timeout)
 		defer stop()
 		_, err := c.send(ctx, call)
@@ -35,8 +36,15 @@ func (l *Lease) sendEnding(ctx context.Context, ending Ending, timeout time.Dura
 			_, err = c.send(ctx, call)
 		}
 		l.logEnding(ending, err)
+		l.afterEnding(ending)
 	})
 	return err
+}
+
+func (l *Lease) afterEnding(ending Ending) {
+	if ending == Release && l.afterRelease != nil {
+		l.afterRelease()
+	}
 }
 
 // isResumable reports whether the caller has named its attempt. Its next call gets the same token, so

@@ -3,6 +3,7 @@ package tenure
 import (
 	"context"
 	"errors"
+	"log/slog"
 	"sync"
 	"time"
 
@@ -36,6 +37,20 @@ func (c *Client) abandonAttempt(records wire.Command, err error, o *options) err
 	if !ok || !o.isUnresumable {
 		return err
 	}
+	c.giveUpAttempt(records, unknown.Attempt, o)
+	return &UnknownError{Err: unknown.Err}
+}
+
+// giveUpAttempt withdraws an attempt, except that of a lock, whose waiter may try again.
+func (c *Client) giveUpAttempt(records wire.Command, attempt string, o *options) {
+	if o.isLock {
+		o.waiter.isInDoubt = true
+	} else {
+		c.withdrawInBackground(records, attempt, o)
+	}
+}
+
+func (c *Client) withdrawInBackground(records wire.Command, attempt string, o *options) {
 	names := records.Names
 	if records.Name != nil {
 		names = []wire.Name{*records.Name}
@@ -44,19 +59,22 @@ func (c *Client) abandonAttempt(records wire.Command, err error, o *options) err
 	patient.timeout = c.config.Timeout
 	withdrawAll := func() {
 		for _, name := range names {
-			err := c.withdraw(c.alive, name, unknown.Attempt, &patient)
+			err := c.withdraw(c.alive, name, attempt, &patient)
 			if err != nil && !isUnsupported(err) && c.alive.Err() == nil {
-				c.log().Debug("tenure: an acquire is not withdrawn, so its lease may have to expire", "scope", name.Scope, "error", err)
+				level := slog.LevelDebug
+				if c.closing.Err() != nil {
+					level = slog.LevelWarn
+				}
+				c.log().Log(c.alive, level, "tenure: an acquire is not withdrawn, so its lease may have to expire", "scope", name.Scope, "error", err)
 			}
 			if isUnanswered(err) || isUnsupported(err) {
 				return
 			}
 		}
 	}
-	c.pending.Go(withdrawAll)
+	c.withdrawals.Go(withdrawAll)
 	// A delayed request can arrive until its not_after_ms.
 	time.AfterFunc(min(o.wait, defaults.RequestWaitMax)+c.config.SendTimeout+wire.Slack, withdrawAll)
-	return &UnknownError{Err: unknown.Err}
 }
 
 // orphans has an *orphan for each attempt whose caller has left while the response was on its way.
@@ -87,8 +105,14 @@ func (c *Client) orphan(ctx context.Context, records wire.Command, attempt strin
 			own.attempt = &attempt // so that the ending is not retried later
 		}
 		records.NotAfterMs = 0
-		c.newLease(ctx, granted(records, late.Answer, o), grantOf(late.Answer, attempt), late.SentAt, &own).End(ErrNotBegun)
+		c.newLease(ctx, granted(records, late.Answer, o), grantOf(late.Answer, attempt), late.SentAt, &own).endUnused()
 	}
+}
+
+// endUnused ends a lease that its caller never got. For a shutdown, that counts as a withdrawal.
+func (l *Lease) endUnused() {
+	l.endings = &l.client.withdrawals
+	l.End(ErrNotBegun)
 }
 
 // adoptOrphan cancels the cleanup of an attempt that is being resumed, or waits for its end.

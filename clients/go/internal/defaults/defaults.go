@@ -28,6 +28,8 @@ const (
 	PauseMax = 500 * time.Millisecond
 	// RecordWithin is how long a client tries to record a result.
 	RecordWithin = 5 * time.Minute
+	// CloseTimeout is how long a close waits for locks and withdrawals.
+	CloseTimeout = 3 * time.Second
 )
 
 // The limits of a node for a lease and a ttl.

@@ -31,6 +31,13 @@ func (t *Tally) Done() {
 	}
 }
 
+// Count returns how many pieces of work there are.
+func (t *Tally) Count() int {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	return t.count
+}
+
 // Go runs f in a goroutine, as one piece of work.
 func (t *Tally) Go(f func()) {
 	t.Add()

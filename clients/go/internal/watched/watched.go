@@ -3,6 +3,7 @@ package watched
 
 import (
 	"bytes"
+	"errors"
 	"os"
 	"sync"
 	"sync/atomic"
@@ -48,13 +49,14 @@ func (v *Value[T]) Get() (value T) {
 	return v.value
 }
 
-// Reload reads the file now. One that is missing or cannot be parsed leaves the value as it is.
+// Reload reads the file now. One that is missing, is not a regular file or cannot be parsed leaves the
+// value as it is.
 func (v *Value[T]) Reload() T {
 	if v == nil || v.path == "" {
 		return v.Get()
 	}
 	readAt := clock.Now()
-	content, err := os.ReadFile(v.path)
+	content, err := readRegular(v.path)
 	v.mu.Lock()
 	defer v.mu.Unlock()
 	if err == nil && readAt >= v.readAt && !bytes.Equal(content, v.content) {
@@ -64,4 +66,12 @@ func (v *Value[T]) Reload() T {
 		}
 	}
 	return v.value
+}
+
+// readRegular does not open a pipe, which would block, or be empty the second time.
+func readRegular(path string) ([]byte, error) {
+	if info, err := os.Stat(path); err != nil || !info.Mode().IsRegular() {
+		return nil, errors.New("not a regular file")
+	}
+	return os.ReadFile(path)
 }

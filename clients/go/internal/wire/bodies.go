@@ -87,6 +87,7 @@ type Answer struct {
 	} `json:"not_kept"`
 
 	Code               string `json:"code"`
+	Cause              string `json:"cause"`
 	Detail             string `json:"detail"`
 	Field              string `json:"field"`
 	Verb               string `json:"verb"`

@@ -54,6 +54,9 @@ type Call struct {
 	Queues bool
 	// ExpiresEarly gives each send a not_after_ms of its own, in place of the end of the call.
 	ExpiresEarly bool
+	// OnRetry, if set, is called before each further send: with the obstacle, or with "" if the call
+	// only goes on waiting for a held record.
+	OnRetry func(obstacle string)
 
 	// Orphan, if set, is called when the context ends while an answer is on its way. The function
 	// that it returns runs as work of Orphans, and gets that answer, or a Reply without one.
@@ -69,6 +72,9 @@ type Reply struct {
 	// SentAt is the time before the send that was answered, on [clock.Now].
 	SentAt time.Duration
 }
+
+// RateLimited is in the obstacle of a call whose credential has exceeded its request rate.
+const RateLimited = "overloaded (rate_limit)"
 
 // A Failure ends a call that has no answer.
 type Failure struct {
@@ -120,6 +126,11 @@ func (c *Cluster) Do(ctx context.Context, call *Call) (Reply, *Failure) {
 		// A purge has neither an attempt nor a token that would make it safe to repeat.
 		if time.Until(d.deadline) <= pause || d.unsettled && call.Op == OpPurge {
 			return Reply{}, &Failure{Unsettled: d.unsettled, Obstacle: d.obstacle()}
+		}
+		if call.OnRetry != nil && d.isQueued(r) {
+			call.OnRetry("")
+		} else if call.OnRetry != nil {
+			call.OnRetry(d.obstacle())
 		}
 		if pause > 0 {
 			clock.Sleep(ctx, pause)
@@ -314,8 +325,7 @@ func (d *delivery) judge(t *ticket, r result) (pause time.Duration, isLast bool)
 	case isUnproposed:
 	case code == "overloaded":
 		d.isRetry = true
-		// A node may end a wait in this way, to see that its caller is alive. That is no reason to slow down.
-		if d.waited > 0 && clock.Now()-r.sentAt > defaults.PauseMax {
+		if d.isQueued(r) {
 			d.pause = defaults.PauseMin
 		}
 		return max(hint, d.backOff(defaults.PauseMax)), false
@@ -326,6 +336,13 @@ func (d *delivery) judge(t *ticket, r result) (pause time.Duration, isLast bool)
 		d.unsettled = d.unsettled || !d.call.IsRead()
 	}
 	return d.retryElsewhere(r.node), false
+}
+
+// isQueued reports whether a result only says that the record is still held. A node may also end a wait
+// with "overloaded", to see that its caller is alive.
+func (d *delivery) isQueued(r result) bool {
+	return r.err == nil && (r.answer.Code == "in_progress" ||
+		r.answer.Code == "overloaded" && d.waited > 0 && clock.Now()-r.sentAt > defaults.PauseMax)
 }
 
 // isGatewayRefusal reports whether a gateway has not passed on a request that it answers so.
@@ -352,6 +369,9 @@ func (d *delivery) judgeGateway(r result) (pause time.Duration, isLast bool) {
 
 func (d *delivery) note(r result) {
 	code := cmp.Or(r.answer.Code, r.answer.Outcome, "without a code")
+	if r.answer.Cause != "" {
+		code += " (" + r.answer.Cause + ")"
+	}
 	d.setObstacle(r.node, fmt.Sprintf("%v answered %d %s", r.node, r.status, code))
 }
 

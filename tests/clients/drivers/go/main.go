@@ -30,6 +30,7 @@ type line struct {
 	KeyType                    string `json:"key_type"`
 	OnError                    string `json:"on_error"`
 	Stubborn, Together, Keep   bool
+	UntilLost                  bool `json:"until_lost"`
 	Strict                     bool
 	Holder                     string
 	Limit                      *int
@@ -187,6 +188,7 @@ func (l *line) await(ctx context.Context, began report, leases ...*tenure.Lease)
 	all := report{"gate": number, "keys": keys, "may_have_run": mayHaveRun}
 	maps.Copy(all, began)
 	l.report(all)
+	lost := ctx.Done()
 	if l.Stubborn {
 		ctx = context.WithoutCancel(ctx)
 	}
@@ -201,6 +203,9 @@ func (l *line) await(ctx context.Context, began report, leases ...*tenure.Lease)
 		}
 		if open.Keep && l.held != nil {
 			l.held.Keep()
+		}
+		if open.UntilLost {
+			<-lost
 		}
 		block := syscall.NsecToTimespec(int64(open.BlockMs.duration()))
 		for syscall.Nanosleep(&block, &block) == syscall.EINTR {
