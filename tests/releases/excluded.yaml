@@ -1,5 +1,8 @@
 # The released scenarios and framework tests that today's libraries need not pass. A test belongs here
 # only if it expects a wrong result that has been corrected. `tests` has shell patterns for names.
+#
+# A client's own test is named "FILE: TEST". It may also be listed if it uses internals that have changed,
+# or if it failed by chance and its replacement checks the same behavior.
 
 - reason: the proxy released after a 5xx, although the upstream may have had its effect
   tests:
@@ -19,3 +22,11 @@
     - "go/once_many 8d081df-many: items that wait for their turn have heartbeats"
     - "go/once_many 8d081df-many: an item whose lease is lost never starts"
     - "go/once_many 8d081df-many: a consumer that is cut off releases the items that have not begun"
+
+- reason: an empty 200 was stored for a silent echo handler whose client had left, although it may have failed
+  tests:
+    - "frameworks_test.go: TestWrapInEchoObservesWhatIsRendered"
+
+- reason: the contract passed an adapter that nests as a savepoint and does not implement join
+  tests:
+    - "ReceiptTest.java: adaptersPassTheContractAlsoInAnotherSchema"

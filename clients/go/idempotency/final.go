@@ -16,6 +16,9 @@ import (
 // statusPageExpired is what some frameworks answer to an expired CSRF token.
 const statusPageExpired = 419
 
+// statusClientClosed is what nginx and gRPC gateways answer to a cancelled request.
+const statusClientClosed = 499
+
 // notBegun are the statuses which say that the request was not carried out, and ask for it again.
 var notBegun = []int{307, 308, 401, 407, 421, 425}
 
@@ -28,9 +31,9 @@ var (
 )
 
 // IsFinal reports whether a status can be the last word on its request. The others, which are 307,
-// 308, 401, 407, 408, 419, 421, 425, 429 and 5xx, ask for the request again.
+// 308, 401, 407, 408, 419, 421, 425, 429, 499 and 5xx, ask for the request again.
 func IsFinal(status int) bool {
-	return status >= 200 && status < 500 && status != 408 && status != statusPageExpired && status != 429 &&
+	return status >= 200 && status < statusClientClosed && status != 408 && status != statusPageExpired && status != 429 &&
 		!slices.Contains(notBegun, status)
 }
 
@@ -44,7 +47,7 @@ func (r *Response) asksForRetry() bool {
 	if r.Status/100 != 4 {
 		return false
 	}
-	if r.Status == statusPageExpired || len(r.Header.Values("Retry-After")) > 0 {
+	if r.Status == statusPageExpired || r.Status == statusClientClosed || len(r.Header.Values("Retry-After")) > 0 {
 		return true
 	}
 	var p Problem

@@ -26,6 +26,7 @@ import (
 	"tenure/internal/defaults"
 	"tenure/internal/input"
 	"tenure/internal/tally"
+	"tenure/internal/wire"
 )
 
 // Options change a [Middleware]. The zero value has the defaults.
@@ -187,7 +188,7 @@ func LeaseFrom(ctx context.Context) *tenure.Lease {
 // render. In gin it cannot see them, so it abandons the lease of any handler that writes nothing.
 // Under echo.WrapMiddleware, the retry after any error sees MayHaveRun, and a stream that ends with an
 // error is stored as if it were complete. An empty 200 is stored once echo has rendered nothing for
-// 2 s after the request's context has ended.
+// 2 s after the request's context has ended, unless that context ended before the handler returned.
 func (m *Middleware) Wrap(next http.Handler) http.Handler {
 	serve := func(w http.ResponseWriter, r *http.Request) error {
 		next.ServeHTTP(w, r)
@@ -295,7 +296,7 @@ func (m *Middleware) serve(w http.ResponseWriter, r *http.Request, next handler)
 	}
 	// Outer middleware reads the route from its request, and the server removes the files of its form.
 	defer func() { r.Pattern, r.MultipartForm = inner.Pattern, inner.MultipartForm }()
-	return m.run(newRecorder(r.Context(), w, m.options.ResponseLimit, lease), inner, lease, next)
+	return m.run(newRecorder(r, w, m.options.ResponseLimit, lease), inner, lease, next)
 }
 
 // cancelAfterDisconnect returns a child of held that ends a timeout after the request does.
@@ -366,8 +367,14 @@ func (m *Middleware) answerWithout(w http.ResponseWriter, r *http.Request, id id
 	if r.Context().Err() == nil {
 		m.log().Warn("tenure: could not get a lease, so the request was not processed", "service", m.service, "error", err)
 	}
-	if errors.Is(err, tenure.ErrInvalidArgument) {
+	var refused *tenure.RefusedError
+	switch {
+	case errors.Is(err, tenure.ErrInvalidArgument):
 		return problem("internal")
+	case errors.As(err, &refused) && refused.Code == "quota_exceeded":
+		return problem("store_unreachable").with(fmt.Sprintf(overLimit, "quota"))
+	case strings.Contains(err.Error(), wire.RateLimited):
+		return problem("store_unreachable").with(fmt.Sprintf(overLimit, "rate limit"))
 	}
 	return problem("store_unreachable")
 }

@@ -316,3 +316,36 @@ func TestBadOptionsAreRefused(t *testing.T) {
 		equal(t, errors.Is(err, tenure.ErrInvalidArgument), true)
 	}
 }
+
+func TestOnlyHeadAndSendfileExcuseAShortBody(t *testing.T) {
+	client := tenuretest.Start(t).Client()
+	for _, test := range []struct {
+		method, header, body string
+		status, runs         int
+	}{
+		{"POST", "X-Accel-Redirect", "", 200, 1},
+		{"POST", "X-Sendfile", "", 0, 1},
+		{"HEAD", "X-Other", "", 200, 1},
+		{"POST", "X-Sendfile", "half", 200, 2},
+		{"POST", "X-Other", "", 200, 2},
+		{"POST", "X-Other", "", 0, 2},
+		{"POST", "X-Other", "over the limit", 200, 2},
+	} {
+		runs, once := 0, middleware(client, idempotency.Options{Methods: []string{test.method}, ResponseLimit: 8})
+		app := once.Wrap(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
+			w.Header().Set("Content-Length", "100")
+			w.Header().Set(test.header, "/report.pdf")
+			if runs++; test.status != 0 {
+				io.WriteString(w, test.body)
+			}
+		}))
+		for range 2 {
+			request := httptest.NewRequest(test.method, "/", nil)
+			request.Header.Set("Idempotency-Key", "k")
+			app.ServeHTTP(httptest.NewRecorder(), request)
+		}
+		if runs != test.runs {
+			t.Errorf("%+v ran %d times", test, runs)
+		}
+	}
+}

@@ -34,6 +34,7 @@ const (
 
 const (
 	sendAgain = "the request was not processed: retry with the same key"
+	overLimit = "the request was not processed, because the service has exceeded its %s in the store: retry later with the same key"
 	sendLater = "the request was not processed: retry later with the same key"
 )
 

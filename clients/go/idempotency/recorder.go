@@ -31,6 +31,10 @@ type recorder struct {
 	flushed int // the length of the body at the first Flush, or -1
 	notKept string
 	isSent  bool
+	isHead  bool
+
+	streamed       int // the bytes that were written after send
+	hasWriteFailed bool
 
 	isImplicit     bool // the handler has written nothing, which means 200
 	isStillRunning bool // the response is that of a timeout, and the handler goes on
@@ -41,8 +45,8 @@ type recorder struct {
 	beforeLateWrite func()
 }
 
-func newRecorder(request context.Context, w http.ResponseWriter, limit int, lease *tenure.Lease) *recorder {
-	return &recorder{ResponseWriter: w, request: request, lease: lease, limit: limit, outer: w.Header().Clone(), length: -1, flushed: -1}
+func newRecorder(request *http.Request, w http.ResponseWriter, limit int, lease *tenure.Lease) *recorder {
+	return &recorder{ResponseWriter: w, request: request.Context(), isHead: request.Method == http.MethodHead, lease: lease, limit: limit, outer: w.Header().Clone(), length: -1, flushed: -1}
 }
 
 // direct returns the writer for what is written after send.
@@ -79,7 +83,9 @@ func (r *recorder) mayHaveBody() bool {
 
 func (r *recorder) Write(p []byte) (int, error) {
 	if r.isSent {
-		return r.direct().Write(p)
+		n, err := r.direct().Write(p)
+		r.streamed, r.hasWriteFailed = r.streamed+n, r.hasWriteFailed || err != nil
+		return n, err
 	}
 	r.WriteHeader(http.StatusOK)
 	if r.status == http.StatusServiceUnavailable && isTimeoutMessage() {
@@ -131,10 +137,21 @@ func (r *recorder) mayHaveGivenUp() bool {
 	return r.status == 0 || r.status >= 400
 }
 
-// isTruncated reports whether the body is shorter than announced. One that is on its way already may
-// be short only because its client has left.
+// sendfileHeaders ask the web server in front to supply the body.
+var sendfileHeaders = []string{"X-Sendfile", "X-Accel-Redirect", "X-Lighttpd-Send-File"}
+
+// isTruncated reports whether the body is shorter than announced. That does not count if its client has
+// left while it was sent, or if the connection was hijacked.
 func (r *recorder) isTruncated() bool {
-	return !r.isSent && len(r.body) < r.length
+	header, length, size := r.header, r.length, len(r.body)+r.streamed
+	if r.status == 0 {
+		header = r.Header()
+		length, _ = strconv.Atoi(header.Get("Content-Length"))
+	}
+	if size >= length || r.isHead || r.hasWriteFailed || r.notKept == bodyBroken {
+		return false
+	}
+	return size > 0 || !slices.ContainsFunc(sendfileHeaders, func(name string) bool { return header.Get(name) != "" })
 }
 
 // isWholeSuccess reports whether the response is a success to which nothing could be added.

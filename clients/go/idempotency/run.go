@@ -55,7 +55,10 @@ func (m *Middleware) conclude(ctx context.Context, rec *recorder, lease *tenure.
 	}
 	defer rec.send()
 	switch {
-	case ctx.Err() != nil && rec.mayHaveGivenUp(), rec.isTruncated(),
+	case ctx.Err() != nil && rec.mayHaveGivenUp(),
+		rec.isTruncated() && (rec.status != 0 || failure == nil),
+		// Outer middleware may drop the error of a request that is over, so silence proves nothing then.
+		failure == errMayRender && (rec.request.Err() != nil || rec.isTruncated()),
 		context.Cause(ctx) == errDisconnected && !rec.isWholeSuccess():
 		lease.End(errors.Join(failure, errUnfinished))
 	case failure == errMayRender:

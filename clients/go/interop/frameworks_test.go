@@ -223,19 +223,26 @@ func TestWrapInEchoObservesWhatIsRendered(t *testing.T) {
 	for name, test := range map[string]struct {
 		outer echo.MiddlewareFunc
 		err   error
+		stays bool
 		runs  int
 	}{
-		"nil":                               {middleware.Recover(), nil, 1},
-		"an error after the context ended":  {middleware.ContextTimeout(time.Hour), errStock, 2},
-		"an error through the outer writer": {restoring, errStock, 2},
+		"nil":                               {middleware.Recover(), nil, true, 1},
+		"silence after the client has left": {middleware.Recover(), nil, false, 2},
+		"an error after the context ended":  {middleware.ContextTimeout(time.Hour), errStock, true, 2},
+		"an error through the outer writer": {restoring, errStock, true, 2},
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			e, runs := echo.New(), 0
 			var leave context.CancelFunc
-			e.POST("/payments", func(echo.Context) error { runs++; leave(); return test.err },
-				test.outer, echo.WrapMiddleware(newMiddleware(idempotency.Options{Wait: time.Minute}).Wrap))
+			e.POST("/payments", func(echo.Context) error {
+				if runs++; !test.stays {
+					leave()
+				}
+				return test.err
+			}, test.outer, echo.WrapMiddleware(newMiddleware(idempotency.Options{Wait: time.Minute}).Wrap))
 			postAndLeave(e, &leave)
+			leave()
 			equal(t, post(e, "k").Code == 200, test.err == nil)
 			equal(t, runs, test.runs)
 		})
