@@ -179,13 +179,14 @@ for (const [code, answer] of Object.entries({
 })) {
   test(`a finished receipt has the last word over ${code}, and an open one is not awaited`, async () => {
     const [begun, done] = [latch(), latch()];
-    const { acquires, post } = shop({}, () => (begun.open(), done.opened));
+    const { acquires, node, post } = shop({}, () => (begun.open(), done.opened));
     const first = post();
     await begun.opened;
     acquires(answer);
     assert.equal(await post(), code);
     done.open();
     await first;
+    node.steps.push("lost");
     assert.deepEqual([await post(), await post("k", "6")], ["replayed", "key_reused"]);
   });
 }

@@ -3,6 +3,7 @@
 import type { Acquired } from "../answers.js";
 import { type Cluster, count, duration } from "../cluster.js";
 import { InvalidArgument, Unavailable } from "../errors.js";
+import { definiteLoss } from "../heartbeats.js";
 import { type Grant, Lease } from "../lease.js";
 import type { Log } from "../log.js";
 import { isOutage } from "../outage.js";
@@ -67,6 +68,9 @@ export class Fallback {
       // After a wait, the error may be the disconnect of the request's client.
       if (waitMs === 0) {
         this.#close();
+      }
+      if (definiteLoss(error) !== undefined) {
+        return undefined;
       }
       throw error;
     } finally {

@@ -12,6 +12,7 @@ import {
   AlreadyInProgress,
   FingerprintMismatch,
   InvalidArgument,
+  OutcomeUnknown,
   ReceiptError,
 } from "../errors.js";
 import type { Lease } from "../lease.js";
@@ -268,7 +269,8 @@ export class Gate<R> {
         this.#refuse("too_many_running", { retryAfterS: this.#retryAfterS() })
       );
     } catch (error) {
-      refusal = busyBehind(error) ?? error;
+      const seen = error instanceof OutcomeUnknown ? error.seen : undefined;
+      refusal = seen instanceof FingerprintMismatch ? seen : (busyBehind(error) ?? error);
     }
     const row = isConflict(refusal) ? await fallback.read(name) : undefined;
     if (row !== undefined) {
