@@ -30,3 +30,7 @@
 - reason: the contract passed an adapter that nests as a savepoint and does not implement join
   tests:
     - "ReceiptTest.java: adaptersPassTheContractAlsoInAnotherSchema"
+
+- reason: a lock stayed idle until its lease expired, although its block had stopped after max_hold
+  tests:
+    - "test_locks.py: test_max_hold_cancels_a_task_and_a_late_result_is_still_stored"

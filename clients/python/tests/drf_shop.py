@@ -217,6 +217,7 @@ class Requests(TransactionTestCase):
             assert self.post().status_code == 201
 
     def test_tenants_do_not_share_responses(self) -> None:
+        tenant: Any
         self.configure(principal=lambda request: drf_user(request, tenant=tenant))
         tenants: list[Any] = [None, "a", lambda _: "b"]
         for tenant in tenants:

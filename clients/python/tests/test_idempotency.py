@@ -255,6 +255,16 @@ def test_a_file_that_the_web_server_sends_is_a_whole_response() -> None:
     assert b"x-sendfile" in (node.sends[-1].body or b"")
 
 
+def test_an_empty_body_with_a_length_is_truncated_without_a_sendfile_header() -> None:
+    def app(_: Any, start: Any) -> list[bytes]:
+        start("200 OK", [("Content-Type", "text/plain"), ("Content-Length", "5")])
+        return []
+
+    node = Node()
+    assert call(node, app)[0].startswith("500")
+    assert [send.path for send in node.sends] == ["/v1/acquire", "/v1/abandon"]
+
+
 def test_a_handler_reports_a_stream_whose_error_the_framework_hides() -> None:
     async def rows() -> AsyncIterator[str]:
         yield "row 1"

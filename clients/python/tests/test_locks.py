@@ -135,7 +135,7 @@ def test_max_hold_cancels_a_task_and_a_late_result_is_still_stored() -> None:
 
     node = Node()
     asyncio.run(main())
-    assert [send.path for send in node.sends] == ["/v1/acquire"] * 3 + ["/v1/complete"]
+    assert [send.path for send in node.sends[1::2]] == ["/v1/abandon"] * 2 + ["/v1/complete"]
 
 
 def test_a_hung_thread_loses_its_key_after_max_hold(store: Cluster, key: str) -> None:

@@ -365,7 +365,8 @@ class _Running:
 
     async def _decide(self, last: Message) -> None:
         verdict: Fields | Reply | None
-        if is_truncated(self._size, self._length) or self._may_have_stopped():
+        assert self._head is not None
+        if is_truncated(self._size, self._length, self._head[1]) or self._may_have_stopped():
             verdict = await self._drive(self._gate.fail(self._holding, None, has_head=True))
         else:
             verdict = await self._drive(self._gate.conclude(self._holding, self._reply()))

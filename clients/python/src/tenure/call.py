@@ -222,7 +222,7 @@ def deliver(
                 may_look_up, looked_at = False, time.monotonic()
                 known = yield from _look_up(request, address, trace, deadline)
                 if known is not None:
-                    return Reply(known.status, known.document(), _may_commit(event), send.sent_at)
+                    return Reply(known.status, known.document(), may_commit(event), send.sent_at)
                 deadline += time.monotonic() - looked_at if limits.queues else 0.0
                 near_kind = Kind.ACQUIRE
                 if event is Returned.FULL:
@@ -353,7 +353,8 @@ def _look_up(
     return event if is_known else None
 
 
-def _may_commit(failure: Event) -> bool:
+def may_commit(failure: Event | None) -> bool:
+    """Whether a send that has failed in this way can still take effect."""
     if isinstance(failure, Response):
         return failure.document().get("outcome") != "refused"
     return isinstance(failure, NoAnswer) and failure.sent

@@ -20,6 +20,9 @@ from tenure.security import Watched
 
 log = logging.getLogger("tenure")
 
+CLOSE_TIMEOUT = 3.0
+"""For how many seconds closing a client waits for lock blocks and cleanups, by default."""
+
 Happened = Literal["ran", "replayed", "took_over", "lost", "waited"]
 
 
@@ -71,6 +74,7 @@ class Cluster:
     ca_file: Watched[ssl.SSLContext] | None = field(default=None, repr=False)
     _warned: set[str] = field(default_factory=set, repr=False)
     fallbacks: int = 0
+    close_timeout: float = CLOSE_TIMEOUT
 
     @property
     def holder(self) -> str:

@@ -4,13 +4,12 @@ from __future__ import annotations
 
 import asyncio
 import enum
-import sys
 import traceback
 from collections.abc import Iterator
-from types import FrameType
 from typing import Literal
 
 from tenure.answers import Acquired
+from tenure.blocks import has_left_a_thread
 from tenure.errors import Unsure
 
 NEVER_MS = 2**53 - 1
@@ -40,13 +39,13 @@ def decide(
     grant: Acquired,
     on_error: Ending | None = None,
     *,
-    has_receipt: bool = False,
+    may_have_effect: bool = False,
     is_lock: bool = False,
 ) -> Ending:
     """How a lease ends. A release is right only if no holder can have had an effect."""
     if cause is Cause.UNSURE or (cause is Cause.FAILED and on_error == "keep"):
         return "keep"
-    if has_receipt:
+    if may_have_effect:
         return "abandon"
     if cause is Cause.LEFT or (is_lock and grant.ttl_until_ms < NEVER_MS):
         return "release"
@@ -59,7 +58,7 @@ def decide(
     return "release" if is_fresh and is_harmless else "abandon"
 
 
-def cause_of(raised: BaseException | None) -> Cause:
+def cause_of(raised: BaseException | None, holding: object = None) -> Cause:
     """Why an action has ended, from what it raised. A task group may have wrapped the cause, or a
     cleanup may have failed after it."""
     if raised is None:
@@ -68,7 +67,7 @@ def cause_of(raised: BaseException | None) -> Cause:
     if any(isinstance(error, Unsure) for error in chain):
         return Cause.UNSURE
     cancels = [error for error in chain if isinstance(error, asyncio.CancelledError)]
-    if cancels and _left_a_thread(cancels):
+    if cancels and _left_a_thread(cancels, holding):
         return Cause.UNSURE
     # A time limit inside the action cancels, too, but makes an error of the action from it.
     if any(isinstance(error, (asyncio.TimeoutError, TimeoutError)) for error in chain):
@@ -95,21 +94,9 @@ def is_interrupt(error: BaseException) -> bool:
     return not isinstance(error, Exception) or type(error).__name__ == "SoftTimeLimitExceeded"
 
 
-def _left_a_thread(cancels: list[asyncio.CancelledError]) -> bool:
+def _left_a_thread(cancels: list[asyncio.CancelledError], holding: object) -> bool:
     """Whether a cancelled action may go on in a thread, which no cancellation stops."""
     frames = (frame for error in cancels for frame, _ in traceback.walk_tb(error.__traceback__))
     if any(frame.f_code.co_name in ("to_thread", "run_sync_in_worker_thread") for frame in frames):
         return True
-    stacks = sys._current_frames().values()
-    return any(_is_orphan(frame) for top in stacks for frame, _ in traceback.walk_stack(top))
-
-
-def _is_orphan(frame: FrameType) -> bool:
-    """Whether this frame runs a job of ``run_in_executor`` whose future is cancelled. The job of
-    another action counts, too. That only delays the next holder."""
-    is_job = frame.f_globals.get("__name__") == "concurrent.futures.thread"
-    job = frame.f_locals.get("self") if is_job and frame.f_code.co_name == "run" else None
-    callbacks = getattr(getattr(job, "future", None), "_done_callbacks", ())
-    cells = (cell for done in callbacks for cell in getattr(done, "__closure__", None) or ())
-    waiting = (cell.cell_contents for cell in cells)
-    return any(isinstance(future, asyncio.Future) and future.cancelled() for future in waiting)
+    return has_left_a_thread(holding)

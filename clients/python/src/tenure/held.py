@@ -7,6 +7,7 @@ from collections.abc import Awaitable
 from contextvars import ContextVar
 from typing import Any, Callable
 
+from tenure import blocks
 from tenure.answers import Acquired, Completed, Payload, TookOver
 from tenure.cluster import Cluster
 from tenure.codec import Codec
@@ -190,6 +191,7 @@ class Held:
 
     def _enter(self) -> None:
         self._is_entered = True
+        blocks.around.set((*blocks.running(), self._holding))
         self._holding.start()
 
     def _complete(

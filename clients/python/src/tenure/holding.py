@@ -58,6 +58,7 @@ class Keeper(Protocol):
     """What a lease needs of :class:`tenure.keeper.Keeper`."""
 
     cluster: Cluster
+    is_shut_down: bool
     deferred: MutableMapping[tuple[str, str], Holding]
 
     def watch(self, holding: Holding) -> None: ...
@@ -112,6 +113,8 @@ def acquire_lease(
     If the caller leaves before it has the grant, the grant is given back, unless the program knows
     the attempt and so may resume it.
     """
+    if keeper.is_shut_down:
+        raise Unavailable("the client was shut down")
     unwanted = None if is_resumable else partial(_give_back_late, keeper, command, lease)
     ends = time.monotonic() + limits.wait + limits.timeout
     if keeper.deferred and (earlier := keeper.deferred.get((command.scope, key_text(command.key)))):
@@ -164,6 +167,11 @@ class Holding:
     """The maximum time of one try to release or abandon it, in seconds."""
     is_backed = False
     """Whether retries find its result in a receipt, so that recording it is only a cleanup."""
+    after_ending: Callable[[], None] | None = None
+    """Called once the cluster has confirmed its release or abandon."""
+    is_awaited = True
+    """Whether closing the client waits for its last command."""
+    _cause: Cause | None = None
     commit_due = math.inf
     """When a caller that has not committed its receipt gets a warning."""
     _is_handed_over = False
@@ -218,7 +226,12 @@ class Holding:
     def start(self) -> None:
         """Starts the heartbeats. The lease then belongs to this process."""
         self.time.process, self.beats, self._has_ended = os.getpid(), True, False
+        self._cause = None
         self.keeper.watch(self)
+
+    def has_ended(self) -> bool:
+        """Whether its block or action is over."""
+        return self._has_ended or self.is_recorded
 
     def stop(self) -> None:
         """Stops the heartbeats, unless the keeper is to record a result."""
@@ -340,13 +353,12 @@ class Holding:
     def give_back(self, ending: Ending, limits: Limits) -> Call[Released | Abandoned]:
         """Releases or abandons the record. From this call on, the lease counts as lost."""
         kind = Release if ending == "release" else Abandon
-        command = kind(self.scope, self.key, self.time.token)
+        self.owed = command = kind(self.scope, self.key, self.time.token)
         self.time.lose(LeaseLost("released" if ending == "release" else "abandoned"))
         if self.flag is not None:
             self.flag.set()
-        self.owed = None
-        self.stop()
-        self.owed = command
+        self.beats = False
+        self.keeper.forget(self)
         return self._give_back(command, limits)
 
     def _give_back(self, command: Release | Abandon, limits: Limits) -> Call[Released | Abandoned]:
@@ -367,9 +379,14 @@ class Holding:
     def _send_ending(
         self, command: Release | Abandon, limits: Limits
     ) -> Call[Released | Abandoned]:
+        ended: Released | Abandoned
         if isinstance(command, Release):
-            return operations.release(self.cluster, command, limits)
-        return operations.abandon(self.cluster, command, limits)
+            ended = yield from operations.release(self.cluster, command, limits)
+        else:
+            ended = yield from operations.abandon(self.cluster, command, limits)
+        if self.after_ending is not None:
+            self.after_ending()
+        return ended
 
     def _may_retry(self, error: TenureError) -> bool:
         """Whether a failed release or abandon goes on in the background. That of a resumable
@@ -406,15 +423,22 @@ class Holding:
             endings.discard(self)
 
     def leave(self, cause: Cause) -> None:
-        """As :meth:`end`, for a caller that cannot wait."""
-        if self._end(cause) is not None:
+        """As :meth:`end`, for a caller that cannot wait, or whose :meth:`end` was interrupted."""
+        self._end(cause)
+        if isinstance(self.owed, (Release, Abandon)):
             self.hand_over()
 
     def _end(self, cause: Cause) -> Call[object] | None:
         is_settled = self.is_recorded and self.owed is None
         if is_settled or self._has_ended or self.time.is_inherited():
             return None
+        # If a signal handler interrupts the decision, the next call makes it again.
+        self._cause = self._cause or cause
+        call = self._decide(self._cause)
         self._has_ended = True
+        return call
+
+    def _decide(self, cause: Cause) -> Call[object] | None:
         if self.time.was_lost():
             self._note_loss(self.time.lost)
         if self.owed is not None:
@@ -430,11 +454,16 @@ class Holding:
         if self.time.concluded:
             return None
         # A late heartbeat may extend a lost lease, whose action has stopped halfway.
-        is_unsure = self.time.kept or self.time.look() is not None
-        cause = Cause.UNSURE if is_unsure else cause
+        is_lost = self.time.look() is not None
+        is_overheld = self.time.is_overheld and self.time.left() > 0
+        cause = Cause.UNSURE if self.time.kept or (is_lost and not is_overheld) else cause
         has_receipt = self.ledger is not None and self.ledger.may_have_effect()
         ending = decide(
-            cause, self.grant, self._on_error, has_receipt=has_receipt, is_lock=self.is_lock
+            cause,
+            self.grant,
+            self._on_error,
+            may_have_effect=has_receipt or is_overheld,
+            is_lock=self.is_lock,
         )
         return None if ending == "keep" else self.give_back(ending, self._last_limits())
 
@@ -456,7 +485,7 @@ class Holding:
         except TenureError as error:
             if isinstance(error, LeaseLost):
                 # After a hand-over, the other sender may have ended the lease.
-                if not self._is_handed_over:
+                if not self._is_handed_over and self.loss is None:
                     self._note_loss(error)
             # On a cluster that has no abandon, the lease is kept instead.
             elif not operations.is_unsupported(error):

@@ -16,13 +16,16 @@ import math
 import os
 import selectors
 import threading
+import time
 import weakref
 from collections import deque
-from collections.abc import Coroutine, MutableMapping
+from collections.abc import Coroutine, Iterator, MutableMapping
 from typing import Any, Callable
 
-from tenure import clock, heartbeats, native
+from tenure import blocks, clock, heartbeats, native
 from tenure.cluster import Cluster
+from tenure.commands import Complete
+from tenure.errors import Unavailable
 from tenure.hello import probe_leader
 from tenure.holding import CLOSING, Holding
 from tenure.route import Address
@@ -45,6 +48,7 @@ class Keeper:
         self.deferred: MutableMapping[tuple[str, str], Holding] = weakref.WeakValueDictionary()
         """The leases that end with a transaction of their callers, by scope and key."""
         self._shifts: dict[int, _Shift] = {}
+        self.is_shut_down = False
         KEEPERS.add(self)
 
     def _shift(self, process: int | None = None) -> _Shift:
@@ -79,6 +83,35 @@ class Keeper:
         """The leases whose callers are sending a release or an abandon."""
         return self._shift().endings
 
+    def locks(self) -> dict[object, Holding]:
+        """The calls whose lock blocks are running."""
+        return self._shift().locks
+
+    def check_takes_locks(self) -> None:
+        """A block that ``close`` waits for may need further locks to get to its end."""
+        if self._shift().closers and not blocks.running():
+            raise Unavailable("the client is being closed, and takes no new lock")
+
+    @contextlib.contextmanager
+    def closing(self) -> Iterator[float]:
+        """Refuses new locks during its block. Yields the time until which cleanups may take."""
+        closers, this = self._shift().closers, object()
+        try:
+            closers.add(this)
+            self.cancel_waiters()
+            yield time.monotonic() + self.cluster.close_timeout
+        finally:
+            closers.discard(this)
+
+    def wait_for_locks(self, until: float) -> Call[None]:
+        """Waits for the running lock blocks, except those that the caller is in."""
+        own = blocks.around.get()
+        while others := [it for it in self.locks().copy().values() if it not in own]:
+            if time.monotonic() >= until:
+                log.warning("closing the client while %d locks are still held", len(others))
+                return
+            yield Pause(0.005)
+
     def cancel_waiters(self) -> None:
         """Cancels the calls that wait for a lock."""
         waiters = self.waiters()
@@ -94,9 +127,10 @@ class Keeper:
         """The leases whose last commands the keeper has to send."""
         return [one for one in self._shift().holdings.copy() if one.due < math.inf]
 
-    def drain(self) -> Call[None]:
-        """Sends all that is owed without delay, and waits for it. Without other leases, the thread
-        then ends."""
+    def drain(self, until: float | None = None) -> Call[None]:
+        """Sends all that is owed without delay. Waits for the results, and up to the time ``until``
+        for the cleanups. Without other leases, the thread then ends."""
+        until = time.monotonic() + self.cluster.close_timeout if until is None else until
         shift, pause = self._shift(), 0.0005
         for holding in shift.holdings.copy():
             # Its caller has begun to complete it, and may not get to the end.
@@ -106,15 +140,19 @@ class Keeper:
                 holding.warn_uncommitted("is still open as the client closes: commit it")
         for holding in shift.endings.copy():
             holding.hand_over()
-        withdrawals = list(shift.withdrawals.copy())
         while True:
             owing = self.owing()
             for holding in owing:
                 holding.due = CLOSING
-            is_owing = owing or any(
-                not it.is_tried and it in shift.withdrawals for it in withdrawals
-            )
-            if not is_owing and (shift.holdings or shift.withdrawals or not shift.runs):
+            results = {it for it in owing if isinstance(it.owed, Complete) and not it.is_backed}
+            pending: list[Holding | Withdrawal] = [*owing, *shift.withdrawals.copy()]
+            cleanups = [it for it in pending if it.is_awaited and it not in results]
+            if not results and time.monotonic() >= until:
+                _leave_behind(cleanups)
+                return
+            if not (results or cleanups) and (
+                shift.holdings or shift.withdrawals or not shift.runs
+            ):
                 return
             shift.is_used = False
             shift.wake()
@@ -132,6 +170,17 @@ class Keeper:
         shift.wake()
 
 
+def _leave_behind(cleanups: list[Holding | Withdrawal]) -> None:
+    """They continue in the background, but the end of the process does not wait for them again."""
+    for cleanup in cleanups:
+        cleanup.is_awaited = False
+    if cleanups:
+        what = (
+            "%d withdrawals or lease endings remain after close_timeout: their leases will expire"
+        )
+        log.warning(what, len(cleanups))
+
+
 KEEPERS: weakref.WeakSet[Keeper] = weakref.WeakSet()
 
 
@@ -140,7 +189,7 @@ def _drain_all() -> None:
     for keeper in list(KEEPERS):
         for turn, pause in enumerate(keeper.drain()):
             assert isinstance(pause, Pause)
-            if turn == 25:
+            if turn == 25 and keeper.owing():
                 log.warning(
                     "waiting for %d results to be recorded before exit", len(keeper.owing())
                 )
@@ -168,6 +217,8 @@ class _Shift:
         self.withdrawals: dict[Withdrawal, None] = {}
         self.waiters: dict[object, Callable[[], None]] = {}
         self.endings: set[Holding] = set()
+        self.locks: dict[object, Holding] = {}
+        self.closers: set[object] = set()
         self.runs = False
         self.is_used = False
         """Whether a lease has come since the thread last looked."""

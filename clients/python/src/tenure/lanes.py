@@ -7,6 +7,7 @@ timer.
 
 from __future__ import annotations
 
+import os
 import time
 
 from tenure import clock, handshake, http1
@@ -42,6 +43,7 @@ LATE = 1.0
 """Seconds after its time limit at which a request no longer takes up room."""
 ANY_COMMAND = ("no_leader", "not_leader", "shutting_down", "overloaded")
 """Refusals of a batch that each of its commands would get alone, too."""
+GIVEN_UP = NoAnswer(False, "its caller has left")
 
 
 class Bundle:
@@ -57,10 +59,17 @@ class Bundle:
         self._is_batch = self._is_lookup or (len(sends) > 1 and sends[0].op is not None)
 
     def request(self, credential: str | None) -> bytes:
-        """The bytes to write. A lease counts from this moment."""
+        """The bytes to write, or none if all sends were given up. A lease counts from now."""
         sent_at = clock.now()
         for send in self.sends:
             send.sent_at = sent_at
+        # A caller that gives up sets is_over before it reads sent_at, so one side sees the other.
+        if dropped := [send for send in self.sends if send.is_over]:
+            if len(dropped) == len(self.sends):
+                return b""
+            for send in dropped:
+                send.event = GIVEN_UP
+                self.sends.remove(send)
         first, host = self.sends[0], self.address.authority
         if first.kind is Kind.HANDSHAKE:
             return handshake.hello(credential)
@@ -105,6 +114,12 @@ def _part(whole: Response, status: int, body: dict[str, object]) -> Event:
     return Response(status, whole.headers, b"", True, body)
 
 
+def lock_wait_room() -> int:
+    """Waits for locks use at most a quarter of the files that the process may open."""
+    files, most = os.sysconf("SC_OPEN_MAX") if hasattr(os, "sysconf") else -1, ROOM[Kind.LOCK_WAIT]
+    return most if files < 0 else max(2, min(most, files // 4))
+
+
 class Lane:
     """The sends of one kind to one node."""
 
@@ -112,6 +127,8 @@ class Lane:
         self.kind = kind
         self.flying: set[Bundle] = set()
         self._most = (NEAR_ROOM if is_near else ROOM)[kind]
+        if kind is Kind.LOCK_WAIT:
+            self._most = lock_wait_room()
         self.queue: dict[Send, None] = {}
         self.answered_at = 0.0
         self.moved_at = 0.0
@@ -150,12 +167,16 @@ class Lane:
         self.flying.add(bundle)
         return bundle
 
+    def forget_late(self) -> None:
+        """An interrupt at the wrong moment may have kept a thread from ending its request."""
+        now = time.monotonic()
+        self.flying = {one for one in self.flying if one.until + LATE > now}
+
     def expire(self, send: Send) -> None:
         """Ends a send that has queued for all its budget, unless it may go on: because its node
         answers others, or because it shares the fate of the requests before it."""
         now = time.monotonic()
-        # An interrupt at the wrong moment may have kept a thread from ending its request.
-        self.flying = {one for one in self.flying if one.until + LATE > now}
+        self.forget_late()
         is_busy = self.moved_at > send.until - send.budget
         if send.queues or (is_busy and send.deadline > now):
             send.until = now + send.budget if send.queues else min(now + send.budget, send.deadline)
@@ -189,6 +210,7 @@ class Lanes:
         lane = self.of(send)
         if lane.kind in _UNQUEUED and len(lane.queue) >= lane.room:
             send.event = Returned.FULL
+            lane.forget_late()
         else:
             lane.queue[send] = None
         return lane
@@ -201,7 +223,7 @@ class Lanes:
             send.event, send.ended_at = event, now
         if not isinstance(first, NoAnswer):
             lane.answered_at = lane.moved_at = now
-        if not isinstance(first, NoAnswer) or lane.answered_at > bundle.began:
+        if first is GIVEN_UP or not isinstance(first, NoAnswer) or lane.answered_at > bundle.began:
             return bundle.sends
         # The queue would meet the same fate, one bundle after the other.
         queued = [send for send in lane.queue if send.address == bundle.address]

@@ -2,16 +2,17 @@
 
 from __future__ import annotations
 
+import logging
 import math
 import time
 from typing import Any
 
 from tenure import operations
 from tenure.answers import Holder, InProgress, Replay, SlotAcquired, TookOver
-from tenure.call import Limits
+from tenure.call import is_outage, root_of
 from tenure.cluster import Cluster
 from tenure.commands import AcquireLock, Duration, Key, key_text, milliseconds, seconds
-from tenure.defaults import PAUSE_MIN, REQUEST_WAIT_MAX
+from tenure.defaults import PAUSE_MAX, PAUSE_MIN, REQUEST_WAIT_MAX
 from tenure.ending import Cause
 from tenure.errors import (
     AlreadyComplete,
@@ -20,15 +21,24 @@ from tenure.errors import (
     LeaseLost,
     OutcomeUnknown,
     Refused,
+    TenureError,
     Unavailable,
 )
 from tenure.held import Held
 from tenure.holding import Holding, acquire_lease, in_progress
 from tenure.keeper import Keeper
+from tenure.lanes import lock_wait_room
 from tenure.settings import hold_limit
-from tenure.steps import Call, Pause, Send, Step
-from tenure.withdrawal import or_withdraw, withdraw
+from tenure.steps import Call, NoAnswer, Pause, Send, Step
+from tenure.turns import Turn
+from tenure.withdrawal import Attempt
 
+log = logging.getLogger("tenure")
+
+QUEUED_MAX = 128
+"""The maximum number of a client's calls that wait for one lock on a node, each on a socket."""
+OVERRUN = 2.0
+"""A call that ends this many seconds after its deadline shows that the process was paused."""
 LIMIT_MAX = 256
 """The maximum number of holders of a semaphore."""
 WATCH_WAIT = 10.0
@@ -74,79 +84,123 @@ class Locking:
         lease: Duration,
         holder: str | None,
         max_hold: Duration | None,
+        wait_through_outage: bool = False,
     ) -> None:
         if type(limit) is not int or not 1 <= limit <= LIMIT_MAX:
             raise InvalidArgument(f"must be an integer from 1 to {LIMIT_MAX}", "limit")
-        self._keeper, self._scope, self._limit, self._holder = keeper, scope, limit, holder
+        self.keeper, self.scope, self.limit, self.holder = keeper, scope, limit, holder
         self.key = key_text(key)
-        self._timeout = math.inf if timeout is None else seconds(timeout, "timeout")
-        self._lease = milliseconds(lease, "lease") / 1000
-        self._max_hold = hold_limit(max_hold)
+        self.timeout = math.inf if timeout is None else seconds(timeout, "timeout")
+        self.lease = milliseconds(lease, "lease") / 1000
+        self.max_hold = hold_limit(max_hold)
+        self.waits_through_outage = wait_through_outage
+
+
+class LockCall:
+    """One wait for a lock, and its block.
+
+    Closing the client cancels the wait from any thread. Whoever removes the call from the keeper's
+    waiters decides: the caller gets the lock, or the attempt is withdrawn.
+    """
+
+    def __init__(self, locking: Locking) -> None:
+        self._locking, self._keeper = locking, locking.keeper
+        scope, key, cluster = locking.scope, locking.key, locking.keeper.cluster
+        self._command = AcquireLock(
+            scope, key, locking.lease, holder=locking.holder, limit=locking.limit
+        )
+        limits = cluster.limits(None, min(locking.timeout, REQUEST_WAIT_MAX))
+        self._attempt = Attempt(self._keeper, self._command, limits)
+        # One crowded lock leaves sockets for the others.
+        self._turn = Turn((id(cluster), scope, key), min(QUEUED_MAX, lock_wait_room() * 3 // 4))
+        self._step: Step | None = None
+        self._is_refused = False
+        self._warn_at: float | None = None
+        """When a silent cluster gets a warning. None while it responds."""
+        self.holding: Holding | None = None
+        self.on_drop: object = None
+        """A weak reference to its context manager."""
 
     def acquire(self) -> Call[Holding]:
-        """Waits for the lock, and starts its heartbeats."""
-        keeper = self._keeper
-        command = AcquireLock(
-            self._scope, self.key, self._lease, holder=self._holder, limit=self._limit
-        )
-        limits = keeper.cluster.limits(None, min(self._timeout, REQUEST_WAIT_MAX))
-        call = or_withdraw(keeper, command, limits, self._wait(command), hides_attempt=True)
+        """Waits for the lock. However this ends, :meth:`close` must follow."""
         try:
-            holding = yield from _Waiter(keeper, command, limits).run(call)
-        except OutcomeUnknown as unknown:
-            if isinstance(unknown.seen, InProgress):
-                raise in_progress(unknown.seen) from None
-            if isinstance(unknown.seen, AlreadyInProgress):
-                raise unknown.seen from None
+            holding = yield from self._cancellable(
+                self._attempt.run(self._wait(), hides_attempt=True)
+            )
+        except TenureError as error:
+            self._is_refused, root = not self._attempt.is_in_doubt, root_of(error)
+            if isinstance(root, InProgress):
+                raise in_progress(root) from None
+            if isinstance(root, AlreadyInProgress):
+                raise root from None
+            if isinstance(error, Refused):
+                raise _explained(error, "a lock with a limit") from None
             raise
-        except Refused as refused:
-            raise _explained(refused, "a lock with a limit") from None
+        self._turn.leave()
         holding.is_lock = True
-        holding.time.limit_hold(self._max_hold)
-        holding.start()
+        holding.time.limit_hold(self._locking.max_hold)
         return holding
 
-    def _wait(self, command: AcquireLock) -> Call[Holding]:
+    def close(self) -> None:
+        """Leaves to the keeper what an interrupt has left undone. It is safe to call this again."""
+        self._turn.leave()
+        self._keeper.waiters().pop(self, None)
+        if self.holding is not None:
+            self.holding.leave(Cause.CUT_OFF if self.holding.beats else Cause.NOT_BEGUN)
+        elif not self._is_refused:
+            self._attempt.withdraw()
+        self._keeper.locks().pop(self, None)
+        self.on_drop = None
+
+    def _wait(self) -> Call[Holding]:
         """Each round has the same attempt, which keeps its position in the queue."""
-        cluster, until = self._keeper.cluster, time.monotonic() + self._timeout
-        is_unknown = False
+        locking, until = self._locking, time.monotonic() + self._locking.timeout
+
+        def left() -> float:
+            return min(max(0.0, until - time.monotonic()), REQUEST_WAIT_MAX)
+
         while True:
-            limits = cluster.limits(None, min(max(0.0, until - time.monotonic()), REQUEST_WAIT_MAX))
+            # A call that queues in this process still asks once per round, to notice an outage.
+            has_turn = yield from self._turn.wait(left())
+            limits = self._keeper.cluster.limits(None, left() if has_turn else 0.0)
+            overdue = time.monotonic() + limits.wait + limits.timeout + OVERRUN
             try:
-                answer = yield from acquire_lease(self._keeper, command, self._lease, limits)
-            except OutcomeUnknown as unknown:
-                is_unknown, seen = True, unknown.seen
-                if not isinstance(seen, InProgress) or seen.expired or time.monotonic() >= until:
+                answer = yield from acquire_lease(
+                    self._keeper, self._command, locking.lease, limits
+                )
+            except TenureError as error:
+                pause = self._pause_after(error, was_paused=time.monotonic() > overdue)
+                if pause is None or time.monotonic() >= until:
+                    if self._attempt.is_in_doubt and isinstance(error, (Unavailable, LeaseLost)):
+                        raise OutcomeUnknown(str(error), seen=error) from None
                     raise
-            except (AlreadyInProgress, LeaseLost) as busy:
-                # A grant is lost at once if this process was paused when it came.
-                if getattr(busy, "expired", False) or time.monotonic() >= until:
-                    if is_unknown:
-                        raise OutcomeUnknown(str(busy), seen=busy) from None
-                    raise
-            except Unavailable as error:
-                if is_unknown:
-                    raise OutcomeUnknown(str(error), seen=error) from None
-                raise
             else:
                 if isinstance(answer, Replay):
                     raise AlreadyComplete(answer)
+                if self._attempt.is_in_doubt:
+                    # A late copy of the acquire must not take the lock again.
+                    answer.after_ending = self._attempt.withdraw
                 return answer
-            yield Pause(PAUSE_MIN)
+            yield Pause(min(pause, left()))
 
+    def _pause_after(self, error: TenureError, *, was_paused: bool) -> float | None:
+        """The pause before the next round, or None if this error ends the wait."""
+        if self._keeper.is_shut_down:
+            return None
+        root = root_of(error)
+        # A grant is lost at once if this process was paused when it came.
+        if isinstance(root, (InProgress, AlreadyInProgress, LeaseLost)):
+            return None if getattr(root, "expired", False) else PAUSE_MIN
+        is_passing = is_outage(error) or error._throttled == "rate_limit"
+        return (
+            PAUSE_MAX if is_passing and (was_paused or self._locking.waits_through_outage) else None
+        )
 
-class _Waiter:
-    """A waiting call of ``lock``, which closing the client cancels from any thread. Whoever removes
-    it from the keeper decides: the caller gets the lock, or the attempt is withdrawn."""
-
-    def __init__(self, keeper: Keeper, command: AcquireLock, limits: Limits) -> None:
-        self._keeper, self._command, self._limits = keeper, command, limits
-        self._step: Step | None = None
-
-    def run(self, call: Call[Holding]) -> Call[Holding]:
+    def _cancellable(self, call: Call[Holding]) -> Call[Holding]:
         waiters, event = self._keeper.waiters(), None
         waiters[self] = self._cancel
         try:
+            self._keeper.check_takes_locks()
             while True:
                 self._step = call.send(event)
                 if self not in waiters:
@@ -154,19 +208,31 @@ class _Waiter:
                 event = yield self._step
                 if self not in waiters and not _is_response(self._step):
                     break
+                self._warn_of_silence(event)
         except StopIteration as done:
             holding: Holding = done.value
+            self.holding = self._keeper.locks()[self] = holding
             if waiters.pop(self, None) is not None:
                 return holding
-            holding.leave(Cause.NOT_BEGUN)
         finally:
-            waiters.pop(self, None)
             call.close()
         raise Unavailable("the client was closed while this call waited for a lock")
 
+    def _warn_of_silence(self, event: object) -> None:
+        status = getattr(event, "status", None)
+        if status in (200, 409):
+            self._warn_at = None
+        elif status is not None or isinstance(event, NoAnswer):
+            if self._warn_at is None:
+                self._warn_at = time.monotonic() + self._keeper.cluster.timeout
+            elif self._warn_at <= time.monotonic():
+                self._warn_at, why = math.inf, getattr(event, "why", f"status {status}")
+                what = "still waiting for a lock in %s, but the cluster is unavailable: %s"
+                log.warning(what, self._locking.scope, why)
+
     def _cancel(self) -> None:
         # The process may end before the caller's thread runs again.
-        withdraw(self._keeper, self._command, self._limits)
+        self._attempt.withdraw()
         if isinstance(step := self._step, (Send, Pause)):
             step.end()
 

@@ -219,12 +219,12 @@ class Many:
 
     def failed(self, group: list[Entry], error: BaseException) -> None:
         """Notes the error of an action. An interrupt is raised again."""
-        cause = why(error)
+        cause = original = why(error, group[0].holding)
         # Nobody knows for which of several items the action has had its effect.
         cause = Cause.CUT_OFF if self._as_one and cause is Cause.FAILED else cause
         for entry in group:
             entry.cause = cause
-        if not isinstance(error, Exception) or why(error) is Cause.CUT_OFF:
+        if not isinstance(error, Exception) or original is Cause.CUT_OFF:
             raise error
         for entry in group:
             entry.outcome = _undone(error) if error is entry.holding.blocker() else Failed(error)

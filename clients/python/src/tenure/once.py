@@ -100,9 +100,9 @@ def _is_unstarted(value: Any) -> bool:
     )
 
 
-def why(error: BaseException) -> Cause:
+def why(error: BaseException, holding: Holding) -> Cause:
     """Why the action of a call has ended with this error."""
-    return Cause.NOT_BEGUN if isinstance(error, NotBegun) else cause_of(error)
+    return Cause.NOT_BEGUN if isinstance(error, NotBegun) else cause_of(error, holding)
 
 
 def join_or_block(

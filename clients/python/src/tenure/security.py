@@ -7,6 +7,8 @@ import math
 import os
 import re
 import ssl
+import stat
+import tempfile
 import time
 from pathlib import Path
 from typing import Callable, Generic, TypeVar, Union
@@ -54,6 +56,9 @@ class Watched(Generic[T]):
         known, value = self._latest
         self._read_at, content = time.monotonic(), None
         try:
+            # A pipe can be read only once, and opening it again may block.
+            if not stat.S_ISREG(self._file.stat().st_mode):
+                return value
             content = self._file.read_bytes()
             if content != known:
                 value, self._changed_at = self._parse(content), time.monotonic()
@@ -80,6 +85,8 @@ def find_credential(text: str | None, file: File | None) -> tuple[str | None, Wa
         raise InvalidArgument(f"cannot be read: {file}: {error}", "credential_file") from None
     if (secret := _checked(text, f", in {file}")) is None:
         return None, None
+    if not Path(file).is_file():
+        return secret, None
     return secret, Watched(file, content, secret, _changed_credential, CREDENTIAL_INTERVAL)
 
 
@@ -117,15 +124,19 @@ def trust(ca: File | None) -> tuple[ssl.SSLContext, Watched[ssl.SSLContext] | No
     except OSError as error:
         raise InvalidArgument(f"{ca} is not a PEM file of certificates: {error}", "ca") from None
     # It is needed only for a new connection, so it is read each time.
-    return context, Watched(file, content, context, changed, 0.0)
+    return context, Watched(file, content, context, changed, 0.0) if file.is_file() else None
 
 
 def _context(file: Path | None, text: str) -> ssl.SSLContext:
     if "-----BEGIN CERTIFICATE" in text and "-----BEGIN TRUSTED" not in text:
         context = ssl.create_default_context(cadata=text)
-    else:
+    elif file is None or file.is_file():
         # OpenSSL reads its own "trusted" form only from a file. An empty text would mean the
         # system's certificates.
         context = ssl.create_default_context(cafile=file)
+    else:
+        with tempfile.TemporaryDirectory() as folder:
+            (copy := Path(folder, "ca.pem")).write_text(text)
+            context = ssl.create_default_context(cafile=copy)
     context.minimum_version = ssl.TLSVersion.TLSv1_2
     return context

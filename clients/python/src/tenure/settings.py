@@ -10,7 +10,7 @@ from typing import Any, Callable, Union
 
 from tenure import inputs
 from tenure.clock import ClusterClock
-from tenure.cluster import Cluster, Observer
+from tenure.cluster import CLOSE_TIMEOUT, Cluster, Observer
 from tenure.codec import Codec, Json, annotated
 from tenure.commands import Duration, Key, seconds
 from tenure.defaults import DIAL_TIMEOUT, RECORD_WITHIN, SEND_TIMEOUT, TIMEOUT
@@ -50,6 +50,7 @@ class Settings:
         tls: ssl.SSLContext | None = None,
         record_within: Duration = RECORD_WITHIN,
         strict_results: bool = False,
+        close_timeout: Duration = CLOSE_TIMEOUT,
     ) -> None:
         endpoints = endpoints or inputs.variable("TENURE_ENDPOINTS")
         if not endpoints:
@@ -86,6 +87,7 @@ class Settings:
             observer=observer,
             record_within=seconds(record_within, "record_within"),
             strict_results=strict_results,
+            close_timeout=seconds(close_timeout, "close_timeout"),
         )
         self._keeper = Keeper(self._cluster)
         route.probe = self._keeper.probe

@@ -115,7 +115,7 @@ class Send:
         """Called when ``event`` is set."""
 
     def end(self) -> None:
-        """Ends a wait early."""
+        """Keeps it from being written, and ends a wait that is in flight."""
         self.is_over = True
         if (hang_up := self.hang_up) is not None:
             hang_up()

@@ -7,15 +7,15 @@ from __future__ import annotations
 
 import logging
 import time
-from typing import Protocol
+from typing import Any, Protocol
 
 from tenure import operations
-from tenure.call import Limits
+from tenure.call import Limits, may_commit
 from tenure.cluster import Cluster
 from tenure.commands import Acquire, seconds
 from tenure.defaults import LEASE, PAUSE_MAX, REQUEST_WAIT_MAX
 from tenure.errors import OutcomeUnknown, TenureError, Unavailable
-from tenure.steps import Call, Pause, T
+from tenure.steps import Call, NoAnswer, Pause, Send, T
 
 log = logging.getLogger("tenure")
 
@@ -35,8 +35,8 @@ class Withdrawal:
         self._cluster, self._command = cluster, command
         in_flight = min(limits.wait, REQUEST_WAIT_MAX) + limits.timeout + operations.SLACK
         self._repeat_at = time.monotonic() + in_flight
-        self.is_tried = False
-        """Whether its first call has ended. Closing the client waits for that."""
+        self.is_awaited = True
+        """Whether closing the client waits for it: only until its first call has ended."""
 
     def run(self) -> Call[None]:
         """Withdraws now, and again when no delayed request of the attempt can arrive any more."""
@@ -61,7 +61,7 @@ class Withdrawal:
             else:
                 return True
             finally:
-                self.is_tried = True
+                self.is_awaited = False
             yield Pause(PAUSE_MAX)
 
 
@@ -70,23 +70,61 @@ def withdraw(keeper: Keeper, command: Acquire, limits: Limits) -> None:
     keeper.withdraw(Withdrawal(keeper.cluster, command, limits))
 
 
+class Attempt:
+    """An acquire whose attempt the client has chosen. It is withdrawn if it is given up."""
+
+    def __init__(self, keeper: Keeper, command: Acquire, limits: Limits) -> None:
+        self._keeper, self._command, self._limits = keeper, command, limits
+        self._latest: Send | None = None
+        self._was_sent = self._is_withdrawn = False
+        self.is_in_doubt = False
+        """Whether a copy of one of its requests may still arrive."""
+
+    def run(self, call: Call[T], *, hides_attempt: bool = False) -> Call[T]:
+        """An :class:`OutcomeUnknown` names the attempt, so the program may resume it. It is then
+        withdrawn only with ``hides_attempt``, which takes the id out of the error."""
+        event: Any = None
+        try:
+            while True:
+                step = call.send(event)
+                if not isinstance(step, Send) or step.method != "POST":
+                    event = yield step
+                    continue
+                self._latest = step
+                event = yield step
+                self._was_sent |= _may_be_sent(step)
+                self.is_in_doubt |= getattr(event, "status", None) != 200 and may_commit(event)
+        except StopIteration as done:
+            value: T = done.value
+            return value
+        except OutcomeUnknown as unknown:
+            if hides_attempt:
+                unknown.attempt = None
+                self.withdraw()
+            raise
+        except TenureError:
+            raise
+        except BaseException:
+            call.close()
+            self.withdraw()
+            raise
+
+    def withdraw(self) -> None:
+        """Withdraws it in the background, if it may have been sent. Any thread may call this."""
+        if (latest := self._latest) is None:
+            return
+        latest.is_over = True
+        if (self._was_sent or _may_be_sent(latest)) and not self._is_withdrawn:
+            withdraw(self._keeper, self._command, self._limits)
+            self._is_withdrawn = True
+
+
+def _may_be_sent(send: Send) -> bool:
+    return send.sent_at > 0 and (send.event.sent if isinstance(send.event, NoAnswer) else True)
+
+
 def or_withdraw(
     keeper: Keeper, command: Acquire, limits: Limits, call: Call[T], *, hides_attempt: bool = False
 ) -> Call[T]:
-    """Runs an acquire whose attempt the client has chosen, and withdraws it if it is given up.
-
-    An :class:`OutcomeUnknown` names the attempt, so the program may resume it and use the grant.
-    Such an attempt is withdrawn only with ``hides_attempt``, which takes the id out of the error.
-    """
-    try:
-        return (yield from call)
-    except OutcomeUnknown as unknown:
-        if hides_attempt:
-            unknown.attempt = None
-            withdraw(keeper, command, limits)
-        raise
-    except TenureError:
-        raise
-    except BaseException:
-        withdraw(keeper, command, limits)
-        raise
+    """Runs an acquire as an :class:`Attempt`."""
+    return Attempt(keeper, command, limits).run(call, hides_attempt=hides_attempt)

@@ -182,7 +182,7 @@ class _Response:
 
     def _end(self) -> Fields | Reply:
         """Ends the lease at the end of the body."""
-        if is_truncated(self._size, self._length):
+        if is_truncated(self._size, self._length, self._fields):
             return self._fail(None) or []
         return self._conclude()
 

@@ -56,6 +56,10 @@ class Tasks:
                 how = await opened.get()
         del self.gates[gate]
         protocol.prepare(how, leases)
+        if how.get("until_lost"):
+            assert isinstance(leases[0], (tenure.AsyncLease, tenure.AsyncLock))
+            with contextlib.suppress(asyncio.CancelledError):
+                await leases[0].lost.wait()
         if "first" in how:
             await self.perform(how["first"])
         protocol.fail_if_told(how)

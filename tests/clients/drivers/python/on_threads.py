@@ -54,6 +54,9 @@ class Threads:
         if how["do"] == "cancel":
             raise protocol.Interrupt
         protocol.prepare(how, leases)
+        if how.get("until_lost"):
+            assert isinstance(leases[0], (tenure.Lease, tenure.Lock))
+            leases[0].lost.wait()
         if "first" in how:
             self.perform(how["first"])
         protocol.fail_if_told(how)

@@ -71,7 +71,15 @@ def of_lease(step: Fields) -> Fields:
 
 def of_lock(step: Fields) -> Fields:
     return arguments(
-        step, "scope", "key", "lease_ms", "timeout_ms", "limit", "holder", "max_hold_ms"
+        step,
+        "scope",
+        "key",
+        "lease_ms",
+        "timeout_ms",
+        "limit",
+        "holder",
+        "max_hold_ms",
+        wait_through_outage="patient",
     )
 
 

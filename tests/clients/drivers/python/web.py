@@ -142,7 +142,18 @@ def on_flask() -> Any:
     return app
 
 
-def on_fastapi() -> Any:
+async def reporting(parts: AsyncIterator[bytes]) -> AsyncIterator[bytes]:
+    """Behind ``@app.middleware("http")``, a failed stream without a length looks complete."""
+    try:
+        async for part in parts:
+            yield part
+    except Exception:
+        for lease in tenure.current_leases():
+            lease.response_failed()
+        raise
+
+
+def on_fastapi(has_middleware: bool) -> Any:
     import fastapi
     from fastapi.responses import FileResponse, StreamingResponse
     from starlette.background import BackgroundTask
@@ -155,11 +166,16 @@ def on_fastapi() -> Any:
             file = file_of(how)
             return FileResponse(file.name, background=BackgroundTask(file.close))
         if is_stream(how):
-            return StreamingResponse(handle.aparts(how), *head)
+            parts = handle.aparts(how)
+            if has_middleware and "content-length" not in map(str.lower, head[1]):
+                parts = reporting(parts)
+            return StreamingResponse(parts, *head)
         return fastapi.Response(b"".join(chunks(how)), *head)
 
     app = fastapi.FastAPI()
     app.add_route("/{path:path}", view, METHODS)
+    if has_middleware:
+        app.middleware("http")(lambda request, call_next: call_next(request))
     return app
 
 
@@ -203,7 +219,7 @@ def on_django(is_async: bool) -> Any:
 def application(framework: str) -> Any:
     if framework.startswith("django"):
         return on_django(framework == "django-asgi")
-    return on_flask() if framework == "flask" else on_fastapi()
+    return on_flask() if framework == "flask" else on_fastapi(framework == "fastapi-http")
 
 
 @contextlib.contextmanager
@@ -247,7 +263,7 @@ async def serve_asgi(
     app = application(step["framework"])
     guarded = asgi.Idempotency(app, client, step["service"], principal, options(step))
     served: Any = app if step.get("bare") else guarded
-    if step.get("compress") and step["framework"] == "fastapi":
+    if step.get("compress") and step["framework"].startswith("fastapi"):
         from starlette.middleware.gzip import GZipMiddleware
 
         served = GZipMiddleware(served)

@@ -20,6 +20,7 @@ from tenure.django import principals
 from tenure.ending import Cause
 from tenure.held import current
 from tenure.holding import Holding
+from tenure.idempotency.finality import require_whole
 from tenure.idempotency.gate import Gate
 from tenure.idempotency.options import Options
 from tenure.idempotency.problem import Problem
@@ -168,7 +169,9 @@ class _View:
         self.is_rolled_back |= self._connection.needs_rollback
         self.is_rolled_back |= self.has_raised and self._has_undone_writes
         cookies = [("set-cookie", cookie.OutputString()) for cookie in response.cookies.values()]
-        return Reply(response.status_code, [*response.items(), *cookies], body)
+        reply = Reply(response.status_code, [*response.items(), *cookies], body)
+        require_whole(request.method, reply, self._limit)
+        return reply
 
     def _observe(self, execute: Callable[..., Any], sql: Any, *more: Any) -> Any:
         result, text = execute(sql, *more), str(sql)

@@ -9,7 +9,7 @@ from collections.abc import Awaitable, MutableMapping
 from typing import Any, Callable
 
 from tenure.errors import ReceiptError
-from tenure.idempotency.finality import declared_length, is_truncated
+from tenure.idempotency.finality import require_whole
 from tenure.idempotency.stored import Reply
 from tenure.receipts.lifetime import after_response
 
@@ -47,9 +47,7 @@ class HeldBack:
             (text_of(name), text_of(value)) for name, value in self._head.get("headers") or ()
         ]
         reply = Reply(self._head["status"], fields, bytes(self._body))
-        length = declared_length(scope["method"], reply.status, fields)
-        if len(reply.body) <= self._limit and is_truncated(len(reply.body), length):
-            raise ReceiptError("the response is shorter than its Content-Length")
+        require_whole(scope["method"], reply, self._limit)
         return reply
 
     async def send(self, send: Callable[[Message], Awaitable[None]]) -> None:

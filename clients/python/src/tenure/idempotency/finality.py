@@ -6,8 +6,17 @@ import json
 import re
 
 from tenure.ending import Cause
+from tenure.errors import ReceiptError
 from tenure.idempotency.options import TURNED_AWAY
 from tenure.idempotency.stored import Fields, Reply
+
+_SENDFILE = (
+    "x-sendfile",
+    "x-sendfile2",
+    "x-accel-redirect",
+    "x-lighttpd-send-file",
+    "x-litespeed-location",
+)
 
 
 def retry_cause(reply: Reply) -> Cause | None:
@@ -15,7 +24,7 @@ def retry_cause(reply: Reply) -> Cause | None:
     status = reply.status
     if status in TURNED_AWAY:
         return Cause.NOT_BEGUN
-    if status in (408, 419, 504):
+    if status in (408, 419, 499, 504):
         return Cause.CUT_OFF
     if status == 429 or not 200 <= status < 500:
         return Cause.FAILED
@@ -31,10 +40,18 @@ def declared_length(method: str, status: int, fields: Fields) -> int | None:
     return int(length) if has_body and re.fullmatch("[0-9]{1,18}", length) else None
 
 
-def is_truncated(size: int, declared: int | None) -> bool:
-    """Whether a body has ended early. One that never began has not: the web server in front
-    supplies it, as with ``X-Sendfile``."""
-    return 0 < size < (declared or 0)
+def is_truncated(size: int, declared: int | None, fields: Fields) -> bool:
+    """Whether a body has ended early. With a sendfile header, the web server supplies it."""
+    if size >= (declared or 0):
+        return False
+    return size > 0 or not any(name.lower() in _SENDFILE for name, _ in fields)
+
+
+def require_whole(method: str, reply: Reply, limit: int) -> None:
+    """Raises for a truncated response. One that is over the limit has not been read to its end."""
+    size, declared = len(reply.body), declared_length(method, reply.status, reply.fields)
+    if size <= limit and is_truncated(size, declared, reply.fields):
+        raise ReceiptError("the response is shorter than its Content-Length")
 
 
 def _is_retryable(reply: Reply) -> bool:

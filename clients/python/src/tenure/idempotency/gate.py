@@ -242,7 +242,7 @@ class Gate:
     ) -> Call[Reply | None]:
         """Ends the lease of a handler that has raised ``error``, or has returned, without a whole
         response. Returns an answer, unless that is left to the server."""
-        cause = cause_of(error)
+        cause = cause_of(error, holding)
         if error is None or (has_head and cause is Cause.FAILED):
             cause = Cause.CUT_OFF
         was_lost = yield from self.end(holding, cause)

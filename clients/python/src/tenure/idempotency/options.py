@@ -17,7 +17,7 @@ TURNED_AWAY = (307, 308, 401, 407, 421, 425)
 
 def is_last_word(status: int) -> bool:
     """Whether a status is final for its request. The others ask the client to retry."""
-    return 200 <= status < 500 and status not in (*TURNED_AWAY, 408, 419, 429)
+    return 200 <= status < 500 and status not in (*TURNED_AWAY, 408, 419, 429, 499)
 
 
 @dataclass(frozen=True)

@@ -106,12 +106,24 @@ class AsyncClient(Settings):
         return found
 
     async def aclose(self) -> None:
-        """Cancels the calls that wait for a lock, waits for the results and cleanups in the
-        background, and closes the connections. The client can still be used."""
-        self._keeper.cancel_waiters()
+        """Cancels the calls that wait for a lock, and closes the connections. Waits for results
+        that are not recorded yet, and up to ``close_timeout`` for running lock blocks and cleanups.
+        It takes no new lock meanwhile. Afterwards, the client can be used again."""
         connections = self._connections()
-        await connections.close()
-        await connections.drive(self._keeper.drain())
+        with self._keeper.closing() as until:
+            await connections.drive(self._keeper.wait_for_locks(until))
+            await connections.close(until)
+            await connections.drive(self._keeper.drain(until))
+
+    async def shutdown(self) -> None:
+        """As :meth:`aclose`, but final: a later ``lock``, ``lease`` or ``once`` raises
+        :class:`Unavailable`."""
+        with self._keeper.closing():
+            try:
+                await self.aclose()
+            finally:
+                self._keeper.is_shut_down = True
+                self._keeper.cancel_waiters()
 
     async def __aenter__(self) -> AsyncClient:
         return self
@@ -329,6 +341,7 @@ class AsyncClient(Settings):
         lease: Duration = LEASE,
         holder: str | None = None,
         max_hold: Duration | None = None,
+        wait_through_outage: bool = False,
     ) -> AbstractAsyncContextManager[AsyncLock]:
         """Holds a lock during a ``with`` block. It is not reentrant.
 
@@ -336,10 +349,15 @@ class AsyncClient(Settings):
         raises :class:`AlreadyInProgress`; 0 is a try-lock. With ``limit``, up to 256 callers hold
         the lock at a time, as a semaphore. ``holder`` is what :meth:`holders` reports.
 
+        In an outage, the wait raises :class:`Unavailable` or :class:`OutcomeUnknown`. With
+        ``wait_through_outage``, it continues until ``timeout``.
+
         The lock is released when the block ends, also after an exception. If the lock was lost, or
         held for longer than ``max_hold`` seconds, the block raises :class:`LeaseLost`.
         """
-        locking = Locking(self._keeper, scope, key, timeout, limit, lease, holder, max_hold)
+        locking = Locking(
+            self._keeper, scope, key, timeout, limit, lease, holder, max_hold, wait_through_outage
+        )
         return locked(locking, self._connections)
 
     async def holders(self, scope: str, key: Key) -> AsyncIterator[Holder | None]:
@@ -486,7 +504,7 @@ class AsyncClient(Settings):
             except GeneratorExit:
                 raise
             except BaseException as error:
-                await connections.drive(holding.end(why(error)))
+                await connections.drive(holding.end(why(error, holding)))
                 raise
             await connections.drive(run.record(value))
             return Ran(value)

@@ -29,7 +29,7 @@ from tenure.hello import (
     probe,
 )
 from tenure.http1 import NotHttp, Reader, Response
-from tenure.lanes import BATCH_COMMANDS, Bundle, Lane, Lanes, wake
+from tenure.lanes import BATCH_COMMANDS, GIVEN_UP, Bundle, Lane, Lanes, wake
 from tenure.route import Address
 from tenure.steps import WAITS, Call, Event, Kind, NoAnswer, Pause, Send
 
@@ -165,19 +165,25 @@ class Connections:
         """Whether no caller can come to this place again."""
         return self._loop.is_closed()
 
-    async def close(self) -> None:
+    async def close(self, until: float = math.inf) -> None:
         """Closes the idle connections, and the others when their requests end. Waits for the
-        calls of :meth:`start`, and for acquires whose callers have left, because a grant must be
-        given back."""
+        calls of :meth:`start`. Up to the time ``until``, it also waits for acquires whose callers
+        have left, because a grant must be given back."""
         if self._started:
             await asyncio.wait(self._started)
         pool, self._pool = self._pool, Pool()
         pool.close()
-        while any(send.event is None for send in self._left):  # noqa: ASYNC110 - it is rare
+        while self._expects_answers() and time.monotonic() < until:  # noqa: ASYNC110 - it is rare
             await asyncio.sleep(SWEEP)
+        for request in list(self._requests.values()):
+            if self._left.issuperset(request.bundle.sends):
+                self._land(request, GIVEN_UP, is_left=True)
         # The event loop closes the sockets in its next iterations.
         for _ in range(3):
             await asyncio.sleep(0)
+
+    def _expects_answers(self) -> bool:
+        return any(it.event is None and (it.sent_at or not it.is_over) for it in self._left)
 
     def abort(self) -> None:
         """Ends all requests in flight."""
@@ -324,7 +330,10 @@ class Connections:
         request.connection = connection
         if request.bundle.lane.kind in WAITS:
             request.bundle.sends[0].on_end(hang_up)
-        connection.ask(request.bundle.request(self._cluster.current_credential()), Reader(), done)
+        if data := request.bundle.request(self._cluster.current_credential()):
+            connection.ask(data, Reader(), done)
+        else:
+            self._land(request, GIVEN_UP)
 
     def _land(self, request: _Request, event: Event, is_left: bool = False) -> None:
         bundle = request.bundle
@@ -339,7 +348,9 @@ class Connections:
         else:
             wake(self._lanes.land(bundle, bundle.split(event)))
         if self._left:
-            self._left.difference_update(bundle.sends)
+            self._left = {send for send in self._left if send.event is None}.difference(
+                bundle.sends
+            )
         if bundle.lane.queue and not self._is_flushing:
             self._flush_soon()
 

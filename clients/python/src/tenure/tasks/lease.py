@@ -9,6 +9,7 @@ import math
 from collections.abc import Awaitable, Coroutine, Generator
 from typing import TYPE_CHECKING, Any, Callable, Literal, cast
 
+from tenure import blocks
 from tenure.answers import Abandoned, Acquired, Completed, Payload, Released
 from tenure.cluster import Cluster
 from tenure.commands import Acquire, Duration
@@ -114,7 +115,9 @@ class AsyncLease(Held):
         lease = cls.__new__(cls)
         lease._adopt(holding)
         lease._connections = connections
-        holding.is_deserted = asyncio.get_running_loop().is_closed
+        loop = asyncio.get_running_loop()
+        holding.is_deserted = loop.is_closed
+        blocks.watch_thread_jobs(loop)
         return lease
 
     def _new_flag(self, time: LeaseDeadline) -> AsyncLost:
@@ -159,11 +162,13 @@ class AsyncLease(Held):
 
     async def __aexit__(self, _: object, error: BaseException | None, __: object) -> None:
         self._is_entered = False
+        # Another task may have entered the block.
+        cause = cause_of(error, self._holding if self._holding in blocks.around.get() else None)
         if isinstance(error, GeneratorExit):
             # The coroutine is being destroyed, and must not wait.
-            self._holding.leave(cause_of(error))
+            self._holding.leave(cause)
         else:
-            await self._connections().drive(self._holding.end(cause_of(error)))
+            await self._connections().drive(self._holding.end(cause))
 
 
 async def _result(task: asyncio.Task[T]) -> T:
@@ -190,6 +195,7 @@ class Entering:
 async def act(leases: tuple[Held, ...], action: Callable[[], Any]) -> Any:
     """Runs an action under its leases. A plain function has run when it returns."""
     outer = current.set(leases)
+    enclosing = blocks.around.set((*blocks.around.get(), leases[0]._holding))
     try:
         value = action()
         if not inspect.isawaitable(value):
@@ -201,7 +207,8 @@ async def act(leases: tuple[Held, ...], action: Callable[[], Any]) -> Any:
             return await value
     finally:
         # A coroutine that is being destroyed runs in another context.
-        try:  # noqa: SIM105 - a context manager costs more than the rest of this function
+        try:
             current.reset(outer)
+            blocks.around.reset(enclosing)
         except ValueError:
             pass

@@ -6,7 +6,7 @@ import contextlib
 from collections.abc import AsyncIterator
 from typing import Callable
 
-from tenure.locks import HeldLock, Locking, raise_if_lost
+from tenure.locks import HeldLock, LockCall, Locking, raise_if_lost
 from tenure.tasks.connections import Connections
 from tenure.tasks.lease import AsyncLease, AsyncLost, CancelOnLoss
 
@@ -27,8 +27,9 @@ async def locked(
     locking: Locking, connections: Callable[[], Connections]
 ) -> AsyncIterator[AsyncLock]:
     """Holds a lock during its block."""
-    holding = await connections().drive(locking.acquire())
-    async with AsyncLease._of(holding, connections) as lease:
-        with CancelOnLoss(holding.time):
-            yield AsyncLock(lease, locking.key)
+    with contextlib.closing(LockCall(locking)) as call:
+        holding = await connections().drive(call.acquire())
+        async with AsyncLease._of(holding, connections) as lease:
+            with CancelOnLoss(holding.time):
+                yield AsyncLock(lease, locking.key)
     raise_if_lost(holding)

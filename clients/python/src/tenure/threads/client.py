@@ -106,12 +106,24 @@ class Client(Settings):
         return found
 
     def close(self) -> None:
-        """Cancels the calls that wait for a lock, waits for the results and cleanups in the
-        background, and closes the connections. The client can still be used."""
-        self._keeper.cancel_waiters()
+        """Cancels the calls that wait for a lock, and closes the connections. Waits for results
+        that are not recorded yet, and up to ``close_timeout`` for running lock blocks and cleanups.
+        It takes no new lock meanwhile. Afterwards, the client can be used again."""
         connections = self._connections()
-        connections.close()
-        connections.drive(self._keeper.drain())
+        with self._keeper.closing() as until:
+            connections.drive(self._keeper.wait_for_locks(until))
+            connections.close(until)
+            connections.drive(self._keeper.drain(until))
+
+    def shutdown(self) -> None:
+        """As :meth:`close`, but final: a later ``lock``, ``lease`` or ``once`` raises
+        :class:`Unavailable`."""
+        with self._keeper.closing():
+            try:
+                self.close()
+            finally:
+                self._keeper.is_shut_down = True
+                self._keeper.cancel_waiters()
 
     def __enter__(self) -> Client:
         return self
@@ -328,6 +340,7 @@ class Client(Settings):
         lease: Duration = LEASE,
         holder: str | None = None,
         max_hold: Duration | None = None,
+        wait_through_outage: bool = False,
     ) -> AbstractContextManager[Lock]:
         """Holds a lock during a ``with`` block. It is not reentrant.
 
@@ -335,10 +348,15 @@ class Client(Settings):
         raises :class:`AlreadyInProgress`; 0 is a try-lock. With ``limit``, up to 256 callers hold
         the lock at a time, as a semaphore. ``holder`` is what :meth:`holders` reports.
 
+        In an outage, the wait raises :class:`Unavailable` or :class:`OutcomeUnknown`. With
+        ``wait_through_outage``, it continues until ``timeout``.
+
         The lock is released when the block ends, also after an exception. If the lock was lost, or
         held for longer than ``max_hold`` seconds, the block raises :class:`LeaseLost`.
         """
-        locking = Locking(self._keeper, scope, key, timeout, limit, lease, holder, max_hold)
+        locking = Locking(
+            self._keeper, scope, key, timeout, limit, lease, holder, max_hold, wait_through_outage
+        )
         return locked(locking, self._connections)
 
     def holders(self, scope: str, key: Key) -> Iterator[Holder | None]:
@@ -485,7 +503,7 @@ class Client(Settings):
             except GeneratorExit:
                 raise
             except BaseException as error:
-                connections.drive(holding.end(why(error)))
+                connections.drive(holding.end(why(error, holding)))
                 raise
             connections.drive(run.record(value))
             return Ran(value)

@@ -29,7 +29,7 @@ from tenure.hello import (
     probe,
 )
 from tenure.http1 import NotHttp, Reader, Response
-from tenure.lanes import Bundle, Lane, Lanes, wake
+from tenure.lanes import GIVEN_UP, Bundle, Lane, Lanes, wake
 from tenure.route import Address
 from tenure.steps import WAITS, Call, Event, Kind, NoAnswer, Pause, Send
 
@@ -162,8 +162,8 @@ class Connections:
         """Whether no caller can come to this place again."""
         return False
 
-    def close(self) -> None:
-        """Closes the idle connections, and the others when their requests end."""
+    def close(self, until: float = math.inf) -> None:
+        """Closes the idle connections, and the others when their requests end. It never waits."""
         pool, self._pool = self._pool, Pool()
         pool.close()
 
@@ -243,14 +243,16 @@ class Connections:
 
     def _exchange(self, bundle: Bundle) -> Event:
         address, pool = bundle.address, self._pool
-        data = bundle.request(self._cluster.current_credential())
+        credential = self._cluster.current_credential()
         if bundle.lane.kind is Kind.HANDSHAKE:
-            return self._shake_hands(address, data, bundle.until)
+            return self._shake_hands(address, bundle.request(credential), bundle.until)
         connection = pool.take(address) or self._dial(address, bundle.until)
         if not isinstance(connection, _Connection):
             return connection
         response, first = None, bundle.sends[0]
         try:
+            if not (data := bundle.request(credential)):
+                return GIVEN_UP
             if first.kind in WAITS:
                 first.on_end(connection.hang_up)
             response = connection.exchange(

@@ -7,14 +7,16 @@ import threading
 import time
 from typing import TYPE_CHECKING, Any, Callable, cast
 
+from tenure import blocks
 from tenure.answers import Abandoned, Acquired, Completed, Payload, Released
 from tenure.cluster import Cluster
 from tenure.commands import Acquire, Duration
 from tenure.deadline import LeaseDeadline
-from tenure.ending import cause_of
+from tenure.ending import Cause, cause_of
 from tenure.held import Held, current
 from tenure.holding import Holding
 from tenure.threads.connections import Connections
+from tenure.threads.signals import SignalSafe
 
 
 class Lost(threading.Event):
@@ -45,7 +47,7 @@ class Lost(threading.Event):
         return True
 
 
-class Lease(Held):
+class Lease(Held, SignalSafe):
     """A held record. Use it in a ``with`` statement.
 
     Heartbeats are sent only in the block. Without a block, the lease runs out, unless
@@ -112,10 +114,14 @@ class Lease(Held):
         return cast("Abandoned", self._connections().drive(call))
 
     def __enter__(self) -> Lease:
+        self._is_open = True
         self._enter()
         return self
 
-    def __exit__(self, _: object, error: BaseException | None, __: object) -> None:
+    def _rescue(self) -> None:
+        self._holding.leave(Cause.CUT_OFF)
+
+    def _exit(self, error: BaseException | None) -> None:
         self._is_entered = False
         self._connections().drive(self._holding.end(cause_of(error)))
 
@@ -123,7 +129,9 @@ class Lease(Held):
 def act(leases: tuple[Held, ...], action: Callable[[], Any]) -> Any:
     """Runs an action under its leases."""
     outer = current.set(leases)
+    enclosing = blocks.around.set((*blocks.around.get(), leases[0]._holding))
     try:
         return action()
     finally:
         current.reset(outer)
+        blocks.around.reset(enclosing)

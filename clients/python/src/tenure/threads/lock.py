@@ -3,12 +3,16 @@
 from __future__ import annotations
 
 import contextlib
-from collections.abc import Iterator
-from typing import Callable
+import functools
+import inspect
+import weakref
+from typing import Any, Callable
 
-from tenure.locks import HeldLock, Locking, raise_if_lost
+from tenure.locks import HeldLock, LockCall, Locking, raise_if_lost
+from tenure.once import refuse_unstarted
 from tenure.threads.connections import Connections
 from tenure.threads.lease import Lease, Lost
+from tenure.threads.signals import SignalSafe
 
 
 class Lock(HeldLock):
@@ -22,10 +26,54 @@ class Lock(HeldLock):
         return self._lease.lost
 
 
-@contextlib.contextmanager
-def locked(locking: Locking, connections: Callable[[], Connections]) -> Iterator[Lock]:
-    """Holds a lock during its block."""
-    holding = connections().drive(locking.acquire())
-    with Lease._of(holding, connections) as lease:
-        yield Lock(lease, locking.key)
-    raise_if_lost(holding)
+class Locked(SignalSafe, contextlib.AbstractContextManager[Lock]):
+    """Holds a lock during its block, or during each call of a function that it decorates."""
+
+    def __init__(self, locking: Locking, connections: Callable[[], Connections]) -> None:
+        self._locking, self._connections = locking, connections
+        self._call = LockCall(locking)
+        self._unused = [True]
+
+    def __enter__(self) -> Lock:
+        try:
+            self._is_open = self._unused.pop()
+        except IndexError:
+            raise RuntimeError("call lock() again for each block") from None
+        try:
+            # An ExitStack holds this object instead of its bound method.
+            call = self._call
+            call.on_drop = weakref.ref(self, lambda _: call.close())
+            holding = self._connections().drive(self._call.acquire())
+            self._lease = Lease._of(holding, self._connections)
+            self._lease._enter()
+            return Lock(self._lease, self._locking.key)
+        except BaseException:
+            self._close()
+            raise
+
+    def _exit(self, error: BaseException | None) -> None:
+        self._lease._exit(error)
+        if error is None:
+            raise_if_lost(self._lease._holding)
+
+    def _rescue(self) -> None:
+        self._call.close()
+
+    def __call__(self, function: Callable[..., Any]) -> Callable[..., Any]:
+        inner = inspect.unwrap(function)
+        is_lazy = inspect.isgeneratorfunction(inner) or inspect.isasyncgenfunction(inner)
+
+        @functools.wraps(function)
+        def run(*args: Any, **kwargs: Any) -> Any:
+            with Locked(self._locking, self._connections):
+                value = function(*args, **kwargs)
+                # A plain function may return a generator over what it has read under the lock.
+                if is_lazy or inspect.iscoroutine(value):
+                    # A context manager of contextlib keeps its generator in this attribute.
+                    refuse_unstarted(getattr(value, "gen", value))
+                return value
+
+        return run
+
+
+locked = Locked
