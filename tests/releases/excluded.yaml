@@ -34,3 +34,11 @@
 - reason: a lock stayed idle until its lease expired, although its block had stopped after max_hold
   tests:
     - "test_locks.py: test_max_hold_cancels_a_task_and_a_late_result_is_still_stored"
+
+- reason: a result was discarded although its decoder only changed text
+  tests:
+    - "values.test.ts: a failed read-back is reported*"
+
+- reason: a lock stayed idle until its lease expired, although its block had stopped at maxHoldMs
+  tests:
+    - "locks.test.ts: maxHoldMs aborts the signal*"

@@ -53,8 +53,8 @@ export function hold(
   cluster: Cluster,
   command: Attempt & { readonly leaseMs: number },
   limits: Limits,
+  withdrawal: Withdrawal,
 ): Promise<Placed<Acquired | Replay>> {
-  const withdrawal = new Withdrawal(cluster, command, command.knownTo);
   return send(cluster, command, limits, withdrawal, true)
     .then(({ answer, key, sentAt, slot }) => {
       if (answer.outcome === "in_progress") {
@@ -125,6 +125,7 @@ function send(
     lingers,
     repeat: "named",
     goesOn,
+    onSent: withdrawal.sent.bind(withdrawal),
   };
   return deliver(call, cluster, limits).then((reply) => {
     const answer = settle(cluster, command, reply) as AcquireOutcome;

@@ -56,6 +56,8 @@ export interface Call {
   /** Whether it waits for a lock or its holder. */
   readonly isOfLock?: boolean;
   readonly repeat: Repeat;
+  /** Is called with what became of each send. */
+  readonly onSent?: (event: Answered | Failed) => void;
   /** The shortest lease that it extends. */
   readonly leaseMs?: number | undefined;
   /** An operator's request is not for the node of the client's region. */
@@ -163,6 +165,7 @@ class Delivery implements Send {
       .send(this)
       .then((sent) => {
         const { event, sentAt } = sent;
+        this.#call.onSent?.(event);
         return event.kind === "answered" && event.status === 200
           ? { status: 200, body: event.body, unsettled: false, sentAt }
           : this.#run(sent);
@@ -198,6 +201,9 @@ class Delivery implements Send {
         const reserveMs = this.to === undefined ? 0 : Math.max(0, this.deadline - nearUntil);
         this.deadline -= reserveMs;
         const sent = first ?? (await this.#prepare(waitLeftMs).send(this));
+        if (first === undefined) {
+          this.#call.onSent?.(sent.event);
+        }
         first = undefined;
         this.deadline += reserveMs;
         const { address, event, sentAt } = sent;

@@ -327,19 +327,25 @@ export class Client implements AsyncDisposable {
   /**
    * Waits until the results that are still being recorded are, or are given up. Call it before the
    * process exits. After `timeoutMs`, by default never, it gives up the rest. It also cancels
-   * {@link holders} and waiting {@link lock} calls, and later ones.
+   * {@link holders} and waiting {@link lock} calls, and later ones. Withdrawals get at most the
+   * client's `closeTimeoutMs`.
    */
   async close(options: Pick<CallOptions, "timeoutMs"> = {}): Promise<void> {
-    const { log, recordings } = this.#cluster;
+    const { closeTimeoutMs, log, recordings } = this.#cluster;
     const timeoutMs =
       options.timeoutMs === undefined ? Infinity : duration(options.timeoutMs, "timeoutMs");
-    const end = performance.now() + timeoutMs;
+    const began = performance.now();
     await this.#locks.close(timeoutMs);
     // A call that was aborted just now has yet to begin its cleanup.
     await new Promise<void>(soon);
-    const left = await recordings.finish(end - performance.now());
-    if (left > 0) {
-      log.warn(`closed before ${String(left)} leases had ended: their actions may run again`);
+    const { cleanups, others } = await recordings.finish(began + timeoutMs, began + closeTimeoutMs);
+    if (cleanups > 0) {
+      log.warn(
+        `closed before ${String(cleanups)} withdrawals or endings were confirmed: their leases will expire`,
+      );
+    }
+    if (others > 0) {
+      log.warn(`closed before ${String(others)} leases had ended: their actions may run again`);
     }
   }
 

@@ -3,6 +3,7 @@
 import type { Payload } from "./answers.js";
 import { ClusterClock } from "./clock.js";
 import type { Codec } from "./codec.js";
+import type { Context } from "./context.js";
 import { WAIT_MAX_MS } from "./defaults.js";
 import { InvalidArgument } from "./errors.js";
 import { type Log, harmless } from "./log.js";
@@ -27,8 +28,6 @@ type Lanes = Readonly<Record<LaneName, Lane>>;
 const NEAR_LANES = { ...LANES, acquires: 32, endings: 32 };
 /** Most sends that wait at a node. */
 const WAITS = 32;
-/** The same for locks. A lock that polled would starve behind those that queue at the node. */
-const LOCK_WAITS = 1024;
 
 /**
  * Something that a service may want to count: `what` has happened to a record of `scope`.
@@ -78,6 +77,8 @@ export interface ClusterSettings {
   readonly timeoutMs: number;
   readonly sendTimeoutMs: number;
   readonly recordWithinMs: number;
+  readonly closeTimeoutMs: number;
+  readonly lockConnections: number;
   readonly observer: ((event: Event) => void) | undefined;
   readonly strictResults: boolean;
   readonly onReadBackFailure: ((failure: ReadBackFailure) => void) | undefined;
@@ -91,12 +92,16 @@ export class Cluster {
   /** The requests that have run without a lease. */
   fallbacks = 0;
   hasWarnedOfJoin = false;
+  /** The action that the running code is part of. Only a client that has used a lock tracks it. */
+  actions: Context<{ readonly isRunning: boolean }> | undefined;
   readonly lanes: Lanes;
   /** The region's node has its own, so that neither it nor the leader holds up the other. */
   readonly nearLanes: Lanes;
   readonly triage: Triage | undefined;
   readonly waits: Lane;
   readonly lockWaits: Lane;
+  readonly lockConnections: number;
+  readonly closeTimeoutMs: number;
   readonly heartbeatThread: HeartbeatThread | undefined;
   readonly recordWithinMs: number;
   readonly route: Route;
@@ -121,7 +126,9 @@ export class Cluster {
     this.nearLanes = lanes(NEAR_LANES);
     this.triage = this.near && new Triage(this.near, lane);
     this.waits = lane(WAITS);
-    this.lockWaits = lane(LOCK_WAITS);
+    this.lockConnections = count(settings.lockConnections, "lockConnections");
+    this.lockWaits = lane(this.lockConnections);
+    this.closeTimeoutMs = duration(settings.closeTimeoutMs, "closeTimeoutMs");
     this.heartbeatThread = settings.heartbeatThread;
     this.recordWithinMs = duration(settings.recordWithinMs, "recordWithinMs");
     this.holder = settings.holder;

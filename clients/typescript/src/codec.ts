@@ -2,7 +2,7 @@
 
 import type { Payload } from "./answers.js";
 import { fromUtf8, toUtf8 } from "./bytes.js";
-import { NoResult, PayloadTooLarge } from "./errors.js";
+import { InvalidArgument, NoResult, PayloadTooLarge } from "./errors.js";
 import { toJson, toSpacedJson } from "./json.js";
 import { parseJson } from "./numbers.js";
 import { type Shape, revive } from "./shape.js";
@@ -30,24 +30,33 @@ export interface Codec {
  *
  * An action that returns nothing leaves no payload, and a record without one reads as undefined.
  */
-export const json: Codec = {
-  encode: (value) => {
-    if (value === undefined) {
-      return null;
-    }
-    const { isSpaced, text } = toSpacedJson(value);
-    const attributes = isSpaced ? { [SPACED]: "spaced" } : {};
-    return { body: toUtf8(text), type: "application/json", attributes };
-  },
-  decode: (payload) => {
-    if (payload === null) {
-      return undefined;
-    }
-    // A codec that wraps this one may pass only a body.
-    const { attributes = {} } = payload as Partial<Payload>;
-    return (SPACED in attributes ? parseSpaced : parseJson)(fromUtf8(payload.body));
-  },
-};
+export const json: Codec = jsonWith({});
+
+/** As {@link json}. With `dates: "text"`, a `Date` is replayed as its ISO string, as `JSON.parse` gives it. */
+export function jsonWith({ dates = "date" }: { readonly dates?: "date" | "text" }): Codec {
+  if (!["date", "text"].includes(dates)) {
+    throw new InvalidArgument('must be "date" or "text"', "dates");
+  }
+  return {
+    encode: (value) => {
+      if (value === undefined) {
+        return null;
+      }
+      const { isSpaced, text } = toSpacedJson(value);
+      const attributes = isSpaced ? { [SPACED]: "spaced" } : {};
+      return { body: toUtf8(text), type: "application/json", attributes };
+    },
+    decode: (payload) => {
+      if (payload === null) {
+        return undefined;
+      }
+      // A codec that wraps this one may pass only a body.
+      const { attributes = {} } = payload as Partial<Payload>;
+      const text = fromUtf8(payload.body);
+      return SPACED in attributes ? parseSpaced(text, dates === "date") : parseJson(text);
+    },
+  };
+}
 
 /**
  * JSON whose types `shape` names. Use it for classes, and for results that other languages store:

@@ -31,6 +31,8 @@ export interface Facts {
   /** Whether `keep()` was called, or a complete was tried. */
   readonly isKept: boolean;
   readonly isLost: boolean;
+  /** Whether it is lost only through `maxHoldMs`, so that the token still holds the record. */
+  readonly isOverdue?: boolean;
   /** The caller's own choice for "failed". */
   readonly onError: Ending | undefined;
   /** Whether a receipt exists, or may. */
@@ -44,7 +46,11 @@ export function chooseEnding(cause: Cause, facts: Facts): Ending {
   return ending === "release" && facts.hasReceipt ? "abandon" : ending;
 }
 
-function endingByCause(cause: Cause, { acquired, isKept, isLock, isLost, onError }: Facts): Ending {
+function endingByCause(cause: Cause, facts: Facts): Ending {
+  const { acquired, isKept, isLock, isLost, isOverdue, onError } = facts;
+  if (isOverdue === true && !isKept && cause !== "unsure") {
+    return cause === "failed" && onError === "keep" ? "keep" : "abandon";
+  }
   // A late heartbeat may extend a lost lease, and its action may have stopped halfway.
   if (isKept || isLost) {
     return "keep";

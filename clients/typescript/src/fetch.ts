@@ -70,8 +70,14 @@ export function idempotency<R extends Request = Request>(
     }
     disconnect.hide(request, admitted);
     const handle = async () => {
-      const response = (await handler()) as Response | undefined;
-      return response && { response };
+      try {
+        const response = (await handler()) as Response | undefined;
+        admitted.hasRedirected = response?.status === 307 || response?.status === 308;
+        return response && { response };
+      } catch (error) {
+        admitted.hasRedirected = isRedirect(error);
+        throw error;
+      }
     };
     const response = await respond(admitted, handle, disconnect);
     if (response === undefined) {
@@ -89,4 +95,12 @@ export function idempotency<R extends Request = Request>(
     drain: () => gate.drain(),
     nameOf: (account: string, key: string) => gate.nameOf(account, key),
   });
+}
+
+/** Next.js redirects by throwing an error with a digest, and React Router by throwing a response. */
+function isRedirect(thrown: unknown): boolean {
+  const { digest, status } = Object(thrown) as { digest?: unknown; status?: number };
+  return (
+    String(digest).startsWith("NEXT_REDIRECT") || [301, 302, 303, 307, 308].includes(status ?? 0)
+  );
 }

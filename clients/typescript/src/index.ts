@@ -72,7 +72,7 @@ export type {
 export { Payload } from "./answers.js";
 export { Client } from "./client.js";
 export type { CallOptions, Event } from "./cluster.js";
-export { type Codec, json, jsonOf } from "./codec.js";
+export { type Codec, json, jsonOf, jsonWith } from "./codec.js";
 export {
   type Abandon,
   type Acquire,

@@ -43,6 +43,8 @@ export interface Grant {
   readonly warnsOfLoss?: boolean | undefined;
   /** Whether the action may continue after a loss, because its receipt decides. */
   readonly hidesLoss?: boolean | undefined;
+  /** Is called after a release or an abandon by `endAfter`. */
+  readonly onVacated?: (() => void) | undefined;
   /** Only a lock has one. */
   readonly slot?: number | undefined;
 }
@@ -187,7 +189,7 @@ export class Lease implements AsyncDisposable {
     body: (tx: Tx) => T | Promise<T>,
     options: TransactionOptions = {},
   ): Promise<T> {
-    if (this.#isSealed || this.#hasEnded) {
+    if (!this.isRunning) {
       throw new InvalidArgument("its action has ended", "lease");
     }
     const { codec = json, fingerprint, key, scope } = this.#grant;
@@ -218,6 +220,17 @@ export class Lease implements AsyncDisposable {
   /** @internal Whether a receipt exists, or may. */
   get hasReceipt(): boolean {
     return this.#steps?.hasReceipt ?? false;
+  }
+
+  /** @internal Calls the action, which may take a lock even while `close` waits. */
+  enter<T>(action: (lease: Lease) => T): T {
+    const { actions } = this.#cluster;
+    return actions === undefined ? action(this) : actions.run(this, () => action(this));
+  }
+
+  /** @internal */
+  get isRunning(): boolean {
+    return !this.#isSealed && !this.#hasEnded;
   }
 
   /** @internal The action begins, and with it `maxHoldMs`. */
@@ -322,6 +335,7 @@ export class Lease implements AsyncDisposable {
       acquired: this.acquired,
       isKept: this.#isKept,
       isLost: deadline.look() !== undefined,
+      isOverdue: deadline.lost?.reason === "max_hold" && deadline.leftMs() > 0,
       onError: this.#grant.onError,
       hasReceipt: this.hasReceipt,
       isLock: this.#grant.slot !== undefined,
@@ -331,12 +345,18 @@ export class Lease implements AsyncDisposable {
       return;
     }
     const timeoutMs = Math.max(1, Math.min(deadline.leftMs(), this.#cluster.timeoutMs));
-    await this.#vacate(ending, this.#cluster.limits({ timeoutMs })).catch((error: unknown) => {
-      // No heartbeat has noticed the loss yet. The holder itself may have completed by its token.
-      if (error instanceof LeaseLost && error.currentToken !== this.token) {
-        this.#noteLoss(error);
-      }
-    });
+    const { hidesLoss = false, onVacated, slot } = this.#grant;
+    const isCleanup = cause === "not_begun" || slot !== undefined || hidesLoss;
+    await this.#vacate(ending, this.#cluster.limits({ timeoutMs }), isCleanup).catch(
+      (error: unknown) => {
+        // No heartbeat has noticed the loss yet. The holder itself may have completed by its token.
+        const isNews = cause !== "not_begun" && this.#loss === undefined;
+        if (isNews && error instanceof LeaseLost && error.currentToken !== this.token) {
+          this.#noteLoss(error);
+        }
+      },
+    );
+    onVacated?.();
   }
 
   #noteLoss(loss: LeaseLost | undefined): void {
@@ -374,11 +394,12 @@ export class Lease implements AsyncDisposable {
     await this.end();
   }
 
-  #vacate(ending: "release" | "abandon", limits: Limits): Promise<unknown> {
+  #vacate(ending: "release" | "abandon", limits: Limits, isCleanup = false): Promise<unknown> {
     const { key, scope, token } = this;
     this.#beats.lose(new LeaseLost(ending === "release" ? "released" : "abandoned"));
     const { deadline } = this.#beats;
-    return vacate(this.#cluster, { do: ending, scope, key, token }, limits, deadline.leftMs());
+    const command = { do: ending, scope, key, token };
+    return vacate(this.#cluster, command, limits, deadline.leftMs(), isCleanup);
   }
 
   /** Completes. If that fails and may still succeed, the recording goes on after the call. */
@@ -421,7 +442,7 @@ export class Lease implements AsyncDisposable {
     const stop = () => {
       retries.abort();
     };
-    this.#cluster.recordings.add({ done, stop }, this.token);
+    this.#cluster.recordings.add({ done, stop, isCleanup: this.#grant.hidesLoss }, this.token);
   }
 
   async #retry(command: Complete, until: number, signal: AbortSignal): Promise<void> {
@@ -440,7 +461,7 @@ export class Lease implements AsyncDisposable {
         why = error;
       }
     }
-    if (this.#beats.deadline.lost?.currentToken !== this.token) {
+    if (this.#beats.deadline.lost?.currentToken !== this.token && this.#grant.hidesLoss !== true) {
       const what = `${this.scope}: an action ran, is not recorded, and may run again`;
       this.#cluster.log.warn(`${what}: ${String(this.#beats.deadline.lost ?? why)}`);
     }

@@ -1,25 +1,30 @@
 /** Mutexes, semaphores and leader election, on the leases of ordinary records. */
 
 import { busyBehind } from "./acquire.js";
-import type { TookOver } from "./answers.js";
+import type { Replay, TookOver } from "./answers.js";
 import { type Call, deliver, isUnsupported } from "./call.js";
 import type { CallOptions, Cluster } from "./cluster.js";
 import { json } from "./codec.js";
 import { type Key, keyText } from "./commands.js";
+import { Context } from "./context.js";
+import { PAUSE_MAX_MS } from "./defaults.js";
 import { AlreadyComplete, InvalidArgument, Refused } from "./errors.js";
+import { definiteLoss } from "./heartbeats.js";
 import { Lease } from "./lease.js";
 import { reading } from "./operations.js";
+import { isOutage } from "./outage.js";
 import * as read from "./reading.js";
 import { Run, perform } from "./run.js";
-import { onAbort, within } from "./timers.js";
+import { Semaphore } from "./semaphore.js";
+import { onAbort, sleep, within } from "./timers.js";
 
 const LIMIT_MAX = 256;
 /** Stands for a wait without an end. Deadlines are subtracted, so it is finite. */
 const FOREVER_MS = 1e13;
 /** The wait of one request of `holders`. */
 const WATCH_MS = 10_000;
-/** How long `close` waits for the blocks that hold a lock. */
-const CLOSE_MS = 1000;
+/** `close` waits for running blocks for this part of `closeTimeoutMs`: by default a second. */
+const CLOSE_PART = 3;
 
 export interface LockOptions {
   /** How long to wait for the lock before `AlreadyInProgress`: for ever. 0 tries once. */
@@ -61,7 +66,11 @@ export interface Holder {
 /** The locks of one client. */
 export class Locks {
   readonly #closing = new AbortController();
+  /** Aborted after the wait of `close`. Until then, a running block may take further locks. */
+  readonly #closed = new AbortController();
   readonly #calls = new Set<Promise<unknown>>();
+  /** The waiters of each lock. Only the first of them have connections. */
+  readonly #queues = new Map<string, Semaphore>();
 
   constructor(private readonly cluster: Cluster) {}
 
@@ -71,6 +80,7 @@ export class Locks {
     block: (lock: Lock) => T | Promise<T>,
     options: LockOptions,
   ): Promise<T> {
+    this.cluster.actions ??= new Context();
     const call = this.#run(scope, key, block, options).finally(() => this.#calls.delete(call));
     this.#calls.add(call);
     return call;
@@ -111,13 +121,11 @@ export class Locks {
   /** Cancels the waiting calls and all later ones. Waits briefly for the blocks that run. */
   async close(timeoutMs: number): Promise<void> {
     this.#closing.abort(new DOMException("the client is closed", "AbortError"));
-    if (this.#calls.size > 0) {
-      await within<unknown>(
-        Promise.allSettled(this.#calls),
-        Math.min(timeoutMs, CLOSE_MS),
-        undefined,
-      );
+    const end = performance.now() + Math.min(timeoutMs, this.cluster.closeTimeoutMs / CLOSE_PART);
+    while (this.#calls.size > 0 && performance.now() < end) {
+      await within<unknown>(Promise.allSettled(this.#calls), end - performance.now(), undefined);
     }
+    this.#closed.abort(this.#closing.signal.reason);
   }
 
   async #run<T>(
@@ -160,18 +168,25 @@ export class Locks {
     if ("waitMs" in options) {
       throw new InvalidArgument("a lock waits by default: limit that with timeoutMs", "waitMs");
     }
-    const { dispose, signal } = anyOf(options.signal, this.#closing.signal);
-    const role = {
-      hidesAttempt: true,
-      lock: { holder, limit, waitMs: Math.min(timeoutMs, FOREVER_MS) },
-    };
-    try {
+    const name = `${scope}:${keyText(key)}`;
+    const end = performance.now() + Math.min(timeoutMs, FOREVER_MS);
+    const isNested = this.cluster.actions?.current?.isRunning === true;
+    const { dispose, signal } = anyOf(
+      options.signal,
+      (isNested ? this.#closed : this.#closing).signal,
+    );
+    const hold = () => {
+      const lock = { holder, limit, waitMs: Math.max(0, end - performance.now()) };
       const terms = { leaseMs, maxHoldMs, signal };
-      const held = await new Run(this.cluster, json, scope, key, terms, role).hold();
-      if (held instanceof Lease) {
-        return held;
-      }
-      throw new AlreadyComplete(held);
+      return new Run(this.cluster, json, scope, key, terms, { hidesAttempt: true, lock }).hold();
+    };
+    const queue = this.#queues.get(name) ?? new Semaphore();
+    this.#queues.set(name, queue);
+    let leave: (() => void) | undefined;
+    try {
+      // After a timeout here, one try without a wait names the holder.
+      leave = await queue.enter(this.cluster.lockConnections / 2, end - performance.now(), signal);
+      return await this.#retry(hold, timeoutMs === Infinity ? Infinity : end, signal);
     } catch (error) {
       // The attempt is being withdrawn, so only the timeout concerns the caller.
       throw (
@@ -179,6 +194,40 @@ export class Locks {
       );
     } finally {
       dispose();
+      leave?.();
+      if (this.#queues.get(name)?.isIdle === true) {
+        this.#queues.delete(name);
+      }
+    }
+  }
+
+  /** Tries again if a grant is lost before its block begins. An endless wait also outlasts an outage. */
+  async #retry(
+    hold: () => Promise<Lease | Replay>,
+    end: number,
+    signal: AbortSignal,
+  ): Promise<Lease> {
+    let warnAt = performance.now() + this.cluster.timeoutMs;
+    for (;;) {
+      let held: Lease | Replay | undefined;
+      try {
+        held = await hold();
+        if (!(held instanceof Lease)) {
+          throw new AlreadyComplete(held);
+        }
+        held.check();
+        return held;
+      } catch (error) {
+        await (held instanceof Lease ? held.endAfter("not_begun") : undefined);
+        if (definiteLoss(error) ? performance.now() >= end : end < Infinity || !isOutage(error)) {
+          throw error;
+        }
+        if (performance.now() >= warnAt) {
+          warnAt = Infinity;
+          this.cluster.log.warn(`a lock keeps waiting after ${String(error)}`);
+        }
+        await sleep(PAUSE_MAX_MS * Math.random(), signal);
+      }
     }
   }
 }

@@ -147,11 +147,8 @@ export async function batch(
       ? [new Withdrawal(cluster, { ...command, attempt: attemptOf(command) }, "nobody")]
       : [],
   );
-  withdrawals.forEach((withdrawal) => {
-    withdrawal.sending(limits.timeoutMs);
-  });
   try {
-    return await sendBatch(cluster, commands, limits);
+    return await sendBatch(cluster, commands, limits, withdrawals);
   } catch (error) {
     withdrawals.forEach((withdrawal) => withdrawal.giveUp(error, limits.signal));
     throw error;
@@ -162,16 +159,25 @@ async function sendBatch(
   cluster: Cluster,
   commands: readonly Command[],
   limits: Limits,
+  withdrawals: readonly Withdrawal[] = [],
 ): Promise<(Answer | TenureError)[]> {
-  const body = () => ({
-    commands: commands.map((command) => ({ [command.do]: bodyOf(command) })),
-  });
+  const body = () => {
+    for (const withdrawal of withdrawals) {
+      withdrawal.sending(limits.timeoutMs);
+    }
+    return { commands: commands.map((command) => ({ [command.do]: bodyOf(command) })) };
+  };
   const call: Call = {
     method: "POST",
     path: "/v1/batch",
     body,
     lane: "others",
     leaseMs: shortestLeaseMs(commands),
+    onSent: (event) => {
+      for (const withdrawal of withdrawals) {
+        withdrawal.sent(event);
+      }
+    },
     repeat: "named",
   };
   const deadline = performance.now() + limits.timeoutMs;

@@ -72,9 +72,11 @@ function readBack(
     return { stored: encodesAlike(copy), error: difference(lost) };
   }
   // A codec may mask a text on purpose, and one that encrypts never encodes alike.
-  const changed = find(isOtherText, value, copy);
+  const flipped = find(differsAs("boolean"), value, copy);
+  const changed = flipped ?? find(differsAs("string"), value, copy);
   const isFailure = changed !== undefined && !encodesAlike(copy) && encodesAlike(value);
-  return isFailure ? { stored: false, error: difference(changed) } : undefined;
+  // A schema may normalize a text, for example by lower-casing an address.
+  return isFailure ? { stored: flipped === undefined, error: difference(changed) } : undefined;
 }
 
 /** The path of the first part that differs. A codec may leave fields out, and change types. */
@@ -109,9 +111,8 @@ function isLoss(value: unknown, copy: unknown): boolean {
   return isNumeric(value) ? isOtherNumber(value, copy) : isEmptied(value, copy);
 }
 
-function isOtherText(value: unknown, copy: unknown): boolean {
-  const isText = typeof value === "string" || typeof value === "boolean";
-  return isText && typeof copy === typeof value && copy !== value;
+function differsAs(type: "string" | "boolean"): (value: unknown, copy: unknown) => boolean {
+  return (value, copy) => typeof value === type && typeof copy === type && copy !== value;
 }
 
 function isOtherNumber(value: number | bigint, copy: unknown): boolean {

@@ -12,6 +12,8 @@ export interface Recording {
   readonly stop?: () => void;
   /** Whether it is a release or an abandon. */
   readonly vacates?: boolean;
+  /** Whether giving up loses no result, and only leaves a lease to expire. */
+  readonly isCleanup?: boolean | undefined;
 }
 
 export class Recordings {
@@ -61,10 +63,21 @@ export class Recordings {
     }
   }
 
-  /** Waits for all recordings, and gives up the rest after `timeoutMs`. Returns how many that were. */
-  async finish(timeoutMs: number): Promise<number> {
-    const end = performance.now() + timeoutMs;
-    while (this.#running.size + this.#sending > 0 && performance.now() < end) {
+  /**
+   * Waits for all recordings until the time `end`, and for cleanups only until `cleanupEnd`. Returns
+   * how many of each it gave up.
+   */
+  async finish(end: number, cleanupEnd: number): Promise<{ cleanups: number; others: number }> {
+    let cleanups = 0;
+    for (let until = Math.min(end, cleanupEnd); ;) {
+      const time = performance.now();
+      if (time >= Math.min(end, cleanupEnd)) {
+        cleanups += this.#dropCleanups();
+        until = end;
+      }
+      if (this.#running.size + this.#sending === 0 || time >= end) {
+        break;
+      }
       const all = [...this.#running.keys()].map((recording) => {
         recording.hurry?.();
         return recording.done;
@@ -72,9 +85,18 @@ export class Recordings {
       if (this.#sending > 0) {
         all.push(new Promise<void>((resolve) => this.#onSent.push(resolve)));
       }
-      await within<unknown>(Promise.allSettled(all), end - performance.now(), undefined);
+      await within<unknown>(Promise.allSettled(all), until - time, undefined);
     }
     this.#running.forEach((_, recording) => recording.stop?.());
-    return this.#running.size + this.#sending;
+    return { cleanups, others: this.#running.size + this.#sending };
+  }
+
+  #dropCleanups(): number {
+    const cleanups = [...this.#running.keys()].filter(({ isCleanup }) => isCleanup);
+    for (const cleanup of cleanups) {
+      this.#running.delete(cleanup);
+      cleanup.stop?.();
+    }
+    return cleanups.length;
   }
 }

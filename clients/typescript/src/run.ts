@@ -19,6 +19,7 @@ import { Lease, isUnfit } from "./lease.js";
 import { type Patience, waitLeftMs } from "./queue.js";
 import { type Join, Joinable } from "./receipts/joinable.js";
 import { attend, within } from "./timers.js";
+import { Withdrawal } from "./withdrawal.js";
 
 const ENDINGS: unknown[] = [undefined, "release", "abandon", "keep"];
 
@@ -107,6 +108,7 @@ export class Run<T> implements Patience {
   readonly #leaseMs: number;
   readonly #options: OnceOptions<T>;
   readonly #role: Role;
+  #withdrawal: Withdrawal | undefined;
   /** The request's transaction around the call. */
   readonly #outer: Joinable | undefined;
 
@@ -166,10 +168,15 @@ export class Run<T> implements Patience {
       return holding;
     }
     return attend(holding, signal).catch((error: unknown) => {
+      this.#withdrawal?.unlessAnswered();
       const done = holding.then((held) =>
         held instanceof Lease ? held.endAfter("not_begun") : undefined,
       );
-      this.#cluster.recordings.add({ done });
+      this.#cluster.recordings.add({
+        done,
+        stop: () => this.#withdrawal?.stop(),
+        isCleanup: true,
+      });
       throw error;
     });
   }
@@ -189,6 +196,8 @@ export class Run<T> implements Patience {
       : this.#options.attempt === undefined
         ? "error"
         : "caller";
+    const target = { scope, key, attempt, limit: lock?.limit };
+    const withdrawal = (this.#withdrawal = new Withdrawal(cluster, target, knownTo));
     const holding = hold(
       cluster,
       {
@@ -204,6 +213,7 @@ export class Run<T> implements Patience {
         limit: lock?.limit,
       },
       { timeoutMs, sendTimeoutMs, waitMs: waitLeftMs(this), signal },
+      withdrawal,
     );
     const held = this.waitMs > 0 ? holding.finally(this.waited.bind(this)) : holding;
     return held.then(({ answer, key, sentAt, slot }) =>
@@ -222,6 +232,7 @@ export class Run<T> implements Patience {
             warnsOfLoss,
             hidesLoss,
             slot: lock && slot,
+            onVacated: lock && withdrawal.retire.bind(withdrawal),
             signal,
           }),
     );
@@ -359,7 +370,7 @@ export async function perform<T>(
     lease.check();
     hasBegun = true;
     lease.begin();
-    const value = await action(lease);
+    const value = await lease.enter(action);
     if (isGenerator(value)) {
       hasBegun = false;
       throw new TypeError("a generator function does not run when it is called");

@@ -59,6 +59,10 @@ export class Secrets {
       return;
     }
     try {
+      // A pipe that has replaced the file would block the process.
+      if (builtin("node:fs")?.statSync(path, { throwIfNoEntry: false })?.isFile() === false) {
+        throw new InvalidArgument(`cannot be read: ${path} is no longer a regular file`, field);
+      }
       const value = readFile(path, field, (file) =>
         field === "ca" && input.pem(file) === this.#access.ca ? this.#access.ca : decode(file),
       );

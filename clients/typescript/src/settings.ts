@@ -17,6 +17,9 @@ import { type Fetch, type Transport, overFetch } from "./wire/transport.js";
 
 /** Longest name of a holder. */
 const HOLDER_CHARACTERS = 128;
+const CLOSE_TIMEOUT_MS = 3000;
+/** With the other connections, this fits a limit of 256 open files. */
+const LOCK_CONNECTIONS = 128;
 
 export interface ClientOptions {
   /** Time limit for a call with all its retries, not counting a wait: 10 s. */
@@ -29,6 +32,10 @@ export interface ClientOptions {
   readonly dialTimeoutMs?: number;
   /** How long the client tries to record a result, also after its call has thrown: 5 min. */
   readonly recordWithinMs?: number;
+  /** How long `close` waits for withdrawals: 3 s. Running lock blocks get the first third of that. */
+  readonly closeTimeoutMs?: number;
+  /** Maximum number of connections that wait for locks or their holders: 128. Further waiters poll. */
+  readonly lockConnections?: number;
   /**
    * Whether a thread sends the heartbeats that a blocked event loop cannot. By default it does on
    * Node.js, unless `fetch` is given.
@@ -116,6 +123,8 @@ export function openCluster(
     timeoutMs: options.timeoutMs ?? TIMEOUT_MS,
     sendTimeoutMs,
     recordWithinMs: options.recordWithinMs ?? RECORD_WITHIN_MS,
+    closeTimeoutMs: options.closeTimeoutMs ?? CLOSE_TIMEOUT_MS,
+    lockConnections: options.lockConnections ?? LOCK_CONNECTIONS,
     observer: options.observer,
     strictResults: options.strictResults ?? false,
     onReadBackFailure: options.onReadBackFailure,

@@ -32,15 +32,15 @@ export function spaced(value: unknown): string | undefined {
   return undefined;
 }
 
-export function parseSpaced(text: string): unknown {
+export function parseSpaced(text: string, revivesDates: boolean): unknown {
   // The reviver of Node.js 20 is not given the source of a value.
   const tag = `${crypto.randomUUID()}:`;
   const values: unknown[] = [];
   const tagged = text.replace(TOKEN, (match, spaces: string, token: string) => {
-    if (spaces === "") {
+    const isString = token.startsWith('"');
+    if (spaces === "" || (spaces === " " && isString && !revivesDates)) {
       return match;
     }
-    const isString = token.startsWith('"');
     const value = isString
       ? revive(JSON.parse(token), STRING_TYPES[spaces.length - 1])
       : BigInt(token);

@@ -15,6 +15,7 @@ export function vacate(
   command: Release | Abandon,
   limits: Limits,
   leftMs: number,
+  isCleanup: boolean,
 ): Promise<Released | Abandoned> {
   const until = performance.now() + Math.min(leftMs, cluster.recordWithinMs);
   const retries = new AbortController();
@@ -41,8 +42,12 @@ export function vacate(
   const stop = () => {
     retries.abort();
   };
-  const first = send(limits);
-  cluster.recordings.add({ done: first.catch(retry), stop, vacates: true }, command.token);
+  // No caller gets the outcome of a cleanup, so `close` may also stop its first try.
+  const first = send(isCleanup ? { ...limits, signal: retries.signal } : limits);
+  cluster.recordings.add(
+    { done: first.catch(retry), stop, vacates: true, isCleanup },
+    command.token,
+  );
   return first;
 }
 

@@ -3,7 +3,9 @@
 import { type Call, deliver, isUnsupported } from "./call.js";
 import type { Cluster } from "./cluster.js";
 import { OutcomeUnknown } from "./errors.js";
+import { isOutage } from "./outage.js";
 import { inBackground } from "./timers.js";
+import type { Answered, Failed } from "./wire/http.js";
 
 /**
  * Who can know the id of an attempt, and so may send it again and use its lease.
@@ -14,6 +16,10 @@ import { inBackground } from "./timers.js";
  */
 export type KnownTo = "caller" | "error" | "nobody";
 
+/** The first try is short, so that `close` has time for another node if this one has stalled. */
+const FIRST_TRY_MS = 1000;
+const LINGER_MS = 500;
+
 interface Target {
   readonly scope: string;
   readonly key: string;
@@ -22,8 +28,14 @@ interface Target {
 }
 
 export class Withdrawal {
-  /** When the last request can no longer arrive. Undefined if none was sent. */
-  #arrivesUntil: number | undefined;
+  /** When the requests that may have been sent can no longer arrive. 0 if there was none. */
+  #arrivesUntil = 0;
+  /** The same for the request that is on its way. */
+  #flyingUntil = 0;
+  /** Whether a request has had no response, so that it may still arrive. */
+  #isInDoubt = false;
+  /** Set once the withdrawal has begun, or is not wanted any more. */
+  #stopped: AbortController | undefined;
 
   constructor(
     private readonly cluster: Cluster,
@@ -33,7 +45,39 @@ export class Withdrawal {
 
   /** A request is being sent, and a node may act on it for `ms`. */
   sending(ms: number): void {
-    this.#arrivesUntil = Math.max(this.#arrivesUntil ?? 0, performance.now() + ms);
+    this.#flyingUntil = Math.max(this.#flyingUntil, performance.now() + ms);
+  }
+
+  /** That request has ended. */
+  sent(event: Answered | Failed): void {
+    if (event.kind === "answered" || event.sent) {
+      this.#arrivesUntil = Math.max(this.#arrivesUntil, this.#flyingUntil);
+      this.#isInDoubt ||=
+        event.kind === "failed" || (event.status !== 200 && event.body["outcome"] !== "refused");
+    }
+    this.#flyingUntil = 0;
+  }
+
+  /** The attempt's lease is over. A late copy of its acquire must not take the record again. */
+  retire(): void {
+    if (this.#isInDoubt) {
+      this.#start();
+    }
+  }
+
+  /** Withdraws a cancelled acquire whose response is still awaited, unless that arrives soon. */
+  unlessAnswered(): void {
+    if (this.#flyingUntil > 0 && this.knownTo !== "caller") {
+      inBackground(() => {
+        if (this.#flyingUntil > 0) {
+          this.#start();
+        }
+      }, LINGER_MS);
+    }
+  }
+
+  stop(): void {
+    (this.#stopped ??= new AbortController()).abort();
   }
 
   /** The acquire has failed. Withdraws it if that is needed and safe, and returns what to throw. */
@@ -43,21 +87,25 @@ export class Withdrawal {
     if (isUnknown && !isAborted && this.knownTo !== "nobody") {
       return error.of(this.target.attempt);
     }
-    if (this.#arrivesUntil !== undefined && (isUnknown || isAborted)) {
-      this.#start(this.#arrivesUntil);
+    if (isUnknown || isAborted || (this.#isInDoubt && this.knownTo === "nobody")) {
+      this.#start();
     }
     return isAborted ? signal.reason : error;
   }
 
-  #start(repeatAt: number): void {
-    const stopped = new AbortController();
+  #start(): void {
+    const repeatAt = Math.max(this.#arrivesUntil, this.#flyingUntil);
+    if (repeatAt === 0 || this.#stopped !== undefined) {
+      return;
+    }
+    const stopped = (this.#stopped = new AbortController());
     const repeat = inBackground(() => void this.#send(), repeatAt - performance.now());
     const done = this.#send(stopped.signal).then((isSupported) => {
       if (!isSupported) {
         repeat.cancel();
       }
     });
-    this.cluster.recordings.add({ done, stop: stopped.abort.bind(stopped) });
+    this.cluster.recordings.add({ done, stop: this.stop.bind(this), isCleanup: true });
   }
 
   /** Returns false if the cluster is too old. After any failure, the lease expires by itself. */
@@ -71,7 +119,15 @@ export class Withdrawal {
       repeat: "named",
     };
     try {
-      await deliver(call, this.cluster, this.cluster.limits({ signal }));
+      const limits = this.cluster.limits({ signal });
+      await deliver(call, this.cluster, { ...limits, timeoutMs: FIRST_TRY_MS }).catch(
+        (error: unknown) => {
+          if (!isOutage(error)) {
+            throw error;
+          }
+          return deliver(call, this.cluster, limits);
+        },
+      );
       return true;
     } catch (error) {
       this.cluster.log.info(`an acquire in ${scope} was not withdrawn: ${String(error)}`);

@@ -6,7 +6,7 @@ import { test } from "node:test";
 
 import { type Client, OutcomeUnknown } from "../src/index.js";
 import { latch, until } from "./conditions.js";
-import { ACQUIRED, AT, IN_PROGRESS, Node, endingAt, lost, respond } from "./scripted.js";
+import { ACQUIRED, AT, COMPLETED, IN_PROGRESS, Node, endingAt, lost, respond } from "./scripted.js";
 import { FRAMEWORKS, ask } from "./services.js";
 
 const never = () => assert.fail("the block has run");
@@ -125,9 +125,9 @@ test("maxHoldMs aborts the signal, and a late result is still recorded", async (
   const hang = async (signal: AbortSignal) => signal.aborted || (await once(signal, "abort"), true);
   const locked = node.client().lock("s", "k", (lock) => hang(lock.signal), options);
   await assert.rejects(locked, { name: "LeaseLost", reason: "max_hold" });
-  assert.equal(endingAt(node), "keep");
+  assert.equal(endingAt(node), "abandon");
   await node.client().once("s", "k", (lease) => hang(lease.lost), options);
-  assert.equal(endingAt(node), "complete");
+  assert.equal(endingAt(node), "abandon,complete");
 });
 
 test("a semaphore uses the key of its slot, and names the remedy for an old cluster", async () => {
@@ -160,4 +160,84 @@ test("more waiters than the pool of duplicates all queue on the node", async () 
   abort.abort();
   await ended;
   await client.close();
+});
+
+test("the waiters of one lock leave connections for other locks, and keep their order", async () => {
+  const [node, freed, order] = [new Node(), latch(), [] as number[]];
+  const client = node.client({ lockConnections: 4 });
+  node.answers["/v1/acquire"] = () => freed.opened.then(() => respond(200, ACQUIRED));
+  const locks = [0, 1, 2, 3, 4, 5].map((place) => client.lock("s", "k", () => order.push(place)));
+  locks.push(client.lock("s", "other", () => 0));
+  await until(() => node.seen.some(({ body }) => body["key"] === "other"));
+  assert.deepEqual(
+    node.seen.map(({ body }) => body["wait_ms"]),
+    [60_000, 60_000, 60_000],
+  );
+  node.steps.push(respond(409, IN_PROGRESS));
+  await assert.rejects(client.lock("s", "k", never, { timeoutMs: 0 }), { holder: "h" });
+  freed.open();
+  await Promise.all(locks);
+  assert.deepEqual(order, [0, 1, 2, 3, 4, 5]);
+});
+
+test("while close waits, only a running block or action can take another lock", async () => {
+  const node = new Node();
+  const client = node.client({ closeTimeoutMs: 600_000 });
+  let closed: Promise<void> | undefined;
+  const [begun, closing] = [latch(), latch()];
+  const inner = () => closing.opened.then(() => client.lock("s", "inner", () => 1));
+  const loop = async () => {
+    for (;;) {
+      await client.lock("s", "k", async () => {
+        await begun.opened;
+        closed = client.close();
+        closing.open();
+        await inner();
+      });
+    }
+  };
+  const looping = assert.rejects(loop(), /closed/);
+  await client.once("s", "action", () => (begun.open(), inner()));
+  await Promise.all([looping, closed]);
+  assert.deepEqual(
+    node
+      .bodies("/v1/release")
+      .map(({ key }) => key)
+      .sort(),
+    ["inner", "inner", "k"],
+  );
+});
+
+test("a lock without a timeout waits through a restore and a full disk, but not a wrong credential", async () => {
+  const refuse = (status: number, code: string) => respond(status, { code, outcome: "refused" });
+  const node = new Node(refuse(503, "restoring"), refuse(507, "storage_full"));
+  assert.equal(await node.client().lock("s", "k", () => 1), 1);
+  node.steps.push(refuse(503, "restoring"), refuse(401, "unauthenticated"));
+  await assert.rejects(node.client().lock("s", "k", never, { timeoutMs: 60_000 }), /restoring/);
+  await assert.rejects(node.client().lock("s", "k", never), { name: "Unauthenticated" });
+});
+
+test("close gives up a withdrawal and logs it, but waits for a result", async () => {
+  const [node, warnings, recorded] = [withdrawing("never"), [] as string[], latch()];
+  const log = { info: recorded.open, warn: (message: string) => warnings.push(message) };
+  const client = node.client({ closeTimeoutMs: 20, timeoutMs: 3_600_000, log });
+  node.answers["/v1/withdraw"] = () => "never";
+  node.answers["/v1/complete"] = () => recorded.opened.then(() => respond(200, COMPLETED));
+  const waiting = assert.rejects(client.lock("s", "k", never));
+  let isRecorded = false;
+  void client.complete("s", "done", 7).then(() => (isRecorded = true));
+  await until(() => node.seen.length === 2);
+  await Promise.all([client.close(), waiting]);
+  assert.ok(isRecorded);
+  assert.match(warnings.join(), /^closed before 1 withdrawals[^,]*$/);
+});
+
+test("an attempt whose connections were refused is not withdrawn", async () => {
+  const [node, abort] = [withdrawing("never"), new AbortController()];
+  node.answers["/v1/acquire"] = () => ((node.hello = () => (abort.abort(), "unsent")), "unsent");
+  const logged: string[] = [];
+  const client = node.client({ log: { info: (message) => logged.push(message), warn: never } });
+  await assert.rejects(client.once("s", "k", never, abort), { name: "AbortError" });
+  await client.close();
+  assert.deepEqual(logged, []);
 });

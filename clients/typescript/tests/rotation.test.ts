@@ -46,6 +46,14 @@ test("a file that is half written or missing keeps the last good value, with one
   assert.deepEqual(secrets.reload(), { ...first, ca: nextCa, credential: nextCredential });
 });
 
+test("a pipe that replaces a file is not read", () => {
+  mount(pem("AAAA"), "tnr_a_0000");
+  const secrets = new Secrets(findSecrets(files));
+  rmSync(files.credentialFile);
+  execFileSync("mkfifo", [files.credentialFile]);
+  assert.equal(secrets.reload().credential, "tnr_a_0000");
+});
+
 test("a client and its heartbeat thread follow a new CA and a rotated credential", async () => {
   await using dev = await Dev.start(1, "--secure");
   const { ca = "", credential_file: admin = "", nodes } = dev.ready;

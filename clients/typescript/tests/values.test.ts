@@ -14,6 +14,7 @@ import {
   fingerprint,
   json,
   jsonOf,
+  jsonWith,
   newAttempt,
   portableFingerprint,
 } from "../src/index.js";
@@ -141,6 +142,15 @@ test("the default codec restores bigints, dates and bytes, and stores plain JSON
   });
 });
 
+test("a codec can replay dates as text, also from the records of the default codec", () => {
+  const codec = jsonWith({ dates: "text" });
+  for (const writer of [json, codec]) {
+    const copy = codec.decode(writer.encode([new Date(0), 7n, Buffer.of(1)]));
+    assert.deepEqual(copy, ["1970-01-01T00:00:00.000Z", 7n, Buffer.of(1)]);
+  }
+  assert.throws(() => jsonWith({ dates: "string" as never }), { field: "dates" });
+});
+
 test("a failed read-back is reported, and fails the first caller only if that is strict", async () => {
   const naive: Codec = {
     encode: (value) => Payload.ofText(JSON.stringify(value)),
@@ -155,7 +165,8 @@ test("a failed read-back is reported, and fails the first caller only if that is
     [naive, { lines: [new Map([["a", 1]])] }, "stored"],
     [naive, { mean: NaN }, "stored"],
     [jsonOf({ price: (cents: number) => cents / 100 }), { price: 990 }, "marked"],
-    [jsonOf((name: string) => name.toUpperCase()), "ada", "marked"],
+    [jsonOf((name: string) => name.toUpperCase()), "ada", "stored"],
+    [jsonOf({ name: () => "b", paid: () => false }), { name: "a", paid: true }, "marked"],
     [naive, { at: new Date(0), left: () => "out", receipt: new Receipt(), zero: -0 }, "fine"],
     [saltedAndMasked, "secret", "fine"],
     [jsonOf({ at: Date }), { at: "2024-05-01T12:00:00Z" }, "fine"],

@@ -55,7 +55,8 @@ export class Fallback {
       const sent = send();
       const lease = await within(sent, waitMs + this.timeoutMs + GRACE_MS, undefined);
       if (lease === undefined) {
-        this.cluster.recordings.add({ done: sent.then((late) => late.endAfter("not_begun")) });
+        const done = sent.then((late) => late.endAfter("not_begun"));
+        this.cluster.recordings.add({ done, isCleanup: true });
         throw this.#timedOut();
       }
       this.#close();
@@ -165,7 +166,6 @@ export class FallbackLease extends Lease {
     Object.defineProperty(this, "acquired", { enumerable: false, get: unavailable });
   }
 
-  // eslint-disable-next-line @typescript-eslint/class-literal-property-style -- it replaces a getter
   override get mayHaveRun(): boolean {
     return true;
   }

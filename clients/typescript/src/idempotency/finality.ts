@@ -8,7 +8,9 @@ import type { Head } from "./stored.js";
 /** The statuses which say that the request was not carried out, and ask for it again. */
 const NOT_BEGUN = [307, 308, 401, 407, 421, 425];
 /** The statuses that may come after an effect, and from another layer than the handler. */
-const CUT_OFF = [408, 419, 504];
+const CUT_OFF = [408, 419, 499, 504];
+/** The headers that ask a web server to supply the body. */
+const SENDFILE = /^x-(sendfile2?|accel-redirect|lighttpd-send-file|litespeed-location)$/;
 /** The statuses that allow no body. */
 export const BODILESS = [204, 205, 304];
 
@@ -33,6 +35,12 @@ export function retryCause(response: Head & { readonly body?: Uint8Array }): Cau
 /** The bytes of the body that a head announces. NaN if it does not say. */
 export function announcedLength(head: Head): number {
   return BODILESS.includes(head.status) ? NaN : Number(valueOf(head, "content-length"));
+}
+
+/** Whether a body of `size` bytes has ended before its announced length. */
+export function isTruncated(head: Head, size: number, method: string | undefined): boolean {
+  const isDelegated = size === 0 && head.fields.some(([name]) => SENDFILE.test(name));
+  return size < announcedLength(head) && method !== "HEAD" && !isDelegated;
 }
 
 /** Whether the handler passes on a refusal of Tenure, such as `in_progress` of another service. */

@@ -17,6 +17,7 @@ import {
 } from "../errors.js";
 import type { Lease } from "../lease.js";
 import { harmless } from "../log.js";
+import { denialOf } from "../outage.js";
 import { checkIsolation } from "../receipts/adapter.js";
 import { Database } from "../receipts/database.js";
 import { isPoolBusy } from "../receipts/pool.js";
@@ -30,7 +31,7 @@ import { type Code, KEY_HEADER, type More, problem } from "./problem.js";
 import { RequestReceipt } from "./receipt.js";
 import { register } from "./requests.js";
 import { Running } from "./running.js";
-import { BODY_BYTES, type Reply, read, whyNotKept } from "./stored.js";
+import { BODY_BYTES, type Reply, cookieCopies, read, whyNotKept } from "./stored.js";
 
 /** Default for the number of handlers that may run at a time. */
 const RUNNING = 1024;
@@ -236,6 +237,7 @@ export class Gate<R> {
       receipt:
         this.#database && new RequestReceipt(this.#database, lease, this.#settings, identity),
       fallback: this.#fallback,
+      method,
       leave: () => {
         this.#leave();
       },
@@ -331,6 +333,11 @@ export class Gate<R> {
     if (!incoming.gone.aborted) {
       this.#settings.log.warn(`a request was refused without running: ${String(error)}`);
     }
+    const denial = denialOf(error);
+    if (denial !== undefined) {
+      const detail = `the request was not processed, because ${denial}: retry later with the same key`;
+      return this.#refuse("store_unreachable", { detail, retryAfterS });
+    }
     if (isPoolBusy(error)) {
       return this.#refuse("too_many_running", { retryAfterS });
     }
@@ -357,7 +364,10 @@ export class Gate<R> {
       const detail = `the request is not run again: retry with Accept-Encoding: ${reply}`;
       return this.#refuse("coding_not_accepted", { detail });
     }
-    return { ...reply, fields: [...reply.fields, ["idempotent-replayed", "true"]] };
+    // A record of an earlier version may have them.
+    const cookies = cookieCopies(this.#settings.unstoredHeaders);
+    const fields = reply.fields.filter(([name]) => !cookies.includes(name));
+    return { ...reply, fields: [...fields, ["idempotent-replayed", "true"]] };
   }
 
   #refuse(code: Code, more: More = {}): Reply {

@@ -4,7 +4,7 @@ import { ServerResponse } from "node:http";
 import type { Readable } from "node:stream";
 
 import { inBackground } from "../timers.js";
-import { announcedLength } from "./finality.js";
+import { announcedLength, isTruncated } from "./finality.js";
 import { answer, setFields, toFields } from "./node.js";
 import type { Result } from "./result.js";
 import { type Running, UNANSWERED_MS } from "./running.js";
@@ -313,7 +313,7 @@ export class HeldResponse {
     if ("timedout" in req && req.timedout === true) {
       this.#running.lease.keep();
     }
-    if (this.#size < this.#announced()) {
+    if (isTruncated(this.#head ?? head, this.#size, req.method)) {
       this.#break();
       return;
     }

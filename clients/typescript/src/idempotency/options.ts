@@ -44,7 +44,7 @@ export interface IdempotencyOptions<R = unknown> {
   readonly strict?: boolean;
   /**
    * Whether a response with this status is stored and replayed: by default each, except 307, 308,
-   * 401, 407, 408, 419, 421, 425, 429, 5xx, a 4xx with `Retry-After` and Tenure's own retryable
+   * 401, 407, 408, 419, 421, 425, 429, 499, 5xx, a 4xx with `Retry-After` and Tenure's own retryable
    * refusals, which ask for the request again. A response that is not stored is sent unchanged, and
    * its lease ends without a result.
    *

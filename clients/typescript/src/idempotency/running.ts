@@ -35,6 +35,7 @@ const UNSTORABLE = {
 
 /** What a request has from the gate. */
 interface Admission {
+  readonly method: string;
   readonly receipt: RequestReceipt | undefined;
   readonly fallback: Fallback | undefined;
   /** Gives its place among the running handlers back. */
@@ -54,6 +55,8 @@ export class Running {
   #failure: { readonly error: unknown } | undefined;
   /** Whether the handler could see a disconnect. That may be the cause of its error. */
   sawDisconnect = false;
+  /** Whether the handler itself has redirected, which it usually does after its effect. */
+  hasRedirected = false;
   /** What the handler has thrown, if an error middleware has reported it. */
   thrown: unknown;
 
@@ -86,7 +89,7 @@ export class Running {
   /** Calls the handler, so that a `once` in it finds the request's transaction. */
   enter<T>(handler: () => T): T {
     const transaction = this.#admission.receipt?.transaction;
-    return transaction === undefined ? handler() : transaction.enter(handler);
+    return this.lease.enter(() => (transaction ? transaction.enter(handler) : handler()));
   }
 
   transactionOn(db: unknown): unknown {
@@ -96,6 +99,10 @@ export class Running {
   /** Most bytes of a body that is stored. */
   get limit(): number {
     return this.#settings.responseLimit;
+  }
+
+  get method(): string {
+    return this.#admission.method;
   }
 
   get hideDisconnectMs(): number {
@@ -280,7 +287,10 @@ export class Running {
     this.#hasEnded = true;
     if (causeOf(this.#failure?.error) === "unsure") {
       cause = "unsure";
-    } else if (cause !== "unsure" && (this.#failure !== undefined || this.sawDisconnect)) {
+    } else if (
+      cause !== "unsure" &&
+      (this.#failure !== undefined || this.sawDisconnect || this.hasRedirected)
+    ) {
       cause = "cut_off";
     }
     const { lease } = this;

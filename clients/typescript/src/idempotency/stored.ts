@@ -56,6 +56,13 @@ const OF_ONE_MESSAGE = [
   "date",
 ];
 
+/** Next.js repeats a response's cookies in a header of its own, which is treated as Set-Cookie is. */
+export function cookieCopies(leftOut: readonly string[]): string[] {
+  return leftOut.some((name) => name.toLowerCase() === "set-cookie")
+    ? ["x-middleware-set-cookie"]
+    : [];
+}
+
 /** The payload for a response, without the fields named in `leftOut`. */
 export function write({ body, fields, status }: Reply, leftOut: readonly string[]): Payload {
   if (body.length > BODY_BYTES) {
@@ -73,6 +80,7 @@ export function write({ body, fields, status }: Reply, leftOut: readonly string[
     ...OF_ONE_MESSAGE,
     ...named,
     ...leftOut.map((name) => name.toLowerCase()),
+    ...cookieCopies(leftOut),
   ]);
   if (hasType) {
     dropped.add("content-type");

@@ -3,7 +3,7 @@
 import { concat, toUtf8 } from "../bytes.js";
 import { type Timer, attend, inBackground, within } from "../timers.js";
 import type { HiddenDisconnect } from "./disconnect.js";
-import { BODILESS, announcedLength } from "./finality.js";
+import { BODILESS, announcedLength, isTruncated } from "./finality.js";
 import type { Gate } from "./gate.js";
 import type { Result } from "./result.js";
 import { type Running, UNANSWERED_MS } from "./running.js";
@@ -147,7 +147,9 @@ async function readResponse(
       : (response.body as ReadableStream<Uint8Array> | null);
     const head: Head = { status, fields: [...response.headers] };
     if (body === null) {
-      return { result: { ...head, body: new Uint8Array() }, sent: new Response(null, response) };
+      return isTruncated(head, 0, running.method)
+        ? "broken"
+        : { result: { ...head, body: new Uint8Array() }, sent: new Response(null, response) };
     }
     const reader = body.getReader();
     // A body may end early at a disconnect. A handler that answers after one has chosen to go on.
@@ -167,7 +169,7 @@ async function readResponse(
     if (!read.isWhole && (await within(next, 0, undefined))?.done !== true) {
       return { sent: new Response(passThrough(head, bytes, next, reader, running), response) };
     }
-    return bytes.length < announcedLength(head)
+    return isTruncated(head, bytes.length, running.method)
       ? "broken"
       : { result: { ...head, body: bytes }, sent: new Response(bytes, response) };
   } catch {
