@@ -192,6 +192,7 @@ def receipts_guide(run: Run) -> None:
     execute(page, "CREATE TABLE credits (cents integer)")
     for _ in range(2):
         assert page.credit("order-1", 990) == {"credited": 990}
+        assert page.credit_without_lease("order-1", 990) == {"credited": 990}
         with page.Session(page.engine) as session:
             page.refund(session, "order-1")
         # As if the results had never reached Tenure.

@@ -274,3 +274,21 @@ def test_an_adapter_that_only_nests_fails_the_contract(engine: Any) -> None:
 
     with connect(engine) as connection, pytest.raises(AssertionError, match="case 'nesting'"):
         receipts.check_adapter(Nesting(), engine)
+
+
+@pytest.mark.parametrize("engine", ["mysql"], indirect=True)
+def test_an_adapter_that_leaves_autocommit_on_fails_the_contract(engine: Any) -> None:
+    class Autocommit(receipts.Adapter):
+        dialect = "mysql"
+
+        def transaction(self, fn: Any) -> Any:
+            with engine.execution_options(isolation_level="AUTOCOMMIT").begin() as connection:
+                execute(connection, "BEGIN")
+                return fn(connection)
+
+        def query(self, tx: Any, sql: str, values: Any) -> Any:
+            result = tx.exec_driver_sql(sql, tuple(values))
+            return result.all() if result.returns_rows else result.rowcount
+
+    with pytest.raises(AssertionError, match="case 'caught deadlock'"):
+        receipts.check_adapter(Autocommit())

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import gc
 import inspect
 import itertools
 import socket
@@ -84,6 +85,8 @@ def test_a_signal_at_any_call_leaves_no_heartbeat(wrapper: str) -> None:
             calls = itertools.count()
             node.sends.clear()
             try:
+                # Python would ignore the error in a finalizer of unrelated garbage.
+                gc.disable()
                 sys.setprofile(profile)
                 block(point)
             except SoftTimeLimitExceeded as error:
@@ -93,6 +96,7 @@ def test_a_signal_at_any_call_leaves_no_heartbeat(wrapper: str) -> None:
                 break
             finally:
                 sys.setprofile(None)
+                gc.enable()
             client._connections().drive(client._keeper.drain(time.monotonic() + PATIENCE))
             assert is_idle(), traceback.format_tb(errors[-1].__traceback__)
             if wrapper == "lock" and "acquire" in paths(node):

@@ -4,10 +4,11 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import functools
 import json
 import os
 import sys
-from typing import Any
+from typing import Any, Callable
 
 import protocol
 import sql
@@ -20,7 +21,7 @@ from tenure import receipts
 class Tasks:
     def __init__(self) -> None:
         self.clients: dict[str, tenure.AsyncClient] = {}
-        self.strict: dict[str, tenure.AsyncClient] = {}
+        self.strict: dict[str, Callable[[], tenure.AsyncClient]] = {}
         self.servers: dict[str, contextlib.AsyncExitStack] = {}
         self.calls: dict[int, asyncio.Task[None]] = {}
         self.gates: dict[int, asyncio.Queue[Fields]] = {}
@@ -104,7 +105,9 @@ class Tasks:
     async def do_client(self, step: Fields) -> Fields:
         settings = protocol.of_client(step)
         self.clients[step["client"]] = tenure.AsyncClient(**settings)
-        self.strict[step["client"]] = tenure.AsyncClient(**settings, strict_results=True)
+        self.strict[step["client"]] = functools.cache(
+            lambda: tenure.AsyncClient(**settings, strict_results=True)
+        )
         return {"outcome": "ok"}
 
     async def do_close(self, step: Fields) -> Fields:
@@ -125,7 +128,8 @@ class Tasks:
         async def action() -> Any:
             return protocol.value_of(await self.act(step), step)
 
-        client = (self.strict if step.get("strict") else self.clients)[step["client"]]
+        name = step["client"]
+        client = self.strict[name]() if step.get("strict") else self.clients[name]
         given = protocol.of_lease(step)
         try:
             outcome = await client.once(fn=action, returns=protocol.type_of(step).named, **given)

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import contextlib
+import functools
 import json
 import os
 import queue
@@ -21,7 +22,7 @@ from tenure import receipts
 class Threads:
     def __init__(self) -> None:
         self.clients: dict[str, tenure.Client] = {}
-        self.strict: dict[str, tenure.Client] = {}
+        self.strict: dict[str, Callable[[], tenure.Client]] = {}
         self.servers: dict[str, contextlib.ExitStack] = {}
         self.stores: dict[tuple[str, str], Any] = {}
         self.gates: dict[int, tuple[Fields, queue.Queue[Fields]]] = {}
@@ -97,7 +98,9 @@ class Threads:
     def do_client(self, step: Fields) -> Fields:
         settings = protocol.of_client(step)
         self.clients[step["client"]] = tenure.Client(**settings)
-        self.strict[step["client"]] = tenure.Client(**settings, strict_results=True)
+        self.strict[step["client"]] = functools.cache(
+            lambda: tenure.Client(**settings, strict_results=True)
+        )
         return {"outcome": "ok"}
 
     def do_close(self, step: Fields) -> Fields:
@@ -114,7 +117,8 @@ class Threads:
                 reported = self.do_once({**step, "joined": db})
                 self.gate(step, (), {"in": "caller"})
             return reported
-        client = (self.strict if step.get("strict") else self.clients)[step["client"]]
+        name = step["client"]
+        client = self.strict[name]() if step.get("strict") else self.clients[name]
         given = protocol.of_lease(step)
         try:
             outcome = client.once(

@@ -119,6 +119,8 @@ class _Contract:
         cases += [self.race, self.sweep, self.nesting]
         if self._database.dialect is POSTGRESQL:
             cases += [self.one_transaction, self.bounded_wait, self.refused_commit]
+        elif self._database.dialect is MYSQL:
+            cases += [self.caught_deadlock]
         try:
             for case in cases:
                 if (error := await _error_of(case())) is not None:
@@ -235,6 +237,16 @@ class _Contract:
         await _error_of(database.transaction(outer))
         is_lost = has_succeeded and not await self._has("nested", "")(database)
         _require(not is_lost, "transaction must raise where it would only nest as a savepoint")
+
+    async def caught_deadlock(self) -> None:
+        async def body(tx: Any) -> None:
+            # InnoDB ends the whole transaction after a deadlock.
+            await self._database.execute(tx, "ROLLBACK", "")
+            await self._effect(tx, "deadlock")
+
+        await _error_of(self._call("deadlock", body).run(self._database))
+        has_committed = await self._has("deadlock", "effect")(self._database)
+        _require(not has_committed, "autocommit must be off during the transaction")
 
     async def one_transaction(self) -> None:
         async def body(tx: Any) -> None:
