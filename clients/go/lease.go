@@ -274,12 +274,15 @@ func (l *Lease) end(err error) *LeaseLostError {
 	}
 	over := l.look()
 	// After WithMaxHold the lease may still be valid, and the next holder need not wait for it to expire.
-	isOverdue := over != nil && over.Reason == reasonMaxHold && clock.Now() < l.safeUntil
+	isOverdue := over != nil && over.Reason == reasonMaxHold
 	ending := chooseEnding(facts{
 		grant: l.grant, err: err, isCut: l.parent.Err() != nil, isKept: over != nil && !isOverdue || l.isKept, isOverdue: isOverdue,
 		onError: l.options.onError, hasReceipt: len(l.steps) > 0, isLock: l.options.isLock,
 	})
 	left := l.safeUntil - clock.Now()
+	if isOverdue {
+		left = l.options.timeout // no time passes on the cluster during an outage
+	}
 	l.stopHeartbeats(&LeaseLostError{Reason: pastTense[ending]})
 	l.unlock()
 	if ending == Keep {

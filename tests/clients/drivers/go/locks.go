@@ -15,8 +15,8 @@ func (l *line) lock(ctx context.Context) report {
 	if l.Limit != nil {
 		options = append(options, tenure.WithLimit(*l.Limit))
 	}
-	return lockOutcome(l.program().Lock(ctx, l.Scope, l.Key, func(_ context.Context, lock *tenure.Lock) error {
-		l.held = lock
+	return lockOutcome(l.program().Lock(ctx, l.Scope, l.Key, func(held context.Context, lock *tenure.Lock) error {
+		l.held, l.lockLost = lock, held.Done()
 		_, err := l.await(ctx, report{"keys": []string{l.Key}, "may_have_run": lock.MayHaveRun(), "token": lock.Token(), "slot": lock.Slot()})
 		return err
 	}, options...))

@@ -62,7 +62,8 @@ type line struct {
 	Batch       int
 	OlderThanMs millis `json:"older_than_ms"`
 
-	held *tenure.Lock
+	held     *tenure.Lock
+	lockLost <-chan struct{}
 }
 
 type millis int64
@@ -188,7 +189,6 @@ func (l *line) await(ctx context.Context, began report, leases ...*tenure.Lease)
 	all := report{"gate": number, "keys": keys, "may_have_run": mayHaveRun}
 	maps.Copy(all, began)
 	l.report(all)
-	lost := ctx.Done()
 	if l.Stubborn {
 		ctx = context.WithoutCancel(ctx)
 	}
@@ -204,8 +204,10 @@ func (l *line) await(ctx context.Context, began report, leases ...*tenure.Lease)
 		if open.Keep && l.held != nil {
 			l.held.Keep()
 		}
-		if open.UntilLost {
-			<-lost
+		if open.UntilLost && l.held != nil {
+			<-l.lockLost
+		} else if open.UntilLost {
+			<-leases[0].Context().Done()
 		}
 		block := syscall.NsecToTimespec(int64(open.BlockMs.duration()))
 		for syscall.Nanosleep(&block, &block) == syscall.EINTR {
