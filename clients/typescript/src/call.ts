@@ -17,7 +17,7 @@ import {
 import { denialIn, denied } from "./outage.js";
 import type { Body } from "./reading.js";
 import { attend, sleep } from "./timers.js";
-import { type Answered, type Failed, LATE, isGatewayLimit } from "./wire/http.js";
+import { type Answered, type Failed, LATE, SILENT, isGatewayLimit } from "./wire/http.js";
 import type { Lane, Send, Sent } from "./wire/lane.js";
 import type { Address } from "./wire/route.js";
 
@@ -376,6 +376,9 @@ class Delivery implements Send {
     this.#unsettled ||= failed.sent && this.#call.repeat !== "read";
     if (!failed.sent) {
       this.#cluster.near?.leave(address);
+    }
+    if (failed.why.includes(SILENT)) {
+      this.#warnAt ??= performance.now();
     }
     const isSilent = !failed.sent && failed.why === LATE.why;
     let why = isSilent ? "unreachable: timed out before the request was sent" : failed.why;

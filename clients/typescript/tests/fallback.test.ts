@@ -134,6 +134,13 @@ test("there is one fallback per key, and a limit on all", async () => {
   running.push(post("b"));
   await until(() => client.fallbacks === 2);
   assert.equal(await post("c"), "too_many_running");
+  const options = { receipt: pool, fallback: { limit: 2 }, log: { warn: () => 0 } };
+  const route = idempotency(client, "other", () => "ada", options)(() => new Response());
+  const request = new Request("http://shop/", {
+    method: "POST",
+    headers: { "idempotency-key": "d" },
+  });
+  assert.equal((await route(request)).status, 503, "another middleware of the client");
   done.open();
   assert.deepEqual([...(await Promise.all(running)), await post("c")], ["made", "made", "made"]);
 });

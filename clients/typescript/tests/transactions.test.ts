@@ -179,6 +179,14 @@ test("a query that was built in the body fails if it is awaited later", async ()
   }
 });
 
+test("a savepoint's body has the type of the request's transaction", async (t) => {
+  const { post } = await shop(t, { receipt: onDrizzle }, (tx, lease) => {
+    const typed = tx as unknown as Parameters<typeof onDrizzle.query>[0];
+    return lease.transaction(typed, (own) => own.query.items.findFirst());
+  });
+  assert.equal((await post()).status, 201);
+});
+
 test("the handle of pg is a client, with callbacks and submittables", async () => {
   const select = (tx: pg.PoolClient) =>
     new Promise((resolve) => {

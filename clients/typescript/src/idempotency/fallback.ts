@@ -18,12 +18,20 @@ const GRACE_MS = 50;
 
 type Terms = Pick<Grant, "scope" | "key" | "fingerprint" | "codec">;
 
+/** The fallbacks and receipt reads that are running, by the names of their records. */
+interface Load {
+  readonly running: Set<string>;
+  readonly reads: Map<string, Promise<Row | undefined>>;
+}
+
+/** The middlewares of a client share one, because each route may have its own middleware. */
+const loads = new WeakMap<Cluster, Load>();
+
 export class Fallback {
   readonly timeoutMs: number;
   readonly #limit: number;
   readonly #cooldownMs: number;
-  readonly #running = new Set<string>();
-  readonly #reads = new Map<string, Promise<Row | undefined>>();
+  readonly #load: Load;
   /** When a request may probe the cluster. Undefined while the circuit breaker is closed. */
   #probeAt: number | undefined;
   #isProbing = false;
@@ -36,6 +44,8 @@ export class Fallback {
     private readonly log: Pick<Log, "warn">,
     { cooldownMs = 5000, limit = 32, timeoutMs = 1000 }: FallbackOptions,
   ) {
+    this.#load = loads.get(cluster) ?? { running: new Set(), reads: new Map() };
+    loads.set(cluster, this.#load);
     this.timeoutMs = duration(timeoutMs, "fallback.timeoutMs");
     this.#cooldownMs = duration(cooldownMs, "fallback.cooldownMs");
     this.#limit = count(limit, "fallback.limit");
@@ -96,31 +106,31 @@ export class Fallback {
   /** Admits a request without the cluster. Undefined if its key is running, or the limit is reached. */
   admit(terms: Terms): Lease | undefined {
     const name = nameOf(terms);
-    if (this.#isFull || this.#running.has(name)) {
+    if (this.#isFull || this.#load.running.has(name)) {
       return undefined;
     }
-    this.#running.add(name);
+    this.#load.running.add(name);
     this.#count += 1;
     this.cluster.fallbacks += 1;
-    return new FallbackLease(this.cluster, terms, () => this.#running.delete(name));
+    return new FallbackLease(this.cluster, terms, () => this.#load.running.delete(name));
   }
 
   /** Reads a request's finished receipt. Undefined if there is none, or it cannot be read now. */
   async read(terms: Terms): Promise<Row | undefined> {
     const name = nameOf(terms);
-    let reading = this.#reads.get(name);
+    let reading = this.#load.reads.get(name);
     if (reading === undefined && !this.#isFull) {
       reading = this.database
         .finished({ ...terms, step: REQUEST_STEP })
         .catch(() => undefined)
-        .finally(() => this.#reads.delete(name));
-      this.#reads.set(name, reading);
+        .finally(() => this.#load.reads.delete(name));
+      this.#load.reads.set(name, reading);
     }
     return reading && within(reading, this.timeoutMs, undefined);
   }
 
   get #isFull(): boolean {
-    return this.#running.size + this.#reads.size >= this.#limit;
+    return this.#load.running.size + this.#load.reads.size >= this.#limit;
   }
 
   #timedOut(): Unavailable {

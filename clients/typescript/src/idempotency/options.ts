@@ -20,7 +20,7 @@ export interface HandlerResponse {
 export interface FallbackOptions {
   /** How long to wait for the cluster, before the handler and again after it: 1 s. */
   readonly timeoutMs?: number | undefined;
-  /** Maximum number of fallbacks and receipt reads at a time: 32. Further fallbacks get 503. */
+  /** Maximum number of fallbacks and receipt reads per client: 32. Further fallbacks get 503. */
   readonly limit?: number | undefined;
   /** How long requests skip the cluster after a failure: 5 s. */
   readonly cooldownMs?: number | undefined;

@@ -23,6 +23,7 @@ const KNOWN_MS = 15_000;
  * alive. It leaves the node if this gets no answer either.
  */
 const SILENCE_MS = 10_000;
+export const SILENT = "the node is silent";
 const OTHER_CLUSTER =
   "the node belongs to another cluster than this client: if that is intended, as after a restart " +
   "of `tenure dev`, make a new client or restart this program; else check endpoints and clusterId";
@@ -194,7 +195,7 @@ export class Http {
       const ask = () => this.#get(address, "/livez", dialTimeoutMs);
       const { kind } = await this.#shared(`look ${address}`, ask);
       if (kind === "failed") {
-        giveUp(new Error("the node is silent"));
+        giveUp(new Error(SILENT));
       } else {
         timer &&= later(() => void look(), silenceMs);
       }
