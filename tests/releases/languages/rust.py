@@ -1,14 +1,17 @@
 """Compares signatures with cargo-public-api's library, and the members of exhaustive types.
 
-A release's sources go to rustc and rustdoc directly, with the dependencies that cargo has built for
-this checkout. So none is compiled again, and cargo never takes an older crate for today's.
+A release's interface is recorded, because its sources may not compile with later dependencies. For
+that, they go to rustc and rustdoc directly, with the dependencies that cargo has built for this
+checkout. So none is compiled again, and cargo never takes an older crate for today's.
 """
 
 from __future__ import annotations
 
 import json
+import lzma
 import re
 import shutil
+import sys
 import tempfile
 from collections.abc import Iterator
 from functools import cache
@@ -16,12 +19,13 @@ from graphlib import TopologicalSorter
 from pathlib import Path
 from typing import Any
 
-from checkouts import ROOT, TARGET, cached, output, script, source_of
+from checkouts import HERE, ROOT, TARGET, cached, output, script, source_of
 
 # The other crates are parts of the binary, or tools of this repository.
 NAMES = "api client idempotency network proxy state_machine storage testing transport"
 CRATES = [f"tenure_{name}" for name in NAMES.split()]
 LISTER = Path(__file__).with_name("public-api")
+RECORD = "rust.json.xz"
 # What the compiler implements, and no stable program names.
 UNSTABLE = re.compile(
     r"::(Freeze|StructuralPartialEq|TrivialClone|UnsafeUnpin|assert_fields_are_eq)\b"
@@ -170,9 +174,9 @@ class Interface:
 
 
 @cache
-def today() -> Interface:
+def interface_of(checkout: Path) -> Interface:
     with tempfile.TemporaryDirectory() as folder:
-        document(ROOT, Path(folder))
+        document(checkout, Path(folder))
         return Interface(Path(folder))
 
 
@@ -183,13 +187,22 @@ def without_consequences(lines: set[str]) -> set[str]:
     return {line for line in lines if types[line] or gone.isdisjoint(re.findall(r"\w+", line))}
 
 
+def record(release: str) -> None:
+    interface = interface_of(source_of(release))
+    text = json.dumps([sorted(interface.lines), interface.exhaustive], indent=0)
+    (HERE / release / RECORD).write_bytes(lzma.compress(text.encode()))
+
+
 def breaks(release: str) -> set[str]:
-    source, toolchain = source_of(release), ROOT / "rust-toolchain.toml"
-    old = Interface(cached(f"{release}/rust", lambda it: document(source, it), toolchain))
-    new = today()
-    found = {line for line in old.lines if not new.offers(line)}
-    for name, members in old.exhaustive.items():
+    lines, exhaustive = json.loads(lzma.decompress((HERE / release / RECORD).read_bytes()))
+    new = interface_of(ROOT)
+    found = {line for line in lines if not new.offers(line)}
+    for name, members in exhaustive.items():
         if name not in new.exhaustive:
             found.add(f"{name} is no longer exhaustive")
         found |= {f"{name} gained {it}" for it in new.exhaustive.get(name, []) if it not in members}
     return without_consequences(found)
+
+
+if __name__ == "__main__":
+    record(sys.argv[1])
