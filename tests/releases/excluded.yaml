@@ -42,3 +42,10 @@
 - reason: a lock stayed idle until its lease expired, although its block had stopped at maxHoldMs
   tests:
     - "locks.test.ts: maxHoldMs aborts the signal*"
+
+- reason: a lock stayed held after its block had stopped at max_hold; it is now abandoned at once
+  tests:
+    - "rust/lock cc40e75-locks: a hung holder loses its lock after max_hold, *"
+    - "python-asyncio/lock cc40e75-locks: a hung holder loses its lock after max_hold, *"
+    - "java-*/lock cc40e75-locks: a hung holder loses its lock after max_hold, *"
+    - "* cc40e75-locks: a hung holder loses its lock after max_hold, it blocks its thread"

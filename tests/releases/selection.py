@@ -13,7 +13,7 @@ from typing import Any
 import pytest
 import yaml
 
-EXCLUDED = Path(__file__).with_name("excluded.yaml")
+EXCLUDED = yaml.safe_load(Path(__file__).with_name("excluded.yaml").read_text())
 # These fields of a scenario say who plays it, and not what is played.
 CASTING = ("name", "wrappers", "needs", "lacks", "cases", "each")
 
@@ -32,15 +32,6 @@ def cluster_of(item: pytest.Function) -> str:
     return str(trial.scenario.get("cluster", "")) if (trial := trial_of(item)) else ""
 
 
-@pytest.fixture(autouse=True)
-def _no_idle_clusters(request: pytest.FixtureRequest) -> None:
-    """The runner of 731ba0c leaves every cluster running, and idle nodes use CPU."""
-    if trial_of(request.node):
-        clusters = request.getfixturevalue("stage")._clusters
-        for other in clusters.keys() - {cluster_of(request.node) or "one node"}:
-            clusters.pop(other).stop()
-
-
 def identity(item: pytest.Function) -> str:
     """Equal for trials with the same steps and players, and for tests with the same source."""
     if trial := trial_of(item):
@@ -51,13 +42,17 @@ def identity(item: pytest.Function) -> str:
     return hashlib.sha256(text.encode()).hexdigest()
 
 
+def why_excluded(name: str) -> str | None:
+    for rule in EXCLUDED:
+        if any(fnmatchcase(name, pattern) for pattern in rule["tests"]):
+            return str(rule["reason"])
+    return None
+
+
 def exclude(items: list[pytest.Function]) -> None:
-    rules = yaml.safe_load(EXCLUDED.read_text())
     for item in items:
-        name = trial.name if (trial := trial_of(item)) else item.name
-        for rule in rules:
-            if any(fnmatchcase(name, pattern) for pattern in rule["tests"]):
-                item.add_marker(pytest.mark.skip(f"excluded: {rule['reason']}"))
+        if reason := why_excluded(trial.name if (trial := trial_of(item)) else item.name):
+            item.add_marker(pytest.mark.skip(f"excluded: {reason}"))
 
 
 @pytest.hookimpl(trylast=True)
