@@ -11,6 +11,7 @@ import java.util.function.BiFunction;
 import java.util.function.Function;
 import tenure.internal.Cancellation;
 import tenure.internal.Limits;
+import tenure.internal.Sends;
 import tenure.internal.Time;
 
 /**
@@ -18,18 +19,19 @@ import tenure.internal.Time;
  * it, the leader is asked to end whatever it was granted.
  */
 final class Attempt {
-  private static final long UNSENT = -1;
 
   final String id;
   final Target target;
   final Options options;
+  final Sends sends = new Sends();
   private final Cancellation cancellation = new Cancellation();
 
   private final Cluster cluster;
+  private final AtomicBoolean hasLeft = new AtomicBoolean();
   private final AtomicBoolean isWithdrawn = new AtomicBoolean();
 
   /** Until when a send may still reach the leader. */
-  private volatile long arrivesUntil = UNSENT;
+  private volatile long arrivesUntil;
 
   Attempt(Cluster cluster, Target target, Options options) {
     this.cluster = cluster;
@@ -46,7 +48,7 @@ final class Attempt {
   <T> CompletableFuture<T> start(
       String trace, BiFunction<Attempt, Limits, CompletableFuture<T>> command) {
     CompletableFuture<T> response =
-        command.apply(this, cluster.waiting(options, trace, cancellation));
+        command.apply(this, cluster.waiting(options, trace, cancellation).reportingTo(sends));
     if (options.isResumable || options.attempt != null) {
       return response;
     }
@@ -61,7 +63,18 @@ final class Attempt {
 
   /** The caller will not see the response. A lease that is granted all the same is ended. */
   void leave(CompletableFuture<?> response) {
-    cluster.pending.add(response.handle(this::discard).thenCompose(Function.identity()));
+    if (hasLeft.getAndSet(true)) {
+      return;
+    }
+    // A stalled node must not use up the time that closing has for the withdrawal.
+    Runnable stopWaiting =
+        () -> {
+          if (!response.isDone()) {
+            withdraw();
+          }
+        };
+    cluster.pending.addCleanup(
+        response.handle(this::discard).thenCompose(Function.identity()), stopWaiting, () -> {});
     cluster.pending.outlastCalls();
     cancellation.cancel();
   }
@@ -79,18 +92,25 @@ final class Attempt {
   }
 
   private void withdrawAfter(Throwable error) {
-    if (!(error instanceof TenureException known) || known.canCommit()) {
+    if (error instanceof TenureException known ? known.canCommit() : sends.wasInDoubt()) {
+      withdraw();
+    }
+  }
+
+  /** After the release of a lock, a late copy of its acquire would take it again. */
+  void released() {
+    if (options.lock != null && sends.wasInDoubt()) {
       withdraw();
     }
   }
 
   private void withdraw() {
     // A program that chose the id may send it again, and then uses the same lease.
-    if (options.attempt != null || arrivesUntil == UNSENT || isWithdrawn.getAndSet(true)) {
+    if (options.attempt != null || isWithdrawn.getAndSet(true)) {
       return;
     }
     CompletableFuture<Void> first = send();
-    cluster.pending.addBounded(first, () -> first.cancel(false));
+    cluster.pending.addCleanup(first, () -> first.cancel(false));
     cluster.pending.outlastCalls();
     first.whenComplete(
         (done, error) -> {

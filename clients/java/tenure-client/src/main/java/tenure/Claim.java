@@ -43,6 +43,10 @@ final class Claim {
     attempt.leave(answer);
   }
 
+  boolean wasDenied() {
+    return attempt.sends.wasDenied();
+  }
+
   Leased await() {
     return Futures.await(answer, true, this::leave);
   }
@@ -82,7 +86,7 @@ final class Claim {
       if (grant.tookOver().isPresent()) {
         cluster.tell(Event.Kind.TOOK_OVER, name.scope(), 0);
       }
-      return completedFuture(new Lease(cluster, name, claimed, sentAt, options, trace));
+      return completedFuture(new Lease(cluster, name, claimed, sentAt, attempt, trace));
     }
     Limits limits =
         new Limits(

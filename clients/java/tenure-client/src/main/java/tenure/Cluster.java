@@ -23,8 +23,6 @@ import tenure.internal.Wire;
 final class Cluster {
   static final System.Logger LOG = System.getLogger("tenure");
 
-  private static final int MAX_LOGGED = 1000;
-
   final Wire wire;
   final Commands commands;
   final Pending pending;
@@ -32,13 +30,15 @@ final class Cluster {
   final long sendTimeout;
   final long recordWithin;
   final Executor pool;
+  final ReceiptFallback fallback;
+  final Warnings warnings = new Warnings();
   final Set<LockCall> locks = ConcurrentHashMap.newKeySet();
   private final Executor executor;
   private final List<Consumer<Event>> listeners;
   private final List<Consumer<ResultWarning>> resultListeners;
-  private final Set<String> logged = ConcurrentHashMap.newKeySet();
   private final Supplier<String> traceparent;
   private volatile boolean isClosed;
+  private volatile boolean isClosing;
 
   Cluster(TenureBuilder settings) {
     wire = new Wire(settings.wire());
@@ -46,12 +46,13 @@ final class Cluster {
     timeout = Time.nanos(settings.timeout);
     sendTimeout = Time.nanos(settings.sendTimeout);
     recordWithin = Time.nanos(settings.recordWithin);
-    pending = new Pending(wire.threads(), timeout);
+    pending = new Pending(wire.threads(), timeout, Time.nanos(settings.closeTimeout));
     pool = new CallbackPool(wire.threads());
     executor = settings.executor == null ? pool : settings.executor;
     listeners = List.copyOf(settings.listeners);
     resultListeners = List.copyOf(settings.resultListeners);
     traceparent = settings.traceparent == null ? Trace.openTelemetry() : settings.traceparent;
+    fallback = new ReceiptFallback(this, settings);
   }
 
   /** The trace of the calling thread, or null. */
@@ -72,20 +73,27 @@ final class Cluster {
     return options.timeout == null ? timeout : Time.nanos(options.timeout);
   }
 
+  /** While closing waits, an action that is already running may still use the client. */
   boolean isClosed() {
-    return isClosed;
+    return isClosed && !(isClosing && Perform.isInAction());
   }
 
   void checkOpen() {
-    if (isClosed) {
+    if (isClosed()) {
       throw new IllegalStateException("the client is closed");
     }
   }
 
   void close(long within) {
+    isClosing = true;
     isClosed = true;
     locks.forEach(LockCall::close);
-    pending.finish(within);
+    pending.finish(
+        within,
+        () -> {
+          isClosing = false;
+          locks.forEach(LockCall::cancel);
+        });
     wire.disconnect();
   }
 
@@ -95,18 +103,12 @@ final class Cluster {
     }
   }
 
-  /** Each result is counted. The same warning is logged once, because each call would repeat it. */
   void warn(ResultWarning warning) {
-    if (logged.size() >= MAX_LOGGED) {
-      logged.clear();
-    }
-    if (logged.add(warning.toString())) {
-      LOG.log(Level.WARNING, warning.toString());
-    }
+    warnings.log(warning);
     tell(resultListeners, warning);
   }
 
-  private static <T> void tell(List<Consumer<T>> listeners, T event) {
+  static <T> void tell(List<Consumer<T>> listeners, T event) {
     for (Consumer<T> listener : listeners) {
       try {
         listener.accept(event);

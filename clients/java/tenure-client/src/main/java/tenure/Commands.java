@@ -146,6 +146,13 @@ final class Commands {
       protected boolean isOfLock() {
         return lock != null;
       }
+
+      @Override
+      protected void reportOutage(String obstacle) {
+        if (lock != null) {
+          LockCall.warnOfOutage(target.names().get(0), obstacle);
+        }
+      }
     };
   }
 

@@ -15,12 +15,21 @@ public enum Ending {
    * The one rule for all wrappers.
    *
    * @param mustKeep whether the holder said "perhaps", tried to complete, or lost the lease
+   * @param isOverrun whether the action has exceeded its {@code maxHold}
    * @param hasReceipt whether a receipt exists, or may. Then the next holder must be told.
    */
   static Ending after(
-      Cause cause, Acquired grant, boolean mustKeep, Options options, boolean hasReceipt) {
+      Cause cause,
+      Acquired grant,
+      boolean mustKeep,
+      boolean isOverrun,
+      Options options,
+      boolean hasReceipt) {
     if (mustKeep) {
       return KEEP;
+    }
+    if (isOverrun && cause != Cause.UNSURE) {
+      return ABANDON;
     }
     if (options.lock != null && (cause == Cause.FAILED || cause == Cause.CUT_OFF)) {
       return grant.manual() ? ABANDON : RELEASE;

@@ -28,7 +28,14 @@ import tools.jackson.databind.JsonNode;
 public final class Fingerprints {
   private static final BigInteger LARGEST = BigInteger.valueOf((1L << 53) - 1);
 
-  private Fingerprints() {}
+  private final boolean isPortable;
+
+  /** The arrays that must be sorted, with the elements that they were made from. */
+  private final Map<JsonNode, List<?>> unordered = new IdentityHashMap<>();
+
+  private Fingerprints(boolean isPortable) {
+    this.isPortable = isPortable;
+  }
 
   /**
    * The fingerprint that the clients of all languages give for this JSON value: the SHA-256 of its
@@ -39,6 +46,18 @@ public final class Fingerprints {
    *     ±(2^53 - 1), half a surrogate pair, or an object that the codec refuses
    */
   public static String portable(Object value) {
+    return new Fingerprints(true).hash(value);
+  }
+
+  /**
+   * As {@link #portable}, with the same result, but this also takes integers beyond ±(2^53 - 1),
+   * with all their digits. The clients of other languages refuse those.
+   */
+  public static String of(Object value) {
+    return new Fingerprints(false).hash(value);
+  }
+
+  private String hash(Object value) {
     JsonNode tree;
     Map<JsonPointer, List<?>> found = new HashMap<>();
     try {
@@ -49,9 +68,8 @@ public final class Fingerprints {
           "fingerprint", "the value is not JSON: " + error.getMessage());
     }
     StringBuilder text = new StringBuilder();
-    Map<JsonNode, List<?>> unordered = new IdentityHashMap<>();
     found.forEach((place, elements) -> unordered.put(tree.at(place), elements));
-    write(tree, unordered, text);
+    write(tree, text);
     return sha256(text.toString().getBytes(UTF_8));
   }
 
@@ -84,14 +102,14 @@ public final class Fingerprints {
   }
 
   /** Enums and numbers take their natural order, as in an EnumSet or a TreeSet. */
-  private static String sorted(JsonNode array, Map<JsonNode, List<?>> unordered) {
+  private String sorted(JsonNode array) {
     record Element(double rank, String text) {}
     List<Element> elements = new ArrayList<>();
     for (JsonNode node : array) {
       Object source = unordered.get(array).get(elements.size());
       double number = node.isNumber() ? node.doubleValue() : 0;
       StringBuilder text = new StringBuilder();
-      write(node, unordered, text);
+      write(node, text);
       elements.add(
           new Element(
               source instanceof Enum<?> constant ? constant.ordinal() : number, text.toString()));
@@ -102,29 +120,29 @@ public final class Fingerprints {
         .collect(Collectors.joining(",", "[", "]"));
   }
 
-  private static void write(JsonNode node, Map<JsonNode, List<?>> unordered, StringBuilder to) {
+  private void write(JsonNode node, StringBuilder to) {
     String separator = "";
     if (node.isObject()) {
       to.append('{');
       for (String name : node.propertyNames().stream().sorted().toList()) {
         quote(name, to.append(separator));
-        write(node.get(name), unordered, to.append(':'));
+        write(node.get(name), to.append(':'));
         separator = ",";
       }
       to.append('}');
     } else if (unordered.containsKey(node)) {
-      to.append(sorted(node, unordered));
+      to.append(sorted(node));
     } else if (node.isArray()) {
       to.append('[');
       for (JsonNode element : node) {
-        write(element, unordered, to.append(separator));
+        write(element, to.append(separator));
         separator = ",";
       }
       to.append(']');
     } else if (node.isString()) {
       quote(node.stringValue(), to);
     } else if (node.isIntegralNumber()) {
-      to.append(integer(node.bigIntegerValue()));
+      to.append(isPortable ? integer(node.bigIntegerValue()) : node.bigIntegerValue().toString());
     } else {
       to.append(node.isNumber() ? number(node.doubleValue()) : node.toString());
     }

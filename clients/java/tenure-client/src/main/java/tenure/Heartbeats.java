@@ -42,6 +42,7 @@ final class Heartbeats {
   private boolean isConcluded;
 
   private boolean isLost;
+  private boolean isOverrun;
   private Runnable onLoss;
 
   /** Made on demand, because it needs a timer of its own. */
@@ -54,6 +55,16 @@ final class Heartbeats {
     this.lease = lease;
     length = Time.nanos(lease);
     renew(sentAt);
+  }
+
+  /** For a fallback, which holds nothing in the cluster and so is never lost. */
+  Heartbeats(Cluster cluster, Name name) {
+    this.cluster = cluster;
+    this.name = name;
+    token = 0;
+    lease = Duration.ZERO;
+    length = 0;
+    deadline = Long.MAX_VALUE;
   }
 
   /** For how much longer the lease is certainly held. */
@@ -114,10 +125,16 @@ final class Heartbeats {
   void overrun() {
     synchronized (this) {
       if (!isLost() && !isConcluded) {
+        isOverrun = true;
         lose(new LeaseLostException("expired", OptionalLong.empty()));
       }
     }
     stop();
+  }
+
+  /** Whether the lease counts as lost by {@link #overrun}, and is in fact still held. */
+  synchronized boolean isOnlyOverrun() {
+    return isOverrun && left() > 0;
   }
 
   private synchronized void setAlarm() {

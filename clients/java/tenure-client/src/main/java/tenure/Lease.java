@@ -20,9 +20,7 @@ import tenure.internal.Cancellation;
 import tenure.internal.Limits;
 import tenure.internal.Threads;
 import tenure.internal.Time;
-import tenure.internal.sql.JdbcAdapter;
-import tenure.internal.sql.JdbcTransaction;
-import tenure.internal.sql.Transaction;
+import tenure.internal.sql.TransactionProvider;
 
 /**
  * A record that this process holds. Heartbeats keep it until it ends. Any thread may use or end it.
@@ -42,8 +40,12 @@ public final class Lease implements Leased, AutoCloseable {
   private final Name name;
   private final Name record;
   private final int slot;
+
+  /** Null for a fallback. */
   private final Acquired acquired;
+
   private final Options options;
+  private final Runnable afterRelease;
   private final String trace;
   private final Heartbeats beats;
   private final ResultEncoder encoder;
@@ -67,17 +69,46 @@ public final class Lease implements Leased, AutoCloseable {
       Name name,
       Commands.Claimed claimed,
       long sentAt,
-      Options options,
+      Attempt attempt,
       String trace) {
     this.cluster = cluster;
     this.name = name;
     acquired = (Acquired) claimed.outcome();
     record = claimed.record();
     slot = claimed.slot();
-    this.options = options;
+    options = attempt.options;
+    afterRelease = attempt::released;
     this.trace = trace;
     encoder = new ResultEncoder(cluster::warn, name.scope(), options.strictResults);
     beats = new Heartbeats(cluster, record, acquired.token(), options.lease, sentAt);
+  }
+
+  /** A fallback. */
+  Lease(Cluster cluster, Name name, Options options) {
+    this.cluster = cluster;
+    this.name = name;
+    acquired = null;
+    record = name;
+    slot = 0;
+    this.options = options;
+    afterRelease = () -> {};
+    trace = null;
+    encoder = new ResultEncoder(cluster::warn, name.scope(), options.strictResults);
+    beats = new Heartbeats(cluster, name);
+  }
+
+  /**
+   * Whether the cluster was unavailable, so that the call runs {@linkplain ReceiptFallback on its
+   * receipt alone}. Then {@link #token}, {@link #acquired}, {@code complete} and {@code release}
+   * throw {@link UnavailableException}.
+   */
+  public boolean isFallback() {
+    return acquired == null;
+  }
+
+  private static UnavailableException noGrant() {
+    return new UnavailableException(
+        "the cluster is unavailable, so this call runs on its receipt alone and has no token");
   }
 
   public Name name() {
@@ -86,17 +117,20 @@ public final class Lease implements Leased, AutoCloseable {
 
   /** The fencing token. Pass it to a sink that refuses a token smaller than one it has seen. */
   public long token() {
-    return acquired.token();
+    return acquired().token();
   }
 
   /** The answer that granted the lease. */
   public Acquired acquired() {
+    if (isFallback()) {
+      throw noGrant();
+    }
     return acquired;
   }
 
   /** The previous holder, if it neither completed nor released the record. */
   public Optional<TookOver> tookOver() {
-    return acquired.tookOver();
+    return isFallback() ? Optional.empty() : acquired.tookOver();
   }
 
   /**
@@ -106,7 +140,7 @@ public final class Lease implements Leased, AutoCloseable {
    * caller has come back after a crash, or an answer was lost that may have named another holder.
    */
   public boolean mayHaveRun() {
-    return acquired.mayHaveRun();
+    return isFallback() || acquired.mayHaveRun();
   }
 
   /** Whether the lease counts as lost. It does so before another caller can hold the record. */
@@ -146,11 +180,7 @@ public final class Lease implements Leased, AutoCloseable {
   public <T, X extends Throwable> T transaction(
       DataSource database, Codec<T> codec, ReceiptOptions receipt, TransactionBody<T, X> body)
       throws SQLException, X {
-    return onConnection(
-        JdbcAdapter.of(database, requireNonNull(receipt, "receipt").isolation),
-        codec,
-        receipt,
-        body);
+    return receipts().transaction(database, codec, receipt, body);
   }
 
   /** The same, with a JSON result and the default options. */
@@ -163,15 +193,7 @@ public final class Lease implements Leased, AutoCloseable {
   public <T, X extends Throwable> T transaction(
       Connection connection, Codec<T> codec, ReceiptOptions receipt, TransactionBody<T, X> body)
       throws SQLException, X {
-    if (!JdbcTransaction.isIdle(requireNonNull(connection, "connection"))) {
-      throw new InvalidArgumentException(
-          "connection",
-          "must be in auto-commit mode and outside a transaction, which could roll back after the"
-              + " record is complete; or pass a DataSource");
-    }
-    int isolation = requireNonNull(receipt, "receipt").isolation;
-    return onConnection(
-        new JdbcAdapter(() -> JdbcTransaction.begin(connection, isolation)), codec, receipt, body);
+    return receipts().transaction(connection, codec, receipt, body);
   }
 
   /** The same, with a JSON result and the default options. */
@@ -187,13 +209,7 @@ public final class Lease implements Leased, AutoCloseable {
       ReceiptOptions receipt,
       ReceiptAdapter.Body<Tx, T, X> body)
       throws SQLException, X {
-    if (requireNonNull(receipt, "receipt").isolation != Transaction.DEFAULT_ISOLATION) {
-      throw new InvalidArgumentException(
-          "isolation", "an adapter begins the transaction, so set the level there");
-    }
-    return new ReceiptCall<>(
-            name, options.fingerprint, steps, encoder, database, codec, receipt, body)
-        .run();
+    return receipts().transaction(database, codec, receipt, body);
   }
 
   /** The same, with a JSON result and the default options. */
@@ -203,15 +219,8 @@ public final class Lease implements Leased, AutoCloseable {
     return transaction(database, Codec.json(type), ReceiptOptions.defaults(), body);
   }
 
-  private <T> T onConnection(
-      JdbcAdapter database, Codec<T> codec, ReceiptOptions receipt, TransactionBody<T, ?> body)
-      throws SQLException {
-    requireNonNull(body, "body");
-    ReceiptAdapter.Body<JdbcAdapter.Handle, T, Throwable> adapted =
-        handle -> body.run(handle.connection());
-    return new ReceiptCall<>(
-            name, options.fingerprint, steps, encoder, database, codec, receipt, adapted)
-        .run();
+  private ReceiptOwner receipts() {
+    return new ReceiptOwner(name, options.fingerprint, steps, encoder);
   }
 
   /**
@@ -249,18 +258,31 @@ public final class Lease implements Leased, AutoCloseable {
 
   /**
    * Does what {@code once} does with a result: encodes it, completes the record with it or with a
-   * mark, and ends the lease.
+   * mark, and ends the lease. Under a {@link ReceiptFallback}, the receipt has the result, so a
+   * failure to complete the record is no error.
    *
    * @throws NotRecordedException if duplicates will not get this value, or not yet
    * @throws InvalidArgumentException if a future, a stream or a publisher is to be stored as JSON
    */
   public <T> void record(Codec<T> codec, T value) {
-    awaitRecorded(save(codec, value, false), value);
+    awaitRecorded(saveOrKeepReceipt(codec, value), value);
   }
 
   /** As {@link #record}. Cancelling the future does not stop the recording. */
   public <T> CompletableFuture<Void> recordAsync(Codec<T> codec, T value) {
-    return cluster.handOut(save(codec, value, false).thenApply(payload -> null));
+    return cluster.handOut(saveOrKeepReceipt(codec, value).thenApply(payload -> null));
+  }
+
+  private <T> CompletableFuture<Payload> saveOrKeepReceipt(Codec<T> codec, T value) {
+    if (!options.hasFallback) {
+      return save(codec, value, false);
+    }
+    steps.close();
+    return unlessBlocked(
+        () ->
+            isFallback()
+                ? finish(Cause.LEFT).thenApply(ended -> null)
+                : cluster.fallback.bounded(save(codec, value, false)).exceptionally(error -> null));
   }
 
   /**
@@ -287,7 +309,7 @@ public final class Lease implements Leased, AutoCloseable {
    * interrupt does not cut it short.
    */
   public void end(Cause cause) {
-    finish(cause).join();
+    bounded(finish(cause)).exceptionally(timeout -> null).join();
   }
 
   /** As {@link #end(Cause)}, after this error of the action, on the action's thread. */
@@ -314,7 +336,10 @@ public final class Lease implements Leased, AutoCloseable {
 
   @Override
   public String toString() {
-    return "Lease[scope=" + name.scope() + ", token=" + token() + "]";
+    return "Lease[scope="
+        + name.scope()
+        + (isFallback() ? ", fallback" : ", token=" + token())
+        + "]";
   }
 
   CompletableFuture<Void> whenSettled() {
@@ -348,17 +373,25 @@ public final class Lease implements Leased, AutoCloseable {
     try {
       await(saved);
     } catch (CallInterruptedException interrupt) {
-      throw new NotRecordedException(interrupt.getMessage(), value, token(), interrupt);
+      throw new NotRecordedException(
+          interrupt.getMessage(), value, isFallback() ? 0 : token(), interrupt);
     }
   }
 
   private CompletableFuture<Completed> completeWith(Payload payload, Options ofComplete) {
+    if (isFallback()) {
+      return failedFuture(noGrant());
+    }
     if (deferUntilCommit(payload, ofComplete)) {
       String why =
           "the caller's transaction is still open; Lease.record returns normally in this case";
       return failedFuture(new NotRecordedException(why, payload, token(), null));
     }
-    return unlessBlocked(() -> store(payload, ofComplete).first);
+    return unlessBlocked(() -> bounded(store(payload, ofComplete).first));
+  }
+
+  private <T> CompletableFuture<T> bounded(CompletableFuture<T> call) {
+    return options.hasFallback ? cluster.fallback.bounded(call) : call;
   }
 
   /** False if no receipt is pending in a caller's transaction. */
@@ -399,7 +432,16 @@ public final class Lease implements Leased, AutoCloseable {
     if (before != null) {
       before.stop();
     }
-    next.start(cluster.timeout(options), trace);
+    if (options.hasFallback) {
+      bounded(next.first)
+          .whenComplete(
+              (completed, error) -> {
+                if (!next.sends.wasDenied()) {
+                  cluster.fallback.notRecorded(Futures.unwrap(error));
+                }
+              });
+    }
+    next.start(cluster.timeout(options), trace, options.hasFallback);
     return next;
   }
 
@@ -421,10 +463,24 @@ public final class Lease implements Leased, AutoCloseable {
       // Also after a stack overflow: the action has run.
       return saveMark(value, error);
     }
+    joinIfAsked();
     if (deferUntilCommit(payload, Options.defaults())) {
       return completedFuture(payload);
     }
     return unlessBlocked(() -> saveEncoded(payload, value, mayShrink));
+  }
+
+  private void joinIfAsked() {
+    if (Boolean.TRUE.equals(options.join)) {
+      steps.joinTransaction();
+    } else if (options.join == null
+        && !steps.isUsed()
+        && TransactionProvider.INSTALLED.isInRequest()) {
+      cluster.warnings.log(
+          "once completes its record before the request's transaction commits: set"
+              + " Options.join(true) if its action writes through that transaction, and join(false)"
+              + " otherwise");
+    }
   }
 
   private CompletableFuture<Payload> saveEncoded(Payload payload, Object value, boolean mayShrink) {
@@ -476,6 +532,9 @@ public final class Lease implements Leased, AutoCloseable {
   }
 
   private CompletableFuture<Void> delete() {
+    if (isFallback()) {
+      return failedFuture(noGrant());
+    }
     steps.close();
     Recording before;
     synchronized (lock) {
@@ -500,20 +559,33 @@ public final class Lease implements Leased, AutoCloseable {
       return completedFuture(null);
     }
     CompletableFuture<Void> done = new CompletableFuture<>();
+    if (isFallback()) {
+      beats.conclude("released");
+      settle(done);
+      return done;
+    }
     Recording open;
     Ending ending;
+    boolean isOverrun = beats.isOnlyOverrun();
     synchronized (lock) {
       if (ended != null) {
         return ended;
       }
       ended = done;
       open = recording;
-      ending = Ending.after(cause, acquired, isKept || isLost(), options, steps.isUsed());
+      ending =
+          Ending.after(
+              cause,
+              acquired,
+              isKept || (isLost() && !isOverrun),
+              isOverrun,
+              options,
+              steps.isUsed());
     }
     if (isLost()) {
       reportLoss(beats.reason(), open != null);
     }
-    if (!beats.isConcluded()) {
+    if (open != null && !beats.isConcluded()) {
       cluster.pending.add(settled);
     }
     if (open != null) {
@@ -523,6 +595,7 @@ public final class Lease implements Leased, AutoCloseable {
     } else {
       String how = ending == Ending.RELEASE ? "released" : "abandoned";
       long timeout = Math.max(Time.MS, Math.min(beats.left(), cluster.timeout(options)));
+      cluster.pending.addCleanup(settled, () -> {});
       beats.conclude(how);
       send(ending, timeout)
           .whenComplete(
@@ -542,6 +615,9 @@ public final class Lease implements Leased, AutoCloseable {
                           + " yet: "
                           + Futures.unwrap(error).getMessage());
                 }
+                if (ending == Ending.RELEASE) {
+                  afterRelease.run();
+                }
                 settle(done);
               });
     }
@@ -549,6 +625,9 @@ public final class Lease implements Leased, AutoCloseable {
   }
 
   private void reportLoss(LeaseLostException loss, boolean hasResult) {
+    if (lossAtEnd != null) {
+      return;
+    }
     lossAtEnd = loss;
     cluster.tell(Event.Kind.LOST, name.scope(), 0);
     // A lock and a recording report the loss to their callers.
@@ -611,7 +690,7 @@ public final class Lease implements Leased, AutoCloseable {
 
   private void retryInBackground(Ending ending) {
     Cancellation retries = new Cancellation();
-    cluster.pending.addBounded(
+    cluster.pending.addCleanup(
         send(ending, Math.max(beats.left(), cluster.timeout), retries), retries::cancel);
     cluster.pending.outlastCalls();
   }

@@ -1,49 +1,99 @@
 package tenure;
 
 import static java.util.Objects.requireNonNull;
-import static java.util.concurrent.CompletableFuture.completedFuture;
+import static java.util.concurrent.CompletableFuture.failedFuture;
 
+import java.lang.System.Logger.Level;
 import java.util.concurrent.CancellationException;
 import java.util.concurrent.CompletableFuture;
 import java.util.concurrent.CompletionStage;
+import tenure.internal.Defaults;
+import tenure.internal.Time;
 
-/** One call of {@code lock}, from its acquire to its release. */
+/** One call of {@code lock}, from its first acquire to its release. */
 final class LockCall {
   private final Cluster cluster;
-  private final Claim claim;
+  private final Name name;
+  private final LockOptions options;
+  private final String trace;
+  private final boolean isNested = Perform.isInAction();
 
   /** The lease once it is granted. Whoever completes this first decides whether the block runs. */
   private final CompletableFuture<Lease> granted = new CompletableFuture<>();
 
   private final CompletableFuture<Void> ended = new CompletableFuture<>();
+  private volatile Claim claim;
+  private volatile boolean hasLeft;
+  private volatile boolean hasBegun;
+  private long warnAt;
 
   LockCall(Cluster cluster, Name name, LockOptions options) {
     this.cluster = cluster;
-    claim =
-        new Claim(cluster, name, requireNonNull(options, "options").ofAcquire(), cluster.trace());
+    this.name = requireNonNull(name, "name");
+    this.options = requireNonNull(options, "options");
+    trace = cluster.trace();
+    warnAt = Time.now() + cluster.timeout;
+    acquire();
     cluster.locks.add(this);
     ended.thenRun(() -> cluster.locks.remove(this));
-    claim
-        .answer
-        .thenApply(Claim::leaseOf)
-        .whenComplete(
-            (lease, error) -> {
-              // An earlier send's unknown outcome is resolved by its withdrawal, so this is a
-              // timeout.
-              Throwable cause =
-                  Futures.seen(error) instanceof InProgressException held ? held : error;
-              Futures.pass(granted, lease, cause);
-              (lease == null ? completedFuture(null) : lease.whenSettled())
-                  .thenRun(() -> ended.complete(null));
-            });
+    granted.thenCompose(Lease::whenSettled).whenComplete((done, error) -> ended.complete(null));
     if (cluster.isClosed()) {
       cancel(new IllegalStateException("the client is closed"));
     }
   }
 
+  static void warnOfOutage(Name name, String obstacle) {
+    Cluster.LOG.log(
+        Level.WARNING,
+        name.scope() + ": still waiting for a lock, but the cluster is unavailable: " + obstacle);
+  }
+
+  private void acquire() {
+    if (hasLeft) {
+      return;
+    }
+    Claim next = new Claim(cluster, name, options.ofAcquire(), trace);
+    claim = next;
+    if (hasLeft) {
+      next.leave();
+    }
+    next.answer.thenApply(Claim::leaseOf).whenComplete(this::answered);
+  }
+
+  private void answered(Lease lease, Throwable error) {
+    if (!hasLeft && isRetried(error)) {
+      if (Time.now() >= warnAt && ReceiptFallback.isOutage(error)) {
+        warnAt = Long.MAX_VALUE;
+        warnOfOutage(name, Futures.unwrap(error).getMessage());
+      }
+      cluster.wire.threads().after(Defaults.PAUSE_MAX.toNanos(), this::acquire);
+    } else {
+      // An earlier send's unknown outcome is resolved by its withdrawal, so this is a timeout.
+      Futures.pass(
+          granted, lease, Futures.seen(error) instanceof InProgressException held ? held : error);
+    }
+  }
+
+  /** Without a timeout, a call outlasts an outage, and a pause that has cost it its grant. */
+  private boolean isRetried(Throwable error) {
+    return options.waitsForever()
+        && !hasBegun
+        && Futures.seen(error) instanceof TenureException seen
+        && !seen.code().equals("internal")
+        && (seen instanceof LeaseLostException || ReceiptFallback.isOutage(seen));
+  }
+
   <T, X extends Throwable> T run(HeldLock.Call<T, X> block) throws X {
-    Lease lease = Futures.await(granted, false, claim::leave);
-    T value = Perform.blocking(lease, held -> block.run(new HeldLock(held)));
+    Lease lease = Futures.await(granted, false, this::leave);
+    T value;
+    try {
+      value = Perform.blocking(lease, held -> block.run(begin(held)));
+    } catch (LeaseLostException lost) {
+      if (!isRetried(lost)) {
+        throw lost;
+      }
+      return new LockCall(cluster, name, options).run(block);
+    }
     lease.end(Cause.LEFT);
     return unlessLost(lease, value);
   }
@@ -51,13 +101,28 @@ final class LockCall {
   <T> CompletableFuture<T> runAsync(HeldLock.Call<? extends CompletionStage<T>, Exception> block) {
     return cluster.deliver(
         granted,
-        claim::leave,
+        this::leave,
         (lease, call) ->
             cluster.handOut(
-                Perform.<T>async(lease, held -> block.run(new HeldLock(held)), call)
+                Perform.<T>async(lease, held -> block.run(begin(held)), call)
                     .thenCompose(
                         value ->
-                            lease.finish(Cause.LEFT).thenApply(done -> unlessLost(lease, value)))));
+                            lease.finish(Cause.LEFT).thenApply(done -> unlessLost(lease, value)))
+                    .exceptionallyCompose(
+                        error ->
+                            isRetried(error) ? retryAsync(block, call) : failedFuture(error))));
+  }
+
+  private <T> CompletableFuture<T> retryAsync(
+      HeldLock.Call<? extends CompletionStage<T>, Exception> block, CompletableFuture<T> call) {
+    CompletableFuture<T> retry = new LockCall(cluster, name, options).runAsync(block);
+    call.whenComplete((value, error) -> retry.cancel(false));
+    return retry;
+  }
+
+  private HeldLock begin(Lease lease) {
+    hasBegun = true;
+    return new HeldLock(lease);
   }
 
   private static <T> T unlessLost(Lease lease, T value) {
@@ -67,15 +132,32 @@ final class LockCall {
     return value;
   }
 
-  /** A waiting call is cancelled. A running block gets some time to end and release its lock. */
+  /**
+   * A running block gets some time to end and release its lock. A waiting call is cancelled, unless
+   * a running block may need it to end.
+   */
   void close() {
+    if (!isNested) {
+      cancel();
+    }
+    if (granted.isDone()) {
+      cluster.pending.addBounded(ended, () -> ended.complete(null));
+    }
+  }
+
+  void cancel() {
     cancel(new CancellationException("the client was closed while the call waited for a lock"));
-    cluster.pending.addBounded(ended, () -> ended.complete(null));
   }
 
   private void cancel(RuntimeException why) {
     if (granted.completeExceptionally(why)) {
-      claim.leave();
+      leave();
     }
+  }
+
+  private void leave() {
+    hasLeft = true;
+    claim.leave();
+    ended.complete(null);
   }
 }

@@ -59,6 +59,10 @@ public final class LockOptions {
     return new LockOptions(options.maxHold(maxHold), timeout, limit, holder);
   }
 
+  boolean waitsForever() {
+    return timeout.equals(DEFAULTS.timeout);
+  }
+
   Options ofAcquire() {
     return options.with(
         copy -> {

@@ -25,6 +25,10 @@ public final class Options {
   boolean strictResults;
   boolean isResumable = true;
   Duration maxHold;
+  Boolean join;
+
+  /** Whether a {@link ReceiptFallback} acquires the lease. */
+  boolean hasFallback;
 
   /** Null unless this is the acquire of a lock. */
   LockOptions lock;
@@ -103,9 +107,9 @@ public final class Options {
 
   /**
    * How long an action may run: by default without a limit. After that the lease counts as lost, a
-   * blocking action is interrupted, and the heartbeats stop. A result that the action still returns
-   * is stored unless another caller has taken over. It applies to {@code once}, {@code onceMany}
-   * and {@code withLease}.
+   * blocking action is interrupted, and the heartbeats stop. The lease is abandoned when the action
+   * has stopped. A result that the action still returns is stored unless another caller has taken
+   * over. It applies to {@code once}, {@code onceMany} and {@code withLease}.
    */
   public Options maxHold(Duration maxHold) {
     if (Time.checked("maxHold", maxHold).isZero()) {
@@ -123,6 +127,16 @@ public final class Options {
     return with(copy -> copy.isResumable = resumable);
   }
 
+  /**
+   * Whether a blocking {@code once} in a Spring transaction completes its record only after that
+   * has committed, and abandons it after a rollback. Use true if the action writes through the
+   * transaction, and false if it has another effect, such as an email. The default is false, with a
+   * warning in a whole-request receipt.
+   */
+  public Options join(boolean join) {
+    return with(copy -> copy.join = join);
+  }
+
   Options with(Consumer<Options> change) {
     Options copy = new Options();
     copy.lease = lease;
@@ -138,6 +152,8 @@ public final class Options {
     copy.isResumable = isResumable;
     copy.maxHold = maxHold;
     copy.lock = lock;
+    copy.join = join;
+    copy.hasFallback = hasFallback;
     change.accept(copy);
     return copy;
   }

@@ -9,6 +9,7 @@ import java.util.concurrent.CompletableFuture;
 import java.util.concurrent.ConcurrentHashMap;
 import java.util.concurrent.ExecutionException;
 import java.util.concurrent.TimeoutException;
+import java.util.concurrent.atomic.AtomicInteger;
 import tenure.internal.Threads;
 import tenure.internal.Time;
 
@@ -17,6 +18,9 @@ final class Pending {
   private final Set<Work> running = ConcurrentHashMap.newKeySet();
   private final Threads threads;
   private final long exitTimeout;
+  private final long closeTimeout;
+  private final AtomicInteger skipped = new AtomicInteger();
+  private volatile long cleanupUntil;
   private Thread exitHook;
 
   /**
@@ -25,7 +29,8 @@ final class Pending {
    */
   private record Work(CompletableFuture<?> done, Runnable hurry, Runnable stop) {}
 
-  Pending(Threads threads, long exitTimeout) {
+  Pending(Threads threads, long exitTimeout, long closeTimeout) {
+    this.closeTimeout = closeTimeout;
     this.threads = threads;
     this.exitTimeout = exitTimeout;
   }
@@ -45,10 +50,36 @@ final class Pending {
     add(done, () -> threads.after(exitTimeout, stop), stop);
   }
 
+  /**
+   * Work that only frees a record before its lease expires. All of it shares the close timeout.
+   * {@code ifSlow} runs after a third of that.
+   */
+  void addCleanup(CompletableFuture<?> done, Runnable ifSlow, Runnable stop) {
+    CompletableFuture<?> awaited = done.copy();
+    Runnable skip =
+        () -> {
+          if (!awaited.isDone()) {
+            skipped.incrementAndGet();
+            awaited.complete(null);
+            stop.run();
+          }
+        };
+    Runnable hurry =
+        () -> {
+          threads.after(closeTimeout / 3, ifSlow);
+          threads.after(cleanupUntil - Time.now(), skip);
+        };
+    add(awaited, hurry, skip);
+  }
+
+  void addCleanup(CompletableFuture<?> done, Runnable stop) {
+    addCleanup(done, () -> {}, stop);
+  }
+
   /** No caller waits for some work. So the JVM does, for a while, if the client is not closed. */
   synchronized void outlastCalls() {
     if (exitHook == null) {
-      exitHook = new Thread(() -> finish(exitTimeout), "tenure-exit");
+      exitHook = new Thread(() -> finish(exitTimeout, () -> {}), "tenure-exit");
       try {
         Runtime.getRuntime().addShutdownHook(exitHook);
       } catch (IllegalStateException exiting) {
@@ -57,17 +88,21 @@ final class Pending {
     }
   }
 
-  /** Waits for all work, and gives up the rest after {@code timeout}, or at a further interrupt. */
-  void finish(long timeout) {
+  /**
+   * Waits for all work, and gives up the rest after {@code timeout}, or at a further interrupt.
+   * {@code last} runs after that work, and may add more.
+   */
+  void finish(long timeout, Runnable last) {
     long end = Time.now() + timeout;
+    cleanupUntil = Time.now() + closeTimeout;
     boolean isInterrupted = Thread.interrupted();
     try {
-      for (List<Work> all = open(); !all.isEmpty(); all = open()) {
-        all.forEach(work -> work.hurry.run());
-        CompletableFuture.allOf(all.stream().map(Work::done).toArray(CompletableFuture<?>[]::new))
-            .exceptionally(error -> null)
-            .get(end - Time.now(), NANOSECONDS);
+      try {
+        awaitAll(end);
+      } finally {
+        last.run();
       }
+      awaitAll(end);
     } catch (InterruptedException | TimeoutException | ExecutionException cut) {
       isInterrupted |= cut instanceof InterruptedException;
       List<Work> left = open();
@@ -76,9 +111,28 @@ final class Pending {
           Level.WARNING,
           "closed before " + left.size() + " leases had ended: their actions may run again");
     }
+    int remaining = skipped.getAndSet(0);
+    if (remaining > 0) {
+      Cluster.LOG.log(
+          Level.WARNING,
+          "closed with "
+              + remaining
+              + " withdrawals or releases unconfirmed: their records may stay held until their"
+              + " leases expire");
+    }
     removeExitHook();
     if (isInterrupted) {
       Thread.currentThread().interrupt();
+    }
+  }
+
+  private void awaitAll(long end)
+      throws InterruptedException, ExecutionException, TimeoutException {
+    for (List<Work> all = open(); !all.isEmpty(); all = open()) {
+      all.forEach(work -> work.hurry.run());
+      CompletableFuture.allOf(all.stream().map(Work::done).toArray(CompletableFuture<?>[]::new))
+          .exceptionally(error -> null)
+          .get(end - Time.now(), NANOSECONDS);
     }
   }
 

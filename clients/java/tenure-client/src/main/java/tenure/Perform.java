@@ -12,7 +12,23 @@ import java.util.function.Function;
 
 /** Runs an action under its lease. Unless that gives a value, the lease has ended. */
 final class Perform {
+  private static final ThreadLocal<Boolean> IS_IN_ACTION = ThreadLocal.withInitial(() -> false);
+
   private Perform() {}
+
+  static boolean isInAction() {
+    return IS_IN_ACTION.get();
+  }
+
+  private static <T, X extends Throwable> T run(Action<T, X> action, Lease lease) throws X {
+    boolean wasInAction = isInAction();
+    IS_IN_ACTION.set(true);
+    try {
+      return action.run(lease);
+    } finally {
+      IS_IN_ACTION.set(wasInAction);
+    }
+  }
 
   static <T, X extends Throwable> T blocking(Lease lease, Action<T, X> action) throws X {
     try {
@@ -25,7 +41,7 @@ final class Perform {
     T value;
     Watchdog watchdog = lease.watch(Thread.currentThread());
     try {
-      value = action.run(lease);
+      value = run(action, lease);
     } catch (Throwable error) {
       boolean wasCancelled = watchdog.end();
       lease.end(error);
@@ -62,7 +78,7 @@ final class Perform {
     try {
       stage =
           requireNonNull(
-              action.run(lease), "the action returned null instead of a CompletionStage");
+              run(action, lease), "the action returned null instead of a CompletionStage");
     } catch (Throwable error) {
       stage = failedFuture(error);
     }

@@ -49,19 +49,16 @@ final class ReceiptCall<Tx, T> {
   private ReceiptSteps.State state;
 
   ReceiptCall(
-      Name name,
-      String fingerprint,
-      ReceiptSteps steps,
-      ResultEncoder encoder,
+      ReceiptOwner owner,
       ReceiptAdapter<Tx> adapter,
       Codec<T> codec,
       ReceiptOptions options,
       ReceiptAdapter.Body<Tx, T, ?> body) {
     this.options = requireNonNull(options, "receipt");
-    key = new ReceiptTable.Key(name.scope(), name.key(), options.step);
-    this.fingerprint = fingerprint == null ? null : fingerprint.toLowerCase(Locale.ROOT);
-    this.steps = steps;
-    this.encoder = encoder;
+    key = new ReceiptTable.Key(owner.name().scope(), owner.name().key(), options.step);
+    fingerprint = owner.fingerprint() == null ? null : owner.fingerprint().toLowerCase(Locale.ROOT);
+    steps = owner.steps();
+    encoder = owner.encoder();
     this.adapter = adapter;
     this.codec = requireNonNull(codec, "codec");
     this.body = requireNonNull(body, "body");
@@ -150,9 +147,7 @@ final class ReceiptCall<Tx, T> {
   }
 
   private T replay(Row row) {
-    if (fingerprint != null
-        && row.fingerprint() != null
-        && !fingerprint.equals(row.fingerprint())) {
+    if (!options.accepts(fingerprint, row.fingerprint())) {
       throw block(new FingerprintMismatchException(row.fingerprint(), fingerprint));
     }
     if (row.result().body() == null) {
@@ -180,8 +175,7 @@ final class ReceiptCall<Tx, T> {
   }
 
   private void callerEnded(boolean isCommitted) {
-    String why = "the caller's transaction has rolled back, or its outcome is unknown";
-    state = isCommitted ? Progress.COMMITTED : new Blocked(new ReceiptException(why, null), true);
+    state = ReceiptSteps.afterCaller(isCommitted);
     steps.set(key.step(), state);
   }
 
@@ -219,7 +213,7 @@ final class ReceiptCall<Tx, T> {
         attributes.isEmpty() ? null : JsonCodec.STRICT.writeValueAsString(attributes));
   }
 
-  private static Payload payloadOf(Result result) {
+  static Payload payloadOf(Result result) {
     if (result.type() == null) {
       return null;
     }

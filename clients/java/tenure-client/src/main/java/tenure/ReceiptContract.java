@@ -57,6 +57,7 @@ public final class ReceiptContract<Tx> {
     cases.put("commit and replay", this::commitAndReplay);
     cases.put("rollback", this::rollback);
     cases.put("race", this::race);
+    cases.put("nesting", this::nesting);
     if (isPostgresql) {
       cases.put("refused commit", this::refusedCommit);
     }
@@ -179,6 +180,30 @@ public final class ReceiptContract<Tx> {
     expect(RESULT.equals(second.get(PATIENCE_SECONDS, TimeUnit.SECONDS)), "the replay differs");
   }
 
+  /** An inner transaction must be refused, or commit on its own, or report the one it joins. */
+  private void nesting() throws SQLException {
+    AtomicBoolean claimsCommit = new AtomicBoolean();
+    AdapterCall.Work<Tx, Boolean> inner =
+        db -> {
+          effect(db.transaction(), "nested");
+          return adapter.join(db.transaction()).isEmpty();
+        };
+    var unused =
+        errorOf(
+            () ->
+                inTransaction(
+                    outer -> {
+                      // A library may begin its transaction only with the first statement.
+                      effect(outer.transaction(), "outer");
+                      claimsCommit.set(inTransaction(inner));
+                      throw new Exception("the caller rolls back");
+                    }));
+    expect(
+        !claimsCommit.get() || exists("effect of nested"),
+        "a transaction reported its commit, and was rolled back with its caller's: refuse to nest,"
+            + " or implement join");
+  }
+
   private void refusedCommit() throws SQLException {
     AtomicBoolean hasReturned = new AtomicBoolean();
     Throwable error =
@@ -225,17 +250,8 @@ public final class ReceiptContract<Tx> {
       ReceiptOptions receipt,
       ReceiptAdapter.Body<Tx, Payload, Exception> body)
       throws SQLException {
-    ResultEncoder encoder = new ResultEncoder(warning -> {}, scope, true);
-    return new ReceiptCall<>(
-            Name.of(scope, key),
-            fingerprint,
-            new ReceiptSteps(),
-            encoder,
-            adapter,
-            Codec.raw(),
-            receipt.step(""),
-            body)
-        .run();
+    var owner = ReceiptOwner.withoutLease(Name.of(scope, key), fingerprint);
+    return new ReceiptCall<>(owner, adapter, Codec.raw(), receipt.step(""), body).run();
   }
 
   /** A further row in the receipt table stands for the program's write. */

@@ -4,6 +4,8 @@ import static java.util.Objects.requireNonNull;
 
 import java.sql.Connection;
 import java.time.Duration;
+import java.util.List;
+import java.util.Set;
 import tenure.internal.Time;
 import tenure.internal.sql.Transaction;
 
@@ -13,18 +15,21 @@ public final class ReceiptOptions {
   static final String REQUEST_STEP = "\u001frequest";
 
   private static final ReceiptOptions DEFAULTS =
-      new ReceiptOptions("", Duration.ofSeconds(5), null, Transaction.DEFAULT_ISOLATION);
+      new ReceiptOptions("", Duration.ofSeconds(5), null, Transaction.DEFAULT_ISOLATION, Set.of());
 
   final String step;
   final Duration wait;
   final String schema;
   final int isolation;
+  private final Set<String> equivalents;
 
-  private ReceiptOptions(String step, Duration wait, String schema, int isolation) {
+  private ReceiptOptions(
+      String step, Duration wait, String schema, int isolation, Set<String> equivalents) {
     this.step = step;
     this.wait = wait;
     this.schema = schema;
     this.isolation = isolation;
+    this.equivalents = equivalents;
   }
 
   public static ReceiptOptions defaults() {
@@ -33,7 +38,19 @@ public final class ReceiptOptions {
 
   /** For middleware: the reserved step whose result is the response to a whole request. */
   public ReceiptOptions wholeRequest() {
-    return new ReceiptOptions(REQUEST_STEP, wait, schema, isolation);
+    return new ReceiptOptions(REQUEST_STEP, wait, schema, isolation, equivalents);
+  }
+
+  /** For middleware: other fingerprints of the same request, with which a receipt also replays. */
+  public ReceiptOptions accepting(String... fingerprints) {
+    return new ReceiptOptions(step, wait, schema, isolation, Set.copyOf(List.of(fingerprints)));
+  }
+
+  boolean accepts(String own, String stored) {
+    return own == null
+        || stored == null
+        || stored.equalsIgnoreCase(own)
+        || equivalents.stream().anyMatch(stored::equalsIgnoreCase);
   }
 
   /** Each further receipt under one lease needs its own name. The default is empty. */
@@ -42,7 +59,7 @@ public final class ReceiptOptions {
       throw new InvalidArgumentException(
           "step", "must have at most 64 characters, and no control characters");
     }
-    return new ReceiptOptions(step, wait, schema, isolation);
+    return new ReceiptOptions(step, wait, schema, isolation, equivalents);
   }
 
   /** How long to wait for another holder's open transaction: 5 s. It does not apply to the body. */
@@ -50,7 +67,7 @@ public final class ReceiptOptions {
     if (Time.checked("wait", wait).compareTo(Duration.ofDays(1)) > 0) {
       throw new InvalidArgumentException("wait", "must be at most a day");
     }
-    return new ReceiptOptions(step, wait, schema, isolation);
+    return new ReceiptOptions(step, wait, schema, isolation, equivalents);
   }
 
   /**
@@ -61,7 +78,7 @@ public final class ReceiptOptions {
     if (requireNonNull(schema, "schema").isEmpty() || schema.indexOf('\0') >= 0) {
       throw new InvalidArgumentException("schema", "must not be empty or contain NUL");
     }
-    return new ReceiptOptions(step, wait, schema, isolation);
+    return new ReceiptOptions(step, wait, schema, isolation, equivalents);
   }
 
   /**
@@ -73,6 +90,6 @@ public final class ReceiptOptions {
       throw new InvalidArgumentException(
           "isolation", "must be a level of java.sql.Connection, such as TRANSACTION_SERIALIZABLE");
     }
-    return new ReceiptOptions(step, wait, schema, level);
+    return new ReceiptOptions(step, wait, schema, level, equivalents);
   }
 }

@@ -3,6 +3,7 @@ package tenure;
 import java.util.LinkedHashMap;
 import java.util.Map;
 import java.util.Optional;
+import tenure.internal.sql.TransactionProvider;
 
 /** The receipts under one lease, by step. They decide whether its record may be completed. */
 final class ReceiptSteps {
@@ -17,6 +18,9 @@ final class ReceiptSteps {
 
   /** {@code wasPending}: the step had succeeded in a caller's transaction, which did not commit. */
   record Blocked(RuntimeException error, boolean wasPending) implements State {}
+
+  /** Stands for the writes of an action with {@link Options#join}. It has no row. */
+  private static final String JOINED_STEP = "\u001fjoined";
 
   private final Map<String, State> states = new LinkedHashMap<>();
   private boolean isClosed;
@@ -55,6 +59,20 @@ final class ReceiptSteps {
       deferred = null;
     }
     due.run();
+  }
+
+  /** The caller's transaction, in which the step was pending, has ended. */
+  static State afterCaller(boolean isCommitted) {
+    String why = "the caller's transaction has rolled back, or its outcome is unknown";
+    return isCommitted ? Progress.COMMITTED : new Blocked(new ReceiptException(why, null), true);
+  }
+
+  /** Makes the record wait for this thread's transaction, if it has one. */
+  void joinTransaction() {
+    if (TransactionProvider.INSTALLED.whenEnded(
+        isCommitted -> set(JOINED_STEP, afterCaller(isCommitted)))) {
+      set(JOINED_STEP, Progress.PENDING);
+    }
   }
 
   /** The action has ended, so no step may start. */

@@ -1,5 +1,6 @@
 package tenure;
 
+import java.sql.Connection;
 import java.sql.SQLException;
 import java.time.Duration;
 import javax.sql.DataSource;
@@ -17,6 +18,54 @@ public final class Receipts {
   private static final Duration LONGEST = Duration.ofDays(200 * 365);
 
   private Receipts() {}
+
+  /**
+   * As {@link Lease#transaction(DataSource, Codec, ReceiptOptions, TransactionBody)}, without a
+   * lease or a cluster. Both use the same row, so each replays the other's receipt. {@code
+   * fingerprint} may be null.
+   */
+  public static <T, X extends Throwable> T transaction(
+      DataSource database,
+      Name name,
+      String fingerprint,
+      Codec<T> codec,
+      ReceiptOptions receipt,
+      TransactionBody<T, X> body)
+      throws SQLException, X {
+    return ReceiptOwner.withoutLease(name, fingerprint).transaction(database, codec, receipt, body);
+  }
+
+  /** The same, with a JSON result and the default options. */
+  public static <T, X extends Throwable> T transaction(
+      DataSource database, Name name, String fingerprint, Class<T> type, TransactionBody<T, X> body)
+      throws SQLException, X {
+    return transaction(
+        database, name, fingerprint, Codec.json(type), ReceiptOptions.defaults(), body);
+  }
+
+  /** The same on a connection, which must be in auto-commit mode and stays open. */
+  public static <T, X extends Throwable> T transaction(
+      Connection database,
+      Name name,
+      String fingerprint,
+      Codec<T> codec,
+      ReceiptOptions receipt,
+      TransactionBody<T, X> body)
+      throws SQLException, X {
+    return ReceiptOwner.withoutLease(name, fingerprint).transaction(database, codec, receipt, body);
+  }
+
+  /** The same in a transaction of your own database library, whose object the body receives. */
+  public static <Tx, T, X extends Throwable> T transaction(
+      ReceiptAdapter<Tx> database,
+      Name name,
+      String fingerprint,
+      Codec<T> codec,
+      ReceiptOptions receipt,
+      ReceiptAdapter.Body<Tx, T, X> body)
+      throws SQLException, X {
+    return ReceiptOwner.withoutLease(name, fingerprint).transaction(database, codec, receipt, body);
+  }
 
   /**
    * The statements that create the table in {@code postgresql}, {@code mysql} or {@code mariadb}.

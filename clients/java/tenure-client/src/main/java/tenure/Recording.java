@@ -6,6 +6,7 @@ import java.util.concurrent.ThreadLocalRandom;
 import tenure.internal.Cancellation;
 import tenure.internal.Defaults;
 import tenure.internal.Limits;
+import tenure.internal.Sends;
 import tenure.internal.Time;
 
 /** One result on its way into a record. If the first call fails, it goes on behind its caller. */
@@ -15,6 +16,9 @@ final class Recording {
 
   /** The result is recorded, refused or given up. It has the mark that is due instead, or null. */
   final CompletableFuture<Payload> over = new CompletableFuture<>();
+
+  /** Those of the first call. */
+  final Sends sends = new Sends();
 
   private final Cancellation cancellation = new Cancellation();
   private final Cluster cluster;
@@ -36,8 +40,15 @@ final class Recording {
     until = Time.now() + cluster.recordWithin;
   }
 
-  void start(long timeout, String trace) {
-    cluster.pending.add(over, () -> {}, this::stop);
+  /**
+   * {@code hasReceipt}: a retry reads the result from its receipt, so closing need not wait long.
+   */
+  void start(long timeout, String trace, boolean hasReceipt) {
+    if (hasReceipt) {
+      cluster.pending.addCleanup(over, this::stop);
+    } else {
+      cluster.pending.add(over, () -> {}, this::stop);
+    }
     send(timeout, trace);
   }
 
@@ -46,7 +57,14 @@ final class Recording {
   }
 
   private void send(long timeout, String trace) {
-    Limits limits = new Limits(timeout, cluster.sendTimeout, 0, trace, cancellation);
+    Limits limits =
+        new Limits(
+            timeout,
+            cluster.sendTimeout,
+            0,
+            trace,
+            cancellation,
+            first.isDone() ? new Sends() : sends);
     cluster
         .commands
         .complete(Target.one(name), token, payload, options, limits)

@@ -49,6 +49,11 @@ public final class Tenure implements AutoCloseable {
     return async;
   }
 
+  /** For middleware that keeps serving from its receipts while the cluster is unavailable. */
+  public ReceiptFallback fallback() {
+    return cluster.fallback;
+  }
+
   /**
    * Runs an action once for a name, on the calling thread. Duplicates get what it returned.
    *
@@ -354,9 +359,10 @@ public final class Tenure implements AutoCloseable {
 
   /**
    * Waits until each result that is still being recorded is, or is given up. Calls that wait for a
-   * lock are cancelled. For the blocks of held locks, and for the cleanup of cancelled calls, this
-   * waits up to the client's timeout. After this, the client acquires nothing. A lease that is
-   * still held can end as usual.
+   * lock are cancelled. The blocks of held locks get up to the client's timeout to end, and can
+   * still use the client on their own threads. Withdrawals get the {@linkplain
+   * TenureBuilder#closeTimeout close timeout}. After this, the client acquires nothing. A lease
+   * that is still held can end as usual.
    */
   @Override
   public void close() {

@@ -27,9 +27,14 @@ public final class TenureBuilder {
 
   final List<Consumer<Event>> listeners = new ArrayList<>();
   final List<Consumer<ResultWarning>> resultListeners = new ArrayList<>();
+  final List<Consumer<String>> fallbackListeners = new ArrayList<>();
   Duration timeout = Defaults.TIMEOUT;
   Duration sendTimeout = Defaults.SEND_TIMEOUT;
   Duration recordWithin = Defaults.RECORD_WITHIN;
+  Duration closeTimeout = Duration.ofSeconds(3);
+  Duration fallbackTimeout = Duration.ofSeconds(1);
+  Duration fallbackCooldown = Duration.ofSeconds(5);
+  int fallbackLimit = 32;
   Supplier<String> traceparent;
   Executor executor;
   private Duration dialTimeout = Defaults.DIAL_TIMEOUT;
@@ -85,6 +90,41 @@ public final class TenureBuilder {
   /** How long the client tries to record a result, also after its call has thrown: 5 min. */
   public TenureBuilder recordWithin(Duration recordWithin) {
     this.recordWithin = Time.checked("recordWithin", recordWithin);
+    return this;
+  }
+
+  /** How long {@link Tenure#close()} waits for all withdrawals and releases together: 3 s. */
+  public TenureBuilder closeTimeout(Duration closeTimeout) {
+    this.closeTimeout = Time.checked("closeTimeout", closeTimeout);
+    return this;
+  }
+
+  /**
+   * How long a call with a {@link ReceiptFallback} waits for its acquire, and for its ending: 1 s.
+   */
+  public TenureBuilder fallbackTimeout(Duration timeout) {
+    fallbackTimeout = positive("fallbackTimeout", timeout);
+    return this;
+  }
+
+  /** How long such calls skip the cluster after a failure: 5 s. */
+  public TenureBuilder fallbackCooldown(Duration cooldown) {
+    fallbackCooldown = Time.checked("fallbackCooldown", cooldown);
+    return this;
+  }
+
+  /** The maximum number of fallbacks and receipt reads at a time: 32. */
+  public TenureBuilder fallbackLimit(int limit) {
+    if (limit < 1) {
+      throw new InvalidArgumentException("fallbackLimit", "must be at least 1");
+    }
+    fallbackLimit = limit;
+    return this;
+  }
+
+  /** Adds a listener that gets the scope of each fallback, for metrics. It must not block. */
+  public TenureBuilder fallbackListener(Consumer<String> listener) {
+    fallbackListeners.add(requireNonNull(listener, "listener"));
     return this;
   }
 

@@ -6,16 +6,15 @@ import tenure.internal.Time;
 /** Cancels an action that exceeds {@link Options#maxHold}, and the block of a lock that is lost. */
 final class Watchdog {
   private final Heartbeats beats;
-  private final Thread thread;
+  private final Interrupter action;
   private Threads.Timer timer = Threads.Timer.NONE;
   private boolean hasEnded;
-  private boolean hasInterrupted;
 
   Watchdog(Cluster cluster, Heartbeats beats, Options options, Thread thread) {
     this.beats = beats;
-    this.thread = thread;
+    action = new Interrupter(thread);
     if (options.lock != null && thread != null) {
-      beats.onLoss(this::interrupt);
+      beats.onLoss(action::interrupt);
     }
     if (options.maxHold != null) {
       // An interrupt closes the thread's channel, which must not hold up the timer.
@@ -31,14 +30,7 @@ final class Watchdog {
     // An action may have completed its record itself, and then holds nothing.
     if (!hasEnded && (!beats.isConcluded() || beats.isLost())) {
       beats.overrun();
-      interrupt();
-    }
-  }
-
-  private synchronized void interrupt() {
-    if (!hasEnded && !hasInterrupted && thread != null && !thread.isInterrupted()) {
-      hasInterrupted = true;
-      thread.interrupt();
+      action.interrupt();
     }
   }
 
@@ -46,9 +38,6 @@ final class Watchdog {
   synchronized boolean end() {
     hasEnded = true;
     timer.cancel();
-    if (hasInterrupted) {
-      Thread.interrupted();
-    }
-    return hasInterrupted;
+    return action.end();
   }
 }

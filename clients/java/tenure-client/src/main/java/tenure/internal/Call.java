@@ -83,6 +83,9 @@ public class Call {
     return true;
   }
 
+  /** No node has responded for the length of the timeout, and the call keeps waiting. */
+  protected void reportOutage(String obstacle) {}
+
   /** The lease that it extends, if any. */
   protected OptionalLong lease() {
     return OptionalLong.empty();

@@ -46,6 +46,7 @@ final class Delivery {
   private final Wire wire;
   private final Call call;
   private final Limits limits;
+  private final Sends sends;
   private final Wire.Waits waits;
   private long waitsUntil;
   private long deadline;
@@ -64,7 +65,6 @@ final class Delivery {
   private boolean mustWait;
 
   private boolean mayShare = true;
-  private boolean unsettled;
 
   /** Whether the region's node knows the result. Null until it was asked. */
   private Boolean isDuplicate;
@@ -72,14 +72,19 @@ final class Delivery {
   private long pause = Defaults.PAUSE_MIN.toNanos();
   private String obstacle;
 
+  /** When an outage that has lasted until then is reported. */
+  private long reportAt;
+
   Delivery(Wire wire, Call call, Limits limits) {
     this.wire = wire;
     this.call = call;
     this.limits = limits;
+    sends = limits.sends();
     waits = wire.waitsOf(call);
     waitsUntil = Time.now() + limits.patience();
     deadline = waitsUntil + limits.timeout();
     mustWait = !call.fitsBatch();
+    wasServed();
   }
 
   CompletableFuture<Reply> start() {
@@ -140,7 +145,7 @@ final class Delivery {
 
   private void replayed(JsonNode replay, long movedDeadline) {
     if (replay != null) {
-      reply.complete(new Reply(replay, unsettled, Time.now()));
+      reply.complete(new Reply(replay, sends.wasInDoubt, Time.now()));
       return;
     }
     if (wire.nearAcquires.hasReplayRoute()) {
@@ -180,6 +185,7 @@ final class Delivery {
         .onCancel(
             () -> {
               if (lane.withdraw(ticket, call.lingers() && !isWait)) {
+                sends.wasInDoubt |= lane.wasSent(ticket);
                 free(room);
                 reply.cancel(false);
               }
@@ -195,6 +201,12 @@ final class Delivery {
 
   private void received(Lane.Sent sent, long wait, long waitLeft) {
     Address from = sent.address();
+    sends.wasDenied |= sent.exchange().isDenial();
+    boolean isSilent = sent.exchange() instanceof Failed failed && failed.why().equals(Http.SILENT);
+    if (sent.sentAt() > 0 && !isSilent && Time.now() - sent.sentAt() > limits.sendTimeout()) {
+      // The node has held a wait until now.
+      wasServed();
+    }
     if (!(sent.exchange() instanceof Answered answer)) {
       moveOn(from, (Failed) sent.exchange());
       retry(0);
@@ -213,14 +225,19 @@ final class Delivery {
       }
     } else if (call.goesOn(answer.body(), waitLeft > wait)) {
       obstacle = answer.describe(from);
+      wasServed();
       poll(wait, waitLeft);
     } else {
       // A refusal alone is no reason to leave: a region that is cut off answers duplicates.
       if (near != null && !near.equals(from)) {
         wire.near.leave(near);
       }
-      reply.complete(new Reply(answer.body(), unsettled, sent.sentAt()));
+      reply.complete(new Reply(answer.body(), sends.wasInDoubt, sent.sentAt()));
     }
+  }
+
+  private void wasServed() {
+    reportAt = Time.now() + limits.timeout();
   }
 
   private void retry(long rest) {
@@ -236,12 +253,16 @@ final class Delivery {
     isRetry = true;
     long delay = Math.max(rest, nextPause(Defaults.PAUSE_MAX.toNanos()));
     if (delay < left) {
+      if (Time.now() >= reportAt) {
+        reportAt = Long.MAX_VALUE;
+        call.reportOutage(obstacle);
+      }
       sendAfter(delay);
       return;
     }
     String last = obstacle == null ? "the deadline had passed before the first send" : obstacle;
     reply.completeExceptionally(
-        unsettled
+        sends.wasInDoubt
             ? new OutcomeUnknownException(last, call.attempt(), null)
             : new UnavailableException("no node took the request in time; last error: " + last));
   }
@@ -308,7 +329,7 @@ final class Delivery {
     if (code.equals("overloaded")) {
       return answer.pause();
     }
-    unsettled |= !answer.isRefused() && call.kind() != Call.Kind.READ;
+    sends.wasInDoubt |= !answer.isRefused() && call.kind() != Call.Kind.READ;
     if (answer.isRefused() || code.equals("internal")) {
       throw finalError(refusal(code, answer.body()));
     }
@@ -317,13 +338,13 @@ final class Delivery {
   }
 
   private TenureException finalError(TenureException refusal) {
-    return unsettled
+    return sends.wasInDoubt
         ? new OutcomeUnknownException(refusal.getMessage(), call.attempt(), refusal)
         : refusal;
   }
 
   private void moveOn(Address from, Failed failed) {
-    unsettled |= failed.sent() && call.kind() != Call.Kind.READ;
+    sends.wasInDoubt |= failed.sent() && call.kind() != Call.Kind.READ;
     if (!failed.sent()) {
       wire.near.leave(from);
     }

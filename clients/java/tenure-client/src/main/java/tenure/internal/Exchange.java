@@ -13,6 +13,9 @@ sealed interface Exchange {
   /** A request whose time was over before it was sent. */
   Failed LATE = new Failed(false, "timed out", false);
 
+  /** Whether a node or a gateway has refused the caller for a rate limit or a permission. */
+  boolean isDenial();
+
   /** An answer. If it was not JSON, {@code body} has only its text, as {@code detail}. */
   record Answered(int status, JsonNode body, long retryAfter, String region) implements Exchange {
     String code() {
@@ -32,8 +35,24 @@ sealed interface Exchange {
       return Json.textOrEmpty(body, "outcome").equals("refused");
     }
 
+    @Override
+    public boolean isDenial() {
+      if (code().equals("overloaded")) {
+        // The limit on failed logins has no cause.
+        return Json.textOrEmpty(body, "cause").equals("rate_limit")
+            || Json.textOrEmpty(body, "detail").contains("without a valid credential");
+      }
+      return status == 401 || status == 403 || status == 429;
+    }
+
     String describe(Address from) {
-      return from + " answered " + status + " " + (code().isEmpty() ? "without a code" : code());
+      String cause = Json.textOrEmpty(body, "cause");
+      return from
+          + " answered "
+          + status
+          + " "
+          + (code().isEmpty() ? "without a code" : code())
+          + (cause.isEmpty() ? "" : " (" + cause + ")");
     }
   }
 
@@ -43,7 +62,11 @@ sealed interface Exchange {
    * @param sent whether a byte of the request may have been written
    * @param isNoHttp whether something accepted the connection, and then did not speak HTTP
    */
-  record Failed(boolean sent, String why, boolean isNoHttp) implements Exchange {
+  record Failed(boolean sent, String why, boolean isNoHttp, boolean isDenial) implements Exchange {
+    Failed(boolean sent, String why, boolean isNoHttp) {
+      this(sent, why, isNoHttp, false);
+    }
+
     static Failed of(Exception error) {
       boolean isUnsent = false;
       String why = error.toString();

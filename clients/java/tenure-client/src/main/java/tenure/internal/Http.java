@@ -29,6 +29,8 @@ import tools.jackson.databind.JsonNode;
  * before anything was sent to it.
  */
 final class Http {
+  static final String SILENT = "the node is silent";
+
   private static final long KNOWN_FOR = 15 * Time.SECOND;
 
   /** After so long without an answer, as during a wait, the client asks whether the node lives. */
@@ -134,7 +136,8 @@ final class Http {
       return new Failed(
           false,
           "it answered " + answer.status() + ", and is not a Tenure node: " + Handshake.ADVICE,
-          false);
+          false,
+          answer.isDenial());
     }
     return route.belongs(cluster, Json.textOrEmpty(answer.body(), "incarnation"))
         ? null
@@ -274,7 +277,7 @@ final class Http {
     Runnable look =
         () -> {
           if (shared("look " + address, () -> get(address, "/livez")) instanceof Failed) {
-            flight.cancel("the node is silent");
+            flight.cancel(SILENT);
           } else {
             watch(address, flight);
           }

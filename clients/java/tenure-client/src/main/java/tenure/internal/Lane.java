@@ -148,6 +148,10 @@ final class Lane {
     return !(lingers && ticket.trip != null) && giveUp(ticket);
   }
 
+  synchronized boolean wasSent(Ticket ticket) {
+    return ticket.trip != null;
+  }
+
   private void watch() {
     if (!isWatched && senders < connections) {
       isWatched = true;

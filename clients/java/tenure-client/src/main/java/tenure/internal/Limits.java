@@ -7,4 +7,22 @@ package tenure.internal;
  * @param traceparent null outside a trace
  */
 public record Limits(
-    long timeout, long sendTimeout, long patience, String traceparent, Cancellation cancellation) {}
+    long timeout,
+    long sendTimeout,
+    long patience,
+    String traceparent,
+    Cancellation cancellation,
+    Sends sends) {
+  public Limits(
+      long timeout,
+      long sendTimeout,
+      long patience,
+      String traceparent,
+      Cancellation cancellation) {
+    this(timeout, sendTimeout, patience, traceparent, cancellation, new Sends());
+  }
+
+  public Limits reportingTo(Sends report) {
+    return new Limits(timeout, sendTimeout, patience, traceparent, cancellation, report);
+  }
+}

@@ -11,6 +11,7 @@ import java.security.GeneralSecurityException;
 import java.security.KeyStore;
 import java.security.cert.CertificateFactory;
 import java.util.Base64;
+import java.util.function.BiFunction;
 import java.util.regex.Pattern;
 import javax.net.ssl.SSLContext;
 import javax.net.ssl.TrustManagerFactory;
@@ -32,8 +33,9 @@ public final class Secrets {
   }
 
   public static Secret<String> credential(Path file) {
-    return Secret.following(
-        () -> read(file, "credentialFile"),
+    return load(
+        file,
+        "credentialFile",
         (content, last) -> {
           String credential = credential(content, file);
           // The beginning of a credential has the form of one, but all secrets have the same
@@ -67,8 +69,9 @@ public final class Secrets {
 
   /** Trusts the certificates in a PEM file, and no others. */
   public static Secret<SSLContext> trusting(Path file) {
-    return Secret.following(
-        () -> read(file, "ca"),
+    return load(
+        file,
+        "ca",
         (content, last) -> {
           // A bundle that is cut within the first line of a certificate still parses, without that
           // one.
@@ -108,6 +111,21 @@ public final class Secrets {
       throw new InvalidArgumentException(
           "ca", source + " has a damaged certificate: " + error.getMessage());
     }
+  }
+
+  /** Only a regular file is followed. A pipe gives its content once, and then blocks its reader. */
+  private static <T> Secret<T> load(Path file, String field, BiFunction<byte[], T, T> parser) {
+    if (!Files.isRegularFile(file)) {
+      return Secret.fixed(parser.apply(read(file, field), null));
+    }
+    return Secret.following(
+        () -> {
+          if (Files.exists(file) && !Files.isRegularFile(file)) {
+            throw new InvalidArgumentException(field, file + " is not a regular file");
+          }
+          return read(file, field);
+        },
+        parser);
   }
 
   private static byte[] read(Path file, String field) {

@@ -1,10 +1,15 @@
 package tenure.internal;
 
+import java.io.IOException;
+import java.nio.file.Files;
+import java.nio.file.Path;
 import java.util.List;
 import java.util.concurrent.CompletableFuture;
 import java.util.concurrent.CopyOnWriteArrayList;
 import java.util.concurrent.Semaphore;
 import java.util.function.Predicate;
+import java.util.regex.Matcher;
+import java.util.regex.Pattern;
 import tenure.Health;
 import tenure.internal.Exchange.Answered;
 import tenure.internal.Exchange.Failed;
@@ -21,8 +26,11 @@ public final class Wire {
   /** A far leader keeps each request for a round trip, and the next must not queue behind it. */
   private static final int NEAR_ENDINGS = 32;
 
-  /** A waiter that polls is not in the leader's queue, so locks have many more. */
-  private static final int LOCK_WAITS = 1024;
+  /**
+   * A waiter that polls is not in the leader's queue, so locks have many more. They leave most file
+   * descriptors to heartbeats and to the program.
+   */
+  private static final int LOCK_WAITS = Math.min(1024, openFileLimit() / 4);
 
   final Route route;
   final Near near;
@@ -55,6 +63,17 @@ public final class Wire {
     far = new Lanes(lane(8), lane(8), lane(8), lane(16));
     waits = new Waits(lane(WAITS), new Semaphore(WAITS));
     lockWaits = new Waits(lane(LOCK_WAITS), new Semaphore(LOCK_WAITS));
+  }
+
+  private static int openFileLimit() {
+    try {
+      Matcher limit =
+          Pattern.compile("Max open files +(\\d{1,9}) ")
+              .matcher(Files.readString(Path.of("/proc/self/limits")));
+      return limit.find() ? Integer.parseInt(limit.group(1)) : Integer.MAX_VALUE;
+    } catch (IOException notLinux) {
+      return Integer.MAX_VALUE;
+    }
   }
 
   private Lane lane(int connections) {

@@ -25,6 +25,7 @@ import java.time.Duration;
 import java.time.Instant;
 import java.util.List;
 import java.util.Map;
+import java.util.Optional;
 import java.util.UUID;
 import java.util.concurrent.Callable;
 import java.util.concurrent.atomic.AtomicInteger;
@@ -572,6 +573,11 @@ final class ReceiptTest {
       public List<Object[]> query(JdbcAdapter.Handle handle, String sql, String... values)
           throws SQLException {
         return jdbc.query(handle, sql, values);
+      }
+
+      @Override
+      public Optional<Outer<JdbcAdapter.Handle>> join(JdbcAdapter.Handle handle) {
+        return jdbc.join(handle);
       }
     }
 

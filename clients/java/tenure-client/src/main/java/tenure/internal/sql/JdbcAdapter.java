@@ -17,7 +17,7 @@ import tenure.ReceiptAdapter;
 public final class JdbcAdapter implements ReceiptAdapter<JdbcAdapter.Handle> {
   private final Transaction.Source database;
 
-  /** {@code transaction} is null for a read after the caller's commit. */
+  /** {@code transaction} is null for a read outside a transaction. */
   public record Handle(Connection connection, Transaction transaction) {}
 
   public JdbcAdapter(Transaction.Source database) {
@@ -27,6 +27,27 @@ public final class JdbcAdapter implements ReceiptAdapter<JdbcAdapter.Handle> {
   public static JdbcAdapter of(DataSource database, int isolation) {
     requireNonNull(database, "database");
     return new JdbcAdapter(() -> TransactionProvider.INSTALLED.begin(database, isolation));
+  }
+
+  /** Reads a committed receipt on a connection of its own, without waiting for a writer. */
+  public static Optional<ReceiptTable.Row> peek(
+      DataSource database, String schema, ReceiptTable.Key key) throws SQLException {
+    JdbcAdapter adapter = of(database, Transaction.DEFAULT_ISOLATION);
+    try (Connection connection = database.getConnection()) {
+      if (Drivers.isInTransaction(connection).orElse(false)) {
+        // The data source shares the caller's connection, which sees uncommitted receipts.
+        return Optional.empty();
+      }
+      boolean wasAutoCommit = connection.getAutoCommit();
+      connection.setAutoCommit(true);
+      try {
+        Handle handle = new Handle(connection, null);
+        return ReceiptTable.of("database", adapter.dialect(handle), schema)
+            .peek(new Session<>(adapter, handle), key);
+      } finally {
+        connection.setAutoCommit(wasAutoCommit);
+      }
+    }
   }
 
   @Override

@@ -48,7 +48,7 @@ final class MysqlTable extends ReceiptTable {
         HEX(result_type) AS result_type,
         HEX(result_attributes) AS result_attributes
       FROM tenure_receipts WHERE scope = UNHEX(?) AND `key` = UNHEX(?)
-        AND step = UNHEX(?) LOCK IN SHARE MODE
+        AND step = UNHEX(?)
       """;
 
   private static final String SWEEP =
@@ -106,7 +106,16 @@ final class MysqlTable extends ReceiptTable {
 
   @Override
   public Optional<Row> read(Session<?> db, Key key) throws SQLException {
-    return db.query(named(READ), hex(key.scope()), hex(key.key()), hex(key.step())).stream()
+    return select(READ + "LOCK IN SHARE MODE", db, key);
+  }
+
+  @Override
+  public Optional<Row> peek(Session<?> db, Key key) throws SQLException {
+    return select(READ, db, key);
+  }
+
+  private Optional<Row> select(String sql, Session<?> db, Key key) throws SQLException {
+    return db.query(named(sql), hex(key.scope()), hex(key.key()), hex(key.step())).stream()
         .findFirst()
         .map(
             row ->

@@ -71,6 +71,11 @@ public abstract sealed class ReceiptTable permits PostgresqlTable, MysqlTable {
 
   public abstract Optional<Row> read(Session<?> db, Key key) throws SQLException;
 
+  /** As {@link #read}, without a lock. It needs a fresh snapshot, as in auto-commit mode. */
+  public Optional<Row> peek(Session<?> db, Key key) throws SQLException {
+    return read(db, key);
+  }
+
   /** Deletes one batch, and returns its size. */
   public abstract int sweep(Session<?> db, long olderThanMs, int batch) throws SQLException;
 

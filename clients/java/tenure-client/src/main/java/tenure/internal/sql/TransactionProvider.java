@@ -2,6 +2,7 @@ package tenure.internal.sql;
 
 import java.sql.SQLException;
 import java.util.ServiceLoader;
+import java.util.function.Consumer;
 import javax.sql.DataSource;
 
 /** Begins transactions. A framework that manages them registers its own provider as a service. */
@@ -13,4 +14,14 @@ public interface TransactionProvider {
 
   /** {@code isolation} is a level of JDBC, or {@link Transaction#DEFAULT_ISOLATION}. */
   Transaction begin(DataSource database, int isolation) throws SQLException;
+
+  /** Whether this thread runs a handler in the transaction of a whole request. */
+  default boolean isInRequest() {
+    return false;
+  }
+
+  /** Reports later, on this thread, whether its transaction has committed. False if it has none. */
+  default boolean whenEnded(Consumer<Boolean> report) {
+    return false;
+  }
 }

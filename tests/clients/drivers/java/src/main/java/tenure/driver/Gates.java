@@ -4,8 +4,10 @@ import java.util.HashMap;
 import java.util.List;
 import java.util.Map;
 import java.util.concurrent.CompletableFuture;
+import java.util.concurrent.CompletionStage;
 import java.util.concurrent.ConcurrentHashMap;
 import java.util.concurrent.atomic.AtomicLong;
+import java.util.function.Supplier;
 import tenure.HeldLock;
 import tenure.Lease;
 import tenure.UnsureException;
@@ -72,10 +74,13 @@ final class Gates {
         new Step(
             Databases.transact(
                 opening.line, leases.get(0), fields -> arrive(step, leases, fields).join().line));
-    return obey(how, () -> leases.forEach(Lease::keep));
+    return obey(how, leases.get(0)::lost, () -> leases.forEach(Lease::keep));
   }
 
-  static Step obey(Step how, Runnable keep) throws Exception {
+  static Step obey(Step how, Supplier<CompletionStage<?>> lost, Runnable keep) throws Exception {
+    if (how.is("until_lost")) {
+      lost.get().toCompletableFuture().join();
+    }
     if (how.is("keep")) {
       keep.run();
     }

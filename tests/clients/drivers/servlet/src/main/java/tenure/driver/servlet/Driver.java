@@ -87,6 +87,8 @@ public final class Driver {
     TenureBuilder client =
         Tenure.builder().endpoints(step.get("http").valueStream().map(JsonNode::asString).toList());
     step.optional("timeout_ms").ifPresent(ms -> client.timeout(Duration.ofMillis(ms.asLong())));
+    step.optional("send_timeout_ms")
+        .ifPresent(ms -> client.sendTimeout(Duration.ofMillis(ms.asLong())));
     step.optional("record_ms").ifPresent(ms -> client.recordWithin(Duration.ofMillis(ms.asLong())));
     step.optional("region").ifPresent(region -> client.region(region.asString()));
     Tenure built = client.build();
