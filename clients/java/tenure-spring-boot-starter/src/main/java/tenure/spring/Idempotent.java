@@ -60,6 +60,12 @@ public @interface Idempotent {
    */
   boolean receipt() default false;
 
+  /**
+   * Whether the method runs {@linkplain tenure.ReceiptFallback on its receipt alone} while the
+   * cluster is unavailable.
+   */
+  boolean fallback() default false;
+
   /** The name or qualifier of the receipt's transaction manager, if that is not the primary one. */
   String transactionManager() default "";
 

@@ -69,6 +69,7 @@ final class IdempotentMethod {
   final boolean returnsFuture;
   final boolean isListener;
   final boolean hasStrictResults;
+  final boolean hasFallback;
   final Codec<Object> codec;
 
   /** Null if the method has no receipt. */
@@ -117,6 +118,7 @@ final class IdempotentMethod {
                 DefaultConversionService.getSharedInstance().convert(strict, Boolean.class));
     options = options(annotation, placeholders).strictResults(hasStrictResults);
     checkReceipt(annotation);
+    hasFallback = annotation.fallback();
     String manager = placeholders.apply(annotation.transactionManager());
     String schema = placeholders.apply("${tenure.receipt-schema:}");
     ReceiptOptions receiptOptions =
@@ -130,6 +132,9 @@ final class IdempotentMethod {
 
   private void checkReceipt(Idempotent annotation) {
     if (!annotation.receipt()) {
+      if (annotation.fallback()) {
+        throw new InvalidArgumentException("fallback", "needs receipt = true");
+      }
       if (!annotation.transactionManager().isEmpty()) {
         throw new InvalidArgumentException("transactionManager", "needs receipt = true");
       }
@@ -203,7 +208,8 @@ final class IdempotentMethod {
   }
 
   private static Options options(Idempotent annotation, UnaryOperator<String> placeholders) {
-    Options options = Options.defaults().resumable(false);
+    // Uncommitted joins the transaction.
+    Options options = Options.defaults().resumable(false).join(false);
     if (!annotation.lease().isEmpty()) {
       options =
           options.lease(
@@ -227,7 +233,7 @@ final class IdempotentMethod {
     if (fingerprint == null) {
       return new Call(name, null, options);
     }
-    String hash = Fingerprints.portable(fingerprint.getValue(context));
+    String hash = Fingerprints.of(fingerprint.getValue(context));
     return new Call(name, hash, options.fingerprint(hash));
   }
 

@@ -30,7 +30,10 @@ record Invocation(
     if (earlier.isPresent() && !earlier.get().abandonIfUndone()) {
       return earlier.get().hasResult() ? replay(earlier.get()) : runIn(earlier.get());
     }
-    Leased leased = client.tryLease(call.name(), call.options());
+    Leased leased =
+        method.hasFallback
+            ? method.receipt.get().tryLeaseWithFallback(client, call)
+            : client.tryLease(call.name(), call.options());
     if (leased instanceof Lease lease) {
       return inTransaction ? runIn(Uncommitted.register(lease, method)) : runAlone(lease);
     }

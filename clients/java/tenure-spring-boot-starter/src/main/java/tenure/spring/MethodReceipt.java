@@ -10,7 +10,9 @@ import org.springframework.transaction.PlatformTransactionManager;
 import tenure.Codec;
 import tenure.InvalidArgumentException;
 import tenure.Lease;
+import tenure.Leased;
 import tenure.ReceiptOptions;
+import tenure.Tenure;
 import tenure.TransactionBody;
 import tenure.internal.spring.ManagedDataSource;
 
@@ -30,6 +32,10 @@ final class MethodReceipt {
                 ? BeanFactoryAnnotationUtils.qualifiedBeanOfType(
                     beans, PlatformTransactionManager.class, manager)
                 : beans.getBean(PlatformTransactionManager.class));
+  }
+
+  Leased tryLeaseWithFallback(Tenure client, IdempotentMethod.Call call) {
+    return client.fallback().tryLease(call.name(), call.options(), database, options);
   }
 
   Object run(Lease lease, Codec<Object> codec, TransactionBody<Object, Throwable> body)

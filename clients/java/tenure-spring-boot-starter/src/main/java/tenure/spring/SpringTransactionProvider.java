@@ -1,9 +1,13 @@
 package tenure.spring;
 
 import java.sql.SQLException;
+import java.util.function.Consumer;
 import javax.sql.DataSource;
+import org.springframework.transaction.support.TransactionSynchronizationManager;
 import tenure.internal.spring.Libraries;
 import tenure.internal.spring.ManagedDataSource;
+import tenure.internal.spring.TransactionEnd;
+import tenure.internal.spring.TransactionGuard;
 import tenure.internal.sql.JdbcTransaction;
 import tenure.internal.sql.Transaction;
 import tenure.internal.sql.TransactionProvider;
@@ -23,5 +27,21 @@ public final class SpringTransactionProvider implements TransactionProvider {
     return Libraries.HAS_JDBC
         ? ManagedDataSource.of(database).begin(isolation)
         : JdbcTransaction.begin(database, isolation);
+  }
+
+  @Override
+  public boolean isInRequest() {
+    return Libraries.HAS_JDBC && TransactionGuard.isInRequest();
+  }
+
+  @Override
+  public boolean whenEnded(Consumer<Boolean> report) {
+    boolean isActive =
+        TransactionSynchronizationManager.isActualTransactionActive()
+            && TransactionSynchronizationManager.isSynchronizationActive();
+    if (isActive) {
+      TransactionSynchronizationManager.registerSynchronization(new TransactionEnd(report));
+    }
+    return isActive;
   }
 }

@@ -35,6 +35,7 @@ final class Uncommitted implements TransactionSynchronization {
 
   final Lease lease;
   private final boolean hasReceipt;
+  private final boolean hasFallback;
   private final boolean isStrict;
 
   /** Those that were set after the method began. A rollback to any other undoes its work. */
@@ -53,6 +54,7 @@ final class Uncommitted implements TransactionSynchronization {
   private Uncommitted(Lease lease, IdempotentMethod method) {
     this.lease = lease;
     hasReceipt = method.receipt != null;
+    hasFallback = method.hasFallback;
     isStrict = method.hasStrictResults;
   }
 
@@ -164,7 +166,7 @@ final class Uncommitted implements TransactionSynchronization {
   /** Another caller may be doing the same work, so this transaction rolls back. */
   @Override
   public void beforeCommit(boolean readOnly) {
-    if (!isUndone && lease.isLost()) {
+    if (!isUndone && !hasFallback && lease.isLost()) {
       lease.check();
     }
     isCommitting = true;

@@ -11,9 +11,10 @@ import tools.jackson.databind.json.JsonMapper;
 
 /** Three nodes that are processes, from {@code tenure dev}. */
 record RealNodes(Process dev, JsonNode nodes) implements AutoCloseable {
-  static RealNodes start() throws IOException {
+  static RealNodes start(String... flags) throws IOException {
     String binary = System.getenv().getOrDefault("TENURE_BIN", "tenure");
     var command = new ProcessBuilder(binary, "dev", "--output", "json", "--base-port", "0");
+    command.command().addAll(List.of(flags));
     command.environment().keySet().removeIf(name -> name.startsWith("TENURE_"));
     Process dev = command.redirectError(ProcessBuilder.Redirect.DISCARD).start();
     String ready = dev.inputReader(UTF_8).readLine();
@@ -40,6 +41,13 @@ record RealNodes(Process dev, JsonNode nodes) implements AutoCloseable {
       }
     }
     return false;
+  }
+
+  /** Sends a signal, such as STOP, to all nodes that are still running. */
+  void signal(String name) throws IOException, InterruptedException {
+    for (ProcessHandle node : dev.children().toList()) {
+      new ProcessBuilder("sh", "-c", "kill -" + name + " " + node.pid()).start().waitFor();
+    }
   }
 
   @Override

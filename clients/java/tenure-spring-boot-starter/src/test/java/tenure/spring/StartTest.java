@@ -94,6 +94,10 @@ final class StartTest {
           idempotency.header=a:b            | tenure.idempotency.header: must be a header field name
           idempotency.disconnect-timeout=5  | tenure.idempotency.disconnect-timeout: must be a number
           idempotency.receipt=true          | PlatformTransactionManager
+          idempotency.fallback.enabled=true | fallback: needs tenure.idempotency.receipt
+          idempotency.fallback.timeout=1    | tenure.idempotency.fallback.timeout: must be a number
+          idempotency.fallback.limit=0      | tenure.idempotency.fallback.limit: must be at least 1
+          idempotency.transaction-limit=0   | tenure.idempotency.transaction-limit: must be at least 1
           idempotency.service=a:b           | service: must have 1 to 63 characters
           idempotency.url-patterns=/api/**  | takes servlet patterns
           idempotency.response-limit=2MB    | tenure.idempotency.response-limit

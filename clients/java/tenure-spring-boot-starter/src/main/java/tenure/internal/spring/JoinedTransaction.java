@@ -25,6 +25,7 @@ final class JoinedTransaction implements Transaction {
   JoinedTransaction(DataSource database, ConnectionHolder holder) throws SQLException {
     this.database = database;
     this.holder = holder;
+    TransactionGuard.beforeSavepoint();
     // The caller's changes belong before the savepoint.
     PersistenceContexts.flush();
     connection = holder.getConnection();
@@ -40,7 +41,7 @@ final class JoinedTransaction implements Transaction {
   public void runBody(Runnable body) {
     hasBodyRun = true;
     TransactionSynchronizationManager.getSynchronizations().forEach(it -> it.savepoint(savepoint));
-    body.run();
+    TransactionGuard.runJoined(body);
     PersistenceContexts.flush();
   }
 

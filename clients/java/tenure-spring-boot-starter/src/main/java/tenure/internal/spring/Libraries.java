@@ -10,6 +10,10 @@ public final class Libraries {
       isPresent("org.springframework.orm.jpa.EntityManagerHolder")
           && isPresent("jakarta.persistence.EntityManager");
 
+  static final boolean HAS_HIBERNATE = HAS_JPA && isPresent("org.hibernate.Session");
+  static final boolean HAS_REPOSITORIES =
+      isPresent("org.springframework.data.repository.Repository");
+
   private Libraries() {}
 
   private static boolean isPresent(String name) {

@@ -23,6 +23,7 @@ final class NewTransaction implements Transaction {
   private final TransactionStatus status;
   private final Supplier<ConnectionHolder> holder;
   private final boolean hasStatedLevel;
+  private final boolean hadEntityManager = PersistenceContexts.isAnyOpen();
 
   NewTransaction(
       PlatformTransactionManager manager, int isolation, Supplier<ConnectionHolder> holder) {
@@ -47,7 +48,9 @@ final class NewTransaction implements Transaction {
 
   @Override
   public void runBody(Runnable body) {
-    TransactionGuard.run(this::connection, status, hasStatedLevel, body);
+    ReadOnlyChanges readOnly = Libraries.HAS_HIBERNATE ? ReadOnlyChanges.of(manager) : null;
+    new TransactionGuard(this::connection, status, hasStatedLevel, readOnly, hadEntityManager)
+        .run(body);
     if (manager instanceof DataSourceTransactionManager) {
       PersistenceContexts.checkUnused();
     } else {

@@ -2,56 +2,38 @@ package tenure.internal.spring;
 
 import java.sql.Connection;
 import java.sql.SQLException;
-import java.util.ArrayList;
-import java.util.List;
 import java.util.Optional;
 import java.util.function.Consumer;
 import javax.sql.DataSource;
 import org.apache.commons.logging.Log;
 import org.apache.commons.logging.LogFactory;
 import org.springframework.transaction.UnexpectedRollbackException;
-import org.springframework.transaction.support.TransactionSynchronization;
 import tenure.ReceiptAdapter;
 import tenure.internal.sql.Drivers;
 
 /** Reads a receipt back after the caller's commit, which may have been a rollback. */
-final class PendingReceipt implements TransactionSynchronization {
+final class PendingReceipt extends TransactionEnd {
   private static final Log LOG = LogFactory.getLog(PendingReceipt.class);
 
-  private final List<Object> laterSavepoints = new ArrayList<>();
   private final DataSource database;
   private final Connection connection;
   private final ReceiptAdapter.Check<Connection> check;
-  private final Consumer<Boolean> listener;
-  private boolean isReported;
 
   PendingReceipt(
       DataSource database,
       Connection connection,
       ReceiptAdapter.Check<Connection> check,
       Consumer<Boolean> listener) {
+    super(listener);
     this.database = database;
     this.connection = connection;
     this.check = check;
-    this.listener = listener;
   }
 
   /** Before any hook that completes the record, or uses the connection. */
   @Override
   public int getOrder() {
     return HIGHEST_PRECEDENCE;
-  }
-
-  @Override
-  public void savepoint(Object savepoint) {
-    laterSavepoints.add(savepoint);
-  }
-
-  @Override
-  public void savepointRollback(Object savepoint) {
-    if (!laterSavepoints.contains(savepoint)) {
-      report(false);
-    }
   }
 
   @Override
@@ -92,13 +74,6 @@ final class PendingReceipt implements TransactionSynchronization {
           reader.rollback();
         }
       }
-    }
-  }
-
-  private void report(boolean isCommitted) {
-    if (!isReported) {
-      isReported = true;
-      listener.accept(isCommitted);
     }
   }
 }

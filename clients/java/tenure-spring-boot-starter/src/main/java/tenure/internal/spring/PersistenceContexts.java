@@ -10,6 +10,15 @@ import org.springframework.transaction.support.TransactionSynchronizationManager
 final class PersistenceContexts {
   private PersistenceContexts() {}
 
+  static boolean isAnyOpen() {
+    for (Object resource : resources().values()) {
+      if (resource instanceof EntityManagerHolder) {
+        return true;
+      }
+    }
+    return false;
+  }
+
   static void flush() {
     for (var resource : resources().entrySet()) {
       if (resource.getValue() instanceof EntityManagerHolder holder

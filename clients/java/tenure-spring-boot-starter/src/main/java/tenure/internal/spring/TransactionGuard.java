@@ -19,6 +19,7 @@ import org.springframework.aop.PointcutAdvisor;
 import org.springframework.aop.framework.Advised;
 import org.springframework.aop.support.AopUtils;
 import org.springframework.aop.support.DefaultPointcutAdvisor;
+import org.springframework.data.repository.Repository;
 import org.springframework.jdbc.UncategorizedSQLException;
 import org.springframework.transaction.IllegalTransactionStateException;
 import org.springframework.transaction.TransactionDefinition;
@@ -33,7 +34,8 @@ import org.springframework.util.ClassUtils;
 
 /**
  * Watches the {@code @Transactional} methods that run in the body of a receipt's own transaction.
- * Without the receipt, they would have begun their own, with their own isolation level.
+ * Without the receipt, they would have begun their own, with their own isolation level and
+ * persistence context.
  */
 public final class TransactionGuard implements TransactionSynchronization {
   private static final Log LOG = LogFactory.getLog("tenure.spring.Idempotent");
@@ -43,6 +45,12 @@ public final class TransactionGuard implements TransactionSynchronization {
   private final Supplier<Connection> connection;
   private final TransactionStatus status;
   private final boolean hasStatedLevel;
+
+  /** Null without Hibernate. */
+  private final ReadOnlyChanges readOnly;
+
+  /** Whether the methods would share a persistence context also without the receipt. */
+  private BooleanSupplier isOpenInView;
 
   /** Each stands for what would have been a whole transaction. */
   private final List<Object> outermostSavepoints = new ArrayList<>();
@@ -54,47 +62,86 @@ public final class TransactionGuard implements TransactionSynchronization {
   /** How many transactional methods are running. */
   private int depth;
 
+  /** How many bodies of joined receipts are running. */
+  private int openReceipts;
+
   /** Null until a method asks for a level, because reading it takes a round trip. */
   private Integer isolation;
 
-  private TransactionGuard(
-      Supplier<Connection> connection, TransactionStatus status, boolean hasStatedLevel) {
-    this.connection = connection;
-    this.status = status;
-    this.hasStatedLevel = hasStatedLevel;
-  }
-
-  static void run(
+  TransactionGuard(
       Supplier<Connection> connection,
       TransactionStatus status,
       boolean hasStatedLevel,
-      Runnable body) {
-    TransactionGuard guard = new TransactionGuard(connection, status, hasStatedLevel);
+      ReadOnlyChanges readOnly,
+      boolean hadEntityManager) {
+    this.connection = connection;
+    this.status = status;
+    this.hasStatedLevel = hasStatedLevel;
+    this.readOnly = readOnly;
+    isOpenInView = () -> hadEntityManager;
+  }
+
+  void run(Runnable body) {
     if (TransactionSynchronizationManager.isSynchronizationActive()) {
-      TransactionSynchronizationManager.registerSynchronization(guard);
+      TransactionSynchronizationManager.registerSynchronization(this);
     }
     TransactionGuard outer = CURRENT.get();
-    CURRENT.set(guard);
+    CURRENT.set(this);
     try {
       body.run();
+      if (readOnly != null) {
+        readOnly.discard();
+      }
     } finally {
       if (outer == null) {
         CURRENT.remove();
       } else {
         CURRENT.set(outer);
       }
+      if (readOnly != null) {
+        readOnly.keep();
+      }
     }
   }
 
   /** The body is a request's handler. The result tells later whether its work was rolled back. */
-  public static BooleanSupplier watchRequest() {
+  public static BooleanSupplier watchRequest(BooleanSupplier isOpenInView) {
     TransactionGuard guard = CURRENT.get();
     if (guard == null) {
       // The receipt has joined a transaction of an outer filter, which reports its own rollback.
       return () -> false;
     }
     guard.isWholeRequest = true;
+    if (!guard.isOpenInView.getAsBoolean()) {
+      guard.isOpenInView = isOpenInView;
+    }
     return () -> guard.hasRolledBack || guard.status.isRollbackOnly();
+  }
+
+  public static boolean isInRequest() {
+    TransactionGuard guard = CURRENT.get();
+    return guard != null && guard.isWholeRequest && !guard.isSuspended;
+  }
+
+  /** A handler's own receipt counts as a transaction that writes. */
+  static void beforeSavepoint() {
+    if (isInRequest()) {
+      CURRENT.get().beforeTransaction(false);
+    }
+  }
+
+  static void runJoined(Runnable body) {
+    TransactionGuard guard = CURRENT.get();
+    if (guard == null) {
+      body.run();
+      return;
+    }
+    guard.openReceipts++;
+    try {
+      body.run();
+    } finally {
+      guard.openReceipts--;
+    }
   }
 
   /** Adds the guard to a transactional bean or repository, just inside Spring's own advice. */
@@ -130,18 +177,25 @@ public final class TransactionGuard implements TransactionSynchronization {
   private Object proceed(MethodInvocation call, TransactionAttribute wanted) throws Throwable {
     if (isSuspended) {
       if (!wanted.isReadOnly()
-          && TransactionAspectSupport.currentTransactionStatus().isNewTransaction()
-          && WARNED.add(call.getMethod())) {
-        LOG.warn(
-            ClassUtils.getQualifiedMethodName(call.getMethod())
-                + " has a transaction of its own, so the receipt does not cover its writes");
+          && TransactionAspectSupport.currentTransactionStatus().isNewTransaction()) {
+        warnOnce(
+            call.getMethod(),
+            "has a transaction of its own, so the receipt does not cover its writes");
       }
       return call.proceed();
     }
     checkIsolation(call.getMethod(), wanted.getIsolationLevel());
+    beforeTransaction(wanted.isReadOnly());
+    boolean isWatched =
+        readOnly != null
+            && depth == 0
+            && wanted.isReadOnly()
+            && !isRepository(call.getThis())
+            && !status.isRollbackOnly();
     depth++;
     try {
-      Object result = call.proceed();
+      Object result =
+          isWatched ? readOnly.run(call, isWholeRequest && openReceipts == 0) : call.proceed();
       if (isWholeRequest && depth == 1 && !wanted.isReadOnly() && !status.isRollbackOnly()) {
         // Its commit would have flushed, and the handler expects the ids and errors of that.
         PersistenceContexts.flush();
@@ -149,6 +203,31 @@ public final class TransactionGuard implements TransactionSynchronization {
       return result;
     } finally {
       depth--;
+    }
+  }
+
+  /** With open-in-view, Spring itself writes earlier changes with the next writing transaction. */
+  private void beforeTransaction(boolean isReadOnly) {
+    if (readOnly == null || depth > 0) {
+      return;
+    }
+    if (!isOpenInView.getAsBoolean()) {
+      readOnly.discard();
+    } else if (!isReadOnly) {
+      readOnly.keep();
+    }
+  }
+
+  /**
+   * Its read-only methods change nothing, and are called too often to scan the session for each.
+   */
+  private static boolean isRepository(Object bean) {
+    return Libraries.HAS_REPOSITORIES && bean instanceof Repository;
+  }
+
+  static void warnOnce(Method method, String problem) {
+    if (WARNED.add(method)) {
+      LOG.warn(ClassUtils.getQualifiedMethodName(method) + " " + problem);
     }
   }
 

@@ -17,7 +17,6 @@ import org.springframework.transaction.annotation.Isolation;
 import tenure.InvalidArgumentException;
 import tenure.Tenure;
 import tenure.internal.spring.ReceiptSettings;
-import tenure.spring.Durations;
 import tenure.spring.web.IdempotencyFilter;
 import tenure.spring.web.IdempotencyFilterCustomizer;
 
@@ -41,10 +40,14 @@ final class FilterConfiguration {
             .optional(settings.optional())
             .strict(settings.strict());
     LaterSettings.apply(environment, LaterSettings.HEADER, filter::header);
+    LaterSettings.applyDuration(
+        environment, LaterSettings.DISCONNECT_TIMEOUT, filter::disconnectTimeout);
+    LaterSettings.applyDuration(environment, LaterSettings.QUEUE_TIMEOUT, filter::queueTimeout);
     LaterSettings.apply(
-        environment,
-        LaterSettings.DISCONNECT_TIMEOUT,
-        text -> filter.disconnectTimeout(Durations.parse("disconnectTimeout", text)));
+        environment, LaterSettings.TRANSACTION_LIMIT, Integer.class, filter::transactionLimit);
+    LaterSettings.apply(
+        environment, LaterSettings.ROLLBACK_ON_ERROR, Boolean.class, filter::rollbackOnError);
+    LaterSettings.apply(environment, LaterSettings.FALLBACK, Boolean.class, filter::fallback);
     Given.apply("idempotency.methods", settings.methods(), filter::methods);
     Given.apply("idempotency.lease", settings.lease(), filter::lease);
     Given.apply("idempotency.ttl", settings.ttl(), filter::ttl);

@@ -28,7 +28,12 @@ final class MetricsConfiguration {
 
   @Bean
   TenureCustomizer tenureEventCounter() {
-    return client -> client.listener(this::count).resultListener(this::countWarning);
+    return client ->
+        client
+            .listener(this::count)
+            .resultListener(this::countWarning)
+            .fallbackListener(
+                scope -> meters.counter("tenure.fallbacks", "scope", tagOf(scope)).increment());
   }
 
   @Bean

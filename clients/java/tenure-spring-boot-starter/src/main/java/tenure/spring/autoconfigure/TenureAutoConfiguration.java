@@ -43,6 +43,7 @@ public final class TenureAutoConfiguration {
   @ConditionalOnMissingBean
   Tenure tenure(
       TenureProperties settings,
+      Environment environment,
       ObjectProvider<SslBundles> bundles,
       ObjectProvider<TenureCustomizer> customizers) {
     TenureBuilder client = Tenure.builder();
@@ -62,6 +63,12 @@ public final class TenureAutoConfiguration {
     Given.apply("cluster-id", settings.clusterId(), client::clusterId);
     Given.apply("timeout", settings.timeout(), timeout -> client.timeout(positive(timeout)));
     Given.apply("record-within", settings.recordWithin(), client::recordWithin);
+    LaterSettings.applyDuration(
+        environment, LaterSettings.FALLBACK_TIMEOUT, client::fallbackTimeout);
+    LaterSettings.applyDuration(
+        environment, LaterSettings.FALLBACK_COOLDOWN, client::fallbackCooldown);
+    LaterSettings.apply(
+        environment, LaterSettings.FALLBACK_LIMIT, Integer.class, client::fallbackLimit);
     customizers.orderedStream().forEach(customizer -> customizer.customize(client));
     return client.build();
   }

@@ -1,6 +1,7 @@
 package tenure.spring.autoconfigure;
 
 import java.util.List;
+import java.util.Map;
 import org.apache.commons.logging.Log;
 import org.apache.commons.logging.LogFactory;
 import org.springframework.beans.factory.BeanFactory;
@@ -36,14 +37,21 @@ final class UnusedSettings implements SmartInitializingSingleton {
     unknown().stream()
         .filter(setting -> !LaterSettings.contains(setting.getName()))
         .forEach(setting -> LOG.warn(setting.getName() + " is unknown, and is ignored"));
-    if (!beans.containsBean("idempotencyFilterRegistration")
-        && binder
-            .bind("tenure.idempotency", Bindable.mapOf(String.class, Object.class))
-            .isBound()) {
+    if (!beans.containsBean("idempotencyFilterRegistration") && hasFilterSettings()) {
       LOG.warn(
           "tenure.idempotency is ignored, so duplicate requests run: the filter needs"
               + " tenure.idempotency.service and a servlet application");
     }
+  }
+
+  /** The fallback's limits also apply to methods. */
+  private boolean hasFilterSettings() {
+    var given =
+        binder
+            .bind("tenure.idempotency", Bindable.mapOf(String.class, String.class))
+            .orElse(Map.of());
+    return given.keySet().stream()
+        .anyMatch(name -> !name.matches("fallback\\.(timeout|limit|cooldown)"));
   }
 
   private List<ConfigurationProperty> unknown() {

@@ -3,6 +3,7 @@ package tenure.spring.web;
 import jakarta.servlet.AsyncContext;
 import jakarta.servlet.AsyncEvent;
 import jakarta.servlet.AsyncListener;
+import jakarta.servlet.RequestDispatcher;
 import jakarta.servlet.ServletContext;
 import jakarta.servlet.ServletException;
 import jakarta.servlet.ServletRequest;
@@ -23,6 +24,15 @@ final class AsyncRequest extends HttpServletRequestWrapper {
     this.disconnect = disconnect;
     this.held = held;
     this.exchange = exchange;
+  }
+
+  /** Spring MVC sets this only while it renders an exception handler's view, such as a redirect. */
+  @Override
+  public void setAttribute(String name, Object value) {
+    if (RequestDispatcher.ERROR_EXCEPTION.equals(name) && value instanceof Throwable thrown) {
+      exchange.renderedAsView(thrown);
+    }
+    super.setAttribute(name, value);
   }
 
   @Override

@@ -7,6 +7,8 @@ import java.util.function.UnaryOperator;
 import org.springframework.transaction.annotation.Isolation;
 import tenure.InvalidArgumentException;
 import tenure.Options;
+import tenure.ReceiptOptions;
+import tenure.internal.spring.ReceiptSettings;
 import tenure.spring.Durations;
 
 /** A parsed {@link IdempotentEndpoint}. Null stands for the filter's value. */
@@ -18,11 +20,12 @@ record Endpoint(
     Duration ttl,
     Duration waitUpTo,
     Boolean receipt,
+    Boolean fallback,
     Isolation isolation) {
   static final String ATTRIBUTE = Endpoint.class.getName();
 
   static final Endpoint UNANNOTATED =
-      new Endpoint(true, false, null, null, null, null, null, Isolation.DEFAULT);
+      new Endpoint(true, false, null, null, null, null, null, null, Isolation.DEFAULT);
   private static final Set<String> UNSAFE = Set.of("POST", "PATCH", "PUT", "DELETE");
 
   static Endpoint of(HttpServletRequest request) {
@@ -41,6 +44,7 @@ record Endpoint(
             duration("ttl", placeholders.apply(given.ttl())),
             duration("waitUpTo", placeholders.apply(given.waitUpTo())),
             flag("receipt", placeholders.apply(given.receipt())),
+            flag("fallback", placeholders.apply(given.fallback())),
             given.isolation());
     // A duration that is out of range stops the start.
     endpoint.options(Options.defaults());
@@ -56,6 +60,14 @@ record Endpoint(
 
   boolean hasReceipt(Settings settings) {
     return receipt == null ? settings.receipt() : receipt;
+  }
+
+  boolean hasFallback(Settings settings) {
+    return hasReceipt(settings) && (fallback == null ? settings.fallback() : fallback);
+  }
+
+  ReceiptOptions receiptOptions(Settings settings) {
+    return ReceiptSettings.with(settings.receiptOptions(), isolation).wholeRequest();
   }
 
   private static Duration duration(String field, String text) {

@@ -48,6 +48,9 @@ public final class EndpointFilter implements Filter, SmartInitializingSingleton 
     }
     var all = beans.getBeanProvider(RequestMappingHandlerMapping.class).orderedStream().toList();
     all.forEach(mapping -> mapping.getHandlerMethods().values().forEach(this::read));
+    if (filter != null) {
+      filter.checkFallback(endpoints.values());
+    }
     if (endpoints.isEmpty()) {
       return;
     }

@@ -19,13 +19,13 @@ import org.apache.commons.logging.Log;
 import org.apache.commons.logging.LogFactory;
 import org.springframework.http.converter.HttpMessageNotWritableException;
 import tenure.Cause;
-import tenure.FingerprintMismatchException;
-import tenure.InProgressException;
 import tenure.Lease;
 import tenure.LeaseLostException;
+import tenure.NotRecordedException;
 import tenure.Payload;
 import tenure.PayloadTooLargeException;
 import tenure.ReceiptException;
+import tenure.ReceiptOptions;
 import tenure.TenureException;
 
 /**
@@ -57,6 +57,7 @@ final class Exchange implements AsyncListener {
   private final AsyncRequest request;
   private final Disconnect disconnect = new Disconnect();
   private final boolean isWatched;
+  private final boolean hasFallback;
 
   /** Null unless the response is stored as a receipt. */
   private final RequestReceipt receipt;
@@ -64,6 +65,7 @@ final class Exchange implements AsyncListener {
   /** Why a success has not committed as the receipt. */
   private volatile String whyUncommitted = "its transaction was rolled back";
 
+  private volatile boolean isRolledBackOnError;
   private final AtomicBoolean isDecided = new AtomicBoolean();
 
   /** In the current dispatch, and in any. */
@@ -79,14 +81,18 @@ final class Exchange implements AsyncListener {
   Exchange(
       Lease lease,
       Settings settings,
+      ReceiptOptions receiptOptions,
       Answers answers,
       HttpServletRequest request,
       HttpServletResponse response) {
     this.lease = lease;
     this.settings = settings;
     this.answers = answers;
-    Endpoint endpoint = Endpoint.of(request);
-    receipt = endpoint.hasReceipt(settings) ? new RequestReceipt(lease, settings, endpoint) : null;
+    hasFallback = Endpoint.of(request).hasFallback(settings);
+    receipt =
+        receiptOptions == null
+            ? null
+            : new RequestReceipt(lease, settings, receiptOptions, request);
     this.held =
         new HeldResponse(
             response,
@@ -152,6 +158,22 @@ final class Exchange implements AsyncListener {
         || lease.receiptFailure().isPresent()) {
       return null;
     }
+    if (handled != null) {
+      isRolledBackOnError = settings.rollbackOnError();
+      LOG.warn(
+          "%s: an exception handler turned a %s into status %s, so %s"
+              .formatted(
+                  settings.service(),
+                  handled.getClass().getName(),
+                  response.status(),
+                  isRolledBackOnError
+                      ? "the request is rolled back"
+                      : "the writes before it commit; tenure.idempotency.rollback-on-error rolls"
+                          + " them back"));
+      if (isRolledBackOnError) {
+        return null;
+      }
+    }
     Payload payload = payloadOf(response);
     if (payload != null && StoredResponse.isKept(payload)) {
       return payload;
@@ -165,19 +187,18 @@ final class Exchange implements AsyncListener {
     return null;
   }
 
+  void renderedAsView(Throwable thrown) {
+    if (receipt != null && receipt.isOpen()) {
+      noteFailure(thrown, held.hasDiscardedBody());
+    }
+  }
+
   /** The receipt could not be claimed or committed. */
   private void refuseAfter(Exception error, boolean hasRun) throws IOException {
-    if (!(error instanceof TenureException)) {
+    if (!(error instanceof TenureException || error instanceof Refusal)) {
       LOG.error(lease.name().scope() + ": the receipt of a request has failed", error);
     }
-    Code unclaimed = error instanceof ReceiptException ? Code.INTERNAL : Code.STORE_UNREACHABLE;
-    Refusal refusal =
-        error instanceof FingerprintMismatchException || error instanceof InProgressException
-            ? Refusal.ofReceipt((RuntimeException) error, 0)
-            : hasRun
-                ? Refusal.notCommitted("its transaction may not have committed")
-                : new Refusal(unclaimed);
-    refuse(refusal, hasRun ? Cause.CUT_OFF : Cause.NOT_BEGUN);
+    refuse(Refusal.ofTransaction(error, hasRun), hasRun ? Cause.CUT_OFF : Cause.NOT_BEGUN);
   }
 
   private void refuse(Refusal refusal, Cause cause) throws IOException {
@@ -189,6 +210,10 @@ final class Exchange implements AsyncListener {
 
   /** As {@link #finish}, after the handler's transaction has ended. */
   private void finishWithReceipt(HandlerResponse response) throws IOException {
+    if (isRolledBackOnError) {
+      refuse(new Refusal(Code.INTERNAL), causeOr(Cause.FAILED));
+      return;
+    }
     if (receipt.committed() == null && lease.receiptFailure().isEmpty()) {
       String why =
           held.isOverLimit()
@@ -412,13 +437,18 @@ final class Exchange implements AsyncListener {
   /** Completes the record with the payload. If that is null, the lease ends without a result. */
   private Recorded conclude(HandlerResponse response, Payload payload) {
     try {
-      if (payload != null) {
+      if (payload != null && !lease.isFallback()) {
         complete(response.status(), payload);
       }
       return Recorded.AS_DUE;
     } catch (TenureException | ReceiptException e) {
       LOG.warn(
           lease.name().scope() + ": a request ran, but its response is not recorded yet: " + e);
+      if (hasFallback && !(e instanceof NotRecordedException)) {
+        // A retry gets the response from its receipt, unless an outer transaction has yet to
+        // commit.
+        return Recorded.AS_DUE;
+      }
       boolean isLost =
           e instanceof LeaseLostException || e.getCause() instanceof LeaseLostException;
       return isLost ? Recorded.LOST : Recorded.NOT_YET;

@@ -11,19 +11,23 @@ import java.util.Collections;
 import java.util.List;
 import java.util.Optional;
 import java.util.UUID;
+import java.util.function.Function;
+import java.util.function.Supplier;
+import javax.sql.DataSource;
 import org.apache.commons.logging.Log;
 import org.apache.commons.logging.LogFactory;
 import tenure.FingerprintMismatchException;
 import tenure.Fingerprints;
 import tenure.InProgress;
-import tenure.InvalidArgumentException;
 import tenure.Lease;
 import tenure.Leased;
 import tenure.Name;
 import tenure.Options;
+import tenure.ReceiptOptions;
 import tenure.Replay;
 import tenure.Tenure;
 import tenure.TenureException;
+import tools.jackson.databind.json.JsonMapper;
 
 /** Decides whether a request is refused, replayed or run. */
 final class Gate {
@@ -61,12 +65,20 @@ final class Gate {
       RequestBody body = body(request);
       RequestIdentity identity = identify(request, body);
       String fingerprint = fingerprint(request, body, identity);
-      Options options = Endpoint.of(request).options(settings.options()).fingerprint(fingerprint);
-      Leased leased = acquire(name, options, identity);
+      Endpoint endpoint = Endpoint.of(request);
+      Options options = endpoint.options(settings.options()).fingerprint(fingerprint);
+      ReceiptOptions receipt =
+          endpoint.hasReceipt(settings)
+              ? endpoint.receiptOptions(settings).accepting(fingerprint, identity.ofBytes())
+              : null;
+      Function<Options, Leased> source =
+          endpoint.hasFallback(settings)
+              ? given -> withFallback(name, given, fingerprint, receipt)
+              : given -> client.tryLease(name, given);
+      Leased leased = acquire(name, () -> tryLease(source, options, identity));
       if (leased instanceof Lease lease) {
-
         var buffered = new BufferedRequest(request, body, settings.multipart());
-        return Optional.of(new Exchange(lease, settings, answers, buffered, response));
+        return Optional.of(new Exchange(lease, settings, receipt, answers, buffered, response));
       }
       if (leased instanceof InProgress held) {
         // The holder of a multipart request may have hashed its bytes, with another boundary.
@@ -89,7 +101,16 @@ final class Gate {
   }
 
   private String principal(HttpServletRequest request) throws Refusal {
-    Object given = settings.principal().apply(request);
+    String user = textOf(settings.principal().apply(request));
+    Object tenant = settings.tenant().apply(request);
+    JsonMapper json = JsonMapper.shared();
+    return tenant == null
+        ? user
+        : "[%s, %s]"
+            .formatted(json.writeValueAsString(textOf(tenant)), json.writeValueAsString(user));
+  }
+
+  private static String textOf(Object given) throws Refusal {
     Object principal = given instanceof Principal named ? named.getName() : given;
     if (principal == null || "".equals(principal)) {
       throw new Refusal(Code.NO_PRINCIPAL);
@@ -103,7 +124,7 @@ final class Gate {
       return principal.toString();
     }
     LOG.error(
-        "a principal must be valid text, an integer, a UUID or a Principal, and this "
+        "a principal or tenant must be valid text, an integer, a UUID or a Principal, and this "
             + principal.getClass().getName()
             + " is not");
     throw new Refusal(Code.INTERNAL);
@@ -137,18 +158,20 @@ final class Gate {
   }
 
   /** A lease has its place until it has ended, and any recording is over. */
-  private Leased acquire(Name name, Options options, RequestIdentity identity) throws Refusal {
+  private Leased acquire(Name name, Supplier<Leased> source) throws Refusal {
     places.take();
     Leased leased = null;
     try {
-      leased = tryLease(name, options, identity);
+      leased = source.get();
       return leased;
     } catch (FingerprintMismatchException e) {
       throw new Refusal(Code.KEY_REUSED);
     } catch (TenureException e) {
+      if (e.code().equals(Code.TOO_MANY_RUNNING.text())) {
+        throw new Refusal(Code.TOO_MANY_RUNNING);
+      }
       LOG.warn(name.scope() + ": could not get a lease, so the request was not processed: " + e);
-      throw new Refusal(
-          e instanceof InvalidArgumentException ? Code.INTERNAL : Code.STORE_UNREACHABLE);
+      throw Refusal.ofCluster(e);
     } finally {
       if (leased instanceof Lease lease) {
         var unused = lease.settled().whenComplete((done, error) -> places.leave());
@@ -158,14 +181,26 @@ final class Gate {
     }
   }
 
-  private Leased tryLease(Name name, Options options, RequestIdentity identity) {
+  private Leased withFallback(
+      Name name, Options options, String fingerprint, ReceiptOptions receipt) {
+    DataSource database = settings.database().get();
+    Leased leased = client.fallback().tryLease(name, options, database, receipt);
+    // An operator has completed the record without a response, which would be a 409.
+    return leased instanceof Replay replay
+            && (replay.payload() == null || !StoredResponse.isKept(replay.payload()))
+        ? client.fallback().find(name, fingerprint, database, receipt).orElse(replay)
+        : leased;
+  }
+
+  private static Leased tryLease(
+      Function<Options, Leased> source, Options options, RequestIdentity identity) {
     try {
-      return client.tryLease(name, options);
+      return source.apply(options);
     } catch (FingerprintMismatchException e) {
       if (!identity.ofBytes().equals(e.stored())) {
         throw e;
       }
-      return client.tryLease(name, options.fingerprint(e.stored()));
+      return source.apply(options.fingerprint(e.stored()));
     }
   }
 }

@@ -13,6 +13,7 @@ import java.nio.charset.Charset;
 import java.time.Duration;
 import java.util.concurrent.Executor;
 import java.util.function.IntPredicate;
+import java.util.stream.Stream;
 
 /**
  * Holds the body of a response back until it is recorded. The handler notices nothing: the response
@@ -133,7 +134,9 @@ final class HeldResponse extends TrackedResponse {
 
   /** The handler has named a file, which a reverse proxy sends as the body. */
   private boolean isSentByProxy() {
-    return written == 0 && (containsHeader("X-Sendfile") || containsHeader("X-Accel-Redirect"));
+    return written == 0
+        && Stream.of("X-Sendfile", "X-Accel-Redirect", "X-Lighttpd-Send-File")
+            .anyMatch(this::containsHeader);
   }
 
   /** Goes on with the container's dispatch to an error page, which writes the body anew. */

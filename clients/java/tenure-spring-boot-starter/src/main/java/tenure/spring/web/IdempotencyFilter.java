@@ -126,6 +126,18 @@ public final class IdempotencyFilter implements Filter, ServletRequestListener, 
       var unused = settings.database().get();
     } else if (endpoint.isolation() != Isolation.DEFAULT) {
       throw new InvalidArgumentException("isolation", "needs a receipt");
+    } else if (Boolean.TRUE.equals(endpoint.fallback())) {
+      throw new InvalidArgumentException("fallback", "needs a receipt");
+    }
+  }
+
+  /** Throws if the fallback is on and could never apply. */
+  void checkFallback(Collection<Endpoint> all) {
+    if (settings.fallback()
+        && !settings.receipt()
+        && all.stream().noneMatch(it -> it.hasReceipt(settings))) {
+      throw new InvalidArgumentException(
+          "fallback", "needs tenure.idempotency.receipt=true, or an endpoint with a receipt");
     }
   }
 
@@ -173,6 +185,7 @@ public final class IdempotencyFilter implements Filter, ServletRequestListener, 
     private Set<String> unstoredHeaders = Set.of("set-cookie");
     private MultipartConfigElement multipart = new MultipartConfigElement("");
     private Function<HttpServletRequest, ?> principal = HttpServletRequest::getUserPrincipal;
+    private Function<HttpServletRequest, ?> tenant = request -> null;
     private BiFunction<HttpServletRequest, byte[], String> fingerprint;
     private Predicate<HandlerResponse> stores = Statuses::isFinal;
     private Predicate<HandlerResponse> storesIf;
@@ -180,6 +193,10 @@ public final class IdempotencyFilter implements Filter, ServletRequestListener, 
     private Function<Problem, Problem.Body> refusal = Problem::toJson;
     private Consumer<String> listener = outcome -> {};
     private boolean receipt;
+    private boolean fallback;
+    private boolean rollbackOnError;
+    private Integer transactionLimit;
+    private Duration queueTimeout = Duration.ofSeconds(30);
     private ReceiptOptions receiptOptions = ReceiptOptions.defaults();
     private Supplier<PlatformTransactionManager> transactionManager;
 
@@ -322,6 +339,15 @@ public final class IdempotencyFilter implements Filter, ServletRequestListener, 
       return this;
     }
 
+    /**
+     * Separates principals that have the same name in different tenants. It takes the same types as
+     * {@link #principal}. With null, a request's record has the same name as without this option.
+     */
+    public Builder tenant(Function<HttpServletRequest, ?> ofRequest) {
+      tenant = requireNonNull(ofRequest);
+      return this;
+    }
+
     /** What makes two requests the same, in place of method, path, query and body. It is hashed. */
     public Builder fingerprint(BiFunction<HttpServletRequest, byte[], String> ofRequestAndBody) {
       fingerprint = requireNonNull(ofRequestAndBody);
@@ -329,8 +355,8 @@ public final class IdempotencyFilter implements Filter, ServletRequestListener, 
     }
 
     /**
-     * The statuses that are stored: all but 307, 308, 401, 407, 408, 419, 421, 425, 429, 5xx, and a
-     * 4xx that asks for a retry.
+     * The statuses that are stored: all but 307, 308, 401, 407, 408, 419, 421, 425, 429, 499, 5xx,
+     * and a 4xx that asks for a retry.
      */
     public Builder stores(IntPredicate status) {
       requireNonNull(status);
@@ -372,6 +398,45 @@ public final class IdempotencyFilter implements Filter, ServletRequestListener, 
       return this;
     }
 
+    /**
+     * Runs such requests {@linkplain tenure.ReceiptFallback on their receipts alone} while the
+     * cluster is unavailable. The client has the limits.
+     */
+    public Builder fallback(boolean hasFallback) {
+      fallback = hasFallback;
+      return this;
+    }
+
+    /**
+     * Rolls such a request back, with a 500, if an exception handler turns its exception into a
+     * success. By default it commits, with a warning.
+     */
+    public Builder rollbackOnError(boolean rollsBack) {
+      rollbackOnError = rollsBack;
+      return this;
+    }
+
+    /**
+     * The maximum number of open request transactions: one less than the pool's size, if that is
+     * known. Further requests queue.
+     */
+    public Builder transactionLimit(int transactions) {
+      if (transactions < 1) {
+        throw new InvalidArgumentException("transactionLimit", "must be at least 1");
+      }
+      transactionLimit = transactions;
+      return this;
+    }
+
+    /** How long a request queues for its transaction before it gets 503: 30 s. */
+    public Builder queueTimeout(Duration timeout) {
+      if (timeout.isNegative() || timeout.compareTo(Duration.ofDays(1)) > 0) {
+        throw new InvalidArgumentException("queueTimeout", "must be 0 s to 1 d");
+      }
+      queueTimeout = timeout;
+      return this;
+    }
+
     /** The schema, isolation level and wait of those receipts. */
     public Builder receiptOptions(ReceiptOptions ofRequests) {
       receiptOptions = requireNonNull(ofRequests);
@@ -408,6 +473,7 @@ public final class IdempotencyFilter implements Filter, ServletRequestListener, 
               unstoredHeaders,
               multipart,
               principal,
+              tenant,
               fingerprint,
               stores,
               storesIf == null ? stores : storesIf,
@@ -416,6 +482,10 @@ public final class IdempotencyFilter implements Filter, ServletRequestListener, 
               listener,
               receipt,
               receiptOptions,
+              fallback,
+              rollbackOnError,
+              transactionLimit,
+              queueTimeout,
               SingletonSupplier.of(() -> RequestReceipt.database(manager))));
     }
   }

@@ -41,4 +41,10 @@ public @interface IdempotentEndpoint {
 
   /** The isolation level of that transaction. */
   Isolation isolation() default Isolation.DEFAULT;
+
+  /**
+   * Whether the handler runs on its receipt alone while the cluster is unavailable: {@code "true"}
+   * or {@code "false"}.
+   */
+  String fallback() default "";
 }

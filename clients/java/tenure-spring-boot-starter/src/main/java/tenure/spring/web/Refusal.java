@@ -1,10 +1,15 @@
 package tenure.spring.web;
 
+import java.sql.SQLTransientConnectionException;
 import java.time.Duration;
 import java.util.OptionalInt;
+import org.springframework.core.NestedExceptionUtils;
 import tenure.FingerprintMismatchException;
 import tenure.InProgress;
 import tenure.InProgressException;
+import tenure.InvalidArgumentException;
+import tenure.ReceiptException;
+import tenure.TenureException;
 
 /** A request gets a problem in place of a handler's response. */
 final class Refusal extends Exception {
@@ -52,6 +57,43 @@ final class Refusal extends Exception {
     }
     String detail = "its transaction may not have committed: retry with the same key";
     return status < 400 ? new Refusal(Code.RESPONSE_BROKEN, detail) : null;
+  }
+
+  /** For a request that got no lease. */
+  static Refusal ofCluster(TenureException error) {
+    TenureException seen = error.getCause() instanceof TenureException cause ? cause : error;
+    String limit =
+        seen.code().equals("quota_exceeded")
+            ? "quota"
+            : seen.getMessage().contains("(rate_limit)") ? "rate limit" : null;
+    if (limit == null) {
+      return new Refusal(
+          error instanceof InvalidArgumentException ? Code.INTERNAL : Code.STORE_UNREACHABLE);
+    }
+    return new Refusal(
+        Code.STORE_UNREACHABLE,
+        "the request was not processed, because the service has exceeded its "
+            + limit
+            + " in the store: retry later with the same key");
+  }
+
+  /** For a request whose own transaction has failed. */
+  static Refusal ofTransaction(Exception error, boolean hasRun) {
+    if (error instanceof Refusal ofQueue) {
+      return ofQueue;
+    }
+    if (error instanceof FingerprintMismatchException || error instanceof InProgressException) {
+      return ofReceipt((RuntimeException) error, 0);
+    }
+    if (hasRun) {
+      return notCommitted("its transaction may not have committed");
+    }
+    // HikariCP's timeout has a further cause if the database is down.
+    if (NestedExceptionUtils.getMostSpecificCause(error)
+        instanceof SQLTransientConnectionException) {
+      return new Refusal(Code.TOO_MANY_RUNNING);
+    }
+    return new Refusal(error instanceof ReceiptException ? Code.INTERNAL : Code.STORE_UNREACHABLE);
   }
 
   /** What replaces a response that has not committed as its request's receipt. */

@@ -1,11 +1,14 @@
 package tenure.spring.web;
 
 import jakarta.servlet.ServletException;
+import jakarta.servlet.http.HttpServletRequest;
 import java.io.IOException;
+import java.util.Collections;
 import java.util.concurrent.atomic.AtomicBoolean;
 import java.util.function.BooleanSupplier;
 import java.util.function.Supplier;
 import javax.sql.DataSource;
+import org.springframework.orm.jpa.support.OpenEntityManagerInViewInterceptor;
 import org.springframework.transaction.PlatformTransactionManager;
 import tenure.Codec;
 import tenure.InvalidArgumentException;
@@ -14,7 +17,6 @@ import tenure.Payload;
 import tenure.ReceiptOptions;
 import tenure.internal.spring.Libraries;
 import tenure.internal.spring.ManagedDataSource;
-import tenure.internal.spring.ReceiptSettings;
 import tenure.internal.spring.TransactionGuard;
 
 /**
@@ -24,6 +26,7 @@ final class RequestReceipt {
   private final Lease lease;
   private final Settings settings;
   private final ReceiptOptions options;
+  private final HttpServletRequest request;
 
   /** What the database has as the receipt, or null. */
   private volatile Payload committed;
@@ -44,10 +47,12 @@ final class RequestReceipt {
     }
   }
 
-  RequestReceipt(Lease lease, Settings settings, Endpoint endpoint) {
+  RequestReceipt(
+      Lease lease, Settings settings, ReceiptOptions options, HttpServletRequest request) {
     this.lease = lease;
     this.settings = settings;
-    options = ReceiptSettings.with(settings.receiptOptions(), endpoint.isolation()).wholeRequest();
+    this.options = options;
+    this.request = request;
   }
 
   static DataSource database(Supplier<PlatformTransactionManager> manager) {
@@ -64,6 +69,24 @@ final class RequestReceipt {
 
   /** Runs the handler in the receipt's transaction, unless the key has a receipt. */
   void run(Handler handler) throws Exception {
+    Runnable endTurn = PoolQueue.enter(settings);
+    try {
+      transact(handler);
+    } finally {
+      endTurn.run();
+    }
+  }
+
+  /**
+   * Spring's OpenEntityManagerInViewInterceptor notes that it found the transaction's entity
+   * manager.
+   */
+  private boolean isOpenInView() {
+    return Collections.list(request.getAttributeNames()).stream()
+        .anyMatch(name -> name.endsWith(OpenEntityManagerInViewInterceptor.PARTICIPATE_SUFFIX));
+  }
+
+  private void transact(Handler handler) throws Exception {
     AtomicBoolean hasRun = new AtomicBoolean();
     try {
       committed =
@@ -76,7 +99,7 @@ final class RequestReceipt {
                 isOpen = true;
                 Payload response;
                 try {
-                  response = handler.run(TransactionGuard.watchRequest());
+                  response = handler.run(TransactionGuard.watchRequest(this::isOpenInView));
                 } finally {
                   isOpen = false;
                 }
@@ -96,7 +119,7 @@ final class RequestReceipt {
    * could still commit its success.
    */
   void commitAlone(Payload refusal) throws Exception {
-    run(isRolledBack -> refusal);
+    transact(isRolledBack -> refusal);
   }
 
   boolean isOpen() {

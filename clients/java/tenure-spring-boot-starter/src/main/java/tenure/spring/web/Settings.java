@@ -15,8 +15,8 @@ import tenure.Options;
 import tenure.ReceiptOptions;
 
 /**
- * What {@link IdempotencyFilter.Builder} has gathered. Only {@code disconnectTimeout} and {@code
- * fingerprint} can be null.
+ * What {@link IdempotencyFilter.Builder} has gathered. Only {@code disconnectTimeout}, {@code
+ * fingerprint} and {@code transactionLimit} can be null.
  */
 record Settings(
     String service,
@@ -33,6 +33,7 @@ record Settings(
     Set<String> unstoredHeaders,
     MultipartConfigElement multipart,
     Function<HttpServletRequest, ?> principal,
+    Function<HttpServletRequest, ?> tenant,
     BiFunction<HttpServletRequest, byte[], String> fingerprint,
     Predicate<HandlerResponse> stores,
     Predicate<HandlerResponse> storesIf,
@@ -41,4 +42,8 @@ record Settings(
     Consumer<String> listener,
     boolean receipt,
     ReceiptOptions receiptOptions,
+    boolean fallback,
+    boolean rollbackOnError,
+    Integer transactionLimit,
+    Duration queueTimeout,
     Supplier<DataSource> database) {}

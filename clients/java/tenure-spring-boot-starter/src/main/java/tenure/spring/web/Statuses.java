@@ -12,7 +12,7 @@ final class Statuses {
   private static final Set<Integer> NOT_BEGUN = Set.of(307, 308, 401, 407, 421, 425);
 
   /** These ask for the request again, and do not say how far it got. */
-  private static final Set<Integer> CUT_OFF = Set.of(408, 419, 504);
+  private static final Set<Integer> CUT_OFF = Set.of(408, 419, 499, 504);
 
   private Statuses() {}
 

@@ -1,0 +1,93 @@
+package tenure.internal.spring;
+
+import java.util.ArrayList;
+import java.util.Collection;
+import java.util.HashMap;
+import java.util.IdentityHashMap;
+import java.util.Map;
+import org.hibernate.bytecode.enhance.spi.LazyPropertyInitializer;
+import org.hibernate.collection.spi.PersistentCollection;
+import org.hibernate.engine.spi.EntityEntry;
+import org.hibernate.engine.spi.SessionImplementor;
+import org.hibernate.engine.spi.Status;
+import org.hibernate.persister.collection.CollectionPersister;
+import org.hibernate.property.access.internal.PropertyAccessStrategyBackRefImpl;
+
+/**
+ * The unflushed changes of a Hibernate session. {@code Session.isDirty} cannot tell whether there
+ * are more than before. A value without {@code equals} always counts as changed, as it does for
+ * Hibernate.
+ */
+final class SessionSnapshot {
+  @SuppressWarnings("ArrayRecordComponent") // Hibernate compares the values.
+  private record Change(EntityEntry entry, Status status, Object[] values) {}
+
+  private final SessionImplementor session;
+  private final Map<Object, Change> entities = new IdentityHashMap<>();
+  private final Map<Object, Object> collections = new IdentityHashMap<>();
+
+  SessionSnapshot(SessionImplementor session) {
+    this.session = session;
+    var context = session.getPersistenceContext();
+    context.forEachCollectionEntry(
+        (collection, entry) -> add(collection, entry.getLoadedPersister()), true);
+    for (var entry : context.reentrantSafeEntityEntries()) {
+      add(entry.getKey(), entry.getValue());
+    }
+  }
+
+  private void add(Object entity, EntityEntry entry) {
+    Object[] values = entry.getPersister().getValues(entity);
+    if (entry.getStatus() == Status.DELETED
+        || !entry.isExistsInDatabase()
+        || (entry.getLoadedState() != null
+            && entry.getPersister().findDirty(values, entry.getLoadedState(), entity, session)
+                != null)) {
+      var types = entry.getPersister().getPropertyTypes();
+      for (int i = 0; i < values.length; i++) {
+        if (values[i] != LazyPropertyInitializer.UNFETCHED_PROPERTY
+            && values[i] != PropertyAccessStrategyBackRefImpl.UNKNOWN) {
+          values[i] = types[i].deepCopy(values[i], session.getFactory());
+        }
+      }
+      entities.put(entity, new Change(entry, entry.getStatus(), values));
+    }
+  }
+
+  private void add(PersistentCollection<?> collection, CollectionPersister persister) {
+    if (persister == null
+        || collection.isDirty()
+        || (collection.wasInitialized()
+            && persister.isMutable()
+            && !collection.equalsSnapshot(persister))) {
+      // Any other kind, such as an array, never equals its earlier copy.
+      Object copy =
+          collection instanceof Map<?, ?> map
+              ? new HashMap<>(map)
+              : collection instanceof Collection<?> elements
+                  ? new ArrayList<>(elements)
+                  : new Object();
+      collections.put(collection, copy);
+    }
+  }
+
+  boolean isEmpty() {
+    return entities.isEmpty() && collections.isEmpty();
+  }
+
+  /** Whether this has a change that {@code earlier} lacks. */
+  boolean exceeds(SessionSnapshot earlier) {
+    for (var entity : entities.entrySet()) {
+      Change now = entity.getValue();
+      Change before = earlier.entities.get(entity.getKey());
+      if (before == null
+          || before.status != now.status
+          || now.entry.getPersister().findDirty(now.values, before.values, entity.getKey(), session)
+              != null) {
+        return true;
+      }
+    }
+    return collections.entrySet().stream()
+        .anyMatch(now -> !now.getValue().equals(earlier.collections.get(now.getKey())));
+  }
+}

@@ -1,0 +1,41 @@
+package tenure.internal.spring;
+
+import java.util.ArrayList;
+import java.util.List;
+import java.util.function.Consumer;
+import org.springframework.transaction.support.TransactionSynchronization;
+
+/** Reports once whether the work that a transaction has done so far has committed. */
+public class TransactionEnd implements TransactionSynchronization {
+  private final List<Object> laterSavepoints = new ArrayList<>();
+  private final Consumer<Boolean> listener;
+  boolean isReported;
+
+  public TransactionEnd(Consumer<Boolean> listener) {
+    this.listener = listener;
+  }
+
+  @Override
+  public void savepoint(Object savepoint) {
+    laterSavepoints.add(savepoint);
+  }
+
+  @Override
+  public void savepointRollback(Object savepoint) {
+    if (!laterSavepoints.contains(savepoint)) {
+      report(false);
+    }
+  }
+
+  @Override
+  public void afterCompletion(int status) {
+    report(status == STATUS_COMMITTED);
+  }
+
+  final void report(boolean isCommitted) {
+    if (!isReported) {
+      isReported = true;
+      listener.accept(isCommitted);
+    }
+  }
+}
