@@ -19,7 +19,7 @@ import { type Command, type Key, keyText, newAttempt } from "./commands.js";
 import { WAIT_MS } from "./defaults.js";
 import { AlreadyComplete, type TenureError } from "./errors.js";
 import { Lease } from "./lease.js";
-import { type Holder, type Lock, type LockOptions, Locks } from "./locks.js";
+import { type HeldLock, type Holder, type LockOptions, Locks } from "./locks.js";
 import { Many, type ManyOptions, type ManyOutcome } from "./many.js";
 import * as operations from "./operations.js";
 import { Queue, Queues } from "./queue.js";
@@ -198,7 +198,7 @@ export class Client implements AsyncDisposable {
   async lock<T>(
     scope: string,
     key: Key,
-    fn: (lock: Lock) => T | Promise<T>,
+    fn: (lock: HeldLock) => T | Promise<T>,
     options: LockOptions = {},
   ): Promise<T> {
     return this.#locks.run(scope, key, fn, options);

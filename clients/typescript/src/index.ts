@@ -87,7 +87,7 @@ export type { Cause, Ending } from "./ending.js";
 export * from "./errors.js";
 export { fingerprint, portableFingerprint } from "./fingerprint.js";
 export { type EndOptions, Lease } from "./lease.js";
-export type { Holder, Lock, LockOptions } from "./locks.js";
+export type { HeldLock, Holder, Lock, LockOptions } from "./locks.js";
 export type { Log } from "./log.js";
 export type { ItemOutcome, ManyOptions, ManyOutcome } from "./many.js";
 export type { ReadBackFailure } from "./read-back.js";

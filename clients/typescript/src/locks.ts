@@ -57,6 +57,12 @@ export interface Lock {
   keep(): void;
 }
 
+/** What the block of `client.lock` gets. */
+export interface HeldLock extends Lock {
+  /** Whether an earlier holder may have stopped halfway. Unlike `tookOver`, it survives a lost response. */
+  readonly mayHaveRun: boolean;
+}
+
 /** Who has the valid lease of a record. */
 export interface Holder {
   readonly token: number;
@@ -77,7 +83,7 @@ export class Locks {
   run<T>(
     scope: string,
     key: Key,
-    block: (lock: Lock) => T | Promise<T>,
+    block: (lock: HeldLock) => T | Promise<T>,
     options: LockOptions,
   ): Promise<T> {
     this.cluster.actions ??= new Context();
@@ -131,15 +137,16 @@ export class Locks {
   async #run<T>(
     scope: string,
     key: Key,
-    block: (lock: Lock) => T | Promise<T>,
+    block: (lock: HeldLock) => T | Promise<T>,
     options: LockOptions,
   ): Promise<T> {
     const lease = await this.#acquire(scope, key, options);
     const { dispose, signal } = anyOf(lease.lost, options.signal);
-    const lock: Lock = {
+    const lock: HeldLock = {
       token: lease.token,
       slot: lease.slot,
       tookOver: lease.tookOver,
+      mayHaveRun: lease.mayHaveRun,
       signal,
       check: lease.check.bind(lease),
       keep: lease.keep.bind(lease),

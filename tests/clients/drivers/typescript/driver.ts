@@ -6,10 +6,10 @@ import { createInterface } from "node:readline";
 import {
   AlreadyComplete,
   Client,
+  type HeldLock,
   type ItemOutcome,
   type Lease,
   LeaseLost,
-  type Lock,
   NotRecorded,
   Payload,
   ResultTooLarge,
@@ -121,9 +121,9 @@ const STEPS: Record<string, Perform | undefined> = {
   },
 
   lock: async (step, signal) => {
-    const block = (lock: Lock) => {
-      const { slot, token, tookOver } = lock;
-      const report = { keys: [step.key], may_have_run: tookOver !== null, token, slot };
+    const block = (lock: HeldLock) => {
+      const { mayHaveRun, slot, token } = lock;
+      const report = { keys: [step.key], may_have_run: mayHaveRun, token, slot };
       return gates.pass(step, report, [lock], step.stubborn === true ? undefined : signal);
     };
     const {
