@@ -3,6 +3,7 @@ from __future__ import annotations
 import os
 from collections import Counter
 from collections.abc import Iterator
+from pathlib import Path
 
 import pytest
 
@@ -22,6 +23,14 @@ def pytest_addoption(parser: pytest.Parser) -> None:
     parser.addoption(
         "--patience", type=float, default=judge.PATIENCE, help="seconds that a step may take"
     )
+    add = parser.getgroup("generated scenarios").addoption
+    add("--whole", action="store_true", help="play the whole set instead of a sample")
+    add("--seed", type=int, default=1, help="draws the sample, the grants and the pairs")
+    add("--pairs", type=int, default=30, help="pairs of events per wrapper in the whole set")
+    add("--cases", default="", metavar="REGEX", help="play only the cases whose names match")
+    add("--replay", type=Path, metavar="FILE", help="play the scenarios that a failure printed")
+    add("--slack", type=float, help="seconds by which cancel and close may exceed their bounds")
+    add("--concurrency", type=int, help="cases that each worker plays at a time")
 
 
 def chosen(config: pytest.Config) -> list[str]:
@@ -32,6 +41,8 @@ def chosen(config: pytest.Config) -> list[str]:
 
 
 def pytest_generate_tests(metafunc: pytest.Metafunc) -> None:
+    if "subject" in metafunc.fixturenames:
+        metafunc.parametrize("subject", chosen(metafunc.config))
     if "trial" in metafunc.fixturenames:
         trials = list(catalog.trials(chosen(metafunc.config)))
         # A worker runs one cluster at a time, so the trials of a cluster stay together.
@@ -58,3 +69,6 @@ def pytest_terminal_summary(terminalreporter: pytest.TerminalReporter) -> None:
     reasons = Counter(report.longrepr[2] for report in terminalreporter.stats.get("skipped", []))
     for reason, count in sorted(reasons.items()):
         terminalreporter.write_line(f"{count:4} {reason}")
+    reports = [one for how in ("passed", "failed") for one in terminalreporter.stats.get(how, [])]
+    if played := sum(dict(report.user_properties).get("generated", 0) for report in reports):
+        terminalreporter.write_line(f"{played:4} generated cases were played")

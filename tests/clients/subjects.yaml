@@ -1,5 +1,6 @@
 # Who is held to the scenarios, and what each cannot do. A name under `cannot` is a wrapper, or something
-# that a scenario `needs`: of every wrapper, or of one, as in lease/cancel.
+# that a scenario `needs`: of every wrapper, or of one, as in lease/cancel. The model of the generator asks
+# for such names too. The frameworks under `generated` play only generated scenarios.
 
 rust:
   language: rust
@@ -19,6 +20,10 @@ rust:
       model: a struct is the model
       surrogate: a string cannot hold a lone surrogate
       middy: Middy is a library for Node.js
+    once/outlive-lease: &dropped an action whose lease is lost is dropped
+    lock/outlive-lease: *dropped
+    once_many/outlive-lease: *dropped
+    middleware/outlive-lease: *dropped
     stubborn: a future that is dropped cannot go on
     tower/compress: axum has no compression of its own, and the workspace does not depend on tower-http
 
@@ -39,6 +44,8 @@ python-threads:
   joins: [django, sqlalchemy]
   cannot: &threads
     <<: &python
+      cancel-by-close: a waiting lock raises Unavailable
+      stay-lost: a late heartbeat renews a lease whose loss nobody has seen
       middy: Middy is a library for Node.js
     cancel-early: an interrupt reaches only the main thread, so a driver can raise it only at a gate
 
@@ -46,10 +53,12 @@ python-asyncio:
   language: python
   command: "{python} {root}/drivers/python/driver.py asyncio"
   frameworks: [fastapi, django-asgi]
+  generated: [fastapi-http]
   databases: {psycopg: [postgresql], sqlalchemy: [postgresql]}
   joins: [sqlalchemy]
   cannot:
     <<: *python
+    lock/outlive-lease: the block of a lost lock is cancelled
     powertools: its idempotency utility is synchronous
 
 python-gevent:
@@ -76,6 +85,9 @@ java-blocking:
   databases: {jdbc: [postgresql, mysql]}
   cannot:
     <<: &java
+      share-waits: &own-connection each of up to 1,024 waiting locks has a connection, to keep its position
+      lock/outlive-lease: the block of a lost lock is interrupted or cancelled
+      lock/brief-close: close gives running blocks the client's timeout, which released programs rely on
       powertools: the client has no store for Powertools
       middleware: the servlet filter is a subject of its own
       released-fingerprint: the client has only the portable one
@@ -96,6 +108,9 @@ go:
   frameworks: [net-http]
   databases: {database-sql: [postgresql, mysql]}
   cannot:
+    cancel-by-close: a waiting lock returns ErrClosed
+    share-waits: *own-connection
+    hide-attempt: the error of a cancelled call names its attempt, which the program may resume
     bare-connection: database/sql does not tell whether one is in a transaction, so the client takes a pool
     powertools: Powertools has no Go edition
     released-fingerprint: the client has only the portable one
@@ -127,6 +142,8 @@ proxy:
     once_many: *no-library
     powertools: *no-library
     lock: *no-library
+    send-timeout: &no-flag it has no flag for the timeout of one request
+    outlive-lease: it ends a request whose lease is lost
     hooks: it runs no code of its user
     outer: what stands before it is another process
     untyped-principal: a header field is text
@@ -141,4 +158,7 @@ run:
   cannot:
     lock/library: it is a command, with exit codes and signals, and without close, holders or keep
     lock/see-throw: --lock-only releases after any exit code
+    send-timeout: *no-flag
+    close: the process exits when its call ends
+    outlive-lease: it stops a command whose lease is lost
     max_hold: its limit is --timeout, which stops the command

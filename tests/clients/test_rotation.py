@@ -2,7 +2,9 @@
 
 from __future__ import annotations
 
+import os
 import ssl
+import subprocess
 import threading
 from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
@@ -11,7 +13,7 @@ from pathlib import Path
 
 import pytest
 
-from runner.catalog import Wrapper
+from runner.catalog import SUBJECTS, Wrapper
 from runner.inbox import Inbox, Report
 from runner.judge import START_UP, Failure, expect, polls
 from runner.secured import Secured
@@ -117,3 +119,27 @@ def test_no_call_fails_and_no_lease_is_lost(
         done.set()
         for one in running:
             one.result()
+
+
+def test_named_pipes_are_read_once(stage: Stage, subjects: list[str], tmp_path: Path) -> None:
+    """Nothing writes to the pipes a second time, so a client that reloads them hangs."""
+    with ExitStack() as stack:
+        cluster = Secured(stage.binary, tmp_path)
+        stack.callback(cluster.stop)
+        files, workers = cluster.variables, []
+        # Each call of `tenure run` is a new process, and the servlet filter has Java's client.
+        names = [name for name in subjects if name not in ("run", "java-servlet")]
+        for subject in {SUBJECTS[name]["language"]: name for name in reversed(names)}.values():
+            cluster.variables = {name: str(tmp_path / f"{subject}-{name}") for name in files}
+            for name, pipe in cluster.variables.items():
+                os.mkfifo(pipe)
+                writer = stack.enter_context(subprocess.Popen(["cp", files[name], pipe]))
+                stack.callback(writer.kill)
+            own = Stage(stage.binary, stage.commands)
+            stack.callback(own.stop)
+            workers.append(Worker(own, cluster, subject))
+        cluster.update_files()
+        # Clients look for new files once per second.
+        for number, _ in enumerate(polls(2)):
+            for worker in workers:
+                worker.finish(f"k{number}", worker.begin(f"k{number}"))

@@ -17,7 +17,7 @@ ALL = ("once", "lease", "once_many", "powertools", "middleware", "run")
 """The wrappers that store a result."""
 KINDS = (*ALL, "lock")
 VARIABLES = {"large": f'"{"x" * 900_000}"', "too_large": f'"{"x" * 2 * 1024 * 1024}"'}
-VARIABLES |= {"10 kB": "0123456789" * 1000, "200 kB": "0123456789" * 20_000}
+VARIABLES |= {"10 kB": "0123456789" * 1000}
 VARIABLES |= {"longest key": "😀" * 255}
 FIELDS = {"name", "wrappers", "needs", "lacks", "cases", "each", "steps"}
 FIELDS |= {"cluster", "client", "serve", "across", "databases"}
@@ -68,7 +68,7 @@ SUBJECTS: dict[str, Fields] = _load(ROOT / "subjects.yaml")
 
 
 def trials(subjects: list[str]) -> Iterator[Trial]:
-    wrappers = [wrapper for subject in subjects for wrapper in _wrappers(subject)]
+    wrappers = [wrapper for subject in subjects for wrapper in wrappers_of(subject)]
     cases = [
         (f"{path.stem}: {name}", case)
         for path in sorted((ROOT / "scenarios").glob("*.yaml"))
@@ -78,12 +78,12 @@ def trials(subjects: list[str]) -> Iterator[Trial]:
     for wrapper, (name, case) in itertools.product(wrappers, cases):
         if wrapper.kind not in (ALL if case["wrappers"] == "all" else case["wrappers"]):
             continue
-        if "lacks" in case and not _excuse(wrapper, [case["lacks"]]):
+        if "lacks" in case and not excuse_of(wrapper, [case["lacks"]]):
             continue
         for other in _others(wrapper, wrappers) if case.get("across") else [wrapper]:
             needs = case.get("needs", [])
             title = f"{wrapper}{'' if other == wrapper else f' and {other}'} {name}"
-            excuse = _excuse(wrapper, needs) or _excuse(other, needs)
+            excuse = excuse_of(wrapper, needs) or excuse_of(other, needs)
             if "databases" not in case:
                 yield Trial(title, case, wrapper, other, excuse)
                 continue
@@ -117,7 +117,7 @@ def _target_groups(case: Fields, wrapper: Wrapper, other: Wrapper) -> list[tuple
     return groups[case["databases"]]
 
 
-def _wrappers(subject: str) -> list[Wrapper]:
+def wrappers_of(subject: str) -> list[Wrapper]:
     """A driver has every wrapper, unless its ``cannot`` says why not."""
     if subject == "run":
         return [Wrapper(subject, "run"), Wrapper(subject, "lock")]
@@ -131,13 +131,13 @@ def _others(wrapper: Wrapper, wrappers: list[Wrapper]) -> list[Wrapper]:
     their codec, so only the first of them is paired."""
     first: dict[str, Wrapper] = {}
     for other in wrappers:
-        if other.kind == wrapper.kind and not _excuse(other, []):
+        if other.kind == wrapper.kind and not excuse_of(other, []):
             first.setdefault(SUBJECTS[other.subject]["language"], other)
     is_first = first.pop(SUBJECTS[wrapper.subject]["language"], None) == wrapper
     return list(first.values()) if is_first else []
 
 
-def _excuse(wrapper: Wrapper, needs: list[str]) -> str | None:
+def excuse_of(wrapper: Wrapper, needs: list[str]) -> str | None:
     cannot = SUBJECTS[wrapper.subject].get("cannot", {})
     places = ("", f"{wrapper.kind}/", f"{wrapper.name}/")
     for what in [wrapper.kind, *(place + need for need in needs for place in places)]:

@@ -26,11 +26,15 @@ EXITS = {
     THROWN: "failed",
     2: "refused",
     4: "in_progress",
+    5: "lost",
     6: "mismatch",
+    8: "unavailable",
+    9: "not_recorded",
     11: "lost",
     124: "cancelled",
     127: "refused",
     143: "cancelled",
+    -15: "cancelled",
 }
 FLAGS = {
     "lease_ms": "--lease={}ms",

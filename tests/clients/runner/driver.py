@@ -81,6 +81,10 @@ class Driver:
         def open_gate(how: Fields) -> None:
             self.send(inbox, {"do": "open", "gate": fields["gate"], **how})
 
+        if fields.get("target", "").startswith("/v1/"):
+            # A client of an earlier test still calls a node whose port this server now has.
+            open_gate({"then": "throw"})
+            return
         inbox.put(
             Report(None if "method" in fields or call == "serve" else call, fields, open_gate)
         )

@@ -74,6 +74,21 @@ class LockPlay(Play):
             caller.open(report, {})
         expect({"outcome": {"any": ["cancelled", "ok"]}}, caller.outcome(report.fields))
 
+    def do_crowd(self, fields: Fields) -> None:
+        """So many ``calls`` wait for ``limit`` slots at once, and each gets its turn."""
+        count, limit = fields["calls"], fields["limit"]
+        for number in range(count):
+            self.do_start({"call": f"c{number}", "limit": limit})
+        first = [self.inbox.take() for _ in range(limit)]
+        self.do_sockets(fields["sockets"])
+        self.no_other_action()
+        for gate in first:
+            self.caller().open(gate, {})
+        for _ in range(count):
+            while (report := self.inbox.take()).open:
+                self.caller().open(report, {})
+            expect({"outcome": "ok"}, report.fields)
+
     def do_observe(self, count: int) -> None:
         """The program starts to read ``count`` values from ``holders``."""
         self.do_start({"do": "holders", "call": "holders", "count": count})

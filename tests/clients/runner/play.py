@@ -46,15 +46,21 @@ class Play:
         except Failure as failure:
             if isinstance(failure, Silence):
                 self.stage.stop_drivers()
-            story = [f"{who} {brief(what)}" for who, what in self.inbox.story[-40:]]
-            raise Failure("\n".join([str(failure), *story])) from None
+            raise self.with_story(failure) from None
         finally:
             self.cluster.heal()
-            self.inbox.close()
-            for gate in self.gates.values():
-                dismiss(gate)
-            for caller in set(self.callers.values()) - self.closed:
-                caller.close()
+            self.dismiss_calls()
+
+    def with_story(self, failure: Exception) -> Failure:
+        story = [f"{who} {brief(what)}" for who, what in self.inbox.story[-40:]]
+        return Failure("\n".join([str(failure), *story]))
+
+    def dismiss_calls(self) -> None:
+        self.inbox.close()
+        for gate in self.gates.values():
+            dismiss(gate)
+        for caller in set(self.callers.values()) - self.closed:
+            caller.close()
 
     def take(self, steps: list[Any]) -> None:
         for step in steps:
@@ -157,32 +163,16 @@ class Play:
             self.do_open(call | action)
         self.do_ended(call | ({"outcome": "ran"} if ended is None else ended))
 
-    def do_hang_up(self, _: Fields) -> None:
-        """The HTTP caller leaves, whatever it has received."""
-        self.do_cancel({})
-        self.inbox.outcome("a")
-
-    def do_insist(self, fields: Fields) -> None:
-        """Sends a request until it is replayed. Meanwhile the handler runs ``effects`` times, for
-        these requests or an earlier one, and ends as ``action``. Each success is as ``ended``."""
-        options = dict(fields)
-        effects, action, ended = (options.pop(name) for name in ("effects", "action", "ended"))
-        for _ in polls():
-            self.do_start(options | {"call": "retry"})
-            while (report := self.inbox.take("retry")).open:
-                self.gates["retry"] = report
-                if "in" not in report.fields:
-                    effects -= 1
-                    if effects < 0 or report.fields["may_have_run"]:
-                        raise Failure(f"an action ran that must not: {brief(report.fields)}")
-                self.do_open({"call": "retry"} | ({} if "in" in report.fields else action))
-            if report.fields["outcome"] != "in_progress":
-                expect(ended, report.fields)
-            if report.fields["outcome"] == "replayed":
+    def do_over_rate(self, expected: Fields) -> None:
+        """Sets a rate quota, and calls with new keys until a call is refused."""
+        self.cluster.post("quotas", self.caller().policy() | {"per_second": 1})
+        for number, _ in enumerate(polls()):
+            self.do_start({"key": f"k{number}"})
+            while (report := self.inbox.take("a")).open:
+                self.caller().open(report, {})
+            if report.fields["outcome"] != "ran":
                 break
-        expect(
-            {"outcome": "replayed", "effects left": 0}, report.fields | {"effects left": effects}
-        )
+        expect(expected, report.fields)
 
     def do_as_without(self, fields: Fields) -> None:
         """The handler and the HTTP caller see the same with and without the middleware."""
@@ -310,20 +300,6 @@ class Play:
         if ending == "keep":
             self.do_close({})
         self.do_record({"release": "absent", "abandon": "trace", "keep": "held"}[ending])
-
-    def do_runs_or(self, ending: str) -> None:
-        """For a caller that has left: its action runs to its end, or the lease ends so."""
-        state = {"release": "absent", "abandon": "trace"}[ending]
-        name = self.name({})
-        self.inbox.outcome("a")
-        for _ in polls():
-            if self.inbox.gates():
-                self.do_began({})
-                self.do_open({})
-                return self.do_record("complete")
-            if self.record(name)["is"] == state:
-                return None
-        return self.do_record(state)
 
     def do_given_up(self, freed: Any) -> None:
         """The call ends without having heard of its grant. If its error names the attempt, the

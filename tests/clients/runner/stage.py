@@ -5,6 +5,7 @@ from __future__ import annotations
 import os
 import shlex
 import sys
+import threading
 from collections.abc import Callable
 from pathlib import Path
 
@@ -41,6 +42,7 @@ class Stage:
         self.binary, self.commands = binary, commands
         self._clusters: dict[str, Cluster] = {}
         self._drivers: dict[str, Driver] = {}
+        self._starting = threading.Lock()
         self._databases: dict[str, Database] = {}
 
     def stop_drivers(self) -> None:
@@ -99,7 +101,8 @@ class Stage:
         if wrapper.subject == "run":
             command = LockCommand if wrapper.kind == "lock" else Command
             return command(cluster, inbox, scope, self.command(wrapper.subject), settings)
-        driver = self.driver(wrapper.subject, cluster)
+        with self._starting:
+            driver = self.driver(wrapper.subject, cluster)
         make = CLIENTS.get(wrapper.kind, Client)
         client = make(cluster, inbox, scope, driver, wrapper.name, settings)
         if wrapper.kind == "middleware":

@@ -1,7 +1,8 @@
-# How a lease ends: each cause, with each kind of grant.
+# How a lease ends: each cause, with each kind of grant. The generator has the common causes, for
+# every wrapper except Powertools.
 
 - name: the action returns
-  wrappers: all
+  wrappers: [powertools]
   cases: &grants
     fresh: {grant: fresh, told: false}
     took over: {grant: took over, told: true}
@@ -14,7 +15,7 @@
     - call: {by: other, ended: {outcome: replayed, value: '"k"'}}
 
 - name: the action throws
-  wrappers: all
+  wrappers: [powertools]
   cases: &after-an-error
     fresh: {grant: fresh, ending: release, needs: [see-throw]}
     took over: {grant: took over, ending: abandon}
@@ -24,14 +25,6 @@
     - given: $grant
     - call: {action: {then: throw}, ended: {outcome: failed}}
     - lease: $ending
-
-- name: the next caller after an abandon is told
-  wrappers: all
-  steps:
-    - given: took over
-    - call: {action: {then: throw}, ended: {outcome: failed}}
-    - lease: abandon
-    - call: {began: {may_have_run: true}, action: {}}
 
 - name: after an error in a manual scope the action waits for a person
   wrappers: [once, lease, once_many, middleware, run]
@@ -71,10 +64,10 @@
     - ended: {call: b, outcome: ran}
 
 - name: an ending is sent again after
-  wrappers: all
+  wrappers: [powertools]
   each: {fault: [lose_request, lose_answer]}
   cases:
-    release: {grant: fresh, ending: release, needs: [see-throw]}
+    release: {grant: fresh, ending: release}
     abandon: {grant: took over, ending: abandon}
   steps:
     - given: $grant
@@ -90,58 +83,18 @@
     - call: {attempt: mine, began: {may_have_run: true}, action: {then: throw}, ended: {outcome: failed}}
     - lease: abandon
 
-- name: the caller leaves before the action begins
-  wrappers: [once, lease, once_many]
-  needs: [cancel, cancel-early]
-  cases: &never-began
+- name: the command cannot start
+  wrappers: [run]
+  cases:
     fresh: {grant: fresh, ending: release}
     took over: {grant: took over, ending: abandon}
     manual: {grant: manual, ending: release}
     took over in a manual scope: {grant: manual took over, ending: abandon}
-  steps:
-    - given: $grant
-    - fault: {op: acquire, do: {delay_ms: 10}}
-    - start
-    - fired: 1
-    - cancel
-    - ended: {outcome: cancelled}
-    - advance: 10
-    - close
-    - lease: $ending
-
-- name: the HTTP caller hangs up before the handler begins
-  wrappers: [middleware]
-  cases: *never-began
-  steps:
-    - given: $grant
-    - fault: {op: acquire, do: {delay_ms: 10}}
-    - start
-    - fired: 1
-    - cancel
-    - advance: 10
-    - runs_or: $ending
-
-- name: the command cannot start
-  wrappers: [run]
-  cases:
-    <<: *never-began
     resumed: {grant: resumed, ending: abandon}
   steps:
     - given: $grant
     - call: {missing: true, ended: {exit: 127}}
     - lease: $ending
-
-- name: the action is cut off and has stopped
-  wrappers: [once, lease, once_many, run]
-  needs: [cancel, see-exit]
-  cases: *grants
-  steps:
-    - given: $grant
-    - start
-    - began
-    - cancel
-    - ended: {outcome: cancelled}
-    - lease: abandon
 
 - name: the command runs into its time limit
   wrappers: [run]
@@ -162,17 +115,6 @@
     - open
     - ended: {outcome: {any: [ran, cancelled]}}
     - record: complete
-
-- name: a handler whose caller has hung up keeps its record
-  wrappers: [middleware]
-  steps:
-    - start
-    - began
-    - cancel
-    - call: {by: other, ended: {outcome: in_progress}}
-    - open
-    - record: complete
-    - call: {ended: {outcome: replayed, value: '"k"'}}
 
 - name: the action calls keep and throws
   wrappers: [once, lease, once_many, middleware]
@@ -292,7 +234,7 @@
     - call: {ended: {outcome: replayed}}
 
 - name: a holder that was taken over leaves its successor alone
-  wrappers: all
+  wrappers: [powertools]
   each: {then: [return, throw]}
   steps:
     - start

@@ -17,20 +17,6 @@
     - call: {began: {may_have_run: $told, slot: 0}, action: $action, ended: {outcome: $outcome}}
     - lease: $ending
 
-- name: a block that is cancelled frees its lock
-  wrappers: [lock]
-  needs: [cancel]
-  cases:
-    fresh: {grant: fresh, ending: release, needs: [library]}
-    a command that gets a signal: {grant: fresh, ending: abandon, lacks: library}
-    manual: {grant: manual, ending: abandon}
-  steps:
-    - given: $grant
-    - take
-    - cancel
-    - ended: {outcome: cancelled}
-    - lease: $ending
-
 - name: a timeout of zero only tries, and a lock is not reentrant
   wrappers: [lock]
   steps:
@@ -114,22 +100,6 @@
           - stopped: {call: w<n>}
     - call: {action: {}, ended: {outcome: ok}}
 
-- name: a grant that its caller has not heard of is withdrawn after
-  wrappers: [lock]
-  cases:
-    a cancellation: {grant: fresh, how: cancel, freed: &freed {any: [absent, trace]}, needs: [cancel, cancel-early]}
-    a cancellation of a takeover: {grant: took over, how: cancel, freed: trace, needs: [cancel, cancel-early]}
-    closing: {grant: fresh, how: closing, freed: *freed, needs: [library]}
-  steps:
-    - given: $grant
-    - fault: {op: acquire, do: lose_answer, lasts: true}
-    - start
-    - record: held
-    - $how
-    - ended: {outcome: {not: ok}, attempt: null}
-    - close
-    - stays: {is: $freed, ms: 0}
-
 - name: a grant that its caller has not heard of is withdrawn after the timeout
   wrappers: [lock]
   client: {timeout_ms: 1000}
@@ -137,7 +107,7 @@
     - fault: {op: acquire, do: lose_answer, lasts: true}
     - call: {timeout_ms: 300, ended: {outcome: {not: ok}, attempt: null}}
     - fired: 1
-    - record: {is: *freed}
+    - record: {is: {any: [absent, trace]}}
 
 - name: a withdrawal leaves the lease of another holder alone
   wrappers: [lock]
@@ -149,55 +119,14 @@
     - close
     - record: {is: held, holder: another}
 
-- name: closing cancels a waiter
+- name: a holder that blocks its thread loses its lock after max_hold
   wrappers: [lock]
-  needs: [library]
+  needs: [max_hold, block]
   steps:
-    - take: {by: other}
-    - start: {call: b}
-    - waiters: 1
-    - close
-    - ended: {call: b, outcome: {not: ok}}
-    - leave: a
-    - lease: release
-
-- name: a holder whose lock was taken over leaves its successor alone
-  wrappers: [lock]
-  cases:
-    its exit is an error: {action: {}, outcome: lost, needs: [library]}
-    a command that has succeeded keeps its exit code: {action: {}, outcome: ok, lacks: library}
-    the block's own error wins: {action: {then: throw}, outcome: failed, needs: [see-throw]}
-  steps:
-    - take
-    - advance: 600001
-    - start: {call: b, by: other}
-    - began: {call: b, may_have_run: true}
-    - open: $action
-    - ended: {outcome: $outcome}
-    - lease: keep
-    - leave: b
-
-- name: a hung holder loses its lock after max_hold
-  wrappers: [lock]
-  needs: [max_hold]
-  cases:
-    it waits: {before: [], after: [open]}
-    it blocks its thread: {before: [open: {block_ms: 2500}], after: [], needs: [block]}
-  steps:
-    - take: {lease_ms: 1500, max_hold_ms: 400}
-    - repeat: {times: 1, steps: $before}
-    - stays: {is: held, ms: 500}
-    - no_heartbeat: 700
-    - repeat: {times: 1, steps: $after}
+    - take: {max_hold_ms: 2000}
+    - open: {block_ms: 2500, until_lost: true}
     - ended: {outcome: lost}
-
-- name: a block that ends before max_hold is no error
-  wrappers: [lock]
-  needs: [max_hold]
-  steps:
-    - take: {max_hold_ms: 600000}
-    - leave: a
-    - lease: release
+    - lease: abandon
 
 - name: a result after max_hold is still offered
   wrappers: [once]
@@ -278,6 +207,16 @@
     - heal
     - call: {by: other, limit: 2, began: {slot: 1}, action: {}, ended: {outcome: ok}}
     - record: {is: held, holder: another}
+
+- name: hundreds of waiters all get their turn
+  wrappers: [lock]
+  needs: [library]
+  client: {timeout_ms: 60000, send_timeout_ms: 60000}
+  cases:
+    on a few connections: {sockets: 200, needs: [share-waits]}
+    on a connection each: {sockets: 400, lacks: share-waits}
+  steps:
+    - crowd: {calls: 300, limit: 10, sockets: {at_most: $sockets}}
 
 - name: a limit is 1 to 256
   wrappers: [lock]

@@ -30,6 +30,7 @@
   cases:
     408: {status: 408, ending: abandon}
     419: {status: 419, ending: abandon}
+    499: {status: 499, ending: abandon}
     504: {status: 504, ending: abandon, needs: [see-throw]}
     500 of an upstream: {status: 500, ending: abandon, lacks: see-throw}
     502 of an upstream: {status: 502, ending: keep, lacks: see-throw}
@@ -65,6 +66,11 @@
     - record: {key: foreign, is: complete}
     - call: {key: malformed, action: {status: 400, headers: *problem, value: "[urn:tenure:problem:"}}
     - record: {key: malformed, is: complete}
+
+- name: a refusal names the rate quota that caused it
+  wrappers: [middleware]
+  steps:
+    - over_rate: {status: 503, problem: {code: store_unreachable, detail: {contains: quota}}}
 
 - name: any other status is stored
   wrappers: [middleware]
@@ -125,6 +131,18 @@
     - call:
         headers: {accept-encoding: $accepts}
         ended: {outcome: replayed, headers: {content-encoding: $coding}, base64: $body}
+
+- name: a caller that stays gets a compressed response, and its retry need not accept one
+  wrappers: [middleware]
+  needs: [compress]
+  serve: {compress: true}
+  steps:
+    - call:
+        headers: {accept-encoding: gzip}
+        action: {status: 200, headers: {content-type: text/plain}, value: $10 kB}
+        ended: {outcome: ran, headers: {content-encoding: gzip}, text: $10 kB}
+    - record: complete
+    - call: {ended: {outcome: replayed, value: $10 kB}}
 
 - name: the boundary of a multipart body is no part of a request
   wrappers: [middleware]

@@ -1,7 +1,7 @@
 # An action that returned never runs again.
 
 - name: a result is recorded after
-  wrappers: all
+  wrappers: [powertools]
   each: {fault: [lose_request, lose_answer]}
   steps:
     - fault: {op: complete, do: $fault}
@@ -47,19 +47,6 @@
     - fault: {op: complete, do: {answer: no_leader}, lasts: true}
     - call: {action: {}, ended: {outcome: not_recorded, value: '"k"'}}
     - lease: keep
-
-- name: a result is recorded although its caller is cut off meanwhile
-  wrappers: [once, lease, once_many, middleware]
-  needs: [cancel, cancel-early]
-  steps:
-    - start
-    - began
-    - fault: {op: complete, do: lose_request, lasts: true}
-    - open
-    - fired: 1
-    - cancel
-    - heal
-    - record: complete
 
 - name: a result that is too large leaves a mark
   wrappers: [once]

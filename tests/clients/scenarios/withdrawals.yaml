@@ -1,4 +1,4 @@
-# An acquire is given up, and its grant has committed. Locks have such scenarios in locks.yaml.
+# An acquire is given up, and its grant has committed. The generator has the attempts that nobody resumes.
 
 - name: an attempt that runs out of time is withdrawn, unless its error names it
   wrappers: [once, lease, once_many, middleware]

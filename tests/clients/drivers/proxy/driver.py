@@ -96,10 +96,11 @@ class Service(BaseHTTPRequestHandler):
         self.send_response(status)
         for name, value in headers:
             self.send_header(name, value)
-        if len(chunks) > 1:
+        is_sized = any(name == "content-length" for name, _ in headers)
+        if len(chunks) > 1 and not is_sized:
             self.send_header("transfer-encoding", "chunked")
-            chunks = [b"%x\r\n%s\r\n" % (len(one), one) for one in [*filter(None, chunks), b""]]
-        elif status != 204:
+            chunks = [one and b"%x\r\n%s\r\n" % (len(one), one) for one in chunks] + [b"0\r\n\r\n"]
+        elif status != 204 and not is_sized:
             self.send_header("content-length", str(len(b"".join(chunks))))
         with suppress(ConnectionError):
             self.end_headers()

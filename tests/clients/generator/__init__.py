@@ -1,0 +1,1 @@
+"""Generates scenarios from a model of a call, and plays them."""

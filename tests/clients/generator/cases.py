@@ -1,0 +1,107 @@
+"""Enumerates and draws the cases of a wrapper, and turns each into a scenario."""
+
+from __future__ import annotations
+
+import itertools
+from collections.abc import Iterable, Iterator
+from contextlib import suppress
+from dataclasses import replace
+from random import Random
+
+from generator.model import EVENTS, PHASES, Case
+from generator.responses import RESPONSES
+from generator.schedule import Call, Impossible
+from runner.catalog import SUBJECTS, Wrapper, excuse_of, wrappers_of
+from runner.judge import Fields
+
+GRANTS = ("fresh", "took over", "manual")
+ENDS = ("return", "throw", "break")
+SINGLES = list(itertools.product(PHASES, EVENTS))
+UNHEARD_GRANT = (
+    (("acquiring", "lost response"), ("acquiring", "cancel"), ("acquiring", "lost request")),
+    (("acquiring", "lost response"), ("acquiring", "outage")),
+)
+"""The ways into the phase ``withdrawing``."""
+ALWAYS = (
+    Case("lock", (("unreachable", "outage"),)),
+    Case("lock", (("acquiring", "late copy"),)),
+    Case("lock", (("acquiring", "stall"), ("acquiring", "close"))),
+    Case("lock", (("action", "max_hold"),)),
+    Case("middleware", then="break", response="late sized stream"),
+)
+"""Part of every sample, because released clients have failed them."""
+
+
+def wrappers(subject: str) -> list[Wrapper]:
+    more = [Wrapper(subject, name) for name in SUBJECTS[subject].get("generated", [])]
+    return [
+        w for w in wrappers_of(subject) + more if w.kind != "powertools" and not excuse_of(w, [])
+    ]
+
+
+def calls(wrapper: Wrapper, seed: int, pairs: int) -> list[Call]:
+    """Every enumerated case, and so many pairs of events. Each has a grant drawn for it."""
+    random = Random(f"{seed} {wrapper}")
+    drawn = itertools.islice(_possible(wrapper, _pairs(wrapper.kind, random), random), pairs)
+    found = [*_possible(wrapper, _enumerated(wrapper.kind), random), *drawn]
+    return list({call.case: call for call in found}.values())
+
+
+def sample(wrapper: Wrapper, seed: int, count: int) -> list[Call]:
+    """Draws only cases whose results do not depend on the speed of the machine."""
+    untimed = [call for call in calls(wrapper, seed, 2 * count) if not call.is_timed]
+    random = Random(f"{seed} {wrapper}")
+    always = _possible(wrapper, [case for case in ALWAYS if case.kind == wrapper.kind], random)
+    return [*always, *random.sample(untimed, min(count, len(untimed)))]
+
+
+def scenario(wrapper: Wrapper, call: Call) -> Fields:
+    case = call.case
+    fields: Fields = {"name": str(case), "wrapper": str(wrapper), "then": case.then}
+    fields["client"] = call.client
+    if call.is_http:
+        serve = call.options | {"compress": "compressed" in case.response}
+        fields |= {"response": case.response, "serve": serve}
+    return fields | {"steps": call.steps}
+
+
+def _enumerated(kind: str) -> Iterator[Case]:
+    for then in ENDS:
+        yield Case(kind, (), then)
+        for event in SINGLES:
+            yield Case(kind, (event,), then, response=_response_for(kind, event[0]))
+    # A program that exits while its node does not respond.
+    for phase, fault in itertools.product(PHASES, ("stall", "outage")):
+        for exits in (["close"], ["cancel", "close"]):
+            yield Case(kind, tuple((phase, event) for event in [fault, *exits]))
+    if kind == "middleware":
+        leaves = [((phase, "cancel"),) for phase in ("acquiring", "action", "streaming", "ending")]
+        for response, then, events in itertools.product(
+            RESPONSES, ("return", "break"), [(), *leaves]
+        ):
+            yield Case(kind, events, then, response=response)
+
+
+def _response_for(kind: str, phase: str) -> str:
+    return "stream" if kind == "middleware" and phase == "streaming" else "plain"
+
+
+def _pairs(kind: str, random: Random) -> Iterator[Case]:
+    order = list(PHASES).index
+    pairs = [(a, b) for a, b in itertools.permutations(SINGLES, 2) if order(a[0]) <= order(b[0])]
+    random.shuffle(pairs)
+    for pair in pairs:
+        response = random.choice(list(RESPONSES)) if kind == "middleware" else "plain"
+        then = random.choice(ENDS if "stream" in response else ENDS[:2])
+        yield Case(kind, pair, then, response=response)
+
+
+def _possible(wrapper: Wrapper, cases: Iterable[Case], random: Random) -> Iterator[Call]:
+    for case in cases:
+        is_withdrawing = case.events and case.events[0][0] == "withdrawing"
+        grants = random.sample(GRANTS, len(GRANTS))
+        for before, grant in itertools.product(UNHEARD_GRANT if is_withdrawing else [()], grants):
+            with suppress(Impossible):
+                whole = replace(case, events=(*before, *case.events), grant=grant)
+                yield Call(whole, lambda need: not excuse_of(wrapper, [need]))
+                break

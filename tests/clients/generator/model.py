@@ -1,0 +1,147 @@
+"""The model of one call: what has happened to it, and what the contract then allows.
+
+The contract is docs/use/lease-endings.md. ``can`` looks up a subject's exceptions in subjects.yaml.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from dataclasses import dataclass
+
+from runner.judge import Fields
+
+PHASES = {
+    "unreachable": "acquire",
+    "acquiring": "acquire",
+    "waiting": "acquire",
+    "action": "heartbeat",
+    "streaming": "",
+    "ending": "ending",
+    "withdrawing": "withdrawal",
+}
+"""Each phase, and the kind of request that its faults hit."""
+EVENTS = (
+    *("cancel", "close", "lost request", "lost response", "late copy"),
+    *("stall", "outage", "expiry", "max_hold"),
+)
+
+
+@dataclass(frozen=True)
+class Case:
+    kind: str
+    events: tuple[tuple[str, str], ...] = ()
+    then: str = "return"
+    """The action will ``return`` or ``throw``, or its stream will ``break``."""
+    grant: str = "fresh"
+    response: str = "plain"
+
+    def during(self, phase: str) -> list[str]:
+        return [event for when, event in self.events if when == phase]
+
+    def __str__(self) -> str:
+        events = [f"{phase}: {event}" for phase, event in self.events]
+        response = [self.response] if self.kind == "middleware" else []
+        return ", ".join([*events, *response, self.then, self.grant])
+
+
+class Model:
+    def __init__(self, case: Case, can: Callable[[str], bool]) -> None:
+        self.case, self.can = case, can
+        self.is_lock, self.is_http = case.kind == "lock", case.kind == "middleware"
+        self.is_process = not can("close")  # It closes its client when the call ends.
+        self.may_have_run = {case.grant == "took over"}
+        self.gave_up: set[str] = set()  # The outcomes of a call that ends before its action.
+        self.also: set[str] = set()  # Outcomes that race with the usual one.
+        self.cause = case.then  # Why the action ends: also "cancel".
+        self.lost = ""  # Why the client counts its lease as lost: "outage" or "max_hold".
+        self.rival = ""  # Another holder came "before" the call, or "after" its lease expired.
+        self.left = ""  # The phase in which the HTTP caller has left.
+        self.is_sent = False  # An acquire has left the client.
+        self.may_stay_held = False  # The client has closed before it could end its lease.
+
+    @property
+    def is_stopped(self) -> bool:
+        """Whether the client has stopped the action because its lease was lost."""
+        return bool(self.lost) and not self.can("outlive-lease")
+
+    @property
+    def sees_loss(self) -> bool:
+        """Whether the action waits for the signal of its loss. Drivers offer that in two steps."""
+        return bool(self.lost) and self.case.kind in ("once", "lock")
+
+    @property
+    def is_withdrawn(self) -> bool:
+        """Whether the client must withdraw an attempt that has a send in doubt."""
+        if not self.gave_up:
+            return self.is_lock and self.records(True) == {"absent"}
+        is_cancelled = self.gave_up == {"cancelled"}
+        return self.is_lock or self.is_http or (is_cancelled and self.can("hide-attempt"))
+
+    @property
+    def has_result(self) -> bool:
+        return self.cause == "return" and not (self.is_lock or self.is_stopped)
+
+    def outcomes(self) -> set[str]:
+        """Of a call whose action has run."""
+        if self.left:
+            return {"cancelled"}
+        if self.is_stopped:
+            return {"lost"}
+        if self.cause != "return":
+            return {"cancelled" if self.cause == "cancel" else "failed"}
+        if self.is_lock:
+            return {"lost" if self.lost or (self.rival and self.can("library")) else "ok"}
+        return {"lost", "not_recorded"} if self.rival else {"ran"}
+
+    def records(self, may_have_run: bool) -> set[str]:
+        """How the lease of an action ends."""
+        is_manual = self.case.grant == "manual"
+        if self.rival:
+            return {"taken"}
+        if self.has_result:
+            return {"complete"}
+        if self.lost == "max_hold":
+            return {"trace"}
+        if self.lost and (self.sees_loss or self.can("stay-lost")):
+            return {"held"}
+        if self.lost:
+            return {"held", "trace"} | (set() if may_have_run or is_manual else {"absent"})
+        if self.is_lock and self.is_process:
+            return {"trace" if self.cause == "cancel" else "absent"}
+        if self.is_lock:
+            return {"trace" if is_manual and self.cause != "return" else "absent"}
+        if self.cause == "break":
+            return {"trace" if self.can("see-throw") else "held"}
+        had_no_effect = self.cause == "throw" and self.can("see-throw") and not may_have_run
+        return {"absent" if had_no_effect and not is_manual else "trace"}
+
+    def unused_records(self) -> set[str]:
+        """How the lease ends if the action never began."""
+        if self.rival:
+            return {"taken"}
+        if self.case.grant == "took over":
+            return {"trace"}
+        return {"absent", "trace"} if True in self.may_have_run else {"absent"}
+
+    def predictions(self, *, after_copy: bool = False) -> list[Fields]:
+        """Each allowed combination. ``runs`` has the ``may_have_run`` of each run."""
+        allowed: list[Fields] = []
+
+        def allow(outcomes: set[str], runs: list[bool], records: set[str], **more: bool) -> None:
+            # Only a withdrawal keeps a late acquire from taking a free record.
+            is_retaken = after_copy and not self.is_withdrawn
+            if (self.may_stay_held or is_retaken) and records & {"absent", "trace"}:
+                records = records | {"held"}
+            outcome, record = {"any": sorted(outcomes)}, {"any": sorted(records)}
+            allowed.append({"outcome": outcome, "runs": runs, "record": record, **more})
+
+        if self.gave_up:
+            allow(self.gave_up, [], self.unused_records())
+            if self.is_sent and not self.is_withdrawn:
+                allow(self.gave_up, [], {"held"}, resumable=True)
+            return allowed
+        for may_have_run in sorted(self.may_have_run):
+            allow(self.outcomes() | self.also, [may_have_run], self.records(may_have_run))
+        if self.left and PHASES[self.left] == "acquire":
+            allow({"cancelled"}, [], self.unused_records())
+        return allowed
