@@ -38,6 +38,7 @@ class Site:
 
     def __init__(self, stack: ExitStack, folder: Path, nodes: int = 1) -> None:
         self.folder = folder
+        (folder / "file.txt").write_text("0123456789" * 20_000)
         self.cluster = Cluster(os.environ["TENURE_BIN"], nodes)
         stack.callback(self.cluster.stop)
         self.gateway = stack.enter_context(nginx(self.cluster.http, HIDE_LEADER))

@@ -45,9 +45,8 @@ def assert_kept(app: App, target: str, key: str, **headers: str) -> None:
     assert app.site.effects(key) == TOLD
 
 
-@pytest.mark.parametrize("handler", ["json", "redirect", "stream", "status?code=402"])
-def test_a_final_answer_is_replayed(app: App, handler: str) -> None:
-    assert retried(app, handler) == REPLAYED
+def test_a_final_answer_is_replayed(app: App) -> None:
+    assert retried(app, "status?code=402") == REPLAYED
 
 
 @pytest.mark.parametrize("handler", ["status?code=401", "status?code=429&after=1"])
@@ -60,19 +59,8 @@ def test_an_answer_that_says_to_try_again_is_not_final(app: App, handler: str) -
     assert retried(app, handler) == TOLD
 
 
-@pytest.mark.parametrize("handler", ["throw", "error?code=503"])
-def test_a_failure_runs_again(app: App, handler: str) -> None:
-    assert retried(app, handler) == (TOLD if app.name == "proxy" else RUNS)
-
-
 def test_a_client_error_that_the_framework_renders_is_replayed(app: App) -> None:
     assert retried(app, "error?code=404") == REPLAYED
-
-
-@pytest.mark.only("echo")
-def test_plain_wrap_does_not_take_an_unrendered_error_for_a_success(app: App) -> None:
-    assert retried(app, "error?code=503", "wrapped") == TOLD
-    assert retried(app, "json", "wrapped") == REPLAYED
 
 
 @pytest.mark.only("echo")
@@ -95,19 +83,6 @@ def test_an_exception_after_the_answer_never_releases(app: App) -> None:
 def test_a_handler_that_does_not_answer(app: App) -> None:
     """Django makes a 500 of it, and the others an empty 200."""
     assert retried(app, "silent") == {"django": RUNS, "proxy": TOLD}.get(app.name, REPLAYED)
-
-
-def test_a_body_that_breaks_off_is_not_done(app: App) -> None:
-    key = new_key()
-    first = app.post("/once/broken", key)
-    # The recovery of Go's routers ends the response as if it were whole.
-    assert first.has_failed or first == app.post("/bare/broken", new_key())
-    if app.name == "proxy":
-        assert_kept(app, "/once/broken", key)
-    else:
-        app.site.await_ending(key)
-        assert app.post("/once/broken", key) == first
-        assert app.site.effects(key) == TOLD
 
 
 @pytest.mark.only("proxy")

@@ -25,15 +25,15 @@ func withChi(once *idempotency.Middleware) http.Handler {
 	hang := http.HandlerFunc(func(_ http.ResponseWriter, r *http.Request) { <-r.Context().Done() })
 	router := chi.NewRouter()
 	router.Use(middleware.Recoverer)
-	var answers map[string]http.HandlerFunc
-	answers = map[string]http.HandlerFunc{
+	answers := map[string]http.HandlerFunc{
 		"json":       created,
 		"status":     func(w http.ResponseWriter, r *http.Request) { send(w, requestedStatus(w, r), struct{}{}) },
 		"redirect":   func(w http.ResponseWriter, r *http.Request) { http.Redirect(w, r, location, http.StatusSeeOther) },
 		"stream":     func(w http.ResponseWriter, _ *http.Request) { stream(w, chunks) },
 		"large":      func(w http.ResponseWriter, _ *http.Request) { io.WriteString(w, large) },
-		"slow":       func(w http.ResponseWriter, r *http.Request) { answers[awaitGate(r)](w, r) },
-		"file":       func(w http.ResponseWriter, r *http.Request) { http.ServeFile(w, r, fileOf(r)) },
+		"slow":       func(w http.ResponseWriter, r *http.Request) { awaitGate(r); created(w, r) },
+		"empty":      func(w http.ResponseWriter, _ *http.Request) { w.WriteHeader(http.StatusNoContent) },
+		"file":       func(w http.ResponseWriter, r *http.Request) { http.ServeFile(w, r, sample) },
 		"compressed": middleware.Compress(5)(http.HandlerFunc(sendText)).ServeHTTP,
 		"error":      func(w http.ResponseWriter, r *http.Request) { http.Error(w, "failed", requestedStatus(w, r)) },
 		"throw":      func(http.ResponseWriter, *http.Request) { panic("thrown") },

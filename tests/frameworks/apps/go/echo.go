@@ -1,7 +1,9 @@
 package main
 
 import (
+	"context"
 	"net/http"
+	"os"
 	"runtime"
 
 	"github.com/labstack/echo/v4"
@@ -16,15 +18,15 @@ func withEcho(once *idempotency.Middleware) http.Handler {
 	status := func(c echo.Context) int { return requestedStatus(c.Response(), c.Request()) }
 	e := echo.New()
 	e.Use(middleware.Recover())
-	var answers map[string]echo.HandlerFunc
-	answers = map[string]echo.HandlerFunc{
+	answers := map[string]echo.HandlerFunc{
 		"json":       created,
 		"status":     func(c echo.Context) error { return c.JSON(status(c), echo.Map{}) },
 		"redirect":   func(c echo.Context) error { return c.Redirect(http.StatusSeeOther, location) },
 		"stream":     func(c echo.Context) error { stream(c.Response(), chunks); return nil },
 		"large":      func(c echo.Context) error { return c.String(http.StatusOK, large) },
-		"slow":       func(c echo.Context) error { return answers[awaitGate(c.Request())](c) },
-		"file":       func(c echo.Context) error { return c.File(fileOf(c.Request())) },
+		"slow":       func(c echo.Context) error { awaitGate(c.Request()); return created(c) },
+		"empty":      func(c echo.Context) error { return c.NoContent(http.StatusNoContent) },
+		"file":       func(c echo.Context) error { return c.File(sample) },
 		"compressed": middleware.Gzip()(func(c echo.Context) error { return c.String(http.StatusOK, text) }),
 		"error":      func(c echo.Context) error { return echo.NewHTTPError(status(c)) },
 		"throw":      func(echo.Context) error { panic("thrown") },
@@ -37,7 +39,19 @@ func withEcho(once *idempotency.Middleware) http.Handler {
 		handle := func(c echo.Context) error { recordEffect(c.Request()); return answer(c) }
 		e.POST("/bare/"+name, handle)
 		e.POST("/once/"+name, handle, tenureecho.Middleware(once))
-		e.POST("/wrapped/"+name, handle, echo.WrapMiddleware(once.Wrap))
+		e.POST("/wrapped/"+name, handle, dropLateErrors, echo.WrapMiddleware(once.Wrap))
 	}
 	return e
+}
+
+// dropLateErrors renders no error for a client that has left, and reports the end of the request.
+func dropLateErrors(next echo.HandlerFunc) echo.HandlerFunc {
+	return func(c echo.Context) error {
+		r := c.Request()
+		context.AfterFunc(r.Context(), func() { os.WriteFile(effectsOf(r)+".left", nil, 0o600) })
+		if err := next(c); r.Context().Err() == nil {
+			return err
+		}
+		return nil
+	}
 }

@@ -18,15 +18,15 @@ func withGin(once *idempotency.Middleware) http.Handler {
 	gin.SetMode(gin.ReleaseMode)
 	router := gin.New()
 	router.Use(gin.Recovery())
-	var answers map[string]gin.HandlerFunc
-	answers = map[string]gin.HandlerFunc{
+	answers := map[string]gin.HandlerFunc{
 		"json":       created,
 		"status":     func(c *gin.Context) { c.JSON(requestedStatus(c.Writer, c.Request), gin.H{}) },
 		"redirect":   func(c *gin.Context) { c.Redirect(http.StatusSeeOther, location) },
 		"stream":     func(c *gin.Context) { streamRows(c) },
 		"large":      func(c *gin.Context) { c.String(http.StatusOK, large) },
-		"slow":       func(c *gin.Context) { answers[awaitGate(c.Request)](c) },
-		"file":       func(c *gin.Context) { c.File(fileOf(c.Request)) },
+		"slow":       func(c *gin.Context) { awaitGate(c.Request); created(c) },
+		"empty":      func(c *gin.Context) { c.Status(http.StatusNoContent) },
+		"file":       func(c *gin.Context) { c.File(sample) },
 		"compressed": gin.WrapH(middleware.Compress(5)(http.HandlerFunc(sendText))),
 		"error":      func(c *gin.Context) { c.Error(errors.New("failed")).SetMeta(requestedStatus(c.Writer, c.Request)) },
 		"throw":      func(*gin.Context) { panic("thrown") },

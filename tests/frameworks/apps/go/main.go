@@ -2,7 +2,6 @@
 package main
 
 import (
-	"cmp"
 	"context"
 	"fmt"
 	"log"
@@ -25,6 +24,7 @@ const location = "/orders/7"
 var (
 	large  = strings.Repeat("x", 800_000)
 	chunks = []string{"a", "b", "c"}
+	sample = filepath.Join(os.Getenv("EFFECTS"), "file.txt")
 	text   = strings.Repeat("x", 10_000)
 )
 
@@ -65,18 +65,17 @@ func recordEffect(r *http.Request) {
 	file := must(os.OpenFile(effectsOf(r), os.O_APPEND|os.O_CREATE|os.O_WRONLY, 0o600))
 	defer file.Close()
 	must(fmt.Fprintln(file, line))
+	if r.URL.Query().Has("gated") {
+		awaitGate(r)
+	}
 }
 
-func fileOf(r *http.Request) string { return effectsOf(r) + ".file" }
-
-// awaitGate returns the name of the handler that goes on.
-func awaitGate(r *http.Request) string {
+func awaitGate(r *http.Request) {
 	for range time.Tick(10 * time.Millisecond) {
 		if _, err := os.Stat(effectsOf(r) + ".go"); err == nil {
 			break
 		}
 	}
-	return cmp.Or(r.URL.Query().Get("then"), "json")
 }
 
 // requestedStatus also sets the Retry-After that the query asks for.

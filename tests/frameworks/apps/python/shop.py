@@ -12,7 +12,7 @@ from pathlib import Path
 from django.conf import settings
 from django.core.wsgi import get_wsgi_application
 from django.http import Http404, HttpRequest, HttpResponse, JsonResponse, StreamingHttpResponse
-from django.http.response import HttpResponseRedirect
+from django.http.response import FileResponse, HttpResponseRedirect
 from django.urls import path
 
 from tenure import Client, current_lease
@@ -39,13 +39,6 @@ def status(request: HttpRequest) -> HttpResponse:
     return JsonResponse({}, status=int(request.GET["code"]), headers=headers)
 
 
-def slow(request: HttpRequest) -> HttpResponse:
-    response = created(request)
-    while not (EFFECTS / f"{request.headers['Idempotency-Key']}.go").exists():
-        time.sleep(0.02)
-    return response
-
-
 def error(request: HttpRequest) -> HttpResponse:
     """Django has no exception for a 5xx other than 500."""
     raise Http404 if request.GET.get("code") == "404" else RuntimeError("out of stock")
@@ -67,7 +60,9 @@ HANDLERS: dict[str, Callable[[HttpRequest], HttpResponse]] = {
     "redirect": lambda _: HttpResponseRedirect("/orders/7", status=303),
     "stream": lambda _: StreamingHttpResponse(iter("abc")),
     "large": lambda _: HttpResponse("x" * 800_000, content_type="text/plain"),
-    "slow": slow,
+    "slow": created,
+    "empty": lambda _: HttpResponse(status=204),
+    "file": lambda _: FileResponse((EFFECTS / "file.txt").open("rb")),
     "error": error,
     "throw": error,
     "broken": lambda _: StreamingHttpResponse(broken()),
@@ -80,6 +75,9 @@ def handle(request: HttpRequest, name: str) -> HttpResponse:
     # gunicorn resets a connection whose body was not read.
     assert request.body
     effect(request)
+    gate = EFFECTS / f"{request.headers['Idempotency-Key']}.go"
+    while (name == "slow" or "gated" in request.GET) and not gate.exists():
+        time.sleep(0.02)
     return HANDLERS[name](request)
 
 

@@ -4,7 +4,7 @@ import { setImmediate } from "node:timers/promises";
 import express, { type Request, type Response } from "express";
 import { idempotency, leaseOf } from "tenure/express";
 
-import { LARGE, type Start, awaitGo, failure, haveEffect, parts, version } from "./shop.js";
+import { FILE, LARGE, type Start, awaitGo, failure, haveEffect, parts, version } from "./shop.js";
 
 type Handler = (request: Request, response: Response) => unknown;
 
@@ -30,6 +30,10 @@ const HANDLERS: Record<string, Handler> = {
       .json({}),
   redirect: (_, response) => {
     response.redirect(303, "/orders/7");
+  },
+  empty: (_, response) => response.status(204).end(),
+  file: (_, response) => {
+    response.sendFile(FILE, { dotfiles: "allow" });
   },
   large: (_, response) => response.send(LARGE),
   stream: (_, response) => write(response, parts("a", "b", "c")),
@@ -58,7 +62,8 @@ export const start: Start = async (client, port) => {
   for (const [name, handler] of Object.entries(HANDLERS)) {
     routes.post(`/${name}`, (request, response) => {
       haveEffect(request, leaseOf(request));
-      return handler(request, response);
+      const run = () => handler(request, response);
+      return "gated" in request.query ? awaitGo(request).then(run) : run();
     });
   }
   const middleware = idempotency(client, "shop", () => "ada");

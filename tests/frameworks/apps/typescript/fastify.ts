@@ -1,10 +1,11 @@
+import { createReadStream } from "node:fs";
 import { Readable } from "node:stream";
 import { setImmediate } from "node:timers/promises";
 
 import fastify, { type FastifyReply, type FastifyRequest } from "fastify";
 import { idempotency, leaseOf } from "tenure/fastify";
 
-import { LARGE, type Start, awaitGo, failure, haveEffect, parts, version } from "./shop.js";
+import { FILE, LARGE, type Start, awaitGo, failure, haveEffect, parts, version } from "./shop.js";
 
 type Request = FastifyRequest<{ Querystring: { code?: string; after?: string } }>;
 type Handler = (request: Request, reply: FastifyReply) => unknown;
@@ -20,6 +21,8 @@ const HANDLERS: Record<string, Handler> = {
       .headers(after === undefined ? {} : { "retry-after": after })
       .send({}),
   redirect: (_, reply) => reply.redirect("/orders/7", 303),
+  empty: (_, reply) => reply.code(204).send(),
+  file: () => createReadStream(FILE),
   large: () => LARGE,
   stream: () => Readable.from(parts("a", "b", "c")),
   broken: () => Readable.from(parts("a", failure())),
@@ -49,6 +52,9 @@ export const start: Start = async (client, port) => {
   for (const [name, handler] of Object.entries(HANDLERS)) {
     const run: Handler = async (request, reply) => {
       haveEffect(request, leaseOf(request));
+      if ("gated" in request.query) {
+        await awaitGo(request);
+      }
       return handler(request, reply);
     };
     app.post(`/bare/${name}`, run);

@@ -12,6 +12,7 @@ export type Start = (client: Client, port: number) => Promise<() => Promise<void
 
 export const version = process.env["VERSION"];
 export const LARGE = "x".repeat(800_000);
+export const FILE = join(process.env["EFFECTS"] ?? "", "file.txt");
 
 type Request = Pick<IncomingMessage, "headers">;
 

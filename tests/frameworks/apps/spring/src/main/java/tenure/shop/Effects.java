@@ -11,6 +11,7 @@ import tenure.Lease;
 /** The files through which the suite watches and releases handlers. */
 final class Effects {
   private static final Path FOLDER = Path.of(System.getenv("EFFECTS"));
+  static final Path FILE = FOLDER.resolve("file.txt");
 
   private Effects() {}
 

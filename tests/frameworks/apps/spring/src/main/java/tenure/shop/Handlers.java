@@ -7,6 +7,7 @@ import java.io.IOException;
 import java.net.URI;
 import java.util.Map;
 import java.util.Optional;
+import org.springframework.core.io.FileSystemResource;
 import org.springframework.http.HttpStatus;
 import org.springframework.http.ResponseEntity;
 import org.springframework.web.bind.annotation.ModelAttribute;
@@ -31,10 +32,13 @@ class Handlers {
 
   /** Runs before each handler, and again when an asynchronous one is resumed. */
   @ModelAttribute
-  void effect(HttpServletRequest request) throws IOException {
+  void effect(HttpServletRequest request) throws IOException, InterruptedException {
     if (request.getDispatcherType() == DispatcherType.REQUEST) {
       Lease lease = (Lease) request.getAttribute(IdempotencyFilter.LEASE);
       Effects.add(request.getHeader("Idempotency-Key"), lease);
+      if (request.getParameter("gated") != null) {
+        Effects.awaitGo(request.getHeader("Idempotency-Key"));
+      }
     }
   }
 
@@ -65,6 +69,16 @@ class Handlers {
         body.flush();
       }
     };
+  }
+
+  @PostMapping("/empty")
+  ResponseEntity<Void> empty() {
+    return ResponseEntity.noContent().build();
+  }
+
+  @PostMapping("/file")
+  FileSystemResource file() {
+    return new FileSystemResource(Effects.FILE);
   }
 
   @PostMapping("/large")
