@@ -3,6 +3,7 @@
 //! [`LeaseHandle::transaction_with`](crate::LeaseHandle::transaction_with) commits a result as a
 //! *receipt*, in the same transaction as the effect. A holder that finds a receipt returns its result,
 //! and does not run the body. [`Table`] creates the table and deletes old receipts.
+//! [`transaction()`] writes the same receipt without a lease, and so without a cluster.
 //!
 //! An [`Adapter`] connects a database library, and [`check_adapter`] tests it. The feature `postgres`
 //! has the adapter for tokio-postgres, and the crate `tenure-sqlx` has that for sqlx.
@@ -25,4 +26,4 @@ pub use error::ReceiptError;
 pub use postgres::sweep;
 pub use sql::SCHEMA;
 pub use table::Table;
-pub use transaction::Receipt;
+pub use transaction::{Receipt, transaction};

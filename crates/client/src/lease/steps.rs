@@ -21,8 +21,10 @@ pub enum Blocked {
     /// Another holder's transaction was still open after the wait.
     #[error("in progress: another holder's transaction is still open")]
     InProgress,
-    /// A body has ended its transaction itself, or has changed its receipt.
-    #[error("unfinished receipt: a body must not end its transaction or change tenure_receipts")]
+    /// A body has ended its transaction itself, has ignored a deadlock, or has changed its receipt.
+    #[error(
+        "unfinished receipt: a body must not end its transaction or change tenure_receipts, and must not ignore a deadlock"
+    )]
     Unfinished,
     /// The commit got no answer, or the transaction is still running.
     #[error("it is unknown whether the receipt's transaction commits")]

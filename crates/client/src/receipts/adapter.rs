@@ -27,7 +27,8 @@ pub trait Adapter: Send + 'static {
     type Error: Error + Send + Sync + 'static;
 
     /// Begins a transaction, at the isolation level that the application needs. It must not be a
-    /// savepoint in another transaction, whose commit the client would not see.
+    /// savepoint in another transaction, whose commit the client would not see. On MySQL, turn
+    /// `autocommit` off until it ends: otherwise a body that ignores a deadlock commits its later writes.
     fn begin(&mut self) -> impl Future<Output = Result<Self::Transaction<'_>, Self::Error>> + Send;
 
     /// Runs one statement and returns its rows. Each placeholder occurs once, and in order.

@@ -7,7 +7,7 @@ use std::time::Duration;
 use tenure_state_machine::{Fingerprint, Name};
 use tokio::time::timeout;
 
-use crate::lease::steps::{Blocked, Steps};
+use crate::lease::steps::Blocked;
 use crate::once::form::Bytes;
 use crate::receipts::adapter::{Adapter, Dialect, Row};
 use crate::receipts::error::ReceiptError;
@@ -46,6 +46,8 @@ pub async fn check_adapter<A: Adapter>(first: &mut A, second: &mut A) -> Result<
         case("commit and replay", suite.commit_and_replay(first, second)).await?;
         case("rollback", suite.rollback(first)).await?;
         case("dropped transaction", suite.dropped(first)).await?;
+        case("nesting", suite.nesting(first, second)).await?;
+        case("ignored abort", suite.ignored_abort(first)).await?;
         case("race", suite.race(first, second)).await?;
         if A::DIALECT == Dialect::Postgres {
             case("isolation and bounded wait", suite.isolation(first, second)).await?;
@@ -124,7 +126,7 @@ impl Suite {
     ) -> Result<Vec<u8>, Failure> {
         let (name, fingerprint) =
             (Name::new(&self.scope, key)?, Fingerprint::new(fingerprint.repeat(16))?);
-        let (steps, table) = (&Steps::default(), &Table::default());
+        let (steps, table) = (None, &Table::default());
         let call =
             Call { name: &name, fingerprint: Some(&fingerprint), steps, step: "", wait, table };
         call.run(db, &begin::<A>, &Bytes, async |tx| body(tx).await.map(|()| result())).await
@@ -191,6 +193,32 @@ impl Suite {
     async fn dropped<A: Adapter>(&self, db: &mut A) -> Checked {
         self.effect::<A>(&mut db.begin().await?, "dropped").await?;
         ensure(self.rows(db, "dropped").await? == 0, "a dropped transaction rolls back")
+    }
+
+    async fn nesting<A: Adapter>(&self, first: &mut A, second: &mut A) -> Checked {
+        let outer = first.begin().await?;
+        let inner = self.call(second, ("nesting", "a", DEFAULT_WAIT), async |_| Ok(())).await;
+        A::rollback(outer).await?;
+        ensure(
+            inner.is_err() || self.rows(first, "nesting").await? == 1,
+            "a transaction inside another is refused or commits, and is not a savepoint",
+        )
+    }
+
+    /// The database aborts the transaction, as MySQL does after a deadlock, and the body goes on.
+    async fn ignored_abort<A: Adapter>(&self, db: &mut A) -> Checked {
+        let abort = match A::DIALECT {
+            Dialect::Postgres => "SELECT no_such_column FROM tenure_receipts",
+            Dialect::MySql => "ROLLBACK NO RELEASE",
+        };
+        let ignored = self.call(db, ("aborted", "a", DEFAULT_WAIT), async |tx| {
+            drop(A::query(tx, abort, &[]).await);
+            drop(self.effect::<A>(tx, "aborted").await);
+            Ok(())
+        });
+        ensure(ignored.await.is_err(), "an aborted transaction is an error")?;
+        let expected = "no later write commits (on MySQL, turn autocommit off in the transaction)";
+        ensure(self.rows(db, "aborted").await? == 0, expected)
     }
 
     async fn race<A: Adapter>(&self, first: &mut A, second: &mut A) -> Checked {

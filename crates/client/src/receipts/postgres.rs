@@ -144,6 +144,7 @@ impl Receipt {
         E: From<ReceiptError>,
     {
         let level = self.isolation;
-        self.call().run(db, &move |db| Box::pin(begin(db, level)), &self.codec, body).await
+        let call = self.call()?;
+        call.run(db, &move |db| Box::pin(begin(db, level)), &self.codec, body).await
     }
 }

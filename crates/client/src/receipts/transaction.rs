@@ -17,23 +17,46 @@ use crate::receipts::error::ReceiptError;
 use crate::receipts::protocol::{Attempt, Claim, Stored};
 use crate::receipts::table::Table;
 use crate::value::codec::Codec;
+use crate::value::key::Key;
 
 pub(super) const DEFAULT_WAIT: Duration = Duration::from_secs(5);
 const STEP_CHARS: usize = 64;
 /// How many transactions try the claim before the step counts as in progress.
 const CLAIMS: usize = 3;
 
-/// The options of a transaction with a receipt. [`LeaseHandle::receipt`] makes them.
+/// The options of a transaction with a receipt. [`LeaseHandle::receipt`] and
+/// [`Receipt::without_lease`] make them.
 #[derive(Debug, Clone)]
 #[must_use = "it does nothing until its transaction is run"]
 pub struct Receipt {
-    lease: LeaseHandle,
+    name: Result<Name, Invalid>,
+    fingerprint: Option<Fingerprint>,
+    lease: Option<LeaseHandle>,
     step: String,
     wait: Duration,
     table: Table,
     pub(super) codec: Codec,
     #[cfg(feature = "postgres")]
     pub(super) isolation: Option<tokio_postgres::IsolationLevel>,
+}
+
+/// As [`LeaseHandle::transaction_with`], without a lease or a cluster. It uses the same receipt as a
+/// lease on this scope and key. [`Receipt::without_lease`] has the options.
+///
+/// # Errors
+/// The error of `body`, after a rollback, or a [`ReceiptError`]. It is always safe to call again.
+pub async fn transaction<A: Adapter, T, E>(
+    db: &mut A,
+    scope: &str,
+    key: impl Key,
+    fingerprint: Option<Fingerprint>,
+    body: impl AsyncFnOnce(&mut A::Transaction<'_>) -> Result<T, E>,
+) -> Result<T, E>
+where
+    T: Serialize + DeserializeOwned,
+    E: From<ReceiptError>,
+{
+    Receipt::without_lease(scope, key, fingerprint).transaction_with(db, body).await
 }
 
 impl LeaseHandle {
@@ -61,8 +84,26 @@ impl LeaseHandle {
 
     /// As [`LeaseHandle::transaction_with`], with options.
     pub fn receipt(&self) -> Receipt {
-        Receipt {
-            lease: self.clone(),
+        let fingerprint = self.held.grant.fingerprint.clone();
+        Receipt::new(Ok(self.name().clone()), fingerprint, Some(self.clone()))
+    }
+}
+
+impl Receipt {
+    /// As [`transaction()`], with options.
+    pub fn without_lease(scope: &str, key: impl Key, fingerprint: Option<Fingerprint>) -> Self {
+        Self::new(Name::new(scope, &key.text()), fingerprint, None)
+    }
+
+    fn new(
+        name: Result<Name, Invalid>,
+        fingerprint: Option<Fingerprint>,
+        lease: Option<LeaseHandle>,
+    ) -> Self {
+        Self {
+            name,
+            fingerprint,
+            lease,
             step: String::new(),
             wait: DEFAULT_WAIT,
             table: Table::default(),
@@ -71,9 +112,7 @@ impl LeaseHandle {
             isolation: None,
         }
     }
-}
 
-impl Receipt {
     /// The name of a further receipt under the same lease: up to 64 characters.
     pub fn step(mut self, step: impl Into<String>) -> Self {
         self.step = step.into();
@@ -117,13 +156,15 @@ impl Receipt {
             let reason = "does not apply to an adapter: set the level in its `begin`";
             return Err(ReceiptError::from(Invalid::argument("isolation", reason)).into());
         }
-        self.call().run(db, &begin::<A>, &self.codec, body).await
+        let call = self.call()?;
+        call.run(db, &begin::<A>, &self.codec, body).await
     }
 
-    pub(super) fn call(&self) -> Call<'_> {
-        let Self { lease, step, wait, table, .. } = self;
-        let fingerprint = lease.held.grant.fingerprint.as_ref();
-        Call { name: lease.name(), fingerprint, steps: &lease.held.steps, step, wait: *wait, table }
+    pub(super) fn call(&self) -> Result<Call<'_>, ReceiptError> {
+        let Self { name, fingerprint, lease, step, wait, table, .. } = self;
+        let name = name.as_ref().map_err(Invalid::clone)?;
+        let steps = lease.as_ref().map(|lease| &lease.held.steps);
+        Ok(Call { name, fingerprint: fingerprint.as_ref(), steps, step, wait: *wait, table })
     }
 }
 
@@ -144,17 +185,18 @@ fn roll_back<'t, A: Adapter>(tx: A::Transaction<'t>) -> BoxFuture<'t, ()> {
     Box::pin(A::rollback(tx).map(drop))
 }
 
-/// One call for a receipt. It needs no lease, so the contract test runs without a cluster.
+/// One call for a receipt.
 pub(super) struct Call<'a> {
     pub(super) name: &'a Name,
     pub(super) fingerprint: Option<&'a Fingerprint>,
-    pub(super) steps: &'a Steps,
+    /// Those of the lease, if there is one.
+    pub(super) steps: Option<&'a Steps>,
     pub(super) step: &'a str,
     pub(super) wait: Duration,
     pub(super) table: &'a Table,
 }
 
-impl<'a> Call<'a> {
+impl Call<'_> {
     pub(super) async fn run<A: Adapter, T, E: From<ReceiptError>>(
         self,
         db: &mut A,
@@ -162,7 +204,9 @@ impl<'a> Call<'a> {
         form: &impl Form<T>,
         body: impl AsyncFnOnce(&mut A::Transaction<'_>) -> Result<T, E>,
     ) -> Result<T, E> {
-        let mut step = self.begin_step().map_err(ReceiptError::from)?;
+        let unshared = Steps::default();
+        let mut step =
+            self.begin_step(self.steps.unwrap_or(&unshared)).map_err(ReceiptError::from)?;
         for _ in 0..CLAIMS {
             let mut tx = begin(db).await.map_err(ReceiptError::of)?;
             let mut attempt = Attempt::new(self.name, self.step, self.table.name(A::DIALECT));
@@ -201,7 +245,7 @@ impl<'a> Call<'a> {
         Err(block(&mut step, Blocked::InProgress))
     }
 
-    fn begin_step(&self) -> Result<Step<'a>, Invalid> {
+    fn begin_step<'s>(&'s self, steps: &'s Steps) -> Result<Step<'s>, Invalid> {
         if self.step.chars().count() > STEP_CHARS || self.step.contains(char::is_control) {
             let reason =
                 format!("must be up to {STEP_CHARS} characters, without control characters");
@@ -210,7 +254,7 @@ impl<'a> Call<'a> {
         if self.wait > CALL_MAX {
             return Err(Invalid::argument("wait", "must be at most 24 h"));
         }
-        self.steps.begin(self.step)
+        steps.begin(self.step)
     }
 
     fn replay<T>(
