@@ -47,6 +47,7 @@ use crate::call::error::CallError;
 use crate::call::operations::{
     AbandonOutcome, AcquireOutcome, CompleteOutcome, ExtendOutcome, ReleaseOutcome,
 };
+use crate::lease::background::as_action;
 use crate::lease::ending::{Cause, Ending, OnError};
 use crate::lease::handle::{Ended, LeaseHandle};
 use crate::lease::hold::CompleteError;
@@ -130,6 +131,11 @@ impl Client {
     /// See [`Client::close`](crate::Client::close).
     pub fn close(&self) {
         self.runtime.block_on(self.client.close());
+    }
+
+    /// See [`Client::shutdown`](crate::Client::shutdown).
+    pub fn shutdown(&self) {
+        self.runtime.block_on(self.client.shutdown());
     }
 
     /// A blocking guard of a lease, for the one that comes with an [`OnceError`].
@@ -238,7 +244,7 @@ impl<P> Once<P> {
             Begun::Running(running) => running,
         };
         let handle = running.lease.handle();
-        let ended = caught(|| handle.span().in_scope(|| action(handle.clone())));
+        let ended = caught(|| handle.span().in_scope(|| action(handle)));
         runtime.block_on(Box::pin(running.conclude(&codec, ended)))
     }
 }
@@ -266,7 +272,7 @@ impl Lock {
         block: impl FnOnce(LeaseHandle) -> Result<T, E>,
     ) -> Result<T, LockError<E>> {
         let Self { lock, runtime } = self;
-        let lease = runtime.block_on(Box::pin(lock.acquire::<E>()))?;
+        let (_ticket, lease) = runtime.block_on(Box::pin(lock.acquire::<E>()))?;
         let ended = caught(|| block(lease.handle()));
         runtime.block_on(Box::pin(unlock(lease, ended)))
     }
@@ -274,7 +280,8 @@ impl Lock {
 
 fn caught<R>(action: impl FnOnce() -> R) -> Ended<R> {
     // After a panic the action is never used again, so it is safe to catch the panic.
-    catch_unwind(AssertUnwindSafe(action)).map_or_else(Ended::Panicked, Ended::Returned)
+    catch_unwind(AssertUnwindSafe(|| as_action(action)))
+        .map_or_else(Ended::Panicked, Ended::Returned)
 }
 
 /// Items whose actions must run only once. [`Client::once_many`] makes one.

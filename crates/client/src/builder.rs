@@ -129,6 +129,13 @@ impl ClientBuilder {
         self
     }
 
+    /// How long [`Client::close`] waits for running lock blocks and for withdrawals, all together: 3 s
+    /// by default.
+    pub fn close_timeout(mut self, timeout: Duration) -> Self {
+        self.config.close_timeout = timeout;
+        self
+    }
+
     /// Time limits for a dial.
     pub fn dial(mut self, timeouts: DialTimeouts) -> Self {
         self.config.dial = timeouts;

@@ -10,6 +10,7 @@ mod extended;
 mod http;
 pub(crate) mod near;
 pub(crate) mod operations;
+pub(crate) mod outage;
 pub(crate) mod route;
 pub(crate) mod send;
 pub(crate) mod settle;

@@ -157,7 +157,8 @@
 //! - **CL11** No complete is sent while a receipt of the lease is [`Blocked`].
 //! - **CL12** An acquire that is given up with an unknown outcome is withdrawn in the background, and
 //!   again when its last request has expired. An attempt that the program has supplied is never
-//!   withdrawn, because the program may resume it.
+//!   withdrawn, because the program may resume it. A lock with a send in doubt is also withdrawn after
+//!   its release.
 //!
 //! # What is guaranteed when
 //!

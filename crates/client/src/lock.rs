@@ -1,14 +1,20 @@
 //! Mutexes and semaphores: leases that are released when their block ends.
 
 pub(crate) mod holders;
+pub(crate) mod waiter;
 
+use std::error::Error;
 use std::panic::resume_unwind;
+use std::sync::Arc;
 use std::time::Duration;
 
+use tenure_state_machine::Name;
 use tenure_state_machine::limits::HOLDER_CHARS;
+use tracing::warn;
 
 use crate::call::client::Client;
 use crate::call::operations::ReleaseOutcome;
+use crate::lease::background::Ticket;
 use crate::lease::ending::Cause;
 use crate::lease::guard::Lease;
 use crate::lease::handle::{Ended, LeaseHandle};
@@ -31,8 +37,9 @@ pub enum LockError<E> {
     /// Not run: the key has a stored result, so it cannot be a lock.
     #[error("the record is already complete, so it cannot be a lock: choose another key")]
     Completed,
-    /// Not run: [`Client::close`] was called during the wait.
-    #[error("the client was closed while the call waited for the lock")]
+    /// Not run: [`Client::close`] was called during the wait or is waiting for a block, or
+    /// [`Client::shutdown`] was called.
+    #[error("the client was closed before the lock was acquired")]
     Closed,
     /// The block returned this error.
     #[error("the block of the lock failed")]
@@ -54,8 +61,7 @@ impl Client {
     /// # }
     /// ```
     pub fn lock(&self, scope: &str, key: &str) -> Lock {
-        let mut request = self.lease(scope, key).wait(Duration::MAX);
-        request.is_lock = true;
+        let request = self.lease(scope, key).wait(Duration::MAX).for_lock(warn_of_outage);
         // By the holder, a node finds the other waiters of a process that has frozen.
         Lock(if self.shared.holder.as_str().is_empty() {
             request.holder(this_process())
@@ -63,6 +69,12 @@ impl Client {
             request
         })
     }
+}
+
+fn warn_of_outage(record: &Name, error: &dyn Error) {
+    let causes = std::iter::successors(Some(error), |error| (*error).source());
+    let error = causes.map(ToString::to_string).collect::<Vec<_>>().join(": ");
+    warn!(%record, %error, "the cluster is unavailable; still waiting for the lock");
 }
 
 /// `host:pid`.
@@ -115,15 +127,24 @@ impl Lock {
         F: FnOnce(LeaseHandle) -> R,
         R: Future<Output = Result<T, E>>,
     {
-        let lease = Box::pin(self.acquire::<E>()).await?;
+        let (_ticket, lease) = Box::pin(self.acquire::<E>()).await?;
         let handle = lease.handle();
         let ended = handle.run(async { block(handle.clone()).await }).await;
+        drop(handle);
         Box::pin(unlock(lease, ended)).await
     }
 
-    pub(crate) async fn acquire<E>(self) -> Result<Lease, LockError<E>> {
+    /// A close waits for the ticket, so it must outlive the lease.
+    pub(crate) async fn acquire<E>(self) -> Result<(Ticket, Lease), LockError<E>> {
+        let shared = Arc::clone(&self.0.client.shared);
         // It outlives the acquire, so that a close also waits for the withdrawal.
-        let mut ticket = self.0.client.shared.background.call();
+        let mut ticket = shared.background.call();
+        if shared.background.refuses_locks() {
+            drop(ticket);
+            // A loop that ignores the error must not keep the close from running.
+            tokio::task::yield_now().await;
+            return Err(LockError::Closed);
+        }
         let leased = tokio::select! {
             biased;
             _ = ticket.changed() => None,
@@ -133,7 +154,7 @@ impl Lock {
             return Err(LockError::Completed);
         };
         lease.end_on_drop(Cause::CutOff);
-        Ok(lease)
+        Ok((shared.background.block(), lease))
     }
 }
 
@@ -151,7 +172,11 @@ pub(crate) async fn unlock<T, E>(
             lease.end_or_expire(Cause::Failed).await;
             resume_unwind(panic);
         }
-        (Ended::Lost(lost), _) | (_, Some(lost)) => Err(LockError::LeaseLost(lost)),
+        (Ended::Lost(lost), _) | (_, Some(lost)) => {
+            lease.end_lost().await;
+            Err(LockError::LeaseLost(lost))
+        }
+        (Ended::Returned(Ok(value)), None) if lease.hold.held.is_kept() => Ok(value),
         (Ended::Returned(Ok(value)), None) => match lease.release().await {
             Ok(ReleaseOutcome::LeaseLost(lost)) => Err(LockError::LeaseLost(Lost::Taken(lost))),
             // The whole block ran under the lock. A failed release is retried in the background.

@@ -20,6 +20,7 @@ use crate::call::cluster_time::ClusterTime;
 use crate::call::config::{Config, Retry};
 use crate::call::error::{CallError, Obstacle};
 use crate::call::near::Near;
+use crate::call::outage::Outage;
 use crate::call::route::{CONNECTIONS, Route};
 use crate::call::send::{Failure, Patience, send};
 use crate::call::settle::{settle, settle_refusal};
@@ -58,6 +59,8 @@ pub struct Client {
     has_left: Option<Arc<AtomicBool>>,
     /// Calls set this while one of their sends may have committed.
     in_doubt: Option<Arc<AtomicBool>>,
+    /// Calls report their failed sends to this.
+    pub(crate) outage: Option<Arc<Outage>>,
 }
 
 /// What clones of a client share.
@@ -67,6 +70,7 @@ pub(crate) struct Shared {
     retry: Retry,
     waits: Semaphore,
     pub(crate) record_for: Duration,
+    pub(crate) close_timeout: Duration,
     pub(crate) background: Background,
     /// The route of background work. It is not that of the heartbeats, which a large result would
     /// hold up.
@@ -128,13 +132,25 @@ impl Client {
     /// [`ClientBuilder::record_for`](crate::ClientBuilder::record_for) says.
     ///
     /// Calls of [`Client::lock`] that are waiting end with
-    /// [`LockError::Closed`](crate::LockError::Closed).
+    /// [`LockError::Closed`](crate::LockError::Closed). Running lock blocks and withdrawals get
+    /// [`ClientBuilder::close_timeout`](crate::ClientBuilder::close_timeout) to end. While it waits for a
+    /// block, new locks fail too, except in the task or thread of a running block or action.
     /// It does not wait for actions that still run, and the client can be used afterwards.
     ///
     /// # Dropping
     /// The work goes on.
     pub async fn close(&self) {
-        self.shared.background.close().await;
+        self.shared.background.close(self.shared.close_timeout).await;
+    }
+
+    /// As [`Client::close`], but final. From now on, this client and its clones refuse new locks, leases
+    /// and actions, except in the task or thread of a running block or action. Single commands still work.
+    ///
+    /// # Dropping
+    /// The work goes on.
+    pub async fn shutdown(&self) {
+        self.shared.background.shut_down();
+        self.close().await;
     }
 
     /// As [`Client::new`], with the network or the clock of a test. With either, heartbeats run in
@@ -150,8 +166,9 @@ impl Client {
             let reason = "must not be given without tls: others could read it";
             return Err(Invalid::argument("credential", reason));
         }
-        let Config { timeout, send_timeout, retry, holder, region, record_for, .. } =
-            config.clone();
+        let Config {
+            timeout, send_timeout, retry, holder, region, record_for, close_timeout, ..
+        } = config.clone();
         let has_thread = net.is_none() && clock.is_none();
         let net = net.unwrap_or_else(|| Arc::new(Tcp));
         let net = match config.tls.clone() {
@@ -185,6 +202,7 @@ impl Client {
             retry,
             waits: Semaphore::new(WAITS),
             record_for: record_for.min(CALL_MAX),
+            close_timeout: close_timeout.min(CALL_MAX),
             background: Background::default(),
             behind,
             near_behind,
@@ -206,6 +224,7 @@ impl Client {
             reports_causes: false,
             has_left: None,
             in_doubt: None,
+            outage: None,
         })
     }
 
@@ -528,6 +547,7 @@ impl Client {
             }
             let (obstacle, asked_pause) = match sent {
                 Ok((reply, _)) if waits_until > longest && has_waited(&reply) => {
+                    self.outage.iter().for_each(|outage| outage.ended());
                     // The node ends a wait early when another call waits with the same attempt.
                     // Without a pause, the two calls would end each other's waits as fast as they
                     // can.
@@ -573,6 +593,9 @@ impl Client {
                 && sent_at.elapsed() >= self.shared.retry.pause_min
             {
                 pauses = self.shared.retry.pauses();
+                self.outage.iter().for_each(|outage| outage.ended());
+            } else if let Some(outage) = &self.outage {
+                outage.failed(&obstacle);
             }
             // If the deadline ends the last try, the obstacle before it says more.
             let obstacle = match (obstacle, before.take()) {

@@ -16,6 +16,8 @@ use tenure_transport::tls::ClientTls;
 
 use crate::call::credential;
 
+const CLOSE_TIMEOUT: Duration = Duration::from_secs(3);
+
 /// How to reach a cluster, and how long to try. Begin with [`Config::new`], and then set fields.
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
@@ -48,6 +50,8 @@ pub struct Config {
     /// See [`ClientBuilder::credential_file`](crate::ClientBuilder::credential_file). If `credential`
     /// is set too, it is used until the file is first checked.
     pub credential_file: Option<PathBuf>,
+    /// See [`ClientBuilder::close_timeout`](crate::ClientBuilder::close_timeout).
+    pub close_timeout: Duration,
 }
 
 /// The pauses between the retries of a call. They double from `pause_min` up to `pause_max`, with
@@ -106,6 +110,7 @@ impl Config {
             tls: None,
             credential: None,
             credential_file: None,
+            close_timeout: CLOSE_TIMEOUT,
         }
     }
 

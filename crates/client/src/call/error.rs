@@ -47,6 +47,17 @@ impl CallError {
         }
     }
 
+    /// The last refusal of a node, if that ended the call.
+    #[must_use]
+    pub fn refusal(&self) -> Option<&Refusal> {
+        match self {
+            Self::Refused(refusal)
+            | Self::Unknown { last: Some(Obstacle::Refusal(refusal)), .. }
+            | Self::Unavailable { last: Obstacle::Refusal(refusal) } => Some(refusal),
+            Self::Unknown { .. } | Self::Unavailable { .. } => None,
+        }
+    }
+
     /// For a reply that does not belong to the request. The outcome of the command is unknown.
     pub(crate) fn foreign() -> Self {
         Self::Unknown { seen: None, last: Some(Obstacle::WrongAnswer) }

@@ -12,14 +12,14 @@ use crate::call::error::{CallError, Obstacle};
 use crate::call::settle::settle;
 
 impl Client {
-    /// Acquires one of `limit` slots, and returns the answer and the slot. With a limit of 1 this is a
-    /// plain acquire, which every cluster knows.
+    /// Acquires one of `limit` slots, and returns the answer, the slot, and whether an earlier send
+    /// may still arrive. With a limit of 1 this is a plain acquire, which every cluster knows.
     pub(crate) async fn acquire_slot(
         &self,
         acquire: &Acquire,
         limit: u16,
         wait: Duration,
-    ) -> Result<(Answer, u8), CallError> {
+    ) -> Result<(Answer, u8, bool), CallError> {
         let ask = |left: Duration| {
             let mut acquire = acquire.clone();
             // Each send of a long wait expires by itself, so that a withdrawal soon becomes final.
@@ -37,7 +37,11 @@ impl Client {
         let Reply::Answer(decided) = delivered.reply else { return Err(CallError::foreign()) };
         self.shared.time.heard(decided.at, sent_at);
         let decided = settle(&Command::Acquire(acquire.clone()), decided, delivered.unsettled)?;
-        Ok((decided.answer, extension::slot_of(&delivered.details).unwrap_or(0)))
+        Ok((
+            decided.answer,
+            extension::slot_of(&delivered.details).unwrap_or(0),
+            delivered.unsettled,
+        ))
     }
 
     /// Takes an attempt out of its queue, and ends its lease if it has one. It never acquires.

@@ -1,19 +1,42 @@
 //! Work that goes on behind the calls of a client, and the wait for it.
 
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::time::Duration;
 
 use tokio::runtime::Handle;
 use tokio::sync::watch;
-use tokio::time::timeout;
+use tokio::time::{Instant, sleep, timeout_at};
+use tracing::warn;
 
-/// How long a close waits for the calls of other tasks, and for a withdrawal.
-pub(crate) const CLOSE_LIMIT: Duration = Duration::from_secs(5);
+/// How long a close still refuses locks after the last block, so that a loop around it is refused.
+const LINGER: Duration = Duration::from_millis(100);
 
-/// What a close waits for. Each task and each call holds a receiver until it ends.
+tokio::task_local! {
+    static IN_ACTION: ();
+}
+
+/// Runs part of an action or of a lock's block. It may take further locks while its client closes.
+pub(crate) fn as_action<R>(part: impl FnOnce() -> R) -> R {
+    IN_ACTION.sync_scope((), part)
+}
+
+fn is_in_action() -> bool {
+    IN_ACTION.try_with(|()| ()).is_ok()
+}
+
+/// A close waits until this is dropped.
+pub(crate) type Ticket = watch::Receiver<()>;
+
+/// What a close waits for. Only the wait for `tasks` has no time limit.
 #[derive(Debug, Default)]
 pub(crate) struct Background {
     tasks: watch::Sender<()>,
     calls: watch::Sender<()>,
+    blocks: watch::Sender<()>,
+    withdrawals: watch::Sender<()>,
+    /// How many closes are waiting for lock blocks.
+    closes: AtomicUsize,
+    is_shut_down: AtomicBool,
 }
 
 impl Background {
@@ -31,19 +54,65 @@ impl Background {
         async move { drop(closes.changed().await) }
     }
 
-    /// A ticket for a call in its caller's task. It changes at a close, which then waits for its drop.
-    pub(crate) fn call(&self) -> watch::Receiver<()> {
+    /// A ticket for a call in its caller's task. It changes at a close.
+    pub(crate) fn call(&self) -> Ticket {
         self.calls.subscribe()
     }
 
-    /// Waits until all calls with a ticket and all tasks have ended.
-    pub(crate) async fn close(&self) {
-        // Bounded, because nobody may be polling those calls.
-        if self.calls.send(()).is_ok() {
-            drop(timeout(CLOSE_LIMIT, self.calls.closed()).await);
+    /// A ticket for the block of a lock, and its release.
+    pub(crate) fn block(&self) -> Ticket {
+        self.blocks.subscribe()
+    }
+
+    /// A ticket for the cleanup of an acquire that was given up. It changes at a close.
+    pub(crate) fn withdrawal(&self) -> Ticket {
+        self.withdrawals.subscribe()
+    }
+
+    pub(crate) fn shut_down(&self) {
+        self.is_shut_down.store(true, Ordering::SeqCst);
+    }
+
+    pub(crate) fn refuses_leases(&self) -> bool {
+        self.is_shut_down.load(Ordering::SeqCst) && !is_in_action()
+    }
+
+    pub(crate) fn refuses_locks(&self) -> bool {
+        self.refuses_leases() || (self.closes.load(Ordering::SeqCst) > 0 && !is_in_action())
+    }
+
+    /// Waits for all tasks, and up to `limit` for the tickets.
+    pub(crate) async fn close(&self, limit: Duration) {
+        let deadline = Instant::now() + limit;
+        self.end_calls(deadline).await;
+        self.withdrawals.send_replace(());
+        // The cleanup of an acquire can start an ending, and an ending can start a withdrawal.
+        for _ in 0..2 {
+            self.tasks.send_replace(());
+            self.tasks.closed().await;
+            drop(timeout_at(deadline, self.withdrawals.closed()).await);
         }
-        self.tasks.send_replace(());
-        self.tasks.closed().await;
+        let (locks, withdrawals) =
+            (self.blocks.receiver_count(), self.withdrawals.receiver_count());
+        if locks + withdrawals > 0 {
+            warn!(locks, withdrawals, "closed with unfinished work: its leases may have to expire");
+        }
+    }
+
+    async fn end_calls(&self, deadline: Instant) {
+        self.closes.fetch_add(1, Ordering::SeqCst);
+        let _reopen = OnDrop::new(|| _ = self.closes.fetch_sub(1, Ordering::SeqCst));
+        let had_blocks = !self.blocks.is_closed();
+        self.calls.send_replace(());
+        let ended = async {
+            self.calls.closed().await;
+            // A block that closes its client would wait for itself.
+            if (had_blocks || !self.blocks.is_closed()) && !is_in_action() {
+                self.blocks.closed().await;
+                sleep(LINGER).await;
+            }
+        };
+        drop(timeout_at(deadline, ended).await);
     }
 }
 

@@ -36,7 +36,7 @@ pub enum OnError {
 ///
 /// A lease that is lost, or whose action has called [`LeaseHandle::keep`](crate::LeaseHandle::keep),
 /// is kept for every cause but `Released`. After a receipt, only `Released` releases, and the other
-/// releases of the table abandon.
+/// releases of the table abandon. The same holds after `max_hold`, which does not count as a loss here.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Cause {

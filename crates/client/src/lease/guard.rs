@@ -323,6 +323,12 @@ impl Lease {
         }
     }
 
+    /// Ends the lease of an action that has stopped after a loss, as a drop would.
+    pub(crate) async fn end_lost(self) {
+        let cause = self.hold.cause_of_drop(1);
+        self.end_or_expire(cause).await;
+    }
+
     /// Sets the cause with which a drop ends the lease. With [`Cause::CutOff`], the lease is kept if
     /// one of its handles is still alive, because that part of the action may still run.
     pub fn end_on_drop(&mut self, cause: Cause) {

@@ -10,6 +10,7 @@ use std::time::Duration;
 use tenure_state_machine::{Name, Token, TookOver};
 use tracing::{Span, info_span};
 
+use crate::lease::background::as_action;
 use crate::lease::boottime::BootTime;
 use crate::lease::held::{Held, Lost};
 
@@ -51,7 +52,7 @@ impl LeaseHandle {
             if let Some(lost) = self.why_lost() {
                 return Poll::Ready(Ended::Lost(lost));
             }
-            match catch_unwind(AssertUnwindSafe(|| action.as_mut().poll(context))) {
+            match catch_unwind(AssertUnwindSafe(|| as_action(|| action.as_mut().poll(context)))) {
                 Ok(Poll::Ready(returned)) => Poll::Ready(Ended::Returned(returned)),
                 Ok(Poll::Pending) => Poll::Pending,
                 Err(panic) => Poll::Ready(Ended::Panicked(panic)),

@@ -17,9 +17,10 @@ use crate::call::error::CallError;
 use crate::call::operations::{AbandonOutcome, CompleteOutcome, ReleaseOutcome};
 use crate::events::Event;
 use crate::lease::background::OnDrop;
-use crate::lease::ending::{Cause, Ending};
+use crate::lease::ending::{Cause, Ending, OnError};
 use crate::lease::held::{Held, Lost};
 use crate::lease::steps::Blocked;
+use crate::once::withdrawal::Withdrawal;
 
 /// Why a result was not recorded, although the action has run.
 #[derive(Debug, Clone, thiserror::Error)]
@@ -67,6 +68,8 @@ struct State {
     /// Whether there is nothing left to record: the cluster has answered a complete, or a release
     /// or an abandon is on its way.
     is_settled: bool,
+    /// What follows a release.
+    withdrawal: Option<Box<Withdrawal>>,
 }
 
 #[derive(Debug, Clone)]
@@ -88,6 +91,7 @@ impl Hold {
             result: None,
             has_recorder: false,
             is_settled: false,
+            withdrawal: None,
         });
         Arc::new(Self { client, held, id, handles, runtime, state, settled: Notify::new() })
     }
@@ -96,12 +100,37 @@ impl Hold {
         self.state.lock().on_drop = cause;
     }
 
+    /// A late copy of the acquire could take the record again once it is released.
+    pub(crate) fn withdraw_after_release(&self, withdrawal: Withdrawal) {
+        self.state.lock().withdrawal = Some(Box::new(withdrawal));
+    }
+
+    /// The cause of a drop. `own_handles` of the handles that are left do not belong to the action.
+    pub(crate) fn cause_of_drop(&self, own_handles: usize) -> Cause {
+        self.held.look(self.client.shared.clock.now());
+        let cause = self.state.lock().on_drop;
+        let is_overdue = cause != Cause::Released && self.held.lost() == Some(Lost::MaxHold);
+        // A task or a thread of the action has outlived it.
+        if (cause == Cause::CutOff || is_overdue) && self.handles.strong_count() > own_handles {
+            return Cause::Unsure;
+        }
+        cause
+    }
+
     pub(crate) fn ending(&self, cause: Cause) -> Ending {
         self.held.look(self.client.shared.clock.now());
         let steps = &self.held.steps;
         let is_recording = self.state.lock().result.is_some() && steps.blocked().is_none();
-        let is_unsure = is_recording || self.held.lost().is_some() || self.held.is_kept();
-        let cause = if self.held.terms.is_lock { cause.of_lock(&self.held.grant) } else { cause };
+        let lost = self.held.lost();
+        // After `max_hold` the lease is still valid, and the next holder need not wait for it to expire.
+        let is_overdue = lost == Some(Lost::MaxHold);
+        let is_unsure = is_recording || (lost.is_some() && !is_overdue) || self.held.is_kept();
+        let cause = match cause {
+            Cause::Released | Cause::Unsure | Cause::Chosen(OnError::Keep) => cause,
+            _ if is_overdue => Cause::CutOff,
+            _ if self.held.terms.is_lock => cause.of_lock(&self.held.grant),
+            _ => cause,
+        };
         Ending::of(cause, &self.held.grant, is_unsure, steps.any())
     }
 
@@ -140,7 +169,7 @@ impl Hold {
         if ending != Ending::Keep {
             self.settle();
         }
-        let farewell = Farewell { client: self.client.clone(), held: Arc::clone(&self.held) };
+        let farewell = Farewell::of(self);
         let (later, runtime) = (farewell.clone(), self.runtime.clone());
         (farewell, OnDrop::new(move || later.send_behind(ending, &runtime)))
     }
@@ -280,18 +309,13 @@ impl Hold {
 
 impl Drop for Hold {
     fn drop(&mut self) {
-        let mut cause = self.state.get_mut().on_drop;
-        // A task or a thread of the action has outlived it.
-        if cause == Cause::CutOff && self.handles.strong_count() > 0 {
-            cause = Cause::Unsure;
-        }
-        let ending = self.ending(cause);
+        let ending = self.ending(self.cause_of_drop(0));
         if !matches!(self.held.over(), None | Some(Lost::Ended)) {
             self.count(Event::Lost);
         }
         self.held.end();
         self.client.shared.keeper.leave(self.id);
-        let farewell = Farewell { client: self.client.clone(), held: Arc::clone(&self.held) };
+        let farewell = Farewell::of(self);
         farewell.send_behind(ending, &self.runtime);
     }
 }
@@ -301,9 +325,15 @@ impl Drop for Hold {
 struct Farewell {
     client: Client,
     held: Arc<Held>,
+    withdrawal: Option<Box<Withdrawal>>,
 }
 
 impl Farewell {
+    fn of(hold: &Hold) -> Self {
+        let withdrawal = hold.state.lock().withdrawal.clone();
+        Self { client: hold.client.clone(), held: Arc::clone(&hold.held), withdrawal }
+    }
+
     /// Waits until no heartbeat is in flight, so that none reaches the cluster after the command.
     async fn command(&self) -> Release {
         self.held.until_idle().await;
@@ -314,6 +344,9 @@ impl Farewell {
         let (outcome, _) = self.client.release(self.command().await).await?;
         if let ReleaseOutcome::LeaseLost(lost) = &outcome {
             self.refused(lost);
+        }
+        if let Some(withdrawal) = self.withdrawal.clone() {
+            withdrawal.start(&Handle::current());
         }
         Ok(outcome)
     }
@@ -346,7 +379,7 @@ impl Farewell {
         if ending == Ending::Keep {
             return;
         }
-        let farewell = Self { client: self.client.behind(), held: self.held };
+        let farewell = Self { client: self.client.behind(), ..self };
         self.client.spawn(callers, async move {
             if let Err(error) = farewell.send(ending).await {
                 farewell.retry(ending, &error);
@@ -363,7 +396,7 @@ impl Farewell {
         }
         let client = self.client.behind().with_timeout(self.held.terms.lease);
         let runtime = client.shared.keeper.runtime(&Handle::current());
-        let farewell = Self { client, held: Arc::clone(&self.held) };
+        let farewell = Self { client, ..self.clone() };
         runtime.spawn(async move { drop(farewell.send(ending).await) });
     }
 }

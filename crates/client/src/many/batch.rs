@@ -78,9 +78,7 @@ pub(super) async fn acquire_batch(
                 async move {
                     let (name, fingerprint) = (acquire.name.clone(), acquire.fingerprint.clone());
                     let answered = match (answer, outage) {
-                        (Some(answer), _) => {
-                            Answered { outcome: AcquireOutcome::of(answer)?, slot: 0, sent_at }
-                        }
+                        (Some(answer), _) => Answered::plain(AcquireOutcome::of(answer)?, sent_at),
                         (None, Some(error)) => return Err(error.clone().into()),
                         (None, None) => {
                             if !pause.is_zero() {

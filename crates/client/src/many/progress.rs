@@ -157,6 +157,9 @@ where
         fingerprint: Option<Fingerprint>,
     ) -> Result<(Acquire, Terms), Box<Slot<T, E>>> {
         let failed = |error: LeaseError| Box::new(Slot::Failed(error.into()));
+        if self.request.client.shared.background.refuses_leases() {
+            return Err(failed(LeaseError::Closed));
+        }
         let print = fingerprint.as_ref().map(|print| print.as_str().to_owned());
         self.request.fingerprint = fingerprint;
         let terms = self.request.terms().map_err(|invalid| failed(invalid.into()))?;

@@ -10,7 +10,7 @@ use tenure_state_machine::policy::NEVER_MS;
 use tenure_state_machine::{Acquire, Answer, Fingerprint, Name};
 use tenure_transport::{ConnectionError, NotSent};
 use tokio::runtime::Handle;
-use tokio::time::Instant;
+use tokio::time::{Instant, sleep};
 
 use crate::call::client::{CALL_MAX, Client};
 use crate::call::error::{CallError, Obstacle};
@@ -34,6 +34,15 @@ pub(crate) struct Answered {
     pub(crate) slot: u8,
     /// The time before its send.
     pub(crate) sent_at: Duration,
+    /// Whether an earlier send may still arrive.
+    pub(crate) has_stray_send: bool,
+}
+
+impl Answered {
+    /// The outcome of a lookup, or of a command in a batch.
+    pub(crate) fn plain(outcome: AcquireOutcome, sent_at: Duration) -> Self {
+        Self { outcome, slot: 0, sent_at, has_stray_send: false }
+    }
 }
 
 /// Sends an acquire for one of `limit` slots.
@@ -49,8 +58,7 @@ pub(crate) async fn ask(
     {
         let began = Instant::now();
         if let Some(replay) = Box::pin(near.lookup(&acquire, client.timeout())).await {
-            let (outcome, sent_at) = (AcquireOutcome::Replay(replay), client.shared.clock.now());
-            return Ok(Answered { outcome, slot: 0, sent_at });
+            return Ok(Answered::plain(AcquireOutcome::Replay(replay), client.shared.clock.now()));
         }
         client = client.with_timeout(client.timeout().saturating_sub(began.elapsed()));
     }
@@ -82,15 +90,16 @@ async fn send(
         let ahead = wait.saturating_add(client.timeout());
         acquire.not_after_ms = client.shared.time.at_most_in(sent_at, ahead).filter(|_| knows_time);
         let was_in_doubt = client.is_in_doubt();
-        let (answer, slot) = match client.acquire_slot(&acquire, limit, wait).await {
-            Ok((answer, slot)) => {
+        let (answer, slot, has_stray_send) = match client.acquire_slot(&acquire, limit, wait).await
+        {
+            Ok((answer, slot, unsettled)) => {
                 // A grant needs a cleanup until a guard has it.
                 client.set_in_doubt(was_in_doubt || matches!(answer, Answer::Acquired { .. }));
-                (answer, slot)
+                (answer, slot, was_in_doubt || unsettled)
             }
             // An earlier send may still take the record, but no action runs then. The last answer
             // says why this call has no lease.
-            Err(CallError::Unknown { seen: Some(seen), .. }) => (seen.answer, 0),
+            Err(CallError::Unknown { seen: Some(seen), .. }) => (seen.answer, 0, true),
             Err(error) => return Err(error),
         };
         match AcquireOutcome::of(answer)? {
@@ -102,7 +111,7 @@ async fn send(
             }
             // Only a lock waits longer than one call can.
             AcquireOutcome::InProgress { .. } if wait > CALL_MAX => {}
-            outcome => return Ok(Answered { outcome, slot, sent_at }),
+            outcome => return Ok(Answered { outcome, slot, sent_at, has_stray_send }),
         }
     }
 }
@@ -117,7 +126,7 @@ impl Client {
         terms: Terms,
         answered: Answered,
     ) -> Result<Leased, LeaseError> {
-        let Answered { outcome, slot, sent_at } = answered;
+        let Answered { outcome, slot, sent_at, .. } = answered;
         match outcome {
             AcquireOutcome::Acquired {
                 token,
@@ -201,6 +210,18 @@ impl<T> Drop for Unclaimed<T> {
     fn drop(&mut self) {
         let Some(work) = self.work.take() else { return };
         self.has_left.store(true, Ordering::Relaxed);
-        self.client.shared.background.spawn(&self.runtime, async move { drop(work.await) });
+        let shared = &self.client.shared;
+        let (mut ticket, patience) = (shared.background.withdrawal(), shared.close_timeout / 2);
+        self.runtime.spawn(async move {
+            // Dropping the work withdraws its attempts, for which a close must have time left.
+            let closing = async {
+                drop(ticket.changed().await);
+                sleep(patience).await;
+            };
+            tokio::select! {
+                () = async { drop(work.await) } => {}
+                () = closing => {}
+            }
+        });
     }
 }

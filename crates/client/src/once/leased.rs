@@ -55,6 +55,9 @@ pub enum LeaseError {
     /// The record was acquired, but so late that nothing is left of the lease.
     #[error("the lease was granted too late to use, and will expire")]
     TooSlow,
+    /// [`Client::shutdown`](crate::Client::shutdown) was called. Nothing was sent.
+    #[error("the client has been shut down")]
+    Closed,
 }
 
 fn in_progress(retry_after_ms: u64, token: Token) -> String {

@@ -1,5 +1,6 @@
 //! The request for a lease.
 
+use std::error::Error;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -10,9 +11,11 @@ use tokio::time::Instant;
 
 use crate::call::client::{CALL_MAX, Client};
 use crate::call::operations::new_attempt;
+use crate::call::outage::Warn;
 use crate::events::{Event, Events};
 use crate::lease::ending::Cause;
 use crate::lease::held::Terms;
+use crate::lock::waiter::Waiter;
 use crate::once::acquire::{Unclaimed, Work, ask};
 use crate::once::leased::{LeaseError, Leased};
 use crate::once::withdrawal::OwnAttempt;
@@ -34,8 +37,8 @@ pub struct LeaseRequest {
     margin: Option<Duration>,
     limit: u16,
     max_hold: Option<Duration>,
-    /// Whether [`Client::lock`] has made it.
-    pub(crate) is_lock: bool,
+    /// Set for a lock: how it warns of an outage.
+    lock: Option<Warn>,
 }
 
 impl Client {
@@ -54,7 +57,7 @@ impl Client {
             margin: None,
             limit: 1,
             max_hold: None,
-            is_lock: false,
+            lock: None,
         }
     }
 
@@ -127,10 +130,17 @@ impl LeaseRequest {
     }
 
     /// The lease counts as lost this long after its grant ([`Lost::MaxHold`](crate::Lost::MaxHold)), and
-    /// its heartbeats stop. So a holder that hangs loses its record. It no longer applies once the action
-    /// has returned. By default there is no limit.
+    /// its heartbeats stop. So a holder that hangs loses its record, and one that stops abandons it. It no
+    /// longer applies once the action has returned. By default there is no limit.
     pub fn max_hold(mut self, limit: Duration) -> Self {
         self.max_hold = Some(limit);
+        self
+    }
+
+    /// Acquires and ends the lease as [`Client::lock`] does, for a program that needs the guard of a
+    /// lock. `warn` gets the last failure when the wait has had no response for the client's timeout.
+    pub fn for_lock(mut self, warn: fn(&Name, &dyn Error)) -> Self {
+        self.lock = Some(warn);
         self
     }
 
@@ -141,7 +151,7 @@ impl LeaseRequest {
         if margin > lease / 2 {
             return Err(Invalid::argument("margin", "must be at most half of the lease"));
         }
-        if self.wait > CALL_MAX && !self.is_lock {
+        if self.wait > CALL_MAX && self.lock.is_none() {
             return Err(Invalid::argument("wait", "must be at most 24 h"));
         }
         if !(1..=SLOTS).contains(&self.limit) {
@@ -150,7 +160,7 @@ impl LeaseRequest {
         if self.max_hold.is_some_and(|limit| limit.is_zero()) {
             return Err(Invalid::argument("max_hold", "must be more than 0"));
         }
-        Ok(Terms { lease, margin, max_hold: self.max_hold, is_lock: self.is_lock })
+        Ok(Terms { lease, margin, max_hold: self.max_hold, is_lock: self.lock.is_some() })
     }
 
     pub(crate) fn acquire_command(&self, terms: Terms) -> Result<Acquire, Invalid> {
@@ -197,12 +207,18 @@ impl LeaseRequest {
     pub(crate) async fn acquire_unmeasured(self) -> Result<Leased, LeaseError> {
         let terms = self.terms()?;
         let acquire = self.acquire_command(terms)?;
-        let Self { client, wait, attempt, limit, .. } = self;
+        let Self { client, wait, attempt, limit, lock, .. } = self;
+        if client.shared.background.refuses_leases() {
+            return Err(LeaseError::Closed);
+        }
         let (name, fingerprint) = (acquire.name.clone(), acquire.fingerprint.clone());
         // A later call may resume an attempt that the caller knows, so nothing cleans up after it.
         if attempt.is_some() {
             let answered = Box::pin(ask(client.clone(), acquire, limit, wait)).await?;
             return client.leased(name, fingerprint, terms, answered).await;
+        }
+        if let Some(warn) = lock {
+            return Box::pin(Waiter { client, acquire, terms, limit }.wait(wait, warn)).await;
         }
         let (own, has_left) = (OwnAttempt::new(&client, &acquire, limit, wait), Arc::default());
         let asked = ask(client.until(&has_left).tracked(&own.in_doubt), acquire, limit, wait);

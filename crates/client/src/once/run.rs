@@ -271,6 +271,7 @@ impl<P> Once<P> {
                 let handle = running.lease.handle();
                 let action = async { action(handle.clone()).await };
                 let ended = handle.run(action.instrument(handle.span())).await;
+                drop(handle);
                 running.conclude(&form, ended).await
             }
         }
@@ -369,7 +370,10 @@ impl<P> Running<P> {
                 self.lease.end_or_expire(cause).await;
                 resume_unwind(panic);
             }
-            Ended::Lost(lost) => Err(OnceError::LeaseLost(lost)),
+            Ended::Lost(lost) => {
+                self.lease.end_lost().await;
+                Err(OnceError::LeaseLost(lost))
+            }
         }
     }
 

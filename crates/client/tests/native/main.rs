@@ -12,6 +12,7 @@ mod calls;
 mod earlier_names;
 mod endings;
 mod lease;
+mod locks;
 mod many;
 #[path = "../../../transport/tests/played/mod.rs"]
 mod node;

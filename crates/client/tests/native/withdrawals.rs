@@ -11,7 +11,7 @@ use tokio::time::{Instant, sleep, timeout};
 use crate::lease::SECOND;
 use crate::node::{PlayedNode, Seen, attempt};
 
-fn start() -> (PlayedNode, Client) {
+pub(crate) fn start() -> (PlayedNode, Client) {
     let net = Memory::default();
     let node = PlayedNode::within(&net, "node");
     let builder = Client::builder().endpoints(["node"]).dialler(Arc::new(net));
