@@ -717,6 +717,24 @@ fn a_lock_lets_each_caller_run_and_never_two_at_once() {
 }
 
 #[test]
+fn a_lock_says_that_it_waits_for_the_cluster() {
+    let silent = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+    let (endpoint, log) =
+        (silent.local_addr().unwrap().to_string(), tempfile::NamedTempFile::new().unwrap());
+    let mut run =
+        tenure(&["run", "--scope=s", "--key=k", "--lock-only", "--wait=1m", "--deadline=10ms"]);
+    run.args(["--endpoints", &endpoint, "--", "true"]).stderr(log.reopen().unwrap());
+    let mut waiter = run.spawn().unwrap();
+    eventually("it warns", SOON, || {
+        let said = std::fs::read_to_string(log.path()).ok()?;
+        (said.contains("still waiting for the lock") && said.contains(&endpoint)).then_some(())
+    });
+    assert_eq!(waiter.try_wait().unwrap(), None);
+    waiter.kill().unwrap();
+    waiter.wait().unwrap();
+}
+
+#[test]
 fn a_timeout_ends_all_descendants_and_is_a_failure() {
     let bench = Bench::start();
     let script = "trap 'exit 0' TERM; setsid sleep 60 >&- 2>&- & echo $! > pid; wait";

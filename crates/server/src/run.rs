@@ -111,8 +111,9 @@ impl Job {
     pub(crate) async fn run(self) -> anyhow::Result<ExitCode> {
         let mut signals = Signals::listen(&PASSED_ON)?;
         let code = self.settle(&mut signals).await;
-        // An acquire that was given up may be granted all the same. The client then withdraws it.
-        if matches!(code, Ok(Settled::NotAcquired(_)) | Err(_)) {
+        // An acquire that was given up may be granted all the same. The client then withdraws it,
+        // and also a lock whose acquire was sent twice.
+        if self.is_lock || matches!(code, Ok(Settled::NotAcquired(_)) | Err(_)) {
             let closed = timeout(LAST_TRIES, self.client.close());
             tokio::select! { _ = closed => {}, () = signals.end() => {} }
         }
@@ -278,6 +279,9 @@ impl Job {
         let code = code.unwrap_or(killed_by(Signal::KILL));
         let ended = End { code, was_interrupted, has_stopped };
         if let Some(cause) = ended.cause(self.on_failure, self.is_lock) {
+            if code != 0 && !has_stopped {
+                say("tenure: a process of the command may still run, so its lease will expire");
+            }
             end(lease, cause).await;
             return Ok(code);
         }

@@ -21,6 +21,7 @@ use crate::cli::connect::Connect;
 use crate::cli::durations::{Millis, Rough};
 use crate::cli::input::read_text;
 use crate::cli::output::{exit, say};
+use crate::cli::reply::Story;
 use crate::cli::url::Url;
 use crate::run::group::has_terminal;
 use crate::run::launch::Program;
@@ -175,6 +176,14 @@ impl Args {
             .wait(wait.duration())
             .limit(self.limit.unwrap_or(1))
             .margin(margin(lease, grace));
+        if self.lock_only {
+            request = request.for_lock(|_, error| {
+                let story = Story(error);
+                say(format_args!(
+                    "tenure: the cluster is unavailable; still waiting for the lock: {story}"
+                ));
+            });
+        }
         if let Some(fingerprint) = self.fingerprint {
             request = request.fingerprint(Fingerprint::new(fingerprint)?);
         }

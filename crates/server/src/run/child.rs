@@ -25,6 +25,8 @@ const CHUNK: usize = 64 * 1024;
 const PARTS: usize = 3;
 /// How long to wait until killed processes have ended.
 const KILLED_WITHIN: Duration = Duration::from_secs(1);
+/// How long to wait for the watcher, which searches all processes. After that, the lease is kept.
+const WATCHER_ENDS_WITHIN: Duration = Duration::from_secs(10);
 /// How often this is checked.
 const LOOK: Duration = Duration::from_millis(1);
 
@@ -233,7 +235,7 @@ impl Child {
                 sleep(LOOK).await;
             }
         };
-        let _ = timeout(KILLED_WITHIN, gone).await;
+        let _ = timeout(WATCHER_ENDS_WITHIN, gone).await;
     }
 
     /// How the command has ended, or the reason why it could not be started.

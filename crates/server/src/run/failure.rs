@@ -39,7 +39,8 @@ impl End {
             Some(OnFailure::Record) => return None,
             Some(OnFailure::Keep) => Cause::Unsure,
             _ if !self.has_stopped => Cause::Unsure,
-            _ if was_cut_off => Cause::CutOff,
+            // `Cause::CutOff` would release a lock.
+            _ if was_cut_off => Cause::Chosen(OnError::Abandon),
             Some(OnFailure::Release) => Cause::Chosen(OnError::Release),
             Some(OnFailure::Abandon) => Cause::Chosen(OnError::Abandon),
             None if is_lock => Cause::Released,

@@ -27,6 +27,9 @@ pub(crate) async fn pass(
     if open.flag("keep") || open.text("then") == Some("unsure") {
         leases.iter().for_each(LeaseHandle::keep);
     }
+    if let Some(lease) = leases.first().filter(|_| open.flag("until_lost")) {
+        lease.lost().await;
+    }
     if let Some(time) = open.millis("block_ms") {
         std::thread::sleep(time);
     }
