@@ -651,3 +651,17 @@ async fn the_layer_continues_the_trace_of_its_request() {
     let traced: Vec<_> = collected.0.lock().iter().map(|request| request.operation).collect();
     assert!(traced.ends_with(&["acquire", "complete"]), "{traced:?}");
 }
+
+#[tokio::test]
+async fn only_a_sendfile_header_excuses_a_missing_body() {
+    let cluster = Cluster::start(1).await;
+    let file = async |header: String| ([("content-length", "100")], [(header, "/a.pdf")], ());
+    let service =
+        Service::start(cluster.client(), Router::new().route("/payments", post(file))).await;
+    problem(&service.post("x-other").await, 500, "response_broken", "unknown");
+    for replayed in [false, true] {
+        let sent = service.post("x-accel-redirect").await;
+        assert_eq!((sent.status, is_replayed(&sent)), (200, replayed));
+        assert_eq!(sent.headers["x-accel-redirect"], "/a.pdf");
+    }
+}

@@ -115,6 +115,8 @@ pub(crate) enum Gathered<B> {
     Whole(Bytes, ReplyBody<B>),
     /// The body is over the limit. This one has the part that was read, and the rest.
     Over(ReplyBody<B>),
+    /// The body ended without an error and without a byte, although it had announced some.
+    Absent,
     /// The body ended with an error, or before its announced length.
     Broken,
 }
@@ -148,7 +150,7 @@ pub(crate) async fn gather<B: Body<Data = Bytes>>(
         }
     }
     if body.is_whole != Some(true) {
-        return Gathered::Broken;
+        return if size == 0 { Gathered::Absent } else { Gathered::Broken };
     }
     let mut bytes = Vec::with_capacity(size);
     chunks.iter().for_each(|chunk| bytes.extend_from_slice(chunk));

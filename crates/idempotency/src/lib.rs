@@ -65,7 +65,7 @@
 //!   goes on trying, for five minutes by default. If this fails, or if another request has
 //!   stolen the record, the request may run again, or already has.
 //! - **ID4** Some responses ask for the request again, and are not stored. After 307, 308, 401, 407,
-//!   421 and 425 the lease ends as if the handler had never begun. After 408, 419, 504, a 4xx with
+//!   421 and 425 the lease ends as if the handler had never begun. After 408, 419, 499, 504, a 4xx with
 //!   `Retry-After`, a retryable refusal of Tenure, or a body that breaks off, it is abandoned. After
 //!   429, another 5xx, an error of
 //!   the service or a panic of the handler, it ends as after a failed action. The client decides

@@ -44,6 +44,8 @@ pub(crate) enum Problem {
     ResponseBroken,
     /// The store did not answer before the handler could run.
     StoreUnreachable { retry_after_s: u64 },
+    /// The store refused the request because of this limit.
+    StoreLimited { retry_after_s: u64, limit: &'static str },
     /// Too many handlers are running.
     TooManyRunning { retry_after_s: u64 },
     /// The layer is shutting down and starts no more handlers.
@@ -92,6 +94,7 @@ impl Problem {
             Self::Unreadable              => (StatusCode::INTERNAL_SERVER_ERROR, "record_unreadable", "The record holds no response", NEVER, Refused),
             Self::ResponseBroken          => (StatusCode::INTERNAL_SERVER_ERROR, "response_broken", "The response body is truncated", AGAIN, Unknown),
             Self::Internal                => (StatusCode::INTERNAL_SERVER_ERROR, "internal", "The service hit an unexpected error", NEVER, Refused),
+            Self::StoreLimited { .. } |
             Self::StoreUnreachable { .. } => (StatusCode::SERVICE_UNAVAILABLE, "store_unreachable", "The idempotency key store is unavailable", AGAIN, Refused),
             Self::TooManyRunning { .. }   => (StatusCode::SERVICE_UNAVAILABLE, "too_many_running", "Too many requests are running", AGAIN, Refused),
             Self::ShuttingDown { .. }     => (StatusCode::SERVICE_UNAVAILABLE, "shutting_down", "The service is shutting down", AGAIN, Refused),
@@ -143,6 +146,12 @@ impl Problem {
             Self::Unreadable => {
                 "the request is not run again: another program or a later version wrote this record"
             }
+            Self::StoreLimited { limit, .. } => {
+                return format!(
+                    "the request was not processed, because the service has exceeded its {limit} in \
+                     the store: retry later with the same key"
+                ).into();
+            }
             Self::StoreUnreachable { .. } => {
                 "the request was not processed: retry with the same key"
             }
@@ -162,6 +171,7 @@ impl Problem {
             Self::InProgress { retry_after_s }
             | Self::Expired { retry_after_s }
             | Self::StoreUnreachable { retry_after_s }
+            | Self::StoreLimited { retry_after_s, .. }
             | Self::TooManyRunning { retry_after_s }
             | Self::ShuttingDown { retry_after_s }
             | Self::LeaseLost { retry_after_s } => Some(*retry_after_s),

@@ -26,6 +26,9 @@ use crate::stored::{self, NotKept};
 /// request may then run again.
 pub const IDEMPOTENCY_RECORDED: HeaderName = HeaderName::from_static("idempotency-recorded");
 
+/// With one of these headers, the web server in front supplies the body.
+const SENDFILE: [&str; 3] = ["x-sendfile", "x-accel-redirect", "x-lighttpd-send-file"];
+
 /// The result of a handler.
 enum Returned<R, E> {
     /// A response that is recorded, with its payload.
@@ -209,7 +212,7 @@ async fn judge<R: Body<Data = Bytes>, E>(
     response: Response<R>,
     is_head: bool,
 ) -> Returned<R, E> {
-    let (head, body) = response.into_parts();
+    let (mut head, body) = response.into_parts();
     let mark = |why| stored::mark(head.status, why);
     let asks_again = |asks: &RetryIf| guarded(|| asks(&head)).unwrap_or(true);
     let by_head = status::retry_cause(&head, &[]);
@@ -235,7 +238,12 @@ async fn judge<R: Body<Data = Bytes>, E>(
     let (whole, body) = match gathered.await.unwrap_or(Gathered::Broken) {
         Gathered::Whole(bytes, body) => (Some(Response::from_parts(head.clone(), bytes)), body),
         Gathered::Over(body) => (None, body),
-        Gathered::Broken => {
+        Gathered::Absent if SENDFILE.iter().any(|name| head.headers.contains_key(*name)) => {
+            // hyper would break the connection, and that server sets the length itself.
+            head.headers.remove(CONTENT_LENGTH);
+            (Some(Response::from_parts(head.clone(), Bytes::new())), ReplyBody::whole(Bytes::new()))
+        }
+        Gathered::Absent | Gathered::Broken => {
             return Returned::Unstored(
                 Ok(Problem::ResponseBroken.response(settings)),
                 Cause::CutOff,

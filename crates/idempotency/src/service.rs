@@ -11,7 +11,7 @@ use http::header::{HeaderName, HeaderValue};
 use http::request::Parts;
 use http::{HeaderMap, Request, Response};
 use http_body::Body;
-use tenure_client::{Cause, LeaseError, Leased, Name, Payload, TraceParent};
+use tenure_client::{Cause, LeaseError, Leased, Name, Payload, Refusal, RefusalCause, TraceParent};
 use tokio::sync::{OwnedSemaphorePermit, TryAcquireError};
 use tower_service::Service;
 use tracing::{debug, error, warn};
@@ -201,6 +201,7 @@ fn refused(settings: &Settings, name: &Name, parts: &Parts, error: LeaseError) -
             let left = Duration::from_millis(retry_after_ms);
             Problem::InProgress { retry_after_s: settings.retry_after_s(left) }
         }
+        LeaseError::Closed => Problem::ShuttingDown { retry_after_s },
         LeaseError::Invalid(invalid) => internal(&invalid),
         LeaseError::Call(_) | LeaseError::LeaseLost(_) | LeaseError::TooSlow | _ => {
             // The caller cannot tell an outage from a wrong credential, so the log must.
@@ -212,8 +213,20 @@ fn refused(settings: &Settings, name: &Name, parts: &Parts, error: LeaseError) -
                 let error = causes.map(ToString::to_string).collect::<Vec<_>>().join(": ");
                 warn!(record = %name, %error, "could not get a lease, so the request was not processed");
             }
-            Problem::StoreUnreachable { retry_after_s }
+            match exceeded_limit(&error) {
+                Some(limit) => Problem::StoreLimited { retry_after_s, limit },
+                None => Problem::StoreUnreachable { retry_after_s },
+            }
         }
+    }
+}
+
+fn exceeded_limit(error: &LeaseError) -> Option<&'static str> {
+    let LeaseError::Call(error) = error else { return None };
+    match (error.refusal(), error.refusal_cause()) {
+        (Some(Refusal::QuotaExceeded { .. }), _) => Some("quota"),
+        (_, Some(RefusalCause::RateLimit)) => Some("rate limit"),
+        _ => None,
     }
 }
 

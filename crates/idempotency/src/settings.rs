@@ -179,7 +179,7 @@ impl IdempotencyBuilder {
     }
 
     /// Decides which statuses are stored and replayed. The default is all except 307, 308, 401, 407,
-    /// 408, 419, 421, 425, 429, 5xx, a 4xx with `Retry-After` and Tenure's own retryable refusals,
+    /// 408, 419, 421, 425, 429, 499, 5xx, a 4xx with `Retry-After` and Tenure's own retryable refusals,
     /// which ask for the request again. A response that is not stored is
     /// sent unchanged and its lease ends, so the next request with the key runs.
     ///

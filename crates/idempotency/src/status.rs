@@ -13,7 +13,7 @@ pub(crate) fn retry_cause(head: &Parts, body: &[u8]) -> Option<Cause> {
     match head.status.as_u16() {
         // The request belongs elsewhere, needs credentials, or came too early.
         307 | 308 | 401 | 407 | 421 | 425 => Some(Cause::NotBegun),
-        408 | 419 | 504 => Some(Cause::CutOff),
+        408 | 419 | 499 | 504 => Some(Cause::CutOff),
         100..200 | 429 | 500..600 => Some(Cause::Failed),
         400..500 if head.headers.contains_key(RETRY_AFTER) || is_retryable_refusal(head, body) => {
             Some(Cause::CutOff)
