@@ -60,9 +60,11 @@ pub struct Declaration {
     pub overlap_ms: u64,
     /// Whether to report the change without making it.
     pub dry_run: bool,
+    /// Whether to accept a secret that was revoked or replaced.
+    pub reinstate: bool,
 }
 
-/// `{name?, role? | grants?, secret_sha256, overlap_ms, dry_run?}`
+/// `{name?, role? | grants?, secret_sha256, overlap_ms, dry_run?, reinstate?}`
 ///
 /// # Errors
 /// [`Refusal::InvalidArgument`].
@@ -72,12 +74,13 @@ pub fn declare(body: &[u8], id: CredentialId) -> Result<Declaration, Refusal> {
     let grants = fields.object("grants")?.map(grants).transpose()?;
     let (hex, overlap_ms) = (fields.need_text("secret_sha256")?, fields.need_number("overlap_ms")?);
     let dry_run = fields.flag("dry_run")?.unwrap_or(false);
+    let reinstate = fields.flag("reinstate")?.unwrap_or(false);
     fields.finish()?;
     let principal = Principal::from_hex(id, &hex)
         .ok_or_else(|| fields.refuse("secret_sha256", "must be 64 hex digits"))?;
     let grants = role_or_grants(&fields, role.as_deref(), grants)?;
     let name = name.unwrap_or_default().into_owned();
-    Ok(Declaration { principal, name, grants, overlap_ms, dry_run })
+    Ok(Declaration { principal, name, grants, overlap_ms, dry_run, reinstate })
 }
 
 /// `{overlap_ms}`. The credential gets the secret of `principal`.

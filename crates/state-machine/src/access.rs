@@ -17,11 +17,15 @@
 //!   Some places of the table are for such credentials alone, so one can always be made.
 //! - **AC5** A refused change changes nothing.
 //! - **AC6** Sending the same creation or rotation again changes nothing and is no error.
+//! - **AC7** From cluster version 9, a revocation or a rotation leaves a tombstone for each secret that
+//!   it ends, and [`Access::declare`] refuses such a secret. Tombstones are not credentials. Over their
+//!   limit, those of rotations with an overlap are evicted first, and then the oldest.
 
 mod change;
 mod declare;
 mod grants;
 mod principal;
+mod tombstones;
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -37,11 +41,18 @@ use crate::time;
 pub use change::{AccessChange, AccessDone, AccessRefused, NewCredential};
 pub use grants::{ClusterVerb, Grants, Need, ScopeGrant, ScopePattern, Verb};
 pub use principal::{CredentialId, CredentialText, Principal};
+pub use tombstones::Tombstones;
 
-/// All credentials, by id.
+/// All credentials, by id, and the tombstones. Its encoding has only the credentials.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Deserialize)]
 #[serde(try_from = "Vec<Arc<Credential>>")]
-pub struct Access(BTreeMap<CredentialId, Arc<Credential>>);
+pub struct Access(Tables);
+
+#[derive(Debug, Clone, PartialEq, Eq, Default)]
+struct Tables {
+    credentials: BTreeMap<CredentialId, Arc<Credential>>,
+    tombstones: Tombstones,
+}
 
 /// What the cluster knows about a credential. All times are milliseconds of cluster time.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -73,12 +84,28 @@ impl Access {
     /// Whether there are no credentials.
     #[must_use]
     pub fn is_empty(&self) -> bool {
-        self.0.is_empty()
+        self.0.credentials.is_empty()
+    }
+
+    /// The tombstones, which are stored separately.
+    #[must_use]
+    pub fn tombstones(&self) -> &Tombstones {
+        &self.0.tombstones
+    }
+
+    /// Adds the stored tombstones to decoded credentials.
+    #[must_use]
+    pub fn with_tombstones(self, tombstones: Tombstones) -> Self {
+        Self(Tables { tombstones, ..self.0 })
     }
 
     /// The credentials that have not expired, sorted by id.
     pub fn credentials(&self, clock_ms: u64) -> impl Iterator<Item = &Credential> {
-        self.0.values().map(|credential| &**credential).filter(move |one| one.is_live(clock_ms))
+        self.0
+            .credentials
+            .values()
+            .map(|credential| &**credential)
+            .filter(move |one| one.is_live(clock_ms))
     }
 
     /// The grants of a caller. None if it has no credential, or one that is not valid: unknown,
@@ -89,7 +116,7 @@ impl Access {
     #[must_use]
     pub fn grants(&self, principal: Option<&Principal>, clock_ms: u64) -> Option<&Grants> {
         let principal = principal?;
-        let credential = self.0.get(&principal.id);
+        let credential = self.0.credentials.get(&principal.id);
         let unknown = [Secret { hash: [0; 32], until_ms: Some(0) }];
         let secrets = credential.map_or(&unknown[..], |credential| &credential.secrets);
         let mut is_valid = false;
@@ -132,7 +159,7 @@ impl fmt::Debug for Secret {
 
 impl Serialize for Access {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
-        serializer.collect_seq(self.0.values())
+        serializer.collect_seq(self.0.credentials.values())
     }
 }
 
@@ -144,6 +171,7 @@ impl TryFrom<Vec<Arc<Credential>>> for Access {
         if !credentials.is_sorted_by(|one, next| one.id < next.id) {
             return Err(Invalid::argument("credentials", "are repeated or out of order"));
         }
-        Ok(Self(credentials.into_iter().map(|one| (one.id, one)).collect()))
+        let credentials = credentials.into_iter().map(|one| (one.id, one)).collect();
+        Ok(Self(Tables { credentials, tombstones: Tombstones::default() }))
     }
 }

@@ -139,7 +139,8 @@ fn apply_command<S: Store>(
 }
 
 fn apply_access(counters: &mut Counters, change: &AccessChange) -> Answer {
-    Answer::Access(counters.access.changed(change, counters.clock_ms).map(|(access, done)| {
+    let changed = counters.access.changed(change, counters.clock_ms, counters.version);
+    Answer::Access(changed.map(|(access, done)| {
         counters.access = Arc::new(access);
         done
     }))

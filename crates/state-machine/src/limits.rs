@@ -89,6 +89,8 @@ pub const CREDENTIAL_MAX_MS: u64 = TTL_MAX_MS;
 pub const OVERLAP_MAX_MS: u64 = 90 * 24 * 60 * 60 * 1000;
 /// Most credentials of a cluster.
 pub const CREDENTIALS: usize = 10_000;
+/// Maximum number of revoked or replaced secrets that a cluster remembers.
+pub const TOMBSTONES: usize = 10_000;
 /// Places beyond [`CREDENTIALS`] for admin credentials that never expire. So an operator who has lost
 /// all others, or restores a backup, can always make one.
 pub const CREDENTIALS_OF_ADMINS: usize = 16;

@@ -12,7 +12,7 @@ use std::sync::Arc;
 
 use sha2::{Digest, Sha256};
 
-use crate::access::Access;
+use crate::access::{Access, Tombstones};
 use crate::apply::Counters;
 use crate::codec::{self, DecodeError, EncodeError};
 use crate::name::Name;
@@ -42,6 +42,8 @@ const WITH_QUOTAS: u8 = 5;
 const WITH_POLICIES: u8 = 6;
 /// The format version of the first chunk if some of its steal policies are of prefixes.
 const WITH_PREFIXES: u8 = 7;
+/// The format version of the first chunk if it also contains tombstones. There is no format 8.
+const WITH_TOMBSTONES: u8 = 9;
 
 /// Why bytes could not be restored.
 #[derive(Debug, thiserror::Error)]
@@ -94,7 +96,10 @@ impl<F: FnMut(&[u8])> Writer<F> {
         let Counters { version, access, name_key, quotas, policies, .. } = counters;
         let quotas: Vec<(&Quota, u64)> = quotas.iter().collect();
         let manual = policies.scopes(Steal::Manual);
-        let sealed = if policies.has_prefixes() {
+        let sealed = if !access.tombstones().is_empty() {
+            let all = (counters, version, access, name_key, quotas, policies, access.tombstones());
+            codec::seal(WITH_TOMBSTONES, &all)?
+        } else if policies.has_prefixes() {
             codec::seal(WITH_PREFIXES, &(counters, version, access, name_key, quotas, policies))?
         } else if !manual.is_empty() {
             codec::seal(WITH_POLICIES, &(counters, version, access, name_key, quotas, manual))?
@@ -309,6 +314,19 @@ fn restore_counters(header: &[u8]) -> Result<Counters, RestoreError> {
             if !is_canonical || !policies.has_prefixes() {
                 return Err(RestoreError::Order);
             }
+            let quotas = restore_quotas(quotas)?;
+            Counters { version, access, name_key, quotas, policies, ..counters }
+        }
+        Some(&WITH_TOMBSTONES) => {
+            let read: (Counters, _, Access, _, Vec<_>, Arc<Policies>, Tombstones) =
+                codec::unseal(WITH_TOMBSTONES, header)?;
+            let is_canonical =
+                codec::seal(WITH_TOMBSTONES, &read).is_ok_and(|again| again == header);
+            let (counters, version, access, name_key, quotas, policies, tombstones) = read;
+            if !is_canonical || tombstones.is_empty() {
+                return Err(RestoreError::Order);
+            }
+            let access = Arc::new(access.with_tombstones(tombstones));
             let quotas = restore_quotas(quotas)?;
             Counters { version, access, name_key, quotas, policies, ..counters }
         }

@@ -15,8 +15,8 @@ use std::sync::Arc;
 use rand::rngs::Xoshiro256PlusPlus;
 use rand::{RngExt as _, SeedableRng as _};
 use tenure_state_machine::access::{
-    AccessChange, AccessDone, AccessRefused, ClusterVerb, CredentialId, Grants, Need, Principal,
-    ScopeGrant, ScopePattern, Verb,
+    Access, AccessChange, AccessDone, AccessRefused, ClusterVerb, CredentialId, Grants, Need,
+    Principal, ScopeGrant, ScopePattern, Tombstones, Verb,
 };
 use tenure_state_machine::{
     Answer, ClusterVersion, Command, Counters, Entry, MemoryStore, apply, codec, limits, snapshot,
@@ -223,7 +223,7 @@ fn the_largest_table_can_be_encoded() {
 /// A cluster without credentials keeps the snapshot, and so the hash, that older builds have.
 #[test]
 fn without_credentials_a_snapshot_has_its_older_form() {
-    let mut counters = Counters { version: ClusterVersion::NEWEST, ..Counters::default() };
+    let mut counters = Counters { version: ClusterVersion(8), ..Counters::default() };
     let written = |counters: &Counters| {
         let mut bytes = Vec::new();
         let store = MemoryStore::default();
@@ -257,7 +257,13 @@ fn every_walk_agrees_with_a_naive_list() {
         let mut rng = Xoshiro256PlusPlus::seed_from_u64(seed);
         let (mut counters, mut replica) = (Counters::default(), Counters::default());
         let (mut known, mut now): (Vec<Known>, u64) = (Vec::new(), 0);
+        // Each secret that was ever revoked or replaced, and not made current again.
+        let mut ended = BTreeSet::new();
+        let finalized_at = rng.random_range(0..200);
         for step in 0..200 {
+            let has_tombstones = step >= finalized_at;
+            let version = if has_tombstones { Tombstones::SINCE } else { ClusterVersion(8) };
+            (counters.version, replica.version) = (version, version);
             now += rng.random_range(0..4);
             known.retain(|one| one.expires.is_none_or(|end| now < end));
             let id = ["a", "b", "c"][rng.random_range(0..3)];
@@ -265,6 +271,11 @@ fn every_walk_agrees_with_a_naive_list() {
             let span = rng.random_range(0..20);
             let place = known.iter().position(|one| one.id == id);
             let lasts = |one: &Known| one.is_admin && one.expires.is_none();
+            let secrets_of = |known: &[Known]| -> Vec<u8> {
+                let secrets = known.iter().filter(|one| one.id == id).flat_map(|one| &one.secrets);
+                secrets.map(|(secret, _)| *secret).collect()
+            };
+            let before = secrets_of(&known);
             let (next, expected) = match rng.random_range(0..4) {
                 0 | 1 => {
                     let is_admin = rng.random_bool(0.5);
@@ -305,11 +316,16 @@ fn every_walk_agrees_with_a_naive_list() {
                 _ => {
                     let next = AccessChange::rotate(principal(id, secret), span).unwrap();
                     let expected = place.map_or(Err(AccessRefused::Absent), |place| {
-                        rotated(&mut known[place].secrets, secret, now, now + span)
+                        rotated(&mut known[place].secrets, secret, now, now + span, has_tombstones)
                     });
                     (next, expected)
                 }
             };
+            let current = secrets_of(&known).pop();
+            if has_tombstones && current != before.last().copied() {
+                ended.extend(before.iter().map(|secret| (id, *secret)));
+                ended.retain(|(one, secret)| (*one, Some(*secret)) != (id, current));
+            }
             let answered = change(&mut counters, now, next.clone());
             assert_eq!(answered, expected, "seed {seed}, step {step}: {next:?}");
             let next = codec::decode(&codec::encode(&next).unwrap()).unwrap();
@@ -329,6 +345,11 @@ fn every_walk_agrees_with_a_naive_list() {
                     });
                     let grants = counters.access.grants(Some(&principal(id, secret)), now);
                     assert_eq!(grants.is_some(), valid, "seed {seed}, step {step}: {id} {secret}");
+                    assert_eq!(
+                        needs_reinstating(&counters, principal(id, secret)),
+                        !valid && ended.contains(&(id, secret)),
+                        "seed {seed}, step {step}: {id} {secret}"
+                    );
                 }
             }
         }
@@ -336,8 +357,40 @@ fn every_walk_agrees_with_a_naive_list() {
     }
 }
 
-fn rotated(secrets: &mut Vec<(u8, u64)>, secret: u8, now: u64, end: u64) -> Answered {
-    if secrets.iter().all(|(one, _)| *one != secret) {
+fn needs_reinstating(counters: &Counters, principal: Principal) -> bool {
+    let declared = counters.access.declare(principal, "", &Grants::admin(), 0, counters.clock_ms);
+    declared.is_err_and(|invalid| invalid.to_string().starts_with("reinstate:"))
+}
+
+#[test]
+fn tombstones_are_bounded_and_those_of_ordinary_rotations_are_evicted_first() {
+    // The stored form of a full table. The second and the third are of rotations with an overlap.
+    let old = |place: usize| principal(&format!("old{place}"), 1);
+    let causes = [1_u32, 2, 2].into_iter().chain(std::iter::repeat(0));
+    let stored: Vec<_> = (0..limits::TOMBSTONES).map(old).zip(causes).collect();
+    let tombstones = codec::decode(&codec::encode(&stored).unwrap()).unwrap();
+    let access = Arc::new(Access::default().with_tombstones(tombstones));
+    assert!(access.is_empty(), "tombstones are not credentials");
+    let mut counters = Counters { version: Tombstones::SINCE, access, ..Counters::default() };
+    change(&mut counters, 0, AccessChange::first_admin(principal("a", 0))).unwrap();
+    for (secret, overlap_ms, evicted) in
+        [(1, 1, old(1)), (2, 1, old(2)), (3, 0, principal("a", 0)), (4, 0, old(0)), (5, 0, old(3))]
+    {
+        assert!(needs_reinstating(&counters, evicted), "{secret}");
+        let rotate = AccessChange::rotate(principal("a", secret), overlap_ms).unwrap();
+        change(&mut counters, 10 * u64::from(secret), rotate).unwrap();
+        assert!(!needs_reinstating(&counters, evicted), "{secret}");
+    }
+}
+
+fn rotated(
+    secrets: &mut Vec<(u8, u64)>,
+    secret: u8,
+    now: u64,
+    end: u64,
+    reinstates: bool,
+) -> Answered {
+    if secrets.iter().all(|(one, end)| *one != secret || (reinstates && *end <= now)) {
         let mut left: Vec<(u8, u64)> =
             secrets.iter().map(|(one, old)| (*one, end.min(*old))).collect();
         left.retain(|(_, end)| now < *end);

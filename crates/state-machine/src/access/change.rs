@@ -5,7 +5,8 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
-use super::{Access, Credential, CredentialId, Grants, Principal, Secret};
+use super::tombstones::Cause;
+use super::{Access, Credential, CredentialId, Grants, Principal, Secret, Tables, Tombstones};
 use crate::ClusterVersion;
 use crate::invalid::{Invalid, in_length, in_range};
 use crate::limits::{
@@ -169,18 +170,36 @@ impl Access {
         &self,
         change: &AccessChange,
         clock_ms: u64,
+        version: ClusterVersion,
     ) -> Result<(Self, AccessDone), AccessRefused> {
-        let live = self.0.iter().filter(|(_, credential)| credential.is_live(clock_ms));
+        let live = self.0.credentials.iter().filter(|(_, credential)| credential.is_live(clock_ms));
         let mut table: BTreeMap<_, _> = live.map(|(id, one)| (*id, Arc::clone(one))).collect();
+        let old = table.get(&change.id()).cloned();
         let done = match change {
             AccessChange::Create(new) => create(&mut table, new, clock_ms)?,
             AccessChange::Revoke(id) => revoke(&mut table, *id)?,
             AccessChange::Rotate { principal, overlap_ms } => {
                 let credential = table.get_mut(&principal.id).ok_or(AccessRefused::Absent)?;
-                Arc::make_mut(credential).rotate(principal, *overlap_ms, clock_ms)?
+                let credential = Arc::make_mut(credential);
+                if version >= Tombstones::SINCE {
+                    // A secret whose overlap has ended can be reinstated.
+                    credential
+                        .secrets
+                        .retain(|it| it.hash != principal.hash || it.is_live(clock_ms));
+                }
+                credential.rotate(principal, *overlap_ms, clock_ms)?
             }
         };
-        Ok((Self(table), done))
+        let mut tombstones = self.0.tombstones.clone();
+        if version >= Tombstones::SINCE {
+            let cause = match change {
+                AccessChange::Revoke(_) => Cause::Revoked,
+                AccessChange::Rotate { overlap_ms: 0, .. } => Cause::RotatedAtOnce,
+                AccessChange::Rotate { .. } | AccessChange::Create(_) => Cause::Rotated,
+            };
+            tombstones.record(old.as_deref(), table.get(&change.id()).map(Arc::as_ref), cause);
+        }
+        Ok((Self(Tables { credentials: table, tombstones }), done))
     }
 }
 

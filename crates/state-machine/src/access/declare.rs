@@ -2,7 +2,9 @@
 
 use std::collections::BTreeSet;
 
+use super::tombstones::Cause;
 use super::{Access, AccessChange, Credential, Grants, Principal, ScopePattern, Verb};
+use crate::ClusterVersion;
 use crate::invalid::Invalid;
 use crate::limits::CREDENTIAL_SECRETS;
 
@@ -12,8 +14,34 @@ impl Access {
     /// a rotation.
     ///
     /// # Errors
-    /// [`Invalid::Argument`] if no change can do it, or if the table would refuse the change.
+    /// [`Invalid::Argument`] on `reinstate` if the secret has ended and has a tombstone (AC7).
+    /// Otherwise those of [`Access::reinstate`].
     pub fn declare(
+        &self,
+        principal: Principal,
+        name: &str,
+        grants: &Grants,
+        overlap_ms: u64,
+        clock_ms: u64,
+    ) -> Result<Option<AccessChange>, Invalid> {
+        let how = match self.ended_by(&principal, clock_ms) {
+            None => return self.reinstate(principal, name, grants, overlap_ms, clock_ms),
+            Some(Cause::Revoked) => "revoked",
+            Some(Cause::Rotated | Cause::RotatedAtOnce) => "replaced by a rotation",
+        };
+        Err(Invalid::argument("reinstate", format!("is required, because this secret was {how}")))
+    }
+
+    fn ended_by(&self, principal: &Principal, clock_ms: u64) -> Option<Cause> {
+        let has_ended = self.grants(Some(principal), clock_ms).is_none();
+        self.0.tombstones.cause(principal).filter(|_| has_ended)
+    }
+
+    /// As [`Access::declare`], but also for a secret that was revoked or replaced.
+    ///
+    /// # Errors
+    /// [`Invalid::Argument`] if no change can do it, or if the table would refuse the change.
+    pub fn reinstate(
         &self,
         principal: Principal,
         name: &str,
@@ -23,10 +51,14 @@ impl Access {
     ) -> Result<Option<AccessChange>, Invalid> {
         let create = AccessChange::create(principal, name, grants.clone(), None)?;
         let rotate = AccessChange::rotate(principal, overlap_ms)?;
-        let Some(existing) = self.0.get(&principal.id).filter(|one| one.is_live(clock_ms)) else {
+        let check =
+            |change| self.changed(&change, clock_ms, ClusterVersion::NEWEST).map(|_| Some(change));
+        let Some(existing) =
+            self.0.credentials.get(&principal.id).filter(|one| one.is_live(clock_ms))
+        else {
             let full =
                 |_| Invalid::argument("id", "cannot be added: there are too many credentials");
-            return self.changed(&create, clock_ms).map(|_| Some(create)).map_err(full);
+            return check(create).map_err(full);
         };
         if !existing.grants.is_equivalent(grants) {
             let reason =
@@ -37,12 +69,12 @@ impl Access {
             return Ok(None);
         }
         // A rotation to a known secret changes nothing (AC6), so that secret would still end.
-        if existing.has_secret(&principal) {
+        if existing.has_secret(&principal) && self.ended_by(&principal, clock_ms).is_none() {
             let reason = "is an earlier secret, which a rotation has replaced: use the current \
                           secret, or generate a new one";
             return Err(Invalid::argument("secret_sha256", reason));
         }
-        self.changed(&rotate, clock_ms).map(|_| Some(rotate)).map_err(|_| {
+        check(rotate).map_err(|_| {
             let reason = format!(
                 "cannot be added while {CREDENTIAL_SECRETS} secrets are still valid: wait for an \
                  overlap to end, or rotate without an overlap"

@@ -6,6 +6,7 @@ use std::sync::Arc;
 
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
+use tenure_state_machine::access::Access;
 use tenure_state_machine::codec::{self, DecodeError};
 use tenure_state_machine::placement::Placement;
 use tenure_state_machine::policy::{Policies, Steal};
@@ -21,6 +22,7 @@ const META: &[u8] = b"state";
 const FOUNDING: &[u8] = b"founding";
 const CLUSTER_VERSION: &[u8] = b"version";
 const ACCESS: &[u8] = b"access";
+const TOMBSTONES: &[u8] = b"tombstones";
 const NAME_KEY: &[u8] = b"name key";
 const QUOTAS: &[u8] = b"quotas";
 const QUOTAS_USED: &[u8] = b"quotas used";
@@ -69,7 +71,8 @@ impl Meta {
         };
         let membership = Arc::new(membership.try_into()?);
         let version = read(db, CLUSTER_VERSION)?.unwrap_or_default();
-        let access = read(db, ACCESS)?.unwrap_or_default();
+        let access: Access = read(db, ACCESS)?.unwrap_or_default();
+        let access = Arc::new(access.with_tombstones(read(db, TOMBSTONES)?.unwrap_or_default()));
         let name_key = read(db, NAME_KEY)?;
         let (table, used) = (read(db, QUOTAS)?, read(db, QUOTAS_USED)?);
         let quotas = Quotas::from_parts(table.unwrap_or_default(), used.unwrap_or_default());
@@ -142,6 +145,10 @@ impl Meta {
         }
         if self.counters.access != flushed.counters.access {
             put(batch, ACCESS, &self.counters.access)?;
+            let tombstones = self.counters.access.tombstones();
+            if tombstones != flushed.counters.access.tombstones() {
+                put(batch, TOMBSTONES, tombstones)?;
+            }
         }
         Ok(())
     }

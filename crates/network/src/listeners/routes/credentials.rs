@@ -10,7 +10,9 @@ use tenure_api::credentials::Declaration;
 use tenure_api::frame::{Ask, Reply};
 use tenure_api::{Refusal, Response, credentials};
 use tenure_state_machine::Command;
-use tenure_state_machine::access::{AccessChange, ClusterVerb, CredentialId, Need, Principal};
+use tenure_state_machine::access::{
+    Access, AccessChange, ClusterVerb, CredentialId, Need, Principal,
+};
 
 use super::{EncodedResponse, NO_BUDGET, Shared, allow, answer, command, encode, invalid, read};
 use crate::leader::authorize::check_open;
@@ -73,12 +75,13 @@ pub(super) async fn declare(
     body: Body,
 ) -> AxumResponse {
     let answered = async {
-        let Declaration { principal, name, grants, overlap_ms, dry_run, .. } =
+        let Declaration { principal, name, grants, overlap_ms, dry_run, reinstate, .. } =
             credentials::declare(&read(&app, origin, body, Priority::Other).await?, id(path)?)?;
         allow(&app, origin, "declare_credential", Need::Cluster(ClusterVerb::Admin)).await?;
         catch_up(&app.router).await?;
         let clock_ms = app.time.estimate_ms().unwrap_or(0).max(app.state.applied().clock_ms);
-        let change = app.state.access().declare(principal, &name, &grants, overlap_ms, clock_ms)?;
+        let declare = if reinstate { Access::reinstate } else { Access::declare };
+        let change = declare(&app.state.access(), principal, &name, &grants, overlap_ms, clock_ms)?;
         let declared = Response::declared(change.as_ref(), dry_run);
         if let Some(change) = change {
             let command = Command::Access(change);

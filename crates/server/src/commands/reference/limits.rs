@@ -76,6 +76,7 @@ fn cluster() -> String {
         "credential expiry" => "{}", time(limits::CREDENTIAL_MAX_MS);
         "rotation overlap" => "{}, with {} valid secrets at once",
             time(limits::OVERLAP_MAX_MS), limits::CREDENTIAL_SECRETS;
+        "remembered revoked or replaced secrets" => "{}", limits::TOMBSTONES;
         "region name" => "{} characters", placement::REGION_CHARS;
         "preferred regions" => "{}", placement::PREFERRED_MAX;
     }
