@@ -220,6 +220,10 @@ def test_a_team_sees_its_quota_and_records_and_settles_its_stuck_lease(dev, brow
 
     search(scope="other", state="expired")
     browser.shows("#found-note", "lacks the permission")
+    search(scope="shop*", state="expired")
+    browser.shows("#found-note", 'match by "scope prefix"')
+    search(scope="shop*", match="prefix", state="expired")
+    browser.shows("#found-note", "1 found.")
     search(scope="shop")
     browser.shows("#found-note", "2 found.")
     search(scope="shop", principal="alice", state="expired")

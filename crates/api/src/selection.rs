@@ -1,5 +1,5 @@
-//! Lists one scope or a whole service as parts of the listing of all scopes, so that a node of any
-//! version can serve it.
+//! Lists a scope, a service or a scope prefix as parts of the listing of all scopes, so that a node of
+//! any version can serve it.
 //!
 //! The proxy and the middleware keep each principal's records in a scope `SERVICE.HASH`. Names are
 //! sorted by the length of their scope first, so the records of all principals form one range.
@@ -20,7 +20,7 @@ use crate::view::View;
 /// Records, the name to continue after, and where they were read.
 pub type Page = (Vec<(Name, View)>, Option<Name>, At);
 
-/// The records of a scope, of the principals of a service, or of both.
+/// The records of a scope, of the principals of a service, of both, or of all scopes with a prefix.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Selection {
     /// In the order of names, and never empty.
@@ -32,19 +32,21 @@ pub struct Selection {
 #[derive(Debug, Clone, PartialEq, Eq)]
 struct Range {
     scopes: ScopePattern,
-    /// What their stored forms begin with.
+    /// What their stored forms begin with. Empty for a scope prefix, which has a part for each length.
     stored: Vec<u8>,
     /// A name shortly before the first one. None starts at the beginning.
     before: Option<Name>,
 }
 
+/// The text with its last character decremented.
+fn lower(text: &str) -> Option<String> {
+    let mut text = text.to_owned();
+    let last = char::from_u32(u32::from(text.pop()?).checked_sub(1)?)?;
+    Some(format!("{text}{last}"))
+}
+
 impl Range {
     fn of_scope(scope: &str, key_prefix: &str) -> Self {
-        let lower = |text: &str| {
-            let mut text = text.to_owned();
-            let last = char::from_u32(u32::from(text.pop()?).checked_sub(1)?)?;
-            Some(format!("{text}{last}"))
-        };
         let in_scope = || Name::new(scope, &format!("{}{}", lower(key_prefix)?, char::MAX)).ok();
         Self {
             scopes: ScopePattern::Exact(scope.to_owned()),
@@ -61,7 +63,24 @@ impl Range {
         Ok(Self { scopes: ScopePattern::Prefix(prefix), stored, before: Some(before) })
     }
 
+    fn scope_prefix(&self) -> Option<&str> {
+        let ScopePattern::Prefix(prefix) = &self.scopes else { return None };
+        self.stored.is_empty().then_some(prefix)
+    }
+
+    /// A name shortly before the first part that does not end before `after`.
+    fn before_part(&self, after: Option<&Name>) -> Option<Name> {
+        let Some(prefix) = self.scope_prefix() else { return self.before.clone() };
+        let scope = after.map_or("", Name::scope);
+        let is_past = scope > prefix && !scope.starts_with(prefix);
+        let padding = (scope.len() + usize::from(is_past)).saturating_sub(prefix.len());
+        Name::new(&(lower(prefix)? + &"~".repeat(padding)), &char::MAX.to_string()).ok()
+    }
+
     fn has(&self, name: &Name) -> bool {
+        if let Some(prefix) = self.scope_prefix() {
+            return name.scope().starts_with(prefix);
+        }
         name.as_stored().starts_with(&self.stored)
             && (matches!(self.scopes, ScopePattern::Exact(_)) || is_principal_scope(name.scope()))
     }
@@ -102,22 +121,39 @@ impl Selection {
         Ok(selection)
     }
 
-    /// Reads `?service=&principal=` and the parameters of [`query::records`]. Without a service there
-    /// is no selection.
+    /// The keys with a prefix in all scopes that begin with `prefix`.
+    ///
+    /// # Errors
+    /// [`Refusal::InvalidArgument`] on `scope_prefix`.
+    pub fn scope_prefix(prefix: &str, key_prefix: &str) -> Result<Self, Refusal> {
+        let scopes = ScopePattern::Prefix(prefix.to_owned());
+        scopes.check()?;
+        let ranges = vec![Range { scopes, stored: Vec::new(), before: None }];
+        Ok(Self { ranges, key_prefix: key_prefix.to_owned() })
+    }
+
+    /// Reads `?service=&principal=&scope_prefix=` and the parameters of [`query::records`]. Without a
+    /// service or a prefix there is no selection.
     ///
     /// # Errors
     /// [`Refusal::InvalidArgument`] on the parameter.
     pub fn read<'a>(
         pairs: impl IntoIterator<Item = (&'a str, &'a str)>,
     ) -> Result<(Option<Self>, Records), Refusal> {
-        let names = ["service", "principal"];
+        let names = ["service", "principal", "scope_prefix"];
         let (own, rest): (Vec<_>, Vec<_>) =
             pairs.into_iter().partition(|(name, _)| names.contains(name));
         let selection = match known(names, own)? {
-            [None, None] => None,
-            [None, Some(_)] => return Err(invalid("service", "must be given with a principal")),
-            [Some(service), None] => Some(Self::service(service, "")?),
-            [Some(service), Some(who)] => Some(Self::scope(&principal_scope(service, who)?, "")?),
+            [None, None, None] => None,
+            [None, None, Some(prefix)] => Some(Self::scope_prefix(prefix, "")?),
+            [Some(_), _, Some(_)] => {
+                return Err(invalid("scope_prefix", "cannot be combined with service"));
+            }
+            [None, Some(_), _] => return Err(invalid("service", "must be given with a principal")),
+            [Some(service), None, None] => Some(Self::service(service, "")?),
+            [Some(service), Some(who), None] => {
+                Some(Self::scope(&principal_scope(service, who)?, "")?)
+            }
         };
         Ok((selection, query::records(rest)?))
     }
@@ -157,11 +193,12 @@ impl Selection {
             if !is_last && wanted.after.as_ref().is_some_and(|after| range.ends_before(after)) {
                 continue;
             }
+            let before = range.before_part(wanted.after.as_ref());
             // One more record shows whether the page is the last. Small pages would crawl where most
             // records are dropped here.
-            let drops_few = self.key_prefix.is_empty() && range.before.is_some();
+            let drops_few = self.key_prefix.is_empty() && before.is_some();
             let page_size = if drops_few { PAGE_MAX.min(wanted.page_size + 1) } else { PAGE_MAX };
-            let after = wanted.after.clone().max(range.before.clone());
+            let after = wanted.after.clone().max(before);
             let (records, next, at) = list(Records { page_size, after, ..wanted.clone() }).await?;
             found.extend(records.into_iter().filter(|(name, _)| range.has(name) && self.has(name)));
             if found.len() > size {

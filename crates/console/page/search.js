@@ -9,6 +9,8 @@ import { isExpired, oldestFirst, recordRow } from "./rows.js";
 const PAGES = 20;
 /** A search for a key pauses after this many records, and no more expired leases are shown. */
 const ROWS = 1000;
+const FIELDS = ["scope", "match", "prefix", "principal", "state"];
+const PREFIX_HINT = ' To search all scopes that begin with this text, match by "scope prefix".';
 
 const [form, found, note, more] = ["search", "found", "found-note", "more-records"].map(byId);
 
@@ -21,10 +23,10 @@ form.onsubmit = (event) => {
 };
 
 /** The requests of a search. For a key: the scope itself, then the scopes that begin with it. */
-function sourcesOf(scope, prefix, principal, state) {
+function sourcesOf(scope, prefix, principal, state, isPrefix) {
   const query = state === "expired" ? { state: "in_progress", page_size: 1000 } : { state };
-  if (!prefix)
-    return [{ path: "records", query: { ...query, service: scope, principal }, has: () => true }];
+  const scopes = isPrefix ? { scope_prefix: scope } : { service: scope, principal };
+  if (!prefix) return [{ path: "records", query: { ...query, ...scopes }, has: () => true }];
   const isListed = (record) => record.scope === scope && record.key.startsWith(prefix);
   const listing = fitsPath(scope)
     ? { path: keysPath(scope), query: { ...query, prefix }, has: isListed }
@@ -38,11 +40,15 @@ function sourcesOf(scope, prefix, principal, state) {
 }
 
 export function openSearch(signal, asked) {
-  const [scope, prefix, principal, state] = ["scope", "prefix", "principal", "state"].map(
+  const [given, match, prefix, principal, state] = FIELDS.map(
     (name) => (form[name].value = asked.get(name) ?? ""),
   );
   form.oninput();
-  const [sources, records] = [sourcesOf(scope, prefix, principal, state), []];
+  // A principal belongs to one service.
+  const isPrefix = match === "prefix" && !principal;
+  const scope = isPrefix ? given.replace(/\*$/, "") : given;
+  const [sources, records] = [sourcesOf(scope, prefix, principal, state, isPrefix), []];
+  const hint = !isPrefix && /[*/]$/.test(scope) ? PREFIX_HINT : "";
   const sorts = state === "expired";
   const inState = (record) => (sorts ? isExpired(record) : !state || record.state === state);
   let [scopes, limits] = [0, undefined];
@@ -94,7 +100,7 @@ export function openSearch(signal, asked) {
         note.textContent = scopes > 0 ? `Searching: ${scopes} scopes so far…` : "Searching…";
         await readPage();
       }
-      note.textContent = coverage();
+      note.textContent = coverage() + (records.length === 0 ? hint : "");
       more.hidden = sources.length === 0;
     } catch (problem) {
       if (!signal.aborted) note.textContent = problem.message;

@@ -26,6 +26,17 @@ pub(super) fn warn_of_limits(grants: Option<&Grants>, wanted: &[ScopePattern]) {
     }
 }
 
+/// Suggests `--scope-prefix` for a scope that looks like a prefix.
+pub(super) fn suggest_prefix(scope: &str) {
+    if scope.ends_with(['*', '/']) {
+        let prefix = scope.strip_suffix('*').unwrap_or(scope);
+        say(format_args!(
+            "tenure: to list all scopes that begin with {prefix:?}, use --scope-prefix={}",
+            quoted(prefix)
+        ));
+    }
+}
+
 /// Warns if the records that the user is looking for may be in other scopes than `scope`.
 pub(super) async fn warn_of_scope(
     lister: Lister<'_>,

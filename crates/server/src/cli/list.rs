@@ -19,7 +19,7 @@ use super::output::{self, Format, say};
 use super::reply::{Failure, print};
 
 #[derive(Debug, clap::Args)]
-#[command(group = clap::ArgGroup::new("scopes").args(["scope", "service"]))]
+#[command(group = clap::ArgGroup::new("scopes").args(["scope", "service", "scope_prefix"]))]
 pub(crate) struct List {
     /// Scope to list [default: all scopes]
     scope: Option<String>,
@@ -27,6 +27,9 @@ pub(crate) struct List {
     /// middleware store each principal's records
     #[arg(long, value_name = "NAME")]
     service: Option<String>,
+    /// List all scopes that begin with this text, such as payments/. A final * is ignored
+    #[arg(long, value_name = "PREFIX", conflicts_with = "principal")]
+    scope_prefix: Option<String>,
     /// List only this principal's records. The scope is then the name of a service
     #[arg(long, requires = "scopes")]
     principal: Option<String>,
@@ -67,6 +70,7 @@ enum Scopes {
     All,
     One(String),
     Service(Selection),
+    Prefix(Selection),
 }
 
 impl List {
@@ -87,6 +91,10 @@ impl List {
     }
 
     fn scopes(&self) -> Result<Scopes, Refusal> {
+        if let Some(prefix) = &self.scope_prefix {
+            let prefix = prefix.strip_suffix('*').unwrap_or(prefix);
+            return Selection::scope_prefix(prefix, &self.prefix).map(Scopes::Prefix);
+        }
         Ok(match (self.scope.as_ref().or(self.service.as_ref()), &self.principal) {
             (None, _) => Scopes::All,
             (Some(service), Some(principal)) => Scopes::One(principal_scope(service, principal)?),
@@ -129,6 +137,9 @@ impl Listing<'_> {
         if self.warn_of_gaps(is_empty).await.is_err() {
             say("tenure: could not check whether the listing leaves out any scopes");
         }
+        if is_empty && let Some(name) = args.scope.as_ref().or(args.service.as_ref()) {
+            coverage::suggest_prefix(name);
+        }
         if is_empty && !args.prefix.is_empty() && format == Format::Table {
             say("\nFor a request through the proxy or a middleware, see `tenure find --help`.");
         }
@@ -164,6 +175,9 @@ impl Listing<'_> {
                          Check its name"
                     ));
                 }
+            }
+            Scopes::Prefix(selection) => {
+                coverage::warn_of_limits(self.grants().await?.as_ref(), &selection.scopes());
             }
             Scopes::One(scope) if is_empty || self.args.expired => {
                 coverage::warn_of_scope(lister, self.grants().await?.as_ref(), scope).await?;
@@ -218,7 +232,7 @@ impl Listing<'_> {
         };
         let selection = match &self.scopes {
             Scopes::All => None,
-            Scopes::Service(selection) => Some(selection),
+            Scopes::Service(selection) | Scopes::Prefix(selection) => Some(selection),
             Scopes::One(scope) => {
                 let parameters = parameters.into_iter().chain([("prefix", args.prefix.as_str())]);
                 return match (query::list(scope, parameters)?, older_than_ms) {

@@ -22,6 +22,7 @@ use tokio::time::{Instant, sleep};
 
 use crate::cli::access::Access;
 use crate::cli::http;
+use crate::cli::output::say;
 use crate::cli::shell::quoted;
 use crate::init::{CA_DAYS, Folder, NODE_DAYS, Plan, new_cluster_id};
 
@@ -82,6 +83,18 @@ impl LocalNode {
     /// The file with the node's output.
     pub(crate) fn log(&self) -> &Path {
         &self.log
+    }
+
+    /// Repeats why the node has exited, because a temporary directory is deleted with its logs.
+    fn show_error(&self) {
+        let log = fs::read_to_string(&self.log).unwrap_or_default();
+        let Some(error) = log.lines().rev().find_map(|line| line.strip_prefix("tenure: ")) else {
+            return;
+        };
+        say(format_args!("tenure: node {}: {error}", self.id));
+        if error.contains(&io::Error::from(rustix::io::Errno::ADDRINUSE).to_string()) {
+            say("Stop the process that uses this port, or pass --base-port 0 to pick free ports.");
+        }
     }
 }
 
@@ -292,6 +305,9 @@ impl LocalCluster {
         loop {
             for (id, status) in self.ended() {
                 on_end(self.node(id)?, status);
+                if status.code().is_some_and(|code| code != 0) {
+                    self.node(id)?.show_error();
+                }
             }
             let running: Vec<_> =
                 self.nodes.iter().filter(|node| self.children.contains_key(&node.id)).collect();

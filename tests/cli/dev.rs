@@ -1,0 +1,17 @@
+//! `tenure dev` when its nodes cannot start.
+
+use std::net::TcpListener;
+
+use tenure_jepsen::cluster::Ports;
+use tenure_jepsen::process::output;
+
+#[test]
+fn dev_names_a_busy_port() {
+    let ports = Ports::draw();
+    let _busy = TcpListener::bind(ports.rpc(1)).unwrap();
+    let base = format!("--base-port={}", ports.base);
+    let ended = output(&["dev", "--nodes=1", &base]);
+    let said = String::from_utf8(ended.stderr).unwrap();
+    assert!(said.contains(&format!("cannot listen on {}", ports.rpc(1))), "{said}");
+    assert!(said.contains("--base-port 0") && !ended.status.success(), "{said}");
+}
