@@ -5,7 +5,8 @@ use std::process::{Command, Output};
 
 use serde_json::{Value, json};
 use tempfile::TempDir;
-use tenure_jepsen::cluster::Cluster;
+use tenure_jepsen::cluster::{Cluster, Ports, READY_WITHIN};
+use tenure_jepsen::eventually;
 use tenure_jepsen::process::{binary, tenure};
 use tenure_jepsen::secured::Secured;
 
@@ -231,7 +232,70 @@ fn the_manual_declares_three_teams_and_one_resolves_its_own_lease() {
     assert_eq!(run(commands[0]).matches(" create ").count(), 2 * 7);
     let token = &operator.json("acquire payments/payouts 2026-12")["token"];
     operator.json(&format!("abandon payments/payouts 2026-12 --token {token}"));
-    let printed = run(&format!("token={token}\n{}", commands[1]));
+    let printed = run(commands[1]);
     assert!(printed.contains("payments/*") && !printed.contains("mail/*"), "{printed}");
     assert_eq!(operator.json("get payments/payouts 2026-12")["state"], "complete");
+}
+
+#[test]
+fn a_revoked_or_replaced_secret_is_skipped_until_it_is_reinstated() {
+    let cluster = Secured::of(1);
+    let operator = Operator::admin_of(&cluster);
+    operator.apply(WORKER, "");
+    for (records, decision) in [
+        (1, "rotate pay --overlap 0s --out new"),
+        (2, "rotate pay --overlap 1ms --out new"),
+        (3, "revoke pay"),
+    ] {
+        operator.json(&format!("credential {decision}"));
+        eventually("the secret has ended", READY_WITHIN, || {
+            (!operator.logs_in("pay")).then_some(())
+        });
+        let file = format!("{LIMITS}{WORKER}").replace("1_000", &records.to_string());
+        assert_eq!(operator.apply(&file, "")[3], "skip credential pay", "{decision}");
+        assert_eq!(operator.json("quota list")["quotas"][0]["records"], records);
+        assert!(!operator.logs_in("pay"), "{decision}");
+        let strict = operator.command("apply teams.toml --strict").output().unwrap();
+        assert_eq!(strict.status.code(), Some(2), "{strict:?}");
+        operator.apply(&file, "--reinstate pay");
+        assert!(operator.logs_in("pay"), "{decision}");
+        assert_eq!(operator.apply(&file, "")[3], "unchanged credential pay");
+    }
+}
+
+#[test]
+fn limits_can_be_applied_although_credentials_are_refused() {
+    let cluster = Secured::of(1);
+    let operator = Operator::admin_of(&cluster);
+    operator.apply(WORKER, "");
+    let (other_role, no_secret) = (WORKER.replace(",mail", ""), WORKER.replace("pay", "gone"));
+    let report = operator.apply(&format!("{LIMITS}{other_role}{no_secret}"), "--skip-refused");
+    assert_eq!(report[3..5], ["skip credential gone", "skip credential pay"]);
+    assert_eq!(operator.json("quota list")["quotas"][0]["records"], 1000);
+}
+
+#[test]
+fn entries_are_checked_against_each_other_without_a_cluster_or_secrets() {
+    let operator = Operator::at(Ports::draw().http(1));
+    let quota = |scope: &str| format!("[[quota]]\nscope = '{scope}'\nrecords = 1\n");
+    let manual = |scope: &str| format!("[[policy]]\nscope = '{scope}'\ntakeover = 'manual'\n");
+    let team = |scopes: &str| {
+        format!("[[credential]]\nid = 'a'\nrole = 'team:{scopes}'\nsecret_file = 'none'\n")
+    };
+    for (file, warning) in [
+        (manual("shop") + &team("shop,shop.*"), Some("To cover shop.*")),
+        (manual("shop") + &manual("shop.*") + &team("shop,shop.*"), None),
+        (quota("mail/"), Some("To cover mail/*")),
+        (quota("mail") + &quota("*") + &team("mail/*"), Some("To cover mail/*")),
+        (quota("mail") + &team("mail,mailbox/*"), None),
+        (quota("payroll/*") + &team("pay*"), Some("on pay* also covers payroll/*")),
+        (quota("pay/*") + &manual("pay/out") + &team("pay*"), None),
+        (quota("pay/*") + &team("*"), None),
+    ] {
+        operator.write("teams.toml", &file);
+        let found = operator.json("apply teams.toml --check")["warnings"].to_string();
+        assert!(found.contains(warning.unwrap_or("[]")), "{file}{found}");
+        let strict = operator.command("apply teams.toml --check --strict").output().unwrap();
+        assert_eq!(strict.status.success(), warning.is_none(), "{strict:?}");
+    }
 }

@@ -1,6 +1,7 @@
 //! `tenure apply`: brings quotas, takeover policies and credentials to the state in a file, over HTTP.
 
 mod file;
+mod lint;
 mod plan;
 
 use std::path::PathBuf;
@@ -11,9 +12,9 @@ use hyper::Method;
 use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
 use tenure_api::Code;
-use tenure_state_machine::access::Principal;
+use tenure_state_machine::access::{CredentialId, Principal};
 
-use self::file::Declared;
+use self::file::{Declared, Secrets};
 use self::plan::{Item, Plan, Request};
 use super::access::Keys;
 use super::http::{self, Answer};
@@ -50,6 +51,18 @@ pub(crate) struct Args {
     /// Validate the file and show the changes, without making them
     #[arg(long)]
     dry_run: bool,
+    /// Only validate the file. This needs no cluster and no secret files
+    #[arg(long, conflicts_with_all = ["dry_run", "reinstate", "skip_refused"])]
+    check: bool,
+    /// Refuse the file if there is any warning
+    #[arg(long, conflicts_with = "skip_refused")]
+    strict: bool,
+    /// Accept this credential's secret although it was revoked or replaced; may be repeated
+    #[arg(long, value_name = "ID", value_parser = CredentialId::new)]
+    reinstate: Vec<CredentialId>,
+    /// Skip each credential that the cluster refuses or whose secret is unreadable, and apply the rest
+    #[arg(long)]
+    skip_refused: bool,
     #[command(flatten)]
     nodes: Nodes,
 }
@@ -81,13 +94,32 @@ impl Args {
     }
 
     async fn apply(&self, format: Format) -> Result<(), Stop> {
-        let declared = file::read(&self.file).map_err(Stop::Refused)?;
-        let cluster =
-            Cluster { nodes: &self.nodes, access: self.nodes.cluster().map_err(Stop::Exit)? };
-        let Plan { items, problems } = cluster.plan(&declared).await?;
+        let secrets = match (self.check, self.skip_refused) {
+            (true, _) => Secrets::Unread,
+            (false, true) => Secrets::Optional,
+            (false, false) => Secrets::Required,
+        };
+        let declared = file::read(&self.file, secrets).map_err(Stop::Refused)?;
+        if let Some(id) = self.reinstate.iter().find(|id| !declared.credentials.contains_key(id)) {
+            return Err(Stop::Refused(vec![format!(
+                "--reinstate: the file has no credential {id}"
+            )]));
+        }
+        let warnings = Vec::from_iter(lint::warnings(&declared));
+        self.warn(&warnings)?;
+        if self.check {
+            let report = match format {
+                Format::Json => harmless_json(&json!({ "warnings": warnings }).to_string()),
+                Format::Table => format!("{} is valid", self.file.display()),
+            };
+            return output::line(report).map_err(Stop::Failed);
+        }
+        let cluster = Cluster { args: self, access: self.nodes.cluster().map_err(Stop::Exit)? };
+        let Plan { items, problems, warnings } = cluster.plan(&declared).await?;
         if !problems.is_empty() {
             return Err(Stop::Refused(problems));
         }
+        self.warn(&warnings)?;
         let changes: Vec<_> =
             items.iter().flat_map(|item| Some(item).zip(item.request.as_ref())).collect();
         if !self.dry_run {
@@ -102,6 +134,14 @@ impl Args {
             }
         }
         self.report(&items, changes.len(), format).map_err(Stop::Failed)
+    }
+
+    fn warn(&self, warnings: &[String]) -> Result<(), Stop> {
+        if self.strict && !warnings.is_empty() {
+            return Err(Stop::Refused(warnings.to_vec()));
+        }
+        warnings.iter().for_each(|warning| say(format_args!("tenure: warning: {warning}")));
+        Ok(())
     }
 
     fn report(&self, items: &[Item], changes: usize, format: Format) -> anyhow::Result<()> {
@@ -126,7 +166,7 @@ impl Args {
 }
 
 struct Cluster<'a> {
-    nodes: &'a Nodes,
+    args: &'a Args,
     /// Read once: the files may be pipes.
     access: (Vec<String>, Keys),
 }
@@ -151,11 +191,30 @@ impl Cluster<'_> {
         let mut credentials: Vec<_> = declared.credentials.iter().collect();
         credentials.sort_by_key(|(id, _)| own.is_some_and(|own| own.id == **id));
         for (id, credential) in credentials {
-            match self.send(&credential.request(true)).await {
-                Ok(change) => plan.credential(credential, &change, &listing),
+            let principal = match &credential.principal {
+                Ok(principal) => principal,
+                Err(reason) => {
+                    plan.skip_credential(*id, reason.clone());
+                    continue;
+                }
+            };
+            let reinstate = self.args.reinstate.contains(id);
+            let request = |dry_run| credential.request(principal, reinstate, dry_run);
+            match self.send(&request(true)).await {
+                Ok(change) => plan.credential(credential, request(false), &change, &listing),
                 Err(Stop::Problem(invalid)) if invalid.status == 400 => {
                     let detail = http::detail(&invalid).replace("secret_sha256", "secret_file");
-                    plan.problems.push(format!("credential {id}: {detail}"));
+                    if !reinstate && has_tombstone(&invalid) {
+                        let reason = format!(
+                            "its secret was revoked or replaced. Update or delete the entry, or pass \
+                             --reinstate {id}"
+                        );
+                        plan.skip_credential(*id, reason);
+                    } else if self.args.skip_refused {
+                        plan.skip_credential(*id, detail);
+                    } else {
+                        plan.problems.push(format!("credential {id}: {detail}"));
+                    }
                 }
                 Err(Stop::Problem(unknown)) if unknown.status == 405 => {
                     let why = "this node is too old to declare credentials: upgrade it to 0.3.0";
@@ -182,7 +241,7 @@ impl Cluster<'_> {
         path: &str,
         body: Option<Value>,
     ) -> Result<T, Stop> {
-        let sent = self.nodes.request_to(&self.access, method, path, body);
+        let sent = self.args.nodes.request_to(&self.access, method, path, body);
         let answer = sent.await.map_err(Stop::Exit)?;
         if answer.status >= 400 {
             return Err(Stop::Problem(answer));
@@ -190,4 +249,9 @@ impl Cluster<'_> {
         let read = serde_json::from_slice(&answer.body);
         read.with_context(|| format!("the response of {path} is invalid")).map_err(Stop::Failed)
     }
+}
+
+fn has_tombstone(invalid: &Answer) -> bool {
+    let problem: Value = serde_json::from_slice(&invalid.body).unwrap_or_default();
+    problem.get("field").is_some_and(|field| field == "reinstate")
 }

@@ -26,10 +26,21 @@ pub(super) struct Declared {
 
 #[derive(Debug)]
 pub(super) struct Credential {
-    pub(super) principal: Principal,
+    pub(super) id: CredentialId,
+    /// The error says why the secret is missing.
+    pub(super) principal: Result<Principal, String>,
+    pub(super) grants: Grants,
     pub(super) name: String,
     pub(super) role: String,
     pub(super) overlap: Millis,
+}
+
+/// What to do about the secret files.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Secrets {
+    Required,
+    Optional,
+    Unread,
 }
 
 #[derive(Default, Deserialize)]
@@ -82,14 +93,15 @@ fn duration<'de, D: Deserializer<'de>>(toml: D) -> Result<Option<Millis>, D::Err
 
 /// # Errors
 /// A message for each invalid entry, or one for a file that cannot be parsed.
-pub(super) fn read(path: &Path) -> Result<Declared, Vec<String>> {
+pub(super) fn read(path: &Path, secrets: Secrets) -> Result<Declared, Vec<String>> {
     let text = input::read_text(path).map_err(|why| vec![why])?;
     let file: File = input::parse_toml(path, &text).map_err(|why| vec![why])?;
     let mut entries = Entries { path, text: &text, problems: Vec::new() };
     let declared = Declared {
         quotas: entries.check("quota", file.quota, QuotaEntry::check),
         policies: entries.check("policy", file.policy, PolicyEntry::check),
-        credentials: entries.check("credential", file.credential, |entry| entry.check(path)),
+        credentials: entries
+            .check("credential", file.credential, |entry| entry.check(path, secrets)),
     };
     if entries.problems.is_empty() { Ok(declared) } else { Err(entries.problems) }
 }
@@ -163,7 +175,7 @@ impl PolicyEntry {
 }
 
 impl CredentialEntry {
-    fn check(self, file: &Path) -> anyhow::Result<(CredentialId, Credential)> {
+    fn check(self, file: &Path, secrets: Secrets) -> anyhow::Result<(CredentialId, Credential)> {
         let Self { id, role, secret_file, name, overlap } = self;
         let (id, grants) = (CredentialId::new(&id)?, Grants::of_role(&role)?);
         // The errors below show the path.
@@ -171,11 +183,18 @@ impl CredentialEntry {
             Principal::from_text(trim(&secret_file.to_string_lossy())).is_err(),
             "secret_file: must be the path of a file, not the credential itself"
         );
-        let principal = read_secret(&file.with_file_name(secret_file), id)?;
+        let file = file.with_file_name(secret_file);
+        let principal = match secrets {
+            Secrets::Required => Ok(read_secret(&file, id)?),
+            Secrets::Optional => read_secret(&file, id).map_err(|error| error.to_string()),
+            Secrets::Unread => Err("the secret was not read".to_owned()),
+        };
         let overlap = overlap.unwrap_or(DEFAULT_OVERLAP);
-        AccessChange::create(principal, &name, grants, None)?;
-        AccessChange::rotate(principal, overlap.0)?;
-        Ok((id, Credential { principal, name, role, overlap }))
+        // These checks do not depend on the secret.
+        let any = Principal { id, hash: [0; 32] };
+        AccessChange::create(any, &name, grants.clone(), None)?;
+        AccessChange::rotate(any, overlap.0)?;
+        Ok((id, Credential { id, principal, grants, name, role, overlap }))
     }
 }
 

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use hyper::Method;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
-use tenure_state_machine::access::{CredentialId, ScopePattern};
+use tenure_state_machine::access::{CredentialId, Principal, ScopePattern};
 use tenure_state_machine::limits::{CREDENTIALS, POLICIES, QUOTAS};
 use tenure_state_machine::policy::{Policies, Steal};
 use tenure_state_machine::quota::QuotaLimits;
@@ -17,6 +17,7 @@ use super::file::Credential;
 pub(super) struct Plan {
     pub(super) items: Vec<Item>,
     pub(super) problems: Vec<String>,
+    pub(super) warnings: Vec<String>,
 }
 
 #[derive(Debug, Serialize)]
@@ -163,11 +164,12 @@ impl Plan {
     pub(super) fn credential(
         &mut self,
         declared: &Credential,
+        put: Request,
         change: &CredentialChange,
         listing: &CredentialListing,
     ) {
-        let Credential { principal, name, role, overlap } = declared;
-        let (mut detail, put) = (role.clone(), Some(declared.request(false)));
+        let Credential { id, name, role, overlap, .. } = declared;
+        let (mut detail, put) = (role.clone(), Some(put));
         let (action, put) = match change {
             CredentialChange::Created => ("create", put),
             CredentialChange::Unchanged => ("unchanged", None),
@@ -176,7 +178,7 @@ impl Plan {
                 ("rotate", put)
             }
         };
-        if let Some(existing) = listing.credentials.iter().find(|one| one.id == principal.id) {
+        if let Some(existing) = listing.credentials.iter().find(|one| one.id == *id) {
             if !name.is_empty() && existing.name != *name {
                 detail += &format!("; it keeps the name {:?}", existing.name);
             }
@@ -184,7 +186,12 @@ impl Plan {
                 detail += "; it keeps its expiry";
             }
         }
-        self.change(action, ("credential", &principal.id), detail, put);
+        self.change(action, ("credential", id), detail, put);
+    }
+
+    pub(super) fn skip_credential(&mut self, id: CredentialId, reason: String) {
+        self.warnings.push(format!("credential {id} is skipped: {reason}"));
+        self.change("skip", ("credential", &id), reason, None);
     }
 
     pub(super) fn undeclared_credentials(
@@ -206,16 +213,16 @@ impl Plan {
 }
 
 impl Credential {
-    pub(super) fn request(&self, dry_run: bool) -> Request {
-        let body = json!({
-            "name": self.name, "role": self.role, "secret_sha256": self.principal.hex(),
+    pub(super) fn request(&self, principal: &Principal, reinstate: bool, dry_run: bool) -> Request {
+        let mut body = json!({
+            "name": self.name, "role": self.role, "secret_sha256": principal.hex(),
             "overlap_ms": self.overlap.0, "dry_run": dry_run,
         });
-        Request {
-            method: Method::PUT,
-            path: format!("/v1/credentials/{}", self.principal.id),
-            body,
+        // Older nodes refuse this field.
+        if reinstate && let Some(fields) = body.as_object_mut() {
+            fields.insert("reinstate".to_owned(), true.into());
         }
+        Request { method: Method::PUT, path: format!("/v1/credentials/{}", self.id), body }
     }
 }
 
