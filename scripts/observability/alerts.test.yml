@@ -347,3 +347,49 @@ tests:
       - alertname: TenureQuotaRejections
         eval_time: 60m
         exp_alerts: []
+  - interval: 1m
+    input_series:
+      - { series: 'up{job="tenure",instance="d",standby="4"}', values: '1+0x60' }
+      - { series: 'tenure_member_lag_seconds{job="tenure",instance="a",member="4"}', values: '9+0x60' }
+    alert_rule_test:
+      - alertname: TenureStandbyBehind
+        eval_time: 60m
+        exp_alerts:
+          - exp_labels: { job: tenure, standby: "4", severity: warning }
+            exp_annotations:
+              summary: The standby is more than 5 seconds behind, and a failover would lose those results. See tenure cluster health.
+  - interval: 1m
+    input_series:
+      - { series: 'up{job="tenure",instance="d",standby="4"}', values: '1+0x60' }
+      - { series: 'tenure_member_lag_seconds{job="tenure",instance="a",member="4"}', values: '0+0x60' }
+      - { series: 'tenure_member_lag_seconds{job="tenure",instance="a",member="2"}', values: '9+0x60' }
+    alert_rule_test:
+      - alertname: TenureStandbyBehind
+        eval_time: 60m
+        exp_alerts: []
+  - interval: 1m
+    input_series:
+      - { series: 'up{job="tenure",instance="d",standby="4"}', values: '1+0x60' }
+      - { series: 'tenure_leads{job="tenure",instance="a"}', values: '1+0x60' }
+      - { series: 'tenure_member_condition{job="tenure",instance="a",member="4",condition="silent"}', values: '1+0x60' }
+      - { series: 'up{job="tenure-removed",instance="d",standby="4"}', values: '0+0x60' }
+    alert_rule_test:
+      - alertname: TenureStandbyAbsent
+        eval_time: 60m
+        exp_alerts:
+          - exp_labels: { job: tenure, standby: "4", severity: warning }
+            exp_annotations:
+              summary: The standby is down, unreachable from the leader, or no longer a member. Only backups protect against the loss of the site.
+          - exp_labels: { job: tenure-removed, standby: "4", severity: warning }
+            exp_annotations:
+              summary: The standby is down, unreachable from the leader, or no longer a member. Only backups protect against the loss of the site.
+  - interval: 1m
+    input_series:
+      - { series: 'up{job="tenure",instance="d",standby="4"}', values: '1+0x60' }
+      - { series: 'tenure_leads{job="tenure",instance="a"}', values: '1+0x60' }
+      - { series: 'tenure_member_condition{job="tenure",instance="a",member="4",condition="healthy"}', values: '1+0x60' }
+      - { series: 'up{job="tenure",instance="a"}', values: '1+0x60' }
+    alert_rule_test:
+      - alertname: TenureStandbyAbsent
+        eval_time: 60m
+        exp_alerts: []

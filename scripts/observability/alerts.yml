@@ -117,3 +117,20 @@ groups:
         labels: { severity: warning }
         annotations:
           summary: No node has written a backup for two hours.
+      # Give the standby's scrape target the label `standby`, with its node ID as the value.
+      - alert: TenureStandbyBehind
+        expr: >-
+          max by (job, standby) (label_replace(tenure_member_lag_seconds, "standby", "$1", "member", "(.*)")) > 5
+          and on (job, standby) up
+        for: 2m
+        labels: { severity: warning }
+        annotations:
+          summary: The standby is more than 5 seconds behind, and a failover would lose those results. See tenure cluster health.
+      - alert: TenureStandbyAbsent
+        expr: >-
+          max by (job, standby) (up{job=~".*tenure.*", standby!=""}) unless on (job, standby)
+          label_replace(tenure_member_condition{condition!="silent"} and on (job, instance) tenure_leads == 1, "standby", "$1", "member", "(.*)")
+        for: 2m
+        labels: { severity: warning }
+        annotations:
+          summary: The standby is down, unreachable from the leader, or no longer a member. Only backups protect against the loss of the site.

@@ -5,6 +5,8 @@
 //! command there, and `scp` copies to it. Only the addresses differ, because all nodes are on
 //! loopback.
 
+mod standby;
+
 use std::fs::{self, File, OpenOptions};
 use std::os::unix::fs::{PermissionsExt as _, symlink};
 use std::path::{Path, PathBuf};
