@@ -37,9 +37,10 @@ def add_volumes(api: ControlPlane) -> None:
         "metadata": {"name": "local", "annotations": default},
         "provisioner": "kubernetes.io/no-provisioner",
         "volumeBindingMode": "WaitForFirstConsumer",
+        "allowVolumeExpansion": True,
     }
     api.call("POST", "/apis/storage.k8s.io/v1/storageclasses", storage_class)
-    for name in (f"volume-{number}" for number in range(24)):
+    for name in (f"volume-{number}" for number in range(48)):
         spec = {
             "storageClassName": "local",
             "accessModes": ["ReadWriteOnce"],

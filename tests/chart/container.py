@@ -15,8 +15,9 @@ from pathlib import Path
 
 from control_plane import HOST, PORT, ApiError, ControlPlane, Json
 
-# An image is a program and libraries, and no shell.
+# An image is a program and libraries, and only rclone's has a shell.
 LIBRARIES = [word for lib in ("/lib", "/lib64", "/usr/lib") for word in ("--ro-bind-try", lib, lib)]
+RCLONE_IMAGE = ["rclone", "sh", "mkdir", "sort", "tail"]
 # A kubelet's probes check no certificate.
 UNVERIFIED = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
 UNVERIFIED.check_hostname = False
@@ -66,9 +67,12 @@ class Container:
         user = str(self.pod["spec"]["securityContext"]["runAsUser"])
         words = ["bwrap", "--unshare-user", "--uid", user, "--cap-drop", "ALL", "--clearenv"]
         words += ["--unshare-pid", "--as-pid-1", "--proc", "/proc", "--dev", "/dev", *LIBRARIES]
-        program = "rclone" if "rclone" in self.spec["image"] else "tenure"
-        binary = shutil.which(program) if program == "rclone" else os.environ["TENURE_BIN"]
-        words += ["--ro-bind", str(binary), f"/usr/bin/{program}"]
+        is_rclone = "rclone" in self.spec["image"]
+        for program in RCLONE_IMAGE if is_rclone else ["tenure"]:
+            binary = shutil.which(program) if is_rclone else os.environ["TENURE_BIN"]
+            words += ["--ro-bind", str(binary), f"/usr/bin/{program}"]
+        words += ["--symlink", "/usr/bin", "/bin"]
+        arguments = [*self.spec.get("command", ["/usr/bin/tenure"]), *arguments]
         words += ["--ro-bind", str(self.dns), "/dns"]
         for name in ("hosts", "host.conf", "nsswitch.conf"):
             words += ["--symlink", f"/dns/{name}", f"/etc/{name}"]
@@ -79,7 +83,7 @@ class Container:
         variables = self._variables()
         for name, value in variables.items():
             words += ["--setenv", name, value]
-        words += ["--remount-ro", "/", f"/usr/bin/{program}"]
+        words += ["--remount-ro", "/"]
         return words + [expand(argument, variables) for argument in arguments]
 
     def probe(self, kind: str) -> bool:
@@ -140,6 +144,11 @@ class Container:
             return {spec["path"]: self.api.call("POST", f"{account}/token", {})["status"]["token"]}
         if kind == "downwardAPI":
             return {it["path"]: self.fields[it["fieldRef"]["fieldPath"]] for it in spec["items"]}
-        found = self._get(f"{kind.lower()}s/{spec['name']}")
+        try:
+            found = self._get(f"{kind.lower()}s/{spec['name']}")
+        except ApiError:
+            if spec.get("optional"):
+                return {}
+            raise
         data = decoded(found) if kind == "secret" else found["data"]
         return {it["path"]: data[it["key"]] for it in spec.get("items", [])} or data

@@ -9,15 +9,12 @@ import ssl
 import subprocess
 from contextlib import closing
 from http.client import HTTPConnection
-from pathlib import Path
 
 import yaml
 
 from container import decoded
 from control_plane import ApiError, Json, eventually
-from workstation import ROOT, Workstation, example_file, manual
-
-UPGRADE = "helm upgrade tenure ./chart --reset-then-reuse-values"
+from workstation import ROOT, UPGRADE, Workstation, example_file, manual
 
 
 def test_a_result_outlives_every_procedure(desk: Workstation) -> None:
@@ -72,11 +69,6 @@ def kept_secrets(desk: Workstation) -> Json:
     return [secret["data"] for secret in secrets]
 
 
-def volume(desk: Workstation, claim: str) -> Path:
-    name: str = desk.get(f"persistentvolumeclaims/{claim}")["spec"]["volumeName"]
-    return desk.kubelet.api.folder / name
-
-
 def may_evict(desk: Workstation, pod: str) -> bool:
     path = f"{desk.kubelet.pod(pod).path}/eviction?dryRun=All"
     try:
@@ -94,7 +86,7 @@ def install(desk: Workstation) -> None:
     desk.voters(3)
     assert {desk.kubelet.pod(f"tenure-{n}").spec["nodeName"][0] for n in range(3)} == set("abc")
     eventually("one pod may be evicted", lambda: may_evict(desk, "tenure-1"))
-    eventually("the first backup", lambda: list(volume(desk, "tenure-backup").glob("*.backup")))
+    eventually("the first backup", lambda: list(desk.volume("tenure-backup").glob("*.backup")))
     desk.refused("TENURE_CREDENTIAL= tenure cluster status")
     doctor = desk.kubelet.pod("tenure-1").container.command(["doctor", "-o", "json"])
     said = json.loads(subprocess.run(doctor, capture_output=True, check=False).stdout)
@@ -162,7 +154,7 @@ def readiness(desk: Workstation, pod: str) -> str:
 
 
 def back_up(desk: Workstation) -> None:
-    backups = volume(desk, "tenure-backup")
+    backups = desk.volume("tenure-backup")
     [first] = backups.iterdir()
     older = [backups / f"tenure-202001{day:02}T000000Z.backup" for day in range(1, 25)]
     for file in [*older, backups / "mine.backup"]:

@@ -14,12 +14,16 @@ TEMPLATE = "helm template tenure ./chart --set image.repository=tenure"
 OPTIONS = """
 imagePullSecrets: [{name: registry}]
 bindAddress: "[::]"
-settings: {snapshot-entries: 1000000, metrics_open: true, profile: wan}
+settings:
+  snapshot-entries: 1000000
+  metrics_open: true
+  profile: wan
+  max_result_size: ["*=16KiB", "payments/*=64KiB"]
 extraEnv: [{name: RUST_BACKTRACE, value: "1"}]
 resources: {limits: {memory: 2Gi}}
 storage: {className: fast}
 service: {type: LoadBalancer, annotations: {a: b}}
-tls: {existingSecret: mine}
+tls: {existingSecret: mine, trustedCAs: "a\\nb"}
 spread: {hosts: preferred, zones: required}
 podAnnotations: {a: b}
 podLabels: {a: b}
@@ -56,6 +60,7 @@ RCLONE = "backup.rclone.remote=s3:b,backup.rclone.secret=s"
         ("tls.existingSecret=a,tls.issuerRef.name=b", "exclude each other"),
         ("monitoring.serviceMonitor=true", "needs monitoring.credentialSecret"),
         ("backup.rclone.remote=s3:b", "needs backup.rclone.secret"),
+        ("drill=true", "a drill needs backups to read"),
     ],
 )
 def test_wrong_values_are_refused(desk: Workstation, values: str, reason: str) -> None:
@@ -68,6 +73,7 @@ def test_the_api_server_accepts_all_options(desk: Workstation) -> None:
     desk.run(f"{TEMPLATE} -f options.yaml > all.yaml; kubectl create --dry-run=server -f all.yaml")
     rendered = (desk.folder / "all.yaml").read_text()
     assert 'value: "1000000"' in rendered
+    assert "*=16KiB,payments/*=64KiB" in rendered
     assert "/stopz?wait_ms=300000" in rendered
     assert "/stopz" not in desk.run(f"{TEMPLATE},replicas=1")
     named = {(it["kind"], it["metadata"]["name"]): it for it in yaml.safe_load_all(rendered) if it}
@@ -78,6 +84,15 @@ def test_the_api_server_accepts_all_options(desk: Workstation) -> None:
     # A variable that the program does not know would be ignored in silence.
     known = desk.run("tenure server --help; tenure backup save --help")
     assert [it for it in re.findall(r"name: (TENURE_\w+)", rendered) if f"{it}=" not in known] == []
+
+
+def test_a_drill_shares_nothing_with_production_that_it_could_change(desk: Workstation) -> None:
+    (desk.folder / "options.yaml").write_text(OPTIONS)
+    command = f"{TEMPLATE},drill=true,backup.existingClaim=shared,apply.file=a -f options.yaml"
+    rendered = desk.run(f"{command}; {command} --set restore.from=latest")
+    assert "claimName: tenure-backup" in rendered
+    for shared in ("name: upload", "shared", "LoadBalancer", "ServiceMonitor", "secretName: mine"):
+        assert shared not in rendered
 
 
 def test_every_pod_has_the_conventional_values(desk: Workstation) -> None:

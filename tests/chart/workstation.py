@@ -19,6 +19,7 @@ from control_plane import Json, eventually
 from kubelet import Kubelet
 
 ROOT = Path(__file__).resolve().parents[2]
+UPGRADE = "helm upgrade tenure ./chart --reset-then-reuse-values"
 PRELUDE = """
 # As an operator would, it repeats a command that has met an election.
 tenure() {
@@ -39,6 +40,11 @@ def section(heading: str) -> str:
 def manual(heading: str) -> str:
     """The commands of a section."""
     return "\n".join(re.findall(r"(?m)^    (.*)", section(heading)))
+
+
+def steps(heading: str) -> list[str]:
+    """The blocks of commands of a section."""
+    return re.findall(r"(?m)(?:^    .*\n)+", section(heading))
 
 
 def example_file(heading: str) -> str:
@@ -152,6 +158,10 @@ class Workstation:
 
     def get(self, path: str, group: str = "api/v1") -> Json:
         return self.kubelet.api.call("GET", f"/{group}/namespaces/{self.kubelet.namespace}/{path}")
+
+    def volume(self, claim: str) -> Path:
+        name: str = self.get(f"persistentvolumeclaims/{claim}")["spec"]["volumeName"]
+        return self.kubelet.api.folder / name
 
     def voters(self, count: int) -> list[int]:
         """Waits until the members are so many voters, all ready. Returns their ids, by pod."""

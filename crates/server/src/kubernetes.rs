@@ -5,6 +5,7 @@
 
 mod api;
 mod backups;
+mod certificates;
 mod founder;
 mod guards;
 mod setup;

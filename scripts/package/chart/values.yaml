@@ -24,16 +24,16 @@ memory: 1Gi
 resources:
   requests:
     cpu: 500m
-# Kubernetes does not let an upgrade change these.
+# A plain upgrade cannot change these: see "Enlarge the volumes" in the manual.
 storage:
   size: 20Gi
   className: ""
-# Further settings of `tenure server`, like `profile: wan` or `log_format: json`.
+# Further settings of `tenure server`, like `profile: wan` or `max_result_size: ["*=16KiB"]`.
 settings: {}
 # `file` is audit.log on each node's volume. `stdout` is for your log collector.
 auditLog: file
 
-# Runs `tenure apply` after each install and upgrade.
+# Runs `tenure apply` after each install, upgrade and rollback.
 apply:
   # The text of the file, which declares quotas, takeover policies and credentials.
   file: ""
@@ -65,7 +65,11 @@ tls:
   # Further names and addresses that clients dial, like those of a load balancer.
   extraHosts: []
   extraIPs: []
-  # By default, the chart makes a CA. Or name a Secret with tls.crt, tls.key and ca.crt,
+  # All CAs that the nodes and jobs trust, in PEM, including the current one. Default: only that one.
+  trustedCAs: ""
+  # By default, the chart issues the certificate with the CA in this Secret. Default: NAME-ca, which it creates.
+  caSecret: ""
+  # Or name a Secret with tls.crt, tls.key and ca.crt,
   existingSecret: ""
   # or a cert-manager Issuer in this namespace, like `{kind: Issuer, name: tenure}`. Do not use a
   # ClusterIssuer: it would give a node's certificate to any namespace.
@@ -144,16 +148,21 @@ backup:
     size: 100Gi
     className: ""
   existingClaim: ""
-  # Mirrors the backup volume to object storage.
+  # Copies each backup to object storage.
   rclone:
     # A folder that only this cluster uses, like `s3:my-bucket/tenure`.
     remote: ""
     # A Secret with the key `rclone.conf`.
     secret: ""
+    # It needs /bin/sh.
     image: rclone/rclone:1.73.3
 
+# Makes this release a restore drill, which only reads the backups. It gets its own CA, and ignores `tls`,
+# `service`, `loadBalancer`, `apply` and `monitoring`.
+drill: false
+
 restore:
-  # `latest`, or a file on the backup volume. While it is set, no node runs.
+  # `latest`, or a file on the backup volume or in the bucket. While it is set, no node runs.
   from: ""
   # Further flags of `tenure restore`, like --hold=5m.
   args: []

@@ -3,6 +3,7 @@
 
 mod directory;
 mod save;
+mod series;
 mod target;
 
 use std::fs::File;
@@ -12,12 +13,13 @@ use std::os::fd::AsFd as _;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
-use anyhow::{Context as _, ensure};
+use anyhow::Context as _;
 use serde_json::json;
 use tenure_state_machine::{Name, State};
 use tenure_storage::backup::{Reader, Summary};
 
 pub(crate) use self::directory::Directory;
+pub(crate) use self::series::Series;
 use super::access::Access;
 use super::http;
 use super::input::{List, list};
@@ -103,13 +105,8 @@ impl Args {
                 let Some(keep) = keep else {
                     return save::run(&file, &endpoints, &keys, stale, format).await;
                 };
-                ensure!(file.is_dir(), "--keep needs an existing directory: {}", file.display());
-                let name = Directory::new_name();
-                let code = save::run(&file.join(&name), &endpoints, &keys, stale, format).await?;
-                if code == ExitCode::SUCCESS {
-                    Directory::read(&file)?.prune(&name, keep)?;
-                }
-                Ok(code)
+                let series = Series { dir: &file, keep, is_shared: false };
+                Ok(series.add(&endpoints, &keys, format).await?.err().unwrap_or(ExitCode::SUCCESS))
             }
             Action::Verify { file } => {
                 let (reader, summary) = check(&file, input(&file)?)?;

@@ -1,20 +1,29 @@
 //! The jobs that use the backup volume.
+//!
+//! With a bucket, other containers of the pod run the chart's `bucket.sh`. They exchange files with this
+//! one in the directory `--bucket`.
 
 use std::fs;
 use std::num::NonZeroUsize;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
 use anyhow::{Context as _, ensure};
 
 use super::api::Api;
 use super::state::{BACKUPS, FOUNDER_VARIABLE, State, UNDECIDED};
-use crate::cli::backup::Directory;
+use crate::cli::access::Access;
+use crate::cli::backup::{Directory, Series};
+use crate::cli::input::{List, list};
 use crate::cli::output::{Format, say};
-use crate::cli::{backup, restore};
+use crate::cli::{http, restore};
 
 /// The pods write to the ConfigMap at the same time, once each.
 const REPORT_ATTEMPTS: usize = 10;
+/// A directory with a file for each backup in the bucket. It exists only if the bucket was listed.
+const LISTING: &str = "listing";
+/// A file with the name of the backup that was saved, or that is to be downloaded.
+const NAME: &str = "name";
 
 #[derive(Debug, clap::Args)]
 pub(super) struct Save {
@@ -27,6 +36,12 @@ pub(super) struct Save {
     config_map: Option<String>,
     #[arg(long, env = FOUNDER_VARIABLE)]
     founder: Option<String>,
+    #[arg(long)]
+    bucket: Option<PathBuf>,
+    #[arg(long, env = "TENURE_ENDPOINTS", required = true, value_parser = list(http::address))]
+    endpoints: Vec<List<String>>,
+    #[command(flatten)]
+    access: Access,
 }
 
 impl Save {
@@ -42,17 +57,24 @@ impl Save {
                 }
             }
         }
-        let words =
-            ["save".to_owned(), self.dir.display().to_string(), format!("--keep={}", self.keep)];
-        Box::pin(parse::<backup::Args>(words)?.run(format)).await
+        let (endpoints, keys) = self.access.cluster(&self.endpoints, "")?;
+        let series = Series { dir: &self.dir, keep: self.keep, is_shared: self.bucket.is_some() };
+        let saved = Box::pin(series.add(&endpoints, &keys, format)).await?;
+        if let (Ok(name), Some(bucket)) = (&saved, &self.bucket) {
+            pass_on(bucket, name)?;
+        }
+        Ok(saved.err().unwrap_or(ExitCode::SUCCESS))
     }
 
     /// Tells the first pod whether an earlier cluster has left backups.
     async fn report(&self, config_map: &str) -> anyhow::Result<()> {
-        let files = fs::read_dir(&self.dir).and_then(Iterator::collect::<Result<Vec<_>, _>>);
-        let files = files.with_context(|| format!("cannot list {}", self.dir.display()))?;
-        let is_empty =
-            !files.iter().any(|it| it.path().extension().is_some_and(|it| it == "backup"));
+        let is_empty = match self.bucket.as_ref().map(|bucket| bucket.join(LISTING)) {
+            _ if has_backups(&self.dir)? => false,
+            None => true,
+            Some(listing) if listing.exists() => !has_backups(&listing)?,
+            // A scheduled job does not list the bucket, so it cannot tell.
+            Some(_) => return Ok(()),
+        };
         let api = Api::of_this_pod()?;
         let mut state = State::read(&api, config_map).await?;
         if state.report(BACKUPS, is_empty) {
@@ -67,6 +89,11 @@ pub(super) struct Restore {
     dir: PathBuf,
     /// A file in it, or `latest`
     name: String,
+    #[arg(long)]
+    bucket: Option<PathBuf>,
+    /// Only name the backup to download
+    #[arg(long, requires = "bucket")]
+    choose: bool,
     /// The flags of `tenure restore`
     #[arg(last = true)]
     flags: Vec<String>,
@@ -74,14 +101,35 @@ pub(super) struct Restore {
 
 impl Restore {
     pub(super) fn run(self, format: Format) -> anyhow::Result<ExitCode> {
-        let Self { dir, name, flags } = self;
-        let backups = Directory::read(&dir)?;
-        let file = dir.join(if name == "latest" { backups.latest()? } else { &name });
-        ensure!(file.exists(), "no backup {name:?} in {}, which has:{backups}", dir.display());
+        let Self { dir, name, bucket, choose, flags } = self;
+        let mut backups = Directory::read(&dir)?;
+        let listing = bucket.as_ref().map(|bucket| bucket.join(LISTING));
+        if let Some(listing) = &listing {
+            backups = backups.with_bucket(listing)?;
+        }
+        let name = if name == "latest" { backups.latest()? } else { &name };
+        let file = dir.join(name);
+        let exists = file.exists() || listing.is_some_and(|listing| listing.join(name).exists());
+        ensure!(exists, "no backup {name:?} in {}, which has:{backups}", dir.display());
+        if choose && let Some(bucket) = &bucket {
+            return pass_on(bucket, name).map(|()| ExitCode::SUCCESS);
+        }
         say(format_args!("restoring {}", file.display()));
         let restore: restore::Args = parse([file.display().to_string()].into_iter().chain(flags))?;
         restore.run(format)
     }
+}
+
+fn has_backups(dir: &Path) -> anyhow::Result<bool> {
+    let files = fs::read_dir(dir).and_then(Iterator::collect::<Result<Vec<_>, _>>);
+    let files = files.with_context(|| format!("cannot list {}", dir.display()))?;
+    Ok(files.iter().any(|it| it.path().extension().is_some_and(|it| it == "backup")))
+}
+
+fn pass_on(bucket: &Path, name: &str) -> anyhow::Result<()> {
+    let file = bucket.join(NAME);
+    fs::write(&file, format!("{name}\n"))
+        .with_context(|| format!("cannot write {}", file.display()))
 }
 
 /// The arguments of another command, from these words and the environment.

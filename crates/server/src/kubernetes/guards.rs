@@ -10,7 +10,7 @@ use tenure_client::ClientTls;
 
 use super::api::{Api, Kind};
 use super::setup::CREDENTIAL;
-use super::state::State;
+use super::state::{DRILL, State};
 use crate::cli::access::Keys;
 use crate::cli::http;
 use crate::init::CA;
@@ -26,7 +26,7 @@ pub(super) struct Release {
     service: String,
     /// The Secret with the nodes' `ca.crt`
     #[arg(long, required = false)]
-    tls_secret: String,
+    pub(super) tls_secret: String,
 }
 
 impl Release {
@@ -67,6 +67,23 @@ impl Release {
         };
         join::status(&http::Client::new(keys), &self.service).await
     }
+}
+
+/// A real release must not stop its backups, and a drill must not start to upload its own.
+pub(super) async fn drill_refusal(
+    api: &Api,
+    name: &str,
+    is_drill: bool,
+    is_restoring: bool,
+) -> anyhow::Result<Option<&'static str>> {
+    let state = State::read(api, &format!("{name}-state")).await?;
+    Ok(match (state.founder() == DRILL, is_drill) {
+        (true, false) => Some("this release is a drill: keep drill=true"),
+        (false, true) if state.0.exists() || !is_restoring => {
+            Some("a drill must be a new release with restore.from: install it in another namespace")
+        }
+        _ => None,
+    })
 }
 
 async fn restore_refusal(api: &Api, name: &str, running: u64) -> anyhow::Result<Option<String>> {

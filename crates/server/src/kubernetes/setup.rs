@@ -5,21 +5,19 @@
 use std::collections::BTreeSet;
 use std::process::ExitCode;
 
-use anyhow::{Context as _, ensure};
+use anyhow::Context as _;
 use serde_json::{Map, Value};
 use tenure_api::input::trim;
 use tenure_state_machine::access::{CredentialId, Principal};
 
 use super::api::{Api, Kind, Object};
-use super::guards::Release;
-use super::state::{BACKUPS, FIRST_ADMIN, State};
+use super::certificates::Certificates;
+use super::guards::{Release, drill_refusal};
+use super::state::{BACKUPS, DRILL, FIRST_ADMIN, State};
 use crate::cli::output::say;
-use crate::init::{CA, CA_DAYS, CA_KEY};
 use crate::node::config::first_admin_text;
-use crate::pki::{Authority, Certificate, DAY};
 
 pub(super) const CREDENTIAL: &str = "credential";
-const CERTIFICATE: &str = "tls.crt";
 /// The exit code after which the job does not retry.
 const REFUSED: u8 = 2;
 
@@ -30,9 +28,11 @@ pub(super) struct Args {
     name: String,
     #[arg(long)]
     cluster_id: String,
-    /// A name for the nodes' certificate; repeat it for each. Without any, none is issued
-    #[arg(long = "host")]
-    hosts: Vec<String>,
+    #[command(flatten)]
+    certificates: Certificates,
+    /// The release is a restore drill
+    #[arg(long)]
+    drill: bool,
     /// The cluster comes from a backup, so no pod may bootstrap one
     #[arg(long)]
     restoring: bool,
@@ -65,24 +65,31 @@ fn object(text: &str) -> serde_json::Result<Map<String, Value>> {
 impl Args {
     pub(super) async fn run(self) -> anyhow::Result<ExitCode> {
         let api = Api::of_this_pod()?;
-        if let Some(release) = &self.release
-            && let Some(reason) = release.refusal(&api, &self.name, self.restoring).await?
-        {
+        if let Some(reason) = self.refusal(&api).await? {
             say(format_args!("tenure: refused: {reason}"));
             return Ok(ExitCode::from(REFUSED));
         }
         self.admin_and_state(&api).await?;
-        if !self.hosts.is_empty() {
-            self.certificate(&api).await?;
-        }
-        let own: &[&str] = if self.hosts.is_empty() { &["admin"] } else { &["admin", "ca", "tls"] };
-        for suffix in own {
-            let mut secret = api.read(Kind::Secret, &format!("{}-{suffix}", self.name)).await?;
+        self.certificates.issue(&api, &self.name, &self.cluster_id).await?;
+        let admin = format!("{}-admin", self.name);
+        for name in self.certificates.secrets(&self.name).iter().chain([&admin]) {
+            let mut secret = api.read(Kind::Secret, name).await?;
             if secret.exists() && self.describe(&mut secret) {
                 api.write(&secret).await?;
             }
         }
         Ok(ExitCode::SUCCESS)
+    }
+
+    async fn refusal(&self, api: &Api) -> anyhow::Result<Option<String>> {
+        let Some(release) = &self.release else { return Ok(None) };
+        if let Some(reason) = drill_refusal(api, &self.name, self.drill, self.restoring).await? {
+            return Ok(Some(reason.to_owned()));
+        }
+        if let Some(reason) = release.refusal(api, &self.name, self.restoring).await? {
+            return Ok(Some(reason));
+        }
+        self.certificates.refusal(api, &self.name, &release.tls_secret).await
     }
 
     /// Labels an object, so that a move or a backup by selector includes it. Returns whether it changed.
@@ -102,7 +109,9 @@ impl Args {
         let mut state = State::read(api, &format!("{}-state", self.name)).await?;
         state.0.set(FIRST_ADMIN, &first_admin_text(&principal));
         state.prepare(&witnesses);
-        if self.restoring {
+        if self.drill {
+            state.decide(DRILL);
+        } else if self.restoring {
             state.decide("restored");
         } else if self.release.is_none() && admin.exists() && !state.0.exists() {
             // An older chart has no other sign of an earlier cluster.
@@ -132,42 +141,5 @@ impl Args {
             Bootstrap::IgnoreBackups => pods.collect(),
             Bootstrap::Never => Vec::new(),
         })
-    }
-
-    /// Issues the certificate of all nodes, unless they have one with all names.
-    async fn certificate(&self, api: &Api) -> anyhow::Result<()> {
-        let mut tls = api.read(Kind::Secret, &format!("{}-tls", self.name)).await?;
-        if tls.exists() {
-            let old = Certificate::first(tls.get(CERTIFICATE)?.as_bytes())
-                .with_context(|| format!("Secret {}", tls.name()))?;
-            let names = old.valid_for();
-            let has_names = self.hosts.iter().all(|host| names.contains(host));
-            if has_names && old.peer_of() == Some(&self.cluster_id) {
-                return Ok(());
-            }
-        }
-        let mut ca = api.read(Kind::Secret, &format!("{}-ca", self.name)).await?;
-        if !ca.exists() {
-            ensure!(
-                !tls.exists(),
-                "the certificate needs other names, but its CA is missing: restore Secret {}",
-                ca.name()
-            );
-            let new = Authority::new(&self.cluster_id, DAY * CA_DAYS)?;
-            ca.set(CA, new.pem());
-            ca.set(CA_KEY, &new.key());
-            api.write(&ca).await?;
-        }
-        let authority = Authority::from_pem(ca.get(CA)?.as_bytes(), ca.get(CA_KEY)?)
-            .with_context(|| format!("Secret {}", ca.name()))?;
-        let hosts: Vec<&str> = self.hosts.iter().map(String::as_str).collect();
-        // As long as the CA: nothing runs between two upgrades that could renew it.
-        let issued = authority.issue(&self.cluster_id, &hosts, DAY * CA_DAYS)?;
-        tls.set(CERTIFICATE, &issued.certificate);
-        tls.set("tls.key", &issued.key);
-        tls.set(CA, &ca.get(CA)?);
-        api.write(&tls).await?;
-        say(format_args!("issued Secret {} for {}", tls.name(), hosts.join(", ")));
-        Ok(())
     }
 }

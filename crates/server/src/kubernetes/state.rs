@@ -14,6 +14,8 @@ pub(super) const BACKUPS: &str = "backups";
 pub(super) const FOUNDER_VARIABLE: &str = "CLUSTER_FOUNDER";
 /// The value of [`FOUNDER`] while a bootstrap is still possible.
 pub(super) const UNDECIDED: &str = "undecided";
+/// The value of [`FOUNDER`] in a restore drill.
+pub(super) const DRILL: &str = "drill";
 
 /// [`UNDECIDED`], the ticket of the volume that has bootstrapped, or why none may.
 const FOUNDER: &str = "founder";

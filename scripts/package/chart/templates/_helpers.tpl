@@ -29,6 +29,35 @@
 {{ .Values.tls.existingSecret | default (print (include "tenure.name" .) "-tls") }}
 {{- end }}
 
+{{- define "tenure.caSecret" -}}
+{{ .Values.tls.caSecret | default (print (include "tenure.name" .) "-ca") }}
+{{- end }}
+
+{{/* The source of `ca.crt` in a projected volume. */}}
+{{- define "tenure.trustSource" -}}
+{{- if .Values.tls.trustedCAs -}}
+configMap: { name: {{ include "tenure.name" . }}-trust }
+{{- else -}}
+secret: { name: {{ include "tenure.tlsSecret" . | quote }}, items: [{ key: ca.crt, path: ca.crt }] }
+{{- end }}
+{{- end }}
+
+{{/*
+A drill is installed with production's values. This overrides those through which it could affect production,
+or be taken for it. Each template that reads one of them includes this first.
+*/}}
+{{- define "tenure.isolateDrill" -}}
+{{- if .Values.drill }}
+{{- $_ := set .Values.backup "enabled" false }}
+{{- if (.Values.backup.rclone).remote }}{{ $_ := set .Values.backup "existingClaim" "" }}{{ end }}
+{{- $_ := set .Values "tls" (dict "extraHosts" list "extraIPs" list) }}
+{{- $_ := set .Values "service" (dict "type" "ClusterIP") }}
+{{- $_ := set .Values "monitoring" (dict "labels" dict) }}
+{{- $_ := set .Values "loadBalancer" dict }}
+{{- $_ := set .Values "apply" dict }}
+{{- end }}
+{{- end }}
+
 {{- define "tenure.backupClaim" -}}
 {{ .Values.backup.existingClaim | default (print (include "tenure.name" .) "-backup") }}
 {{- end }}
@@ -138,21 +167,19 @@ projected:
     - secret:
         name: {{ include "tenure.name" . }}-admin
         items: [{ key: credential, path: credential }]
-    - secret:
-        name: {{ include "tenure.tlsSecret" . }}
-        items: [{ key: ca.crt, path: ca.crt }]
+    - {{ include "tenure.trustSource" . }}
 {{- end }}
 
-{{/* A container that copies backups. Takes the root context, and `download` or `upload`. */}}
+{{/* A container that runs files/bucket.sh. Takes the root context, and the script's action. */}}
 {{- define "tenure.rclone" -}}
-{{- $rclone := (first .).Values.backup.rclone -}}
+{{- $backup := (first .).Values.backup -}}
 name: {{ last . }}
-image: {{ quote $rclone.image }}
-{{- /* Without a download before it, `sync` would let an empty volume empty the bucket. */}}
-{{- $copy := eq (last .) "download" | ternary (list "copy" $rclone.remote "/backup") (list "sync" "/backup" $rclone.remote) }}
-args: {{ concat $copy (list "--include=/tenure-*.backup" "--ignore-existing" "--config=/etc/rclone/rclone.conf" "--verbose") | toJson }}
+image: {{ quote $backup.rclone.image }}
+command: [/bin/sh, -c, {{ (first .).Files.Get "files/bucket.sh" | toJson }}, bucket.sh]
+args: [{{ last . }}, {{ quote $backup.rclone.remote }}, "{{ int $backup.keep }}"]
 volumeMounts:
   - { name: backup, mountPath: /backup }
+  - { name: bucket, mountPath: /bucket }
   - { name: rclone, mountPath: /etc/rclone, readOnly: true }
 {{- end }}
 
@@ -161,6 +188,8 @@ volumeMounts:
   persistentVolumeClaim:
     claimName: {{ include "tenure.backupClaim" . }}
 {{- if (.Values.backup.rclone).remote }}
+- name: bucket
+  emptyDir: {}
 - name: rclone
   secret:
     secretName: {{ quote .Values.backup.rclone.secret }}

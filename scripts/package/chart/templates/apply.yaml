@@ -1,10 +1,12 @@
-{{- /* Runs `tenure apply` after each install and upgrade. A hook also runs when only a Secret has changed. */}}
+{{- include "tenure.isolateDrill" . }}
+{{- /* Runs `tenure apply` after each install, upgrade and rollback. A hook also runs when only a Secret has changed. */}}
+{{- /* Takes the root context with `isRollback`. Secrets are not rolled back, so they must not block a rollback. */}}
 {{- define "tenure.applyPod" -}}
 restartPolicy: Never
 automountServiceAccountToken: false
 containers:
   - name: apply
-    args: [apply, /etc/tenure-apply/apply.toml]
+    args: [apply, /etc/tenure-apply/apply.toml{{ if .isRollback }}, --skip-refused{{ end }}]
     env:
       {{- include "tenure.accessVariables" . | nindent 6 }}
     volumeMounts:
@@ -21,6 +23,7 @@ volumes:
         {{- range .Values.apply.secrets }}
         - secret:
             name: {{ quote . }}
+            optional: {{ $.isRollback }}
             items: [{ key: credential, path: {{ print "secrets/" . | quote }} }]
         {{- end }}
 {{- end }}
@@ -34,14 +37,15 @@ metadata:
   {{- include "tenure.metadata" (list . "apply") | nindent 2 }}
 data:
   apply.toml: {{ toJson .Values.apply.file }}
+{{- range $isRollback := list false true }}
 ---
 apiVersion: batch/v1
 kind: Job
 metadata:
-  name: {{ $name }}
-  {{- include "tenure.metadata" (list . "apply") | nindent 2 }}
+  name: {{ $name }}{{ if $isRollback }}-rollback{{ end }}
+  {{- include "tenure.metadata" (list $ "apply") | nindent 2 }}
   annotations:
-    helm.sh/hook: post-install,post-upgrade
+    helm.sh/hook: {{ $isRollback | ternary "post-rollback" "post-install,post-upgrade" }}
     helm.sh/hook-delete-policy: before-hook-creation
     helm.sh/hook-output-log-policy: hook-failed
 spec:
@@ -52,5 +56,7 @@ spec:
       - action: FailJob
         onExitCodes: { containerName: apply, operator: In, values: [2] }
   template:
-    {{- include "tenure.pod" (list . "apply" (include "tenure.applyPod" .)) | nindent 4 }}
+    {{- $pod := include "tenure.applyPod" (set (omit $ "isRollback") "isRollback" $isRollback) }}
+    {{- include "tenure.pod" (list $ "apply" $pod) | nindent 4 }}
+{{- end }}
 {{- end }}

@@ -1,13 +1,16 @@
+{{- include "tenure.isolateDrill" . }}
+{{- /* Takes the root context, with `isFirst` for the job that precedes a bootstrap. */}}
 {{- define "tenure.backupPod" -}}
-{{- $isMirrored := (.Values.backup.rclone).remote -}}
+{{- $hasBucket := (.Values.backup.rclone).remote -}}
 restartPolicy: OnFailure
-{{- if $isMirrored }}
 containers:
+{{- if $hasBucket }}
   - {{ include "tenure.rclone" (list . "upload") | indent 4 | trim }}
 initContainers:
-  - {{ include "tenure.rclone" (list . "download") | indent 4 | trim }}
-{{- else }}
-containers:
+{{- /* A scheduled backup must not depend on the bucket. */}}
+{{- if .isFirst }}
+  - {{ include "tenure.rclone" (list . "list") | indent 4 | trim }}
+{{- end }}
 {{- end }}
   - name: backup
     args:
@@ -17,12 +20,18 @@ containers:
       - --keep={{ int .Values.backup.keep }}
       - --config-map={{ include "tenure.name" . }}-state
       - --output=json
+      {{- if $hasBucket }}
+      - --bucket=/bucket
+      {{- end }}
     env:
       {{- include "tenure.accessVariables" . | nindent 6 }}
       - {{ include "tenure.founderVariable" . | indent 8 | trim }}
     volumeMounts:
       - { name: backup, mountPath: /backup }
       - { name: access, mountPath: /etc/tenure, readOnly: true }
+      {{- if $hasBucket }}
+      - { name: bucket, mountPath: /bucket }
+      {{- end }}
 volumes:
   {{- include "tenure.backupVolumes" . | nindent 2 }}
   - {{ include "tenure.accessVolume" . | indent 4 | trim }}
@@ -48,7 +57,6 @@ spec:
   {{- include "tenure.claim" .Values.backup.storage | nindent 2 }}
 {{- end }}
 {{- if .Values.backup.enabled }}
-{{- $job := include "tenure.backupJob" . }}
 ---
 apiVersion: batch/v1
 kind: CronJob
@@ -61,11 +69,12 @@ spec:
   concurrencyPolicy: Forbid
   jobTemplate:
     spec:
-      {{- $job | nindent 6 }}
+      {{- include "tenure.backupJob" . | nindent 6 }}
 {{- /* `lookup` only saves a backup that is not needed. Without it, each change of the job takes one. */}}
 {{- $phase := lookup "v1" "PersistentVolumeClaim" .Release.Namespace (include "tenure.backupClaim" .) | dig "status" "phase" "" }}
 {{- $founder := lookup "v1" "ConfigMap" .Release.Namespace (print (include "tenure.name" .) "-state") | dig "data" "founder" "undecided" }}
 {{- if and (or (ne $phase "Bound") (has $founder (list "undecided" "unclaimed"))) (not .Values.restore.from) }}
+{{- $job := include "tenure.backupJob" (set (omit . "isFirst") "isFirst" true) }}
 ---
 # The first backup. Before it, the job tells the nodes whether an earlier cluster has left backups.
 # Also, most claims are bound only when a pod uses them, and `helm --wait` waits for that.

@@ -1,3 +1,4 @@
+{{- include "tenure.isolateDrill" . }}
 {{- if .Values.tls.issuerRef }}
 apiVersion: cert-manager.io/v1
 kind: Certificate
@@ -16,4 +17,14 @@ spec:
     algorithm: ECDSA
   # 35 days: before the nodes and the alert warn.
   renewBefore: 840h
+{{- end }}
+{{- with .Values.tls.trustedCAs }}
+---
+apiVersion: v1
+kind: ConfigMap
+metadata:
+  name: {{ include "tenure.name" $ }}-trust
+  {{- include "tenure.metadata" (list $ "node") | nindent 2 }}
+data:
+  ca.crt: {{ toJson . }}
 {{- end }}

@@ -1,3 +1,4 @@
+{{- include "tenure.isolateDrill" . }}
 {{- /* Refuses values that the schema cannot. The setup job refuses unsafe changes of a running release. */}}
 {{- $name := include "tenure.name" . }}
 
@@ -23,4 +24,28 @@
 {{- $claim := lookup "v1" "PersistentVolumeClaim" .Release.Namespace (printf "data-%s-0" $name) }}
 {{- if and .Values.restore.from $claim (not (dig "metadata" "annotations" "meta.helm.sh/release-name" "" $claim)) }}
 {{- fail "restore.from needs a stopped cluster: run `helm uninstall`, and delete the data volumes" }}
+{{- end }}
+
+{{- if contains "PRIVATE KEY" (.Values.tls.trustedCAs | default "") }}
+{{- fail "tls.trustedCAs must contain only certificates, because it is stored in a ConfigMap" }}
+{{- end }}
+
+{{- if and .Values.tls.caSecret (or .Values.tls.existingSecret .Values.tls.issuerRef) }}
+{{- fail "tls.caSecret cannot be combined with tls.existingSecret or tls.issuerRef" }}
+{{- end }}
+
+{{- if and .Values.drill (not (or (.Values.backup.rclone).remote .Values.backup.existingClaim)) }}
+{{- fail "a drill needs backups to read: set backup.rclone.remote or backup.existingClaim" }}
+{{- end }}
+
+{{- /* After a restore into a new namespace, the apply job would wait for these Secrets without a message. */}}
+{{- $replicas := lookup "apps/v1" "StatefulSet" .Release.Namespace $name | dig "spec" "replicas" 1 }}
+{{- if and (not $replicas) (.Values.apply).file (not .Values.restore.from) }}
+{{- $missing := list }}
+{{- range .Values.apply.secrets }}
+{{- if not (lookup "v1" "Secret" $.Release.Namespace .) }}{{ $missing = append $missing . }}{{ end }}
+{{- end }}
+{{- with $missing }}
+{{- fail (printf "these Secrets of apply.secrets are missing: %s. Create them, or add `--set apply.file=` to start with the backup's credentials" (join ", " .)) }}
+{{- end }}
 {{- end }}

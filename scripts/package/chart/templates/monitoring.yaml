@@ -1,3 +1,4 @@
+{{- include "tenure.isolateDrill" . }}
 {{- $name := include "tenure.name" . }}
 {{- $metadata := include "tenure.metadata" (list . "monitoring") | fromYaml }}
 {{- $metadata = merge $metadata (dict "name" $name "labels" .Values.monitoring.labels) }}
@@ -16,8 +17,10 @@ spec:
       tlsConfig:
         serverName: {{ include "tenure.serviceHost" . }}
         ca:
-          secret:
-            name: {{ include "tenure.tlsSecret" . }}
+          {{- range $kind, $source := include "tenure.trustSource" . | fromYaml }}
+          {{ $kind }}:
+            name: {{ quote $source.name }}
+          {{- end }}
             key: ca.crt
       {{- with .Values.monitoring.credentialSecret }}
       authorization:

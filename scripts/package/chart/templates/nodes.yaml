@@ -1,3 +1,4 @@
+{{- include "tenure.isolateDrill" . }}
 {{- define "tenure.nodePod" -}}
 {{- $name := include "tenure.name" . }}
 {{- $selector := include "tenure.selector" (list . "node") | fromYaml }}
@@ -26,7 +27,7 @@
 {{- if or (hasKey $settings $key) (has $key (list "bootstrap" "first_admin")) }}
 {{- fail (printf "settings.%s is set by the chart" $key) }}
 {{- end }}
-{{- $_ := set $settings $key $value }}
+{{- $_ := set $settings $key (kindIs "slice" $value | ternary (join "," $value) $value) }}
 {{- end }}
 affinity:
   podAntiAffinity:
@@ -62,6 +63,11 @@ containers:
           fieldRef:
             fieldPath: status.podIP
       - {{ include "tenure.founderVariable" . | indent 8 | trim }}
+      {{- if .Values.tls.trustedCAs }}
+      # Each step of a CA rotation restarts the pods, so that it is complete when the rollout is.
+      - name: TLS_CHECKSUM
+        value: {{ pick .Values.tls "trustedCAs" "caSecret" | toJson | sha256sum | quote }}
+      {{- end }}
       - name: TENURE_FIRST_ADMIN
         valueFrom:
           configMapKeyRef:
@@ -113,9 +119,19 @@ volumes:
       medium: Memory
       sizeLimit: 1Mi
   - name: tls
+    {{- if .Values.tls.trustedCAs }}
+    projected:
+      defaultMode: 288 # 0440
+      sources:
+        - {{ include "tenure.trustSource" . }}
+        - secret:
+            name: {{ include "tenure.tlsSecret" . }}
+            items: [{ key: tls.crt, path: tls.crt }, { key: tls.key, path: tls.key }]
+    {{- else }}
     secret:
       secretName: {{ include "tenure.tlsSecret" . }}
       defaultMode: 288 # 0440
+    {{- end }}
 {{- end }}
 
 {{- $name := include "tenure.name" . }}

@@ -1,11 +1,20 @@
+{{- include "tenure.isolateDrill" . }}
 {{- /* Fills the volume of the first pod while no node runs. The other pods then join it. */}}
 {{- define "tenure.restorePod" -}}
 {{- $name := include "tenure.name" . }}
+{{- $hasBucket := (.Values.backup.rclone).remote }}
 {{- $host := printf "%s-0.%s" $name (include "tenure.nodesDomain" .) -}}
 restartPolicy: Never
 automountServiceAccountToken: false
-{{- if (.Values.backup.rclone).remote }}
+{{- if $hasBucket }}
+# The bucket may hold more than fits on the volume, so only one backup is downloaded.
 initContainers:
+  - {{ include "tenure.rclone" (list . "list") | indent 4 | trim }}
+  - name: choose
+    args: [kubernetes, restore, /backup, {{ quote .Values.restore.from }}, --bucket=/bucket, --choose]
+    volumeMounts:
+      - { name: backup, mountPath: /backup, readOnly: true }
+      - { name: bucket, mountPath: /bucket }
   - {{ include "tenure.rclone" (list . "download") | indent 4 | trim }}
 {{- end }}
 containers:
@@ -16,6 +25,9 @@ containers:
       - restore
       - /backup
       - {{ quote .Values.restore.from }}
+      {{- if $hasBucket }}
+      - --bucket=/bucket
+      {{- end }}
       - "--"
       - --data-dir=/var/lib/tenure/data
       - --id=1
@@ -31,6 +43,9 @@ containers:
       - { name: data, mountPath: /var/lib/tenure }
       - { name: backup, mountPath: /backup, readOnly: true }
       - { name: admin, mountPath: /etc/tenure, readOnly: true }
+      {{- if $hasBucket }}
+      - { name: bucket, mountPath: /bucket, readOnly: true }
+      {{- end }}
 volumes:
   - name: data
     persistentVolumeClaim:

@@ -1,3 +1,4 @@
+{{- include "tenure.isolateDrill" . }}
 {{- define "tenure.service" -}}
 selector:
   {{- include "tenure.selector" (list . "node") | nindent 2 }}

@@ -1,3 +1,4 @@
+{{- include "tenure.isolateDrill" . }}
 {{- /*
 The job refuses unsafe changes, and creates the Secrets and the ConfigMap. Helm does not own those, so it
 never replaces or deletes them.
@@ -26,6 +27,15 @@ containers:
       {{- range concat (include "tenure.hosts" . | fromJsonArray) .Values.tls.extraIPs }}
       - {{ print "--host=" . | quote }}
       {{- end }}
+      {{- end }}
+      {{- with .Values.tls.caSecret }}
+      - {{ print "--ca-secret=" . | quote }}
+      {{- end }}
+      {{- with .Values.tls.trustedCAs }}
+      - {{ print "--trusted-cas=" . | toJson }}
+      {{- end }}
+      {{- if .Values.drill }}
+      - --drill
       {{- end }}
       {{- if .Values.restore.from }}
       - --restoring
@@ -57,13 +67,17 @@ rules:
     verbs: [create]
   - apiGroups: [""]
     resources: [secrets]
-    resourceNames: [{{ $name }}-admin, {{ $name }}-ca, {{ $name }}-tls]
+    resourceNames: [{{ $name }}-admin, {{ include "tenure.caSecret" . | quote }}, {{ $name }}-tls]
     verbs: [get, update]
   - apiGroups: [""]
     resources: [configmaps]
     resourceNames: [{{ $name }}-state]
     verbs: [get, update]
-  # For the checks before a scale-down or a restore.
+  # For the checks before a scale-down, a restore or a change of the CA.
+  - apiGroups: [""]
+    resources: [configmaps]
+    resourceNames: [{{ $name }}-trust]
+    verbs: [get]
   - apiGroups: [""]
     resources: [secrets]
     resourceNames: [{{ include "tenure.tlsSecret" . | quote }}]

@@ -4,39 +4,54 @@
 //! backups here too. So each decision also reads which incarnation wrote a file.
 
 use std::collections::HashSet;
+use std::fmt;
 use std::fs::{self, File};
 use std::io::BufReader;
 use std::num::NonZeroUsize;
 use std::path::{Path, PathBuf};
-use std::{fmt, iter};
 
-use anyhow::{Context as _, ensure};
+use anyhow::{Context as _, bail};
 use jiff::Timestamp;
 use jiff::civil::DateTime;
+use jiff::tz::Offset;
 use tenure_state_machine::Incarnation;
 use tenure_storage::backup::Reader;
 
-use crate::cli::output::say;
-
-/// Files with other names are never deleted.
-const NAME: &str = "tenure-%Y%m%dT%H%M%SZ.backup";
+/// A name is this, optionally `-INCARNATION`, and the extension. Other files are never deleted.
+const STEM: &str = "tenure-%Y%m%dT%H%M%SZ";
+const EXTENSION: &str = ".backup";
+/// A generation from here on is the time of its restore, in seconds. Early releases counted from 1.
+const FIRST_TIMED_GENERATION: u32 = 1_000_000_000;
 
 /// The cluster that wrote a backup.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
-struct Origin {
-    cluster_id: String,
+pub(super) struct Origin {
+    /// None for a file in a bucket, of which only the name is known.
+    cluster_id: Option<String>,
     generation: u32,
     random: u32,
 }
 
 impl Origin {
-    fn read(file: &Path) -> anyhow::Result<Self> {
-        let reader = Reader::new(BufReader::new(File::open(file)?))?;
-        let header = reader.header();
+    pub(super) fn new(cluster_id: &str, incarnation: Option<Incarnation>) -> Self {
         // A restore also counts a cluster without an incarnation as the first generation.
         let Incarnation { generation, random } =
-            header.incarnation.unwrap_or(Incarnation { generation: 1, random: 0 });
-        Ok(Self { cluster_id: header.cluster_id.clone(), generation, random })
+            incarnation.unwrap_or(Incarnation { generation: 1, random: 0 });
+        Self { cluster_id: Some(cluster_id.to_owned()), generation, random }
+    }
+
+    pub(super) fn read(file: &Path) -> anyhow::Result<Self> {
+        let reader = Reader::new(BufReader::new(File::open(file)?))?;
+        Ok(Self::new(&reader.header().cluster_id, reader.header().incarnation))
+    }
+
+    fn incarnation(&self) -> Incarnation {
+        Incarnation { generation: self.generation, random: self.random }
+    }
+
+    fn is_same(&self, other: &Self) -> bool {
+        let ids = self.cluster_id.as_ref().zip(other.cluster_id.as_ref());
+        self.incarnation() == other.incarnation() && ids.is_none_or(|(own, other)| own == other)
     }
 
     /// Whether this is `other`, or was restored after it.
@@ -45,18 +60,37 @@ impl Origin {
     }
 }
 
+/// The time in a backup's name, in seconds since 1970, and the incarnation if the name has one.
+fn parse_name(name: &str) -> Option<(i64, Option<Origin>)> {
+    let (stem, rest) = name.strip_suffix(EXTENSION)?.split_at_checked(name.find('Z')? + 1)?;
+    let time = Offset::UTC.to_timestamp(DateTime::strptime(STEM, stem).ok()?).ok()?.as_second();
+    if rest.is_empty() {
+        return Some((time, None));
+    }
+    let Incarnation { generation, random } = parse_incarnation(rest.strip_prefix('-')?)?;
+    Some((time, Some(Origin { cluster_id: None, generation, random })))
+}
+
+pub(super) fn parse_incarnation(text: &str) -> Option<Incarnation> {
+    let (generation, random) = text.split_once('-')?;
+    let (generation, random) = (generation.parse().ok()?, u32::from_str_radix(random, 16).ok()?);
+    Some(Incarnation { generation, random }).filter(|parsed| parsed.to_string() == text)
+}
+
 struct Backup {
     name: String,
+    /// Seconds since 1970.
+    time: i64,
     origin: Result<Origin, String>,
 }
 
 impl fmt::Display for Backup {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match &self.origin {
-            &Ok(Origin { ref cluster_id, generation, random }) => {
-                let incarnation = Incarnation { generation, random };
-                write!(f, "{}  cluster {cluster_id}, incarnation {incarnation}", self.name)
+            Ok(origin @ Origin { cluster_id: Some(id), .. }) => {
+                write!(f, "{}  cluster {id}, incarnation {}", self.name, origin.incarnation())
             }
+            Ok(origin) => write!(f, "{}  incarnation {}", self.name, origin.incarnation()),
             Err(reason) => write!(f, "{}  unreadable: {reason}", self.name),
         }
     }
@@ -70,66 +104,105 @@ pub(crate) struct Directory {
 
 impl Directory {
     pub(crate) fn read(path: &Path) -> anyhow::Result<Self> {
-        let mut names = Vec::new();
+        Self { path: path.to_owned(), newest_first: Vec::new() }.with_files(path, false)
+    }
+
+    /// Adds the backups in a bucket. `listing` has a file for each, which holds the beginning of the
+    /// backup unless its name has the incarnation.
+    pub(crate) fn with_bucket(self, listing: &Path) -> anyhow::Result<Self> {
+        self.with_files(listing, true)
+    }
+
+    fn with_files(mut self, path: &Path, trusts_names: bool) -> anyhow::Result<Self> {
         for entry in
             fs::read_dir(path).with_context(|| format!("cannot list {}", path.display()))?
         {
-            names.extend(entry?.file_name().into_string());
+            let Ok(name) = entry?.file_name().into_string() else { continue };
+            let Some((time, named)) = parse_name(&name) else { continue };
+            let read = || Origin::read(&path.join(&name)).map_err(|error| format!("{error:#}"));
+            let origin = named.filter(|_| trusts_names).map_or_else(read, Ok);
+            self.newest_first.push(Backup { name, time, origin });
         }
-        names.retain(|name| DateTime::strptime(NAME, name).is_ok());
-        names.sort_by(|a, b| b.cmp(a));
-        let read = |name: String| {
-            let origin = Origin::read(&path.join(&name)).map_err(|error| format!("{error:#}"));
-            Backup { name, origin }
-        };
-        Ok(Self { path: path.to_owned(), newest_first: names.into_iter().map(read).collect() })
+        self.newest_first.sort_by(|a, b| b.name.cmp(&a.name));
+        self.newest_first.dedup_by(|a, b| a.name == b.name);
+        Ok(self)
     }
 
     /// The name for a backup that starts now.
     pub(super) fn new_name() -> String {
-        Timestamp::now().strftime(NAME).to_string()
+        format!("{}{EXTENSION}", Timestamp::now().strftime(STEM))
+    }
+
+    /// The same name with the incarnation, so that no other cluster in a bucket can have it.
+    pub(super) fn shared_name(name: &str, origin: &Origin) -> String {
+        format!("{}-{}{EXTENSION}", name.trim_end_matches(EXTENSION), origin.incarnation())
+    }
+
+    pub(super) fn count(&self) -> usize {
+        self.newest_first.len()
     }
 
     /// The newest backup, unless another cluster in the directory may be the one to restore.
     pub(crate) fn latest(&self) -> anyhow::Result<&str> {
         let path = self.path.display();
         let newest = self.newest_first.first().with_context(|| format!("no backup in {path}"))?;
-        let is_outranked = |other: &Backup| match (&newest.origin, &other.origin) {
-            (Ok(newest), Ok(other)) => newest == other || newest.generation > other.generation,
-            _ => false,
-        };
-        ensure!(
-            self.newest_first.iter().all(is_outranked),
-            "refused to choose the latest backup: the newest one may be of an empty cluster that \
-             replaced the real one. Name the file to restore. {path} has:{self}"
-        );
+        if let Some(doubt) = self.doubt(newest) {
+            bail!(
+                "refused to choose the latest backup: {doubt}. Name the file to restore. {path} has:{self}"
+            );
+        }
         Ok(&newest.name)
     }
 
-    /// Deletes what the backup `new` makes obsolete, and lists the rest.
-    pub(super) fn prune(mut self, new: &str, keep: NonZeroUsize) -> anyhow::Result<()> {
-        let obsolete: Vec<String> = self.obsolete(new, keep).map(str::to_owned).collect();
+    fn doubt(&self, newest: &Backup) -> Option<&'static str> {
+        let replaced = "the newest one may be of an empty cluster that replaced the real one";
+        let Ok(origin) = &newest.origin else { return Some(replaced) };
+        let is_own = |backup: &&Backup| backup.origin.as_ref().is_ok_and(|it| it.is_same(origin));
+        let (own, others): (Vec<_>, Vec<_>) = self.newest_first.iter().partition(is_own);
+        let is_earlier = |other: &Origin| other.generation < origin.generation;
+        if !others.iter().all(|other| other.origin.as_ref().is_ok_and(is_earlier)) {
+            return Some(replaced);
+        }
+        // Its first backups may have been pruned, but its generation still says when it began.
+        let restored = Some(origin.generation).filter(|it| *it >= FIRST_TIMED_GENERATION);
+        let began = own.iter().map(|it| it.time).chain(restored.map(i64::from)).min()?;
+        others.iter().any(|other| other.time >= began).then_some(
+            "two incarnations were running during the same period, so the newest one may be a drill",
+        )
+    }
+
+    /// Deletes what the cluster `own` no longer needs. `new` is the backup that it has just saved.
+    pub(super) fn prune(
+        &mut self,
+        own: &Origin,
+        new: Option<&str>,
+        keep: NonZeroUsize,
+    ) -> anyhow::Result<()> {
+        let obsolete: Vec<String> = self.obsolete(own, new, keep).map(str::to_owned).collect();
         for name in &obsolete {
             fs::remove_file(self.path.join(name))
-                .with_context(|| format!("the backup is saved, but cannot delete {name}"))?;
+                .with_context(|| format!("cannot delete {name}"))?;
         }
         self.newest_first.retain(|backup| !obsolete.contains(&backup.name));
-        say(format_args!("backups in {}:{self}", self.path.display()));
         Ok(())
     }
 
     /// The superseded backups beyond the newest `keep`, except the last one of each incarnation.
-    fn obsolete(&self, new: &str, keep: NonZeroUsize) -> impl Iterator<Item = &str> {
+    fn obsolete(
+        &self,
+        own: &Origin,
+        new: Option<&str>,
+        keep: NonZeroUsize,
+    ) -> impl Iterator<Item = &str> {
         let readable = self.newest_first.iter();
         let readable = readable.filter_map(|it| Some((it.name.as_str(), it.origin.as_ref().ok()?)));
+        let mut superseded: Vec<_> =
+            readable.filter(|(_, origin)| own.supersedes(origin)).collect();
         // The new backup comes first even if the clock has gone back.
-        let own = readable.clone().find(|(name, _)| *name == new);
+        superseded.sort_by_key(|(name, _)| Some(*name) != new);
         let mut seen = HashSet::new();
-        own.into_iter()
-            .flat_map(move |own| {
-                let others = readable.clone().filter(move |(name, _)| *name != own.0);
-                iter::once(own).chain(others.filter(move |(_, origin)| own.1.supersedes(origin)))
-            })
+        superseded
+            .into_iter()
             .enumerate()
             .filter(move |(place, (_, origin))| !seen.insert(*origin) && *place >= keep.get())
             .map(|(_, (name, _))| name)
@@ -153,14 +226,17 @@ mod tests {
             let (incarnation, cluster_id) = text.split_once('@').unwrap_or((text, "shop"));
             let (generation, random) = incarnation.split_at(1);
             Ok(Origin {
-                cluster_id: cluster_id.to_owned(),
+                cluster_id: Some(cluster_id.to_owned()),
                 generation: generation.parse().map_err(|_| "damaged".to_owned())?,
                 random: u32::from_str_radix(random, 16).unwrap(),
             })
         };
-        let backup =
-            |(place, text): (usize, &str)| Backup { name: place.to_string(), origin: origin(text) };
-        let newest_first = origins.split_whitespace().enumerate().map(backup).collect();
+        let backup = |(place, text): (i64, &str)| Backup {
+            name: place.to_string(),
+            time: -place,
+            origin: origin(text),
+        };
+        let newest_first = (0..).zip(origins.split_whitespace()).map(backup).collect();
         Directory { path: PathBuf::from("backups"), newest_first }
     }
 
@@ -182,20 +258,38 @@ mod tests {
             ("1a 1a 1a", "2", 1, "0 1"),
         ] {
             let directory = directory(origins);
-            let found: Vec<_> = directory.obsolete(new, keep.try_into().unwrap()).collect();
+            let own = directory.newest_first[new.parse::<usize>().unwrap()].origin.iter();
+            let keep = NonZeroUsize::new(keep).unwrap();
+            let found: Vec<_> =
+                own.flat_map(|own| directory.obsolete(own, Some(new), keep)).collect();
             assert_eq!(found.join(" "), deleted, "{origins}, keep {keep}");
         }
     }
 
     #[test]
     fn the_latest_backup_must_have_the_highest_generation_alone() {
-        for origins in ["1a", "1a 1a", "5c 1b 1a", "7d 5c 7d", "5c 1a@x"] {
+        for origins in ["1a", "1a 1a", "5c 1b 1a", "9e 7d 5c 7d", "5c 1a@x"] {
             assert_eq!(directory(origins).latest().unwrap(), "0", "{origins}");
         }
-        for origins in ["", "1b 1a", "1b 1b 5a", "5c 5d 1a", "? 1a", "1a ?"] {
+        for origins in ["", "1b 1a", "1b 1b 5a", "5c 5d 1a", "? 1a", "1a ?", "7d 5c 7d"] {
             assert!(directory(origins).latest().is_err(), "{origins}");
         }
         let refusal = directory("1b 1a").latest().unwrap_err().to_string();
         assert!(refusal.ends_with("\n  1  cluster shop, incarnation 1-0000000a"), "{refusal}");
+    }
+
+    #[test]
+    fn a_drill_is_recognized_after_its_first_backups_were_pruned() {
+        // The drill was restored at 2027-01-15 08:00:00.
+        let drill = "tenure-20270117T000000Z-1800000000-0000000b.backup";
+        for (last, is_chosen) in [("075959", true), ("080001", false)] {
+            let bucket = tempfile::tempdir().unwrap();
+            let real = format!("tenure-20270115T{last}Z-1-0000000a.backup");
+            for name in [drill, &real, "tenure-20280101T000000Z-1-a.backup", "Z.backup"] {
+                File::create(bucket.path().join(name)).unwrap();
+            }
+            let backups = directory("").with_bucket(bucket.path()).unwrap();
+            assert_eq!(backups.latest().ok(), is_chosen.then_some(drill));
+        }
     }
 }
