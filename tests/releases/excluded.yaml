@@ -49,3 +49,7 @@
     - "python-asyncio/lock cc40e75-locks: a hung holder loses its lock after max_hold, *"
     - "java-*/lock cc40e75-locks: a hung holder loses its lock after max_hold, *"
     - "* cc40e75-locks: a hung holder loses its lock after max_hold, it blocks its thread"
+
+- reason: it failed by chance, if the test's clock moved while a heartbeat was in flight
+  tests:
+    - "lease.rs: what_decides_nothing_does_not_stop_heartbeats"

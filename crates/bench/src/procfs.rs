@@ -103,12 +103,15 @@ mod tests {
     fn the_machine_is_busy_when_it_is_neither_idle_nor_waiting() {
         assert_eq!(busy_ticks("cpu  1 2 4 800 900 8 16 700 0 0\ncpu0 1 1 1\n"), Some(31));
         assert_eq!(busy_ticks("cpu  1 2 4\n"), None);
-        assert!(machine_busy() >= own_time());
+        let earlier = own_time().unwrap();
+        assert!(machine_busy().unwrap() >= earlier);
     }
 
     #[test]
     fn this_process_has_a_time_and_a_family_and_no_other_has_its_own() {
-        assert!(own_time().is_some() && family_time(std::process::id()) >= own_time());
+        // The smaller time is read first, so that a tick between the two reads cannot reverse them.
+        let earlier = own_time().unwrap();
+        assert!(family_time(std::process::id()).unwrap() >= earlier);
         assert_eq!(family_time(u32::MAX), None);
         let mut child = std::process::Command::new("sleep").arg("60").spawn().unwrap();
         let found = family(std::process::id());

@@ -175,10 +175,19 @@ async fn what_decides_nothing_does_not_stop_heartbeats() {
     }
     let (request, line) = request_in_time(&mut node, &clock).await;
     line.reply(&request, Ok(Reply::Batch(vec![Err(Refusal::NoLeader)])));
+    let before = lease.left();
     let (request, line) = request_in_time(&mut node, &clock).await;
     assert_eq!(lease.why_lost(), None);
+    let after = lease.left();
     answer_all(&request, &line, extended(50_000));
-    until_left(&lease, 27 * SECOND).await;
+    // The clock may have moved between the heartbeat's send and its arrival.
+    let renewed = 27 * SECOND - (before - after)..=27 * SECOND;
+    let look = async {
+        while !renewed.contains(&lease.left()) {
+            sleep(Duration::from_millis(1)).await;
+        }
+    };
+    soon(look).await;
 }
 
 #[tokio::test]
