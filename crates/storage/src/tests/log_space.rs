@@ -65,6 +65,8 @@ async fn an_older_build_can_read_what_follows_a_truncated_raise() {
 async fn a_compressed_entry_keeps_its_weight_after_a_restart() {
     let entries = [raise(0, 8)].into_iter().chain((1..20).map(|index| large(index, 1_000_000)));
     let disk = disk_with(&Vec::from_iter(entries)).await;
+    let on_disk: usize = (1..20).map(|index| stored(&disk, index).len()).sum();
+    assert!(on_disk < 1_000_000, "the entries are not compressed: {on_disk} bytes");
     assert!(Node::open(&disk).unwrap().storage.log.bytes_after(0) > 10_000_000);
 }
 
@@ -72,6 +74,7 @@ async fn a_compressed_entry_keeps_its_weight_after_a_restart() {
 async fn each_flipped_byte_of_a_compressed_entry_is_found() {
     let disk = disk_with(&[raise(0, 8), large(1, 9000)]).await;
     let whole = stored(&disk, 1);
+    assert!(whole.len() < 1000, "the entry is not compressed: {} bytes", whole.len());
     for position in 0..whole.len() {
         let mut damaged = whole.clone();
         damaged[position] ^= 2;
