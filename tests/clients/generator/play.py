@@ -157,9 +157,7 @@ class GeneratedPlay(Play):
         super().do_start(options | REQUEST if self.response else options)
 
     def do_hang_up(self, fields: Fields) -> None:
-        """The HTTP caller leaves, whatever it has received."""
-        self.do_cancel(fields)
-        self.inbox.outcome("a")
+        super().do_hang_up(fields)
         self.ended["a"] = {"outcome": "cancelled"}
 
     def do_began(self, expected: Fields) -> None:

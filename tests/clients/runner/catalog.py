@@ -17,7 +17,7 @@ ALL = ("once", "lease", "once_many", "powertools", "middleware", "run")
 """The wrappers that store a result."""
 KINDS = (*ALL, "lock")
 VARIABLES = {"large": f'"{"x" * 900_000}"', "too_large": f'"{"x" * 2 * 1024 * 1024}"'}
-VARIABLES |= {"10 kB": "0123456789" * 1000}
+VARIABLES |= {"10 kB": "0123456789" * 1000, "200 kB": "0123456789" * 20_000}
 VARIABLES |= {"longest key": "😀" * 255}
 FIELDS = {"name", "wrappers", "needs", "lacks", "cases", "each", "steps"}
 FIELDS |= {"cluster", "client", "serve", "across", "databases"}
