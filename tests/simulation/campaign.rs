@@ -186,11 +186,15 @@ impl Sum {
         }
         let distant = self.seen.get("runs with distant regions").copied().unwrap_or(0);
         let runs = self.done - distant + distant / 5;
-        let short: Vec<String> = FLOORS
+        let floors: &[_] = match variant {
+            Variant { locks: true, .. } => &crate::gray::locks::FLOORS,
+            _ => &FLOORS,
+        };
+        let short: Vec<String> = floors
             .iter()
             .map(|(what, floor)| (what, floor * runs / 100))
             .chain(DISTANT_FLOORS.iter().map(|(what, floor)| (what, floor * distant / 100)))
-            .filter(|(what, floor)| self.seen.get(**what).is_none_or(|seen| seen < floor))
+            .filter(|(what, floor)| self.seen.get(**what).unwrap_or(&0) < floor)
             .map(|(what, floor)| format!("{what}: {:?} of {floor}", self.seen.get(*what)))
             .collect();
         for short in &short {

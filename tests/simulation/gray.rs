@@ -5,8 +5,10 @@
 //! starve a host nor limit a bandwidth.
 
 mod host;
+pub(crate) mod locks;
 mod network;
 pub(crate) mod pairs;
+mod tap;
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -20,11 +22,12 @@ use tenure_checkers::service::{Deadlines, Observations};
 use tenure_client::Client;
 use tenure_jepsen::gray::{self, DEAD, FAULT, GrayFault, RECOVERY};
 use tenure_network::{Config, JoinMode, Profile};
-use tenure_state_machine::ClusterVersion;
+use tenure_state_machine::{Acquire, Attempt, ClusterVersion, Command, Holder, Name};
 use tokio::sync::oneshot;
 
 use self::host::{Host, STEP};
 use self::network::{Interface, LinkFault, Network};
+use self::tap::Tap;
 use crate::Variant;
 use crate::clock::ClientClock;
 use crate::invariants::Checker;
@@ -42,6 +45,18 @@ const TIME_SLICE: Duration = ms(10);
 
 const fn ms(ms: u64) -> Duration {
     Duration::from_millis(ms)
+}
+
+fn acquire(scope: &str, key: String) -> Command {
+    Command::Acquire(Acquire {
+        name: Name::new(scope, &key).expect("it is short"),
+        attempt: Attempt::new(key).expect("it is short"),
+        holder: Holder::new(scope).expect("it is short"),
+        lease_ms: 60_000,
+        ttl_ms: 600_000,
+        fingerprint: None,
+        not_after_ms: None,
+    })
 }
 
 /// A fault with its strength.
@@ -73,12 +88,21 @@ impl Fault {
     }
 }
 
+/// A client on a host of its own, so that it can freeze or crash.
+struct Process {
+    host: Host,
+    frozen_until: Duration,
+}
+
 struct Run {
     now: Duration,
+    config: Config,
     machines: BTreeMap<u64, Arc<Machine>>,
     hosts: BTreeMap<u64, Host>,
     clients: Host,
+    processes: Vec<Process>,
     network: Network,
+    tap: Tap,
     /// The mean length of the member's stalls, and its next time slice.
     starved: Option<(Duration, Range<Duration>)>,
     checker: Checker,
@@ -97,7 +121,7 @@ pub(crate) fn run(seed: u64, variant: Variant, shows: bool) -> Report {
         false => (Profile::Lan, STEP, ms(5000)),
     };
     let fault = Fault::draw(kind, distance * 2);
-    let mut run = Run::new(profile, distance, shows);
+    let mut run = Run::new(3, profile, distance, shows);
     run.until(SETTLE, |run| run.leader().is_some());
     let (stop, stopped) = oneshot::channel();
     let load = gray::load(run.connect(), kind, run.clients.origin, stopped);
@@ -132,34 +156,41 @@ pub(crate) fn run(seed: u64, variant: Variant, shows: bool) -> Report {
 }
 
 impl Run {
-    fn new(profile: Profile, distance: Duration, shows: bool) -> Self {
+    fn new(voters: u64, profile: Profile, distance: Duration, shows: bool) -> Self {
         let [heartbeat, election_min, election_max] = profile.timing_ms().map(ms);
         let region = "only".parse().ok().filter(|_| profile == Profile::Lan);
         let config =
             Config { profile, region, heartbeat, election_min, election_max, ..Config::default() };
-        let first = JoinMode::Bootstrap((1..=3).map(|id| (id, member(id))).collect());
-        let network = Network::new(distance);
-        let (mut machines, mut hosts) = (BTreeMap::new(), BTreeMap::new());
-        for id in 1..=3 {
-            let machine = Machine::new(id, 1.0, &config, first.clone(), ClusterVersion::NEWEST);
-            let (machine, host) = (Arc::new(machine), Host::new());
-            let net = Arc::new(Interface(id, network.clone()));
-            host.runtime.spawn(Arc::clone(&machine).serve(net, network.ports.listen(&address(id))));
-            machines.insert(id, machine);
-            hosts.insert(id, host);
-        }
-        Self {
+        let mut run = Self {
             now: Duration::ZERO,
-            machines,
-            hosts,
+            machines: BTreeMap::new(),
+            hosts: BTreeMap::new(),
             clients: Host::new(),
-            network,
+            processes: Vec::new(),
+            network: Network::new(distance),
+            tap: Tap::default(),
             starved: None,
-            checker: Checker::new(0.0, 3, config.local_replay),
+            checker: Checker::new(0.0, voters, config.local_replay),
+            config,
             seen: Observations::default(),
             trace: Trace::new(shows),
             conditions: Vec::new(),
-        }
+        };
+        let first = JoinMode::Bootstrap((1..=voters).map(|id| (id, member(id))).collect());
+        (1..=voters).for_each(|id| run.boot(id, first.clone()));
+        run
+    }
+
+    /// Only before the first step, because all hosts count their time from the start of the run.
+    fn boot(&mut self, id: u64, mode: JoinMode) {
+        let machine = Machine::new(id, 1.0, &self.config, mode, ClusterVersion::NEWEST);
+        let (machine, host) = (Arc::new(machine), Host::new());
+        let net = Arc::new(Interface(id, self.network.clone()));
+        let [rpc, http] = [address(id), member(id).http].map(|at| self.network.ports.listen(&at));
+        let rpc = self.tap.attach(&machine, rpc);
+        host.runtime.spawn(Arc::clone(&machine).serve(net, rpc, Some(http)));
+        self.machines.insert(id, machine);
+        self.hosts.insert(id, host);
     }
 
     /// Three clients, of which each begins with another node.
@@ -232,12 +263,16 @@ impl Run {
             *slice = next..next + TIME_SLICE;
         }
         let stalls = self.starved.as_ref().is_some_and(|(_, slice)| !slice.contains(&self.now));
+        self.tap.lock().now = self.now;
         self.network.step(self.now);
         for (id, host) in self.hosts.iter().filter(|(id, _)| !stalls || **id != self.seen.member) {
             let _span = tracing::error_span!("node", id, ms = self.now.as_millis()).entered();
             host.step(self.now);
         }
         self.clients.step(self.now);
+        for process in self.processes.iter().filter(|process| process.frozen_until <= self.now) {
+            process.host.step(self.now);
+        }
         self.now += STEP;
     }
 

@@ -45,9 +45,11 @@ use crate::clock::{BLACKOUT, LeaderTime, birth_ms};
 use crate::machine::{Bound, Machine, Running, Status};
 
 mod answers;
+mod commands;
 mod disks;
 
 pub(crate) use answers::Exchange;
+pub(crate) use commands::Logged;
 use disks::Disks;
 
 /// Records of each node that are checked in one step.

@@ -233,18 +233,28 @@ impl Machine {
     /// crashed.
     pub(crate) async fn main(self: Arc<Self>, links: Links) -> turmoil::Result {
         let rpc = Box::new(links.listen().await?);
-        self.serve(Arc::new(links), rpc).await;
+        self.serve(Arc::new(links), rpc, None).await;
         std::future::pending().await
     }
 
     /// Runs the node until it ends.
-    pub(crate) async fn serve(self: Arc<Self>, net: Arc<dyn Dialler>, rpc: Box<dyn Listener>) {
-        if let Err(why) = self.run(net, rpc).await {
+    pub(crate) async fn serve(
+        self: Arc<Self>,
+        net: Arc<dyn Dialler>,
+        rpc: Box<dyn Listener>,
+        http: Option<Box<dyn Listener>>,
+    ) {
+        if let Err(why) = self.run(net, rpc, http).await {
             self.ended(why);
         }
     }
 
-    async fn run(&self, net: Arc<dyn Dialler>, rpc: Box<dyn Listener>) -> Result<(), String> {
+    async fn run(
+        &self,
+        net: Arc<dyn Dialler>,
+        rpc: Box<dyn Listener>,
+        http: Option<Box<dyn Listener>>,
+    ) -> Result<(), String> {
         let booted = Instant::now();
         let dir = PathBuf::from(DIR);
         // Without caches, each read of a flushed record waits for the disk.
@@ -264,7 +274,7 @@ impl Machine {
             clock: Arc::new(DriftingClock::new(self.id, self.speed, &self.stops)),
             net,
             rpc,
-            http: None,
+            http,
             admission: self.mode.lock().clone(),
             audit: None,
             process: None,

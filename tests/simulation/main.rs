@@ -8,6 +8,7 @@
 //!     tests/simulate --seed 42 --trace      # repeats one run, and prints each event
 //!     tests/simulate --gray                 # judges the service during a fault: see `gray`
 //!     tests/simulate --pairs                # the same for two faults and overload: see `gray::pairs`
+//!     tests/simulate --locks                # checks locks and semaphores: see `gray::locks`
 //!
 //! # How it works
 //!
@@ -125,7 +126,10 @@ struct Variant {
     /// Draws two faults that leave a majority, with or without overload, and demands service.
     #[arg(long, conflicts_with_all = ["defect", "regions"], group = "service")]
     pairs: bool,
-    /// Multiplies the time limits of `--gray` and `--pairs`. Lost packets and split votes make some runs miss them.
+    /// Runs locks and semaphores, with cancellations, late copies of requests and frozen holders.
+    #[arg(long, conflicts_with_all = ["defect", "regions", "service"])]
+    locks: bool,
+    /// Multiplies the time limits for service. Lost packets and split votes make some runs miss them.
     #[arg(long, default_value_t = 1, requires = "service", value_parser = clap::value_parser!(u32).range(1..=3))]
     slack: u32,
     /// Adds a defect to the simulated machines. The checks must find it.
@@ -141,6 +145,7 @@ impl Variant {
         args.extend(self.regions.then(|| "--regions".to_owned()));
         args.extend(self.gray.then(|| "--gray".to_owned()));
         args.extend(self.pairs.then(|| "--pairs".to_owned()));
+        args.extend(self.locks.then(|| "--locks".to_owned()));
         args.extend((self.slack > 1).then(|| format!("--slack={}", self.slack)));
         args.extend(defect.map(|defect| format!("--defect={}", defect.get_name())));
         args
@@ -183,6 +188,7 @@ fn main() -> ExitCode {
     let run = match args.variant {
         Variant { gray: true, .. } => gray::run,
         Variant { pairs: true, .. } => gray::pairs::run,
+        Variant { locks: true, .. } => gray::locks::run,
         _ => run::run,
     };
     let run = std::thread::spawn(move || run(seed, args.variant, args.trace)).join();

@@ -15,15 +15,15 @@ fn stdout(output: &Output) -> String {
     String::from_utf8_lossy(&output.stdout).into_owned()
 }
 
-fn trace(seed: &str) -> String {
+fn trace(args: &[&str]) -> String {
     let report: serde_json::Value =
-        serde_json::from_slice(&simulate(&["--seed", seed]).stdout).expect("a run reports");
+        serde_json::from_slice(&simulate(args).stdout).expect("a run reports");
     report["trace"].as_str().expect("a report has a trace").to_owned()
 }
 
 #[test]
 fn the_same_seed_is_the_same_run_and_another_one_is_another() {
-    let seeds = ["2", "3"];
+    let seeds: [&[&str]; 3] = [&["--seed=2"], &["--seed=3"], &["--seed=3", "--locks"]];
     let (first, second) = (seeds.map(trace), seeds.map(trace));
     assert_eq!(first, second);
     assert_ne!(first[0], first[1]);
@@ -42,6 +42,17 @@ fn are_right(args: &[&str]) {
 #[test]
 fn some_seeds_are_right() {
     are_right(&["--from", "100", "--seeds", "6"]);
+}
+
+#[test]
+fn locks_keep_their_invariants() {
+    are_right(&["--locks", "--from", "0", "--seeds", "4"]);
+}
+
+#[test]
+#[ignore = "takes minutes: jepsen/matrix runs it"]
+fn many_seeds_with_locks_are_right() {
+    are_right(&["--locks", "--from", "0", "--seeds", "100"]);
 }
 
 #[test]

@@ -80,6 +80,10 @@ impl Network {
         self.wires.lock().cut.extend([(one, other), (other, one)]);
     }
 
+    pub(super) fn restore_cut_links(&self) {
+        self.wires.lock().cut.clear();
+    }
+
     pub(super) fn step(&self, now: Duration) {
         let mut wires = self.wires.lock();
         wires.now = now;
@@ -152,7 +156,7 @@ pub(super) struct Interface(pub(super) u64, pub(super) Network);
 impl Dialler for Interface {
     fn dial<'a>(&'a self, called: &'a str) -> Dialling<'a> {
         let Self(from, network) = self;
-        let to = (1..=3).find(|id| address(*id) == called).expect("only members are dialled");
+        let to = (1..=9).find(|id| address(*id) == called).expect("only members are dialled");
         let (out, back) = ((*from, to), (to, *from));
         Box::pin(async move {
             for direction in [out, back] {

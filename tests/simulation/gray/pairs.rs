@@ -18,14 +18,13 @@ use tenure_api::frame::Ask;
 use tenure_api::handshake::{Hello, Role};
 use tenure_jepsen::gray::{self, GrayFault};
 use tenure_network::Profile;
-use tenure_state_machine::{Acquire, Attempt, Command, Holder, Name};
 use tenure_transport::{Connection, DialTimeouts, Memory};
 use tokio::sync::oneshot;
 use tokio::time::sleep;
 
 use super::host::STEP;
 use super::network::LinkFault;
-use super::{CHECK_EVERY, Run, SETTLE, ms};
+use super::{CHECK_EVERY, Run, SETTLE, acquire, ms};
 use crate::Variant;
 use crate::links::address;
 use crate::run::Report;
@@ -98,7 +97,7 @@ pub(crate) fn run(seed: u64, variant: Variant, shows: bool) -> Report {
     faults.rotate_left(usize::from(seed % 2 == 1));
     let is_overloaded = seed / 2 % 2 == 1;
 
-    let mut run = Run::new(Profile::Lan, STEP, shows);
+    let mut run = Run::new(3, Profile::Lan, STEP, shows);
     run.until(SETTLE, |run| run.leader().is_some());
     let (stop, stopped) = oneshot::channel();
     let load = gray::load(run.connect(), GrayFault::SlowDisk, run.clients.origin, stopped);
@@ -189,15 +188,7 @@ async fn flood(ports: Arc<Memory>, id: u64, shed: Arc<AtomicU64>) {
         for number in 0.. {
             let key = format!("{id}-{caller}-{number}");
             // One record for the whole batch keeps the checks of the invariants cheap.
-            let acquire = Command::Acquire(Acquire {
-                name: Name::new("flood", &key).expect("it is short"),
-                attempt: Attempt::new(key).expect("it is short"),
-                holder: Holder::new("flood").expect("it is short"),
-                lease_ms: 60_000,
-                ttl_ms: 600_000,
-                fingerprint: None,
-                not_after_ms: None,
-            });
+            let acquire = acquire("flood", key);
             let called = connection.call(Ask::Batch(vec![acquire; 128]), ms(10_000), false).await;
             let Ok(frame) = called else { return };
             if let Err(refusal) = frame.reply {
