@@ -47,16 +47,74 @@ impl<DB: Database> Clone for Sqlx<DB> {
     }
 }
 
-/// The databases differ only in their dialect and error codes. A generic impl would need a dozen bounds.
+/// The steps of a transaction that differ between the databases.
+#[cfg(feature = "postgres")]
+mod postgres {
+    use sqlx::{PgPool, PgTransaction, Result};
+
+    pub(crate) async fn begin(
+        pool: &PgPool,
+        statement: &'static str,
+    ) -> Result<PgTransaction<'static>> {
+        pool.begin_with(statement).await
+    }
+
+    pub(crate) async fn commit(transaction: PgTransaction<'_>) -> Result<()> {
+        transaction.commit().await
+    }
+
+    pub(crate) async fn rollback(transaction: PgTransaction<'_>) -> Result<()> {
+        transaction.rollback().await
+    }
+}
+
+/// A deadlock ends a MySQL transaction, and each later statement of the body would commit by itself.
+/// So autocommit is off until the transaction ends.
+#[cfg(feature = "mysql")]
+mod mysql {
+    use sqlx::{AssertSqlSafe, Executor as _, MySqlPool, MySqlTransaction, Result};
+
+    /// A dropped transaction cannot restore the session. With `RELEASE`, its rollback closes the
+    /// connection instead, so the pool never reuses a connection whose writes would not commit.
+    const GUARD: &str = "SET @tenure_autocommit = @@autocommit + 0, @tenure_completion = @@completion_type, \
+                         autocommit = 0, completion_type = 'RELEASE'";
+    /// Without `+ 0`, MariaDB may read the variable as the text `ON`, which casts to 0.
+    const RESTORE: &str = "SET autocommit = CAST(IFNULL(@tenure_autocommit, @@autocommit + 0) AS SIGNED), \
+                           completion_type = IFNULL(@tenure_completion, @@completion_type)";
+
+    pub(crate) async fn begin(
+        pool: &MySqlPool,
+        statement: &'static str,
+    ) -> Result<MySqlTransaction<'static>> {
+        let mut transaction = pool.begin_with(statement).await?;
+        transaction.execute(GUARD).await?;
+        Ok(transaction)
+    }
+
+    pub(crate) async fn commit(transaction: MySqlTransaction<'_>) -> Result<()> {
+        end(transaction, "COMMIT").await
+    }
+
+    pub(crate) async fn rollback(transaction: MySqlTransaction<'_>) -> Result<()> {
+        end(transaction, "ROLLBACK").await
+    }
+
+    /// The rollback that sqlx sends after the drop has nothing left to undo.
+    async fn end(mut transaction: MySqlTransaction<'_>, verb: &str) -> Result<()> {
+        transaction.execute(AssertSqlSafe(format!("{verb} NO RELEASE; {RESTORE}"))).await.map(drop)
+    }
+}
+
+/// A generic impl would need a dozen bounds.
 macro_rules! adapter {
-    ($database:ty, $dialect:expr, $code:expr) => {
+    ($database:ty, $steps:ident, $dialect:expr, $code:expr) => {
         impl Adapter for Sqlx<$database> {
             const DIALECT: Dialect = $dialect;
             type Transaction<'a> = Transaction<'a, $database>;
             type Error = Error;
 
             async fn begin(&mut self) -> Result<Self::Transaction<'_>, Error> {
-                self.pool.begin_with(self.begin).await
+                $steps::begin(&self.pool, self.begin).await
             }
 
             async fn query(
@@ -74,11 +132,11 @@ macro_rules! adapter {
             }
 
             async fn commit(transaction: Self::Transaction<'_>) -> Result<(), Error> {
-                transaction.commit().await
+                $steps::commit(transaction).await
             }
 
             async fn rollback(transaction: Self::Transaction<'_>) -> Result<(), Error> {
-                transaction.rollback().await
+                $steps::rollback(transaction).await
             }
 
             fn error_code(error: &Error) -> Option<String> {
@@ -89,10 +147,10 @@ macro_rules! adapter {
 }
 
 #[cfg(feature = "postgres")]
-adapter!(sqlx::Postgres, Dialect::Postgres, |error: &sqlx::postgres::PgDatabaseError| error
-    .code()
-    .to_owned());
+adapter!(sqlx::Postgres, postgres, Dialect::Postgres, |error: &sqlx::postgres::PgDatabaseError| {
+    error.code().to_owned()
+});
 #[cfg(feature = "mysql")]
-adapter!(sqlx::MySql, Dialect::MySql, |error: &sqlx::mysql::MySqlDatabaseError| error
+adapter!(sqlx::MySql, mysql, Dialect::MySql, |error: &sqlx::mysql::MySqlDatabaseError| error
     .number()
     .to_string());

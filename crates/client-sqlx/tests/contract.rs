@@ -1,8 +1,11 @@
 //! Runs the adapter contract on real databases. `crates/client-sqlx/test` starts them.
 
-use sqlx::{AssertSqlSafe, MySqlPool, PgPool, Postgres};
-use tenure_client::LeaseHandle;
-use tenure_client::receipts::{Adapter, Dialect, ReceiptError, Row, Table, check_adapter};
+use sqlx::mysql::MySqlPoolOptions;
+use sqlx::{AssertSqlSafe, MySql, MySqlPool, PgPool, Postgres};
+use tenure_client::receipts::{
+    self, Adapter, Dialect, Receipt, ReceiptError, Row, Table, check_adapter,
+};
+use tenure_client::{Blocked, LeaseHandle, portable_fingerprint};
 use tenure_sqlx::Sqlx;
 
 fn url(scheme: &str) -> String {
@@ -58,6 +61,8 @@ async fn postgresql() {
     };
     check_adapter(&mut connect().await, &mut connect().await).await.unwrap();
 
+    tokio::spawn(without_a_lease(Sqlx::new(pool.clone()))).await.unwrap();
+
     let forgetful = || Forgetful(Sqlx::new(pool.clone()));
     let failed = check_adapter(&mut forgetful(), &mut forgetful()).await.unwrap_err();
     assert_eq!(failed.case, "commit and replay");
@@ -72,6 +77,47 @@ async fn postgresql() {
         .to_owned())
     .await;
     assert_eq!(table.sweep(&mut db, Default::default(), 1).await.unwrap(), 1);
+}
+
+async fn without_a_lease(mut db: Sqlx<Postgres>) {
+    async fn write(
+        db: &mut Sqlx<Postgres>,
+        key: &str,
+        cents: u8,
+        id: u8,
+    ) -> Result<u8, ReceiptError> {
+        let fingerprint = portable_fingerprint(&cents).ok();
+        receipts::transaction(db, "alone", key, fingerprint, async |_| Ok(id)).await
+    }
+    assert_eq!(write(&mut db, "7", 12, 1).await.unwrap(), 1);
+    assert_eq!(write(&mut db, "7", 12, 2).await.unwrap(), 1);
+    let other = write(&mut db, "7", 99, 3).await;
+    assert!(matches!(other, Err(ReceiptError::Blocked(Blocked::Mismatch { .. }))), "{other:?}");
+    let long = write(&mut db, &"k".repeat(256), 12, 4).await;
+    assert!(matches!(long, Err(ReceiptError::Invalid(_))), "{long:?}");
+    for (step, expected) in [("", 1), ("second", 5)] {
+        let receipt = Receipt::without_lease("alone", 7, None).step(step);
+        let id = receipt.transaction_with(&mut db, async |_| Ok::<u8, ReceiptError>(5)).await;
+        assert_eq!(id.unwrap(), expected);
+    }
+}
+
+#[tokio::test]
+async fn mysql_connections_return_to_their_pool_unchanged() {
+    let options = MySqlPoolOptions::new().max_connections(1).test_before_acquire(false);
+    let pool = options.connect(&url("mysql")).await.unwrap();
+    let session = async || -> (String, String) {
+        let sql = "SELECT CONCAT(@@autocommit, @@completion_type), CONCAT(CONNECTION_ID())";
+        sqlx::query_as(sql).fetch_one(&pool).await.unwrap()
+    };
+    let mut db = Sqlx::new(pool.clone());
+    let before = session().await;
+    Sqlx::<MySql>::commit(pool.begin().await.unwrap()).await.unwrap();
+    Sqlx::<MySql>::commit(db.begin().await.unwrap()).await.unwrap();
+    Sqlx::<MySql>::rollback(db.begin().await.unwrap()).await.unwrap();
+    assert_eq!(session().await, before);
+    drop(db.begin().await.unwrap());
+    assert_eq!(session().await.0, before.0);
 }
 
 #[tokio::test]
