@@ -440,7 +440,8 @@ fn a_wrapper_that_is_killed_takes_its_command_along_and_costs_one_lease() {
 #[test]
 fn a_stop_is_passed_on_and_the_command_goes_on_with_its_wrapper() {
     let bench = Bench::start();
-    let script = "echo $$ > pid; until [ -e go ] || [ ! -e pid ]; do sleep 0.05; done; echo done";
+    // Without the subshell, dash uses vfork, and cannot stop while its child is stopped before the exec.
+    let script = "echo $$ > pid; until [ -e go ] || [ ! -e pid ]; do (sleep 0.05); done; echo done";
     let mut run = bench.run("k", &[], script);
     let mut run = Process::start(run.stdout(Stdio::piped()));
     let pid = bench.number("pid");
