@@ -18,7 +18,7 @@ use tenure_api::frame::Change;
 use tenure_api::handshake::{self, Hello, MAGIC, Role, Welcome};
 use tenure_api::{MemberRole, NodeAddress, NodeRole, Refusal, ViewState};
 use tenure_client::{AcquireOutcome, Client, CompleteOutcome};
-use tenure_network::messages::{PeerAnswer, PeerFrame, PeerMessage};
+use tenure_network::messages::{Candidacy, PeerAnswer, PeerFrame, PeerMessage};
 use tenure_network::{Slots, StartError};
 use tenure_state_machine::{Acquire, Command, Complete, Entry, Founding, Incarnation};
 use tenure_storage::{LogEntry, LogId, TypeConfig, Vote};
@@ -812,8 +812,8 @@ async fn a_new_cluster_survives_the_death_of_its_first_leader() {
             let founding = cluster.node(id).state().founding();
             let mut peer = Peer::shake_hands(&cluster, id, first, founding).await;
             let request = VoteRequest::new(Vote::new(term, first), Some(last));
-            let request = VoteRequest { leadership_transfer: true, ..request };
-            let answer = peer.say(PeerMessage::Vote(request.into())).await;
+            let request = Candidacy { leadership_transfer: true, ..request.into() };
+            let answer = peer.say(PeerMessage::Vote(request)).await;
             matches!(answer, PeerAnswer::Vote(vote) if vote.vote_granted).then_some(())
         })
         .await;
@@ -879,13 +879,13 @@ async fn a_node_whose_disk_hangs_drops_the_request_of_a_peer_that_has_hung_up() 
     let term = cluster.node(leader).status().term + 1;
     let last = LogId::new(LeaderIdOf::<TypeConfig>::new_committed(term, stranger), 1);
     let request = VoteRequest::new(Vote::new(term, stranger), Some(last));
-    let request = VoteRequest { leadership_transfer: true, ..request };
+    let request = Candidacy { leadership_transfer: true, ..request.into() };
     let mut peer = Peer::dial(&cluster, slow, stranger).await;
     // The first vote of a node is recorded before anything else is done with it.
     let first = VoteRequest::new(Vote::new(0, stranger), None).into();
     peer.say(PeerMessage::Vote(first)).await;
     cluster.disk(slow).stall_log(true);
-    peer.write.write_all(&frame(PeerMessage::Vote(request.into()))).await.unwrap();
+    peer.write.write_all(&frame(PeerMessage::Vote(request))).await.unwrap();
     eventually("its vote waits for the disk", async || {
         (cluster.disk(slow).stalled_writes() > 0).then_some(())
     })

@@ -129,7 +129,7 @@ impl Autopilot {
     fn facts(&self, commits: &mut Commits, is_overloaded: bool) -> Facts {
         let status = self.members.status();
         commits.note(status.committed_index);
-        // Raft ignores late answers to heartbeats. If this node's network delays them, polls count, too.
+        // Heartbeats time out sooner than polls. If this node's network delays them, polls count, too.
         let is_congested = self.board.report().network >= SLOW_ROUND_TRIP;
         let observe = |member: &Member| {
             let (id, matched) = (member.id, member.matched_index.unwrap_or(0));

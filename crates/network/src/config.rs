@@ -37,7 +37,7 @@ impl Profile {
     }
 
     /// The heartbeat interval, and the shortest and longest election timeout, in milliseconds.
-    /// openraft counts only the heartbeats that are answered within one interval, so that must be
+    /// openraft has one heartbeat in flight per member, so the interval should be
     /// longer than a round trip. With [`Profile::Auto`] they are limits: the node sends more
     /// heartbeats, or waits longer before an election, as its measurements say.
     #[must_use]
@@ -204,7 +204,7 @@ impl Config {
             // Until the node is admitted.
             enable_elect: false,
             enable_pre_vote: Some(true),
-            // A leader without a majority pauses its heartbeats for so long that the followers it
+            // A leader without a majority sends nothing for so long that the followers it
             // still reaches can stand for election.
             quorum_loss_probe_interval: Some(2 * ms(self.longest_election())),
             // A single client then waits for one sync instead of two. The proposer already makes

@@ -140,7 +140,6 @@ impl Node {
             core.raft.clone(),
             core.state.clone(),
             core.config.request_timeout,
-            core.dialler.unconfirmed.clone(),
             Arc::clone(&core.offers),
         );
         let router = core.router(read_index, roles, audit, tracing, &policy);

@@ -2,10 +2,9 @@
 
 pub(crate) mod addresses;
 pub(crate) mod connection;
-mod early_credit;
 pub(crate) mod elections;
 pub(crate) mod envelope;
-pub(crate) mod guards;
+mod guards;
 pub(crate) mod identity;
 pub mod messages;
 pub(crate) mod receive;

@@ -38,6 +38,7 @@ use crate::types::{LogEntry, LogId, StoredMembership, TypeConfig, Vote, founding
 use crate::work::Workers;
 
 mod compressed;
+mod deferred;
 mod latency;
 mod memory;
 mod purged;
@@ -65,6 +66,8 @@ const APPLY_ENTRIES: u64 = 256;
 pub struct LogStore {
     shared: Arc<Shared>,
     writer: Arc<Writer>,
+    /// See [`LogStore::with_deferred_reads`].
+    defers_reads: bool,
 }
 
 /// What [`LogStore::survey`] finds.
@@ -119,7 +122,7 @@ impl LogStore {
             _lock: lock,
         });
         let writer = Arc::new(Writer::start(workers, Arc::clone(&shared))?);
-        Ok(Self { shared, writer })
+        Ok(Self { shared, writer, defers_reads: false })
     }
 
     /// What a log holds that is not opened. Checks all entries.
@@ -490,7 +493,11 @@ impl RaftLogReader<TypeConfig> for LogStore {
                 Err(error) => (vec![Err(error)], None),
             })
         });
-        chunks.flat_map(stream::iter)
+        let mut budget = self.defers_reads.then(deferred::Budget::default);
+        chunks.flat_map(stream::iter).map(move |entry| match &mut budget {
+            Some(budget) => entry.map(|entry| budget.admit(entry)),
+            None => entry,
+        })
     }
 }
 

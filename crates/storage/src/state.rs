@@ -9,14 +9,13 @@
 //! - **SA4** The observer is notified of a step after the step can be read, and before its answers
 //!   are sent.
 //! - **SA5** An installed snapshot replaces records, log id and clock together. One that is older
-//!   than the state replaces nothing.
+//!   than the state is an error.
 //! - **SA6** The directory of a replaced tree is removed when its last reader is dropped.
 
 use std::collections::BTreeSet;
 use std::io;
 use std::ops::ControlFlow;
 use std::path::{Path, PathBuf};
-use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock, Weak};
 
 use futures_util::{Stream, StreamExt};
@@ -125,8 +124,6 @@ struct Shared {
     replaced: Mutex<Vec<(String, Weak<Snapshot>)>>,
     applied: watch::Sender<Applied>,
     answers: broadcast::Sender<AppliedAnswers>,
-    /// Entries below this index were applied before an older snapshot, and openraft sends them again.
-    repeated_below: AtomicU64,
     observer: OnceLock<Arc<dyn Observer>>,
     entry_observer: OnceLock<Arc<dyn entries::EntryObserver>>,
     counters: StateCounters,
@@ -178,7 +175,6 @@ impl StateStore {
             replaced: Mutex::default(),
             applied,
             answers: broadcast::Sender::new(apply::STEP_ENTRIES),
-            repeated_below: AtomicU64::new(0),
             observer: OnceLock::new(),
             entry_observer: OnceLock::new(),
             counters: StateCounters::default(),
@@ -515,12 +511,9 @@ impl RaftStateMachine<TypeConfig> for StateStore {
         S: Stream<Item = io::Result<EntryResponder<TypeConfig>>> + Unpin + OptionalSend,
     {
         let (mut step, mut bytes) = (Vec::new(), 0);
-        let repeated_below = self.shared.repeated_below.load(Ordering::Relaxed);
         while let Some(next) = entries.next().await {
-            let next = self.shared.fail.guard("an entry could not be read", next)?;
-            if next.0.log_id.index < repeated_below {
-                continue;
-            }
+            let mut next = self.shared.fail.guard("an entry could not be read", next)?;
+            self.log.load_deferred(&mut next.0).await?;
             bytes += command_bytes(&next.0);
             step.push(next);
             if step.len() == apply::STEP_ENTRIES || bytes >= apply::STEP_BYTES {

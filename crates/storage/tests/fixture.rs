@@ -59,7 +59,7 @@ fn payload() -> Payload {
     Payload::new(Some("text/plain".to_owned()), b"done".to_vec(), attributes).unwrap()
 }
 
-fn members(ids: &[u64]) -> EntryPayload<Arc<Entry>, u64, Member> {
+fn members(ids: &[u64]) -> EntryPayload<Arc<Entry>, Membership<u64, Member>> {
     let voters: BTreeSet<u64> = ids.iter().copied().collect();
     let member = |id: &u64| Member { http: format!("h:{id}"), rpc: format!("r:{id}") };
     let nodes: BTreeMap<u64, Member> = ids.iter().map(|id| (*id, member(id))).collect();

@@ -193,10 +193,21 @@ def record(release: str) -> None:
     (HERE / release / RECORD).write_bytes(lzma.compress(text.encode()))
 
 
+def following_openraft(lines: list[str]) -> Iterator[str]:
+    """Signatures that mention openraft's types follow openraft, as the upgrade page says.
+
+    Its 0.10.2 has no AppendEntriesResponse, and one type parameter for a membership instead of two.
+    """
+    config = "<tenure_storage::TypeConfig as openraft::RaftTypeConfig>"
+    for line in lines:
+        if "::AppendEntriesResponse<" not in line:
+            yield line.replace(f"{config}::NodeId, {config}::Node>", f"{config}::Membership>")
+
+
 def breaks(release: str) -> set[str]:
     lines, exhaustive = json.loads(lzma.decompress((HERE / release / RECORD).read_bytes()))
     new = interface_of(ROOT)
-    found = {line for line in lines if not new.offers(line)}
+    found = {line for line in following_openraft(lines) if not new.offers(line)}
     for name, members in exhaustive.items():
         if name not in new.exhaustive:
             found.add(f"{name} is no longer exhaustive")

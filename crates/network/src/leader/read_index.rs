@@ -7,7 +7,6 @@
 //! otherwise wait for two round trips.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
 use futures_util::StreamExt;
@@ -47,30 +46,6 @@ impl ReadIndexCaller for oneshot::Sender<bool> {
     }
 }
 
-/// Counts the rounds that wait for a majority to confirm them. Clones share the count.
-#[derive(Debug, Clone, Default)]
-pub(crate) struct Unconfirmed(Arc<AtomicUsize>);
-
-/// Counts as one of them until it is dropped.
-pub(crate) struct Waits(Unconfirmed);
-
-impl Unconfirmed {
-    pub(crate) fn begin(&self) -> Waits {
-        self.0.fetch_add(1, Ordering::SeqCst);
-        Waits(self.clone())
-    }
-
-    pub(crate) fn any(&self) -> bool {
-        self.0.load(Ordering::SeqCst) > 0
-    }
-}
-
-impl Drop for Waits {
-    fn drop(&mut self) {
-        self.0.0.fetch_sub(1, Ordering::SeqCst);
-    }
-}
-
 /// A handle to the task that runs the [`Rounds`].
 #[derive(Debug, Clone)]
 pub(crate) struct ReadIndex(mpsc::UnboundedSender<Box<dyn ReadIndexCaller>>);
@@ -81,11 +56,10 @@ impl ReadIndex {
         raft: Raft,
         state: StateStore,
         limit: Duration,
-        unconfirmed: Unconfirmed,
         offers: Arc<Offers>,
     ) -> (Self, Rounds) {
         let (queue, requests) = mpsc::unbounded_channel();
-        (Self(queue), Rounds { raft, state, limit, unconfirmed, offers, requests })
+        (Self(queue), Rounds { raft, state, limit, offers, requests })
     }
 
     /// Requests a round that begins after this call.
@@ -109,7 +83,6 @@ pub(crate) struct Rounds {
     raft: Raft,
     state: StateStore,
     limit: Duration,
-    unconfirmed: Unconfirmed,
     offers: Arc<Offers>,
     requests: mpsc::UnboundedReceiver<Box<dyn ReadIndexCaller>>,
 }
@@ -117,7 +90,7 @@ pub(crate) struct Rounds {
 impl Rounds {
     /// Ends when the last [`ReadIndex`] is dropped.
     pub(crate) async fn run(self) {
-        let Self { raft, state, limit, unconfirmed, offers, mut requests } = self;
+        let Self { raft, state, limit, offers, mut requests } = self;
         let mut rounds = FuturesUnordered::new();
         let mut began = Instant::now();
         loop {
@@ -143,7 +116,7 @@ impl Rounds {
             callers.retain(|caller| caller.is_waiting());
             if !callers.is_empty() {
                 began = Instant::now();
-                rounds.push(round(&raft, &state, limit, &unconfirmed, &offers, callers));
+                rounds.push(round(&raft, &state, limit, &offers, callers));
             }
         }
     }
@@ -153,15 +126,12 @@ async fn round(
     raft: &Raft,
     state: &StateStore,
     limit: Duration,
-    unconfirmed: &Unconfirmed,
     offers: &Offers,
     callers: Vec<Box<dyn ReadIndexCaller>>,
 ) {
     let confirmed = async {
         let offered = offers.last();
-        let waits = unconfirmed.begin();
         let linearizer = raft.get_read_linearizer(ReadPolicy::ReadIndex).await.ok()?;
-        drop(waits);
         let read = linearizer.read_log_id();
         let index = offers::read_index(read.committed_leader_id().term, read.index(), offered);
         state.watch_applied().wait_for(|applied| applied.index >= index).await.ok()?;

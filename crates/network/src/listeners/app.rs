@@ -111,6 +111,10 @@ impl App {
         if self.board.report().is_damaged && !self.router.roles.borrow().serves {
             return Some("the data of this node is damaged: run `tenure doctor`");
         }
+        // Raft responds to heartbeats without the disk.
+        if self.log.sync_latency() >= self.config.silent() && !self.router.roles.borrow().serves {
+            return Some("the disk of this node is not responding");
+        }
         if self.awaits_replacement() {
             return Some("a voter at this address has lost its data: run `tenure cluster replace`");
         }

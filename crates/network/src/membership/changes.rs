@@ -27,7 +27,6 @@ use crate::leader::propose::Proposer;
 use crate::leader::read_index::ReadIndex;
 use crate::membership::{copies, enter};
 use crate::participation::{Decision, Facts, Joiner};
-use crate::raft::guards;
 use crate::raft::identity::raise_version;
 use crate::raft::send::PeerDialler;
 use crate::request::undecided::{Undecided, check_version};
@@ -350,7 +349,7 @@ impl Members {
             return Ok(());
         }
         self.wait_until_caught_up("to", to, BEHIND_TO_LEAD, deadline).await?;
-        if !guards::transfer(&self.raft, &self.dialler.time, to, self.silent).await {
+        if self.raft.trigger().transfer_leader(to).await.is_err() {
             return Err(Undecided::NotProposed);
         }
         let led = self.leader_is(|leader| leader == Some(to));
@@ -463,7 +462,7 @@ impl Members {
             let moved = async {
                 // Raft does not answer while it waits for its disk. If it has stopped, the second
                 // wait ends at once, too.
-                guards::transfer(&self.raft, &self.dialler.time, to, self.silent).await;
+                drop(self.raft.trigger().transfer_leader(to).await);
                 self.leader_is(|leader| leader != Some(self.node_id())).await;
             };
             if timeout(limit, moved).await.is_ok() || self.dialler.time.has_successor(term) {

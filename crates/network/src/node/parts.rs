@@ -127,7 +127,6 @@ impl Core {
             spares: Arc::default(),
             streams: Arc::default(),
             elections: Arc::new(Elections::new(log.clone(), config.election_max)),
-            unconfirmed: Default::default(),
             waiters: Arc::clone(&waiters),
         };
         let raft = start_raft(identity, &config, &dialler, &log, &state).await?;
@@ -339,7 +338,7 @@ async fn start_raft(
     let failed = |error: &dyn std::fmt::Display| StartError::Raft(error.to_string());
     let raft = config.raft(&identity.cluster_id).validate().map_err(|error| failed(&error))?;
     let network = Network(dialler.clone());
-    Raft::new(identity.node_id, Arc::new(raft), network, log.clone(), state.clone())
+    Raft::new(identity.node_id, Arc::new(raft), network, log.with_deferred_reads(), state.clone())
         .await
         .map_err(|error| failed(&error))
 }

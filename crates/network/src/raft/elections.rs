@@ -4,14 +4,11 @@
 //! A candidacy is only delayed, by a bounded time, and no vote is held back. A sick member may have the
 //! only complete log.
 
-use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::time::Duration;
 
-use openraft::RaftLogReader as _;
-use openraft::raft::VoteRequest;
 use parking_lot::Mutex;
-use tenure_storage::{LogStore, TypeConfig};
+use tenure_storage::LogStore;
 use tokio::time::Instant;
 
 /// A sick node stands after this many election timeouts without a leader. Others take two at most.
@@ -36,10 +33,6 @@ struct State {
     settled: u64,
     /// The term for which this node wants to stand, and from when on it may.
     next: Option<(u64, Instant)>,
-    /// The voters that have granted a pre-vote, and so are alive.
-    promised: BTreeSet<u64>,
-    /// Those of them that have not answered the request for their vote, and its term.
-    unanswered: BTreeMap<u64, u64>,
 }
 
 impl Elections {
@@ -84,34 +77,8 @@ impl Elections {
         }
     }
 
-    pub(super) fn promised(&self, voter: u64) {
-        self.state.lock().promised.insert(voter);
-    }
-
-    pub(super) fn asked(&self, voter: u64, term: u64) {
-        let mut state = self.state.lock();
-        if state.promised.remove(&voter) {
-            state.unanswered.insert(voter, term);
-        }
-    }
-
-    pub(super) fn answered(&self, voter: u64) {
-        self.state.lock().unanswered.remove(&voter);
-    }
-
-    /// If this node is a candidate, and `voter` was too slow for its last election: the request for its
-    /// vote, and how long to wait for that.
-    pub(super) async fn slow_vote(
-        &self,
-        voter: u64,
-    ) -> Option<(VoteRequest<TypeConfig>, Duration)> {
-        let missed = *self.state.lock().unanswered.get(&voter)?;
-        let vote = self.log.clone().read_vote().await.ok()??;
-        let (mut state, term) = (self.state.lock(), vote.leader_id.term);
-        if vote.committed || term <= missed {
-            return None;
-        }
-        state.unanswered.remove(&voter);
-        Some((VoteRequest::new(vote, self.log.last()), self.grown(&state, term) * 2))
+    /// How long to wait for a vote. openraft counts a late one while the election is still running.
+    pub(super) fn vote_timeout(&self, term: u64) -> Duration {
+        self.grown(&self.state.lock(), term) * 2
     }
 }

@@ -1,76 +1,58 @@
-//! Guards against faults of the pinned openraft that 0.10.2 has mended. They go with that upgrade.
-//! `docs/internals/architecture.md` lists them all.
+//! Checks on the Raft messages of other nodes, before openraft gets them.
 
 use std::io;
-use std::sync::Arc;
-use std::time::Duration;
 
-use openraft::ServerState;
-use openraft::async_runtime::WatchReceiver as _;
 use openraft::raft::{AppendEntriesRequest, VoteRequest};
-use openraft::vote::leader_id_std::CommittedLeaderId;
-use tenure_storage::{LogId, Raft, TypeConfig, Vote};
-use tokio::time::timeout;
+use tenure_storage::{TypeConfig, Vote};
 
-use crate::leader::cluster_time::LeaderTime;
-use crate::raft::messages::Append;
+use crate::raft::messages::{Append, Candidacy};
 
 /// An append as Raft may take it: with a commit index only if that is of the sender's own term.
 ///
-/// A deposed leader's stream can send the commit index of its successor, which would commit entries
-/// that the successor has replaced. A leader's own commits are always of its term.
-pub(crate) fn checked(append: Append) -> io::Result<AppendEntriesRequest<TypeConfig>> {
+/// This protects a node during a rolling upgrade. A deposed leader of release 0.3.0 or earlier can
+/// send the commit index of its successor, which would commit entries that the successor has replaced.
+pub(super) fn checked(append: Append) -> io::Result<AppendEntriesRequest<TypeConfig>> {
     let mut request = AppendEntriesRequest::<TypeConfig>::try_from(append)?;
     let term = request.vote.leader_id.term;
     request.leader_commit.take_if(|commit| commit.committed_leader_id().term != term);
     Ok(request)
 }
 
-/// Hands leadership to `to`. If this node still leads after `limit`, it steps down. Returns false if
-/// Raft has stopped.
+/// A vote request for a node whose vote is `own`.
 ///
-/// From a transfer on, a leader refuses all writes and never stands again, even if no other node can
-/// win. It has no call to step down. So it gets the vote request that `to` should have sent, which is
-/// as safe as a request whose answer is lost.
-pub(crate) async fn transfer(
-    raft: &Raft,
-    time: &Arc<LeaderTime>,
-    to: u64,
-    limit: Duration,
-) -> bool {
-    let mut server = raft.server_metrics();
-    let vote = server.borrow_watched().vote;
-    let (watched, time) = (raft.clone(), Arc::clone(time));
-    // In a task of its own, because the caller may hang up.
-    tokio::spawn(async move {
-        let deposed = async {
-            loop {
-                let leads = {
-                    let now = server.borrow_watched();
-                    now.state == ServerState::Leader && now.vote == vote
-                };
-                if !leads || server.changed().await.is_err() {
-                    return;
-                }
-            }
-        };
-        if timeout(limit, deposed).await.is_err() {
-            let term = vote.leader_id.term;
-            if !time.has_successor(term) {
-                tracing::warn!(to, "the leadership transfer failed: this node steps down");
-            }
-            let last = watched.metrics().borrow_watched().last_log_index;
-            let last = last.map(|index| LogId::new(CommittedLeaderId::new(term), index));
-            let request = VoteRequest::new(Vote::new(term + 1, to), last);
-            drop(watched.vote(VoteRequest { leadership_transfer: true, ..request }).await);
-        }
-    });
-    raft.trigger().transfer_leader(to).await.is_ok()
+/// The wire format has only a flag for a transfer, and openraft wants the leader that authorized it.
+/// That is the leader of the term before the candidate's, so a late request overrides no other lease.
+pub(super) fn vote_request(candidacy: Candidacy, own: Vote) -> io::Result<VoteRequest<TypeConfig>> {
+    let is_authorized = candidacy.leadership_transfer
+        && own.committed
+        && candidacy.vote.term.checked_sub(1) == Some(own.leader_id.term);
+    let leadership_transfer_from = is_authorized.then_some(own);
+    Ok(VoteRequest { leadership_transfer_from, ..candidacy.try_into()? })
 }
 
 #[cfg(test)]
 mod tests {
+    use openraft::vote::leader_id_std::CommittedLeaderId;
+    use tenure_storage::LogId;
+
     use super::*;
+
+    #[test]
+    fn a_transfer_overrides_only_the_lease_of_the_previous_term() {
+        for (leadership_transfer, own, overrides) in [
+            (true, Vote::new_committed(4, 1), true),
+            (false, Vote::new_committed(4, 1), false),
+            (true, Vote::new(4, 1), false),
+            (true, Vote::new_committed(3, 1), false),
+            (true, Vote::new_committed(5, 3), false),
+        ] {
+            let vote = Vote::new(5, 2).into();
+            let sent = Candidacy { vote, last_log_id: None, leadership_transfer };
+            let request = vote_request(sent, own).unwrap();
+            assert_eq!(request.leadership_transfer_from, overrides.then_some(own), "{own}");
+            assert_eq!(Candidacy::from(request).leadership_transfer, overrides);
+        }
+    }
 
     #[test]
     fn only_a_commit_of_the_senders_term_counts() {

@@ -22,6 +22,7 @@ use bytes::Bytes;
 use futures_util::future::BoxFuture;
 use futures_util::{FutureExt, StreamExt, stream};
 use openraft::alias::SnapshotOf;
+use openraft::async_runtime::WatchReceiver as _;
 use parking_lot::Mutex;
 use tenure_state_machine::Reached;
 use tenure_storage::{Raft, SnapshotMeta, StateStore, TypeConfig, Vote};
@@ -271,7 +272,7 @@ impl PeerService {
         });
     }
 
-    /// Only an accepted message ends the leader's silence. So a node whose disk hangs is not ready.
+    /// Only an accepted message ends the leader's silence.
     fn answered(&self, reading: Reading, answer: &PeerAnswer) {
         let Some(term) = reading.term.filter(|term| answer.accepts(*term)) else { return };
         self.time.accepted(term, reading.arrived);
@@ -315,7 +316,8 @@ impl PeerService {
                 PeerAnswer::Append(self.raft.append_entries(request).await.map_err(text)?.into())
             }
             PeerMessage::Vote(request) => {
-                let request = request.try_into().map_err(text)?;
+                let own = self.raft.server_metrics().borrow_watched().vote;
+                let request = guards::vote_request(request, own).map_err(text)?;
                 PeerAnswer::Vote(self.raft.vote(request).await.map_err(text)?.into())
             }
             PeerMessage::PreVote(request) => {

@@ -23,8 +23,8 @@ use futures_util::{FutureExt, Stream, StreamExt};
 use openraft::errors::{NetworkError, RPCError, ReplicationClosed, StreamingError, Unreachable};
 use openraft::network::{RPCOption, RaftNetworkFactory, RaftNetworkV2};
 use openraft::raft::{
-    AppendEntriesRequest, AppendEntriesResponse, SnapshotResponse, StreamAppendResult,
-    TransferLeaderRequest, TransferLeaderResponse, VoteRequest, VoteResponse,
+    AppendEntriesRequest, AppendResult, SnapshotResponse, TransferLeaderRequest,
+    TransferLeaderResponse, VoteRequest, VoteResponse,
 };
 use openraft::{OptionalSend, alias::SnapshotOf};
 use tenure_api::handshake::{self, MAGIC};
@@ -32,14 +32,11 @@ use tenure_state_machine::Reached;
 use tenure_storage::{Member, Snapshot, TypeConfig, Vote};
 use tenure_transport::{Dialler, wire};
 use tokio::io::AsyncWriteExt;
-use tokio::task::JoinHandle;
 use tokio::time::{Instant, sleep_until, timeout};
 
 use crate::leader::cluster_time::LeaderTime;
 use crate::leader::queue::Waiters;
-use crate::leader::read_index::Unconfirmed;
 use crate::raft::connection::{PeerConnection, decoded, unexpected};
-use crate::raft::early_credit::EarlyCredit;
 use crate::raft::elections::Elections;
 use crate::raft::envelope;
 use crate::raft::identity::Identity;
@@ -50,7 +47,7 @@ use crate::raft::streams::Streams;
 
 type Failed = RPCError<TypeConfig>;
 type Sent = AppendEntriesRequest<TypeConfig>;
-type StreamedResult = Result<StreamAppendResult<TypeConfig>, Failed>;
+type StreamedResult = Result<AppendResult<TypeConfig>, Failed>;
 
 /// Most bytes of appends that are collected for one write.
 const WRITE_BYTES: usize = 256 * 1024;
@@ -65,7 +62,6 @@ pub(crate) struct PeerDialler {
     pub(crate) identity: Arc<Identity>,
     pub(crate) time: Arc<LeaderTime>,
     pub(crate) waiters: Arc<Waiters>,
-    pub(crate) unconfirmed: Unconfirmed,
     pub(crate) net: Arc<dyn Dialler>,
     /// Time to open a connection and exchange handshakes.
     pub(crate) timeout: Duration,
@@ -133,40 +129,15 @@ pub(crate) struct Network(pub(crate) PeerDialler);
 impl RaftNetworkFactory<TypeConfig> for Network {
     type Network = Peer;
 
-    /// openraft calls this after it has saved its own vote, and before its fixed timeout for the votes
-    /// of others begins. So a slow voter is asked here first, with more time. It then answers Raft's own
-    /// request at once, because it has nothing more to save.
     async fn new_client(&mut self, target: u64, member: &Member) -> Peer {
-        let mut peer = self.peer(target, member);
-        if let Some((request, limit)) = self.0.elections.slow_vote(target).await
-            && request.vote == Vote::new(request.vote.leader_id.term, self.0.identity.node_id)
-        {
-            drop(peer.request_vote(request, limit).await);
-        }
-        peer
+        let (dialler, address) = (self.0.clone(), member.rpc.clone());
+        Peer { dialler, target, address, connection: None, stream: None }
     }
 
     async fn new_heartbeat_client(&mut self, target: u64, member: &Member) -> Peer {
-        let mut peer = self.peer(target, member);
+        let mut peer = self.new_client(target, member).await;
         peer.dialler.answer_within = self.0.heartbeat_within;
         peer
-    }
-
-    async fn new_snapshot_client(&mut self, target: u64, member: &Member) -> Peer {
-        self.peer(target, member)
-    }
-}
-
-impl Network {
-    fn peer(&self, target: u64, member: &Member) -> Peer {
-        Peer {
-            dialler: self.0.clone(),
-            target,
-            address: member.rpc.clone(),
-            connection: None,
-            stream: None,
-            dialling: None,
-        }
     }
 }
 
@@ -181,8 +152,6 @@ pub(crate) struct Peer {
     connection: Option<PeerConnection>,
     /// For streams of appends, one after the other.
     stream: Option<PeerConnection>,
-    /// The next connection for streams, while it is being opened.
-    dialling: Option<JoinHandle<io::Result<PeerConnection>>>,
 }
 
 impl Peer {
@@ -221,21 +190,15 @@ impl Peer {
         answer
     }
 
-    /// Opens a connection for streams if there is none. openraft gives up a heartbeat after one
-    /// interval. The dial goes on in its own task, so the next heartbeat can use it.
+    /// Opens a connection for streams if there is none.
     async fn connect_stream(&mut self) -> Result<(), Failed> {
-        if self.stream.is_none() && self.dialling.is_none() {
+        if self.stream.is_none() {
             // The voters of a new leader must hear it before they stand themselves.
-            self.stream = self.spare().map(|(connection, _)| connection);
+            self.stream = Some(match self.spare() {
+                Some((connection, _)) => connection,
+                None => self.dial().await.map_err(unreachable)?,
+            });
         }
-        if self.stream.is_some() {
-            return Ok(());
-        }
-        let dialling = self.dialling.take().unwrap_or_else(|| tokio::spawn(self.dial()));
-        let dialled = self.dialling.insert(dialling).await;
-        self.dialling = None;
-        let connection = dialled.map_err(io::Error::other).flatten().map_err(unreachable)?;
-        self.stream = Some(connection);
         Ok(())
     }
 
@@ -260,22 +223,6 @@ impl Peer {
     /// N1: a voter counts only after this node has recorded that it has seen it.
     fn record_seen(&self, reached: Reached) -> Result<(), Failed> {
         record_seen(&self.dialler, self.target, reached)
-    }
-
-    async fn request_vote(
-        &mut self,
-        request: VoteRequest<TypeConfig>,
-        limit: Duration,
-    ) -> Result<VoteResponse<TypeConfig>, Failed> {
-        self.dialler.identity.check_candidate(request.last_log_id).map_err(broken)?;
-        let PeerAnswer::Vote(response) =
-            self.call_at_once(limit, || PeerMessage::Vote(request.into())).await?
-        else {
-            return Err(broken(unexpected()));
-        };
-        let term = if response.vote_granted { response.vote.term } else { 0 };
-        self.record_seen(Reached { term, index: 0 })?;
-        response.try_into().map_err(broken)
     }
 
     async fn send_snapshot(
@@ -304,30 +251,26 @@ fn record_seen(dialler: &PeerDialler, target: u64, reached: Reached) -> Result<(
 impl RaftNetworkV2<TypeConfig> for Peer {
     type SnapshotData = Arc<Snapshot>;
 
-    async fn append_entries(
-        &mut self,
-        request: Sent,
-        option: RPCOption,
-    ) -> Result<AppendEntriesResponse<TypeConfig>, Failed> {
-        let limit = option.hard_ttl().max(self.dialler.timeout);
-        let PeerAnswer::Append(response) =
-            self.call(limit, || PeerMessage::Append(request.into())).await?
-        else {
-            return Err(broken(unexpected()));
-        };
-        self.record_seen(Reached::default())?;
-        response.try_into().map_err(broken)
+    async fn append_entries(&mut self, request: Sent, option: RPCOption) -> StreamedResult {
+        let mut results = self.stream_append(stream::iter([request]), option).await?;
+        results.next().await.unwrap_or_else(|| Err(broken(unexpected())))
     }
 
     async fn vote(
         &mut self,
         request: VoteRequest<TypeConfig>,
-        option: RPCOption,
+        _option: RPCOption,
     ) -> Result<VoteResponse<TypeConfig>, Failed> {
-        self.dialler.elections.asked(self.target, request.vote.leader_id.term);
-        let response = self.request_vote(request, option.hard_ttl()).await?;
-        self.dialler.elections.answered(self.target);
-        Ok(response)
+        self.dialler.identity.check_candidate(request.last_log_id).map_err(broken)?;
+        let limit = self.dialler.elections.vote_timeout(request.vote.leader_id.term);
+        let PeerAnswer::Vote(response) =
+            self.call_at_once(limit, || PeerMessage::Vote(request.into())).await?
+        else {
+            return Err(broken(unexpected()));
+        };
+        let term = if response.vote_granted { response.vote.term } else { 0 };
+        self.record_seen(Reached { term, index: 0 })?;
+        response.try_into().map_err(broken)
     }
 
     async fn pre_vote(
@@ -343,9 +286,6 @@ impl RaftNetworkV2<TypeConfig> for Peer {
         else {
             return Err(broken(unexpected()));
         };
-        if response.vote_granted {
-            self.dialler.elections.promised(self.target);
-        }
         response.try_into().map_err(broken)
     }
 
@@ -409,7 +349,6 @@ impl RaftNetworkV2<TypeConfig> for Peer {
                 input: Some(input),
                 held: None,
                 needs_after: None,
-                credit: EarlyCredit::default(),
                 given_up,
                 connection: &mut self.stream,
             };
@@ -452,7 +391,6 @@ struct Appends<'s, S> {
     held: Option<(Sent, Instant)>,
     /// The stream keeps the log after this index from being purged. None until it has sent entries.
     needs_after: Option<u64>,
-    credit: EarlyCredit,
     /// Answers that arrive first. They belong to earlier streams, which were given up.
     given_up: usize,
     /// None after it has failed.
@@ -461,7 +399,7 @@ struct Appends<'s, S> {
 
 impl<S: Stream<Item = Sent> + Unpin> Appends<'_, S> {
     /// The next answer. None when the input has ended and every append is answered.
-    async fn next(&mut self) -> Result<Option<StreamAppendResult<TypeConfig>>, Failed> {
+    async fn next(&mut self) -> Result<Option<AppendResult<TypeConfig>>, Failed> {
         loop {
             let Some(connection) = self.connection else {
                 return Err(broken(io::ErrorKind::NotConnected.into()));
@@ -499,11 +437,7 @@ impl<S: Stream<Item = Sent> + Unpin> Appends<'_, S> {
                     if let (Some(index), Ok(Some(matched))) = (&mut self.needs_after, &answer) {
                         *index = matched.index;
                     }
-                    let is_early = answer.as_ref().is_ok_and(|end| self.credit.is_early(*end));
-                    if !is_early || !self.dialler.unconfirmed.any() {
-                        return Ok(Some(answer));
-                    }
-                    self.send_held()?;
+                    return Ok(Some(answer));
                 }
                 request = next => self.take(request)?,
                 () = sleep_until(held_until.unwrap_or(*answer_due)), if held_until.is_some() => {
@@ -527,9 +461,6 @@ impl<S: Stream<Item = Sent> + Unpin> Appends<'_, S> {
             self.input = None;
             return self.send_held();
         };
-        if request.entries.is_empty() {
-            self.credit.made_empty(request.prev_log_id);
-        }
         let replaced = self.held.take();
         if !request.entries.is_empty() || self.dialler.waiters.count() > 0 {
             return self.send(request);
@@ -554,14 +485,13 @@ impl<S: Stream<Item = Sent> + Unpin> Appends<'_, S> {
             connection.answer_due = Instant::now() + self.dialler.answer_within;
         }
         connection.unanswered += 1;
-        self.credit.sent();
         Ok(())
     }
 
     fn answered(
         &self,
         frame: Result<bytes::Bytes, wire::Broken>,
-    ) -> Result<StreamAppendResult<TypeConfig>, Failed> {
+    ) -> Result<AppendResult<TypeConfig>, Failed> {
         let frame = frame.map_err(|error| broken(io::Error::other(error)))?;
         let answer = decoded(&frame).map_err(broken)?;
         let PeerAnswer::Streamed(streamed) = answer else { return Err(broken(unexpected())) };
@@ -612,13 +542,12 @@ mod tests {
             spares: Arc::default(),
             streams: Arc::default(),
             elections: Arc::new(Elections::new(storage.log.clone(), Duration::from_secs(1))),
-            unconfirmed: Unconfirmed::default(),
         };
         let (here, there) = tokio::io::duplex(1024);
         let (read, write) = tokio::io::split(here);
         let stream = Some(PeerConnection::new(Socket::new(read, write)));
         let address = "nowhere".to_owned();
-        (Peer { dialler, target: 2, address, connection: None, stream, dialling: None }, there)
+        (Peer { dialler, target: 2, address, connection: None, stream }, there)
     }
 
     fn log_id(index: u64) -> LogId {
@@ -717,28 +646,5 @@ mod tests {
         let (peer, there) = peer();
         let _waiter = peer.dialler.waiters.watch(&Name::new("s", "k").unwrap(), None).unwrap();
         assert_eq!(arrivals(peer, there, &[(0, true), (10, false)]).await, [(0, 0), (1, 10)]);
-    }
-
-    #[tokio::test(start_paused = true)]
-    async fn an_answer_does_not_confirm_a_read_for_a_later_append_without_entries() {
-        for (has_read, passed_on_at) in [(false, 20), (true, 520)] {
-            let (mut peer, there) = peer();
-            let _read = has_read.then(|| peer.dialler.unconfirmed.begin());
-            tokio::spawn(answer(there, [20, 500]));
-            let entries = vec![RaftEntry::new_blank(log_id(0))];
-            let first = Sent { entries, ..append(Duration::ZERO).await };
-            let commit = Sent { prev_log_id: Some(log_id(0)), ..append(Duration::ZERO).await };
-            let input = stream::iter([first, commit]).chain(stream::pending());
-            let began = Instant::now();
-            peer.stream_append(input, option())
-                .await
-                .unwrap()
-                .next()
-                .await
-                .unwrap()
-                .unwrap()
-                .unwrap();
-            assert_eq!(began.elapsed().as_millis(), passed_on_at);
-        }
     }
 }

@@ -3,7 +3,6 @@
 use std::io;
 use std::path::Path;
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 
 use crate::disk::{Disk, UNFINISHED};
 use crate::types::SnapshotMeta;
@@ -65,12 +64,8 @@ impl Shared {
                 "the snapshot is not the one that openraft installs",
             ));
         }
-        let applied = self.live.read().meta.applied;
-        if let Some(applied) = applied.filter(|applied| Some(*applied) > meta.last_log_id) {
-            // Before 0.10.2, openraft lets an apply overtake a snapshot. The log is purged next, so a
-            // snapshot must cover it.
-            self.repeated_below.store(applied.index + 1, Ordering::Relaxed);
-            return self.build().map(drop);
+        if self.live.read().meta.applied > meta.last_log_id {
+            return Err(io::Error::other("the snapshot is older than the applied state"));
         }
         let snapshot = self.snapshots.publish(snapshot)?;
         let number = self.live.read().tree.number + 1;

@@ -143,6 +143,22 @@ async fn a_read_for_replication_is_bounded_in_bytes_but_never_empty() {
     }
 }
 
+#[tokio::test]
+async fn entries_that_are_read_ahead_take_little_memory_and_are_loaded_whole() {
+    for (count, bytes) in [(6, 1_000_000), (1000, 5000)] {
+        let node = Node::open(&SimulatedDisk::default()).unwrap();
+        let all: Vec<_> = (0..count).map(|index| large(index, bytes)).collect();
+        node.append(all.clone()).await.unwrap();
+        let mut log = node.storage.log.with_deferred_reads();
+        let mut ahead: Vec<_> = log.entries_stream(..).await.map(Result::unwrap).collect().await;
+        assert!(ahead.iter().map(crate::types::command_bytes).sum::<usize>() <= 2 << 20);
+        for entry in &mut ahead {
+            log.load_deferred(entry).await.unwrap();
+        }
+        assert!(ahead == all);
+    }
+}
+
 /// A database that runs a function just before its next scan.
 struct Interrupted {
     db: Arc<dyn Database>,

@@ -463,18 +463,8 @@ async fn a_snapshot_that_apply_has_overtaken_does_not_take_the_state_back() {
     let (disk, all) = (SimulatedDisk::default(), entries(4, 30));
     let leader = filled(&SimulatedDisk::default(), &all[..10]).await;
     let node = filled(&disk, &all[..20]).await;
-    node.append(all[20..].to_vec()).await.unwrap();
-    node.install(node.receive(&leader.build().await.unwrap()).unwrap()).await.unwrap();
+    node.install(node.receive(&leader.build().await.unwrap()).unwrap()).await.unwrap_err();
     assert_eq!(node.storage.state.applied().index, 19);
-    // openraft goes on from the snapshot.
-    node.storage.log.clone().purge(log_id(1, 9)).await.unwrap();
-    node.apply(all[10..].to_vec()).await.unwrap();
-    let hash = async |node: &Node| node.storage.state.hash(&node.build().await.unwrap()).unwrap();
-    let whole = filled(&SimulatedDisk::default(), &all).await;
-    assert_eq!(hash(&node).await, hash(&whole).await);
-    drop(node);
-    disk.power_cut();
-    assert_eq!(Node::open(&disk).unwrap().start().await.unwrap(), Some(log_id(1, 29)));
 }
 
 /// The log may end with entries of a later term than the snapshot. They are from a leader that

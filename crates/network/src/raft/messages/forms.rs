@@ -3,8 +3,8 @@
 use std::io;
 
 use openraft::raft::{
-    AppendEntriesRequest, AppendEntriesResponse, StreamAppendError, StreamAppendResult,
-    TransferLeaderError, TransferLeaderRequest, TransferLeaderResponse, VoteRequest, VoteResponse,
+    AppendEntriesRequest, AppendError, AppendResult, TransferLeaderError, TransferLeaderRequest,
+    TransferLeaderResponse, VoteRequest, VoteResponse,
 };
 use tenure_storage::TypeConfig;
 use tenure_storage::encoded::{Entry, LogId};
@@ -41,18 +41,18 @@ impl From<VoteRequest<TypeConfig>> for Candidacy {
         Self {
             vote: request.vote.into(),
             last_log_id: request.last_log_id.map(Into::into),
-            leadership_transfer: request.leadership_transfer,
+            leadership_transfer: request.leadership_transfer_from.is_some(),
         }
     }
 }
 
+/// An ordinary request: only the receiver knows which leader has authorized a transfer.
 impl TryFrom<Candidacy> for VoteRequest<TypeConfig> {
     type Error = io::Error;
 
     fn try_from(candidacy: Candidacy) -> io::Result<Self> {
         let last_log_id = candidacy.last_log_id.map(Into::into);
-        let request = Self::new(candidacy.vote.try_into()?, last_log_id);
-        Ok(Self { leadership_transfer: candidacy.leadership_transfer, ..request })
+        Ok(Self::new(candidacy.vote.try_into()?, last_log_id))
     }
 }
 
@@ -75,52 +75,34 @@ impl TryFrom<Transfer> for TransferLeaderRequest<TypeConfig> {
     }
 }
 
-impl From<AppendEntriesResponse<TypeConfig>> for Appended {
-    fn from(response: AppendEntriesResponse<TypeConfig>) -> Self {
-        match response {
-            AppendEntriesResponse::Success => Self::Success,
-            AppendEntriesResponse::PartialSuccess(matched) => {
-                Self::PartialSuccess(matched.map(Into::into))
-            }
-            AppendEntriesResponse::Conflict => Self::Conflict,
-            AppendEntriesResponse::HigherVote(vote) => Self::HigherVote(vote.into()),
+impl From<AppendResult<TypeConfig>> for Appended {
+    fn from(result: AppendResult<TypeConfig>) -> Self {
+        match streamed(result) {
+            Ok(_) => Self::Success,
+            Err(StreamRefusal::Conflict(_)) => Self::Conflict,
+            Err(StreamRefusal::HigherVote(vote)) => Self::HigherVote(vote),
         }
     }
 }
 
-impl TryFrom<Appended> for AppendEntriesResponse<TypeConfig> {
-    type Error = io::Error;
-
-    fn try_from(appended: Appended) -> io::Result<Self> {
-        Ok(match appended {
-            Appended::Success => Self::Success,
-            Appended::PartialSuccess(matched) => Self::PartialSuccess(matched.map(Into::into)),
-            Appended::Conflict => Self::Conflict,
-            Appended::HigherVote(vote) => Self::HigherVote(vote.try_into()?),
-        })
-    }
-}
-
 /// To the wire format. A function and not a `From`, because both types are aliases of `Result`.
-pub(crate) fn streamed(
-    result: StreamAppendResult<TypeConfig>,
-) -> Result<Option<LogId>, StreamRefusal> {
+pub(crate) fn streamed(result: AppendResult<TypeConfig>) -> Result<Option<LogId>, StreamRefusal> {
     result.map(|matched| matched.map(Into::into)).map_err(|refused| match refused {
-        StreamAppendError::Conflict(at) => StreamRefusal::Conflict(at.into()),
-        StreamAppendError::HigherVote(vote) => StreamRefusal::HigherVote(vote.into()),
+        AppendError::Conflict { log_id, hint: _ } => StreamRefusal::Conflict(log_id.into()),
+        AppendError::HigherVote(vote) => StreamRefusal::HigherVote(vote.into()),
     })
 }
 
 /// From the wire format.
 pub(crate) fn stream_result(
     streamed: Result<Option<LogId>, StreamRefusal>,
-) -> io::Result<StreamAppendResult<TypeConfig>> {
+) -> io::Result<AppendResult<TypeConfig>> {
     Ok(match streamed {
         Ok(matched) => Ok(matched.map(Into::into)),
-        Err(StreamRefusal::Conflict(at)) => Err(StreamAppendError::Conflict(at.into())),
-        Err(StreamRefusal::HigherVote(vote)) => {
-            Err(StreamAppendError::HigherVote(vote.try_into()?))
+        Err(StreamRefusal::Conflict(at)) => {
+            Err(AppendError::Conflict { log_id: at.into(), hint: None })
         }
+        Err(StreamRefusal::HigherVote(vote)) => Err(AppendError::HigherVote(vote.try_into()?)),
     })
 }
 
