@@ -187,6 +187,7 @@ impl Sum {
         let distant = self.seen.get("runs with distant regions").copied().unwrap_or(0);
         let runs = self.done - distant + distant / 5;
         let floors: &[_] = match variant {
+            Variant { actions: true, .. } => &crate::gray::actions::FLOORS,
             Variant { locks: true, .. } => &crate::gray::locks::FLOORS,
             _ => &FLOORS,
         };

@@ -4,6 +4,7 @@
 //! Machines and invariants are those of all runs. Hosts and links are not turmoil's, which can neither
 //! starve a host nor limit a bandwidth.
 
+pub(crate) mod actions;
 mod host;
 pub(crate) mod locks;
 mod network;

@@ -8,6 +8,7 @@
 //!     tests/simulate --seed 42 --trace      # repeats one run, and prints each event
 //!     tests/simulate --gray                 # judges the service during a fault: see `gray`
 //!     tests/simulate --pairs                # the same for two faults and overload: see `gray::pairs`
+//!     tests/simulate --actions              # performs what the cluster approves: see `gray::actions`
 //!     tests/simulate --locks                # checks locks and semaphores: see `gray::locks`
 //!
 //! # How it works
@@ -126,6 +127,9 @@ struct Variant {
     /// Draws two faults that leave a majority, with or without overload, and demands service.
     #[arg(long, conflicts_with_all = ["defect", "regions"], group = "service")]
     pairs: bool,
+    /// Draws faults, performs the stops and changes that the cluster approves, and demands service.
+    #[arg(long, conflicts_with_all = ["defect", "regions"], group = "service")]
+    actions: bool,
     /// Runs locks and semaphores, with cancellations, late copies of requests and frozen holders.
     #[arg(long, conflicts_with_all = ["defect", "regions", "service"])]
     locks: bool,
@@ -145,6 +149,7 @@ impl Variant {
         args.extend(self.regions.then(|| "--regions".to_owned()));
         args.extend(self.gray.then(|| "--gray".to_owned()));
         args.extend(self.pairs.then(|| "--pairs".to_owned()));
+        args.extend(self.actions.then(|| "--actions".to_owned()));
         args.extend(self.locks.then(|| "--locks".to_owned()));
         args.extend((self.slack > 1).then(|| format!("--slack={}", self.slack)));
         args.extend(defect.map(|defect| format!("--defect={}", defect.get_name())));
@@ -188,6 +193,7 @@ fn main() -> ExitCode {
     let run = match args.variant {
         Variant { gray: true, .. } => gray::run,
         Variant { pairs: true, .. } => gray::pairs::run,
+        Variant { actions: true, .. } => gray::actions::run,
         Variant { locks: true, .. } => gray::locks::run,
         _ => run::run,
     };

@@ -45,6 +45,11 @@ fn some_seeds_are_right() {
 }
 
 #[test]
+fn approved_actions_keep_the_cluster_serving() {
+    are_right(&["--actions", "--from", "0", "--seeds", "12"]);
+}
+
+#[test]
 fn locks_keep_their_invariants() {
     are_right(&["--locks", "--from", "0", "--seeds", "4"]);
 }

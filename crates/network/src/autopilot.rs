@@ -2,6 +2,7 @@
 
 mod backlog;
 pub(crate) mod board;
+mod broken_links;
 mod link;
 pub(crate) mod log;
 pub(crate) mod polls;
@@ -26,6 +27,7 @@ use self::backlog::Backlog;
 use self::board::Board;
 use crate::health::judge::{Action, Decision, Facts, SLOW_ROUND_TRIP, judge};
 use crate::health::space::Space;
+use crate::health::topology::Topology;
 use crate::health::{Observed, Verdict};
 use crate::membership::changes::Members;
 use crate::raft::roles::Roles;
@@ -92,6 +94,7 @@ impl Autopilot {
                 let decision @ Decision { action, .. } = judge(&before, &facts);
                 log_changes(&before, &decision.verdict);
                 space = decision.space;
+                *members.topology.lock() = decision.topology;
                 board.publish(decision.verdict);
                 // A resignation does not wait: the action before it may hang for the same reason.
                 let most = if matches!(action, Some(Action::Resign(_))) { 2 } else { 1 };
@@ -100,6 +103,7 @@ impl Autopilot {
                 }
             } else {
                 (commits, backlog) = Default::default();
+                *members.topology.lock() = Topology::default();
                 let Verdict { term, leader, .. } = board.last_verdict();
                 if board.is_dismissed(term) && acting.is_empty() {
                     acting.spawn(end_lease(members.raft.clone(), term, leader));
@@ -149,7 +153,6 @@ impl Autopilot {
             };
             (id, observed)
         };
-        let details = |member: &Member| Some((member.id, self.board.details_of(member.id)?));
         let space = self.board.space.lock();
         let paused = status.members.iter().filter(|member| space.paused.contains(&member.id));
         let catch_up =
@@ -158,10 +161,11 @@ impl Autopilot {
             term: status.term,
             leader: status.id,
             members: status.members.iter().map(observe).collect(),
-            details: status.members.iter().filter_map(details).collect(),
+            details: self.board.all_details(),
             catch_up_bytes: paused.filter_map(catch_up).collect(),
             reclaiming: space.reclaiming.clone(),
             tables_hang: self.board.tables_hang(),
+            has_slow_reads: self.board.has_slow_reads(),
             is_overloaded,
             placement: Arc::unwrap_or_clone(self.members.state.placement()),
             now_ms: self.members.dialler.time.present().map(|present| present.ms),
@@ -230,9 +234,9 @@ async fn act(members: Members, action: Action) {
                 Change::Transfer { to }
             }
             Action::Promote(first, second) => {
-                let ids = [first].into_iter().chain(second).collect();
+                let ids = Vec::from_iter([first].into_iter().chain(second));
                 tracing::info!(?ids, "there are too few voters: promoting learners");
-                return members.promote_together(ids, deadline).await;
+                return members.promote_together(&ids, deadline).await;
             }
         };
         members.change(&change, deadline).await.map(drop)

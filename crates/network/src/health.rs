@@ -13,7 +13,8 @@
 //! - **HE6** The delay for which a leader resigns can also fail its transfer. So a round later its
 //!   followers *dismiss* it: for a few election timeouts they take no appends of it, as if it were dead.
 //! - **HE7** No automatic action lowers availability. A successor reaches all members that the leader
-//!   reaches, unless the leader cannot serve. An odd number of voters grows by two.
+//!   reaches, unless the leader cannot serve. An odd number of voters grows by two. [`topology`]
+//!   judges these actions, and those of operators.
 //!
 //! [`Report`], [`Details`] and [`Verdict`] are THE WIRE FORMAT.
 
@@ -22,7 +23,7 @@ pub(crate) mod judge;
 mod prefer;
 pub(crate) mod retention;
 pub(crate) mod space;
-mod stop;
+pub(crate) mod topology;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;

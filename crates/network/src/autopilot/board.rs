@@ -11,10 +11,11 @@ use tenure_storage::{Disk, LogStore, StateStore, Storage};
 use tokio::sync::Notify;
 use tokio::time::{Instant, sleep};
 
+use super::broken_links::BrokenLinks;
 use super::link::Link;
 use super::progress::ApplyProgress;
 use crate::config::{Config, Policy};
-use crate::health::judge::ROUNDS;
+use crate::health::judge::{ROUNDS, SLOW_DISK};
 use crate::health::space::Space;
 use crate::health::{Details, Report, Verdict};
 
@@ -38,6 +39,9 @@ pub(crate) struct Board {
     disk: (Disk, PathBuf),
     own: Mutex<Report>,
     pub(super) links: Mutex<BTreeMap<u64, Link>>,
+    broken_links: Mutex<BrokenLinks>,
+    /// When a read was last seen waiting for a slow disk.
+    slow_read: Mutex<Option<Instant>>,
     verdict: Mutex<(Verdict, Option<Instant>)>,
     /// The term of the last leader that has resigned for a delay, and when this node heard of it.
     resigned: Mutex<Option<(u64, Instant)>>,
@@ -77,6 +81,8 @@ impl Board {
             disk,
             own: Mutex::new(own),
             links: Mutex::default(),
+            broken_links: Mutex::default(),
+            slow_read: Mutex::default(),
             verdict: Mutex::default(),
             resigned: Mutex::default(),
             space: Mutex::default(),
@@ -89,6 +95,12 @@ impl Board {
     /// its link for the time `queueing`.
     pub(super) fn measure(&self, late: Duration, queueing: Duration, committed: u64) {
         self.applying.lock().note(committed, self.state.applied().index);
+        if self.state.oldest_read() >= SLOW_DISK || self.tables_hang() {
+            *self.slow_read.lock() = Some(Instant::now());
+        }
+        let verdict = self.verdict_within(self.election()).unwrap_or_default();
+        let topology = verdict.topology(&self.all_details(), self.election());
+        self.broken_links.lock().note(topology.broken_links());
         self.log.probe(PROBE_PAUSE);
         let free = self.disk.0.free_bytes(&self.disk.1);
         let mut own = self.own.lock();
@@ -115,17 +127,21 @@ impl Board {
         Report { sync, network, ..own }
     }
 
-    /// How long a read or apply has been stuck, if that is an election timeout or more. Shorter
+    /// How long all reads or apply have been stuck, if that is an election timeout or more. Shorter
     /// times cannot be compared between members, because followers read much less than a leader.
     fn stall(&self) -> Duration {
         let applied = self.state.applied().index;
-        let stall = self.applying.lock().stall(applied).max(self.state.oldest_read());
+        let stall = self.applying.lock().stall(applied).max(self.state.read_stall());
         if stall < self.election() { Duration::ZERO } else { stall }
     }
 
     /// Whether reads or apply are stuck, and not because of the log.
     pub(super) fn tables_hang(&self) -> bool {
         !self.stall().is_zero() && self.log.sync_latency() < self.round
+    }
+
+    pub(super) fn has_slow_reads(&self) -> bool {
+        self.slow_read.lock().is_some_and(|seen| seen.elapsed() < self.fresh_for)
     }
 
     fn election(&self) -> Duration {
@@ -140,12 +156,17 @@ impl Board {
         Details { reaches, record_bytes }
     }
 
-    pub(super) fn details_of(&self, id: u64) -> Option<Details> {
-        if id == self.id {
-            return Some(self.details());
-        }
+    /// The details of this node, and of the members that have sent them lately.
+    pub(super) fn all_details(&self) -> BTreeMap<u64, Details> {
+        let own = (self.id, self.details());
         let links = self.links.lock();
-        links.get(&id).filter(|link| link.report(self.fresh_for).is_some())?.details.clone()
+        let fresh = links.iter().filter(|(_, link)| link.report(self.fresh_for).is_some());
+        fresh.filter_map(|(id, link)| Some((*id, link.details.clone()?))).chain([own]).collect()
+    }
+
+    pub(super) fn leader_reaches(&self, id: u64) -> bool {
+        let member = self.verdict_within(self.election()).and_then(|mut it| it.members.remove(&id));
+        member.is_some_and(|member| member.observed.silence < self.election())
     }
 
     pub(super) fn report_of(&self, id: u64) -> Option<Report> {
@@ -230,7 +251,7 @@ impl Board {
                 || Err("this node knows no leader with a quorum".to_owned()),
                 |verdict| {
                     had_quorum = Instant::now();
-                    verdict.check_stop(self.id, self.election())
+                    verdict.check_stop(self.id, &self.all_details(), self.election())
                 },
             );
             let is_outage = had_quorum.elapsed() >= self.fresh_for * OUTAGE;
@@ -243,6 +264,8 @@ impl Board {
 
     /// None without a leader, and under one of an older build.
     pub(crate) fn health(&self) -> Option<Health> {
-        self.verdict_within(self.fresh_for).map(|verdict| verdict.explain())
+        let mut health = self.verdict_within(self.fresh_for)?.explain();
+        health.findings.extend(self.broken_links.lock().findings(self.fresh_for));
+        Some(health)
     }
 }

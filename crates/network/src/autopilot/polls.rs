@@ -15,6 +15,7 @@ use tokio_util::task::JoinMap;
 
 use super::board::Board;
 use super::link::Link;
+use crate::health::judge::ROUNDS;
 use crate::raft::envelope::{self, Request, Response};
 use crate::raft::send::PeerDialler;
 
@@ -60,7 +61,13 @@ impl Poller {
                 }
             }
             self.update(Link::failed);
-            sleep(self.board.round * self.backoff).await;
+            for rounds in 1..=self.backoff {
+                sleep(self.board.round).await;
+                // Until the next poll, the link to a member that is back counts as down.
+                if rounds >= ROUNDS && self.board.leader_reaches(self.id) {
+                    break;
+                }
+            }
             // A member that has just answered is more likely behind a bad link than gone.
             if self.board.report_of(self.id).is_none() {
                 self.backoff = MAX_BACKOFF.min(self.backoff * 2);

@@ -8,6 +8,7 @@ use tenure_api::health::Condition;
 use tenure_state_machine::placement::Placement;
 
 use super::space::{self, Space};
+use super::topology::{Step, Topology};
 use super::{Assessment, Details, Fitness, Observed, Report, Verdict, prefer};
 
 #[cfg(test)]
@@ -30,6 +31,10 @@ const LAGGING: u32 = 3;
 const UNSTEADY: u32 = 15;
 /// A round trip is slow if it takes this much longer than usual.
 pub(crate) const SLOW_ROUND_TRIP: Duration = Duration::from_millis(100);
+/// A sync or a read is slow if it takes this long.
+pub(crate) const SLOW_DISK: Duration = Duration::from_millis(50);
+/// No load explains a disk that is stuck for this many election timeouts.
+const DISK_HANGS: u32 = 8;
 /// HE3 and HE4.
 const MINUTE: Duration = Duration::from_secs(60);
 /// With this many, the probation takes 16 minutes.
@@ -52,11 +57,7 @@ const DELAYS: [Delay; 3] = [
         of: |report| report.scheduling,
         floor: Duration::from_millis(100),
     },
-    Delay {
-        condition: Condition::SlowDisk,
-        of: |report| report.sync,
-        floor: Duration::from_millis(50),
-    },
+    Delay { condition: Condition::SlowDisk, of: |report| report.sync, floor: SLOW_DISK },
     Delay {
         condition: Condition::SlowNetwork,
         of: |report| report.network,
@@ -86,6 +87,8 @@ pub(crate) struct Facts {
     pub(crate) reclaiming: BTreeSet<u64>,
     /// Whether the leader's reads or apply are stuck while its log works.
     pub(crate) tables_hang: bool,
+    /// Whether the leader's reads have lately waited for its disk.
+    pub(crate) has_slow_reads: bool,
     /// Whether the leader has lately had more proposals than it could send.
     pub(crate) is_overloaded: bool,
     pub(crate) placement: Placement,
@@ -110,6 +113,7 @@ pub(crate) struct Decision {
     pub(crate) verdict: Verdict,
     pub(crate) action: Option<Action>,
     pub(crate) space: Space,
+    pub(crate) topology: Topology,
 }
 
 /// Judges one round. `before` is the last verdict, of this leader or an earlier one.
@@ -122,9 +126,19 @@ pub(crate) fn judge(before: &Verdict, facts: &Facts) -> Decision {
         cooldown: before.cooldown.saturating_sub(facts.round()),
         rounds: if before.term == facts.term { before.rounds.saturating_add(1) } else { 1 },
     };
-    let action = (successor(&verdict, facts).map(Action::Resign))
-        .or_else(|| promotion(&verdict, facts))
-        .or_else(|| preferred(&verdict, facts).map(Action::Prefer));
+    let mut topology = verdict.topology(&facts.details, facts.election);
+    topology.regions.clone_from(&facts.placement.regions);
+    let successor = match replaced_in_vain(&mut verdict, facts) {
+        // Its probation lasts as long as the load, so the move is neither repeated nor undone.
+        Some(predecessor) => {
+            predecessor.probation = predecessor.probation.max(MINUTE);
+            None
+        }
+        None => successor(&verdict, &topology, facts),
+    };
+    let action = (successor.map(Action::Resign))
+        .or_else(|| promotion(&verdict, &topology, facts))
+        .or_else(|| preferred(&verdict, &topology, facts).map(Action::Prefer));
     if let (Some(Action::Resign(_)), Some(leader)) =
         (action, verdict.members.get_mut(&facts.leader))
     {
@@ -134,7 +148,7 @@ pub(crate) fn judge(before: &Verdict, facts: &Facts) -> Decision {
         verdict.cooldown = MINUTE;
     }
     let space = space::decide(&verdict, facts);
-    Decision { verdict, action, space }
+    Decision { verdict, action, space, topology }
 }
 
 impl Assessment {
@@ -169,17 +183,6 @@ impl Facts {
 
     pub(super) fn keeps_up(&self, member: &Assessment) -> bool {
         self.answers(&member.observed) && member.observed.lag < self.election
-    }
-
-    /// HE7: the members that respond to the leader, and that a successor `id` would not reach. A build
-    /// without [`Details`] gets the benefit of the doubt.
-    fn lost_with(&self, id: u64) -> impl Iterator<Item = u64> {
-        let is_cut_off = move |other: &u64| {
-            ![id, self.leader].contains(other)
-                && self.details.get(&id).is_some_and(|it| !it.reaches.contains(other))
-        };
-        let reached = self.members.iter().filter(|(_, member)| self.answers(member));
-        reached.map(|(other, _)| *other).filter(is_cut_off)
     }
 
     /// The delay by which a member stands out from the median of the others, or is slow by any measure.
@@ -241,8 +244,21 @@ fn assess(verdict: &Verdict, facts: &Facts, id: u64, observed: Observed) -> Asse
     Assessment { observed, condition, suspicion, healthy_for, probation, strikes, unsteady }
 }
 
+/// The member that has lately resigned, if this leader's disk is now slow under reads. Only a leader
+/// serves those reads, so they would slow down every successor too.
+fn replaced_in_vain<'a>(verdict: &'a mut Verdict, facts: &Facts) -> Option<&'a mut Assessment> {
+    let leader = verdict.members.get(&facts.leader)?;
+    let hangs = leader.observed.report?.sync >= facts.election * DISK_HANGS;
+    if leader.condition != Condition::SlowDisk || !facts.has_slow_reads || hangs {
+        return None;
+    }
+    let others = verdict.members.iter_mut().filter(|(id, _)| **id != facts.leader);
+    let mut resigned = others.map(|(_, other)| other).filter(|other| other.strikes > 0);
+    resigned.find(|it| it.condition == Condition::SlowDisk || it.fitness() == Fitness::OnProbation)
+}
+
 /// HE2 to HE4: who takes over from a sick leader.
-fn successor(verdict: &Verdict, facts: &Facts) -> Option<u64> {
+fn successor(verdict: &Verdict, topology: &Topology, facts: &Facts) -> Option<u64> {
     let leader = verdict.members.get(&facts.leader).filter(|it| is_sick(it.condition))?;
     let (own, delay) = (leader.observed.report?, delay_of(leader.condition));
     let cannot_serve = delay.is_none_or(|delay| (delay.of)(&own) >= facts.election);
@@ -266,37 +282,45 @@ fn successor(verdict: &Verdict, facts: &Facts) -> Option<u64> {
         return None;
     }
     let worst = if cannot_serve { Fitness::OnProbation } else { Fitness::Unknown };
-    let fit = better.filter(|(_, other)| other.fitness() <= worst && facts.keeps_up(other));
-    let reaches_enough = |id: u64| {
-        let lost: BTreeSet<u64> = facts.lost_with(id).collect();
-        let kept =
-            verdict.voters().filter(|(id, it)| facts.answers(&it.observed) && !lost.contains(id));
-        lost.is_empty() || cannot_serve && verdict.is_majority(kept.count())
-    };
-    let best = fit.filter(|(id, _)| reaches_enough(*id)).min_by_key(|(id, other)| {
-        let lost = facts.lost_with(*id).count();
-        (lost, other.fitness(), prefer::rank(&facts.placement, *id), other.observed.silence)
+    let fit = better.filter(|(_, other)| other.fitness() <= worst);
+    let ranked = fit.filter_map(|(id, other)| {
+        let risk = topology.after(Step::Transfer(id)).ok()?;
+        let rank = (risk, other.fitness(), prefer::rank(&facts.placement, id));
+        (risk.cut_off == 0 || cannot_serve).then_some((rank, other.observed.silence, id))
     });
-    best.map(|(id, _)| id)
+    ranked.min().map(|(.., id)| id)
 }
 
 /// Promotes learners that ask for a vote, while there are too few voters.
-fn promotion(verdict: &Verdict, facts: &Facts) -> Option<Action> {
+fn promotion(verdict: &Verdict, topology: &Topology, facts: &Facts) -> Option<Action> {
     let (wanted, voters) = (verdict.wanted_voters()? as usize, verdict.voters().count());
-    let ready = verdict.members.iter().filter(|(_, member)| {
+    let learners = verdict.members.iter().filter_map(|(id, member)| {
         let asks = member.observed.report.is_some_and(|report| report.voters.is_some());
-        // Longer than it takes to be found lagging.
-        let is_stable = member.healthy_for > facts.election * LAGGING && facts.keeps_up(member);
-        !member.observed.is_voter && asks && is_stable && member.fitness() == Fitness::Healthy
+        let is_fit = facts.keeps_up(member) && member.fitness() == Fitness::Healthy;
+        // Not yet as long as it takes to be found lagging.
+        let is_new = member.healthy_for <= facts.election * LAGGING;
+        (!member.observed.is_voter && asks && is_fit).then_some((*id, is_new))
     });
-    let mut ready = ready.map(|(id, _)| *id);
+    let rank = |first, second: Option<u64>, is_new: bool| {
+        let ids = Vec::from_iter([first].into_iter().chain(second));
+        Some((topology.after(Step::Promote(&ids)).ok()?, is_new, first, second))
+    };
     // HE7: an even number of voters needs a larger majority, and survives no more failures.
     let needs_two = voters % 2 == 1 && voters + 1 < wanted;
-    Some(Action::Promote(ready.next()?, if needs_two { Some(ready.next()?) } else { None }))
+    let best_with = |(first, is_new): (u64, bool)| {
+        if !needs_two {
+            return rank(first, None, is_new);
+        }
+        let partners = learners.clone().filter(|(second, _)| *second > first);
+        partners.filter_map(|(second, too)| rank(first, Some(second), is_new || too)).min()
+    };
+    // A promotion is not undone, so a better choice is worth the wait.
+    let (_, is_new, first, second) = learners.clone().filter_map(best_with).min()?;
+    (!is_new).then_some(Action::Promote(first, second))
 }
 
 /// G3: a voter in a better region.
-fn preferred(verdict: &Verdict, facts: &Facts) -> Option<u64> {
+fn preferred(verdict: &Verdict, topology: &Topology, facts: &Facts) -> Option<u64> {
     if verdict.rounds <= PATIENCE || !verdict.cooldown.is_zero() {
         return None;
     }
@@ -307,8 +331,8 @@ fn preferred(verdict: &Verdict, facts: &Facts) -> Option<u64> {
     let ready = verdict.voters().filter(|(id, voter)| {
         // The preference also holds during an upgrade.
         let worst = if voter.observed.is_older_build { Fitness::Unknown } else { Fitness::Healthy };
-        let is_fit = voter.fitness() <= worst && voter.suspicion == 0 && facts.keeps_up(voter);
-        let reaches_all = facts.lost_with(*id).next().is_none();
+        let is_fit = voter.fitness() <= worst && voter.suspicion == 0;
+        let reaches_all = topology.after(Step::Transfer(*id)).is_ok_and(|risk| risk.cut_off == 0);
         *id != facts.leader && region(*id).is_some() && is_fit && is_steady(*id) && reaches_all
     });
     let ready: Vec<u64> = ready.map(|(id, _)| id).collect();

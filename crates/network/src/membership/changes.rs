@@ -1,5 +1,7 @@
 //! Changes of the membership. The leader runs them.
 
+mod checks;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
@@ -23,6 +25,7 @@ use tokio::time::{Instant, timeout, timeout_at};
 
 use crate::error::StartError;
 use crate::health::Verdict;
+use crate::health::topology::{Step, Topology};
 use crate::leader::propose::Proposer;
 use crate::leader::read_index::ReadIndex;
 use crate::membership::{copies, enter};
@@ -36,8 +39,7 @@ const RETRY: Duration = Duration::from_secs(1);
 /// Most log entries that a learner may be behind when it becomes a voter. If a majority needs it,
 /// nothing is committed until it has caught up.
 const BEHIND_TO_VOTE: u64 = 1000;
-/// Most log entries that a voter may be behind when it takes over leadership. It must first get all
-/// of them, and until then nothing is written.
+/// Maximum log entries that the successor of a stopping leader may be behind.
 const BEHIND_TO_LEAD: u64 = 100;
 
 /// The members of this node's cluster.
@@ -59,6 +61,8 @@ pub(crate) struct Members {
     /// Locked during a removal and a transfer. A leader that hands over to a removed node refuses all
     /// writes until it gives up.
     pub(crate) leaving: Arc<Mutex<()>>,
+    /// The members in the autopilot's last round. Empty while this node does not lead.
+    pub(crate) topology: Arc<parking_lot::Mutex<Topology>>,
     /// When this node has added a member.
     pub(crate) added: Arc<parking_lot::Mutex<BTreeMap<u64, Instant>>>,
 }
@@ -244,9 +248,10 @@ impl Members {
     async fn promote(&self, id: u64, now: bool, deadline: Instant) -> Result<(), Undecided> {
         self.check_member(id)?;
         let is_voter = self.raft.voter_ids().any(|voter| voter == id);
-        if !is_voter {
-            let behind = if now { u64::MAX } else { BEHIND_TO_VOTE };
-            self.wait_until_caught_up("id", id, behind, deadline).await?;
+        match (is_voter, now) {
+            (false, false) => return self.promote_together(&[id], deadline).await,
+            (false, true) => self.wait_for(deadline, || self.check_has("id", id, 0)).await?,
+            (true, _) => {}
         }
         self.apply(ChangeMembers::AddVoterIds(BTreeSet::from([id])), deadline).await
     }
@@ -254,40 +259,16 @@ impl Members {
     /// Gives these learners votes in one change, once all of them have caught up.
     pub(crate) async fn promote_together(
         &self,
-        ids: BTreeSet<u64>,
+        ids: &[u64],
         deadline: Instant,
     ) -> Result<(), Undecided> {
-        for id in &ids {
-            self.wait_until_caught_up("id", *id, BEHIND_TO_VOTE, deadline).await?;
-        }
-        self.apply(ChangeMembers::AddVoterIds(ids), deadline).await
-    }
-
-    /// Waits until a node answers and is at most `most` log entries behind. It takes half of the
-    /// remaining time, and leaves the rest for the change itself.
-    async fn wait_until_caught_up(
-        &self,
-        field: &str,
-        id: u64,
-        most: u64,
-        deadline: Instant,
-    ) -> Result<(), Undecided> {
-        let until = deadline - deadline.saturating_duration_since(Instant::now()) / 2;
-        let mut metrics = self.raft.metrics();
-        loop {
-            let behind = self.behind(id)?;
-            if behind.is_some_and(|behind| behind <= most) {
-                return Ok(());
-            }
-            match (timeout_at(until, metrics.changed()).await, behind) {
-                (Ok(Ok(())), _) => {}
-                (Ok(Err(_)), _) => return Err(Undecided::NotProposed),
-                (Err(_), Some(behind)) => {
-                    return Err(retry_later(format!("node {id} is {behind} log entries behind")));
-                }
-                (Err(_), None) => return Err(invalid(field, "has not responded recently")),
-            }
-        }
+        let check = || {
+            let index = self.last_index_minus(BEHIND_TO_VOTE);
+            ids.iter().try_for_each(|id| self.check_has("id", *id, index))?;
+            self.risk_after(Step::Promote(ids)).map(drop)
+        };
+        self.wait_for(deadline, check).await?;
+        self.apply(ChangeMembers::AddVoterIds(ids.iter().copied().collect()), deadline).await
     }
 
     /// Removes a node. If it was already removed, this succeeds: the caller may not have got the
@@ -300,12 +281,10 @@ impl Members {
         if !self.raft.voter_ids().any(|voter| voter == id) {
             return self.apply(ChangeMembers::RemoveNodes(BTreeSet::from([id])), deadline).await;
         }
-        let mut voters = self.next_voters();
-        voters.remove(&id);
-        if voters.is_empty() {
+        if self.next_voters().iter().all(|voter| *voter == id) {
             return Err(invalid("id", "is the last voter"));
         }
-        self.check_majority_answers(&voters)?;
+        self.wait_for(deadline, || self.risk_after(Step::Remove(id)).map(drop)).await?;
         self.apply(ChangeMembers::RemoveVoters(BTreeSet::from([id])), deadline).await
     }
 
@@ -313,18 +292,6 @@ impl Members {
     fn next_voters(&self) -> BTreeSet<u64> {
         let members = self.raft.metrics().borrow_watched().membership_config.clone();
         members.membership().get_joint_config().last().cloned().unwrap_or_default()
-    }
-
-    /// Refuses a change if no majority of the new voters answers. They could not commit their own
-    /// membership, and a change that has begun cannot be undone.
-    fn check_majority_answers(&self, voters: &BTreeSet<u64>) -> Result<(), Undecided> {
-        let answers = |id: &&u64| **id == self.node_id() || self.is_responsive(**id);
-        let answering = voters.iter().filter(answers).count();
-        if answering > voters.len() / 2 {
-            return Ok(());
-        }
-        let of = voters.len();
-        Err(retry_later(format!("only {answering} of the resulting {of} voters are responding")))
     }
 
     async fn apply(
@@ -348,7 +315,7 @@ impl Members {
         if to == self.node_id() {
             return Ok(());
         }
-        self.wait_until_caught_up("to", to, BEHIND_TO_LEAD, deadline).await?;
+        self.wait_for_successor(to, deadline).await?;
         if self.raft.trigger().transfer_leader(to).await.is_err() {
             return Err(Undecided::NotProposed);
         }
@@ -449,16 +416,18 @@ impl Members {
     /// Transfers leadership to another voter. Tries the voters that have caught up, the healthiest first,
     /// and waits up to `limit` for each. Returns whether this node has given up leadership.
     pub(crate) async fn transfer_to_any(&self, verdict: &Verdict, limit: Duration) -> bool {
+        // This node stops in any case, so a doubtful successor is better than none.
+        let cut_off = |id| self.risk_after(Step::Transfer(id)).map_or(usize::MAX, |it| it.cut_off);
         let mut voters: Vec<_> = self
             .raft
             .voter_ids()
             .filter(|id| *id != self.node_id())
-            .filter(|id| matches!(self.behind(*id), Ok(Some(0..=BEHIND_TO_LEAD))))
-            .filter_map(|id| Some((verdict.fitness(id), self.silence(id)?, id)))
+            .filter(|id| self.check_has("to", *id, self.last_index_minus(BEHIND_TO_LEAD)).is_ok())
+            .filter_map(|id| Some((cut_off(id), verdict.fitness(id), self.silence(id)?, id)))
             .collect();
         voters.sort_unstable();
         let term = self.raft.metrics().borrow_watched().current_term;
-        for (_, _, to) in voters {
+        for (.., to) in voters {
             let moved = async {
                 // Raft does not answer while it waits for its disk. If it has stopped, the second
                 // wait ends at once, too.
@@ -495,15 +464,6 @@ impl Members {
     /// Whether a peer has answered this leader within the last few election timeouts.
     pub(crate) fn is_responsive(&self, id: u64) -> bool {
         self.silence(id).is_some_and(|silence| silence < self.silent)
-    }
-
-    /// How many log entries a peer is behind this leader. None if it has not answered lately.
-    fn behind(&self, id: u64) -> Result<Option<u64>, Undecided> {
-        let metrics = self.raft.metrics().borrow_watched().clone();
-        let peers = metrics.replication.ok_or(Undecided::NotProposed)?;
-        let matched = peers.get(&id).copied().flatten().map_or(0, |matched| matched.index);
-        let last = metrics.last_log_index.unwrap_or(0);
-        Ok(self.is_responsive(id).then(|| last.saturating_sub(matched)))
     }
 
     fn check_member(&self, id: u64) -> Result<(), Undecided> {

@@ -186,6 +186,7 @@ impl Core {
             election_timeout: config.election_max,
             joining: Arc::default(),
             leaving: Arc::default(),
+            topology: Arc::default(),
             added: Arc::default(),
         };
         Arc::new(Router {

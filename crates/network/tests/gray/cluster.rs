@@ -37,6 +37,7 @@ pub(crate) async fn within(seconds: u64, what: &str, mut holds: impl AsyncFnMut(
 pub(crate) struct Cluster {
     pub(crate) config: Config,
     pub(crate) policy: Policy,
+    pub(crate) regions: BTreeMap<u64, &'static str>,
     pub(crate) nodes: BTreeMap<u64, Node>,
     pub(crate) disks: BTreeMap<u64, SimulatedDisk>,
     syncs: Arc<Mutex<BTreeMap<u64, Duration>>>,
@@ -81,8 +82,9 @@ impl Cluster {
         let read = move || reads.lock().get(&id).copied().unwrap_or_default();
         let (disk, dir) =
             (Disk::simulated_with_delays(&self.disks[&id], sync, read), Path::new("node"));
-        let region =
-            (self.config.profile == Profile::Wan).then(|| format!("r{id}").parse().unwrap());
+        let numbered = (self.config.profile == Profile::Wan).then(|| format!("r{id}"));
+        let region = self.regions.get(&id).copied().or(numbered.as_deref());
+        let region = region.map(|name| name.parse().unwrap());
         let setup = Setup {
             storage: tenure_storage::open(&disk, dir, id, Some("test")).unwrap(),
             disk: (disk, dir.to_owned()),
@@ -114,6 +116,14 @@ impl Cluster {
     pub(crate) async fn kill(&mut self, id: u64) {
         self.nodes.remove(&id).unwrap().crash().await;
         self.disks[&id].kill_keeping(|pending| pending);
+    }
+
+    /// After a snapshot and a restart, a node has its records only on its disk.
+    pub(crate) async fn forget_cache(&mut self, id: u64) {
+        self.nodes[&id].raft().trigger().snapshot().await.unwrap();
+        sleep(ms(1000)).await;
+        self.kill(id).await;
+        self.start(id).await;
     }
 
     pub(crate) fn set_sync(&self, id: u64, time: Duration) {

@@ -1,25 +1,25 @@
 //! Faults that show only as a lack of progress, or only together with a second fault.
 
 use tenure_api::frame::{Ask, Change};
-use tenure_network::{Config, Profile};
+use tenure_network::Config;
 use tenure_state_machine::placement::Preference;
 use tenure_state_machine::{Command, Erase};
 use tokio::time::{Instant, sleep};
 
 use crate::cluster::{Cluster, acquire, ms, within};
 use crate::links::Link;
-use crate::{FAR, MB, wan};
+use crate::{FAR, MB, auto, wan};
 
 const MIB: u64 = 1024 * 1024;
 
-async fn serves(cluster: &Cluster, id: u64, seconds: u64) {
+pub(crate) async fn serves(cluster: &Cluster, id: u64, seconds: u64) {
     let caller = cluster.caller(id).await;
     let began = Instant::now();
     within(seconds, "a call succeeds", async || caller.cycle(0).await.is_ok()).await;
     assert!(began.elapsed() <= ms(seconds * 1000), "served after {:?}", began.elapsed());
 }
 
-async fn may_stop(cluster: &Cluster, id: u64) -> bool {
+pub(crate) async fn may_stop(cluster: &Cluster, id: u64) -> bool {
     cluster.get(id, "/stopz").await.contains("200 OK")
 }
 
@@ -38,11 +38,7 @@ async fn a_leader_whose_reads_hang_is_replaced() {
         let mut cluster = Cluster::with(Config::default()).await;
         let (caller, stored) = (cluster.caller(2).await, acquire("test", 30_000));
         caller.run(stored.clone(), 0).await.unwrap();
-        // After a snapshot and a restart, node 1 has the record only on its disk.
-        cluster.nodes[&1].raft().trigger().snapshot().await.unwrap();
-        sleep(ms(1000)).await;
-        cluster.kill(1).await;
-        cluster.start(1).await;
+        cluster.forget_cache(1).await;
         cluster.lead(1).await;
         assert!(cluster.nodes[&1].state().read_cached(&stored.name).is_none());
         if is_one_dead {
@@ -165,10 +161,8 @@ async fn the_leader_does_not_move_to_a_region_that_is_cut_off_from_another() {
 
 #[tokio::test(start_paused = true)]
 async fn a_leader_that_reaches_only_its_neighbor_does_not_block_an_election() {
-    let [heartbeat, election_min, election_max] = Profile::Auto.timing_ms().map(ms);
     let mut cluster = Cluster::default();
-    cluster.config =
-        Config { profile: Profile::Auto, heartbeat, election_min, election_max, ..wan() };
+    cluster.config = auto();
     (1..=5).for_each(|id| cluster.set_link(id, Link { delay: ms(60), ..Link::default() }));
     let mut cluster = cluster.bootstrap(5).await;
     cluster.kill(5).await;

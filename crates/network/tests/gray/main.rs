@@ -8,6 +8,7 @@
     reason = "a test says by a panic that it failed"
 )]
 
+mod actions;
 mod cluster;
 mod combined;
 mod links;
@@ -29,9 +30,17 @@ fn mbits(rate: u32) -> Link {
     Link { bytes_per_second: Some(rate * 125_000), ..Link::default() }
 }
 
+fn profile(profile: Profile) -> Config {
+    let [heartbeat, election_min, election_max] = profile.timing_ms().map(ms);
+    Config { profile, heartbeat, election_min, election_max, ..Config::default() }
+}
+
 fn wan() -> Config {
-    let [heartbeat, election_min, election_max] = Profile::Wan.timing_ms().map(ms);
-    Config { profile: Profile::Wan, heartbeat, election_min, election_max, ..Config::default() }
+    profile(Profile::Wan)
+}
+
+fn auto() -> Config {
+    profile(Profile::Auto)
 }
 
 #[derive(Debug, Clone, Copy)]

@@ -2,7 +2,6 @@
 
 use std::io;
 use std::sync::Arc;
-use std::time::Duration;
 
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
@@ -19,7 +18,8 @@ pub(super) struct ReadPool {
     /// Batches need these too, and there are fewer. So batches cannot block single reads.
     batches: Arc<Semaphore>,
     batch_permits: usize,
-    pending: PendingReads,
+    /// The reads that have a permit.
+    pub(super) pending: PendingReads,
 }
 
 /// What a read needs of the pool.
@@ -58,11 +58,6 @@ impl ReadPool {
         };
         let all = take(&self.all, permits).await?;
         Ok(Permit { _all: all, _batches: batches, _pending: self.pending.begin() })
-    }
-
-    /// The age of the oldest read that has a permit.
-    pub(super) fn oldest(&self) -> Duration {
-        self.pending.oldest()
     }
 }
 

@@ -107,7 +107,13 @@ impl StateStore {
     /// How long the oldest read of a request has been waiting for the disk.
     #[must_use]
     pub fn oldest_read(&self) -> Duration {
-        self.shared.read_pool.oldest()
+        self.shared.read_pool.pending.oldest()
+    }
+
+    /// How long reads have been waiting for the disk without any of them making progress.
+    #[must_use]
+    pub fn read_stall(&self) -> Duration {
+        self.shared.read_pool.pending.stall()
     }
 
     /// The thread keeps the permit, because it goes on when the caller has stopped waiting.
@@ -136,7 +142,7 @@ impl Shared {
             };
             let from_disk = |key| {
                 self.events.cache_misses.inc();
-                reader.get(key)
+                reader.get(key).inspect(|_| self.read_pool.pending.progress())
             };
             let read =
                 names.iter().zip(known).map(|(name, it)| it.map_or_else(|| from_disk(name), Ok));

@@ -64,6 +64,7 @@ impl Cluster {
             catch_up_bytes: BTreeMap::new(),
             reclaiming: BTreeSet::new(),
             tables_hang: false,
+            has_slow_reads: false,
             is_overloaded: false,
             placement,
             now_ms: Some(0),
@@ -82,7 +83,7 @@ impl Cluster {
             self.facts.catch_up_bytes.extend(mib("needs").map(|bytes| (id, bytes)));
         }
         (1..=seconds * ROUNDS).find_map(|round| {
-            let Decision { verdict, action, space } = judge(&self.verdict, &self.facts);
+            let Decision { verdict, action, space, .. } = judge(&self.verdict, &self.facts);
             (self.verdict, self.facts.reclaiming) = (verdict, space.reclaiming);
             if let Some(Resign(to) | Prefer(to)) = action {
                 (self.facts.leader, self.facts.term) = (to, self.facts.term + 1);
@@ -195,6 +196,36 @@ fn moves_are_a_minute_apart_unless_the_leader_cannot_serve() {
 }
 
 #[test]
+fn reads_that_slow_down_each_leader_move_it_once_but_a_failed_disk_always_does() {
+    for (has_slow_reads, fault) in
+        [(true, "ok, sync=8000, ok"), (true, "ok, free=1, ok"), (false, "ok, sync=300, ok")]
+    {
+        let mut cluster = Cluster::preferring(&["eu"]);
+        cluster.facts.has_slow_reads = true;
+        assert_eq!(cluster.run(10, "sync=1500, ok, ok"), Some((2, Resign(2))));
+        assert_eq!(cluster.run(600, "ok, sync=1500, ok"), None);
+        cluster.facts.has_slow_reads = has_slow_reads;
+        assert_eq!(cluster.run(1, fault), Some((0, Resign(3))), "{fault}");
+    }
+}
+
+#[test]
+fn promotion_prefers_connected_learners_and_then_other_regions() {
+    // The regions are eu, us, ap and us.
+    for (members, action) in [
+        ("voters=3, learner voters=3, learner voters=3, ok", Promote(3, None)),
+        ("voters=3, learner voters=3, learner voters=3 cut=4, ok", Promote(2, None)),
+        ("voters=3, learner voters=3, learner voters=3 lag=1500, ok", Promote(2, None)),
+        (
+            "voters=3, learner voters=3 cut=3, learner voters=3, learner voters=3",
+            Promote(3, Some(4)),
+        ),
+    ] {
+        assert_eq!(Cluster::preferring(&[]).run(10, members), Some((3, action)), "{members}");
+    }
+}
+
+#[test]
 fn leadership_returns_to_the_preferred_region_later_after_each_relapse() {
     let mut cluster = Cluster::preferring(&["eu", "ap"]);
     for probation in [60, 120, 240, 480, 960, 960] {
@@ -253,13 +284,16 @@ fn a_member_may_stop_if_the_other_voters_are_a_healthy_majority() {
         ("ok, dead, ok, ok, ok", &[1, 2, 3, 4, 5]),
         ("ok, dead, sync=600, ok, ok", &[2, 3]),
         ("ok, ok", &[]),
+        ("ok, cut=3, cut=2", &[2, 3]),
     ] {
         let mut cluster = Cluster::preferring(&[]);
         let mut allowed = |seconds| {
             cluster.run(seconds, members);
             let (verdict, election) = (&cluster.verdict, cluster.facts.election);
             let ids = verdict.members.keys().copied();
-            Vec::from_iter(ids.filter(|id| verdict.check_stop(*id, election).is_ok()))
+            Vec::from_iter(
+                ids.filter(|id| verdict.check_stop(*id, &cluster.facts.details, election).is_ok()),
+            )
         };
         assert!(allowed(1).is_empty(), "a new leader knows no lags: {members}");
         assert_eq!(allowed(3), may_stop, "{members}");
