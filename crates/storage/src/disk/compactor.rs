@@ -19,6 +19,8 @@ pub(crate) trait Compactor {
     fn slices(&self, family: Family, bytes: u64) -> io::Result<Vec<Slice>>;
     /// Compacts a range down to the last level, which drops what was deleted in it.
     fn compact(&self, slice: &Slice, rewrite: Rewrite) -> io::Result<()>;
+    /// Deletes the replaced files that nothing uses any more. An idle RocksDB does not look for them.
+    fn delete_obsolete(&self) -> io::Result<()>;
     /// Deletes compacted tables that have no key after `last`. Other keys up to it stay, and deleted
     /// ones may come back.
     fn drop_tables(&self, family: Family, last: &[u8]) -> io::Result<()>;

@@ -103,6 +103,14 @@ impl Compactor for Rocks {
         self.check()
     }
 
+    fn delete_obsolete(&self) -> io::Result<()> {
+        // Enabling scans the directory. The calls are counted, so a checkpoint keeps its files.
+        self.db
+            .disable_file_deletions()
+            .and_then(|()| self.db.enable_file_deletions())
+            .map_err(error)
+    }
+
     fn drop_tables(&self, family: Family, last: &[u8]) -> io::Result<()> {
         self.db.delete_file_in_range_cf(self.handle(family)?, &[][..], last).map_err(error)
     }

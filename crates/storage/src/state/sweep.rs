@@ -138,6 +138,11 @@ impl StateStore {
                 let why = format!("{} is replaced, but still on disk", dir.join(file).display());
                 return Err(io::Error::new(NO_PROGRESS, why));
             }
+            self.compactor(|db| db.delete_obsolete()).await?;
+            self.blocking(|state| {
+                state.log.compactor().map(Compactor::delete_obsolete).transpose()
+            })
+            .await?;
             sleep(PAUSE).await;
         }
         Ok(())

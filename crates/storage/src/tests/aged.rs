@@ -100,6 +100,26 @@ async fn a_full_disk_gets_back_the_space_of_expired_records_and_of_their_log() {
 }
 
 #[tokio::test]
+async fn an_idle_full_disk_gets_back_the_blob_files_of_erased_results() {
+    for (count, bytes) in [(20, 1_000_000), (1000, 16_000)] {
+        let (_path, mut filled) = of_version(8).await;
+        for first in [0, count / 2] {
+            filled.store(first..first + count / 2, DAY_MS, noise(bytes)).await;
+            filled.settle().await;
+        }
+        filled.erase(1..count).await;
+        let blob_bytes = || -> u64 {
+            let mut blobs = files(&filled.dir);
+            blobs.retain(|file| file.extension().is_some_and(|kind| kind == "blob"));
+            blobs.retain(|file| !file.starts_with(filled.dir.join("log")));
+            blobs.iter().flat_map(fs::metadata).map(|file| file.len()).sum()
+        };
+        maintain_until(&filled, FULL, |_| blob_bytes() < 3_000_000).await;
+        assert_result(&filled, 0, &noise(bytes)(0));
+    }
+}
+
+#[tokio::test]
 async fn a_purge_removes_unfinished_records_without_reading_them() {
     let (_path, mut filled) = of_version(7).await;
     filled.store(0..5, 1000, alike).await;
