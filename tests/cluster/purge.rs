@@ -43,7 +43,9 @@ async fn a_hundred_thousand_due_records_are_purged_in_small_entries_between_othe
     drop(answers);
 
     let last_index = || cluster.node(leader).status().last_index;
-    let first = last_index();
+    // A purge can share its entry with a probe.
+    let commands = || cluster.node(leader).state().counters().commands.get();
+    let first = commands();
     cluster.clocks.advance(ms(500));
     let (mut backlog, mut until) = (u64::MAX, Instant::now() + LIMIT);
     let mut entries_between = Vec::new();
@@ -62,7 +64,7 @@ async fn a_hundred_thousand_due_records_are_purged_in_small_entries_between_othe
         }
     }
     let probes = entries_between.len() as u64;
-    let purges = last_index() - first - 2 * probes;
+    let purges = commands() - first - 2 * probes;
     assert!(purges >= RECORDS / 1000, "{purges} entries deleted all");
     entries_between.sort_unstable();
     let most = entries_between[entries_between.len() * 9 / 10];
