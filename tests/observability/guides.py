@@ -171,6 +171,13 @@ def payments(run: Run) -> None:
     assert page.check_out("order-2", "book") == "created"
     page.reserve.assert_called_once_with("book")
 
+    # The carrier creates a label, and then times out.
+    page.carrier.create_label.side_effect = [TimeoutError, "second"]
+    page.carrier.find_label.side_effect = ["first"]
+    with pytest.raises(TimeoutError):
+        page.ship("order-3")
+    assert page.ship("order-3") == "first"
+
 
 def migrate(run: Run) -> None:
     page = run()
