@@ -15,8 +15,9 @@ use std::process::Command;
 use serde_json::Value;
 
 /// The crates of this workspace, each with those that it may depend on.
-const INNER: [(&str, &[&str]); 20] = [
+const INNER: [(&str, &[&str]); 21] = [
     ("tenure-state-machine", &[]),
+    ("tenure-scheduler", &["tenure-state-machine"]),
     ("tenure-console", &[]),
     ("tenure-rocksdb", &[]),
     ("tenure-api", &["tenure-state-machine"]),
@@ -31,6 +32,7 @@ const INNER: [(&str, &[&str]); 20] = [
         &[
             "tenure-api",
             "tenure-console",
+            "tenure-scheduler",
             "tenure-state-machine",
             "tenure-storage",
             "tenure-transport",
@@ -128,9 +130,11 @@ const LAYERS: [(&str, &[&str]); 2] = [
             "observe",
             "request",
             "security",
+            "time",
             "leader",
             "raft",
             "membership",
+            "jobs",
             "local_replay",
             "regions",
             "autopilot",
@@ -158,11 +162,10 @@ const LAYERS: [(&str, &[&str]); 2] = [
 ];
 
 /// The files that use a higher layer: which one, and why.
-const UPWARD: [(&str, &str, &str); 4] = [
+const UPWARD: [(&str, &str, &str); 3] = [
     ("network/src/config.rs", "listeners", "connection limits are defined beside their rules"),
-    ("network/src/leader/erase.rs", "membership", "an erase reports members that lag behind it"),
-    ("network/src/leader/cluster_time/walk.rs", "local_replay", "a model test of both clocks"),
-    ("network/src/leader/cluster_time/walk.rs", "raft", "that test sends the real messages"),
+    ("network/src/time/cluster_time/walk.rs", "local_replay", "a model test of both clocks"),
+    ("network/src/time/cluster_time/walk.rs", "raft", "that test sends the real messages"),
 ];
 
 /// External crates that only these crates of the workspace may depend on.
@@ -352,6 +355,30 @@ fn set<const N: usize>(files: [&str; N]) -> BTreeSet<String> {
 fn the_state_machine_depends_on_nothing_but_its_input() {
     let outside = ["std::time", "std::env", "std::fs", "std::net", "std::thread", "rand::"];
     assert_eq!(sources_with(&["state-machine"], &outside), set([]));
+}
+
+#[test]
+fn the_scheduler_has_no_task_lock_clock_or_disk() {
+    assert_eq!(dependencies()["tenure-scheduler"], set(["tenure-state-machine"]));
+    let outside = "Instant SystemTime std::env std::fs std::net std::sync std::thread async";
+    let mut found = sources_with(&["scheduler"], &Vec::from_iter(outside.split(' ')));
+    found.retain(|path| !path.starts_with("scheduler/src/tests"));
+    assert_eq!(found, set([]));
+}
+
+#[test]
+fn the_write_path_has_no_import_cycle() {
+    let order = "caller gate rates offers read_index schedule waiters propose service load read \
+                 decide batch waiting watching withdraw settle answer";
+    let rank = |module: &str| order.split(' ').position(|known| known == module);
+    for (path, source) in sources(&["network"]) {
+        let Some(file) = path.strip_prefix("network/src/leader/") else { continue };
+        let own = rank(file.trim_end_matches(".rs")).expect("each module has a place in the order");
+        let source = source.replace("crate::leader::", "super::").replace("crate::", "");
+        for used in modules_used(&source.replace("super::", "crate::")) {
+            assert!(rank(&used).is_some_and(|used| used < own), "{file} may not use {used}");
+        }
+    }
 }
 
 #[test]

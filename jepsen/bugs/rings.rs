@@ -37,7 +37,7 @@ const CLUSTERS: &str = "clusters";
 const TIME: Ring = Ring::Fixed(
     NETWORK,
     NETWORK_UNITS,
-    "leader::cluster_time::walk::no_lease_ends_early_in_the_known_bad_histories",
+    "time::cluster_time::walk::no_lease_ends_early_in_the_known_bad_histories",
 );
 const FOREIGN_LEADER: Ring = Ring::Fixed(
     TESTS,
@@ -53,9 +53,11 @@ const VERSIONS: Ring = Ring::Fixed(
 const SIMULATION: Ring = Ring::Fixed("tenure-simulation", "simulation", "many_seeds_are_right");
 const REGIONS: Ring =
     Ring::Fixed("tenure-simulation", "simulation", "many_seeds_with_regions_are_right");
+const LOCKS: Ring =
+    Ring::Fixed("tenure-simulation", "simulation", "many_seeds_with_locks_are_right");
 
 /// All seeded bugs.
-pub(crate) const BUGS: [Bug; 57] = [
+pub(crate) const BUGS: [Bug; 68] = [
     Bug {
         number: 1,
         name: "get-without-read-index",
@@ -246,6 +248,7 @@ pub(crate) const BUGS: [Bug; 57] = [
                 CLUSTERS,
                 "waiting::a_waiter_whose_connection_is_closed_is_dropped_before_it_is_proposed",
             ),
+            LOCKS,
             Ring::Run("--workload hang-ups --nemesis snapshot --seconds 8"),
         ],
     },
@@ -401,6 +404,49 @@ pub(crate) const BUGS: [Bug; 57] = [
     Bug { number: 55, name: "read-ignores-offers", rings: &[REGIONS] },
     Bug { number: 56, name: "place-without-term", rings: &[REGIONS] },
     Bug { number: 57, name: "match-by-content", rings: &[REGIONS] },
+    Bug { number: 58, name: "slot-beyond-limit", rings: &[LOCKS] },
+    Bug { number: 59, name: "second-slot-granted", rings: &[LOCKS] },
+    Bug { number: 60, name: "last-waiter-first", rings: &[LOCKS] },
+    Bug { number: 61, name: "expiry-wakes-nobody", rings: &[LOCKS] },
+    Bug { number: 62, name: "withdrawal-forgotten", rings: &[LOCKS] },
+    Bug { number: 63, name: "withdrawal-ends-others", rings: &[LOCKS] },
+    Bug { number: 64, name: "heartbeat-unwatched", rings: &[LOCKS] },
+    Bug {
+        number: 65,
+        name: "priorities-strict",
+        rings: &[Ring::Drawn(
+            NETWORK,
+            "gray",
+            "overload::a_flood_of_heartbeats_starves_neither_another_tenant_nor_an_operator",
+        )],
+    },
+    Bug {
+        number: 66,
+        name: "window-ignores-bytes",
+        rings: &[Ring::Drawn(
+            NETWORK,
+            "gray",
+            "overload::results::results_that_fill_the_links_between_regions_cost_neither_a_lease_nor_goodput",
+        )],
+    },
+    Bug {
+        number: 67,
+        name: "overdue-tenant-admitted",
+        rings: &[Ring::Drawn(
+            NETWORK,
+            "gray",
+            "overload::results::a_tenant_with_overdue_completes_cannot_begin_ever_more_jobs",
+        )],
+    },
+    Bug {
+        number: 68,
+        name: "resend-proposed",
+        rings: &[Ring::Drawn(
+            NETWORK,
+            "gray",
+            "overload::resends::a_resend_shares_a_complete_in_flight",
+        )],
+    },
 ];
 
 impl Ring {

@@ -747,3 +747,22 @@ async fn the_audit_has_the_name_and_the_role_of_a_new_credential() {
         assert_eq!(event.role.as_deref(), Some(role));
     }
 }
+
+#[tokio::test]
+async fn the_audit_has_a_withdrawal_by_an_admin_but_not_by_a_worker() {
+    let cluster = secured(1).await;
+    let (_, worker) = create(&cluster, json!({"role": "worker:test"})).await;
+    let (admin, worker) = (cluster.http(1), cluster.http(1).with(access(&cluster, Some(&worker))));
+    cluster.audit.events();
+    for (key, withdrawer) in [("first", &worker), ("second", &admin)] {
+        let attempt = json!({"scope": "test", "key": key, "attempt": "a"});
+        assert_eq!(worker.post("/v1/acquire", attempt.clone()).await.unwrap().status, 200);
+        let withdrawn = withdrawer.post("/v1/withdraw", attempt).await.unwrap().json();
+        assert_eq!(withdrawn["outcome"], "released", "{withdrawn}");
+    }
+    let events = cluster.audit.events();
+    let seen: Vec<_> = events.iter().map(|it| (it.who.as_deref(), it.what, it.outcome)).collect();
+    assert_eq!(seen, [(Some("firstadmin00"), "withdraw", AuditOutcome::Granted)]);
+    let record = admin.post("/v1/log-name", json!({"scope": "test", "key": "second"})).await;
+    assert_eq!(events[0].on.as_deref(), record.unwrap().json()["log_name"].as_str());
+}

@@ -110,3 +110,18 @@ async fn the_rate_of_a_credential_covers_searches_and_listings() {
     }
     assert_eq!(other.http.get(find).await.unwrap().status, 200);
 }
+
+#[tokio::test]
+async fn a_credential_over_its_rate_can_still_withdraw() {
+    let (cluster, greedy, _) = shared(|config| config.credential_rate = 1.try_into().ok()).await;
+    let attempt = json!({"scope": "test", "key": "own", "attempt": "a"});
+    assert_eq!(cluster.http(1).post("/v1/acquire", attempt.clone()).await.unwrap().status, 200);
+    let batch = json!({"commands": vec![json!({"acquire": {"scope": "test", "key": "k"}}); 100]});
+    assert_eq!(greedy.http.post("/v1/batch", batch).await.unwrap().status, 200);
+
+    let withdrawn = greedy.http.post("/v1/withdraw", attempt).await.unwrap().json();
+    assert_eq!(withdrawn["outcome"], "released", "{withdrawn}");
+    let slot = json!({"scope": "test", "key": "own", "limit": 2});
+    let refused = greedy.http.post("/v1/acquire_slot", slot).await.unwrap().json();
+    assert_eq!(refused["cause"], "rate_limit", "{refused}");
+}

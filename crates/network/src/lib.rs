@@ -18,15 +18,15 @@
 //! 3. **Route.** `router::route` finds the node that answers: this one, or the leader. A request is
 //!    forwarded at most once.
 //! 4. **Decide.** `router::decide` hands it to `leader`, which reads the record. If the command would
-//!    change nothing, a read index is enough to answer it. If not, `propose` puts all queued commands
-//!    into one entry, stamps it with the time of `cluster_time`, and gives it to openraft. openraft
+//!    change nothing, a read index is enough to answer it. If not, `tenure_scheduler` puts it into
+//!    an entry. `propose` stamps that with the time of `cluster_time`, and gives it to openraft. openraft
 //!    replicates it from `raft::send` on the leader to `raft::receive` on the followers.
 //! 5. **Answer.** Once the entry is committed and applied, `router::answer` counts the answer. An HTTP
 //!    request waits in a future. A command from a frame waits in a table (`listeners::pending`) and
 //!    needs no task, if the router says that this node decides it at once.
 //!
 //! An acquire that is refused as `in_progress` and has a wait joins the queue of its record
-//! (`leader::queue`). It is decided again when the record is free, when the holder's lease has run
+//! (`leader::waiting`). It is decided again when the record is free, when the holder's lease has run
 //! out, or when its own wait ends.
 //!
 //! If a request gets no answer, `request::undecided` says whether its command can still commit.
@@ -34,17 +34,15 @@
 //! # Invariants
 //!
 //! Each is documented at the top of the module that keeps it. Comments quote it by its number.
+//! `tenure_scheduler` has those of priorities, the window, waiters and withdrawals.
 //!
-//! - **AD1..AD3** (`leader::admission`): priorities, fair shares and load shedding.
-//! - **P1..P4** (`leader::propose`): stamps, batches, and the difference between *refused* and
+//! - **P1..P3** (`leader::propose`): stamps, and the difference between *refused* and
 //!   *unknown*.
 //! - **Q1..Q4** (`leader`, `leader::batch`): the time at which answers are judged, and linearizable
 //!   reads.
-//! - **T1..T6** (`leader::cluster_time`): what a leader and a follower know of the cluster's time.
-//! - **W1..W8** (`leader::queue`): no missed wake-up, order of arrival, no waiter left behind.
-//! - **WD1..WD3** (`leader::withdraw`): how the lease of an attempt that was given up ends.
-//! - **E1..E3** (`leader::erase`): what an erase deletes, and how it goes on after an error.
-//! - **UL1..UL3** (`leader::rates`, `leader::quotas`): rates of new records, and the counting of
+//! - **T1..T6** (`time::cluster_time`): what a leader and a follower know of the cluster's time.
+//! - **E1..E3** (`jobs::erase`): what an erase deletes, and how it goes on after an error.
+//! - **UL1..UL3** (`leader::rates`, `jobs::quotas`): rates of new records, and the counting of
 //!   existing ones.
 //! - **M1..M4** (`raft::addresses`): where members are reached when machines move.
 //! - **D1..D12** (`raft::identity`): which nodes may exchange Raft messages, and with which
@@ -55,11 +53,11 @@
 //! - **O1, O2** (`listeners::outbox`): answers that a client does not read, and their order.
 //! - **V1..V4** (`raft::receive`): which messages of another node are accepted, and when.
 //! - **C1..C9** (`listeners::slots`): which connections a port keeps when it has too many.
-//! - **K1..K10** (`security`, `leader::authorize`, `leader::first_admin`, `router::logins`,
+//! - **K1..K10** (`security`, `leader::gate`, `jobs::first_admin`, `router::logins`,
 //!   `listeners::intake`, `router::lost_admin`): which connections are encrypted, and what their
 //!   callers may do.
 //! - **L1..L8** (`local_replay`): how late the present of any leader can be, as a follower knows it.
-//! - **Y1..Y6** (`leader::offers`, `router::early`, `leader::flow`): how a voter in another region
+//! - **Y1..Y5** (`leader::offers`, `router::early`): how a voter in another region
 //!   knows a commit before the leader.
 //! - **G1..G5** (`regions`): where the leader is, and timing from measured round trips.
 //! - **HE1..HE5** (`health`): which members are sick, and what the leader does about them.
@@ -96,6 +94,7 @@ pub mod clock;
 mod config;
 mod error;
 mod health;
+mod jobs;
 mod leader;
 mod listeners;
 mod local_replay;
@@ -108,6 +107,7 @@ mod regions;
 mod request;
 mod router;
 mod security;
+mod time;
 
 pub use build_name::set_build_name;
 pub use config::{Config, Policy, Profile};

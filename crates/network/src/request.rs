@@ -3,6 +3,7 @@
 pub(crate) mod admitted;
 pub(crate) mod budget;
 pub(crate) mod offeree;
+pub(crate) mod operation;
 pub(crate) mod origin;
 pub(crate) mod shares;
 pub(crate) mod turns;

@@ -14,10 +14,12 @@ use tenure_api::frame::{Decided, Reply};
 use tenure_state_machine::Command;
 use tokio::time::Instant;
 
-use super::{LeaderService, Outcome, answer_despite, read_may_answer, tick_failed, within_quota};
+use super::caller::within_quota;
+use super::read::{answer_despite, read_may_answer};
+use super::service::LeaderService;
 use crate::request::offeree::MaybeOfferee;
 use crate::request::origin::Authority;
-use crate::request::undecided::Undecided;
+use crate::request::undecided::{Outcome, Undecided};
 
 /// The result of each command. None while it is open.
 type Results = [Option<Result<Decided, Refusal>>];
@@ -30,10 +32,10 @@ impl LeaderService {
         authority: Authority,
         offeree: MaybeOfferee,
     ) -> Outcome<Reply> {
-        let allowed = self.authorize_all(commands, authority).map_err(Undecided::Refused)?;
+        let allowed = self.gate.authorize_all(commands, authority).map_err(Undecided::Refused)?;
         let mut results: Vec<_> =
             allowed.into_iter().map(|allowed| allowed.err().map(Err)).collect();
-        if let Err(Undecided::Refused(held)) = self.check_not_held(commands) {
+        if let Err(Undecided::Refused(held)) = self.gate.check_not_held(commands) {
             self.answer_held(commands, &mut results, held, deadline).await?;
         }
         let (mut is_read, mut must_read_first) = (vec![false; commands.len()], false);
@@ -51,7 +53,7 @@ impl LeaderService {
                 read.insert(command.name());
             } else {
                 must_read_first |= !is_first && read.contains(&command.name());
-                match self.check_rates(command, &seen) {
+                match self.rates.charge(&self.state, command, seen.records()) {
                     Ok(charge) => charges.extend(charge),
                     Err(refused) => *result = Some(Err(refused.refusal())),
                 }
@@ -111,7 +113,7 @@ impl LeaderService {
             }
             let mut answer = answer_despite(&held, command, &self.see(command, deadline).await?);
             if answer.is_some() && !std::mem::replace(&mut has_ticked, true) {
-                self.proposer.tick(deadline).await.map_err(tick_failed)?;
+                self.proposer.tick(deadline).await?;
                 answer = answer_despite(&held, command, &self.see(command, deadline).await?);
             }
             *result = Some(answer.ok_or_else(|| held.clone()));
@@ -140,7 +142,7 @@ impl LeaderService {
         if proposed.is_empty() {
             return Ok(false);
         }
-        self.check_may_propose(&proposed)?;
+        self.gate.check_may_propose(&proposed)?;
         // Y4: a position stands for all commands of a request.
         let offeree = offeree.filter(|_| proposed.len() == commands.len());
         let decided = self.proposer.propose_for(offeree, authority, proposed, deadline).await?;
@@ -161,12 +163,12 @@ impl LeaderService {
     ) -> Outcome<()> {
         let mut has_ticked = false;
         for ((command, result), is_read) in commands.iter().zip(results).zip(is_read) {
-            let (Command::Acquire(acquire), true) = (command, *is_read) else { continue };
-            let mut seen = self.fetch(&acquire.name, deadline).await?;
+            let ([name], true) = (command.names(), *is_read) else { continue };
+            let mut seen = self.fetch(name, deadline).await?;
             if !self.is_current(&seen)? && !std::mem::replace(&mut has_ticked, true) {
-                seen = self.read_current(&acquire.name, deadline).await?;
+                seen = self.read_current(name, deadline).await?;
             }
-            *result = self.answer_without_log(acquire, &seen)?.map(Ok);
+            *result = self.answer_by_read(command, &seen)?.map(Ok);
         }
         Ok(())
     }

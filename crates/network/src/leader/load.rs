@@ -3,26 +3,33 @@
 
 use std::io;
 use std::sync::Arc;
-use std::time::Duration;
 
 use tenure_api::Cause;
 use tenure_api::frame::Ask;
+use tenure_scheduler::needs_record;
 use tenure_state_machine::access::{Need, Verb};
 use tenure_state_machine::{Command, Name, Record};
 use tenure_storage::Applied;
-use tokio::time::{Instant, sleep, timeout_at};
+use tokio::time::{Instant, timeout_at};
 
-use super::{BATCH_REPLAY_BYTES, Caller, LeaderService, Outcome, RecordAt, authorize};
+use super::gate;
+use super::service::LeaderService;
 use crate::request::origin::Authority;
-use crate::request::undecided::Undecided;
+use crate::request::undecided::{Outcome, Undecided};
 use crate::request::weight;
 
-/// How often a command that waits for the disk looks whether its caller is still there.
-const LOOK: Duration = Duration::from_millis(100);
+/// Maximum payload bytes in the answer to one batch.
+pub(crate) const BATCH_REPLAY_BYTES: usize = 8 * 1024 * 1024;
 
-/// The records of an acquire, at one position.
+/// A record, and the log id and clock at which it was read.
+pub(crate) type RecordAt = (Option<Arc<Record>>, Applied);
+
+/// The record of each slot, at one position in the log. A plain record is one slot.
+pub(crate) type Slots = (Vec<Option<Arc<Record>>>, Applied);
+
+/// The records of a command, at one position.
 pub(super) enum Seen {
-    /// The command is no acquire.
+    /// The command is proposed whatever its records are.
     Nothing,
     One(RecordAt),
     Several(Vec<Option<Arc<Record>>>, Applied),
@@ -38,10 +45,7 @@ impl Seen {
     }
 }
 
-pub(super) async fn within<T>(
-    deadline: Instant,
-    read: impl Future<Output = io::Result<T>>,
-) -> Outcome<T> {
+async fn within<T>(deadline: Instant, read: impl Future<Output = io::Result<T>>) -> Outcome<T> {
     let late = |_| Undecided::Refused(Cause::SlowDisk.into());
     Ok(timeout_at(deadline, read).await.map_err(late)??)
 }
@@ -61,49 +65,34 @@ impl LeaderService {
         }
     }
 
-    fn see_cached(&self, command: &Command) -> Option<Seen> {
-        match command {
-            Command::Acquire(acquire) => self.state.read_cached(&acquire.name).map(Seen::One),
+    pub(super) fn see_cached(&self, command: &Command) -> Option<Seen> {
+        match command.names() {
+            [name] if needs_record(command) => self.state.read_cached(name).map(Seen::One),
             _ => command.acquire().is_none().then_some(Seen::Nothing),
         }
     }
 
-    async fn see_stored(&self, command: &Command) -> io::Result<Seen> {
-        if let Command::Acquire(acquire) = command {
-            return self.state.fetch(&acquire.name).await.map(Seen::One);
+    pub(super) async fn see_stored(&self, command: &Command) -> io::Result<Seen> {
+        if let ([name], true) = (command.names(), needs_record(command)) {
+            return self.state.fetch(name).await.map(Seen::One);
         }
         let (records, applied) = self.state.fetch_together(command.names()).await?;
         Ok(Seen::Several(records, applied))
     }
 
-    /// Calls `then` with the command's records: at once if they are in memory, else from a task.
-    pub(super) fn with_records<C: Caller>(
-        self: &Arc<Self>,
-        command: Command,
-        caller: C,
-        then: impl FnOnce(&Arc<Self>, Command, C, &Seen) + Send + 'static,
-    ) {
-        if let Some(seen) = self.see_cached(&command) {
-            return then(self, command, caller, &seen);
+    /// Reads the first `limit` slots of a record.
+    pub(crate) async fn fetch_slots(
+        &self,
+        name: &Name,
+        limit: u16,
+        deadline: Instant,
+    ) -> Outcome<Slots> {
+        if limit == 1 {
+            let (record, applied) = self.fetch(name, deadline).await?;
+            return Ok((vec![record], applied));
         }
-        let leader = Arc::clone(self);
-        tokio::spawn(async move {
-            // Otherwise reads that nobody waits for would queue up without a bound.
-            let left = async {
-                while caller.is_waiting() {
-                    sleep(LOOK).await;
-                }
-            };
-            let seen = tokio::select! {
-                biased;
-                seen = leader.see_stored(&command) => seen.map_err(Undecided::from),
-                () = left => Err(Undecided::NotProposed),
-            };
-            match seen {
-                Ok(seen) => then(&leader, command, caller, &seen),
-                Err(why) => caller.answer(Err(why), &command),
-            }
-        });
+        let names: Vec<_> = (0..=u8::MAX).take(limit.into()).map(|slot| name.slot(slot)).collect();
+        within(deadline, self.state.fetch_together(&names)).await
     }
 
     /// Loads the records whose payloads the answer may have, and estimates their memory in bytes. What
@@ -116,13 +105,13 @@ impl LeaderService {
         deadline: Instant,
     ) -> usize {
         let access = self.state.access();
-        let Ok(grants) = self.find(&access, authority) else { return 0 };
+        let Ok(grants) = self.gate.find(&access, authority) else { return 0 };
         let weight = |(record, _): RecordAt| record.map_or(0, |record| weight::record(&record));
         let (mut bytes, mut missing) = (0, Vec::new());
         for name in replayed(ask) {
             let need = Need::Scope(name.scope(), Verb::Read);
             // The answer refuses payloads beyond that, so the estimate may stop there.
-            if bytes < 2 * BATCH_REPLAY_BYTES && authorize::check(grants, Some(&need)).is_ok() {
+            if bytes < 2 * BATCH_REPLAY_BYTES && gate::check(grants, Some(&need)).is_ok() {
                 match self.state.read_cached(name) {
                     Some(read) => bytes += weight(read),
                     None => missing.push(name.clone()),

@@ -11,14 +11,13 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 use tenure_api::Refusal;
-use tenure_api::frame::Decided;
-use tenure_state_machine::access::{CredentialId, ScopePattern};
+use tenure_state_machine::access::ScopePattern;
 use tenure_state_machine::quota::{Quota, QuotaExceeded};
-use tenure_state_machine::{AcquireVerdict, Command, Name, Quotas, judge_acquire, visible};
+use tenure_state_machine::{AcquireVerdict, Command, Name, Quotas, Record, judge_acquire, visible};
+use tenure_storage::{Applied, StateStore};
 use tokio::time::Instant;
 
-use super::load::Seen;
-use super::{Caller, LeaderService, Outcome, Undecided};
+use crate::request::undecided::{Outcome, Undecided};
 
 /// How much of a rate can be used at once.
 const BURST: Duration = Duration::from_secs(1);
@@ -82,6 +81,7 @@ impl Meters {
 }
 
 /// Stands for the records that an acquire was charged for. It is kept until that is decided.
+#[derive(Debug)]
 pub(super) struct Charge {
     meters: Arc<Mutex<Meters>>,
     names: Vec<Name>,
@@ -96,45 +96,28 @@ impl Drop for Charge {
     }
 }
 
-/// The caller of an acquire that was charged.
-pub(super) struct Charged<C>(pub(super) C, pub(super) Charge);
-
-impl<C: Caller> Caller for Charged<C> {
-    fn credential(&self) -> Option<CredentialId> {
-        self.0.credential()
-    }
-
-    fn is_waiting(&self) -> bool {
-        self.0.is_waiting()
-    }
-
-    fn claim(&self) -> bool {
-        self.0.claim()
-    }
-
-    fn answer(self, decided: Outcome<Decided>, command: &Command) {
-        drop(self.1);
-        self.0.answer(decided, command);
-    }
-}
-
-impl LeaderService {
+impl Rates {
     /// UL1: refuses an acquire that would add a record, if a rate of its scope is used up.
-    pub(super) fn check_rates(&self, command: &Command, seen: &Seen) -> Outcome<Option<Charge>> {
-        let Some((acquire, (records, at))) = command.acquire().zip(seen.records()) else {
+    pub(super) fn charge(
+        &self,
+        state: &StateStore,
+        command: &Command,
+        seen: Option<(&[Option<Arc<Record>>], Applied)>,
+    ) -> Outcome<Option<Charge>> {
+        let Some((acquire, (records, at))) = command.acquire().zip(seen) else {
             return Ok(None);
         };
-        let (quotas, _) = self.state.quotas_at();
+        let (quotas, _) = state.quotas_at();
         let has_rate =
             |name: &Name| quotas.of(name.scope()).any(|it| it.limits.per_second.is_some());
         if quotas.is_empty() || !command.names().iter().any(has_rate) {
             return Ok(None);
         }
         // Locked before the read: a record that is no longer charged then is in the state.
-        let (mut meters, mut names) = (self.rates.0.lock(), Vec::new());
+        let (mut meters, mut names) = (self.0.lock(), Vec::new());
         for (name, seen) in command.names().iter().zip(records) {
             // A record that is not in memory has not changed lately.
-            let (record, applied) = self.state.read_cached(name).unwrap_or((seen.clone(), at));
+            let (record, applied) = state.read_cached(name).unwrap_or((seen.clone(), at));
             let verdict = judge_acquire(record.as_deref(), applied.clock_ms, acquire);
             if matches!(verdict, AcquireVerdict::Settled(_)) {
                 return Ok(None);
@@ -146,7 +129,7 @@ impl LeaderService {
         let refused = |exceeded| Undecided::Refused(Refusal::QuotaExceeded { exceeded, at: None });
         meters.take(&quotas, &names).map_err(refused)?;
         meters.charged.extend(names.iter().cloned());
-        Ok(Some(Charge { meters: Arc::clone(&self.rates.0), names }))
+        Ok(Some(Charge { meters: Arc::clone(&self.0), names }))
     }
 }
 

@@ -1,31 +1,29 @@
 //! An acquire that waits for its turn: for one record, or for any slot of a semaphore.
 //!
-//! The queue and its invariants (W1..W8) are in [`crate::leader::queue`].
+//! The scheduler keeps the order. A waiter reads the slots after it has joined, so it misses no change. It
+//! is answered by a read only after a read index, or after a log entry that is newer than its request. It
+//! keeps its position as long as this node leads, even while no majority responds or its acquire is shed.
 
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 
 use tenure_api::Refusal;
 use tenure_api::frame::{Decided, Phase};
-use tenure_state_machine::access::{CredentialId, Need, Verb};
-use tenure_state_machine::{
-    Acquire, Answer, Attempt, Command, Name, Record, State, Token, visible,
-};
+use tenure_scheduler::{Plan, Precondition, Reservation, Turn, plan};
+use tenure_state_machine::{Acquire, Answer, Attempt, Command, Record, State, Token, visible};
 use tenure_storage::Applied;
 use tokio::time::{Instant, sleep};
 
-use super::cluster_time::Present;
-use super::load::Seen;
-use super::propose::{FutureCaller, ProposalCaller};
-use super::queue::{Place, Reservation, Successor, Turn};
-use super::rates::Charged;
-use super::{AwaitingEntry, Caller, LeaderService, Outcome};
+use super::caller::single;
+use super::load::{Seen, Slots};
+use super::read::read_at;
+use super::schedule::{Handover, Request};
+use super::service::LeaderService;
+use super::waiters::Place;
 use crate::request::admitted::{Admitted, Deadlines};
 use crate::request::budget::overloaded;
 use crate::request::origin::Authority;
-use crate::request::undecided::{PAUSE, Undecided};
-
-/// The record of each slot, at one position in the log. A plain record is one slot.
-pub(super) type Slots = (Vec<Option<Arc<Record>>>, Applied);
+use crate::request::undecided::{Outcome, PAUSE, Undecided};
+use crate::time::cluster_time::Present;
 
 /// A decision, and the slot that it concerns.
 pub(super) type InSlot = (Decided, u8);
@@ -37,7 +35,7 @@ pub(super) struct Waiting<'a> {
     pub(super) limit: u16,
     pub(super) deadlines: Deadlines,
     pub(super) authority: Authority,
-    /// Whether a read index or a log entry has already decided it once (W1).
+    /// Whether a read index or a log entry has already decided it once.
     pub(super) is_confirmed: bool,
 }
 
@@ -60,70 +58,22 @@ struct Survey {
     next_expiry_ms: Option<u64>,
 }
 
-/// The caller of an acquire that has reserved a slot. The reservation lasts until the acquire is
-/// decided, also if its request has ended (W6).
-struct Reserving {
-    caller: FutureCaller<Decided>,
-    reservation: Reservation,
-}
-
-impl Caller for Reserving {
-    fn credential(&self) -> Option<CredentialId> {
-        self.caller.credential()
-    }
-
-    fn is_waiting(&self) -> bool {
-        self.caller.is_waiting()
-    }
-
-    fn claim(&self) -> bool {
-        self.reservation.is_current() && self.caller.claim()
-    }
-
-    fn answer(self, decided: Outcome<Decided>, _: &Command) {
-        drop(self.reservation);
-        self.caller.send(decided);
-    }
-}
-
-/// A sleeping waiter's acquire, for the entry of the next release (W7).
-struct Standby {
-    leader: Arc<LeaderService>,
-    acquire: Acquire,
-    authority: Authority,
-    caller: FutureCaller<Decided>,
-}
-
-impl Successor for Standby {
-    fn propose(
-        self: Box<Self>,
-        name: &Name,
-        reservation: Reservation,
-    ) -> Option<(Command, Box<dyn ProposalCaller>)> {
-        let Self { leader, acquire, authority, caller } = *self;
-        let command = Command::Acquire(Acquire { name: name.clone(), ..acquire });
-        leader.check(Some(&Need::Scope(name.scope(), Verb::Run)), authority).ok()?;
-        leader.check_may_propose(std::slice::from_ref(&command)).ok()?;
-        Some((command, Box::new(AwaitingEntry(Reserving { caller, reservation }))))
-    }
-}
-
 impl LeaderService {
     /// Waits in order of arrival until a slot is free, the record is COMPLETE, or the wait is over.
     pub(super) async fn wait_to_acquire(self: &Arc<Self>, waiting: Waiting<'_>) -> Outcome<InSlot> {
         let Waiting { acquire, limit, deadlines, authority, mut is_confirmed } = waiting;
-        let (arrived, deadline) = (self.present()?, deadlines.answer);
+        let (arrived, deadline) = (self.gate.present()?, deadlines.answer);
         let until = deadlines.wait.unwrap_or_else(Instant::now);
-        let mut place =
-            self.waiters.queue_up(acquire, limit, arrived.ms, authority.credential())?;
-        let need = Need::Scope(acquire.name.scope(), Verb::Run);
+        let mut place = self.waiters.join(acquire, limit, arrived.ms, authority.credential())?;
+        let command = Command::Acquire(acquire.clone());
         // UL1: a request that has waited is not charged.
         let mut is_charged = is_confirmed;
         loop {
             // K3: the credential may have been revoked while the request waited.
-            self.check(Some(&need), authority).map_err(Undecided::Refused)?;
-            // W6: before the slots are read, so that they show the outcome of an earlier request.
-            let (turn, term) = (place.turn(), self.present()?.term);
+            self.gate.check_runs(&acquire.name, authority).map_err(Undecided::Refused)?;
+            // Before the slots are read, so that they show the outcome of an earlier request.
+            let turn = self.schedule.with(|it| it.waiters.turn(&place.id));
+            let term = self.gate.present()?.term;
             let over = Instant::now() >= until || turn == Turn::Superseded;
             if turn == Turn::Dismissed {
                 return Err(send_again("retry to show that the caller is still waiting"));
@@ -140,7 +90,7 @@ impl LeaderService {
                 self.read_current(&acquire.name, deadline).await?;
             }
             let slots = self.fetch_slots(&acquire.name, limit, deadline).await?;
-            let survey = self.survey(acquire, &slots, &place)?;
+            let survey = self.survey(acquire, &command, &slots)?;
             let gives_up = over && survey.free.is_empty();
             if let Some(decided) = survey.settled.or(survey.in_progress.filter(|_| gives_up)) {
                 if !is_confirmed && !is_stamped_after(slots.1, arrived) {
@@ -149,8 +99,8 @@ impl LeaderService {
                     continue;
                 }
                 if let Some(token) = completed_by(slots.0.first().and_then(Option::as_deref)) {
-                    place.share(token);
-                    place.forget();
+                    self.schedule.with(|it| it.waiters.share(&acquire.name, token));
+                    place.may_return = false;
                 }
                 return Ok((decided, 0));
             }
@@ -160,7 +110,10 @@ impl LeaderService {
                 ));
             }
             let is_urgent = over || held_by(&slots, &acquire.attempt).is_some();
-            let proposed = match place.reserve(&survey.free, is_urgent, term) {
+            let reserved = self
+                .schedule
+                .with(|it| it.waiters.reserve(&place.id, &survey.free, is_urgent, term));
+            let proposed = match reserved {
                 Some(reservation) => {
                     let charged = (!is_charged).then_some(&slots);
                     Some(self.take(&waiting, reservation, charged).await)
@@ -178,8 +131,8 @@ impl LeaderService {
                 // Another slot may be free.
                 Some((Ok(Decided { answer: Answer::InProgress { .. }, .. }), _))
                     if !over || survey.free.len() > 1 => {}
-                // W5: no majority answers this leader, for example because its process was paused.
-                Some((Err(Undecided::NotProposed), _)) if !over && self.present().is_ok() => {
+                // No majority answers this leader, for example because its process was paused.
+                Some((Err(Undecided::NotProposed), _)) if !over && self.gate.present().is_ok() => {
                     sleep(PAUSE).await;
                 }
                 Some((Err(Undecided::Refused(Refusal::Overloaded { .. })), _)) if !over => {
@@ -187,7 +140,7 @@ impl LeaderService {
                 }
                 Some((decided, slot)) => {
                     if matches!(decided, Ok(Decided { answer: Answer::Acquired { .. }, .. })) {
-                        place.forget();
+                        place.may_return = false;
                     }
                     return Ok((decided?, slot));
                 }
@@ -195,32 +148,36 @@ impl LeaderService {
         }
     }
 
-    fn survey(&self, acquire: &Acquire, slots: &Slots, place: &Place) -> Outcome<Survey> {
-        let mut survey = Survey::default();
+    fn survey(&self, acquire: &Acquire, command: &Command, slots: &Slots) -> Outcome<Survey> {
+        let (mut survey, at, present_ms) =
+            (Survey::default(), read_at(slots.1), self.gate.present()?.ms);
         let own = held_by(slots, &acquire.attempt).map(|(slot, _)| slot);
         for (slot, record) in (0..=u8::MAX).zip(&slots.0) {
             if own.is_some_and(|own| own != slot) {
                 continue;
             }
-            let seen = (record.clone(), slots.1);
-            match self.answer_without_log(acquire, &seen)? {
-                None => {
+            match plan(command, record.as_deref(), at.now_ms, present_ms) {
+                Plan::Propose => {
                     survey.free.push(slot);
                     if let Some(expired) = record.as_deref().filter(|_| own.is_none()) {
-                        place.suspect_holder_of(expired, self.present()?.ms);
+                        self.schedule.with(|it| {
+                            it.waiters.suspect_holder_of(&acquire.name, expired, present_ms)
+                        });
                     }
                 }
-                Some(decided @ Decided { answer: Answer::InProgress { .. }, .. }) => {
+                Plan::Wait(answer) => {
                     let automatic = record.as_deref().filter(|record| !record.is_manual());
                     let expiry_ms = automatic.and_then(lease_until_ms);
                     survey.next_expiry_ms =
                         expiry_ms.into_iter().chain(survey.next_expiry_ms).min();
-                    let both = survey.in_progress.into_iter().chain([decided]);
+                    let both = survey.in_progress.into_iter().chain([Decided { answer, at }]);
                     survey.in_progress = both.min_by_key(free_in_ms);
                 }
                 // Somebody has completed this slot, so it is out of use until its result expires.
-                Some(Decided { answer: Answer::Replay(_), .. }) if slot > 0 => {}
-                Some(decided) => return Ok(Survey { settled: Some(decided), ..survey }),
+                Plan::Read(Answer::Replay(_)) if slot > 0 => {}
+                Plan::Read(answer) => {
+                    return Ok(Survey { settled: Some(Decided { answer, at }), ..survey });
+                }
             }
         }
         Ok(survey)
@@ -233,36 +190,28 @@ impl LeaderService {
         reservation: Reservation,
         charged: Option<&Slots>,
     ) -> (Outcome<Decided>, u8) {
-        let (acquire, slot) = (waiting.acquire, reservation.slot);
-        let command =
-            Command::Acquire(Acquire { name: acquire.name.slot(slot), ..acquire.clone() });
+        let (name, slot) = (reservation.name.clone(), reservation.name.slot_number());
+        let command = Command::Acquire(Acquire { name, ..waiting.acquire.clone() });
         let seen = charged.map_or(Seen::Nothing, |(records, applied)| {
             Seen::One((records.get(usize::from(slot)).cloned().flatten(), *applied))
         });
-        let ask = |caller: FutureCaller<Decided>| {
-            let caller = Reserving { caller: caller.on_behalf_of(waiting.authority), reservation };
-            match self.check_rates(&command, &seen) {
-                Ok(None) => self.propose(command, None, caller),
-                Ok(Some(charge)) => self.propose(command, None, Charged(caller, charge)),
-                Err(refused) => caller.answer(Err(refused), &command),
-            }
-        };
-        (FutureCaller::outcome(waiting.deadlines.answer, ask).await, slot)
+        let (reserved, deadline) = (Precondition::Reserved(reservation), waiting.deadlines.answer);
+        (self.propose(command, Some(reserved), &seen, waiting.authority, deadline).await, slot)
     }
 
-    /// Sleeps until `change`. Returns the outcome and the slot if the proposer has put the acquire
-    /// behind a release meanwhile (W7).
+    /// Sleeps until `change`. Returns the outcome and the slot if the scheduler has put the acquire
+    /// behind a release meanwhile.
     async fn stand_by(
         self: &Arc<Self>,
         waiting: &Waiting<'_>,
-        place: &Place,
+        place: &Place<'_>,
         term: u64,
         change: impl Future<Output = ()>,
     ) -> Option<(Outcome<Decided>, u8)> {
-        let outcome = FutureCaller::outcome(waiting.deadlines.answer, |caller| {
-            let (leader, acquire) = (Arc::clone(self), waiting.acquire.clone());
-            let standby = Standby { leader, acquire, authority: waiting.authority, caller };
-            place.stand_by(Box::new(standby), term);
+        let handover = Arc::new(Handover { authority: waiting.authority, slot: OnceLock::new() });
+        let outcome = self.proposer.outcome(waiting.deadlines.answer, |caller| {
+            let request = Request { handover: Some(Arc::clone(&handover)), ..Request::new(caller) };
+            self.schedule.with(|it| it.waiters.stand_by(&place.id, Some((request, term))));
         });
         tokio::pin!(outcome);
         let early = tokio::select! {
@@ -270,13 +219,14 @@ impl LeaderService {
             outcome = &mut outcome => Some(outcome),
             () = change => None,
         };
-        let slot = place.stand_down()?;
+        self.schedule.with(|it| it.waiters.stand_by(&place.id, None));
+        let slot = *handover.slot.get()?;
         let outcome = match early {
             Some(outcome) => outcome,
             None => outcome.await,
         };
         // The waiter finds the reason by itself.
-        (outcome != Err(Undecided::NotProposed)).then_some((outcome, slot))
+        (outcome != Err(Undecided::NotProposed)).then(|| (single(outcome), slot))
     }
 
     /// Returns when `woken` does, when the cluster time `expiry_ms` has come, or at `until`.
@@ -297,21 +247,6 @@ impl LeaderService {
             () = expiry => {}
             () = tokio::time::sleep_until(until) => {}
         }
-    }
-
-    /// Reads the first `limit` slots of a record.
-    pub(super) async fn fetch_slots(
-        &self,
-        name: &Name,
-        limit: u16,
-        deadline: Instant,
-    ) -> Outcome<Slots> {
-        if limit == 1 {
-            let (record, applied) = self.fetch(name, deadline).await?;
-            return Ok((vec![record], applied));
-        }
-        let names: Vec<_> = (0..=u8::MAX).take(limit.into()).map(|slot| name.slot(slot)).collect();
-        super::load::within(deadline, self.state.fetch_together(&names)).await
     }
 }
 

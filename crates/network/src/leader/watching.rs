@@ -2,15 +2,17 @@
 
 use tenure_api::View;
 use tenure_api::frame::{Reply, Waited};
+use tenure_scheduler::Watcher;
 use tenure_state_machine::access::{Need, Verb};
 use tenure_state_machine::{At, Name, Record, Replay, State, Token, time, visible};
 use tokio::time::Instant;
 
+use super::read::read_at;
+use super::service::LeaderService;
 use super::waiting::lease_until_ms;
-use super::{LeaderService, Outcome, read_at};
 use crate::request::admitted::Deadlines;
 use crate::request::origin::Authority;
-use crate::request::undecided::Undecided;
+use crate::request::undecided::{Outcome, Undecided};
 
 impl LeaderService {
     /// Observes a record until it is COMPLETE, absent, or its lease has run out.
@@ -23,9 +25,9 @@ impl LeaderService {
         let need = Need::Scope(name.scope(), Verb::Read);
         let until = deadlines.wait.unwrap_or_else(Instant::now);
         self.read_index(deadlines.answer).await?;
-        let watch = self.waiters.watch(name, authority.credential())?;
+        let watch = self.waiters.watch(name, Watcher::OfState, authority.credential())?;
         loop {
-            // W1: read after registering, so that no change is missed.
+            // Read after registering, so that no change is missed.
             let (record, applied) = self.read_current(name, deadlines.answer).await?;
             let now_ms = applied.clock_ms;
             let over = Instant::now() >= until;
@@ -54,7 +56,7 @@ impl LeaderService {
             let lease_ends_ms = record.as_deref().and_then(lease_until_ms);
             self.wait_for_change(watch.woken(), lease_ends_ms, until).await;
             // K3: the credential may have been revoked meanwhile.
-            self.check(Some(&need), authority).map_err(Undecided::Refused)?;
+            self.gate.check(Some(&need), authority).map_err(Undecided::Refused)?;
         }
     }
 
@@ -70,7 +72,7 @@ impl LeaderService {
         let until = deadlines.wait.unwrap_or_else(Instant::now);
         let mut over = Instant::now() >= until;
         self.read_index(deadlines.answer).await?;
-        let watch = self.waiters.watch_holder(name, authority.credential())?;
+        let watch = self.waiters.watch(name, Watcher::OfHolder, authority.credential())?;
         loop {
             let (record, applied) = self.read_current(name, deadlines.answer).await?;
             let is_valid = |record: &&Record| {
@@ -81,7 +83,7 @@ impl LeaderService {
                 return Ok(Reply::Record { view: held.map(View::from), at: read_at(applied) });
             }
             self.wait_for_change(watch.woken(), held.and_then(lease_until_ms), until).await;
-            self.check(Some(&need), authority).map_err(Undecided::Refused)?;
+            self.gate.check(Some(&need), authority).map_err(Undecided::Refused)?;
             over = Instant::now() >= until;
             if over {
                 // A deposed leader must not report that nothing has changed.

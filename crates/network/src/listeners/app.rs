@@ -11,8 +11,6 @@ use tenure_storage::{LogStore, Raft, StateStore};
 
 use crate::autopilot::board::Board;
 use crate::config::Config;
-use crate::leader::calendar::Calendar;
-use crate::leader::cluster_time::LeaderTime;
 use crate::listeners::backups::Backups;
 use crate::listeners::history::Recorder;
 use crate::listeners::scrub::Scrubs;
@@ -25,6 +23,8 @@ use crate::request::undecided::internal;
 use crate::router::Router;
 use crate::router::logins::Logins;
 use crate::security::Security;
+use crate::time::calendar::Calendar;
+use crate::time::cluster_time::LeaderTime;
 
 /// The parts of the node that the HTTP API and the metrics use.
 #[derive(Debug)]

@@ -16,11 +16,11 @@ use tokio::runtime::Handle;
 use tokio::sync::mpsc;
 use tokio::time::Instant;
 
-use crate::leader::calendar::Calendar;
 use crate::raft::identity::Identity;
 use crate::request::undecided::internal;
 use crate::router::Router;
 use crate::router::catch_up::{apply_through, catch_up};
+use crate::time::calendar::Calendar;
 
 /// Parts of about 1 MiB that wait for a slow reader.
 const PARTS: usize = 2;

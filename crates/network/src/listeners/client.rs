@@ -24,7 +24,7 @@ use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::JoinMap;
 
-use crate::leader::Caller;
+use crate::leader::caller::{Caller, single};
 use crate::listeners::intake::{self, Received};
 use crate::listeners::outbox::Outbox;
 use crate::listeners::pending::{Pending, PendingRequest, Resources};
@@ -33,8 +33,9 @@ use crate::observe::names::command_name;
 use crate::request::admitted::{Admitted, Deadlines};
 use crate::request::budget::{Priority, Reservation, Reservations, overloaded};
 use crate::request::offeree::{MaybeOfferee, Offeree, may_be_offered};
+use crate::request::operation::Operation;
 use crate::request::origin::{Authority, Origin, Reach};
-use crate::request::undecided::Undecided;
+use crate::request::undecided::{Outcome, Undecided};
 use crate::request::weight;
 use crate::router::logins::Login;
 use crate::router::{Answered, Router};
@@ -172,7 +173,7 @@ async fn read_requests(
         slot.note_caller(client.login.as_ref().and_then(Login::principal));
         let accepted = may_ask
             .and_then(|()| may_forward.inspect_err(|refusal| client.forged(connected, refusal)))
-            .and_then(|()| accept(slot, &permits, &request, is_authenticated));
+            .and_then(|()| accept(slot, &permits, &request, extension.as_ref(), is_authenticated));
         slot.check_operator(|| client.login.as_ref().is_none_or(Login::operates));
         let permit = match accepted {
             Ok(permit) => permit,
@@ -208,10 +209,12 @@ fn accept(
     slot: &Slot,
     permits: &Arc<Semaphore>,
     request: &Request,
+    extension: Option<&Extension>,
     is_authenticated: bool,
 ) -> Result<OwnedSemaphorePermit, Refusal> {
+    let priority = || Operation::of(&request.ask, extension).rules().priority;
     match slot.take(role(request), is_authenticated) {
-        Err(refusal) if weight::priority(&request.ask) == Priority::Other => return Err(refusal),
+        Err(refusal) if priority() == Priority::Other => return Err(refusal),
         Ok(()) | Err(_) => {}
     }
     let permit = Arc::clone(permits).try_acquire_owned();
@@ -287,10 +290,6 @@ struct PendingCommand {
 }
 
 impl Caller for PendingCommand {
-    fn credential(&self) -> Option<CredentialId> {
-        self.credential
-    }
-
     fn is_waiting(&self) -> bool {
         self.client.pending.is_waiting(self.number)
     }
@@ -299,8 +298,13 @@ impl Caller for PendingCommand {
         self.client.pending.claim(self.number)
     }
 
-    fn answer(self, decided: Result<Decided, Undecided>, command: &Command) {
-        match decided {
+    fn answer(
+        self: Box<Self>,
+        outcome: Outcome<&mut dyn Iterator<Item = Decided>>,
+        commands: &[Command],
+    ) {
+        let [command] = commands else { unreachable!("the table has only single commands") };
+        match single(outcome) {
             Ok(decided) => self.decided(decided, command),
             Err(Undecided::NotProposed) => self.move_to_task(command.clone(), false),
             Err(undecided) => {
@@ -455,7 +459,7 @@ impl Client {
         });
         let credential = authority.credential();
         let caller = PendingCommand { client: Arc::clone(self), number, credential };
-        self.router.leader.decide(command, offeree, caller);
+        self.router.leader.decide(command, authority, offeree, Box::new(caller));
         None
     }
 
@@ -469,6 +473,7 @@ impl Client {
     async fn answer_overdue(self: &Arc<Self>) -> ! {
         loop {
             for (waiting, why) in self.pending.overdue().await {
+                let why = self.router.leader.proposer.explain(why, waiting.stopwatch.arrived);
                 self.finish(waiting, Err(why.refusal()));
             }
         }

@@ -9,9 +9,9 @@ use tokio::sync::Mutex;
 use tokio::time::{Instant, timeout};
 
 use super::app::App;
-use crate::leader::calendar::Lags;
 use crate::raft::connection::unexpected;
 use crate::raft::envelope::{CALENDAR_PROTOCOL, Request, Response};
+use crate::time::calendar::Lags;
 
 /// A result is used for this long, so that requests cannot make the node dial without a pause.
 const FRESH: Duration = Duration::from_secs(1);

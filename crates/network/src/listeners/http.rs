@@ -154,7 +154,7 @@ fn begin(
         }
         _ => Role::Client,
     };
-    let holds = ["/v1/complete", "/v1/extend", "/v1/release", "/v1/abandon"]
+    let holds = ["/v1/complete", "/v1/extend", "/v1/release", "/v1/abandon", "/v1/withdraw"]
         .contains(&path.trim_end_matches("_all"));
     match slot.take(role, is_authenticated) {
         Err(_) if holds => {}

@@ -14,7 +14,7 @@ use tokio::sync::{Notify, OwnedSemaphorePermit};
 use tokio::task::AbortHandle;
 use tokio::time::{Instant, sleep_until};
 
-use crate::leader::propose::ProposalState;
+use crate::leader::caller::ProposalState;
 use crate::observe::stages::Stopwatch;
 use crate::request::budget::Reservations;
 use crate::request::origin::Origin;

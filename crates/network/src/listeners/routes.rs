@@ -44,6 +44,7 @@ use crate::listeners::answers::{plain, send, send_held};
 use crate::listeners::app::App;
 use crate::observe::exposition::Format;
 use crate::request::budget::{GrowingReservation, Priority, Reservations};
+use crate::request::operation::Rules;
 use crate::request::origin::Origin;
 use crate::request::undecided::Undecided;
 use crate::request::weight;
@@ -250,7 +251,7 @@ async fn collect(
         if size > FREE {
             let deadline = Instant::now() + app.config.request_timeout;
             let arriving = &app.router.budget.arriving;
-            let owner = app.router.leader.owner(origin.authority);
+            let owner = app.router.leader.gate.owner(origin.authority);
             arriving.grow(&mut received.reservation, size, most, priority, owner, deadline).await?;
         }
         received.bytes.extend_from_slice(&data);
@@ -269,7 +270,7 @@ impl FromRequestParts<Arc<App>> for Origin {
 /// Checks that the caller may see this node, by what the node itself knows (K5).
 fn observe(app: &App, origin: Origin) -> Result<(), Refusal> {
     let need = Need::Cluster(ClusterVerb::Observe);
-    let checked = app.router.leader.check(Some(&need), origin.authority);
+    let checked = app.router.leader.gate.check(Some(&need), origin.authority);
     checked.inspect_err(|refusal| app.router.audit.denied(&origin, "observe", refusal))
 }
 
@@ -361,9 +362,10 @@ async fn log_name(State(app): Shared, origin: Origin, body: Body) -> AxumRespons
         let leader = &app.router.leader;
         // Either verb will do. This node only chooses which one the leader checks.
         let [list, get] = [Verb::List, Verb::Read].map(|verb| Need::Scope(name.scope(), verb));
-        let need = if leader.check(Some(&list), origin.authority).is_ok() { list } else { get };
+        let need =
+            if leader.gate.check(Some(&list), origin.authority).is_ok() { list } else { get };
         allow(&app, origin, "log_name", need).await?;
-        leader.check_needs(NAME_KEY_SINCE).map_err(Undecided::refusal)?;
+        leader.gate.check_needs(NAME_KEY_SINCE).map_err(Undecided::refusal)?;
         let name_key = leader.state.name_key().ok_or(Refusal::NoLeader)?;
         Ok(Response::log_name(&name_key.log_name(&name)))
     };
@@ -379,7 +381,7 @@ async fn batch(State(app): Shared, origin: Origin, request: Request) -> AxumResp
         let sort = |command: Result<_, _>| command.map(|command| valid.push(command)).err();
         let invalid: Vec<Option<Refusal>> = parsed.into_iter().map(sort).collect();
         if let Some(NoPlace(refusal)) = head.extensions.remove()
-            && weight::priority_of(&valid) == Priority::Other
+            && Rules::of_batch(&valid).priority == Priority::Other
         {
             return Err(refusal);
         }

@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use tenure_api::View;
 use tenure_api::frame::{Ask, Consistency, Decided, Reply, Waited};
+use tenure_scheduler::Watcher;
 use tenure_state_machine::access::Need;
 use tenure_state_machine::{
     Acquire, AcquireVerdict, At, Command, Name, Record, Replay, State, Via, judge_acquire, time,
@@ -12,16 +13,17 @@ use tenure_state_machine::{
 use tenure_storage::Applied;
 use tokio::time::sleep;
 
-use crate::leader::{LeaderService, authorize, read_at};
+use crate::leader::{LeaderService, read_at};
 use crate::local_replay::bound::Bound;
 use crate::local_replay::ticks::INTERVAL;
 use crate::request::admitted::Admitted;
+use crate::request::operation::Rules;
 use crate::request::origin::Authority;
 
 /// The answer to a duplicate, if this node knows it.
 pub(crate) fn answer(leader: &LeaderService, bound: &Bound, admitted: &Admitted) -> Option<Reply> {
     let Admitted { ask, origin, .. } = admitted;
-    let need = authorize::need(ask)?;
+    let need = admitted.operation().rules().permission?;
     reply(ask, &completed(leader, bound, name_of(ask)?, &need, origin.authority)?)
 }
 
@@ -37,7 +39,7 @@ pub(crate) fn batch(
         let (true, Command::Acquire(acquire)) = (named.insert(command.name()), command) else {
             return None;
         };
-        let need = authorize::need_of(command);
+        let need = Rules::of(command).permission?;
         let Decided { answer, at } =
             decide(acquire, &completed(leader, bound, &acquire.name, &need, authority)?)?;
         Some(Decided { answer, at: At { via: Some(Via::Local), ..at } })
@@ -81,14 +83,14 @@ fn completed(
 
 /// Returns when this node knows the answer to a request that waits.
 pub(crate) async fn wait(leader: &LeaderService, bound: &Bound, admitted: &Admitted) -> Reply {
-    let place =
-        name_of(&admitted.ask).and_then(|name| leader.waiters.watch(name, admitted.owner).ok());
+    let place = name_of(&admitted.ask)
+        .and_then(|name| leader.waiters.watch(name, Watcher::OfState, admitted.owner).ok());
     let (Some(place), false) = (place, bound.fresh().is_zero()) else {
         // The leader answers alone.
         return std::future::pending().await;
     };
     loop {
-        // W1: look after registering, so that no change is missed.
+        // Look after registering, so that no change is missed.
         if let Some(reply) = answer(leader, bound, admitted) {
             return reply;
         }

@@ -5,6 +5,8 @@ use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 use std::time::Duration;
 
+use parking_lot::Mutex;
+use tenure_scheduler::FreshTokens;
 use tenure_storage::{AppliedEntry, Disk, EntryObserver, LogStore, Raft, StateStore, Storage};
 use tenure_transport::Dialler;
 use tokio::sync::watch;
@@ -15,15 +17,13 @@ use crate::clock::Clock;
 use crate::config::{Config, Policy, Profile};
 use crate::error::StartError;
 use crate::leader::LeaderService;
-use crate::leader::calendar::Calendar;
-use crate::leader::cluster_time::LeaderTime;
+use crate::leader::gate::Gate;
 use crate::leader::offers::Offers;
-use crate::leader::propose::{Amendments, Proposer};
-use crate::leader::queue::Waiters;
+use crate::leader::propose::{self, Proposer};
 use crate::leader::rates::Rates;
 use crate::leader::read_index::ReadIndex;
-use crate::leader::settle::Watches;
-use crate::leader::withdraw::Withdrawals;
+use crate::leader::schedule::Schedule;
+use crate::leader::waiters::Waiters;
 use crate::listeners::app::App;
 use crate::listeners::backups::Backups;
 use crate::listeners::history::Recorder;
@@ -54,6 +54,8 @@ use crate::router::logins::Logins;
 use crate::router::monitor::Monitor;
 use crate::router::oversized::ResultLimits;
 use crate::security::Security;
+use crate::time::calendar::Calendar;
+use crate::time::cluster_time::LeaderTime;
 
 /// Timeout for a connection to a peer.
 const DIAL: Duration = Duration::from_secs(1);
@@ -72,8 +74,9 @@ pub(super) struct Core {
     time: Arc<LeaderTime>,
     bound: Arc<Bound>,
     waiters: Arc<Waiters>,
-    withdrawals: Arc<Withdrawals>,
-    watches: Arc<Watches>,
+    gate: Arc<Gate>,
+    schedule: Arc<Schedule>,
+    fresh_tokens: Arc<Mutex<FreshTokens>>,
     metrics: Arc<Metrics>,
     outcomes: Arc<Outcomes>,
     pub(super) dialler: PeerDialler,
@@ -110,12 +113,13 @@ impl Core {
         let metrics = Arc::new(metrics);
         let logged_through = log.last().map_or(0, |last| last.index);
         let outcomes = Arc::new(Outcomes::new(logged_through, metrics.purged_unfinished.clone()));
-        let withdrawals = Arc::new(Withdrawals::default());
+        let fresh_tokens = Arc::default();
         state.set_entry_observer(Arc::new(EntryObservers(
             Arc::clone(&outcomes),
-            Arc::clone(&withdrawals),
+            Arc::clone(&fresh_tokens),
         )));
-        let waiters = Waiters::new(config.max_waiters, Arc::clone(&time));
+        let schedule = Schedule::new(config.request_timeout);
+        let waiters = Waiters::new(config.max_waiters, Arc::clone(&schedule), Arc::clone(&time));
         state.set_observer(Arc::clone(&waiters) as Arc<_>);
         let dialler = PeerDialler {
             identity: own,
@@ -131,20 +135,20 @@ impl Core {
         };
         let raft = start_raft(identity, &config, &dialler, &log, &state).await?;
         let offers = Arc::new(Offers::new(raft.clone(), log.clone(), Arc::clone(&storage.seen)));
-        let watches = Arc::new(Watches::default());
-        let proposer = Proposer::start(
-            raft.clone(),
-            Arc::clone(&time),
-            Arc::clone(&metrics),
-            Amendments {
-                waiters: Arc::clone(&waiters),
-                withdrawals: Arc::clone(&withdrawals),
-                watches: Arc::clone(&watches),
-            },
-            log.times(),
-            Arc::clone(&offers),
-            config.request_timeout,
-        );
+        let gate = Arc::new(Gate {
+            state: state.clone(),
+            time: Arc::clone(&time),
+            disk_full: Arc::default(),
+            first_admin: security.first_admin(),
+        });
+        let proposer = Proposer::start(propose::Task {
+            raft: raft.clone(),
+            gate: Arc::clone(&gate),
+            schedule: Arc::clone(&schedule),
+            offers: Arc::clone(&offers),
+            metrics: Arc::clone(&metrics),
+            times: log.times(),
+        });
         Ok(Self {
             config,
             security,
@@ -154,8 +158,9 @@ impl Core {
             time,
             bound,
             waiters,
-            withdrawals,
-            watches,
+            gate,
+            schedule,
+            fresh_tokens,
             metrics,
             outcomes,
             dialler,
@@ -174,7 +179,7 @@ impl Core {
         tracing: Option<Tracing>,
         policy: &Policy,
     ) -> Arc<Router> {
-        let Self { config, security, log, state, time, bound, waiters, .. } = self;
+        let Self { config, log, state, time, bound, waiters, .. } = self;
         let Self { metrics, dialler, raft, proposer, .. } = self;
         let members = Members {
             raft: raft.clone(),
@@ -196,10 +201,9 @@ impl Core {
                 time: Arc::clone(time),
                 proposer: proposer.clone(),
                 waiters: Arc::clone(waiters),
-                withdrawals: Arc::clone(&self.withdrawals),
-                watches: Arc::clone(&self.watches),
-                disk_full: Arc::default(),
-                first_admin: security.first_admin(),
+                gate: Arc::clone(&self.gate),
+                schedule: Arc::clone(&self.schedule),
+                fresh_tokens: Arc::clone(&self.fresh_tokens),
                 rates: Rates::default(),
                 quota_set: tokio::sync::Notify::new(),
             }),
@@ -218,15 +222,15 @@ impl Core {
                 times: log.times(),
                 tracing,
                 slow: config.slow,
-                last_line: parking_lot::Mutex::default(),
+                last_line: Mutex::default(),
             },
             audit: Audit {
                 log: audit,
                 node: dialler.identity.node_id,
                 state: state.clone(),
                 time: Arc::clone(time),
-                refusals: parking_lot::Mutex::default(),
-                endings: parking_lot::Mutex::default(),
+                refusals: Mutex::default(),
+                endings: Mutex::default(),
             },
             request_timeout: config.request_timeout,
             stopping: CancellationToken::new(),
@@ -252,7 +256,7 @@ impl Core {
                 log: log.clone(),
                 security: security.clone(),
                 disk: disk.clone(),
-                from_disk: parking_lot::Mutex::default(),
+                from_disk: Mutex::default(),
             }),
             recorder: Arc::new(Recorder::new(time.unix_ms())),
             measured: Arc::default(),
@@ -320,12 +324,12 @@ impl Core {
 
 /// The state takes only one observer.
 #[derive(Debug)]
-struct EntryObservers(Arc<Outcomes>, Arc<Withdrawals>);
+struct EntryObservers(Arc<Outcomes>, Arc<Mutex<FreshTokens>>);
 
 impl EntryObserver for EntryObservers {
     fn applied(&self, applied: &AppliedEntry<'_>) {
         self.0.applied(applied);
-        self.1.applied(applied);
+        self.1.lock().applied(&applied.answers.answers);
     }
 }
 

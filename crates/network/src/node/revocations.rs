@@ -22,7 +22,7 @@ pub(super) async fn run(leader: Arc<LeaderService>, ports: [Arc<Port>; 2]) {
         }
         known = access;
         for port in &ports {
-            port.demote(|caller| leader.check(None, Authority::Client(Some(caller))).is_ok());
+            port.demote(|caller| leader.gate.check(None, Authority::Client(Some(caller))).is_ok());
         }
         // Each waiter checks its credential when it wakes (K3).
         leader.waiters.wake_all();

@@ -7,7 +7,7 @@ use openraft::async_runtime::WatchReceiver;
 
 use crate::autopilot::{self, Autopilot};
 use crate::config::Profile;
-use crate::leader::{first_admin, idle, purge, quotas};
+use crate::jobs::{first_admin, idle, purge, quotas};
 use crate::listeners::app::App;
 use crate::listeners::scrub;
 use crate::local_replay::ticks::Ticks;
@@ -36,7 +36,7 @@ impl Node {
             log: log.clone(),
             measured: Arc::clone(&self.shared.measured),
             roles: router.roles.clone(),
-            disk_full: Arc::clone(&leader.disk_full),
+            disk_full: Arc::clone(&leader.gate.disk_full),
         };
         self.spawn(autopilot.run());
         let interval = config.snapshot_entries;

@@ -12,7 +12,7 @@ use tenure_state_machine::access::Principal;
 use tenure_transport::wire;
 
 use crate::health::{Details, Report, Verdict};
-use crate::leader::calendar::Lags;
+use crate::time::calendar::Lags;
 
 /// The oldest protocol version that has envelopes.
 pub(crate) const PROTOCOL: u16 = 8;

@@ -33,8 +33,6 @@ use tokio::sync::{Semaphore, mpsc, watch};
 use tokio::time::{Instant, timeout};
 
 use crate::health::{Details, Report, Verdict};
-use crate::leader::calendar::Calendar;
-use crate::leader::cluster_time::{Heard, LeaderTime};
 use crate::leader::propose::Proposer;
 use crate::raft::envelope::{self, Relayed, Request, Response};
 use crate::raft::guards;
@@ -43,6 +41,8 @@ use crate::raft::messages::{self, Append, PeerAnswer, PeerFrame, PeerMessage};
 use crate::raft::roles::HeardLeader;
 use crate::raft::snapshot::receive::{Download, Resumable};
 use crate::raft::vitals::Reporter;
+use crate::time::calendar::Calendar;
+use crate::time::cluster_time::{Heard, LeaderTime};
 
 /// Appends of one stream that are read before Raft takes them.
 const READ_AHEAD: usize = 64;

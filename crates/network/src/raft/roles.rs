@@ -8,12 +8,12 @@ use tenure_api::NodeAddress;
 use tenure_storage::Raft;
 use tokio::sync::watch;
 
-use crate::leader::cluster_time::LeaderTime;
 use crate::leader::propose::Proposer;
-use crate::leader::queue::Waiters;
+use crate::leader::waiters::Waiters;
 use crate::observe::metrics::Metrics;
 use crate::raft::elections::Elections;
 use crate::raft::identity::{self, Identity};
+use crate::time::cluster_time::LeaderTime;
 
 /// The leader, as far as this node knows.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]

@@ -34,8 +34,7 @@ use tenure_transport::{Dialler, wire};
 use tokio::io::AsyncWriteExt;
 use tokio::time::{Instant, sleep_until, timeout};
 
-use crate::leader::cluster_time::LeaderTime;
-use crate::leader::queue::Waiters;
+use crate::leader::waiters::Waiters;
 use crate::raft::connection::{PeerConnection, decoded, unexpected};
 use crate::raft::elections::Elections;
 use crate::raft::envelope;
@@ -44,6 +43,7 @@ use crate::raft::messages::{self, PeerAnswer, PeerFrame, PeerMessage};
 use crate::raft::snapshot::send::Upload;
 use crate::raft::spares::Spares;
 use crate::raft::streams::Streams;
+use crate::time::cluster_time::LeaderTime;
 
 type Failed = RPCError<TypeConfig>;
 type Sent = AppendEntriesRequest<TypeConfig>;
@@ -508,6 +508,7 @@ mod tests {
 
     use openraft::entry::RaftEntry;
     use openraft::vote::leader_id_std::CommittedLeaderId;
+    use tenure_scheduler::Watcher;
     use tenure_state_machine::Name;
     use tenure_storage::{Disk, LogId, SimulatedDisk};
     use tenure_transport::wire::Frames;
@@ -517,6 +518,7 @@ mod tests {
 
     use super::*;
     use crate::clock::ManualClock;
+    use crate::leader::schedule::Schedule;
     use crate::raft::addresses::Addresses;
     use crate::raft::sites::Site;
 
@@ -533,7 +535,7 @@ mod tests {
                 Addresses::default(),
                 Site::default(),
             )),
-            waiters: Waiters::new(1, Arc::clone(&time)),
+            waiters: Waiters::new(1, Schedule::new(Duration::ZERO), Arc::clone(&time)),
             time,
             net: Arc::new(Tcp),
             timeout: Duration::from_secs(1),
@@ -644,7 +646,11 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn a_commit_is_not_held_back_while_a_request_waits() {
         let (peer, there) = peer();
-        let _waiter = peer.dialler.waiters.watch(&Name::new("s", "k").unwrap(), None).unwrap();
+        let _waiter = peer
+            .dialler
+            .waiters
+            .watch(&Name::new("s", "k").unwrap(), Watcher::OfState, None)
+            .unwrap();
         assert_eq!(arrivals(peer, there, &[(0, true), (10, false)]).await, [(0, 0), (1, 10)]);
     }
 }

@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 use tenure_api::history::Vitals;
 use tenure_storage::{Disk, LogStore, StateStore};
 
-use crate::leader::queue::Waiters;
+use crate::leader::waiters::Waiters;
 use crate::observe::metrics::Metrics;
 use crate::observe::tally::Counts;
 use crate::security::Security;

@@ -10,6 +10,7 @@ use tokio::time::Instant;
 use crate::observe::stages::Stopwatch;
 use crate::request::budget::Reservation;
 use crate::request::offeree::MaybeOfferee;
+use crate::request::operation::Operation;
 use crate::request::origin::Origin;
 use crate::request::shares::Owner;
 
@@ -32,6 +33,12 @@ pub(crate) struct Admitted {
     pub(crate) has_run: bool,
     /// The node that has forwarded it, if that can answer it early.
     pub(crate) offeree: MaybeOfferee,
+}
+
+impl Admitted {
+    pub(crate) fn operation(&self) -> Operation<'_> {
+        Operation::of(&self.ask, self.extension.as_ref())
+    }
 }
 
 /// The moments at which a request must end.

@@ -70,7 +70,7 @@ impl Budget {
 /// Which requests are refused last when memory or queues are full (B4).
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Priority {
-    /// A request of a holder, which runs an action under a lease: heartbeat, complete, release or abandon.
+    /// A request of a holder, which runs an action under a lease: a heartbeat, or an end of the lease.
     Holder,
     /// Any other request.
     Other,

@@ -20,6 +20,8 @@ use tenure_state_machine::ClusterVersion;
 /// earlier.
 pub(crate) const PAUSE: Duration = Duration::from_millis(25);
 
+pub(crate) type Outcome<T> = Result<T, Undecided>;
+
 /// Why a request was not decided.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum Undecided {

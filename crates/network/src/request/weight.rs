@@ -1,4 +1,4 @@
-//! Estimates how much memory requests and answers take, and gives their priority.
+//! Estimates how much memory requests and answers take.
 
 // A request that is added must not be free of the memory budget by default.
 #![warn(clippy::wildcard_enum_match_arm)]
@@ -6,8 +6,6 @@
 use tenure_api::ViewState;
 use tenure_api::frame::{Ask, Reply, Waited};
 use tenure_state_machine::{Answer, Command, Payload, Record, Replay, State};
-
-use crate::request::budget::Priority;
 
 /// Answers of at least this many bytes are encoded on another thread, so that they do not delay
 /// other requests. Smaller ones are encoded faster than they could be handed over.
@@ -30,49 +28,6 @@ pub(crate) fn request(ask: &Ask) -> usize {
         | Ask::Erase(_)
         | Ask::Quotas => 0,
     }
-}
-
-/// The priority of a request.
-pub(crate) fn priority(ask: &Ask) -> Priority {
-    match ask {
-        Ask::Command { command, .. } => priority_of(std::slice::from_ref(command)),
-        Ask::Batch(commands) => priority_of(commands),
-        Ask::Get { .. }
-        | Ask::Wait { .. }
-        | Ask::List(_)
-        | Ask::Change(_)
-        | Ask::Credentials
-        | Ask::Grants
-        | Ask::Records(_)
-        | Ask::Erase(_)
-        | Ask::Quotas => Priority::Other,
-    }
-}
-
-/// The priority of commands that share an entry: that of holders only if all are from holders.
-pub(crate) fn priority_of(commands: &[Command]) -> Priority {
-    let holds = |command: &Command| match command {
-        Command::Complete(_) | Command::Release(_) | Command::Abandon(_) | Command::Extend(_) => {
-            true
-        }
-        Command::Acquire(_)
-        | Command::Purge(_)
-        | Command::Erase(_)
-        | Command::Incarnation(_)
-        | Command::SetVersion(_)
-        | Command::Access(_)
-        | Command::SkipTokens(_)
-        | Command::Place(_)
-        | Command::NameKey(_)
-        | Command::EraseMany(_)
-        | Command::Quota(_)
-        | Command::HandOver(_)
-        | Command::Policy(_)
-        | Command::PrefixPolicy(_)
-        | Command::CountRecords(_) => false,
-        Command::All(_) => command.acquire().is_none(),
-    };
-    if commands.iter().all(holds) { Priority::Holder } else { Priority::Other }
 }
 
 /// Bytes of an answer, without its small fixed part. A payload counts twice: as it is stored, and

@@ -11,6 +11,7 @@ use tokio::time::Instant;
 use crate::observe::stages::Stopwatch;
 use crate::request::admitted::{Admitted, Deadlines};
 use crate::request::budget::Priority;
+use crate::request::operation::Operation;
 use crate::request::origin::{Authority, Origin, Reach};
 use crate::request::weight;
 use crate::router::Router;
@@ -39,16 +40,17 @@ impl Router {
         origin: Origin,
     ) -> Result<Admitted, Refusal> {
         let (arrived, is_authorized) = (Instant::now(), self.serves());
-        let owner = self.leader.owner(origin.authority);
+        let owner = self.leader.gate.owner(origin.authority);
+        let operation = Operation::of(&ask, extension.as_ref());
         let allowed = || match is_authorized {
-            true => self.leader.authorize(&ask, origin.authority),
+            true => self.leader.gate.authorize(operation, origin.authority),
             // The leader decides.
             false => Ok(()),
         };
         let reservation = allowed().and_then(|()| ask.check()).and_then(|()| {
             extension.iter().try_for_each(|extension| extension.check(&ask))?;
             let count = if let Ask::Batch(commands) = &ask { commands.len() } else { 1 };
-            let priority = weight::priority(&ask);
+            let priority = operation.rules().priority;
             self.check_rate(&origin, count, priority)?;
             self.budget.requests.try_take(weight::request(&ask), priority, owner)
         });
@@ -87,8 +89,10 @@ impl Router {
     fn check_rate(&self, origin: &Origin, count: usize, priority: Priority) -> Result<(), Refusal> {
         let Authority::Client(Some(principal)) = &origin.authority else { return Ok(()) };
         let is_limited = || {
-            let operates =
-                self.leader.check(Some(&Need::Cluster(ClusterVerb::Operate)), origin.authority);
+            let operates = self
+                .leader
+                .gate
+                .check(Some(&Need::Cluster(ClusterVerb::Operate)), origin.authority);
             matches!(operates, Err(Refusal::PermissionDenied { .. }))
                 && origin.reach != Reach::Forwarded
                 && priority == Priority::Other

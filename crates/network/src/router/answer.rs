@@ -9,13 +9,13 @@ use tenure_api::frame::{Ask, Decided, Reply};
 use tenure_state_machine::Via;
 use tokio::time::Instant;
 
-use crate::leader::BATCH_REPLAY_BYTES;
+use crate::leader::load::BATCH_REPLAY_BYTES;
 use crate::observe::stages::Stopwatch;
 use crate::request::admitted::Admitted;
 use crate::request::budget::{Reservation, overloaded};
+use crate::request::operation::Operation;
 use crate::request::origin::Origin;
 use crate::request::weight;
-use crate::router::audit::is_change;
 use crate::router::{Answered, Router};
 
 /// A follower waits this long for its own disk, and then asks the leader.
@@ -25,7 +25,7 @@ impl Router {
     /// Answers an admitted request, with memory for its answer (B3 of the budget). An operator's
     /// change has a task of its own, so that it reaches the audit even if its caller hangs up.
     pub(crate) async fn run(self: &Arc<Self>, admitted: Admitted) -> Result<Answered, Refusal> {
-        if !is_change(&admitted.ask) && !self.audit.has_ending(&admitted.ask, &admitted.origin) {
+        if !self.audit.wants(admitted.operation(), &admitted.origin) {
             return self.run_here(admitted).await;
         }
         let router = Arc::clone(self);
@@ -92,7 +92,8 @@ impl Router {
         answer: Result<(&Reply, Via), &Refusal>,
     ) {
         self.monitor.answered(ask, extension, origin, stopwatch, answer);
-        self.audit.answered(ask, origin, answer.map(|(reply, _)| reply));
+        let operation = Operation::of(ask, extension);
+        self.audit.answered(ask, operation, origin, answer.map(|(reply, _)| reply));
     }
 
     /// Encodes an answer of this weight. A large one is encoded on another thread, so that it does

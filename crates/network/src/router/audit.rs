@@ -28,13 +28,14 @@ use tenure_state_machine::access::ScopePattern;
 use tenure_state_machine::access::{AccessChange, ClusterVerb, Grants, Need, Principal};
 use tenure_state_machine::limits::SCOPE_CHARS;
 use tenure_state_machine::quota::QuotaDone;
-use tenure_state_machine::{Answer, Command, Name, Transition};
+use tenure_state_machine::{Answer, Command, Name};
 use tenure_storage::StateStore;
 
-use crate::leader::cluster_time::LeaderTime;
 use crate::observe::names::{answer_name, ask_name, command_name};
 use crate::observe::rate_limit::RateLimit;
+use crate::request::operation::{Audited, Operation, Rules, commands};
 use crate::request::origin::{Authority, Origin, Reach};
+use crate::time::cluster_time::LeaderTime;
 
 /// Most characters of what an event concerns. A record's name in logs fits.
 const ON_CHARS: usize = SCOPE_CHARS + 32;
@@ -180,7 +181,13 @@ impl Verdict {
 
 impl Audit {
     /// Notes an answered request, if it belongs into the audit (A1).
-    pub(crate) fn answered(&self, ask: &Ask, origin: &Origin, reply: Result<&Reply, &Refusal>) {
+    pub(crate) fn answered(
+        &self,
+        ask: &Ask,
+        operation: Operation<'_>,
+        origin: &Origin,
+        reply: Result<&Reply, &Refusal>,
+    ) {
         // A node hands over only for an operator, and notes that with its reason.
         let is_forced = matches!(
             (ask, origin.authority),
@@ -189,8 +196,9 @@ impl Audit {
         if self.log.is_none() || origin.reach == Reach::Forwarded || is_forced {
             return;
         }
-        if self.has_ending(ask, origin) {
-            self.note_endings(ask, origin, reply);
+        let audited = operation.rules().audited;
+        if audited == Audited::AsEnding && self.notes_endings_of(origin) {
+            self.note_endings(ask, operation, origin, reply);
         }
         if let (Ask::Batch(commands), Ok(Reply::Batch(results))) = (ask, reply) {
             // One event for a batch: its commands come from one caller.
@@ -203,7 +211,7 @@ impl Audit {
             }
             return;
         }
-        if is_change(ask) || reply.is_err_and(is_denied) {
+        if audited == Audited::Always || reply.is_err_and(is_denied) {
             self.push(
                 origin,
                 ask_name(ask),
@@ -214,24 +222,42 @@ impl Audit {
         }
     }
 
-    /// Whether a caller with `operate` ends a lease as its holder would.
-    pub(super) fn has_ending(&self, ask: &Ask, origin: &Origin) -> bool {
+    /// Whether an operation is an event even if it is allowed.
+    pub(super) fn wants(&self, operation: Operation<'_>, origin: &Origin) -> bool {
+        match operation.rules().audited {
+            Audited::IfDenied => false,
+            Audited::AsEnding => self.notes_endings_of(origin),
+            Audited::Always => true,
+        }
+    }
+
+    /// Whether this is a caller with `operate`, who could end the lease of any holder.
+    fn notes_endings_of(&self, origin: &Origin) -> bool {
         self.log.is_some()
             && origin.reach != Reach::Forwarded
             && matches!(origin.authority, Authority::Client(_))
-            && commands(ask).iter().any(ends_lease)
             && self.standing(origin.authority).1
     }
 
     /// Whether a single command need not come to [`Audit::answered`]. An ending over the limit is
     /// counted here.
-    pub(super) fn skips(&self, ask: &Ask, origin: &Origin) -> bool {
-        !is_change(ask) && (!self.has_ending(ask, origin) || self.endings.lock().rejects())
+    pub(super) fn skips(&self, operation: Operation<'_>, origin: &Origin) -> bool {
+        !self.wants(operation, origin)
+            || operation.rules().audited == Audited::AsEnding && self.endings.lock().rejects()
     }
 
-    fn note_endings(&self, ask: &Ask, origin: &Origin, reply: Result<&Reply, &Refusal>) {
-        for (slot, command) in commands(ask).iter().enumerate().filter(|(_, it)| ends_lease(it)) {
-            let own = if let Ok(Reply::Batch(results)) = reply { results.get(slot) } else { None };
+    fn note_endings(
+        &self,
+        ask: &Ask,
+        operation: Operation<'_>,
+        origin: &Origin,
+        reply: Result<&Reply, &Refusal>,
+    ) {
+        let withdraws = matches!(operation, Operation::Withdraw { .. });
+        let ends = |command| withdraws || Rules::of(command).audited == Audited::AsEnding;
+        for (index, command) in commands(ask).iter().enumerate().filter(|(_, it)| ends(*it)) {
+            let what = if withdraws { "withdraw" } else { command_name(command) };
+            let own = if let Ok(Reply::Batch(results)) = reply { results.get(index) } else { None };
             let verdict = match (own.map(Result::as_ref), reply) {
                 // It is noted as any caller's refusal.
                 (Some(Err(refusal)), _) | (None, Err(refusal)) if is_denied(refusal) => continue,
@@ -241,7 +267,7 @@ impl Audit {
             };
             for name in command.names().iter().filter(|_| self.endings.lock().admits()) {
                 let on = Some(self.log_name(name));
-                self.push(origin, command_name(command), on, verdict, Details::default());
+                self.push(origin, what, on, verdict, Details::default());
             }
         }
     }
@@ -400,20 +426,6 @@ fn is_denied(refusal: &Refusal) -> bool {
     matches!(refusal, Refusal::Unauthenticated | Refusal::PermissionDenied { .. })
 }
 
-fn commands(ask: &Ask) -> &[Command] {
-    if let Ask::Command { command, .. } = ask {
-        return std::slice::from_ref(command);
-    }
-    if let Ask::Batch(commands) = ask { commands } else { &[] }
-}
-
-fn ends_lease(command: &Command) -> bool {
-    if let Command::All(all) = command {
-        return !matches!(all.first, Transition::Acquire(_) | Transition::Extend(_));
-    }
-    matches!(command, Command::Complete(_) | Command::Release(_) | Command::Abandon(_))
-}
-
 /// Whether the state has not allowed an operator's change.
 fn is_refused(answer: &Answer) -> bool {
     matches!(
@@ -426,36 +438,6 @@ fn is_refused(answer: &Answer) -> bool {
             | Answer::Blocked { .. }
             | Answer::TooLate
             | Answer::Policy { is_set: false }
-    )
-}
-
-/// Whether a request is an operator's change.
-pub(super) fn is_change(ask: &Ask) -> bool {
-    match ask {
-        Ask::Change(_) | Ask::Erase(_) => true,
-        Ask::Command { command, .. } => is_operators(command),
-        Ask::Batch(_)
-        | Ask::Get { .. }
-        | Ask::Wait { .. }
-        | Ask::List(_)
-        | Ask::Credentials
-        | Ask::Grants
-        | Ask::Quotas
-        | Ask::Records(_) => false,
-    }
-}
-
-/// Whether a command is an operator's change, and no part of a caller's work.
-fn is_operators(command: &Command) -> bool {
-    matches!(
-        command,
-        Command::Access(_)
-            | Command::Erase(_)
-            | Command::Purge(_)
-            | Command::Quota(_)
-            | Command::HandOver(_)
-            | Command::Policy(_)
-            | Command::PrefixPolicy(_)
     )
 }
 

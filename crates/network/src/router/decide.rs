@@ -3,7 +3,7 @@
 use tenure_api::frame::{Ask, Reply};
 use tenure_state_machine::Command;
 
-use crate::leader::erase;
+use crate::jobs::erase;
 use crate::request::admitted::Admitted;
 use crate::request::undecided::Undecided;
 use crate::router::Router;
@@ -12,12 +12,12 @@ impl Router {
     pub(super) async fn decide(&self, admitted: &Admitted) -> Result<Reply, Undecided> {
         let Admitted { ask, deadlines, origin, .. } = admitted;
         if let Ask::Change(change) = ask {
-            let allowed = self.leader.authorize(ask, origin.authority);
+            let allowed = self.leader.gate.authorize(admitted.operation(), origin.authority);
             allowed.map_err(Undecided::Refused)?;
             return Box::pin(self.members.change(change, deadlines.answer)).await;
         }
         if let Ask::Erase(request) = ask {
-            let allowed = self.leader.authorize(ask, origin.authority);
+            let allowed = self.leader.gate.authorize(admitted.operation(), origin.authority);
             allowed.map_err(Undecided::Refused)?;
             let erased = erase::run(&self.leader, &self.members, request, deadlines.answer);
             return Box::pin(erased).await;
@@ -41,6 +41,6 @@ impl Router {
             && self.serves()
             && !may_replay
             && !self.result_limits.are_exceeded_by(&admitted.ask)
-            && self.audit.skips(&admitted.ask, &admitted.origin)
+            && self.audit.skips(admitted.operation(), &admitted.origin)
     }
 }

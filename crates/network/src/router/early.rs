@@ -21,8 +21,8 @@ use tenure_storage::{AppliedAnswers, LogId, Raft, Vote};
 use tokio::sync::{broadcast, oneshot};
 use tokio::time::timeout;
 
+use crate::leader::caller::within_quota;
 use crate::leader::propose::decided_from;
-use crate::leader::within_quota;
 use crate::observe::metrics::Metrics;
 use crate::raft::identity::Identity;
 use crate::request::offeree::may_be_offered;

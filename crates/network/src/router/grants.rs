@@ -6,7 +6,7 @@ use tenure_api::frame::{Ask, Reply};
 use tenure_state_machine::access::{Grants, Need};
 use tokio::time::Instant;
 
-use crate::leader::authorize;
+use crate::leader::gate;
 use crate::observe::stages::Stopwatch;
 use crate::request::admitted::{Admitted, Deadlines};
 use crate::request::budget::Reservation;
@@ -23,7 +23,7 @@ impl Router {
         deadline: Instant,
     ) -> Result<(), Refusal> {
         let grants = self.grants(authority, deadline).await?;
-        authorize::check(grants.as_ref(), need.as_ref())
+        gate::check(grants.as_ref(), need.as_ref())
     }
 
     /// K8: finds out whether a caller's credential counts, before the node takes much from it.

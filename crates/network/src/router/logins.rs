@@ -132,13 +132,13 @@ impl Login {
 
     /// Whether the credential is valid by what this node has applied.
     pub(crate) fn is_authenticated(&self) -> bool {
-        self.logins.leader.check(None, self.authority).is_ok()
+        self.logins.leader.gate.check(None, self.authority).is_ok()
     }
 
     /// Whether the credential is an operator's by what this node has applied.
     pub(crate) fn operates(&self) -> bool {
         let need = Need::Cluster(ClusterVerb::Operate);
-        self.logins.leader.check(Some(&need), self.authority).is_ok()
+        self.logins.leader.gate.check(Some(&need), self.authority).is_ok()
     }
 
     /// Checks that the caller may send a request now (K7), and notes the use of its credential.

@@ -22,7 +22,7 @@ impl Router {
         acquires: &[Command],
         origin: Origin,
     ) -> Result<(Known, Reservations), Refusal> {
-        let allowed = self.leader.authorize_all(acquires, origin.authority);
+        let allowed = self.leader.gate.authorize_all(acquires, origin.authority);
         if allowed.is_err() {
             // The credential may be too new for this node, so only the leader refuses it (K3).
             let deadline = Instant::now() + self.request_timeout;

@@ -18,6 +18,7 @@ use crate::observe::rate_limit::RateLimit;
 use crate::observe::stages::Stopwatch;
 use crate::request::admitted::Admitted;
 use crate::request::budget::Reservation;
+use crate::request::operation::commands;
 use crate::request::undecided::Undecided;
 use crate::router::Router;
 
@@ -142,14 +143,6 @@ impl Router {
                 "result not kept: it exceeds max_result_size"
             );
         }
-    }
-}
-
-fn commands(ask: &Ask) -> &[Command] {
-    match ask {
-        Ask::Command { command, .. } => std::slice::from_ref(command),
-        Ask::Batch(commands) => commands,
-        _ => &[],
     }
 }
 

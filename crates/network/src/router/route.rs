@@ -6,14 +6,10 @@
 
 use std::time::Duration;
 
-use tenure_api::extension::Extension;
-use tenure_api::frame::{Ask, Change, Consistency, Reply};
+use tenure_api::frame::{Ask, Consistency, Reply};
 use tenure_api::handshake::Build;
 use tenure_api::{NodeAddress, Refusal};
-use tenure_state_machine::access::AccessChange;
-use tenure_state_machine::placement::PlacementChange;
-use tenure_state_machine::quota::QuotaChange;
-use tenure_state_machine::{ClusterVersion, Command, EraseMany, Name, Via};
+use tenure_state_machine::Via;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep, timeout_at};
 
@@ -116,8 +112,8 @@ impl Router {
         // An older leader could not decode the command. But this node's cluster version may be out
         // of date. So if the leader's build knows the command, the leader decides whether the
         // cluster allows it.
-        let needed = admitted.extension.iter().map(Extension::needs).fold(needs(ask), Ord::max);
-        if let Err(refused) = self.leader.check_needs(needed) {
+        let needed = admitted.operation().rules().since;
+        if let Err(refused) = self.leader.gate.check_needs(needed) {
             let knows = |build: Build| needed.0 <= build.max;
             if !self.members.build_of(leader.id).is_some_and(knows) {
                 return Err(refused);
@@ -159,26 +155,6 @@ async fn pause(roles: &mut watch::Receiver<Roles>, deadline: Instant) -> bool {
         }
     };
     timeout_at(deadline, news).await.is_ok() && Instant::now() < deadline
-}
-
-/// The first cluster version whose builds can decode the request, as far as it has commands.
-#[warn(clippy::wildcard_enum_match_arm, reason = "an older leader cannot decode a later request")]
-fn needs(ask: &Ask) -> ClusterVersion {
-    match ask {
-        _ if ask.name().is_some_and(|name| name.slot_number() > 0) => Name::SLOTS_SINCE,
-        Ask::Command { command, .. } => command.needs(),
-        Ask::Batch(commands) => commands.iter().map(Command::needs).max().unwrap_or_default(),
-        Ask::Erase(_) => EraseMany::SINCE,
-        Ask::Credentials => AccessChange::SINCE,
-        Ask::Quotas => QuotaChange::SINCE,
-        Ask::Change(Change::Prefer(_)) => PlacementChange::SINCE,
-        Ask::Get { .. }
-        | Ask::Wait { .. }
-        | Ask::List(_)
-        | Ask::Change(_)
-        | Ask::Grants
-        | Ask::Records(_) => ClusterVersion::FIRST,
-    }
 }
 
 #[warn(clippy::wildcard_enum_match_arm, reason = "a write must never be sent twice")]

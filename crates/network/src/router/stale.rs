@@ -10,8 +10,9 @@ use tenure_state_machine::{Name, Record, Via, visible};
 use tenure_storage::{Applied, Page, StateStore};
 use tokio::time::{Instant, timeout_at};
 
-use crate::leader::{authorize, read_at};
+use crate::leader::read_at;
 use crate::request::admitted::{Admitted, Deadlines};
+use crate::request::operation::Operation;
 use crate::request::origin::{Authority, Origin, Reach};
 use crate::request::undecided::{Undecided, internal};
 use crate::router::Router;
@@ -24,7 +25,9 @@ const REFRESH: Duration = Duration::from_secs(1);
 
 async fn authorize(router: &Router, admitted: &Admitted) -> Result<(), Refusal> {
     let Admitted { ask, deadlines, origin, .. } = admitted;
-    router.authorize(authorize::need(ask), origin.authority, deadlines.answer).await
+    router
+        .authorize(Operation::Plain(ask).rules().permission, origin.authority, deadlines.answer)
+        .await
 }
 
 /// The same deadlines, with half of the time that is left for the answer.

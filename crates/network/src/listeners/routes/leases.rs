@@ -13,7 +13,7 @@ use tenure_state_machine::{Answer, Command, Fingerprint, Name, Release};
 use tokio::time::Instant;
 
 use super::{NO_BUDGET, Shared, allow, answer, invalid, read};
-use crate::leader::{authorize, settle};
+use crate::leader::{gate, settle};
 use crate::listeners::app::App;
 use crate::request::budget::Priority;
 use crate::request::origin::{Authority, Origin};
@@ -97,7 +97,7 @@ async fn may_settle(app: &App, origin: Origin, scope: &str) -> Result<(), Refusa
     if grants.as_ref().is_some_and(|grants| grants.allow_settling(scope)) {
         return Ok(());
     }
-    authorize::check(grants.as_ref(), Some(&Need::Cluster(ClusterVerb::Operate)))
+    gate::check(grants.as_ref(), Some(&Need::Cluster(ClusterVerb::Operate)))
 }
 
 async fn decide(

@@ -15,20 +15,26 @@ use crate::request::origin::Origin;
 type Parse = fn(&[u8]) -> Result<(Ask, Extension), Refusal>;
 
 pub(super) async fn acquire_slot(State(app): Shared, origin: Origin, body: Body) -> AxumResponse {
-    run(&app, origin, body, locks::acquire_slot).await
+    run(&app, origin, body, Priority::Other, locks::acquire_slot).await
 }
 
 pub(super) async fn withdraw(State(app): Shared, origin: Origin, body: Body) -> AxumResponse {
-    run(&app, origin, body, locks::withdraw).await
+    run(&app, origin, body, Priority::Holder, locks::withdraw).await
 }
 
 pub(super) async fn holder(State(app): Shared, origin: Origin, body: Body) -> AxumResponse {
-    run(&app, origin, body, locks::holder).await
+    run(&app, origin, body, Priority::Other, locks::holder).await
 }
 
-async fn run(app: &App, origin: Origin, body: Body, parse: Parse) -> AxumResponse {
+async fn run(
+    app: &App,
+    origin: Origin,
+    body: Body,
+    priority: Priority,
+    parse: Parse,
+) -> AxumResponse {
     let answered = async {
-        let (ask, extension) = parse(&read(app, origin, body, Priority::Other).await?)?;
+        let (ask, extension) = parse(&read(app, origin, body, priority).await?)?;
         let Some(name) = ask.name().cloned() else { unreachable!("each names one record") };
         let admitted = app.router.admit_extended(ask, Some(extension), NO_BUDGET, origin)?;
         let mut answered = app.router.run(admitted).await?;

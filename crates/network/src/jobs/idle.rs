@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use tokio::time::{Instant, sleep};
 
-use super::LeaderService;
+use crate::leader::LeaderService;
 
 /// How soon a new term is noticed, and the pause after a failed tick.
 const LOOK: Duration = Duration::from_millis(250);

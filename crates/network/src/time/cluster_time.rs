@@ -25,7 +25,7 @@
 //!
 //! So a leader change can make leases longer by the time without a leader, but never shorter. An
 //! outage of the whole cluster counts as no time at all. A new leader may also fail before its followers
-//! have a reading of it (T4, T6). Then the time since the last stamp is lost. [`super::idle`] keeps that
+//! have a reading of it (T4, T6). Then the time since the last stamp is lost. [`crate::jobs::idle`] keeps that
 //! time short.
 //!
 //! The tests in `walk` check this at every step: take any committed stamp, and any anchored leader

@@ -1,4 +1,4 @@
-//! Decides what a caller may do on a secured node.
+//! What may pass to the log: by the caller's credential, the cluster version, free space and a restore.
 //!
 //! - **K3** The leader decides, by its applied credentials, when it takes a request and each time
 //!   that a waiting request may be answered. A node that forwards a request judges nothing: it could
@@ -15,39 +15,61 @@
 // A request that is added must not get the permissions of another by default.
 #![warn(clippy::wildcard_enum_match_arm)]
 
-use tenure_api::Refusal;
-use tenure_api::frame::{Ask, Change};
-use tenure_state_machine::access::{Access, ClusterVerb, Grants, Need, ScopePattern, Verb};
-use tenure_state_machine::{Command, Name};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 
-use crate::leader::LeaderService;
+use tenure_api::Refusal;
+use tenure_api::frame::Ask;
+use tenure_state_machine::access::{
+    Access, AccessChange, ClusterVerb, Grants, Need, Principal, ScopePattern, Verb,
+};
+use tenure_state_machine::{ClusterVersion, Command, Name, Transition, time};
+use tenure_storage::StateStore;
+
+use crate::request::operation::{Operation, Rules};
 use crate::request::origin::Authority;
 use crate::request::shares::Owner;
+use crate::request::undecided::{Outcome, Undecided, check_version};
+use crate::time::cluster_time::{LeaderTime, Present};
 
-impl LeaderService {
+#[derive(Debug)]
+pub(crate) struct Gate {
+    pub(crate) state: StateStore,
+    pub(crate) time: Arc<LeaderTime>,
+    pub(crate) disk_full: Arc<AtomicBool>,
+    /// The operator's first credential, from the settings of this node (K6).
+    pub(crate) first_admin: Option<Principal>,
+}
+
+impl Gate {
     /// Checks that the caller may do what it asks for. The commands of a batch are checked one by one
-    /// ([`LeaderService::authorize_all`]). Here it only needs a credential that counts.
+    /// ([`Gate::authorize_all`]). Here it only needs a credential that counts.
     ///
     /// # Errors
     /// [`Refusal::Unauthenticated`], [`Refusal::PermissionDenied`]. [`Refusal::InvalidArgument`] for a
     /// change of credentials on an open node (K10).
-    pub(crate) fn authorize(&self, ask: &Ask, authority: Authority) -> Result<(), Refusal> {
-        if let Ask::Command { command, .. } = ask {
+    pub(crate) fn authorize(
+        &self,
+        operation: Operation<'_>,
+        authority: Authority,
+    ) -> Result<(), Refusal> {
+        if let Operation::Plain(Ask::Command { command, .. }) = operation {
             check_open(command, authority)?;
-        }
-        // Its need is only that of its first record.
-        if let Ask::Command { command: Command::All(all), .. } = ask {
-            let runs =
-                |name: &Name| self.check(Some(&Need::Scope(name.scope(), Verb::Run)), authority);
-            all.names.iter().try_for_each(runs)?;
+            if let Command::All(all) = command {
+                all.names.iter().try_for_each(|name| self.check_runs(name, authority))?;
+            }
         }
         let every_scope = || [ScopePattern::Prefix(String::new())];
-        if matches!(ask, Ask::Quotas)
+        if matches!(operation, Operation::Plain(Ask::Quotas))
             && self.grants(authority)?.is_some_and(|it| it.allow_listing_some(&every_scope()))
         {
             return Ok(());
         }
-        self.check(need(ask).as_ref(), authority)
+        self.check(operation.rules().permission.as_ref(), authority)
+    }
+
+    pub(super) fn check_runs(&self, name: &Name, authority: Authority) -> Result<(), Refusal> {
+        self.check(Some(&Need::Scope(name.scope(), Verb::Run)), authority)
     }
 
     /// Checks each command of a batch.
@@ -60,7 +82,7 @@ impl LeaderService {
         let grants = self.find(&access, authority)?;
         let allowed = |command: &Command| {
             check_open(command, authority)?;
-            check(grants, Some(&need_of(command)))
+            check(grants, Rules::of(command).permission.as_ref())
         };
         Ok(commands.iter().map(allowed).collect())
     }
@@ -105,6 +127,84 @@ impl LeaderService {
         }
         access.grants(principal, clock_ms).map(Some).ok_or(Refusal::Unauthenticated)
     }
+
+    /// Checks that commands may go into the log. The cluster version must include them. While a
+    /// restored cluster is held, no acquire is allowed. While the disk is almost full, only commands
+    /// that do not make the state larger are.
+    pub(super) fn check_may_propose(&self, commands: &[Command]) -> Outcome<()> {
+        self.check_version(commands)?;
+        self.check_has_admin(commands)?;
+        self.check_not_held(commands)?;
+        let grows = |command: &Command| match command {
+            Command::Acquire(_)
+            | Command::Complete(_)
+            | Command::Extend(_)
+            | Command::Access(AccessChange::Create(_)) => true,
+            Command::Release(_)
+            | Command::Abandon(_)
+            | Command::Purge(_)
+            | Command::Erase(_)
+            | Command::Incarnation(_)
+            | Command::SetVersion(_)
+            | Command::Access(_)
+            | Command::SkipTokens(_)
+            | Command::Place(_)
+            | Command::NameKey(_)
+            | Command::EraseMany(_)
+            | Command::Quota(_)
+            | Command::HandOver(_)
+            | Command::Policy(_)
+            | Command::PrefixPolicy(_)
+            | Command::CountRecords(_) => false,
+            Command::All(all) => {
+                !matches!(all.first, Transition::Release(_) | Transition::Abandon(_))
+            }
+        };
+        if self.disk_full.load(Ordering::Relaxed) && commands.iter().any(grows) {
+            return Err(Undecided::Refused(Refusal::StorageFull));
+        }
+        Ok(())
+    }
+
+    /// Refuses commands that are newer than the cluster version: a member with an older build would
+    /// stop when it applies them.
+    pub(crate) fn check_version(&self, commands: &[Command]) -> Outcome<()> {
+        self.check_needs(commands.iter().map(Command::needs).max().unwrap_or_default())
+    }
+
+    /// Refuses a request that is newer than the cluster version.
+    pub(crate) fn check_needs(&self, needed: ClusterVersion) -> Outcome<()> {
+        if needed == ClusterVersion::FIRST {
+            return Ok(());
+        }
+        check_version(needed, self.state.version())
+    }
+
+    /// K6: changes of credentials wait until the operator's first one is in the log.
+    fn check_has_admin(&self, commands: &[Command]) -> Outcome<()> {
+        let changes = commands.iter().any(|command| matches!(command, Command::Access(_)));
+        if changes && self.first_admin.is_some() && self.state.access().is_empty() {
+            return Err(Undecided::NotProposed);
+        }
+        Ok(())
+    }
+
+    /// Refuses acquires until the hold of a restored cluster has ended. Every state of the cluster
+    /// has the end of the hold, so no leader grants anything before it.
+    pub(super) fn check_not_held(&self, commands: &[Command]) -> Outcome<()> {
+        let Some(held_until_ms) = self.state.held_until_ms() else { return Ok(()) };
+        if !commands.iter().any(|command| command.acquire().is_some()) {
+            return Ok(());
+        }
+        match time::left(held_until_ms, self.present()?.ms) {
+            0 => Ok(()),
+            retry_after_ms => Err(Undecided::Refused(Refusal::Restoring { retry_after_ms })),
+        }
+    }
+
+    pub(super) fn present(&self) -> Outcome<Present> {
+        self.time.present().ok_or(Undecided::NotProposed)
+    }
 }
 
 /// K10: clients of an open node cannot change credentials.
@@ -132,54 +232,4 @@ pub(crate) fn check(grants: Option<&Grants>, need: Option<&Need<'_>>) -> Result<
 pub(super) fn shows_quota(grants: &Grants, quota: &ScopePattern) -> bool {
     grants.allow(&Need::Cluster(ClusterVerb::Operate))
         || grants.allow_listing_some(std::slice::from_ref(quota))
-}
-
-/// What a caller must be allowed to do for a request. None if it only needs a credential.
-pub(crate) fn need(ask: &Ask) -> Option<Need<'_>> {
-    Some(match ask {
-        Ask::Batch(_) | Ask::Records(_) | Ask::Grants => return None,
-        Ask::Command { command, .. } => need_of(command),
-        Ask::Get { name, .. } | Ask::Wait { name, .. } => Need::Scope(name.scope(), Verb::Read),
-        Ask::List(list) => Need::Scope(&list.scope, Verb::List),
-        Ask::Erase(erase) => Need::Scope(erase.what.scope(), Verb::Erase),
-        Ask::Quotas => Need::Cluster(ClusterVerb::Operate),
-        Ask::Credentials => Need::Cluster(ClusterVerb::Admin),
-        Ask::Change(
-            Change::Add(_)
-            | Change::Join(_)
-            | Change::Promote { .. }
-            | Change::Remove { .. }
-            | Change::Transfer { .. }
-            | Change::Finalize
-            | Change::Prefer(_),
-        ) => Need::Cluster(ClusterVerb::Operate),
-    })
-}
-
-/// What a caller must be allowed to do for a command.
-pub(crate) fn need_of(command: &Command) -> Need<'_> {
-    match command {
-        Command::Acquire(_)
-        | Command::Complete(_)
-        | Command::Release(_)
-        | Command::Abandon(_)
-        | Command::Extend(_)
-        | Command::All(_) => {
-            Need::Scope(command.names().first().map_or("", |name| name.scope()), Verb::Run)
-        }
-        Command::Erase(erase) => Need::Scope(erase.name.scope(), Verb::Erase),
-        Command::Purge(_)
-        | Command::Quota(_)
-        | Command::HandOver(_)
-        | Command::Policy(_)
-        | Command::PrefixPolicy(_) => Need::Cluster(ClusterVerb::Operate),
-        Command::Access(_)
-        | Command::Incarnation(_)
-        | Command::SetVersion(_)
-        | Command::SkipTokens(_)
-        | Command::Place(_)
-        | Command::NameKey(_)
-        | Command::EraseMany(_)
-        | Command::CountRecords(_) => Need::Cluster(ClusterVerb::Admin),
-    }
 }

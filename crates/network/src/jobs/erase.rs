@@ -19,7 +19,7 @@ use tenure_api::Member;
 use tenure_api::erase::{EraseFrom, EraseRequest, EraseWhat, Erased};
 use tenure_api::frame::{Ask, Consistency, Decided, Phase, Reply};
 use tenure_api::handshake::{Hello, Role};
-use tenure_state_machine::limits::ENTRY_NAMES;
+use tenure_state_machine::limits::{ENTRY_NAMES, SLOTS};
 use tenure_state_machine::{
     Answer, ClusterVersion, Command, Erase, EraseMany, Name, Record, State, time, visible,
 };
@@ -27,9 +27,9 @@ use tenure_storage::Page;
 use tenure_transport::{Connection, DialTimeouts};
 use tokio::time::{Instant, sleep, timeout_at};
 
-use crate::leader::{LeaderService, Outcome, read_at};
+use crate::leader::{LeaderService, read_at};
 use crate::membership::changes::Members;
-use crate::request::undecided::Undecided;
+use crate::request::undecided::{Outcome, Undecided};
 
 /// Records of one entry. Other commands wait while it is applied.
 const PART: usize = ENTRY_NAMES / 2;
@@ -117,19 +117,29 @@ impl LeaderService {
         name: &Name,
         deadline: Instant,
     ) -> Outcome<Done> {
-        let name = name.clone();
         let (in_progress, not_after_ms) = (request.in_progress, request.not_after_ms);
-        let command = Command::Erase(Erase { name, in_progress, not_after_ms });
-        self.check_version(std::slice::from_ref(&command))?;
-        let decided = self.proposer.propose(vec![command], deadline).await?;
-        let decided = decided.into_iter().next().ok_or(Undecided::Unknown)?;
-        let Answer::Erased { deleted, kept } = decided.answer else { return Ok(Err(decided)) };
-        let (deleted, kept, at) = (deleted.into(), kept.into(), decided.at);
-        Ok(Ok(Erased { deleted, kept, next: None, pending: Vec::new(), at }))
+        let erase = |name| Command::Erase(Erase { name, in_progress, not_after_ms });
+        let mut commands = vec![erase(name.clone())];
+        self.gate.check_version(&commands)?;
+        // A key also names the other slots of its semaphore.
+        if name.slot_number() == 0 && self.state.version() >= Name::SLOTS_SINCE {
+            let (records, _) = self.fetch_slots(name, SLOTS, deadline).await?;
+            let used = (0..=u8::MAX).zip(records).skip(1).filter(|(_, record)| record.is_some());
+            commands.extend(used.map(|(slot, _)| erase(name.slot(slot))));
+        }
+        let all = self.proposer.propose(commands, deadline).await?;
+        let at = all.first().ok_or(Undecided::Unknown)?.at;
+        let mut erased = Erased { deleted: 0, kept: 0, next: None, pending: Vec::new(), at };
+        for decided in all {
+            let Answer::Erased { deleted, kept } = decided.answer else { return Ok(Err(decided)) };
+            erased.deleted += u64::from(deleted);
+            erased.kept += u64::from(kept);
+        }
+        Ok(Ok(erased))
     }
 
     async fn erase_many(&self, request: &EraseRequest, deadline: Instant) -> Outcome<Done> {
-        self.check_needs(EraseMany::SINCE)?;
+        self.gate.check_needs(EraseMany::SINCE)?;
         // Whatever was acknowledged before the request is in the state that is read now.
         self.read_index(deadline).await?;
         let at = read_at(self.state.applied());
@@ -219,7 +229,9 @@ impl LeaderService {
             })?;
             let records = records
                 .into_iter()
-                .filter(|(name, _)| only.as_ref().is_none_or(|only| only == name))
+                .filter(|(name, _)| {
+                    only.as_ref().is_none_or(|only| [name, &name.slot(0)].contains(&only))
+                })
                 .filter_map(|(name, record)| Some((name, began.phase_of(&record)?)));
             Ok((records.collect(), next.filter(|_| only.is_none())))
         });

@@ -22,7 +22,7 @@ const PAUSE: Duration = Duration::from_millis(50);
 /// Runs until the cluster has a credential. After that it always has one: the last one of an
 /// administrator cannot be revoked.
 pub(crate) async fn run(leader: Arc<LeaderService>) {
-    let Some(admin) = leader.first_admin else { return };
+    let Some(admin) = leader.gate.first_admin else { return };
     let command = Command::Access(AccessChange::first_admin(admin));
     while leader.state.access().is_empty() {
         if leader.time.present().is_some() && leader.state.version() >= command.needs() {

@@ -8,8 +8,8 @@ use tenure_state_machine::{Answer, Command, Purge};
 use tenure_storage::StateStore;
 use tokio::time::{Instant, MissedTickBehavior, interval, sleep};
 
-use crate::leader::cluster_time::LeaderTime;
 use crate::leader::propose::Proposer;
+use crate::time::cluster_time::LeaderTime;
 
 /// Records that one entry deletes. Few enough that the next command hardly waits.
 const BATCH: u32 = 500;

@@ -1,0 +1,109 @@
+//! Who waits for the outcome of commands, and the atomic claim that separates *refused* from *unknown*.
+
+use std::fmt;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU8, Ordering};
+
+use tenure_api::Refusal;
+use tenure_api::frame::Decided;
+use tenure_state_machine::{Answer, Command};
+use tokio::sync::oneshot;
+use tokio::time::{Instant, timeout_at};
+
+use crate::request::undecided::{Outcome, Undecided};
+
+/// Gets the result of one request.
+pub(crate) trait Caller: Send + Sync {
+    fn is_waiting(&self) -> bool;
+    /// P3: whether the caller still waits, just before its commands go into an entry. After `true` they
+    /// may commit, so a caller that times out must report an unknown outcome.
+    fn claim(&self) -> bool;
+    /// Takes one decision for each command, or the reason why there are none. Called once, except
+    /// when the node stops.
+    fn answer(
+        self: Box<Self>,
+        outcome: Outcome<&mut dyn Iterator<Item = Decided>>,
+        commands: &[Command],
+    );
+}
+
+impl fmt::Debug for dyn Caller {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("Caller")
+    }
+}
+
+/// How far a proposal has come. If its caller times out, this decides between *refused* and
+/// *unknown* (P2).
+#[derive(Debug, Default)]
+pub(crate) struct ProposalState(AtomicU8);
+
+const QUEUED: u8 = 0;
+const PROPOSED: u8 = 1;
+const WITHDRAWN: u8 = 2;
+
+impl ProposalState {
+    /// Marks the proposal as part of an entry. False if its caller has given up.
+    pub(crate) fn claim(&self) -> bool {
+        let claimed =
+            self.0.compare_exchange(QUEUED, PROPOSED, Ordering::AcqRel, Ordering::Acquire);
+        claimed.is_ok()
+    }
+
+    /// Gives up a proposal that has no answer, and returns why it has none: `certain` if it was not
+    /// yet in an entry, else [`Undecided::Unknown`].
+    pub(crate) fn give_up(&self, certain: Undecided) -> Undecided {
+        match self.0.compare_exchange(QUEUED, WITHDRAWN, Ordering::AcqRel, Ordering::Acquire) {
+            Ok(_) | Err(WITHDRAWN) => certain,
+            Err(_) => Undecided::Unknown,
+        }
+    }
+}
+
+struct FutureCaller {
+    state: Arc<ProposalState>,
+    reply: oneshot::Sender<Outcome<Vec<Decided>>>,
+}
+
+impl Caller for FutureCaller {
+    fn is_waiting(&self) -> bool {
+        !self.reply.is_closed()
+    }
+
+    fn claim(&self) -> bool {
+        self.is_waiting() && self.state.claim()
+    }
+
+    fn answer(self: Box<Self>, outcome: Outcome<&mut dyn Iterator<Item = Decided>>, _: &[Command]) {
+        // An error means that the future was dropped or timed out.
+        drop(self.reply.send(outcome.map(Iterator::collect)));
+    }
+}
+
+/// Starts a request with `ask`, and waits for its outcome. At `deadline` it gives the request up.
+pub(super) async fn outcome(
+    deadline: Instant,
+    ask: impl FnOnce(Box<dyn Caller>),
+) -> Outcome<Vec<Decided>> {
+    let (reply, answer) = oneshot::channel();
+    let state = Arc::new(ProposalState::default());
+    ask(Box::new(FutureCaller { state: Arc::clone(&state), reply }));
+    match timeout_at(deadline, answer).await {
+        Ok(Ok(outcome)) => outcome,
+        Ok(Err(_)) => Err(state.give_up(Undecided::NotProposed)),
+        Err(_) => Err(state.give_up(Undecided::timed_out())),
+    }
+}
+
+/// The decision on a single command. If it is missing, the outcome is unknown.
+pub(crate) fn single(outcome: Outcome<impl IntoIterator<Item = Decided>>) -> Outcome<Decided> {
+    within_quota(outcome?.into_iter().next().ok_or(Undecided::Unknown)?).map_err(Undecided::Refused)
+}
+
+/// A record over a quota is a refusal for the caller, with a place in the log.
+pub(crate) fn within_quota(decided: Decided) -> Result<Decided, Refusal> {
+    let Decided { answer: Answer::QuotaExceeded(exceeded), at } = decided else {
+        return Ok(decided);
+    };
+    Err(Refusal::QuotaExceeded { exceeded, at: Some(at) })
+}

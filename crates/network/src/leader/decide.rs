@@ -1,0 +1,170 @@
+//! Decides a single command. This needs no task, unless the command waits for the disk or for a tick.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use tenure_api::Refusal;
+use tenure_api::frame::Decided;
+use tenure_scheduler::Precondition;
+use tenure_state_machine::Command;
+use tokio::time::{Instant, sleep};
+
+use super::caller::{Caller, single};
+use super::load::Seen;
+use super::read::{answer_despite, read_may_answer};
+use super::read_index::ReadIndexCaller;
+use super::schedule::{Proposal, Request};
+use super::service::LeaderService;
+use crate::request::offeree::MaybeOfferee;
+use crate::request::origin::Authority;
+use crate::request::undecided::{Outcome, Undecided};
+
+/// How often a command with a task of its own checks whether its caller is still there.
+const LOOK: Duration = Duration::from_millis(100);
+/// Longer than a caller waits for a tick.
+const TICK_LIMIT: Duration = Duration::from_secs(60);
+
+fn command_of(proposal: &Proposal) -> &Command {
+    let [command] = &proposal.commands[..] else { unreachable!("it has a single command") };
+    command
+}
+
+/// A command that waits for a read index. As far as this node knows, it would change no record.
+struct AwaitingReadIndex(Arc<LeaderService>, Proposal);
+
+impl ReadIndexCaller for AwaitingReadIndex {
+    fn is_waiting(&self) -> bool {
+        self.1.request.caller.is_waiting()
+    }
+
+    fn answer(self: Box<Self>, confirmed: bool) {
+        let Self(leader, proposal) = *self;
+        if !confirmed {
+            return leader.schedule.refuse(proposal, Undecided::NotProposed);
+        }
+        leader.with_records(proposal, |leader, proposal, seen| {
+            let read = || match seen {
+                Seen::One(seen) if leader.is_current(seen)? => {
+                    leader.answer_by_read(command_of(&proposal), seen)
+                }
+                _ => Ok(None),
+            };
+            match read().transpose() {
+                Some(outcome) => leader.schedule.answer(proposal, outcome),
+                None => leader.submit(proposal, &Seen::Nothing),
+            }
+        });
+    }
+}
+
+impl LeaderService {
+    /// Decides a command: by a read if it would change nothing, else through the log.
+    pub(crate) fn decide(
+        self: &Arc<Self>,
+        command: Command,
+        authority: Authority,
+        offeree: MaybeOfferee,
+        caller: Box<dyn Caller>,
+    ) {
+        let (credential, request) =
+            (authority.credential(), Request { offeree, ..Request::new(caller) });
+        let proposal =
+            Proposal { commands: vec![command], credential, precondition: None, request };
+        self.with_records(proposal, |leader, proposal, seen| {
+            if read_may_answer(command_of(&proposal), seen) {
+                leader
+                    .read_index
+                    .request(Box::new(AwaitingReadIndex(Arc::clone(leader), proposal)));
+            } else {
+                leader.submit(proposal, seen);
+            }
+        });
+    }
+
+    /// Decides a command through the log, and waits for that. Rates apply to the records in `charged`.
+    pub(super) async fn propose(
+        self: &Arc<Self>,
+        command: Command,
+        precondition: Option<Precondition>,
+        charged: &Seen,
+        authority: Authority,
+        deadline: Instant,
+    ) -> Outcome<Decided> {
+        let submit = |caller| {
+            let (credential, request) = (authority.credential(), Request::new(caller));
+            self.submit(
+                Proposal { commands: vec![command], credential, precondition, request },
+                charged,
+            );
+        };
+        single(self.proposer.outcome(deadline, submit).await)
+    }
+
+    fn submit(self: &Arc<Self>, mut proposal: Proposal, charged: &Seen) {
+        let charge = self.rates.charge(&self.state, command_of(&proposal), charged.records());
+        let checked = charge.and_then(|charge| {
+            proposal.request.charge = charge;
+            self.gate.check_may_propose(&proposal.commands)
+        });
+        match checked {
+            Ok(()) => self.schedule.submit(proposal),
+            Err(Undecided::Refused(
+                refusal @ (Refusal::StorageFull | Refusal::Restoring { .. }),
+            )) => {
+                self.read_despite(proposal, refusal);
+            }
+            Err(refused) => self.schedule.refuse(proposal, refused),
+        }
+    }
+
+    /// Neither a full disk nor the hold of a restored cluster stops reads and ticks. A tick makes the
+    /// read linearizable, and its clock recent.
+    fn read_despite(self: &Arc<Self>, proposal: Proposal, refusal: Refusal) {
+        let leader = Arc::clone(self);
+        tokio::spawn(async move {
+            let (command, deadline) = (command_of(&proposal), Instant::now() + TICK_LIMIT);
+            let answer = |seen| {
+                answer_despite(&refusal, command, &seen).ok_or(Undecided::Refused(refusal.clone()))
+            };
+            let read = async {
+                answer(leader.see(command, deadline).await?)?;
+                leader.proposer.tick(deadline).await?;
+                answer(leader.see(command, deadline).await?)
+            };
+            let outcome = while_waiting(&proposal, read).await;
+            leader.schedule.answer(proposal, outcome);
+        });
+    }
+
+    /// Calls `then` with the command's records: at once if they are in memory, else from a task.
+    fn with_records(self: &Arc<Self>, proposal: Proposal, then: fn(&Arc<Self>, Proposal, &Seen)) {
+        if let Some(seen) = self.see_cached(command_of(&proposal)) {
+            return then(self, proposal, &seen);
+        }
+        let leader = Arc::clone(self);
+        tokio::spawn(async move {
+            let read = async { Ok(leader.see_stored(command_of(&proposal)).await?) };
+            match while_waiting(&proposal, read).await {
+                Ok(seen) => then(&leader, proposal, &seen),
+                Err(why) => leader.schedule.refuse(proposal, why),
+            }
+        });
+    }
+}
+
+/// Ends `work` when the caller has left. Otherwise such work would queue up without a bound.
+async fn while_waiting<T>(
+    proposal: &Proposal,
+    work: impl Future<Output = Outcome<T>>,
+) -> Outcome<T> {
+    let left = async {
+        while proposal.request.caller.is_waiting() {
+            sleep(LOOK).await;
+        }
+    };
+    tokio::select! {
+        biased;
+        outcome = work => outcome,
+        () = left => Err(Undecided::NotProposed),
+    }
+}

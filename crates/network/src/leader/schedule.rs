@@ -1,0 +1,259 @@
+//! The scheduler behind its lock. Commands reach it through a channel, so only entries and waiters take
+//! that lock.
+
+use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
+use std::sync::{Arc, OnceLock};
+use std::time::Duration;
+
+use parking_lot::Mutex;
+use tenure_api::frame::Decided;
+use tenure_scheduler::{InFlight, Next, Ready, Shell};
+use tenure_state_machine::Command;
+use tokio::sync::{Notify, mpsc};
+use tokio::time::Instant;
+
+use super::caller::Caller;
+use super::gate::Gate;
+use super::rates::Charge;
+use crate::request::offeree::MaybeOfferee;
+use crate::request::origin::Authority;
+use crate::request::shares::Share;
+use crate::request::undecided::{Outcome, Undecided};
+use crate::time::cluster_time::Present;
+
+/// A proposal is overdue after one part in this many of the request timeout. The rest is for its commit.
+const QUEUEING_SHARE: u32 = 3;
+
+pub(super) type Scheduler = tenure_scheduler::Scheduler<Request, Arc<Signal>>;
+pub(super) type Proposal = tenure_scheduler::Proposal<Request>;
+
+/// The node's part of a proposal.
+#[derive(Debug)]
+pub(super) struct Request {
+    pub(super) caller: Box<dyn Caller>,
+    pub(super) offeree: MaybeOfferee,
+    /// Kept until the proposal is decided.
+    pub(super) charge: Option<Charge>,
+    pub(super) handover: Option<Arc<Handover>>,
+}
+
+/// A sleeping waiter's acquire has not passed the gate yet, and does not know its slot.
+#[derive(Debug)]
+pub(super) struct Handover {
+    pub(super) authority: Authority,
+    pub(super) slot: OnceLock<u8>,
+}
+
+/// The node's part of a waiter.
+#[derive(Debug)]
+pub(super) struct Signal {
+    pub(super) wake: Notify,
+    /// It passes to a request that supersedes this one.
+    pub(super) share: Mutex<Option<Share>>,
+}
+
+impl Request {
+    pub(super) fn new(caller: Box<dyn Caller>) -> Self {
+        Self { caller, offeree: None, charge: None, handover: None }
+    }
+
+    pub(super) fn answer(
+        self,
+        outcome: Outcome<&mut dyn Iterator<Item = Decided>>,
+        commands: &[Command],
+    ) {
+        drop(self.charge);
+        self.caller.answer(outcome, commands);
+    }
+}
+
+impl Shell<Request> for Gate {
+    fn is_waiting(&self, request: &Request) -> bool {
+        request.caller.is_waiting()
+    }
+
+    fn claim(&self, Proposal { commands, request, .. }: &Proposal) -> bool {
+        if let (Some(handover), [Command::Acquire(acquire)]) = (&request.handover, &commands[..]) {
+            handover.slot.get_or_init(|| acquire.name.slot_number());
+            let allowed = self.check_runs(&acquire.name, handover.authority);
+            if allowed.is_err() || self.check_may_propose(commands).is_err() {
+                return false;
+            }
+        }
+        request.caller.claim()
+    }
+}
+
+#[derive(Debug)]
+pub(crate) struct Schedule {
+    /// The scheduler's time is measured from here.
+    origin: Instant,
+    locked: Mutex<Locked>,
+    inbox: mpsc::UnboundedSender<(Proposal, Duration)>,
+    /// The weight that has ever entered the inbox. A tick counts as 1.
+    submitted: AtomicUsize,
+    /// `changed` is notified when `submitted` reaches this.
+    wake_at: AtomicUsize,
+    /// Wakes the proposer's task.
+    pub(super) changed: Notify,
+    /// Copies of the scheduler's values, for readers without the lock. Times are in microseconds.
+    waiters: AtomicUsize,
+    stuck_at: AtomicU64,
+    committed_at: AtomicU64,
+}
+
+#[derive(Debug)]
+struct Locked {
+    scheduler: Scheduler,
+    inbox: mpsc::UnboundedReceiver<(Proposal, Duration)>,
+    /// The weight that has left the inbox.
+    received: usize,
+}
+
+impl Locked {
+    /// Takes only what is there already, so that a flood cannot keep the lock.
+    fn receive(&mut self, gate: &Gate) {
+        for _ in 0..self.inbox.len() {
+            let Ok((proposal, at)) = self.inbox.try_recv() else { return };
+            self.received += proposal.weight().max(1);
+            self.scheduler.submit(proposal, at, gate);
+        }
+    }
+}
+
+fn micros(time: Duration) -> u64 {
+    time.as_micros().try_into().unwrap_or(u64::MAX)
+}
+
+impl Schedule {
+    pub(crate) fn new(request_timeout: Duration) -> Arc<Self> {
+        let (sender, inbox) = mpsc::unbounded_channel();
+        let scheduler = Scheduler::new(request_timeout / QUEUEING_SHARE);
+        Arc::new(Self {
+            origin: Instant::now(),
+            locked: Mutex::new(Locked { scheduler, inbox, received: 0 }),
+            inbox: sender,
+            submitted: AtomicUsize::new(0),
+            wake_at: AtomicUsize::new(0),
+            changed: Notify::new(),
+            waiters: AtomicUsize::new(0),
+            stuck_at: AtomicU64::new(u64::MAX),
+            committed_at: AtomicU64::new(0),
+        })
+    }
+
+    pub(super) fn now(&self) -> Duration {
+        self.origin.elapsed()
+    }
+
+    pub(super) fn instant(&self, time: Duration) -> Instant {
+        self.origin + time
+    }
+
+    /// Gives the scheduler an event, and wakes the waiters that it names.
+    pub(super) fn with<T>(&self, event: impl FnOnce(&mut Scheduler) -> T) -> T {
+        self.lock(|locked| event(&mut locked.scheduler))
+    }
+
+    fn lock<T>(&self, change: impl FnOnce(&mut Locked) -> T) -> T {
+        let mut locked = self.locked.lock();
+        let result = change(&mut locked);
+        let scheduler = &mut locked.scheduler;
+        self.waiters.store(scheduler.waiters.count(), Ordering::SeqCst);
+        self.stuck_at.store(scheduler.stuck_at().map_or(u64::MAX, micros), Ordering::Relaxed);
+        let woken = scheduler.waiters.woken();
+        drop(locked);
+        woken.iter().for_each(|signal| signal.wake.notify_one());
+        result
+    }
+
+    /// Queues a proposal. If it cannot be queued, its caller gets the reason at once.
+    pub(super) fn submit(&self, proposal: Proposal) {
+        // While no majority responds, the queue would keep payloads whose callers have timed out.
+        if self.is_stuck() {
+            return self.refuse(proposal, Undecided::NotProposed);
+        }
+        let weight = proposal.weight().max(1);
+        if let Err(closed) = self.inbox.send((proposal, self.now())) {
+            return self.refuse(closed.0.0, Undecided::NotProposed);
+        }
+        let before = self.submitted.fetch_add(weight, Ordering::SeqCst);
+        if (before + 1..=before + weight).contains(&self.wake_at.load(Ordering::SeqCst)) {
+            self.changed.notify_one();
+        }
+    }
+
+    /// Responds to a proposal that will not enter the log.
+    pub(super) fn refuse(&self, proposal: Proposal, why: Undecided) {
+        self.answer(proposal, Err(why));
+    }
+
+    /// Responds to a proposal of one command without the log.
+    pub(super) fn answer(&self, proposal: Proposal, outcome: Outcome<Decided>) {
+        let Proposal { commands, precondition, request, .. } = proposal;
+        if let Some(precondition) = precondition {
+            self.with(|scheduler| scheduler.cancel(precondition));
+        }
+        match outcome {
+            Ok(decided) => request.answer(Ok(&mut std::iter::once(decided)), &commands),
+            Err(why) => request.answer(Err(why), &commands),
+        }
+    }
+
+    /// The next step, and the term and the stamp for its entry.
+    pub(super) fn ready(&self, gate: &Gate) -> (Ready<Request>, Option<Present>) {
+        self.lock(|locked| {
+            locked.receive(gate);
+            // After the proposals have arrived, so that no lease begins before its request.
+            let present = gate.time.present();
+            let ready = locked.scheduler.ready(present.map(|it| it.term), self.now(), gate);
+            if let Next::Wait(wait) = &ready.next {
+                let wake_at = wait.weight.map_or(usize::MAX, |more| locked.received + more.max(1));
+                self.wake_at.store(wake_at, Ordering::SeqCst);
+                if self.submitted.load(Ordering::SeqCst) >= wake_at {
+                    self.changed.notify_one();
+                }
+            }
+            (ready, present)
+        })
+    }
+
+    pub(super) fn finish(&self, gate: &Gate, in_flight: InFlight, is_committed: bool) {
+        let now = self.now();
+        if is_committed {
+            self.committed_at.fetch_max(micros(now), Ordering::Relaxed);
+        }
+        let is_idle = self.lock(|locked| {
+            locked.receive(gate);
+            locked.scheduler.finish(in_flight, is_committed, now);
+            locked.scheduler.is_idle()
+        });
+        if !is_idle {
+            self.changed.notify_one();
+        }
+    }
+
+    /// Takes no more proposals, and drops the queued ones. Their callers refer to this schedule, so
+    /// they would keep the node's storage open.
+    pub(super) fn close(&self, gate: &Gate) {
+        drop(self.lock(|locked| {
+            locked.inbox.close();
+            locked.receive(gate);
+            locked.scheduler.clear()
+        }));
+    }
+
+    pub(super) fn waiters(&self) -> usize {
+        self.waiters.load(Ordering::SeqCst)
+    }
+
+    /// Whether the window is full, and no entry has finished for a while.
+    pub(super) fn is_stuck(&self) -> bool {
+        let stuck_at = self.stuck_at.load(Ordering::Relaxed);
+        stuck_at != u64::MAX && stuck_at <= micros(self.now())
+    }
+
+    pub(super) fn has_committed_within(&self, time: Duration) -> bool {
+        self.committed_at.load(Ordering::Relaxed) > micros(self.now().saturating_sub(time))
+    }
+}

@@ -1,0 +1,172 @@
+//! The order in which queued proposals enter the log, and which ones are shed.
+//!
+//! Classes go in order of priority, but each earns credit for a tenth of all that is sent, and a class
+//! with credit goes first. Within a class, tenants get equal shares.
+
+mod fair_queue;
+
+use std::hash::{BuildHasher as _, BuildHasherDefault, DefaultHasher};
+use std::time::Duration;
+
+use tenure_state_machine::access::CredentialId;
+use tenure_state_machine::limits::ENTRY_BYTES;
+use tenure_state_machine::{Command, Transition};
+
+use self::fair_queue::FairQueue;
+use crate::proposal::Proposal;
+
+/// A class is guaranteed one part in this many of the capacity.
+const PARTS: usize = 10;
+/// Sweeps per maximum delay. A sweep visits every tenant, which is too much work for each entry.
+const SWEEPS: u32 = 16;
+
+/// The priority of a proposal, highest first.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum Class {
+    Extend,
+    /// Ticks, purges and operator commands.
+    Control,
+    /// Commands that end a lease.
+    End,
+    Acquire,
+}
+
+impl Class {
+    /// A batch has the lowest priority of its commands.
+    fn of(commands: &[Command]) -> Self {
+        let class = |command: &Command| match command {
+            _ if command.acquire().is_some() => Self::Acquire,
+            Command::Extend(_) => Self::Extend,
+            Command::All(all) if matches!(all.first, Transition::Extend(_)) => Self::Extend,
+            Command::All(_) | Command::Complete(_) | Command::Release(_) | Command::Abandon(_) => {
+                Self::End
+            }
+            _ => Self::Control,
+        };
+        commands.iter().map(class).max().unwrap_or(Self::Control)
+    }
+}
+
+/// Who is charged for a proposal.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum Tenant {
+    Credential(CredentialId),
+    /// Without a credential: a hash of the first record's scope.
+    Scope(u64),
+    /// Commands that name no record.
+    Cluster,
+}
+
+impl Tenant {
+    fn of<R>(proposal: &Proposal<R>) -> Self {
+        let scope = || {
+            let name = proposal.commands.iter().flat_map(Command::names).next()?;
+            Some(Self::Scope(BuildHasherDefault::<DefaultHasher>::new().hash_one(name.scope())))
+        };
+        proposal.credential.map(Self::Credential).or_else(scope).unwrap_or(Self::Cluster)
+    }
+}
+
+#[derive(Debug)]
+struct Queued<R> {
+    proposal: Proposal<R>,
+    overdue_at: Duration,
+    /// [`Admission::sent`] when it was queued.
+    sent_before: usize,
+}
+
+#[derive(Debug)]
+struct ClassQueue<R> {
+    class: Class,
+    queue: FairQueue<Tenant, Queued<R>>,
+    /// It has credit once [`Admission::sent`] exceeds this.
+    paid_until: usize,
+}
+
+/// The proposals that wait for an entry.
+#[derive(Debug)]
+pub(crate) struct Admission<R> {
+    classes: [ClassQueue<R>; 4],
+    max_delay: Duration,
+    /// The weight of all proposals that have left by [`Admission::pop`].
+    sent: usize,
+    next_sweep: Duration,
+}
+
+impl<R> Admission<R> {
+    pub(crate) fn new(max_delay: Duration) -> Self {
+        let classes = [Class::Extend, Class::Control, Class::End, Class::Acquire]
+            .map(|class| ClassQueue { class, queue: FairQueue::new(), paid_until: 0 });
+        Self { classes, max_delay, sent: 0, next_sweep: Duration::ZERO }
+    }
+
+    pub(crate) fn is_empty(&self) -> bool {
+        self.classes.iter().all(|it| it.queue.is_empty())
+    }
+
+    pub(crate) fn weight(&self) -> usize {
+        self.classes.iter().map(|it| it.queue.weight).sum()
+    }
+
+    fn class(&mut self, class: Class) -> &mut ClassQueue<R> {
+        let [extend, control, end, acquire] = &mut self.classes;
+        match class {
+            Class::Extend => extend,
+            Class::Control => control,
+            Class::End => end,
+            Class::Acquire => acquire,
+        }
+    }
+
+    pub(crate) fn push(&mut self, proposal: Proposal<R>, at: Duration) {
+        let (class, tenant) = (Class::of(&proposal.commands), Tenant::of(&proposal));
+        let queued = Queued { proposal, overdue_at: at + self.max_delay, sent_before: self.sent };
+        self.class(class).queue.push(tenant, queued.proposal.weight(), queued);
+    }
+
+    /// Takes the next proposal, if it weighs no more than `room`. Nothing overtakes one that does.
+    pub(crate) fn pop(&mut self, room: usize, now: Duration) -> Option<Proposal<R>> {
+        let [.., ends, _] = &self.classes;
+        // More leases would only add to the results that this tenant cannot store.
+        let is_behind = |tenant| ends.queue.first(tenant).is_some_and(|it| it.overdue_at <= now);
+        let mut waiting = self.classes.iter().filter(|it| !it.queue.is_empty());
+        let highest = waiting.next()?;
+        let guaranteed = waiting.filter(|it| it.paid_until < self.sent).find_map(|it| {
+            let may_go = |tenant| it.class != Class::Acquire || !is_behind(tenant);
+            Some((it.class, it.queue.next_turn(may_go)?))
+        });
+        let by_priority = || Some((highest.class, highest.queue.next_turn(|_| true)?));
+        let ((class, turn), sent) = (guaranteed.or_else(by_priority)?, self.sent);
+        let class = self.class(class);
+        let (weight, queued) = class.queue.pop(turn, room)?;
+        // A class neither saves up the credit of more than one entry, nor owes for more than one proposal.
+        let paid = class.paid_until.clamp(sent.saturating_sub(ENTRY_BYTES), sent);
+        class.paid_until = paid + weight * PARTS;
+        self.sent += weight;
+        Some(queued.proposal)
+    }
+
+    /// Removes overdue proposals whose callers have left, because no memory budget covers them any more.
+    /// Also removes an overdue acquire if a whole `window` of other work was sent meanwhile, so neither a
+    /// short burst nor a slow commit is overload.
+    pub(crate) fn shed(
+        &mut self,
+        window: usize,
+        now: Duration,
+        is_wanted: impl Fn(&Proposal<R>) -> bool,
+    ) -> Vec<Proposal<R>> {
+        let mut shed = Vec::new();
+        if now >= self.next_sweep {
+            self.next_sweep = now + self.max_delay / SWEEPS;
+            for ClassQueue { class, queue, .. } in &mut self.classes {
+                let must_go = |it: &Queued<R>| {
+                    let is_excess =
+                        *class == Class::Acquire && self.sent - it.sent_before >= window;
+                    it.overdue_at <= now && (is_excess || !is_wanted(&it.proposal))
+                };
+                queue.remove_oldest(must_go, |queued| shed.push(queued.proposal));
+            }
+        }
+        shed
+    }
+}

@@ -1,0 +1,72 @@
+//! What the shell submits, and why it may come back.
+
+use tenure_state_machine::access::CredentialId;
+use tenure_state_machine::limits::{ENTRY_BYTES, ENTRY_COMMANDS};
+use tenure_state_machine::{Attempt, Command, Complete, Name};
+
+/// The minimum weight of a command. [`ENTRY_COMMANDS`] of them fill an entry.
+pub(crate) const COMMAND_WEIGHT: usize = ENTRY_BYTES / ENTRY_COMMANDS;
+
+/// Commands that must share an entry.
+#[derive(Debug)]
+pub struct Proposal<R> {
+    /// A tick has none.
+    pub commands: Vec<Command>,
+    /// Whose share of the capacity it uses. Without one, the scope of the first record counts.
+    pub credential: Option<CredentialId>,
+    /// What must still hold when it enters the log.
+    pub precondition: Option<Precondition>,
+    /// What the shell needs to respond. The scheduler only hands it back.
+    pub request: R,
+}
+
+/// A condition that apply cannot check.
+#[derive(Debug)]
+pub enum Precondition {
+    /// The term of the reservation has not ended, so no other leader has given the attempt a slot.
+    Reserved(Reservation),
+    /// The term of the watch has not ended, and no command has named its record since it began.
+    Untouched(WatchId),
+}
+
+/// A slot that is set aside for one attempt. Submit it with the acquire, or cancel it.
+#[derive(Debug)]
+#[must_use]
+pub struct Reservation {
+    /// The name of the slot's record.
+    pub name: Name,
+    pub(crate) attempt: Attempt,
+    pub(crate) term: u64,
+}
+
+/// Names a watch of [`Scheduler::watch`](crate::Scheduler::watch).
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub struct WatchId(pub(crate) u64);
+
+/// Why a proposal will never enter the log.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Rejection {
+    /// There is no capacity for it.
+    Overloaded,
+    /// The leader, the record or the caller has changed. A caller that still waits should start over.
+    Outdated,
+}
+
+impl<R> Proposal<R> {
+    /// How much of an entry it takes: its size in bytes, but at least a minimum per command.
+    #[must_use]
+    pub fn weight(&self) -> usize {
+        bytes(&self.commands).max(self.commands.len() * COMMAND_WEIGHT)
+    }
+}
+
+pub(crate) fn bytes(commands: &[Command]) -> usize {
+    commands.iter().map(Command::size).sum()
+}
+
+/// A complete whose resend is worth recognizing. A small one costs less in the log than a lookup for
+/// every complete would.
+pub(crate) fn large_complete(command: &Command) -> Option<&Complete> {
+    let Command::Complete(complete) = command else { return None };
+    (command.size() > COMMAND_WEIGHT).then_some(complete)
+}

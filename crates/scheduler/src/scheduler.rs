@@ -1,0 +1,327 @@
+//! Builds entries from queued proposals and from the acquires of waiters.
+
+use std::collections::{BTreeMap, HashMap};
+use std::time::Duration;
+
+use tenure_state_machine::limits::ENTRY_BYTES;
+use tenure_state_machine::{Attempt, Command, Name, Token};
+
+use crate::admission::Admission;
+use crate::pacing::{Pacing, Wait};
+use crate::proposal::{
+    COMMAND_WEIGHT, Precondition, Proposal, Rejection, Reservation, WatchId, bytes, large_complete,
+};
+use crate::waiters::Waiters;
+use crate::window::{Sent, Window};
+use crate::withdrawals::Withdrawals;
+
+/// What the scheduler asks about a request. Its caller can give up at any moment, on another thread.
+pub trait Shell<R> {
+    /// Whether the caller still waits.
+    fn is_waiting(&self, request: &R) -> bool;
+    /// Whether the proposal may enter the log. After `true` it does, so its caller can no longer be
+    /// refused.
+    fn claim(&self, proposal: &Proposal<R>) -> bool;
+}
+
+/// The scheduler of one node. `R` is a request of the shell, and `W` is its handle to wake a waiter.
+#[derive(Debug)]
+pub struct Scheduler<R, W> {
+    /// The requests that wait for a record.
+    pub waiters: Waiters<R, W>,
+    admission: Admission<R>,
+    window: Window,
+    pacing: Pacing,
+    withdrawals: Withdrawals,
+    /// The record and the term of each watch. A command on the record ends the watch.
+    watches: BTreeMap<WatchId, (Name, u64)>,
+    last_watch: u64,
+    /// For each large complete that is queued or in flight, the resends that wait for it.
+    resends: HashMap<(Name, Token), Vec<Proposal<R>>>,
+    rejected: Vec<(Proposal<R>, Rejection)>,
+}
+
+/// What the shell must do now.
+#[derive(Debug)]
+#[must_use]
+pub struct Ready<R> {
+    /// Respond to these.
+    pub rejected: Vec<(Proposal<R>, Rejection)>,
+    /// Then do this, and ask again.
+    pub next: Next<R>,
+}
+
+/// The next step of the log.
+#[derive(Debug)]
+pub enum Next<R> {
+    /// Append this entry, in the term for which it was made.
+    Send(Entry<R>),
+    /// No entry is due.
+    Wait(Wait),
+}
+
+/// The contents of a log entry.
+#[derive(Debug)]
+pub struct Entry<R> {
+    /// In log order.
+    pub commands: Vec<Command>,
+    /// In the same order, each with its number of commands.
+    pub requests: Vec<(usize, R)>,
+    /// For [`Scheduler::finish`].
+    pub in_flight: InFlight,
+}
+
+/// What an entry holds until it is applied or has failed.
+#[derive(Debug)]
+#[must_use]
+pub struct InFlight(Sent, Held);
+
+#[derive(Debug, Default)]
+struct Held {
+    /// Without handovers, which never pass through the queue: the next entry must not linger for them.
+    dequeued_weight: usize,
+    reservations: Vec<Reservation>,
+    completes: Vec<(Name, Token)>,
+}
+
+/// An entry that is being filled.
+struct Draft<R> {
+    term: u64,
+    commands: Vec<Command>,
+    requests: Vec<(usize, R)>,
+    weight: usize,
+    held: Held,
+}
+
+impl<R> Draft<R> {
+    fn room(&self) -> usize {
+        if self.requests.is_empty() { usize::MAX } else { ENTRY_BYTES.saturating_sub(self.weight) }
+    }
+}
+
+/// The same for a large complete and its resends.
+fn resend_key<R>(proposal: &Proposal<R>) -> Option<(Name, Token)> {
+    let ([command], None) = (&proposal.commands[..], &proposal.precondition) else { return None };
+    large_complete(command).map(|complete| (complete.name.clone(), complete.token))
+}
+
+impl<R, W: Clone> Scheduler<R, W> {
+    /// A proposal is overdue when it has been queued for `max_delay`.
+    #[must_use]
+    pub fn new(max_delay: Duration) -> Self {
+        Self {
+            waiters: Waiters::new(),
+            admission: Admission::new(max_delay),
+            window: Window::default(),
+            pacing: Pacing::default(),
+            withdrawals: Withdrawals::default(),
+            watches: BTreeMap::new(),
+            last_watch: 0,
+            resends: HashMap::new(),
+            rejected: Vec::new(),
+        }
+    }
+
+    /// Queues a proposal that has arrived at this time.
+    pub fn submit(&mut self, proposal: Proposal<R>, at: Duration, shell: &impl Shell<R>) {
+        if let Some(key) = resend_key(&proposal) {
+            if let Some(resends) = self.resends.get_mut(&key) {
+                // No memory budget covers a resend whose caller has left.
+                let left = resends.extract_if(.., |resend| !shell.is_waiting(&resend.request));
+                self.rejected.extend(left.map(|resend| (resend, Rejection::Outdated)));
+                return resends.push(proposal);
+            }
+            self.resends.insert(key, Vec::new());
+        }
+        self.admission.push(proposal, at);
+    }
+
+    /// Gives an attempt no turn, and makes its acquires too late unless they are in an entry already.
+    pub fn withdraw(&mut self, name: &Name, attempt: &Attempt, now: Duration) {
+        self.withdrawals.insert(name, attempt, now);
+        self.waiters.dismiss(name, attempt);
+    }
+
+    /// Begins a watch for [`Precondition::Untouched`]. It sees the commands of all later entries.
+    pub fn watch(&mut self, name: Name, term: u64) -> WatchId {
+        self.last_watch += 1;
+        self.watches.insert(WatchId(self.last_watch), (name, term));
+        WatchId(self.last_watch)
+    }
+
+    /// Ends a reservation or a watch that is not needed any more.
+    pub fn cancel(&mut self, precondition: Precondition) {
+        match precondition {
+            Precondition::Reserved(reservation) => self.waiters.unreserve(&reservation),
+            Precondition::Untouched(watch) => drop(self.watches.remove(&watch)),
+        }
+    }
+
+    /// Sizes the window for this round trip to the quorum.
+    pub fn set_round_trip(&mut self, round_trip: Duration) {
+        self.window.set_round_trip(round_trip);
+    }
+
+    /// Whether more is queued than a whole window takes.
+    #[must_use]
+    pub fn has_backlog(&self) -> bool {
+        self.admission.weight() > self.window.size
+    }
+
+    /// From this time on, the log counts as making no progress. None while the window has room.
+    #[must_use]
+    pub fn stuck_at(&self) -> Option<Duration> {
+        self.window.stuck_at()
+    }
+
+    /// An entry was applied, or has failed. Call this before its requests get their responses.
+    pub fn finish(&mut self, InFlight(sent, held): InFlight, is_committed: bool, now: Duration) {
+        self.window.finish(sent, is_committed, now);
+        self.pacing.finished(held.dequeued_weight + self.admission.weight(), now);
+        held.reservations.iter().for_each(|reservation| self.waiters.unreserve(reservation));
+        held.completes.iter().for_each(|key| self.restart_resends(key));
+    }
+
+    /// The next step. `term` is that in which this node can stamp an entry now, if there is one.
+    pub fn ready(&mut self, term: Option<u64>, now: Duration, shell: &impl Shell<R>) -> Ready<R> {
+        let next = loop {
+            if self.admission.is_empty() {
+                break Next::Wait(Wait { until: None, weight: Some(0) });
+            }
+            let Some(term) = term else {
+                self.reject_queued();
+                continue;
+            };
+            if let Some(wait) = self.pacing.wait(&self.window, self.admission.weight(), now) {
+                break Next::Wait(wait);
+            }
+            self.shed(now, shell);
+            if let Some(entry) = self.gather(term, now, shell) {
+                break Next::Send(entry);
+            }
+        };
+        Ready { rejected: std::mem::take(&mut self.rejected), next }
+    }
+
+    /// Whether [`Scheduler::ready`] has nothing to do until the next proposal.
+    #[must_use]
+    pub fn is_idle(&self) -> bool {
+        self.admission.is_empty() && self.rejected.is_empty()
+    }
+
+    /// Returns all proposals that are not in an entry, because the node stops.
+    pub fn clear(&mut self) -> Vec<Proposal<R>> {
+        self.reject_queued();
+        let resends = self.resends.drain().flat_map(|(_, resends)| resends);
+        self.rejected.drain(..).map(|(proposal, _)| proposal).chain(resends).collect()
+    }
+
+    fn reject_queued(&mut self) {
+        while let Some(proposal) = self.admission.pop(usize::MAX, Duration::ZERO) {
+            self.reject_with_resends(proposal, Rejection::Outdated);
+        }
+    }
+
+    fn shed(&mut self, now: Duration, shell: &impl Shell<R>) {
+        let is_wanted = |proposal: &Proposal<R>| {
+            let resends = resend_key(proposal).and_then(|key| self.resends.get(&key));
+            resends.into_iter().flatten().chain([proposal]).any(|it| shell.is_waiting(&it.request))
+        };
+        for proposal in self.admission.shed(self.window.size, now, is_wanted) {
+            self.reject_with_resends(proposal, Rejection::Overloaded);
+        }
+    }
+
+    /// Takes proposals from the queue until an entry is full. None if all of them were rejected.
+    fn gather(&mut self, term: u64, now: Duration, shell: &impl Shell<R>) -> Option<Entry<R>> {
+        let (commands, requests, held) = Default::default();
+        let mut draft = Draft { term, commands, requests, weight: 0, held };
+        while let Some(proposal) = self.admission.pop(draft.room(), now) {
+            let (first, before) = (draft.commands.len(), draft.weight);
+            match resend_key(&proposal) {
+                Some(key) => self.add_one_copy(&mut draft, key, proposal, shell),
+                None => drop(self.add(&mut draft, proposal, shell)),
+            }
+            draft.held.dequeued_weight += draft.weight - before;
+            for index in first..draft.commands.len() {
+                if let Some(Command::Release(it) | Command::Abandon(it)) = draft.commands.get(index)
+                    && let Some(next) = self.waiters.hand_over(&it.name)
+                {
+                    self.add(&mut draft, next, shell);
+                }
+            }
+        }
+        let Draft { mut commands, requests, weight, held, .. } = draft;
+        if requests.is_empty() {
+            return None;
+        }
+        self.withdrawals.make_too_late(&mut commands, now);
+        // An entry that is cut short counts by its weight. Otherwise one extend before each pair of
+        // batches would halve the throughput.
+        let is_cut = !self.admission.is_empty();
+        let share = if is_cut { weight.clamp(COMMAND_WEIGHT, ENTRY_BYTES) } else { ENTRY_BYTES };
+        let in_flight = InFlight(self.window.send(share, bytes(&commands), now), held);
+        Some(Entry { commands, requests, in_flight })
+    }
+
+    /// If the caller of a complete has left, its newest resend takes its turn.
+    fn add_one_copy(
+        &mut self,
+        draft: &mut Draft<R>,
+        key: (Name, Token),
+        mut copy: Proposal<R>,
+        shell: &impl Shell<R>,
+    ) {
+        while !self.add(draft, copy, shell) {
+            match self.resends.get_mut(&key).and_then(Vec::pop) {
+                Some(resend) => copy = resend,
+                None => return drop(self.resends.remove(&key)),
+            }
+        }
+        draft.held.completes.push(key);
+    }
+
+    /// Adds a proposal to the entry, or rejects it and returns false.
+    fn add(&mut self, draft: &mut Draft<R>, proposal: Proposal<R>, shell: &impl Shell<R>) -> bool {
+        let holds_in = match &proposal.precondition {
+            None => Some(draft.term),
+            Some(Precondition::Reserved(reservation)) => Some(reservation.term),
+            Some(Precondition::Untouched(watch)) => self.watches.get(watch).map(|(_, term)| *term),
+        };
+        let weight = proposal.weight();
+        if holds_in != Some(draft.term) || weight > draft.room() || !shell.claim(&proposal) {
+            self.reject(proposal, Rejection::Outdated);
+            return false;
+        }
+        let Proposal { commands, precondition, request, .. } = proposal;
+        self.watches.retain(|_, (name, _)| !commands.iter().any(|it| it.names().contains(name)));
+        if let Some(Precondition::Reserved(reservation)) = precondition {
+            draft.held.reservations.push(reservation);
+        }
+        draft.weight += weight;
+        draft.requests.push((commands.len(), request));
+        draft.commands.extend(commands);
+        true
+    }
+
+    fn reject(&mut self, mut proposal: Proposal<R>, why: Rejection) {
+        if let Some(precondition) = proposal.precondition.take() {
+            self.cancel(precondition);
+        }
+        self.rejected.push((proposal, why));
+    }
+
+    fn reject_with_resends(&mut self, proposal: Proposal<R>, why: Rejection) {
+        if let Some(key) = resend_key(&proposal) {
+            self.restart_resends(&key);
+        }
+        self.reject(proposal, why);
+    }
+
+    /// Their callers read the record again, which has the result if the first copy was applied.
+    fn restart_resends(&mut self, key: &(Name, Token)) {
+        for resend in self.resends.remove(key).unwrap_or_default() {
+            self.reject(resend, Rejection::Outdated);
+        }
+    }
+}
