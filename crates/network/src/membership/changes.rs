@@ -316,7 +316,7 @@ impl Members {
             return Ok(());
         }
         self.wait_for_successor(to, deadline).await?;
-        if self.raft.trigger().transfer_leader(to).await.is_err() {
+        if !self.begin_transfer(to).await {
             return Err(Undecided::NotProposed);
         }
         let led = self.leader_is(|leader| leader == Some(to));
@@ -324,6 +324,12 @@ impl Members {
             Ok(()) => Ok(()),
             Err(_) => Err(Undecided::Unknown),
         }
+    }
+
+    /// Returns false if Raft has stopped.
+    async fn begin_transfer(&self, to: u64) -> bool {
+        self.dialler.elections.transferring(self.raft.metrics().borrow_watched().current_term);
+        self.raft.trigger().transfer_leader(to).await.is_ok()
     }
 
     /// Raises the cluster version to the newest one that any member knows. All members must know
@@ -431,7 +437,7 @@ impl Members {
             let moved = async {
                 // Raft does not answer while it waits for its disk. If it has stopped, the second
                 // wait ends at once, too.
-                drop(self.raft.trigger().transfer_leader(to).await);
+                self.begin_transfer(to).await;
                 self.leader_is(|leader| leader != Some(self.node_id())).await;
             };
             if timeout(limit, moved).await.is_ok() || self.dialler.time.has_successor(term) {

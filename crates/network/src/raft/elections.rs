@@ -24,6 +24,8 @@ pub(crate) struct Elections {
     /// The longest election timeout of the settings.
     timeout: Duration,
     state: Mutex<State>,
+    /// The last term in which this node has begun a transfer as the leader, and when.
+    transferred: Mutex<Option<(u64, Instant)>>,
 }
 
 #[derive(Debug, Default)]
@@ -38,11 +40,24 @@ struct State {
 impl Elections {
     pub(crate) fn new(log: LogStore, timeout: Duration) -> Self {
         let settled = log.reached().map_or(0, |reached| reached.term);
-        Self { log, timeout, state: Mutex::new(State { settled, ..State::default() }) }
+        Self {
+            log,
+            timeout,
+            state: Mutex::new(State { settled, ..State::default() }),
+            transferred: Mutex::default(),
+        }
     }
 
     pub(crate) fn set_yielding(&self, is_yielding: bool) {
         self.state.lock().is_yielding = is_yielding;
+    }
+
+    /// This leader hands over its term. If that fails, openraft stands again after one timeout, and the
+    /// longest log would win back the leadership that this node wants to give up.
+    pub(crate) fn transferring(&self, term: u64) {
+        let mut transferred = self.transferred.lock();
+        transferred.take_if(|(earlier, _)| *earlier < term);
+        transferred.get_or_insert((term, Instant::now()));
     }
 
     /// This term has a leader.
@@ -68,9 +83,12 @@ impl Elections {
             state.next = Some((term, Instant::now() + delay));
         }
         let yields = state.is_yielding && silence.is_some_and(|time| time < self.timeout * YIELD);
+        let hands_over = self.transferred.lock().is_some_and(|(of, since)| {
+            of >= state.settled && since.elapsed() < self.timeout * YIELD
+        });
         // Raft asks again only after a whole timeout, which a short delay is not worth.
         let is_early = state.next.is_some_and(|(_, due)| Instant::now() + self.timeout / 4 < due);
-        if yields || is_early {
+        if yields || hands_over || is_early {
             Err(io::Error::other("this node delays its candidacy"))
         } else {
             Ok(())
