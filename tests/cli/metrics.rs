@@ -44,8 +44,9 @@ fn operations(before: &Metrics, after: &Metrics) -> BTreeMap<String, f64> {
     grown.filter(|(_, more)| *more != 0.0).collect()
 }
 
-/// Sends a request for every outcome, and returns the expected changes of the counters.
-fn walk(node: &str) -> BTreeMap<String, f64> {
+/// Sends a request for every outcome, and returns the expected changes of the counters. Also returns
+/// how many refused acquires went through the log, as they do after 100 ms without an entry.
+fn walk(node: &str) -> (BTreeMap<String, f64>, f64) {
     let name = |key: &str| json!({ "scope": "metrics", "key": key });
     let with = |key: &str, more: Value| {
         let mut body = name(key);
@@ -57,9 +58,8 @@ fn walk(node: &str) -> BTreeMap<String, f64> {
     let print = |digit: &str| json!({ "attempt": "a", "fingerprint": digit.repeat(16) });
     let token = post("acquire", with("k", print("a")))["token"].clone();
     post("acquire", with("k", print("a")));
-    post("acquire", with("k", print("b")));
-    post("acquire", name("k"));
-    post("acquire", with("k", json!({ "not_after_ms": 1 })));
+    let refused = [with("k", print("b")), name("k"), with("k", json!({ "not_after_ms": 1 }))];
+    let logged = refused.map(|body| f64::from(post("acquire", body)["at"]["slot"].is_u64()));
     http::get(node, "/v1/scopes/metrics/keys/k").unwrap();
     http::get(node, "/v1/scopes/metrics/keys/none").unwrap();
     http::get(node, "/v1/scopes/metrics/keys").unwrap();
@@ -103,7 +103,8 @@ fn walk(node: &str) -> BTreeMap<String, f64> {
         ("wait", "lease_expired", 1.0),
         ("purge", "purged", 1.0),
     ];
-    counted.into_iter().map(|(op, outcome, count)| (operation(op, outcome), count)).collect()
+    let counted = counted.map(|(op, outcome, count)| (operation(op, outcome), count));
+    (counted.into(), logged.iter().sum())
 }
 
 #[test]
@@ -113,7 +114,7 @@ fn requests_are_counted_by_the_node_that_received_them() {
     let follower = cluster.node(cluster.follower()).http.clone();
 
     let before = scrape(&leader);
-    let walked = walk(&leader);
+    let (walked, logged) = walk(&leader);
     let after = scrape(&leader);
     assert_eq!(operations(&before, &after), walked);
     let grew = |name: &str| of(&after, name) - of(&before, name);
@@ -122,12 +123,12 @@ fn requests_are_counted_by_the_node_that_received_them() {
     assert_eq!(grew("forwarded_total"), 0.0);
     // 21 commands went through the log: 10 of them in one entry, and each other in its own.
     // Ticks came with some of the reads.
-    assert_eq!(grew("commands_per_entry_sum"), 21.0);
+    assert_eq!(grew("commands_per_entry_sum"), 21.0 + logged);
     let ticks = grew("commands_per_entry_bucket{le=\"1\"}") - 11.0;
     assert!((0.0..20.0).contains(&ticks), "{ticks} ticks");
     assert_eq!(grew("commands_per_entry_count"), 12.0 + ticks);
     assert_eq!(grew("commands_per_entry_bucket{le=\"16\"}"), 12.0 + ticks);
-    assert_eq!(grew("apply_commands_total"), 21.0);
+    assert_eq!(grew("apply_commands_total"), 21.0 + logged);
     assert_eq!(grew("apply_entries_total"), 12.0 + ticks);
     assert_eq!(grew("log_entries_total"), 12.0 + ticks);
     let syncs = grew("log_syncs_total");

@@ -217,8 +217,8 @@ async fn a_change_is_audited_although_its_caller_hangs_up() {
 async fn the_erase_of_a_key_covers_all_slots_of_its_semaphore() {
     let cluster = Cluster::start(1).await;
     let http = cluster.http(cluster.leader().await);
-    for key in ["a", "a", "a", "ab", "ab"] {
-        let slot = json!({"scope": "test", "key": key, "limit": 3, "lease_ms": 600_000});
+    for (attempt, key) in ('a'..).zip(["a", "a", "a", "ab", "ab"]) {
+        let slot = json!({"scope": "test", "key": key, "attempt": attempt, "limit": 3});
         assert_eq!(http.post("/v1/acquire_slot", slot).await.unwrap().status, 200);
     }
     for (in_progress, expected) in [("keep", (0, 3)), ("delete", (3, 0))] {

@@ -121,7 +121,7 @@ async fn a_credential_over_its_rate_can_still_withdraw() {
 
     let withdrawn = greedy.http.post("/v1/withdraw", attempt).await.unwrap().json();
     assert_eq!(withdrawn["outcome"], "released", "{withdrawn}");
-    let slot = json!({"scope": "test", "key": "own", "limit": 2});
+    let slot = json!({"scope": "test", "key": "own", "attempt": "b", "limit": 2});
     let refused = greedy.http.post("/v1/acquire_slot", slot).await.unwrap().json();
     assert_eq!(refused["cause"], "rate_limit", "{refused}");
 }
