@@ -172,6 +172,7 @@ impl Checker {
             let status = running.status();
             if let Some(status) = &status {
                 self.terms.insert(*id, status.term);
+                self.disks.appended(&status.members);
             }
             if let Some(time) = running.leader_time {
                 self.leader_times.entry(time.term).or_insert(time);

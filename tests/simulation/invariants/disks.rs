@@ -8,7 +8,7 @@ use std::path::Path;
 use std::sync::Arc;
 
 use openraft::EntryPayload;
-use tenure_storage::{LogEntry, encoded};
+use tenure_storage::{LogEntry, StoredMembership, encoded};
 
 use crate::machine::{DIR, Machine};
 
@@ -24,6 +24,8 @@ pub(super) struct Disks {
     voters: Vec<BTreeSet<u64>>,
     /// The index of the entry that has set them.
     voters_since: u64,
+    /// The voters of each change without a joint step, by the term and the index of its entry.
+    direct: BTreeMap<(u64, u64), BTreeSet<u64>>,
     /// The writes of all disks at the last check. None if there is another reason to check.
     writes: Option<u64>,
 }
@@ -54,6 +56,16 @@ impl Disks {
         }
         self.applied = Some(entry.log_id.into());
         self.writes = None;
+    }
+
+    /// Takes the last membership in the log of a node.
+    pub(super) fn appended(&mut self, members: &StoredMembership) {
+        if let (Some(id), [voters]) =
+            (members.log_id(), &members.membership().get_joint_config()[..])
+        {
+            let at = (id.committed_leader_id().term, id.index);
+            self.direct.entry(at).or_insert_with(|| voters.clone());
+        }
     }
 
     /// The disk of this node loses what it has synced.
@@ -88,7 +100,8 @@ impl Disks {
         let commits = |entry: encoded::LogId| {
             let is_in_term = |log: &Log| log.stored(entry).is_some_and(|stored| stored.is_in_term);
             let counted = logs.iter().filter(|(_, log)| is_in_term(log)).chain(&purged);
-            self.is_quorum(&counted.map(|(id, _)| **id).collect(), applied.index)
+            let ids = counted.map(|(id, _)| **id).collect();
+            self.is_quorum(&ids, applied.index) || self.is_next_quorum(&ids, entry)
         };
         let later = logs.iter().flat_map(|(_, log)| log.entries.range(applied.index + 1..));
         let mut later =
@@ -102,6 +115,15 @@ impl Disks {
         let counted = if index > self.voters_since { 1 } else { self.voters.len() };
         let mut voters = self.voters.iter().rev().take(counted);
         voters.all(|voters| 2 * voters.intersection(ids).count() > voters.len())
+    }
+
+    /// A change of one voter has no joint step, and its leader counts earlier entries by the new voters
+    /// too (Raft thesis, 4.1). That is safe only if no majority of the old ones lacks the entry.
+    fn is_next_quorum(&self, ids: &BTreeSet<u64>, entry: encoded::LogId) -> bool {
+        let mut later = self.direct.range((entry.term, entry.index + 1)..(entry.term + 1, 0));
+        let twice = |voters: &BTreeSet<u64>| 2 * voters.intersection(ids).count();
+        later.next().is_some_and(|(_, new)| twice(new) > new.len())
+            && self.voters.iter().all(|old| twice(old) >= old.len())
     }
 }
 
