@@ -106,7 +106,9 @@ async fn results_that_fill_the_links_between_regions_cost_neither_a_lease_nor_go
 /// wait for 30 s.
 #[tokio::test(start_paused = true)]
 async fn a_tenant_with_overdue_completes_cannot_begin_ever_more_jobs() {
-    let cluster = with_links(Config::default(), mbits(50)).await;
+    // With one follower, a slow link moves no leader. A new leader would not know the tenant's backlog.
+    let cluster = Cluster::default().bootstrap(2).await;
+    (1..=2).for_each(|id| cluster.set_link(id, mbits(25)));
     // Three times what the links can carry.
     let arrivals = open_loop(560, ms(27), async || job(&cluster, MB / 4).await);
     let (jobs, acquires) = tokio::join!(arrivals, light_user(&cluster, ms(15_000)));
