@@ -49,6 +49,7 @@ def main(folder):
     shutil.rmtree(folder / "src", ignore_errors=True)
     gather(folder / "src")
     shutil.copy(HERE / "book.toml", folder)
+    shutil.copy(HERE / "manual.css", folder)
     subprocess.run(["mdbook", "build", folder], check=True)
     stale = [
         f"{file.name} is out of date: run pictures.py"
