@@ -52,10 +52,15 @@ def start_redis(cluster):
 
 def check_transcript(cluster, transcript, stderr=None):
     """Each line after `$ ` is a command. Its output follows, where `…` stands for any text."""
+    assignments = ""
     for step in re.split(r"(?m)^\$ ", transcript)[1:]:
         command, _, shown = step.partition("\n")
         streams = {"stdout": subprocess.PIPE, "stderr": stderr}
-        process = cluster.start(*RUNNERS["sh"], "-c", command, text=True, **streams)
+        script = assignments + command
+        # Each command has its own shell, which repeats the earlier assignments.
+        if re.match(r"\w+=\$\(", command):
+            assignments = script + "\n"
+        process = cluster.start(*RUNNERS["sh"], "-c", script, text=True, **streams)
         printed, _ = process.communicate(timeout=120)
         printed = re.sub(r"(?m) +$", "", printed)
         pattern = ".*".join(map(re.escape, shown.strip().split("…")))
@@ -67,6 +72,8 @@ def test_the_snippets_run(dev, page, dialect):
     text = page.read_text()
     nodes = 3 if any(node != "1" for _, node in ADDRESS.findall(text)) else 1
     cluster = dev(f"--nodes={nodes}", PYTHONPATH=str(ROOT / "clients/python/src"))
+    # The reader's cluster is not new, so an example must not assume its tokens.
+    cluster.client.once("earlier", "work", lambda: None)
     ports = {"6": "http", "7": "rpc"}
     text = ADDRESS.sub(lambda found: cluster.nodes[int(found[2])][ports[found[1]]], text)
     if dialect:
