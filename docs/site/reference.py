@@ -23,8 +23,10 @@ Each node serves the [OpenAPI document](../../crates/api/openapi.json) at `/open
   [common fields](#common-fields). Fields that need an explanation follow in a nested list.
 - Unknown or repeated fields in a request are refused. A `null` field counts as omitted.
 - Tokens, IDs and counts are at most 2^53 - 1, so JSON parsers read them exactly.
+- Fields that end in `_ms` are in milliseconds.
 - Percent-encode `{scope}` and `{key}` in paths, including `/` as `%2F`.
-- `HEAD` works wherever `GET` does. Other methods get 405, and unknown paths get 404.
+- `HEAD` works wherever `GET` does, and `OPTIONS` on `/livez` and `/readyz`.
+  Other methods get 405, and unknown paths get 404.
 - A request gets 403 if its `Origin` is not the node's own, or if its `Host` is not an IP address,
   `localhost` or a configured name. `/livez` and `/readyz` are exempt.
 - A client that half-closes its connection counts as disconnected, and gets no response."""
@@ -45,9 +47,13 @@ COMMON_ERRORS = {
     "A request with `not_after_ms`": ("too_late",),
     "A request with `X-No-Forward`": ("not_leader",),
     "A request that goes through the log": ("outcome_unknown",),
+    "A new command during [an upgrade](../operate/upgrade.md)": ("version_not_finalized",),
 }
+# The OpenAPI document repeats these phrases. The manual states each in one place.
+REPEATED = re.compile(r" Needs cluster version \d+\.|, in milliseconds(?=\.)")
 PROBLEM_FIELDS = ("type", "title", "status", "detail", "code", "retryable", "outcome")
 LARGEST_INTEGER = 2**53 - 1
+LONG_DESCRIPTION = 45
 
 
 def name_of(reference: Json) -> str:
@@ -118,7 +124,7 @@ class Reference:
             for tag in api["tags"]
             for path, methods in api["paths"].items()
             for method, route in methods.items()
-            if route["tags"][0] == tag["name"]
+            if route["tags"][0] == tag["name"] and method != "options"
         }
         # A body is spelled out under the first route that has it. The others link there.
         self.homes: dict[str, str] = {}
@@ -162,7 +168,8 @@ class Reference:
         counts = Counter((name, self.meaning(it)) for name, it in fields if not objects(it))
         common: dict[str, tuple[str, str]] = {}
         for (name, (kind, text)), count in counts.most_common():
-            if (count > 2 and text) or (count > 5 and kind.startswith("[")):
+            is_repeated = count > (1 if len(text) > LONG_DESCRIPTION else 2)
+            if (is_repeated and text) or (count > 5 and kind.startswith("[")):
                 common.setdefault(name, (kind, text))
         return common
 
@@ -299,7 +306,8 @@ class Reference:
 
 
 def page() -> str:
-    text = (ROOT / "crates/api/openapi.json").read_text()
+    text = REPEATED.sub("", (ROOT / "crates/api/openapi.json").read_text())
+    text = text.replace("in milliseconds of cluster time", "in cluster time")
     schemas = json.loads(text)["components"]["schemas"]
 
     def inline_field(part: Json) -> Json:
