@@ -24,6 +24,7 @@ type Client struct {
 	beginClose, endClose, giveUp context.CancelFunc
 	// flawedTypes has the result types that a warning has named.
 	flawedTypes sync.Map
+	early       earlyResults
 }
 
 // NewClient checks the configuration and makes a client. It connects at its first call.
@@ -99,6 +100,8 @@ const (
 	EventWaited EventKind = "waited"
 	// EventUnreplayable means that an action returned a result that its duplicates cannot get.
 	EventUnreplayable EventKind = "unreplayable"
+	// EventNotRecorded means that a call returned early, and its result was then refused or given up.
+	EventNotRecorded EventKind = "not_recorded"
 )
 
 func (c *Client) observe(event Event) {

@@ -208,6 +208,9 @@ func (c *Client) acquire(ctx context.Context, records wire.Command, o *options) 
 	if records.Names != nil && o.wait > 0 {
 		return nil, wire.Reply{}, invalid("wait_ms", "an acquire of several records never waits")
 	}
+	if records.Name != nil {
+		c.early.await(ctx, Name(*records.Name), o.timeout)
+	}
 	command := records
 	command.Holder, command.Fingerprint, command.Limit = o.holder, o.fingerprint, o.slots()
 	command.LeaseMs, command.TTLMs = milliseconds(&o.lease), milliseconds(o.ttl)

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"tenure/internal/clock"
@@ -28,6 +29,9 @@ type Lease struct {
 	endings *tally.Tally
 	// afterRelease may be nil.
 	afterRelease func()
+	// inner counts the pending results of the calls that returned early within the action.
+	inner      tally.Tally
+	innerUntil atomic.Pointer[time.Time]
 
 	mu sync.Mutex
 	// On [clock.Now]: until when the lease is certainly held, and when the next heartbeat is due.
@@ -138,6 +142,7 @@ func (c *Client) lease(ctx context.Context, records wire.Command, o *options) (*
 
 func (c *Client) newLease(ctx context.Context, records wire.Command, grant *Grant, sentAt time.Duration, o *options) *Lease {
 	l := &Lease{client: c, records: records, grant: grant, options: o, parent: ctx, endings: &c.pending}
+	ctx = context.WithValue(ctx, enclosingKey{}, []*Lease{l})
 	l.ctx, l.cancel = context.WithCancelCause(context.WithValue(ctx, leaseKey{c}, l))
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -213,9 +218,20 @@ func (l *Lease) Release(ctx context.Context) error {
 	// The lease's own context, which is cancelled first, may be the one that was given.
 	ctx, cancel := outliving(ctx)
 	defer cancel()
+	l.endings.Add()
+	defer l.endings.Done()
 	l.mu.Lock()
 	l.hasEnded, l.mark = true, nil
 	l.stopRecording()
+	l.unlock()
+	if err := l.awaitInnerOrDefer(ctx, func() { l.logEnding(Release, l.releaseNow(l.client.alive)) }); err != nil {
+		return err
+	}
+	return l.releaseNow(ctx)
+}
+
+func (l *Lease) releaseNow(ctx context.Context) error {
+	l.mu.Lock()
 	l.conclude(&LeaseLostError{Reason: "released"})
 	l.unlock()
 	return l.sendEnding(ctx, Release, l.options.timeout)
@@ -272,11 +288,25 @@ func (l *Lease) end(err error) *LeaseLostError {
 		l.unlock()
 		return nil
 	}
+	l.unlock()
+	isCut := l.parent.Err() != nil
+	if l.awaitInnerOrDefer(l.client.alive, func() { l.endNow(l.client.alive, err, isCut) }) != nil {
+		return nil
+	}
+	return l.endNow(context.WithoutCancel(l.parent), err, isCut)
+}
+
+func (l *Lease) endNow(ctx context.Context, err error, isCut bool) *LeaseLostError {
+	l.mu.Lock()
+	if l.isGone || l.recording != nil {
+		l.unlock()
+		return nil
+	}
 	over := l.look()
 	// After WithMaxHold the lease may still be valid, and the next holder need not wait for it to expire.
 	isOverdue := over != nil && over.Reason == reasonMaxHold
 	ending := chooseEnding(facts{
-		grant: l.grant, err: err, isCut: l.parent.Err() != nil, isKept: over != nil && !isOverdue || l.isKept, isOverdue: isOverdue,
+		grant: l.grant, err: err, isCut: isCut, isKept: over != nil && !isOverdue || l.isKept, isOverdue: isOverdue,
 		onError: l.options.onError, hasReceipt: len(l.steps) > 0, isLock: l.options.isLock,
 	})
 	left := l.safeUntil - clock.Now()
@@ -288,7 +318,7 @@ func (l *Lease) end(err error) *LeaseLostError {
 	if ending == Keep {
 		return nil
 	}
-	err = l.sendEnding(context.WithoutCancel(l.parent), ending, min(l.options.timeout, left))
+	err = l.sendEnding(ctx, ending, min(l.options.timeout, left))
 	l.logEnding(ending, err)
 	lost, isLost := err.(*LeaseLostError)
 	if !isLost || isOverdue || lost.CurrentToken == l.Token() {

@@ -41,6 +41,9 @@ func Once[T any, K Key](ctx context.Context, c *Client, scope string, key K, act
 		return Result[T]{}, err
 	}
 	payload, err := encodeResult(lease, value)
+	if o.returnsEarly && err == nil && lease.recordEarly(payload, nil) != nil {
+		return Result[T]{Value: value}, nil
+	}
 	err = lease.store(context.WithoutCancel(ctx), payload, err, o)
 	if errors.Is(err, ErrTooLarge) {
 		lease.closeLater()

@@ -22,6 +22,7 @@ type options struct {
 	onError               Ending
 	codec                 Codec
 	stale, isStrict       bool
+	returnsEarly          bool
 	concurrency           int
 	fingerprintOf         func(index int) (string, error)
 	step                  string
@@ -82,6 +83,14 @@ func WithCodec(codec Codec) Option { return func(o *options) { o.codec = codec }
 // WithStrictResults makes a result that duplicates could not read back an error for the first caller,
 // as [Config.StrictResults] does for all calls.
 func WithStrictResults() Option { return func(o *options) { o.isStrict = true } }
+
+// WithReturnEarly lets [Once] return before its result is recorded, which saves one commit. A crash, or
+// an exit without [Client.Close], can then repeat an action whose caller saw success, and other clients
+// briefly see the record in progress. A later failure is logged, with an [EventNotRecorded].
+//
+// The call still waits in a manual scope, near the end of its lease, and while completes fail or queue up.
+// An enclosing Once or [Client.Lock] waits for the result if this call has its action's context.
+func WithReturnEarly() Option { return func(o *options) { o.returnsEarly = true } }
 
 // WithStaleRead lets any node answer [Client.Get], perhaps with what is out of date.
 func WithStaleRead() Option { return func(o *options) { o.stale = true } }

@@ -1,6 +1,7 @@
 package tenure
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -18,6 +19,11 @@ type recording struct {
 	options *options
 	isMark  bool
 	stop    context.CancelFunc // set when it goes on behind its call; guarded by the lease's lock
+
+	// An early recording has no caller.
+	isEarly     bool
+	ifTooLarge  *Payload // replaces the usual mark, unless it is nil
+	traceParent string
 }
 
 // Complete records the result of the action, which the codec encodes unless it is a *[Payload]. It
@@ -59,29 +65,51 @@ func (l *Lease) record(ctx context.Context, r *recording) error {
 	c.pending.Add()
 	defer c.pending.Done()
 	until := time.Now().Add(c.config.RecordWithin)
-	l.mu.Lock()
-	l.stopRecording()
-	l.isKept, l.recording, l.mark = true, r, nil
-	l.mu.Unlock()
-
+	l.beginRecording(r)
 	retryable, err := l.try(ctx, r, r.options.timeout)
 	if !retryable {
 		return err
 	}
-	behind, stop := context.WithDeadline(c.alive, until)
+	c.pending.Go(func() { l.retry(r, until, err) })
+	return err
+}
+
+func (l *Lease) beginRecording(r *recording) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	l.stopRecording()
+	l.isKept, l.recording, l.mark = true, r, nil
+}
+
+// recordBehind takes an early recording to its end, which includes the mark after a refusal.
+func (l *Lease) recordBehind(r *recording) error {
+	until := time.Now().Add(l.client.config.RecordWithin)
+	retryable, err := l.try(l.client.alive, r, r.options.timeout)
+	if retryable {
+		err = l.retry(r, until, err)
+	}
+	l.mu.Lock()
+	next := l.recording
+	l.mu.Unlock()
+	if next != nil && next.isEarly {
+		err = errors.Join(err, l.recordBehind(next))
+	}
+	return err
+}
+
+// retry returns the outcome of its last try.
+func (l *Lease) retry(r *recording, until time.Time, err error) error {
+	if l.inner.Count() > 0 {
+		l.inner.Wait(l.client.alive)
+		until = time.Now().Add(l.client.config.RecordWithin)
+	}
+	ctx, stop := context.WithDeadline(l.client.alive, until)
+	defer stop()
 	l.mu.Lock()
 	if r.stop = stop; l.recording != r {
 		stop()
 	}
 	l.mu.Unlock()
-	c.pending.Go(func() {
-		defer stop()
-		l.retry(behind, r, err)
-	})
-	return err
-}
-
-func (l *Lease) retry(ctx context.Context, r *recording, err error) {
 	retryable := true
 	for retryable && clock.Sleep(ctx, rand.N(defaults.PauseMax)) {
 		retryable, err = l.try(ctx, r, l.client.config.RecordWithin)
@@ -93,17 +121,21 @@ func (l *Lease) retry(ctx context.Context, r *recording, err error) {
 		l.stopHeartbeats(&LeaseLostError{Reason: "kept"})
 	}
 	l.unlock()
-	if gaveUp || errors.Is(err, ErrLeaseLost) {
+	if !r.isEarly && (gaveUp || errors.Is(err, ErrLeaseLost)) {
 		l.client.log().Warn("tenure: an action ran, is not recorded, and may run again", "scope", l.Name().Scope, "error", err)
 	}
+	return err
 }
 
 // try sends the complete with its retries, and reports whether a further try may succeed.
 func (l *Lease) try(ctx context.Context, r *recording, timeout time.Duration) (retryable bool, err error) {
+	if err := l.awaitInner(ctx); err != nil {
+		return true, err
+	}
 	command := l.records
 	command.Payload = (*wire.Payload)(r.payload)
 	call := l.client.holderCall(ctx, wire.OpComplete, command, l.Token(), r.options)
-	call.Timeout = timeout
+	call.Timeout, call.TraceParent = timeout, cmp.Or(r.traceParent, call.TraceParent)
 	_, err = l.client.send(ctx, call)
 	lost, isLost := as[*LeaseLostError](err)
 	isUnfit := !r.isMark && (errors.Is(err, ErrTooLarge) || errors.Is(err, code("payload_too_large")) || errors.Is(err, ErrInvalidArgument))
@@ -120,6 +152,11 @@ func (l *Lease) try(ctx context.Context, r *recording, timeout time.Duration) (r
 		l.conclude(&LeaseLostError{Reason: "completed", CurrentToken: l.Token()})
 	case isLost:
 		l.conclude(lost)
+	case isUnfit && isCurrent && r.isEarly:
+		l.recording = &recording{payload: markOf(err), options: l.options, isMark: true, isEarly: true}
+		if r.ifTooLarge != nil && errors.Is(err, ErrTooLarge) {
+			l.recording.payload = r.ifTooLarge
+		}
 	case isUnfit && isCurrent:
 		// The options of this complete may be what was refused. Those of the acquire were accepted.
 		l.mark = &recording{payload: markOf(err), options: l.options, isMark: true}
@@ -128,7 +165,7 @@ func (l *Lease) try(ctx context.Context, r *recording, timeout time.Duration) (r
 	if isFirst {
 		l.client.observe(Event{Kind: EventRan, Scope: l.Name().Scope})
 	}
-	if isUnfit && hasEnded {
+	if isUnfit && hasEnded && !r.isEarly {
 		l.Close()
 	}
 	return retryable, err

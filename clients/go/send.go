@@ -30,24 +30,29 @@ var traceParentForm = regexp.MustCompile(`^[0-9a-f-]{55}$`)
 
 // newCall makes the call for a command, with the limits of the options and the trace of ctx.
 func (c *Client) newCall(ctx context.Context, op string, command wire.Command, o *options) *wire.Call {
-	call := &wire.Call{Op: op, Command: command, Timeout: o.timeout, SendTimeout: c.config.SendTimeout}
+	return &wire.Call{Op: op, Command: command, Timeout: o.timeout, SendTimeout: c.config.SendTimeout, TraceParent: c.traceParent(ctx)}
+}
+
+func (c *Client) traceParent(ctx context.Context) string {
 	if c.config.TraceParent != nil {
 		if parent := c.config.TraceParent(ctx); traceParentForm.MatchString(parent) {
-			call.TraceParent = parent
+			return parent
 		}
 	}
-	return call
+	return ""
 }
 
 // send delivers a call. Without an error, the reply has an outcome of its operation.
 //
 // After a send without an answer, only an outcome settles the call. A refusal leaves it unknown.
-func (c *Client) send(ctx context.Context, call *wire.Call) (wire.Reply, error) {
+func (c *Client) send(ctx context.Context, call *wire.Call) (_ wire.Reply, err error) {
 	if err := check(&call.Command); err != nil {
 		return wire.Reply{}, err
 	}
+	if call.Op == wire.OpComplete {
+		defer func() { c.early.lastCompleteFailed.Store(err != nil) }()
+	}
 	reply, failure := c.cluster.Do(ctx, call)
-	var err error
 	var isUnknown bool
 	switch {
 	case failure != nil && failure.Interrupted:

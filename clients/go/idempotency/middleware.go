@@ -83,6 +83,9 @@ type Options struct {
 	// context is cancelled, and its response is stored only if it is a success of a declared length.
 	// By default there is no limit.
 	DisconnectTimeout time.Duration
+
+	// ReturnEarly sends a response before it is recorded. See [tenure.WithReturnEarly] for the risk.
+	ReturnEarly bool
 }
 
 // A Response is what a handler has written, without the header fields of outer middleware.
@@ -101,7 +104,7 @@ type Middleware struct {
 	running    tally.Tally
 	isDraining atomic.Bool
 	hasWarned  atomic.Bool // of Wrap inside a framework
-	watching   tally.Tally // see silent.go
+	watching   tally.Tally // leases that outlive their requests: see silent.go and ReturnEarly
 	watched    sync.Map
 }
 
@@ -153,9 +156,9 @@ func (m *Middleware) Name(principal, key string) tenure.Name {
 	return tenure.Name{Scope: fmt.Sprintf("%s.%x", m.service, sha256.Sum256([]byte(principal))), Key: key}
 }
 
-// Drain answers further requests with 503, and waits for the handlers that are running.
-// [http.Server.Shutdown] waits for them too, unless they run behind an [http.TimeoutHandler] or their
-// HTTP/2 connection is gone.
+// Drain answers further requests with 503, and waits for the handlers that are running and for the
+// responses that were sent early. [http.Server.Shutdown] waits for the handlers too, unless they run
+// behind an [http.TimeoutHandler] or their HTTP/2 connection is gone.
 func (m *Middleware) Drain(ctx context.Context) error {
 	m.isDraining.Store(true)
 	if err := m.running.Wait(ctx); err != nil {

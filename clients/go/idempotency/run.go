@@ -7,6 +7,7 @@ import (
 	"runtime/debug"
 
 	"tenure"
+	"tenure/internal/early"
 )
 
 // A handler returns an error if what it has written is not its whole response.
@@ -77,6 +78,12 @@ func (m *Middleware) conclude(ctx context.Context, rec *recorder, lease *tenure.
 }
 
 func (m *Middleware) record(ctx context.Context, rec *recorder, lease *tenure.Lease, payload *tenure.Payload) {
+	if m.options.ReturnEarly {
+		if done := early.Record(lease, payload, mark(rec.status, bodyTooLarge)); done != nil {
+			m.watching.Go(func() { <-done })
+			return
+		}
+	}
 	err := lease.Complete(ctx, payload)
 	// A gateway before the cluster may have a lower limit.
 	if errors.Is(err, tenure.ErrTooLarge) {

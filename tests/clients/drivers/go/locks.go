@@ -16,7 +16,7 @@ func (l *line) lock(ctx context.Context) report {
 		options = append(options, tenure.WithLimit(*l.Limit))
 	}
 	return lockOutcome(l.program().Lock(ctx, l.Scope, l.Key, func(held context.Context, lock *tenure.Lock) error {
-		l.held, l.lockLost = lock, held.Done()
+		l.held, l.inAction = lock, held
 		_, err := l.await(ctx, report{"keys": []string{l.Key}, "may_have_run": lock.MayHaveRun(), "token": lock.Token(), "slot": lock.Slot()})
 		return err
 	}, options...))

@@ -32,6 +32,8 @@ type line struct {
 	Stubborn, Together, Keep   bool
 	UntilLost                  bool `json:"until_lost"`
 	Strict                     bool
+	ReturnEarly                bool `json:"return_early"`
+	First                      *line
 	Holder                     string
 	Limit                      *int
 	Count                      int
@@ -63,7 +65,7 @@ type line struct {
 	OlderThanMs millis `json:"older_than_ms"`
 
 	held     *tenure.Lock
-	lockLost <-chan struct{}
+	inAction context.Context
 }
 
 type millis int64
@@ -196,6 +198,9 @@ func (l *line) await(ctx context.Context, began report, leases ...*tenure.Lease)
 	case <-ctx.Done():
 		return nil, ctx.Err()
 	case open := <-gate:
+		if open.First != nil {
+			open.First.report(open.First.perform(l.inAction))
+		}
 		for _, lease := range leases {
 			if open.Keep {
 				lease.Keep()
@@ -205,7 +210,7 @@ func (l *line) await(ctx context.Context, began report, leases ...*tenure.Lease)
 			l.held.Keep()
 		}
 		if open.UntilLost && l.held != nil {
-			<-l.lockLost
+			<-l.inAction.Done()
 		} else if open.UntilLost {
 			<-leases[0].Context().Done()
 		}

@@ -97,7 +97,7 @@ func sendFile(w http.ResponseWriter, r *http.Request, content []byte) {
 }
 
 func (l *line) middlewareOptions() idempotency.Options {
-	o := idempotency.Options{Lease: l.LeaseMs.duration(), Wait: l.WaitMs.duration(), RunningLimit: l.RunningLimit}
+	o := idempotency.Options{Lease: l.LeaseMs.duration(), Wait: l.WaitMs.duration(), RunningLimit: l.RunningLimit, ReturnEarly: l.ReturnEarly}
 	for name, mode := range l.Hooks {
 		enter := func() {
 			if mode == "throw" {

@@ -20,6 +20,7 @@ func (l *line) options() (all []tenure.Option) {
 	add(l.Fingerprint != "", tenure.WithFingerprint(l.Fingerprint))
 	add(l.Attempt != "", tenure.WithAttempt(l.Attempt))
 	add(l.OnError != "", tenure.WithOnError(tenure.Ending(l.OnError)))
+	add(l.ReturnEarly, tenure.WithReturnEarly())
 	add(l.Strict, tenure.WithStrictResults())
 	add(l.MaxHoldMs != 0, tenure.WithMaxHold(l.MaxHoldMs.duration()))
 	add(l.Holder != "", tenure.WithHolder(l.Holder))
@@ -28,7 +29,8 @@ func (l *line) options() (all []tenure.Option) {
 
 func (k typed[T]) once(ctx context.Context, l *line) report {
 	client := l.program().Client
-	action := func(_ context.Context, lease *tenure.Lease) (T, error) {
+	action := func(held context.Context, lease *tenure.Lease) (T, error) {
+		l.inAction = held
 		open, err := l.await(ctx, nil, lease)
 		if err != nil {
 			return *new(T), err
