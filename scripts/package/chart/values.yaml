@@ -163,6 +163,7 @@ drill: false
 
 restore:
   # `latest`, or a file on the backup volume or in the bucket. While it is set, no node runs.
+  # A file in the bucket must be named as by `tenure backup save DIR --keep N`: tenure-TIME.backup.
   from: ""
   # Further flags of `tenure restore`, like --hold=5m.
   args: []
