@@ -244,7 +244,7 @@ impl<P> Once<P> {
             Begun::Running(running) => running,
         };
         let handle = running.lease.handle();
-        let ended = caught(|| handle.span().in_scope(|| action(handle)));
+        let ended = caught(&running.lease, || handle.span().in_scope(|| action(handle)));
         runtime.block_on(Box::pin(running.conclude(&codec, ended)))
     }
 }
@@ -273,14 +273,14 @@ impl Lock {
     ) -> Result<T, LockError<E>> {
         let Self { lock, runtime } = self;
         let (_ticket, lease) = runtime.block_on(Box::pin(lock.acquire::<E>()))?;
-        let ended = caught(|| block(lease.handle()));
+        let ended = caught(&lease, || block(lease.handle()));
         runtime.block_on(Box::pin(unlock(lease, ended)))
     }
 }
 
-fn caught<R>(action: impl FnOnce() -> R) -> Ended<R> {
+fn caught<R>(lease: &crate::Lease, action: impl FnOnce() -> R) -> Ended<R> {
     // After a panic the action is never used again, so it is safe to catch the panic.
-    catch_unwind(AssertUnwindSafe(|| as_action(action)))
+    catch_unwind(AssertUnwindSafe(|| as_action(&lease.hold.held, action)))
         .map_or_else(Ended::Panicked, Ended::Returned)
 }
 
@@ -314,7 +314,8 @@ impl<I, P> OnceMany<I, P> {
             for (item, claim) in claims {
                 let Some(claim) = progress.begin(claim) else { continue };
                 let handle = claim.lease.handle();
-                let ended = caught(|| handle.span().in_scope(|| action(item, handle)));
+                let ended =
+                    caught(&claim.lease, || handle.span().in_scope(|| action(item, handle)));
                 progress.ended(claim, ended);
             }
         }
@@ -334,9 +335,9 @@ impl<I, P> OnceMany<I, P> {
         let Self { many, runtime } = self;
         let mut progress = Progress::new(many, runtime.clone());
         let (items, claims) = runtime.block_on(progress.begin_all());
-        if !claims.is_empty() {
+        if let Some(first) = claims.first() {
             let handles = claims.iter().map(|claim| claim.lease.handle());
-            let ended = caught(|| action(items.into_iter().zip(handles).collect()));
+            let ended = caught(&first.lease, || action(items.into_iter().zip(handles).collect()));
             progress.ended_together(claims, ended);
         }
         runtime.block_on(progress.finish())

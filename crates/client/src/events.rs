@@ -35,6 +35,9 @@ pub enum Event {
     /// A result exceeds the cluster's maximum result size for its scope. The record is complete, and
     /// duplicates get [`NotKept`](crate::NotKept).
     OversizedResult(Oversized),
+    /// A call has [returned early](crate::Once::return_early), and then its result could not be recorded.
+    /// The action may run again.
+    NotRecorded,
 }
 
 /// Counts events ([`ClientBuilder::observer`](crate::ClientBuilder::observer)). It is called where
@@ -74,6 +77,9 @@ impl Events {
             }
             Event::OversizedResult(oversized) => {
                 warn!(scope, %record, "the result was not kept, so duplicates will fail: {oversized}");
+            }
+            Event::NotRecorded => {
+                warn!(scope, %record, "the call returned early, but its result was not recorded: the action may run again");
             }
         }
         let Some(observer) = &self.0 else { return };

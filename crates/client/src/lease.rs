@@ -8,5 +8,6 @@ pub(crate) mod handle;
 pub(crate) mod heartbeat;
 pub(crate) mod held;
 pub(crate) mod hold;
+pub(crate) mod pending;
 pub(crate) mod steps;
 pub(crate) mod thread;

@@ -134,8 +134,8 @@
 //! - **CL3** A heartbeat never revives an expired lease, because it carries the last known deadline
 //!   as `not_after_ms`. An acquire of a [`LeaseRequest`] never takes a record after the deadline of
 //!   its call, if the client knows the cluster time.
-//! - **CL4** After a guard was dropped, it sends no new heartbeats, unless its result is still being
-//!   recorded. A release or an abandon waits until no heartbeat is in flight.
+//! - **CL4** After a guard was dropped, it sends no new heartbeats, unless its result or an inner result
+//!   (CL13) is still being recorded. A release or an abandon waits until no heartbeat is in flight.
 //! - **CL5** Once an action has returned a value, or [`Lease::complete`] was called, no drop and no
 //!   cancellation releases the record. The result, or a mark in its place ([`NotKept`]), is retried
 //!   under heartbeats until it is recorded or [`ClientBuilder::record_for`] is over.
@@ -159,6 +159,8 @@
 //!   again when its last request has expired. An attempt that the program has supplied is never
 //!   withdrawn, because the program may resume it. A lock with a send in doubt is also withdrawn after
 //!   its release.
+//! - **CL13** No complete, release or abandon is sent for a lease while a call inside its action has
+//!   [returned early](Once::return_early) and that call's result is pending.
 //!
 //! # What is guaranteed when
 //!

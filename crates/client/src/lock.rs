@@ -176,7 +176,10 @@ pub(crate) async fn unlock<T, E>(
             lease.end_lost().await;
             Err(LockError::LeaseLost(lost))
         }
-        (Ended::Returned(Ok(value)), None) if lease.hold.held.is_kept() => Ok(value),
+        (Ended::Returned(Ok(value)), None) if lease.hold.held.is_kept() => {
+            lease.end_or_expire(Cause::Unsure).await;
+            Ok(value)
+        }
         (Ended::Returned(Ok(value)), None) => match lease.release().await {
             Ok(ReleaseOutcome::LeaseLost(lost)) => Err(LockError::LeaseLost(Lost::Taken(lost))),
             // The whole block ran under the lock. A failed release is retried in the background.

@@ -60,7 +60,8 @@
 //!   includes the case that the store does not answer: the layer never runs a handler without a
 //!   record.
 //! - **ID3** Once a handler has answered with a status that is stored, its record is never released.
-//!   The response is recorded before it is sent. If this takes longer than the client's timeout,
+//!   The response is recorded before it is sent, except with [`IdempotencyBuilder::return_early`].
+//!   If this takes longer than the client's timeout,
 //!   the response is sent with `Idempotency-Recorded: false`. The client then keeps the lease and
 //!   goes on trying, for five minutes by default. If this fails, or if another request has
 //!   stolen the record, the request may run again, or already has.

@@ -102,13 +102,13 @@ async fn conclude<S, B, R>(
     match ended {
         Ended::Returned(Returned::Kept(mut response, payload)) => {
             let Some(mut watch) = response.body_mut().watch() else {
-                let recorded = record(&lease, payload).await;
+                let recorded = record(settings, &lease, payload).await;
                 return drop(answer.send(Ok(Ok(marked(response, recorded)))));
             };
             drop(answer.send(Ok(Ok(response))));
             lease.end_on_drop(Cause::Unsure);
             match watch.until_whole(settings.disconnect_timeout.unwrap_or(settings.lease)).await {
-                Ok(()) => _ = record(&lease, payload).await,
+                Ok(()) => _ = record(settings, &lease, payload).await,
                 Err(cause) => end(lease, cause).await,
             }
         }
@@ -163,8 +163,13 @@ fn overrule<R, E>(
 }
 
 /// If the cluster does not answer in time, the client goes on behind the response.
-async fn record(lease: &Lease, payload: Option<Arc<Payload>>) -> bool {
-    let recorded = lease.complete(payload).await.inspect_err(|error| {
+async fn record(settings: &Settings, lease: &Lease, payload: Option<Arc<Payload>>) -> bool {
+    let completed = if settings.returns_early && !payload.as_deref().is_none_or(stored::is_mark) {
+        lease.complete_early(payload, None).await
+    } else {
+        lease.complete(payload).await.map(drop)
+    };
+    let recorded = completed.inspect_err(|error| {
         warn!(record = %lease.name(), token = %lease.token(), %error, "the request ran, but its response is not recorded");
     });
     recorded.is_ok()

@@ -67,6 +67,7 @@ pub(crate) struct Settings {
     pub(crate) methods: Vec<Method>,
     pub(crate) is_required: bool,
     pub(crate) is_strict: bool,
+    pub(crate) returns_early: bool,
     pub(crate) lease: Duration,
     pub(crate) ttl: Duration,
     pub(crate) wait: Duration,
@@ -130,6 +131,7 @@ impl IdempotencyBuilder {
             methods: vec![Method::POST, Method::PATCH],
             is_required: true,
             is_strict: false,
+            returns_early: false,
             lease: Duration::from_millis(LEASE_MS),
             ttl: Duration::from_millis(TTL_MS),
             wait: Duration::from_millis(WAIT_MS),
@@ -271,6 +273,15 @@ impl IdempotencyBuilder {
     /// default it does not wait.
     pub fn wait(mut self, wait: Duration) -> Self {
         self.0.wait = wait;
+        self
+    }
+
+    /// Sends a response before it is recorded, which saves a first request one of its two commits.
+    /// **After a crash, or an exit without [`drain`](crate::IdempotencyLayer::drain), a request whose
+    /// client saw success can run again.** Until the response is recorded, a retry at another instance
+    /// waits or gets 409. [`Once::return_early`](tenure_client::Once::return_early) has the conditions.
+    pub fn return_early(mut self) -> Self {
+        self.0.returns_early = true;
         self
     }
 

@@ -85,6 +85,10 @@ pub(crate) fn mark(status: StatusCode, why: NotKept) -> Option<Arc<Payload>> {
     payload(None, Vec::new(), [(STATUS, status.as_str()), (NOT_KEPT, why.as_str())])
 }
 
+pub(crate) fn is_mark(payload: &Payload) -> bool {
+    payload.attributes().contains_key(NOT_KEPT)
+}
+
 fn payload(
     kind: Option<String>,
     body: Vec<u8>,

@@ -30,6 +30,7 @@ use crate::lease::background::Background;
 use crate::lease::boottime::{BootTime, RealBootTime};
 use crate::lease::heartbeat::Keeper;
 use crate::lease::held::PATIENCE_PART;
+use crate::lease::pending::Pending;
 use crate::once::admission::Admission;
 use crate::once::queue::Queues;
 use tenure_transport::{Connection, Dialler, Tcp};
@@ -72,6 +73,7 @@ pub(crate) struct Shared {
     pub(crate) record_for: Duration,
     pub(crate) close_timeout: Duration,
     pub(crate) background: Background,
+    pub(crate) pending: Arc<Pending>,
     /// The route of background work. It is not that of the heartbeats, which a large result would
     /// hold up.
     behind: Arc<Route>,
@@ -204,6 +206,7 @@ impl Client {
             record_for: record_for.min(CALL_MAX),
             close_timeout: close_timeout.min(CALL_MAX),
             background: Background::default(),
+            pending: Arc::default(),
             behind,
             near_behind,
             holder,

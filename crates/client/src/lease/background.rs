@@ -1,5 +1,6 @@
 //! Work that goes on behind the calls of a client, and the wait for it.
 
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::time::Duration;
 
@@ -8,20 +9,27 @@ use tokio::sync::watch;
 use tokio::time::{Instant, sleep, timeout_at};
 use tracing::warn;
 
+use crate::lease::held::Held;
+
 /// How long a close still refuses locks after the last block, so that a loop around it is refused.
 const LINGER: Duration = Duration::from_millis(100);
 
 tokio::task_local! {
-    static IN_ACTION: ();
+    static IN_ACTION: Arc<Held>;
 }
 
 /// Runs part of an action or of a lock's block. It may take further locks while its client closes.
-pub(crate) fn as_action<R>(part: impl FnOnce() -> R) -> R {
-    IN_ACTION.sync_scope((), part)
+pub(crate) fn as_action<R>(lease: &Arc<Held>, part: impl FnOnce() -> R) -> R {
+    IN_ACTION.sync_scope(Arc::clone(lease), part)
+}
+
+/// The lease of the innermost action or block that is running in this task or thread.
+pub(crate) fn enclosing_lease() -> Option<Arc<Held>> {
+    IN_ACTION.try_with(Arc::clone).ok()
 }
 
 fn is_in_action() -> bool {
-    IN_ACTION.try_with(|()| ()).is_ok()
+    IN_ACTION.try_with(|_| ()).is_ok()
 }
 
 /// A close waits until this is dropped.
@@ -36,6 +44,8 @@ pub(crate) struct Background {
     withdrawals: watch::Sender<()>,
     /// How many closes are waiting for lock blocks.
     closes: AtomicUsize,
+    closes_begun: AtomicUsize,
+    closes_ended: AtomicUsize,
     is_shut_down: AtomicBool,
 }
 
@@ -73,6 +83,16 @@ impl Background {
         self.is_shut_down.store(true, Ordering::SeqCst);
     }
 
+    pub(crate) fn closes_ended(&self) -> usize {
+        self.closes_ended.load(Ordering::SeqCst)
+    }
+
+    /// Whether the client has been closing at any time since [`Background::closes_ended`] had this value.
+    pub(crate) fn was_closing_since(&self, closes_ended: usize) -> bool {
+        self.is_shut_down.load(Ordering::SeqCst)
+            || self.closes_begun.load(Ordering::SeqCst) != closes_ended
+    }
+
     pub(crate) fn refuses_leases(&self) -> bool {
         self.is_shut_down.load(Ordering::SeqCst) && !is_in_action()
     }
@@ -83,6 +103,8 @@ impl Background {
 
     /// Waits for all tasks, and up to `limit` for the tickets.
     pub(crate) async fn close(&self, limit: Duration) {
+        self.closes_begun.fetch_add(1, Ordering::SeqCst);
+        let _ended = OnDrop::new(|| _ = self.closes_ended.fetch_add(1, Ordering::SeqCst));
         let deadline = Instant::now() + limit;
         self.end_calls(deadline).await;
         self.withdrawals.send_replace(());

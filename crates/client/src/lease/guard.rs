@@ -245,6 +245,28 @@ impl Lease {
         })
     }
 
+    /// As [`Lease::complete_within`], with the rules of [`Once::return_early`](crate::Once::return_early).
+    /// The default time limit is the client's. This is public only for `tenure-idempotency`.
+    #[doc(hidden)]
+    pub fn complete_early(
+        &self,
+        payload: Option<Arc<Payload>>,
+        timeout: Option<Duration>,
+    ) -> impl Future<Output = Result<(), CompleteError>> + Send + use<> {
+        let hold = Arc::clone(&self.hold);
+        let timeout = timeout.unwrap_or(hold.client.timeout()).min(CALL_MAX);
+        let unrecorded = hold.returned(payload.clone(), timeout);
+        Box::pin(async move {
+            let left = hold.held.inner_results.finished_within(timeout).await;
+            let timeout = left.map_err(|error| CompleteError::Call(error.into()))?;
+            if hold.try_return_early(payload.as_deref().map_or(0, Payload::size)) {
+                unrecorded.disarm();
+                return Ok(());
+            }
+            hold.complete(&hold.client, payload, timeout).await.map(drop)
+        })
+    }
+
     /// As [`Lease::complete`], for [`Client::spawn`]: it needs nothing of the caller's runtime.
     pub(crate) fn complete_behind(
         &self,

@@ -52,7 +52,8 @@ impl LeaseHandle {
             if let Some(lost) = self.why_lost() {
                 return Poll::Ready(Ended::Lost(lost));
             }
-            match catch_unwind(AssertUnwindSafe(|| as_action(|| action.as_mut().poll(context)))) {
+            let poll = || as_action(&self.held, || action.as_mut().poll(context));
+            match catch_unwind(AssertUnwindSafe(poll)) {
                 Ok(Poll::Ready(returned)) => Poll::Ready(Ended::Returned(returned)),
                 Ok(Poll::Pending) => Poll::Pending,
                 Err(panic) => Poll::Ready(Ended::Panicked(panic)),

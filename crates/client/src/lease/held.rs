@@ -9,6 +9,7 @@ use tokio::sync::watch;
 
 use crate::events::{Event, Events};
 use crate::lease::boottime::BootTime;
+use crate::lease::pending::InnerResults;
 use crate::lease::steps::Steps;
 
 /// Why a holder must stop acting. Another caller may hold the record already, or soon.
@@ -101,6 +102,7 @@ pub(crate) struct Held {
     pub(crate) terms: Terms,
     pub(crate) grant: Grant,
     pub(crate) steps: Steps,
+    pub(crate) inner_results: InnerResults,
     condition: watch::Sender<Condition>,
     /// Whether the action has said that it may have had its effect.
     is_kept: AtomicBool,
@@ -162,6 +164,7 @@ impl Held {
             terms,
             grant,
             steps: Steps::default(),
+            inner_results: InnerResults::default(),
             condition,
             is_kept,
             is_counted: AtomicBool::new(false),

@@ -16,9 +16,10 @@ use crate::call::client::Client;
 use crate::call::error::CallError;
 use crate::call::operations::{AbandonOutcome, CompleteOutcome, ReleaseOutcome};
 use crate::events::Event;
-use crate::lease::background::OnDrop;
+use crate::lease::background::{OnDrop, enclosing_lease};
 use crate::lease::ending::{Cause, Ending, OnError};
 use crate::lease::held::{Held, Lost};
+use crate::lease::pending::Permit;
 use crate::lease::steps::Blocked;
 use crate::once::withdrawal::Withdrawal;
 
@@ -40,6 +41,8 @@ pub enum CompleteError {
 
 /// The pause between two tries to record a result.
 pub(crate) const PAUSE: Duration = Duration::from_millis(500);
+/// A call returns early only if this much of its lease is left, and at least half of it.
+const EARLY_MARGIN: Duration = Duration::from_secs(1);
 
 /// What a guard shares with the recording of its result. Heartbeats go on as long as one of the two
 /// exists.
@@ -53,6 +56,8 @@ pub(crate) struct Hold {
     handles: Weak<()>,
     /// The runtime in which the lease was acquired.
     runtime: Handle,
+    /// How many closes of the client had ended at the grant.
+    closes_ended: usize,
     state: Mutex<State>,
     /// Stops the recording in the background.
     settled: Notify,
@@ -68,6 +73,9 @@ struct State {
     /// Whether there is nothing left to record: the cluster has answered a complete, or a release
     /// or an abandon is on its way.
     is_settled: bool,
+    is_recorded: bool,
+    /// Set if the call has returned early.
+    pending: Option<Permit>,
     /// What follows a release.
     withdrawal: Option<Box<Withdrawal>>,
 }
@@ -91,9 +99,12 @@ impl Hold {
             result: None,
             has_recorder: false,
             is_settled: false,
+            is_recorded: false,
+            pending: None,
             withdrawal: None,
         });
-        Arc::new(Self { client, held, id, handles, runtime, state, settled: Notify::new() })
+        let (closes_ended, settled) = (client.shared.background.closes_ended(), Notify::new());
+        Arc::new(Self { client, held, id, handles, runtime, closes_ended, state, settled })
     }
 
     pub(crate) fn end_on_drop(&self, cause: Cause) {
@@ -190,6 +201,45 @@ impl Hold {
         OnDrop::new(move || hold.record_behind())
     }
 
+    /// Starts to record the returned result in the background, if its call may return early.
+    pub(crate) fn try_return_early(self: &Arc<Self>, bytes: usize) -> bool {
+        let (held, shared) = (&self.held, &self.client.shared);
+        // A close that begins after the check must wait for the recording.
+        let _ticket = shared.background.call();
+        let now = shared.clock.now();
+        if held.grant.is_manual
+            || held.steps.blocked().is_some()
+            || held.lost().is_some()
+            || held.left(now) < EARLY_MARGIN.max(held.terms.lease / 2)
+            || shared.background.was_closing_since(self.closes_ended)
+        {
+            return false;
+        }
+        let Some(permit) = shared.pending.admit(&held.name, bytes, now) else { return false };
+        if let Some(enclosing) = enclosing_lease() {
+            enclosing.inner_results.add(&permit);
+        }
+        self.state.lock().pending = Some(permit);
+        Arc::clone(self).record_behind();
+        true
+    }
+
+    pub(crate) fn is_recorded(&self) -> bool {
+        self.state.lock().is_recorded
+    }
+
+    /// The wait does not count against the time to record this lease's own result.
+    async fn wait_for_inner_results(&self) {
+        if !self.held.inner_results.are_pending() {
+            return;
+        }
+        let began = Instant::now();
+        self.held.inner_results.finished().await;
+        if let Some(result) = &mut self.state.lock().result {
+            result.until += began.elapsed();
+        }
+    }
+
     /// Records `fallback` once `given_up` returns or the client is closed, unless the holder has
     /// a result of its own by then.
     pub(crate) fn fall_back_on(
@@ -223,11 +273,19 @@ impl Hold {
             drop(ended.await);
             return Err(CompleteError::Receipt(blocked));
         }
+        let left = self.held.inner_results.finished_within(timeout).await;
+        let timeout = left.map_err(|error| CompleteError::Call(error.into()))?;
         let (name, token) = (self.held.record(), self.held.token);
         let complete = Complete { name, token, ttl_ms: None, payload, not_after_ms: None };
         let completed = client.with_timeout(timeout).complete(complete).await;
-        let error = match completed.map(|(outcome, _)| outcome) {
+        let completed = completed.map(|(outcome, _)| outcome);
+        self.client.shared.pending.note_complete(matches!(
+            completed,
+            Ok(CompleteOutcome::Completed(_) | CompleteOutcome::AlreadyComplete(_))
+        ));
+        let error = match completed {
             Ok(CompleteOutcome::Completed(done) | CompleteOutcome::AlreadyComplete(done)) => {
+                self.state.lock().is_recorded = true;
                 self.count(Event::Ran);
                 self.settle();
                 return Ok(done);
@@ -261,10 +319,20 @@ impl Hold {
                 () = hold.settled.notified() => {}
                 () = hold.record_until_settled() => {}
             }
+            hold.finish_pending();
         });
     }
 
+    /// Reports a failure that no caller will see, and then wakes the calls that wait for the result.
+    fn finish_pending(&self) {
+        let permit = self.state.lock().pending.take();
+        if permit.is_some() && !self.is_recorded() {
+            self.client.shared.events.emit(&self.held.name, Event::NotRecorded);
+        }
+    }
+
     async fn record_until_settled(&self) {
+        self.wait_for_inner_results().await;
         let client = self.client.behind();
         while let Some(Unrecorded { payload, next, until }) = self.unrecorded() {
             let now = Instant::now();
@@ -288,7 +356,7 @@ impl Hold {
         let result = state.result.clone().filter(|_| !state.is_settled);
         let result = result.filter(|result| result.next.max(Instant::now()) < result.until);
         state.has_recorder = result.is_some();
-        if result.is_none() && !state.is_settled {
+        if result.is_none() && !state.is_settled && state.pending.is_none() {
             let Held { name, token, .. } = &*self.held;
             warn!(record = %name, %token, "the action ran, but was never recorded: it may run again");
         }
@@ -299,7 +367,20 @@ impl Hold {
     fn settle(&self) {
         self.state.lock().is_settled = true;
         self.settled.notify_one();
-        self.client.shared.keeper.leave(self.id);
+        self.stop_heartbeats();
+    }
+
+    /// The lease must not expire while its ending waits for inner results.
+    fn stop_heartbeats(&self) {
+        let (keeper, id) = (&self.client.shared.keeper, self.id);
+        if !self.held.inner_results.are_pending() {
+            return keeper.leave(id);
+        }
+        let (keeper, held) = (Arc::clone(keeper), Arc::clone(&self.held));
+        self.client.spawn(&self.runtime, async move {
+            held.inner_results.finished().await;
+            keeper.leave(id);
+        });
     }
 
     fn count(&self, event: Event) {
@@ -314,7 +395,7 @@ impl Drop for Hold {
             self.count(Event::Lost);
         }
         self.held.end();
-        self.client.shared.keeper.leave(self.id);
+        self.stop_heartbeats();
         let farewell = Farewell::of(self);
         farewell.send_behind(ending, &self.runtime);
     }
@@ -325,23 +406,28 @@ impl Drop for Hold {
 struct Farewell {
     client: Client,
     held: Arc<Held>,
+    /// The lease's id in the keeper.
+    id: u64,
     withdrawal: Option<Box<Withdrawal>>,
 }
 
 impl Farewell {
     fn of(hold: &Hold) -> Self {
         let withdrawal = hold.state.lock().withdrawal.clone();
-        Self { client: hold.client.clone(), held: Arc::clone(&hold.held), withdrawal }
+        Self { client: hold.client.clone(), held: Arc::clone(&hold.held), id: hold.id, withdrawal }
     }
 
-    /// Waits until no heartbeat is in flight, so that none reaches the cluster after the command.
-    async fn command(&self) -> Release {
+    /// Waits for inner results, and then until no heartbeat is in flight, so that none reaches the
+    /// cluster after the command.
+    async fn command(&self) -> Result<Release, CallError> {
+        self.held.inner_results.finished_within(self.client.timeout()).await?;
+        self.client.shared.keeper.leave(self.id);
         self.held.until_idle().await;
-        Release { name: self.held.record(), token: self.held.token, not_after_ms: None }
+        Ok(Release { name: self.held.record(), token: self.held.token, not_after_ms: None })
     }
 
     async fn release(&self) -> Result<ReleaseOutcome, CallError> {
-        let (outcome, _) = self.client.release(self.command().await).await?;
+        let (outcome, _) = self.client.release(self.command().await?).await?;
         if let ReleaseOutcome::LeaseLost(lost) = &outcome {
             self.refused(lost);
         }
@@ -363,7 +449,7 @@ impl Farewell {
     async fn send(&self, ending: Ending) -> Result<Ending, CallError> {
         match ending {
             Ending::Release => self.release().await.map(|_| ending),
-            Ending::Abandon => match self.client.abandon(self.command().await).await {
+            Ending::Abandon => match self.client.abandon(self.command().await?).await {
                 Err(CallError::Refused(Refusal::VersionNotFinalized { .. })) => Ok(Ending::Keep),
                 Ok((AbandonOutcome::LeaseLost(lost), _)) => {
                     self.refused(&lost);
@@ -371,7 +457,10 @@ impl Farewell {
                 }
                 abandoned => abandoned.map(|_| ending),
             },
-            Ending::Keep => Ok(ending),
+            Ending::Keep => {
+                drop(self.held.inner_results.finished_within(self.client.timeout()).await);
+                Ok(ending)
+            }
         }
     }
 
@@ -397,6 +486,9 @@ impl Farewell {
         let client = self.client.behind().with_timeout(self.held.terms.lease);
         let runtime = client.shared.keeper.runtime(&Handle::current());
         let farewell = Self { client, ..self.clone() };
-        runtime.spawn(async move { drop(farewell.send(ending).await) });
+        runtime.spawn(async move {
+            farewell.held.inner_results.finished().await;
+            drop(farewell.send(ending).await);
+        });
     }
 }

@@ -7,7 +7,7 @@ use std::time::Duration;
 use futures_util::future::join_all;
 use tenure_api::frame::Decided;
 use tenure_state_machine::{Acquire, Answer, Command, Replay};
-use tokio::time::sleep;
+use tokio::time::{Instant, sleep, timeout_at};
 
 use crate::call::client::Client;
 use crate::call::error::{CallError, Obstacle};
@@ -28,6 +28,13 @@ pub(super) async fn acquire_batch(
     acquires: Vec<Acquire>,
     terms: Terms,
 ) -> Vec<Result<Leased, LeaseError>> {
+    // After a call has returned early, its own client must not find the record in progress.
+    let deadline = Instant::now() + client.timeout();
+    for acquire in &acquires {
+        if let Some(recording) = client.shared.pending.get(&acquire.name) {
+            let _ = timeout_at(deadline, recording.finished()).await;
+        }
+    }
     let has_left = Arc::default();
     let (asking, granting) = (client.until(&has_left), client.clone());
     let work = async move {

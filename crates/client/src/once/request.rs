@@ -7,7 +7,7 @@ use std::time::Duration;
 use tenure_api::defaults::{LEASE_MS, MARGIN_PART, TTL_MS, WAIT_MS};
 use tenure_state_machine::limits::SLOTS;
 use tenure_state_machine::{Acquire, Attempt, Fingerprint, Holder, Invalid, Name, command};
-use tokio::time::Instant;
+use tokio::time::{Instant, timeout};
 
 use crate::call::client::{CALL_MAX, Client};
 use crate::call::operations::new_attempt;
@@ -204,8 +204,9 @@ impl LeaseRequest {
 
     /// As [`LeaseRequest::acquire`], without [`Event::Waited`]. A drop ends the guard as one whose
     /// action has not begun.
-    pub(crate) async fn acquire_unmeasured(self) -> Result<Leased, LeaseError> {
+    pub(crate) async fn acquire_unmeasured(mut self) -> Result<Leased, LeaseError> {
         let terms = self.terms()?;
+        self.wait_for_pending_result().await;
         let acquire = self.acquire_command(terms)?;
         let Self { client, wait, attempt, limit, lock, .. } = self;
         if client.shared.background.refuses_leases() {
@@ -232,6 +233,18 @@ impl LeaseRequest {
             Box::pin(granted(asked.await?))
         };
         Unclaimed::new(client, has_left, work).await
+    }
+
+    /// After a call has returned early, its own client must not find the record in progress.
+    async fn wait_for_pending_result(&mut self) {
+        let Ok(name) = &self.name else { return };
+        let Some(recording) = self.client.shared.pending.get(name) else { return };
+        let began = Instant::now();
+        if timeout(self.wait.max(self.client.timeout()), recording.finished()).await.is_err() {
+            // With the earlier call's attempt, this call would get its lease and run again.
+            self.attempt = None;
+        }
+        self.wait = self.wait.saturating_sub(began.elapsed());
     }
 }
 

@@ -34,6 +34,7 @@ pub struct Once<P = OnError> {
     request: LeaseRequest,
     pub(crate) codec: Codec,
     is_strict: bool,
+    returns_early: bool,
     record_within: Duration,
     policy: Choice<P>,
 }
@@ -43,7 +44,7 @@ pub struct Once<P = OnError> {
 /// This enum is closed: either this call ran the action or another one did.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Done<T> {
-    /// This call ran it, and its result is recorded.
+    /// This call ran it, and its result is recorded or, with [`Once::return_early`], being recorded.
     Ran(T),
     /// Another call ran it. This is the recorded result.
     Replayed(T),
@@ -100,6 +101,7 @@ impl Client {
             request,
             codec,
             is_strict: false,
+            returns_early: false,
             record_within: self.timeout(),
             policy: Choice(None),
         }
@@ -177,6 +179,29 @@ impl<P> Once<P> {
         self
     }
 
+    /// Returns as soon as the result is encoded and checked, and records it in the background. A first
+    /// attempt then waits for one commit instead of two.
+    ///
+    /// **A crash, or an exit without [`Client::close`], can repeat an action whose caller saw success.**
+    /// That is harmless if every effect is in the transaction of a [receipt](crate::receipts). Until the
+    /// result is recorded, [`Client::get`] and other clients see the record in progress, while duplicates in
+    /// this client wait for the result. A failure after the return is reported as [`Event::NotRecorded`].
+    ///
+    /// The call still waits for its commit if:
+    /// - the scope is manual, or less than half of the lease or less than 1 s is left;
+    /// - the client was closing while the action ran;
+    /// - the client's last complete failed, or another result has been pending for more than 2 s;
+    /// - the client would have more than 1,000 pending results, or more than 16 MiB.
+    ///
+    /// An enclosing action, handler or lock keeps its lease until the result is recorded or given up.
+    /// For that, this call must run in the same task or thread, or inside [`LeaseHandle::run`] of the
+    /// enclosing lease. The enclosing call waits within its own time limit, and then ends its lease in
+    /// the background.
+    pub fn return_early(mut self) -> Self {
+        self.returns_early = true;
+        self
+    }
+
     /// How long to try to record a result, before the call ends with [`OnceError::NotRecorded`].
     /// The default is the client's time limit for a call. The recording goes on behind the call:
     /// see [`ClientBuilder::record_for`](crate::ClientBuilder::record_for).
@@ -190,8 +215,15 @@ impl<P> Once<P> {
     /// once, unless an earlier holder may have run it or its scope is manual ([`Cause::Failed`](crate::Cause)). That
     /// is wrong for an error that means *perhaps*, like the timeout of a payment.
     pub fn on_error<Q>(self, policy: Q) -> Once<Q> {
-        let Self { request, codec, is_strict, record_within, .. } = self;
-        Once { request, codec, is_strict, record_within, policy: Choice(Some(policy)) }
+        let Self { request, codec, is_strict, returns_early, record_within, .. } = self;
+        Once {
+            request,
+            codec,
+            is_strict,
+            returns_early,
+            record_within,
+            policy: Choice(Some(policy)),
+        }
     }
 
     /// Runs the action, or gets the result of an earlier run.
@@ -298,11 +330,18 @@ impl<P> Once<P> {
             self.request.client.shared.events.emit(&name, Event::Replayed);
             return Ok(Begun::Replayed(result));
         }
-        let Self { request, is_strict, record_within, policy, .. } = self;
+        let Self { request, is_strict, returns_early, record_within, policy, .. } = self;
         match request.acquire_unmeasured().await? {
             Leased::Held(mut lease) => {
                 lease.end_on_drop(policy.dropped());
-                Ok(Begun::Running(Running { lease, turn, is_strict, record_within, policy }))
+                Ok(Begun::Running(Running {
+                    lease,
+                    turn,
+                    is_strict,
+                    returns_early,
+                    record_within,
+                    policy,
+                }))
             }
             Leased::Replay(replay) => {
                 if let Some(turn) = turn {
@@ -343,6 +382,7 @@ pub(crate) struct Running<P> {
     pub(crate) lease: Lease,
     turn: Option<Turn>,
     is_strict: bool,
+    returns_early: bool,
     record_within: Duration,
     policy: Choice<P>,
 }
@@ -379,7 +419,7 @@ impl<P> Running<P> {
 
     /// Records the value of an action. From here on, the record is never released.
     async fn record<T, E>(self, form: &impl Form<T>, value: T) -> Result<Done<T>, OnceError<T, E>> {
-        let Self { mut lease, turn, is_strict, record_within, .. } = self;
+        let Self { mut lease, turn, is_strict, returns_early, record_within, .. } = self;
         lease.hold.held.lift_max_hold();
         if let Some(blocked) = lease.blocked() {
             let error = OnceError::blocked(&lease, blocked);
@@ -394,10 +434,17 @@ impl<P> Running<P> {
             (mark, Some(Unwritten::Codec(error))) => (mark, Some(error)),
             (payload, None) => (payload, None),
         };
-        if let Err(source) = lease.complete_within(payload.clone(), record_within).await {
+        let may_return_early = returns_early && payload.as_deref().and_then(NotKept::of).is_none();
+        let completed = if may_return_early {
+            lease.complete_early(payload.clone(), Some(record_within)).await
+        } else {
+            lease.complete_within(payload.clone(), record_within).await.map(drop)
+        };
+        if let Err(source) = completed {
             return Err(OnceError::NotRecorded { value, lease, source });
         }
-        if let Some(turn) = turn {
+        // A pending result may still be rejected, so duplicates must get it from the cluster.
+        if let Some(turn) = turn.filter(|_| lease.hold.is_recorded()) {
             turn.share(payload);
         }
         match unwritten {

@@ -10,6 +10,7 @@
 mod blocked;
 mod calls;
 mod earlier_names;
+mod early;
 mod endings;
 mod lease;
 mod locks;

@@ -5,10 +5,10 @@ use std::sync::Arc;
 use serde_json::json;
 use tenure_client::LeaseHandle;
 
-use crate::driver::{Driver, Line, Thrown};
-use crate::outcome::with;
-use crate::receipts;
+use crate::driver::{Driver, Line, Thrown, report};
+use crate::outcome::{of_action, with};
 use crate::values::Type;
+use crate::{receipts, steps};
 
 /// Waits at a gate, and does all that its `open` says before `then`.
 pub(crate) async fn pass(
@@ -34,7 +34,10 @@ pub(crate) async fn pass(
         std::thread::sleep(time);
     }
     if let Some(first) = open.0.get("first") {
-        drop(driver.start(Line(first.clone())).await);
+        let first = Line(first.clone());
+        let id = first.number("id").unwrap_or(0);
+        let performed = steps::perform_nested(Arc::clone(driver), first).await;
+        report(id, performed.unwrap_or_else(|error| of_action(&error)));
     }
     Ok(open)
 }

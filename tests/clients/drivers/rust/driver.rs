@@ -82,12 +82,12 @@ impl Driver {
                     call.abort();
                 }
             }
-            _ => drop(self.start(line)),
+            _ => self.start(line),
         }
     }
 
-    /// Starts a step. The task ends when its outcome is reported.
-    pub(crate) fn start(self: &Arc<Self>, step: Line) -> tokio::task::JoinHandle<()> {
+    /// Starts a step, and reports its outcome when it ends.
+    fn start(self: &Arc<Self>, step: Line) {
         let (driver, id) = (Arc::clone(self), step.number("id").unwrap_or(0));
         let call = tokio::spawn(steps::perform(Arc::clone(self), step));
         self.calls.lock().insert(id, call.abort_handle());
@@ -100,7 +100,7 @@ impl Driver {
             };
             driver.calls.lock().remove(&id);
             report(id, outcome);
-        })
+        });
     }
 
     /// The client that a step names.

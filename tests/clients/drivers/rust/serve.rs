@@ -61,6 +61,9 @@ fn layer(driver: &Driver, step: &Line) -> anyhow::Result<IdempotencyLayer> {
     if let Some(wait) = step.millis("wait_ms") {
         builder = builder.wait(wait);
     }
+    if step.flag("return_early") {
+        builder = builder.return_early();
+    }
     if let Some(limit) = step.number("running_limit") {
         builder = builder.running_limit(limit.try_into()?);
     }

@@ -16,6 +16,7 @@ use tenure_client::{
 };
 use tokio::runtime::Handle;
 use tokio::sync::oneshot;
+use tokio::task::block_in_place;
 
 use crate::action;
 use crate::driver::{Driver, Line, Thrown};
@@ -25,7 +26,6 @@ use crate::{locks, receipts, serve};
 
 type Performed = anyhow::Result<Value>;
 
-/// Boxed, because an action can perform a step.
 pub(crate) fn perform(driver: Arc<Driver>, step: Line) -> BoxFuture<'static, Performed> {
     Box::pin(async move {
         match (step.need("do")?, driver.is_blocking) {
@@ -41,6 +41,17 @@ pub(crate) fn perform(driver: Arc<Driver>, step: Line) -> BoxFuture<'static, Per
                 std::thread::spawn(move || sender.send(perform_blocking(&driver, &step, &runtime)));
                 performed.await?
             }
+        }
+    })
+}
+
+/// Performs a step in the task or thread of the calling action. Boxed, because it is recursive.
+pub(crate) fn perform_nested(driver: Arc<Driver>, step: Line) -> BoxFuture<'static, Performed> {
+    Box::pin(async move {
+        if driver.is_blocking {
+            block_in_place(|| perform_blocking(&driver, &step, &Handle::current()))
+        } else {
+            perform_async(&driver, &step).await
         }
     })
 }
@@ -155,6 +166,7 @@ fn set_once(once: Once, step: &Line) -> Once {
         _ => OnError::Keep,
     });
     let once = if step.flag("strict") { once.strict() } else { once };
+    let once = if step.flag("return_early") { once.return_early() } else { once };
     set!(set_request!(once, step), on_error: on_error)
 }
 
