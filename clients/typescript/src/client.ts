@@ -73,6 +73,7 @@ export class Client implements AsyncDisposable {
     options: OnceOptions<T> = {},
   ): Promise<Outcome<T>> {
     const run = new Run<T>(this.#cluster, this.#codec, scope, key, options);
+    const returnEarly = this.#cluster.prepareEarlyReturn(options.returnEarly);
     const name = run.name();
     let leads = true;
     for (let queue = this.#queues.get(name); queue; queue = this.#queues.get(name)) {
@@ -101,9 +102,9 @@ export class Client implements AsyncDisposable {
       }
       led.acquired();
       const value = await perform(held, fn, run.signal);
-      const payload = await run.record(held, value, "later");
-      // A joined result may still be rolled back.
-      if (held.joins === undefined) {
+      const payload = await run.record(held, value, "later", returnEarly);
+      // A joined result may still be rolled back, and a pending one refused.
+      if (held.joins === undefined && !held.hasReturnedEarly) {
         led.share(payload);
       }
       return { outcome: "ran", value };
@@ -335,6 +336,7 @@ export class Client implements AsyncDisposable {
     const timeoutMs =
       options.timeoutMs === undefined ? Infinity : duration(options.timeoutMs, "timeoutMs");
     const began = performance.now();
+    this.#cluster.pending.isClosing = true;
     await this.#locks.close(timeoutMs);
     // A call that was aborted just now has yet to begin its cleanup.
     await new Promise<void>(soon);
@@ -367,6 +369,11 @@ export class Client implements AsyncDisposable {
   /** How many requests have run without a lease, under the middleware's option `fallback`. */
   get fallbacks(): number {
     return this.#cluster.fallbacks;
+  }
+
+  /** How many results were not stored after their calls had returned, under `returnEarly`. */
+  get earlyReturnFailures(): number {
+    return this.#cluster.pending.failures;
   }
 
   /** @internal The default codec of results. */

@@ -3,10 +3,11 @@
 import type { Payload } from "./answers.js";
 import { ClusterClock } from "./clock.js";
 import type { Codec } from "./codec.js";
-import type { Context } from "./context.js";
+import { Context } from "./context.js";
 import { WAIT_MAX_MS } from "./defaults.js";
 import { InvalidArgument } from "./errors.js";
 import { type Log, harmless } from "./log.js";
+import { Pending } from "./pending.js";
 import { type ReadBackFailure, encode } from "./read-back.js";
 import { Recordings } from "./recordings.js";
 import type { Secrets } from "./secrets.js";
@@ -89,10 +90,11 @@ export interface ClusterSettings {
 export class Cluster {
   readonly clock = new ClusterClock();
   readonly recordings = new Recordings();
+  readonly pending = new Pending();
   /** The requests that have run without a lease. */
   fallbacks = 0;
   hasWarnedOfJoin = false;
-  /** The action that the running code is part of. Only a client that has used a lock tracks it. */
+  /** The action that the running code is part of. Only a lock or `returnEarly` starts to track it. */
   actions: Context<{ readonly isRunning: boolean }> | undefined;
   readonly lanes: Lanes;
   /** The region's node has its own, so that neither it nor the leader holds up the other. */
@@ -146,6 +148,17 @@ export class Cluster {
     }
     const { sendTimeoutMs } = this;
     return { timeoutMs: duration(timeoutMs, "timeoutMs"), sendTimeoutMs, waitMs, signal };
+  }
+
+  /** Checks the option `returnEarly`, and prepares for it. */
+  prepareEarlyReturn(returnEarly: unknown = false): boolean {
+    if (typeof returnEarly !== "boolean") {
+      throw new InvalidArgument("must be a boolean", "returnEarly");
+    }
+    if (returnEarly) {
+      this.actions ??= new Context();
+    }
+    return returnEarly;
   }
 
   /** Encodes a result. A failed read-back throws if `isStrict`, and is otherwise only reported. */

@@ -56,15 +56,14 @@ function endingByCause(cause: Cause, facts: Facts): Ending {
     return "keep";
   }
   const mayHaveRun = acquired.tookOver !== null || acquired.resumed;
-  const isManual = acquired.ttlUntilMs === NEVER_MS;
   if (isLock === true && (cause === "failed" || cause === "cut_off")) {
-    return isManual ? "abandon" : "release";
+    return isManual(acquired) ? "abandon" : "release";
   }
   switch (cause) {
     case "not_begun":
       return mayHaveRun ? "abandon" : "release";
     case "failed":
-      return onError ?? (mayHaveRun || isManual ? "abandon" : "release");
+      return onError ?? (mayHaveRun || isManual(acquired) ? "abandon" : "release");
     case "cut_off":
       return "abandon";
     case "unsure":
@@ -102,4 +101,9 @@ export function causeOf(thrown: unknown, signal?: AbortSignal): Cause {
 function partsOf(thrown: unknown): Record<string, unknown> {
   const { cause, error, errors, name, suppressed } = Object(thrown) as Record<string, unknown>;
   return { name: thrown instanceof Unsure ? "Unsure" : name, cause, error, errors, suppressed };
+}
+
+/** Whether a grant is in a manual scope. */
+export function isManual({ ttlUntilMs }: Pick<Acquired, "ttlUntilMs">): boolean {
+  return ttlUntilMs === NEVER_MS;
 }

@@ -5,23 +5,25 @@ import type { CallOptions, Cluster, Limits } from "./cluster.js";
 import { type Codec, json, markOf } from "./codec.js";
 import type { Complete } from "./commands.js";
 import { PAUSE_MAX_MS } from "./defaults.js";
-import { type Cause, type Ending, causeOf, chooseEnding } from "./ending.js";
+import { type Cause, type Ending, causeOf, chooseEnding, isManual } from "./ending.js";
 import {
   InvalidArgument,
   LeaseLost,
   OutcomeUnknown,
   PayloadTooLarge,
   ReceiptError,
+  Unavailable,
 } from "./errors.js";
 import { Heartbeats, definiteLoss } from "./heartbeats.js";
-import { checkSize, complete } from "./operations.js";
+import { PAYLOAD_BYTES, checkSize, complete } from "./operations.js";
+import { MAX_AGE_MS } from "./pending.js";
 import type { ReceiptAdapter } from "./receipts/adapter.js";
 import type { Db } from "./receipts/database.js";
 import type { Join } from "./receipts/joinable.js";
 import type { PgClient, PgPool } from "./receipts/pg.js";
 import { Steps } from "./receipts/steps.js";
 import { type TransactionOptions, transact } from "./receipts/transaction.js";
-import { inBackground, sleep } from "./timers.js";
+import { inBackground, sleep, within } from "./timers.js";
 import { vacate } from "./vacate.js";
 
 /** What a lease is made of. */
@@ -83,6 +85,11 @@ export class Lease implements AsyncDisposable {
   #retries: AbortController | undefined;
   /** What the end of the lease records, because the result was refused. */
   #mark: Complete | undefined;
+  /** Why the result was refused. */
+  #refusal: unknown;
+  #hasReturnedEarly = false;
+  /** Whether its action began before the client tracked actions, so that any call may be in it. */
+  #isUntracked = false;
 
   /** Made by `client.lease` and `client.once`. */
   constructor(cluster: Cluster, grant: Grant) {
@@ -225,6 +232,7 @@ export class Lease implements AsyncDisposable {
   /** @internal Calls the action, which may take a lock even while `close` waits. */
   enter<T>(action: (lease: Lease) => T): T {
     const { actions } = this.#cluster;
+    this.#isUntracked = actions === undefined;
     return actions === undefined ? action(this) : actions.run(this, () => action(this));
   }
 
@@ -285,6 +293,72 @@ export class Lease implements AsyncDisposable {
     return await this.#record({ do: "complete", scope, key, token, payload, ttlMs }, limits);
   }
 
+  /** @internal */
+  get hasReturnedEarly(): boolean {
+    return this.#hasReturnedEarly;
+  }
+
+  /** @internal Calls `record`, which completes the record. Waits for it only if it must. */
+  async completeEarly(
+    payload: Payload | null,
+    record: (payload: Payload | null) => Promise<unknown>,
+  ): Promise<void> {
+    const { actions, pending, recordings } = this.#cluster;
+    const inner = this.#innerResults();
+    recordings.sending();
+    const isNext = inner === undefined || (await within(inner, MAX_AGE_MS, false)) !== false;
+    recordings.sent();
+    const size = payload?.body.length ?? 0;
+    this.#hasReturnedEarly =
+      isNext &&
+      size <= PAYLOAD_BYTES &&
+      (payload === null || payload.body instanceof Uint8Array) &&
+      (this.#joins ?? this.receiptError) === undefined &&
+      !isManual(this.acquired) &&
+      pending.admits(this, this.#beats.catchUp(), size);
+    if (!this.#hasReturnedEarly) {
+      await record(payload);
+      return;
+    }
+    // The caller may reuse its buffers.
+    const copy = payload && {
+      type: payload.type,
+      body: new Uint8Array(payload.body),
+      attributes: { ...payload.attributes },
+    };
+    const done = this.#reportFailure(record(copy));
+    pending.add(this, size, done, actions?.current === this ? undefined : actions?.current);
+    recordings.add({ done, isReport: true });
+  }
+
+  /** Follows the recording of a call that has returned, to its end. */
+  async #reportFailure(recording: Promise<unknown>): Promise<void> {
+    const error = await recording.catch((thrown: unknown) => thrown);
+    await this.settled();
+    const { deadline } = this.#beats;
+    const isComplete = this.#isCompleted || deadline.lost?.currentToken === this.token;
+    if (isComplete && this.#refusal === undefined) {
+      return;
+    }
+    if (this.#loss === undefined && deadline.wasLost(this.token)) {
+      this.#noteLoss(deadline.lost);
+    }
+    this.#cluster.pending.failures += 1;
+    const what = isComplete ? "its result was refused" : "is not recorded, and may run again";
+    const why = String(this.#refusal ?? deadline.lost ?? error);
+    this.#cluster.log.warn(`${this.scope}: a call returned early, but ${what}: ${why}`);
+  }
+
+  /** The pending results of calls in the action. Waiting for them does not count for `maxHoldMs`. */
+  #innerResults(): Promise<unknown> | undefined {
+    const { pending } = this.#cluster;
+    const inner = this.#isUntracked ? pending.all() : pending.inside(this);
+    if (inner && this.#grant.maxHoldMs !== undefined && !this.#beats.catchUp().look()) {
+      this.#beats.limit(Infinity);
+    }
+    return inner;
+  }
+
   /**
    * Releases the record without a result, whatever has happened. The next caller can acquire it.
    * If the cluster does not take it in time, this throws, and the client goes on trying.
@@ -331,6 +405,21 @@ export class Lease implements AsyncDisposable {
       await this.#record(this.#mark, this.#cluster.limits({})).catch(() => undefined);
       return;
     }
+    const inner = this.#innerResults();
+    if (inner === undefined) {
+      return this.#giveBack(cause);
+    }
+    const done = inner.then(() => this.#giveBack(cause));
+    const stop = () => {
+      this.keep();
+      this.close();
+    };
+    this.#cluster.recordings.add({ done, stop, vacates: true }, this.token);
+    await within(done, this.#cluster.timeoutMs, undefined);
+  }
+
+  async #giveBack(cause: Cause): Promise<void> {
+    const deadline = this.#beats.catchUp();
     const ending = chooseEnding(cause, {
       acquired: this.acquired,
       isKept: this.#isKept,
@@ -461,7 +550,8 @@ export class Lease implements AsyncDisposable {
         why = error;
       }
     }
-    if (this.#beats.deadline.lost?.currentToken !== this.token && this.#grant.hidesLoss !== true) {
+    const isQuiet = this.#grant.hidesLoss === true || this.#hasReturnedEarly;
+    if (this.#beats.deadline.lost?.currentToken !== this.token && !isQuiet) {
       const what = `${this.scope}: an action ran, is not recorded, and may run again`;
       this.#cluster.log.warn(`${what}: ${String(this.#beats.deadline.lost ?? why)}`);
     }
@@ -487,17 +577,24 @@ export class Lease implements AsyncDisposable {
       deadline.completes += 1;
       isCounted = true;
       this.#beats.look();
-      const completed = await complete(this.#cluster, command, limits);
+      const inner = this.#innerResults();
+      const left = inner === undefined ? limits : await limitsAfter(inner, limits);
+      const completed = await complete(this.#cluster, command, left);
+      this.#cluster.pending.isHealthy = true;
       deadline.concluded = this.#isCompleted = true;
       this.#cluster.happened("ran", this.scope);
       this.close();
       return completed;
     } catch (error) {
+      if (isCounted) {
+        this.#cluster.pending.isHealthy = false;
+      }
       const lost = definiteLoss(error);
       const seen = error instanceof OutcomeUnknown ? error.seen : error;
       if (lost !== undefined) {
         this.#beats.lose(lost);
       } else if (isUnfit(seen)) {
+        this.#refusal = seen;
         // The ttl may be what was refused.
         const ttlMs = seen instanceof PayloadTooLarge ? command.ttlMs : undefined;
         this.#mark = { ...command, payload: markOf(seen), ttlMs };
@@ -507,6 +604,15 @@ export class Lease implements AsyncDisposable {
       throw error;
     }
   }
+}
+
+/** Waits for the results of inner calls, and returns what is left of the limits. */
+async function limitsAfter(inner: Promise<unknown>, limits: Limits): Promise<Limits> {
+  const end = performance.now() + limits.timeoutMs;
+  if ((await within(inner, limits.timeoutMs, false, limits.signal)) === false) {
+    throw new Unavailable("the result of an inner call is not recorded yet");
+  }
+  return { ...limits, timeoutMs: Math.max(1, end - performance.now()) };
 }
 
 async function whyUncommitted(joins: readonly Join[]): Promise<ReceiptError | undefined> {

@@ -39,7 +39,10 @@ const SLOW_MS = 1000;
 const SLOW_PART = 20;
 
 /** The options of `onceMany`. */
-export interface ManyOptions<Item, T> extends Omit<OnceOptions<T>, "attempt" | "fingerprint"> {
+export interface ManyOptions<Item, T> extends Omit<
+  OnceOptions<T>,
+  "attempt" | "fingerprint" | "returnEarly"
+> {
   /** Gives the fingerprint of an item. */
   readonly fingerprint?: ((item: Item) => string | Promise<string>) | undefined;
   /** How many actions run at a time: one, so that they run in order. */

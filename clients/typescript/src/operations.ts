@@ -53,7 +53,7 @@ import * as read from "./reading.js";
 import { Withdrawal } from "./withdrawal.js";
 
 /** Most bytes of a payload's body. */
-const PAYLOAD_BYTES = 1024 * 1024;
+export const PAYLOAD_BYTES = 1024 * 1024;
 /** A complete with a larger payload shares no batch, and holds up none. */
 const SHARED_BYTES = 64 * 1024;
 

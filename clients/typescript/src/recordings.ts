@@ -14,6 +14,8 @@ export interface Recording {
   readonly vacates?: boolean;
   /** Whether giving up loses no result, and only leaves a lease to expire. */
   readonly isCleanup?: boolean | undefined;
+  /** Whether it only reports on another recording, and so is not counted. */
+  readonly isReport?: boolean;
 }
 
 export class Recordings {
@@ -88,7 +90,8 @@ export class Recordings {
       await within<unknown>(Promise.allSettled(all), until - time, undefined);
     }
     this.#running.forEach((_, recording) => recording.stop?.());
-    return { cleanups, others: this.#running.size + this.#sending };
+    const others = [...this.#running.keys()].filter(({ isReport }) => !isReport);
+    return { cleanups, others: others.length + this.#sending };
   }
 
   #dropCleanups(): number {

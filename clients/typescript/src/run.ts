@@ -69,6 +69,14 @@ export interface OnceOptions<T> extends LeaseOptions {
   readonly join?: boolean | object | undefined;
   /** Makes a smaller value from a result over the limit of 1 MiB. */
   readonly shrink?: ((value: T) => unknown) | undefined;
+  /**
+   * Returns before the result is recorded, which saves one commit. A crash, or `process.exit` without
+   * `close`, can then repeat an action whose caller saw success, and other clients can briefly see it
+   * in progress. A later failure is logged, and counted in `earlyReturnFailures`. The call still
+   * waits in a manual scope, with `shrink`, if little of its lease is left, and while completes fail
+   * or are backed up.
+   */
+  readonly returnEarly?: boolean | undefined;
 }
 
 /** The action ran here, and returned `value`; or it ran before, and `value` is its stored result. */
@@ -160,10 +168,12 @@ export class Run<T> implements Patience {
   hold(): Promise<Lease | Replay> {
     const { signal } = this;
     const starting = this.#cluster.heartbeatThread?.startFor(this.#leaseMs);
+    const earlier = this.#cluster.pending.of({ scope: this.#scope, key: this.#key });
+    const ready = earlier?.then(() => starting) ?? starting;
     const holding =
-      starting === undefined
+      ready === undefined
         ? this.#hold()
-        : within(starting, this.timeoutMs / 2, undefined, signal).then(() => this.#hold());
+        : within(ready, this.timeoutMs / 2, undefined, signal).then(() => this.#hold());
     if (signal === undefined) {
       return holding;
     }
@@ -255,14 +265,26 @@ export class Run<T> implements Patience {
    * Records what the action has returned, and ends the lease. Returns the stored payload, or throws
    * {@link NotRecorded}. `marks` says when a result that is too large is marked as not kept.
    */
-  record(lease: Lease, value: T, marks: "now" | "later"): Promise<Payload | null> {
+  record(
+    lease: Lease,
+    value: T,
+    marks: "now" | "later",
+    returnEarly = false,
+  ): Promise<Payload | null> {
     const encoded = this.#encode(lease, value);
     if (this.#outer !== undefined) {
       this.#joinOrWarn(lease, this.#outer);
     }
-    return lease.joins === undefined
-      ? this.#record(lease, encoded, marks)
-      : this.#recordAfter(lease.joins, lease, encoded);
+    if (lease.joins !== undefined) {
+      return this.#recordAfter(lease.joins, lease, encoded);
+    }
+    // After the return, the caller may change the value that `shrink` would need.
+    if (!returnEarly || encoded.failure !== undefined || this.#options.shrink !== undefined) {
+      return this.#record(lease, encoded, marks);
+    }
+    const record = (payload: Payload | null) =>
+      this.#record(lease, { value, payload }, lease.hasReturnedEarly ? "now" : marks);
+    return lease.completeEarly(encoded.payload, record).then(() => encoded.payload);
   }
 
   #joinOrWarn(lease: Lease, outer: Joinable): void {

@@ -55,6 +55,12 @@ test("a runtime that isolates its requests shares nothing", async () => {
   assert.equal(await run(burst("isolated", 5) + count, before), "5\n5");
 });
 
+test("a normal exit records a result that was returned early", async () => {
+  await cluster.fault({ answer: "no_leader" }, { op: "complete", scope: "early", times: 3 });
+  await run('await client.once("early", "k", () => 1, { returnEarly: true });');
+  assert.equal((await cluster.client().once("early", "k", fail)).value, 1);
+});
+
 /** Blocks for longer than its lease, and prints whether that was lost. */
 const block = (key: string, leaseMs: number) => `client.once("blocked", "${key}", (lease) => {
     Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, ${String(leaseMs)});

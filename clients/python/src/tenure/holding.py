@@ -42,6 +42,7 @@ from tenure.errors import (
     TenureError,
     Unavailable,
 )
+from tenure.pending import Pending
 from tenure.receipts.ledger import Ledger
 from tenure.steps import Call, Pause, Send, T, as_long_as
 from tenure.withdrawal import Withdrawal, or_withdraw
@@ -70,6 +71,10 @@ class Keeper(Protocol):
     def withdraw(self, withdrawal: Withdrawal) -> None: ...
 
     def endings(self) -> set[Holding]: ...
+
+    def pending(self) -> Pending: ...
+
+    def is_closing(self) -> bool: ...
 
 
 def in_progress(answer: InProgress) -> AlreadyInProgress:
@@ -117,7 +122,8 @@ def acquire_lease(
         raise Unavailable("the client was shut down")
     unwanted = None if is_resumable else partial(_give_back_late, keeper, command, lease)
     ends = time.monotonic() + limits.wait + limits.timeout
-    if keeper.deferred and (earlier := keeper.deferred.get((command.scope, key_text(command.key)))):
+    name = command.scope, key_text(command.key)
+    if earlier := keeper.pending().get(*name) or (keeper.deferred and keeper.deferred.get(name)):
         limits = yield from earlier.wait_for_ending(limits)
     answer = yield from operations.acquire(keeper.cluster, command, limits, unwanted, is_bulk)
     if isinstance(answer, Replay):
@@ -158,6 +164,15 @@ def _key_of(command: Acquire, grant: Acquired) -> str:
     return grant.key if isinstance(grant, SlotAcquired) else key_text(command.key)
 
 
+def _wait_while(condition: Callable[[], bool], seconds: float) -> Call[float]:
+    """Returns the time waited. It polls, because the keeper's thread cannot wake a greenlet."""
+    began, waited = time.monotonic(), 0.0
+    while condition() and waited < seconds:
+        yield Pause(min(0.02, 0.0005 + waited / 4))
+        waited = time.monotonic() - began
+    return waited
+
+
 class Holding:
     """A granted lease. Its caller and the keeper's thread share it."""
 
@@ -179,6 +194,10 @@ class Holding:
     """Why the lease was lost before the end of its block, if it was."""
     is_response_broken = False
     """Whether the handler of a request has reported that its response is incomplete."""
+    is_pending = False
+    """Whether its call has returned early, and the keeper is still recording the result."""
+    too_large: Payload | None = None
+    """What is stored in place of a result that is too large, if not the usual mark."""
 
     def __init__(
         self,
@@ -220,6 +239,8 @@ class Holding:
         """That of the call. Receipts use it by default."""
         self.is_deferred = False
         """Whether ``owed`` waits for the commit of the caller's transaction."""
+        self.inner: dict[Holding, None] = {}
+        """The pending results of calls in its block. Its last command waits for them."""
         if grant.took_over is not None:
             self.cluster.happened("took_over", self.scope)
 
@@ -235,7 +256,7 @@ class Holding:
 
     def stop(self) -> None:
         """Stops the heartbeats, unless the keeper is to record a result."""
-        if self.owed is None or self.due == math.inf:
+        if (self.owed is None or self.due == math.inf) and not self.is_pending:
             self.beats = False
             self.keeper.forget(self)
 
@@ -275,13 +296,39 @@ class Holding:
         log.warning("an action in %s returned, but its receipt's transaction %s", self.scope, state)
 
     def wait_for_ending(self, limits: Limits) -> Call[Limits]:
-        """Waits while the keeper ends this lease, so that a call right after the transaction does
-        not find it in progress. Returns what is left of the limits."""
-        began, waited = time.monotonic(), 0.0
-        while self.due < math.inf and waited < limits.timeout / 2 and not self.time.is_inherited():
-            yield Pause(min(0.02, 0.0005 + waited))
-            waited = time.monotonic() - began
+        """Waits while the keeper ends this lease, so that a call right after a transaction or an
+        early return does not find it in progress. Returns what is left of the limits."""
+        waited = yield from _wait_while(
+            lambda: (self.is_pending or self.due < math.inf) and not self.time.is_inherited(),
+            limits.timeout / 2,
+        )
         return limits._replace(timeout=max(limits.timeout - waited, limits.timeout / 2))
+
+    def _wait_for_inner(self, limits: Limits) -> Call[Limits]:
+        """Returns what is left of the limits, or raises :class:`Unavailable` at their end."""
+        # A task that outlives the block may keep adding results.
+        inner = [one for one in self.inner.copy() if not one.time.is_inherited()]
+        waited = yield from _wait_while(lambda: any(it.is_pending for it in inner), limits.timeout)
+        if inner and waited >= limits.timeout:
+            raise Unavailable("the result of an inner call is not recorded yet")
+        return limits._replace(timeout=limits.timeout - waited)
+
+    def complete_early(self, payload: Payload | None, limits: Limits) -> Call[None]:
+        """As :meth:`complete`, but leaves the result to the keeper if the call may return now."""
+        if payload is not None:
+            # The caller may reuse its buffers.
+            payload = Payload(bytes(payload.body), payload.type, dict(payload.attributes))
+        self.owe(payload)
+        if self.inner:
+            limits = yield from self._wait_for_inner(limits)
+        size = 0 if payload is None else len(payload.body)
+        may_leave = not (self._has_ended or self._is_handed_over or self.keeper.is_closing())
+        if not (may_leave and self.keeper.pending().admit(self, size)):
+            yield from self.complete(payload, limits)
+            return
+        if self.flag is not None:
+            self.flag.set()
+        self.leave(Cause.UNSURE)
 
     def owe(self, payload: Payload | None, ttl: Duration | None = None) -> Complete:
         """Notes that the action has returned. Raises :class:`PayloadTooLarge` for a result that no
@@ -320,14 +367,18 @@ class Holding:
         if flag is not None:
             flag.set()
         try:
+            if self.inner:
+                limits = yield from self._wait_for_inner(limits)
             completed = yield from operations.complete(self.cluster, command, limits)
         except TenureError as error:
+            self.keeper.pending().is_healthy = False
             self._refused(command, error)
             if not error.can_commit:
                 self.time.completes.discard(this)
                 if flag is not None and self.time.over() is None:
                     flag.clear()
             raise
+        self.keeper.pending().is_healthy = True
         self.time.concluded, self.owed = True, None
         self.stop()
         if not self.is_recorded:
@@ -344,11 +395,11 @@ class Holding:
             self.owed = None
             self.stop()
         elif isinstance(seen, (PayloadTooLarge, InvalidArgument)) and self.owed is command:
+            is_first = self.refusal is None and isinstance(seen, PayloadTooLarge)
+            instead = self.too_large if is_first and self.too_large else mark(seen)
             self.refusal = seen
             is_last = is_mark(command.payload) and command.ttl is None
-            self.owed = (
-                None if is_last else Complete(self.scope, self.key, command.token, mark(seen))
-            )
+            self.owed = None if is_last else Complete(self.scope, self.key, command.token, instead)
 
     def give_back(self, ending: Ending, limits: Limits) -> Call[Released | Abandoned]:
         """Releases or abandons the record. From this call on, the lease counts as lost."""
@@ -379,6 +430,8 @@ class Holding:
     def _send_ending(
         self, command: Release | Abandon, limits: Limits
     ) -> Call[Released | Abandoned]:
+        if self.inner:
+            limits = yield from self._wait_for_inner(limits)
         ended: Released | Abandoned
         if isinstance(command, Release):
             ended = yield from operations.release(self.cluster, command, limits)
@@ -411,6 +464,8 @@ class Holding:
 
     def end(self, cause: Cause) -> Call[None]:
         """Ends the block of an action. It raises nothing: if it fails, the keeper goes on."""
+        if self.inner and self.owed is None:
+            yield from self._hold_for_inner(cause)
         call = self._end(cause)
         if call is None:
             return
@@ -421,6 +476,19 @@ class Holding:
             yield from self._quietly(call)
         finally:
             endings.discard(self)
+
+    def _hold_for_inner(self, cause: Cause) -> Call[None]:
+        """Keeps the lease, with its heartbeats, while the results of inner calls are pending."""
+        if self.time.look() is None:
+            self.time.hold_until = math.inf
+        try:
+            yield from self._wait_for_inner(self._last_limits())
+        except Unavailable:
+            # A late ending could end the lease of the program's next try.
+            self.leave(Cause.UNSURE if self.is_resumable else cause)
+        except GeneratorExit:
+            self.leave(cause)
+            raise
 
     def leave(self, cause: Cause) -> None:
         """As :meth:`end`, for a caller that cannot wait, or whose :meth:`end` was interrupted."""
@@ -511,7 +579,9 @@ class Holding:
 
     def finish(self) -> Call[None]:
         """The keeper sends what is owed."""
-        until = time.monotonic() + self.cluster.record_within
+        # After an early return, no caller has tried before.
+        first_try = self.cluster.timeout if self.is_pending else 0.0
+        until = time.monotonic() + first_try + self.cluster.record_within
         failure: TenureError | None = None
         if isinstance(ending := self.owed, (Release, Abandon)):
             retries = self._retry_ending(ending, until)

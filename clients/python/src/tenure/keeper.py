@@ -15,6 +15,7 @@ import logging
 import math
 import os
 import selectors
+import sys
 import threading
 import time
 import weakref
@@ -28,6 +29,7 @@ from tenure.commands import Complete
 from tenure.errors import Unavailable
 from tenure.hello import probe_leader
 from tenure.holding import CLOSING, Holding
+from tenure.pending import Pending
 from tenure.route import Address
 from tenure.steps import Call, Pause
 from tenure.tasks.connections import Connections, resolve_future
@@ -41,6 +43,9 @@ LINGER = 10.0
 
 class Keeper:
     """Keeps the leases of one client. Its thread starts with the first one."""
+
+    exiting_process = 0
+    """The ID of this process, once it has begun its last wait for results."""
 
     def __init__(self, cluster: Cluster) -> None:
         self.cluster = cluster
@@ -86,6 +91,15 @@ class Keeper:
     def locks(self) -> dict[object, Holding]:
         """The calls whose lock blocks are running."""
         return self._shift().locks
+
+    def pending(self) -> Pending:
+        """The results whose calls have returned early."""
+        return self._shift().pending
+
+    def is_closing(self) -> bool:
+        """Whether it may be too late for anything to wait for another pending result."""
+        is_exiting = self.exiting_process == os.getpid()
+        return is_exiting or self.is_shut_down or bool(self._shift().closers)
 
     def check_takes_locks(self) -> None:
         """A block that ``close`` waits for may need further locks to get to its end."""
@@ -134,7 +148,7 @@ class Keeper:
         shift, pause = self._shift(), 0.0005
         for holding in shift.holdings.copy():
             # Its caller has begun to complete it, and may not get to the end.
-            if holding.time.completes:
+            if holding.time.completes or (holding.inner and holding.owed):
                 holding.hand_over()
             if holding.is_deferred and holding.commit_due < math.inf:
                 holding.warn_uncommitted("is still open as the client closes: commit it")
@@ -145,6 +159,7 @@ class Keeper:
             for holding in owing:
                 holding.due = CLOSING
             results = {it for it in owing if isinstance(it.owed, Complete) and not it.is_backed}
+            results.update(it for it in owing if it.is_pending)
             pending: list[Holding | Withdrawal] = [*owing, *shift.withdrawals.copy()]
             cleanups = [it for it in pending if it.is_awaited and it not in results]
             if not results and time.monotonic() >= until:
@@ -163,6 +178,8 @@ class Keeper:
         """Forgets all leases, because their cluster is gone for good."""
         shift = self._shift()
         for holding in shift.holdings.copy():
+            if holding.is_pending:
+                shift.pending.settle(holding)
             holding.owed = None
             holding.stop()
         shift.withdrawals.clear()
@@ -186,6 +203,8 @@ KEEPERS: weakref.WeakSet[Keeper] = weakref.WeakSet()
 
 def _drain_all() -> None:
     """The end of the process waits for results, because their actions would run again."""
+    if (module := sys.modules.get("multiprocessing")) and module.parent_process():
+        Keeper.exiting_process = os.getpid()
     for keeper in list(KEEPERS):
         for turn, pause in enumerate(keeper.drain()):
             assert isinstance(pause, Pause)
@@ -198,6 +217,7 @@ def _drain_all() -> None:
 
 def _close_all() -> None:
     """Only daemon threads can still wait for a lock now."""
+    Keeper.exiting_process = os.getpid()
     for keeper in list(KEEPERS):
         keeper.cancel_waiters()
     _drain_all()
@@ -219,6 +239,7 @@ class _Shift:
         self.endings: set[Holding] = set()
         self.locks: dict[object, Holding] = {}
         self.closers: set[object] = set()
+        self.pending = Pending()
         self.runs = False
         self.is_used = False
         """Whether a lease has come since the thread last looked."""
@@ -409,6 +430,8 @@ class _Shift:
         except Exception:
             log.exception("a lease in %s was not ended", holding.scope)
         finally:
+            if holding.is_pending:
+                self.pending.settle(holding)
             holding.owed, holding.due = None, math.inf
             holding.stop()
             holding.is_finishing = False

@@ -10,6 +10,7 @@ from dataclasses import dataclass
 from types import AsyncGeneratorType, CoroutineType, GeneratorType
 from typing import Any, Callable, Generic, Optional, TypeVar, Union
 
+from tenure import clock
 from tenure.answers import Payload, Replay
 from tenure.call import Limits
 from tenure.codec import Codec, ReadBackError, decode, encode, mark
@@ -69,6 +70,7 @@ class Options:
     hides_attempt: bool = False
     """Whether no error of the call reaches the program, which therefore cannot resume it."""
     join: bool | None = None
+    return_early: bool = False
 
 
 class NotBegun(TypeError):
@@ -142,6 +144,12 @@ class Result:
             raise self._not_recorded(
                 TenureError("a forked child returned from its parent's action")
             )
+        # Only the caller can shrink its value after a refusal. Owing the result ends max_hold.
+        self._returns_early = (
+            options.return_early
+            and options.shrink is None
+            and clock.now() < holding.time.hold_until
+        )
         holding.time.kept = True
         self._owe()
 
@@ -204,10 +212,10 @@ class Result:
         if self._waits_for_less or self.holding.is_recorded or self.holding.is_deferred:
             return
         limits = self._options.limits
+        is_early = self._returns_early and self._failure is None
+        complete = self.holding.complete_early if is_early else self.holding.complete
         try:
-            yield from self.holding.complete(
-                self.payload, limits._replace(wait=0.0) if limits.wait else limits
-            )
+            yield from complete(self.payload, limits._replace(wait=0.0) if limits.wait else limits)
         except TenureError as error:
             if self._failure is not None or not isinstance(
                 error, (PayloadTooLarge, InvalidArgument)
@@ -324,7 +332,10 @@ class Run:
         try:
             yield from result.record()
         finally:
-            self._payload, self._has_result = result.payload, self.holding.is_recorded
+            is_recorded = self.holding.is_recorded
+            # After an early return, the keeper may have stored a mark instead.
+            is_replaced = self._options.return_early and self.holding.refusal is not None
+            self._payload, self._has_result = result.payload, is_recorded and not is_replaced
 
     def close(self) -> None:
         """Ends the call, however it went."""

@@ -113,6 +113,11 @@ class Settings:
         """The number of requests so far that a middleware has admitted without a lease."""
         return self._cluster.fallbacks
 
+    @property
+    def early_return_failures(self) -> int:
+        """The number of results so far that were not stored after their calls returned early."""
+        return self._keeper.pending().failures
+
     def _options(
         self,
         lease: Duration,
@@ -124,19 +129,30 @@ class Settings:
         shrink: Callable[[Any], Any] | None = None,
         max_hold: Duration | None = None,
         join: bool | None = None,
+        return_early: bool = False,
     ) -> Options:
         """Checks the options of a call. Most calls have those of the one before."""
         codec = self.codec if codec is None else codec
-        given = lease, ttl, wait, timeout, on_error, max_hold, join
+        given = lease, ttl, wait, timeout, on_error, max_hold, join, return_early
         before, options = self._latest
         if options and given == before and options.codec is codec and options.shrink is shrink:
             return options
         if on_error not in (None, "release", "abandon", "keep"):
             raise InvalidArgument('must be "release", "abandon" or "keep"', "on_error")
+        if return_early not in (True, False):
+            raise InvalidArgument("must be True or False", "return_early")
         limits = self._cluster.limits(timeout, wait)
         held, kept = seconds(lease, "lease"), None if ttl is None else seconds(ttl, "ttl")
         options = Options(
-            held, kept, limits, codec, shrink, on_error, hold_limit(max_hold), join=join
+            held,
+            kept,
+            limits,
+            codec,
+            shrink,
+            on_error,
+            hold_limit(max_hold),
+            join=join,
+            return_early=return_early,
         )
         self._latest = given, options
         return options

@@ -118,6 +118,7 @@ export class Gate<R> {
     }
     duration(leaseMs, "leaseMs");
     duration(waitMs, "waitMs");
+    client.cluster.prepareEarlyReturn(options.returnEarly);
     duration(this.#settings.hideDisconnectMs, "hideDisconnectMs");
     if (!(responseLimit <= BODY_BYTES)) {
       throw new InvalidArgument(`must be at most ${String(BODY_BYTES)} bytes`, "responseLimit");
@@ -170,6 +171,7 @@ export class Gate<R> {
         this.#idle.add(resolve);
       });
     }
+    await this.#client.cluster.pending.all();
   }
 
   /**

@@ -92,6 +92,11 @@ export interface IdempotencyOptions<R = unknown> {
   readonly ttlMs?: number;
   /** How long a duplicate waits for the first response before it gets 409: not at all. */
   readonly waitMs?: number;
+  /**
+   * Sends the response before it is recorded, as in `once`. Without a receipt, a crash can then
+   * repeat a request whose client saw success.
+   */
+  readonly returnEarly?: boolean;
   /** The longest `Retry-After`: one second. */
   readonly retryAfterMs?: number;
   /** Largest body of a covered request, in bytes: 1 MiB. It is held in memory. */
@@ -128,6 +133,7 @@ type Hook =
   | "isolation"
   | "transactionLimit"
   | "rollbackOnError"
+  | "returnEarly"
   | "fallback";
 
 /** The options with their defaults. */

@@ -247,10 +247,12 @@ export class Running {
 
   async #complete(payload: Payload | null): Promise<readonly Field[]> {
     const { lease } = this;
+    const record = () =>
+      this.#settings.returnEarly === true
+        ? lease.completeEarly(payload, (copy) => this.#record(copy))
+        : this.#record(payload);
     try {
-      await this.#afterTransaction(
-        async () => lease instanceof FallbackLease || this.#record(payload),
-      );
+      await this.#afterTransaction(async () => lease instanceof FallbackLease || record());
       return [];
     } catch (failure) {
       const what = `${lease.scope}: a request ran, but its response is not recorded yet`;
@@ -299,7 +301,9 @@ export class Running {
       lease.leave();
     }
     // Responses that wait for the end of an outage must not take the places of the fallbacks.
-    void (this.#admission.fallback ? Promise.resolve() : lease.settled()).then(() => {
+    // Those that were sent early have a limit of their own.
+    const leavesNow = this.#admission.fallback !== undefined || lease.hasReturnedEarly;
+    void (leavesNow ? Promise.resolve() : lease.settled()).then(() => {
       this.#admission.leave();
     });
   }

@@ -41,6 +41,7 @@ export interface Step {
   readonly framework: "express" | "fastify" | "hono";
   readonly service: string;
   readonly running_limit?: number;
+  readonly return_early?: boolean;
   readonly bare?: boolean;
   readonly compress?: boolean;
   readonly strict?: boolean;

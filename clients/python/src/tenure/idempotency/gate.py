@@ -96,7 +96,14 @@ class Gate:
         self._drains: set[object] = set()
         self._keeper = client._keeper
         self._timeout = None if self.breaker is None else self.breaker.timeout
-        calls = client._options(options.lease, options.ttl, options.wait, self._timeout, None)
+        calls = client._options(
+            options.lease,
+            options.ttl,
+            options.wait,
+            self._timeout,
+            None,
+            return_early=options.return_early,
+        )
         self._calls = replace(calls, hides_attempt=True)
         self._tries = replace(self._calls, limits=calls.limits._replace(wait=0.0))
         self._service = service
@@ -304,7 +311,11 @@ class Gate:
                 holding.owe(payload)
                 return [NOT_RECORDED]
             try:
-                yield from holding.complete(payload, limits)
+                if self.options.return_early and (status := _status_of(payload)):
+                    holding.too_large = stored.mark(status, "body-too-large")
+                    yield from holding.complete_early(payload, limits)
+                else:
+                    yield from holding.complete(payload, limits)
             except PayloadTooLarge as error:
                 log.warning("%s: a response is not kept: %s", holding.scope, error)
                 status = int(payload.attributes["status"])
@@ -359,6 +370,12 @@ def _problem(error: TenureError, identity: Identity) -> Problem:
         detail = f"the request was not processed, because {cause}: retry with the same key"
         return Problem("store_unreachable", detail)
     return Problem("internal" if isinstance(error, InvalidArgument) else "store_unreachable")
+
+
+def _status_of(payload: Payload | None) -> int | None:
+    """None for the receipt of another program, which need not hold a response."""
+    status = "" if payload is None else payload.attributes.get("status", "")
+    return int(status) if status.isdecimal() else None
 
 
 def _receipt_problem(blocker: Exception | None) -> Problem | None:

@@ -78,7 +78,7 @@ class Options:
     default, until the response is recorded or over the limit. WSGI has no such signal."""
     fallback: bool | Fallback | Mapping[str, Any] = False
     """Runs requests on their receipts alone while the cluster is unavailable. This option and
-    the following ones need whole-request receipts."""
+    the following four need whole-request receipts."""
     transaction_limit: int | None = None
     """The maximum number of open request transactions. Further requests queue. The default is one
     less than the size of the pool, if that is known."""
@@ -88,3 +88,6 @@ class Options:
     """Rolls back and responds with 500 if an exception handler turns an error into a success."""
     isolation: str | None = None
     """The isolation level of a request's transaction. The default is the connection's."""
+    return_early: bool = False
+    """Sends the response before it is recorded, as in :meth:`tenure.Client.once`. Without a
+    receipt, a crash can then repeat a request whose client saw success."""

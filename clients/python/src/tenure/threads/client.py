@@ -385,6 +385,7 @@ class Client(Settings):
         timeout: Duration | None = ...,
         max_hold: Duration | None = ...,
         join: bool | None = ...,
+        return_early: bool = ...,
     ) -> Outcome[T]: ...
 
     @overload
@@ -406,6 +407,7 @@ class Client(Settings):
         timeout: Duration | None = ...,
         max_hold: Duration | None = ...,
         join: bool | None = ...,
+        return_early: bool = ...,
     ) -> Callable[[Callable[P, T]], Callable[P, T]]: ...
 
     def once(
@@ -426,6 +428,7 @@ class Client(Settings):
         timeout: Duration | None = None,
         max_hold: Duration | None = None,
         join: bool | None = None,
+        return_early: bool = False,
     ) -> Any:
         """Runs ``fn`` once for a scope and key. Duplicates get what it returned.
 
@@ -460,16 +463,24 @@ class Client(Settings):
 
         If the complete fails, :class:`NotRecorded` carries the value. The client goes on recording
         it in the background, as it does if the caller is cancelled after ``fn`` has returned.
+
+        With ``return_early``, the call returns before its result is recorded, which saves one
+        commit. A crash can then repeat an action whose caller saw success, and other clients can
+        briefly see it in progress. A later failure is logged, and counted in
+        :attr:`early_return_failures`. The call still waits in a manual scope, with ``shrink``, if
+        little of its lease is left, and while completes fail or are backed up.
         """
         if fn is not None:
             chosen = self._codec(codec, returns, fn)
             options = self._options(
-                lease, ttl, wait, timeout, on_error, chosen, shrink, max_hold, join
+                lease, ttl, wait, timeout, on_error, chosen, shrink, max_hold, join, return_early
             )
             if callable(key) or callable(fingerprint) or callable(attempt):
                 raise only_for_decorator(key=key, fingerprint=fingerprint, attempt=attempt)
             return self._once((scope, key_text(key), fingerprint), attempt, fn, options)
-        checked = self._options(lease, ttl, wait, timeout, on_error, codec, shrink, max_hold, join)
+        checked = self._options(
+            lease, ttl, wait, timeout, on_error, codec, shrink, max_hold, join, return_early
+        )
 
         def decorate(action: Callable[..., Any]) -> Callable[..., Any]:
             # An annotation may name a class that is defined after the function.

@@ -1,0 +1,80 @@
+"""The results whose calls have returned early, and the rule for when another call may."""
+
+from __future__ import annotations
+
+import logging
+import time
+from typing import TYPE_CHECKING, NamedTuple
+
+from tenure import blocks, native
+from tenure.ending import NEVER_MS
+
+if TYPE_CHECKING:
+    from tenure.holding import Holding
+
+log = logging.getLogger("tenure")
+
+MAX_RESULTS = 1000
+MAX_BYTES = 16 * 1024 * 1024
+MAX_AGE = 2.0
+"""A result that is pending for more seconds than this suggests an outage."""
+MIN_LEASE_LEFT = 1.0
+
+
+class _Result(NamedTuple):
+    holding: Holding
+    since: float
+    size: int
+    enclosing: list[Holding]
+
+
+class Pending:
+    """The pending results of one client in one process."""
+
+    def __init__(self) -> None:
+        self.is_healthy = True
+        """Whether the most recently finished complete succeeded."""
+        self.failures = 0
+        self._lock = native.RLock()
+        self._results: dict[tuple[str, str], _Result] = {}
+        self._bytes = 0
+
+    def get(self, scope: str, key: str) -> Holding | None:
+        result = self._results.get((scope, key))
+        return None if result is None else result.holding
+
+    def admit(self, holding: Holding, size: int) -> bool:
+        """Whether the call may return now. If so, its result is pending until :meth:`settle`."""
+        lease, name, now = holding.time, (holding.scope, holding.key), time.monotonic()
+        has_margin = lease.lost is None and lease.left() >= max(lease.lease / 2, MIN_LEASE_LEFT)
+        if not (has_margin and self.is_healthy) or holding.grant.ttl_until_ms >= NEVER_MS:
+            return False
+        enclosing = [outer for outer in blocks.running() if outer is not holding]
+        result = _Result(holding, now, size, enclosing)
+        with self._lock:
+            is_full = len(self._results) >= MAX_RESULTS or self._bytes + size > MAX_BYTES
+            oldest = next(iter(self._results.values()), result)
+            if is_full or now - oldest.since > MAX_AGE or name in self._results:
+                return False
+            self._results[name], holding.is_pending = result, True
+            self._bytes += size
+            for outer in enclosing:
+                outer.inner[holding] = None
+        return True
+
+    def settle(self, holding: Holding) -> None:
+        """Notes that the recording has ended. The keeper has logged it if it gave up."""
+        is_complete = holding.is_recorded or holding.time.is_completed()
+        if holding.refusal is not None:
+            what = "a call in %s returned early, but its result was refused: %s"
+            log.warning(what, holding.scope, holding.refusal)
+        if not is_complete and holding.loss is None and holding.time.was_lost():
+            holding.cluster.happened("lost", holding.scope)
+        with self._lock:
+            if holding.is_pending:
+                self.failures += holding.refusal is not None or not is_complete
+                result = self._results.pop((holding.scope, holding.key))
+                self._bytes -= result.size
+                for outer in result.enclosing:
+                    outer.inner.pop(holding, None)
+            holding.is_pending = False
