@@ -144,6 +144,7 @@ proxy:
     lock: *no-library
     send-timeout: &no-flag it has no flag for the timeout of one request
     outlive-lease: it ends a request whose lease is lost
+    return-early: it has no flag for that
     hooks: it runs no code of its user
     outer: what stands before it is another process
     untyped-principal: a header field is text

@@ -22,6 +22,8 @@ UNHEARD_GRANT = (
     (("acquiring", "lost response"), ("acquiring", "outage")),
 )
 """The ways into the phase ``withdrawing``."""
+HANG_UP = (("ending", "hang up"),)
+"""It tests the node more than the client, so no sample has it."""
 ALWAYS = (
     Case("lock", (("unreachable", "outage"),)),
     Case("lock", (("acquiring", "late copy"),)),
@@ -40,19 +42,28 @@ def wrappers(subject: str) -> list[Wrapper]:
 
 
 def calls(wrapper: Wrapper, seed: int, pairs: int) -> list[Call]:
-    """Every enumerated case, and so many pairs of events. Each has a grant drawn for it."""
+    """Every enumerated case, and so many pairs of events. Each has a grant drawn for it. A case
+    whose action has a result is also played with ``return_early``."""
     random = Random(f"{seed} {wrapper}")
     drawn = itertools.islice(_possible(wrapper, _pairs(wrapper.kind, random), random), pairs)
     found = [*_possible(wrapper, _enumerated(wrapper.kind), random), *drawn]
+    with_result = [call.case for call in found if call.has_result and not call.gave_up]
+    found += _possible(wrapper, [replace(case, return_early=True) for case in with_result], random)
+    found += _possible(wrapper, [Case(wrapper.kind, HANG_UP)], random)
     return list({call.case: call for call in found}.values())
 
 
 def sample(wrapper: Wrapper, seed: int, count: int) -> list[Call]:
     """Draws only cases whose results do not depend on the speed of the machine."""
-    untimed = [call for call in calls(wrapper, seed, 2 * count) if not call.is_timed]
+    whole = calls(wrapper, seed, 2 * count)
+    untimed = [call for call in whole if not call.is_timed and call.case.events != HANG_UP]
     random = Random(f"{seed} {wrapper}")
     always = _possible(wrapper, [case for case in ALWAYS if case.kind == wrapper.kind], random)
-    return [*always, *random.sample(untimed, min(count, len(untimed)))]
+    drawn = list(always)
+    for early, size in ((False, count), (True, count // 4)):
+        group = [call for call in untimed if call.case.return_early == early]
+        drawn += random.sample(group, min(size, len(group)))
+    return drawn
 
 
 def scenario(wrapper: Wrapper, call: Call) -> Fields:

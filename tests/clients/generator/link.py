@@ -120,8 +120,8 @@ class Link:
                     self._send(held.connection, held.request)
             self.resume(kind)
 
-    def deliver(self, held: Held) -> bytes:
-        """Sends a request on a new connection, and returns the response."""
+    def deliver(self, held: Held, *, hangs_up: bool = False) -> bytes:
+        """Sends a request on a new connection, and returns the response unless it ``hangs_up``."""
         hello = held.connection.hello
         with self._connect(hello) as node, node.makefile("rb") as stream:
             node.settimeout(judge.PATIENCE)
@@ -129,7 +129,7 @@ class Link:
             if hello:
                 next(responses)
             node.sendall(held.request.without_wait)
-            return self._disguised(next(responses)[1])
+            return b"" if hangs_up else self._disguised(next(responses)[1])
 
     def _disguised(self, response: bytes) -> bytes:
         """A client that learned the node's address would bypass its link."""

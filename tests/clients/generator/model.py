@@ -34,6 +34,7 @@ class Case:
     """The action will ``return`` or ``throw``, or its stream will ``break``."""
     grant: str = "fresh"
     response: str = "plain"
+    return_early: bool = False
 
     def during(self, phase: str) -> list[str]:
         return [event for when, event in self.events if when == phase]
@@ -41,7 +42,8 @@ class Case:
     def __str__(self) -> str:
         events = [f"{phase}: {event}" for phase, event in self.events]
         response = [self.response] if self.kind == "middleware" else []
-        return ", ".join([*events, *response, self.then, self.grant])
+        early = ["early"] if self.return_early else []
+        return ", ".join([*events, *response, self.then, self.grant, *early])
 
 
 class Model:
@@ -58,6 +60,7 @@ class Model:
         self.left = ""  # The phase in which the HTTP caller has left.
         self.is_sent = False  # An acquire has left the client.
         self.may_stay_held = False  # The client has closed before it could end its lease.
+        self.has_returned = False  # The call has returned without waiting for its complete.
 
     @property
     def is_stopped(self) -> bool:
@@ -80,6 +83,11 @@ class Model:
     @property
     def has_result(self) -> bool:
         return self.cause == "return" and not (self.is_lock or self.is_stopped)
+
+    @property
+    def may_return_early(self) -> bool:
+        is_allowed = self.case.return_early and self.case.grant != "manual"
+        return is_allowed and self.has_result and not (self.lost or self.left)
 
     def outcomes(self) -> set[str]:
         """Of a call whose action has run."""
@@ -140,8 +148,9 @@ class Model:
             if self.is_sent and not self.is_withdrawn:
                 allow(self.gave_up, [], {"held"}, resumable=True)
             return allowed
+        outcomes = {"ran"} if self.has_returned else self.outcomes() | self.also
         for may_have_run in sorted(self.may_have_run):
-            allow(self.outcomes() | self.also, [may_have_run], self.records(may_have_run))
+            allow(outcomes, [may_have_run], self.records(may_have_run))
         if self.left and PHASES[self.left] == "acquire":
             allow({"cancelled"}, [], self.unused_records())
         return allowed

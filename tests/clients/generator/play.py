@@ -113,6 +113,9 @@ class GeneratedPlay(Play):
         held = self.link.held[kind]
         held.response = self.link.deliver(held)
 
+    def do_send_and_hang_up(self, kind: str) -> None:
+        self.link.deliver(self.link.held[kind], hangs_up=True)
+
     def do_copy(self, kind: str) -> None:
         self.copies.append(self.link.held[kind])
 

@@ -35,6 +35,9 @@ class Call(Model):
         self.steps: list[Any] = []
         self.client: Fields = {"timeout_ms": LONG_MS, "send_timeout_ms": LONG_MS}
         self.options: Fields = {"patient": True} if self.is_lock else {}
+        if case.return_early:
+            require(case.kind in ("once", "middleware") and can("return-early"))
+            self.options["return_early"] = True
         self.timer = ""  # The one that is short.
         self.is_timed = False  # A machine that pauses for seconds could change the result.
 
@@ -128,10 +131,20 @@ class Call(Model):
             self.step("began", {"in": "stream"})
             self.happen("streaming")
             self.step("act")
+        if self.may_return_early:
+            self.return_early()
         if "ending" in self.phases:
             require(self.lost != "outage" and not self.rival and "held" not in self.records(True))
             self.step("held", "ending")
             self.happen("ending")
+
+    def return_early(self) -> None:
+        # Some clients can be used again after close, and a short lease may lack the margin.
+        if self.is_closed or self.timer == "lease_ms":
+            self.also.add("ran")
+        else:
+            self.has_returned = True
+            self.step("returned", 0)
 
     def withdraw(self) -> None:
         if "withdrawing" in self.phases:
@@ -164,7 +177,7 @@ class Call(Model):
     def cancel(self) -> None:
         require(not (self.gave_up or self.left or self.lost or self.cause == "cancel"))
         if self.is_http:
-            require(not self.is_closed)
+            require(not (self.is_closed or self.has_returned))
             self.left = self.phase
             return self.step("hang_up")
         require(self.can("cancel"))
@@ -212,6 +225,13 @@ class Call(Model):
         if self.phase == "waiting":
             self.rival_leaves("release")
         self.apply()
+        self.lose()
+
+    def hang_up(self) -> None:
+        """A complete that has arrived counts, although its connection closes right behind it."""
+        require(self.has_result)
+        self.step("send_and_hang_up", "ending")
+        self.step("record", "complete")
         self.lose()
 
     def late_copy(self) -> None:

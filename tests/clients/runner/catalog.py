@@ -18,7 +18,7 @@ ALL = ("once", "lease", "once_many", "powertools", "middleware", "run")
 KINDS = (*ALL, "lock")
 VARIABLES = {"large": f'"{"x" * 900_000}"', "too_large": f'"{"x" * 2 * 1024 * 1024}"'}
 VARIABLES |= {"10 kB": "0123456789" * 1000, "200 kB": "0123456789" * 20_000}
-VARIABLES |= {"longest key": "😀" * 255}
+VARIABLES |= {"longest key": "😀" * 255, "10 kB of JSON": f'"{"x" * 10_000}"'}
 FIELDS = {"name", "wrappers", "needs", "lacks", "cases", "each", "steps"}
 FIELDS |= {"cluster", "client", "serve", "across", "databases"}
 

@@ -42,6 +42,8 @@ class LockPlay(Play):
         """Each holder of a slot has a larger token than the one before it."""
         super().do_began(expected)
         call, _ = split_call(expected)
+        if self.calls[call][1].get("do") == "once":
+            return
         seen = self.gates[call].fields
         slot = (self.calls[call][1].get("key", KEY), seen["slot"])
         expect({"token": {"at_least": self.tokens.get(slot, 0) + 1}}, seen)

@@ -9,6 +9,7 @@ import itertools
 import json
 import re
 from base64 import b64decode
+from contextlib import suppress
 from datetime import datetime
 from typing import Any
 
@@ -203,6 +204,28 @@ class Play:
             if report.fields["outcome"] != "ran":
                 break
         expect(expected, report.fields)
+
+    def do_backlog(self, fields: Fields) -> None:
+        """So many ``calls`` with ``return_early`` get a ``value`` that cannot be recorded yet.
+        Some return, but only ``at_most``. After the outage, every result is recorded."""
+        calls = [f"k{number}" for number in range(fields["calls"])]
+        for call in calls:
+            self.do_start({"call": call, "key": call, "return_early": True})
+        gates = [self.inbox.take() for _ in calls]
+        self.do_fault({"op": "complete", "do": {"answer": "no_leader"}, "lasts": True})
+        for gate in gates:
+            self.caller().open(gate, {"value": fields["value"]})
+        ended = [self.inbox.take()]
+        with suppress(Silence):
+            while True:
+                ended.append(self.inbox.take(patience=0.3))
+        expect({"returned": {"at_most": fields["at_most"]}}, {"returned": len(ended)})
+        self.do_heal({})
+        ended += [self.inbox.take() for _ in calls[len(ended) :]]
+        for report in ended:
+            expect({"outcome": "ran"}, report.fields)
+        self.do_close({})
+        expect([{"state": "complete"}] * len(calls), self.cluster.records(self.scope))
 
     def do_as_without(self, fields: Fields) -> None:
         """The handler and the HTTP caller see the same with and without the middleware."""
@@ -446,7 +469,7 @@ class Play:
     def do_stays(self, fields: Fields) -> None:
         """For ``ms``, the record stays as it ``is``, and what is ``running`` does not end."""
         for _ in polls(fields["ms"] / 1000):
-            expect({"is": fields["is"]}, self.record(self.name({})))
+            expect({"is": fields["is"]}, self.record(self.name(fields)))
             if "running" in fields and self.inbox.has(fields["running"]):
                 raise Failure(f"{fields['running']} has ended")
 
