@@ -21,7 +21,7 @@ use tenure_state_machine::{ClusterVersion, Command};
 use tenure_storage::{LogId, Member, Raft, StateStore, TypeConfig};
 use tenure_transport::Connection;
 use tokio::sync::Mutex;
-use tokio::time::{Instant, timeout, timeout_at};
+use tokio::time::{Instant, sleep, timeout, timeout_at};
 
 use crate::error::StartError;
 use crate::health::Verdict;
@@ -32,7 +32,7 @@ use crate::membership::{copies, enter};
 use crate::participation::{Decision, Facts, Joiner};
 use crate::raft::identity::raise_version;
 use crate::raft::send::PeerDialler;
-use crate::request::undecided::{Undecided, check_version};
+use crate::request::undecided::{PAUSE, Undecided, check_version};
 
 /// How long the caller of a refused change should wait before it tries again.
 const RETRY: Duration = Duration::from_secs(1);
@@ -320,10 +320,12 @@ impl Members {
             return Err(Undecided::NotProposed);
         }
         let led = self.leader_is(|leader| leader == Some(to));
-        match timeout_at(deadline, led).await {
-            Ok(()) => Ok(()),
-            Err(_) => Err(Undecided::Unknown),
+        timeout_at(deadline, led).await.map_err(|_| Undecided::Unknown)?;
+        // The response has the status, which names a leader only once this node has noted its message.
+        while self.status().leader.is_none() && Instant::now() + PAUSE < deadline {
+            sleep(PAUSE).await;
         }
+        Ok(())
     }
 
     /// Returns false if Raft has stopped.

@@ -122,7 +122,7 @@ fn table(answer: &Answer) -> anyhow::Result<comfy_table::Table> {
     let listing: Listing =
         serde_json::from_slice(&answer.body).context("the response is not a list of quotas")?;
     let mut table = output::table();
-    table.set_header(["scope", "records", "of", "new in a second"]);
+    table.set_header(["scope", "records", "limit", "per second"]);
     for one in listing.quotas {
         let prefix = || format!("{}*", one.scope_prefix.unwrap_or_default());
         let scope = output::harmless(&one.scope.unwrap_or_else(prefix));

@@ -227,7 +227,7 @@ impl Recovery {
         let majority = voters.len() / 2 + 1;
         Ok((seen < majority).then(|| {
             format!(
-                "A write is acknowledged when {majority} of {} disks have it, and only {seen} of \
+                "A write is acknowledged when {majority} of {} voters have it, and only {seen} of \
                  them were inspected. So this disk may lack acknowledged writes. Their results \
                  would be lost, and their actions may run again.",
                 voters.len()

@@ -118,7 +118,7 @@ pub(super) struct Settings {
     #[serde(alias = "connections-per-address")]
     pub(super) connections_per_address: Option<usize>,
     /// Maximum requests per second per credential on this node; 0 means unlimited. Heartbeats,
-    /// completes, releases and operators are exempt [default: 0]
+    /// lease endings and operators are exempt [default: 0]
     #[arg(long, env = "TENURE_CREDENTIAL_RATE", value_name = "N")]
     #[serde(alias = "credential-rate")]
     pub(super) credential_rate: Option<u32>,
