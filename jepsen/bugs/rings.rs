@@ -57,7 +57,7 @@ const LOCKS: Ring =
     Ring::Fixed("tenure-simulation", "simulation", "many_seeds_with_locks_are_right");
 
 /// All seeded bugs.
-pub(crate) const BUGS: [Bug; 68] = [
+pub(crate) const BUGS: [Bug; 69] = [
     Bug {
         number: 1,
         name: "get-without-read-index",
@@ -445,6 +445,15 @@ pub(crate) const BUGS: [Bug; 68] = [
             NETWORK,
             "gray",
             "overload::resends::a_resend_shares_a_complete_in_flight",
+        )],
+    },
+    Bug {
+        number: 69,
+        name: "complete-dropped",
+        rings: &[Ring::Drawn(
+            NETWORK,
+            "gray",
+            "overload::hangups::a_whole_complete_is_stored_and_its_dead_caller_gets_no_lease",
         )],
     },
 ];

@@ -10,7 +10,7 @@ use tenure_state_machine::access::ScopePattern;
 use tenure_state_machine::placement::Region;
 use tenure_storage::Member;
 
-use crate::listeners::slots::Slots;
+use crate::listeners::places::Slots;
 
 /// Timing for the distances between the voters.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Deserialize)]

@@ -52,7 +52,7 @@
 //! - **FS1, FS2** (`request::shares`): one credential cannot take all waiters or memory.
 //! - **O1, O2** (`listeners::outbox`): answers that a client does not read, and their order.
 //! - **V1..V4** (`raft::receive`): which messages of another node are accepted, and when.
-//! - **C1..C9** (`listeners::slots`): which connections a port keeps when it has too many.
+//! - **C1..C9** (`listeners::places`): which connections a port keeps when it has too many.
 //! - **K1..K10** (`security`, `leader::gate`, `jobs::first_admin`, `router::logins`,
 //!   `listeners::intake`, `router::lost_admin`): which connections are encrypted, and what their
 //!   callers may do.
@@ -112,9 +112,9 @@ mod time;
 pub use build_name::set_build_name;
 pub use config::{Config, Policy, Profile};
 pub use error::StartError;
-pub use listeners::slots::Slots;
+pub use listeners::places::Slots;
 /// The name of [`Slots`] in earlier releases.
-pub use listeners::slots::Slots as Places;
+pub use listeners::places::Slots as Places;
 pub use membership::newcomer::Newcomer;
 /// The name of [`JoinMode`] in earlier releases.
 pub use node::JoinMode as Admission;

@@ -30,7 +30,7 @@ use crate::config::{Config, Policy};
 use crate::error::StartError;
 use crate::leader::read_index::ReadIndex;
 use crate::listeners::app::App;
-use crate::listeners::slots::Port;
+use crate::listeners::places::Port;
 use crate::listeners::{http, rpc};
 use crate::node::parts::Core;
 use crate::observe::metrics::Process;
@@ -151,8 +151,8 @@ impl Node {
             shared: Arc::clone(&shared),
             idle_tick: policy.idle_tick,
             drain: CancellationToken::new(),
-            clients: TaskTracker::new(),
-            cancel: CancellationToken::new(),
+            clients: router.clients.clone(),
+            cancel: router.stopped.clone(),
             tasks: TaskTracker::new(),
             _lock: lock,
         };
@@ -163,7 +163,6 @@ impl Node {
             router,
             peers: core.peers(&shared, &measured, heard_out),
             drain: node.drain.clone(),
-            clients: node.clients.clone(),
         });
         node.spawn(roles::follow(core.follow(roles_out, heard)));
         node.spawn(rounds.run());

@@ -21,6 +21,7 @@ pub(crate) mod monitor;
 pub(crate) mod oversized;
 mod replay;
 mod route;
+mod running;
 pub(crate) mod stale;
 
 use std::sync::Arc;
@@ -32,6 +33,7 @@ use tenure_api::{Cause, NodeAddress, Refusal};
 use tenure_state_machine::Via;
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
+use tokio_util::task::TaskTracker;
 
 use crate::leader::LeaderService;
 use crate::local_replay::bound::Bound;
@@ -58,6 +60,10 @@ pub(crate) struct Router {
     pub(crate) request_timeout: Duration,
     /// Cancelled when the node stops, before it transfers leadership.
     pub(crate) stopping: CancellationToken,
+    /// Cancelled when the node ends all its tasks.
+    pub(crate) stopped: CancellationToken,
+    /// The tasks that work for clients.
+    pub(crate) clients: TaskTracker,
     pub(crate) budget: Budget,
     pub(crate) usage: Arc<Usage>,
     pub(crate) result_limits: ResultLimits,

@@ -8,6 +8,7 @@ use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures_util::FutureExt as _;
 use tenure_api::extension::{self, Detail, Extension};
 use tenure_api::frame::{
     Ask, ClientFrame, Decided, FRAME_BYTES, Offer, Position, Reply, Request, ServerFrame,
@@ -28,12 +29,12 @@ use crate::leader::caller::{Caller, single};
 use crate::listeners::intake::{self, Received};
 use crate::listeners::outbox::Outbox;
 use crate::listeners::pending::{Pending, PendingRequest, Resources};
-use crate::listeners::slots::{MAX_REQUESTS, Role, Slot};
+use crate::listeners::places::{MAX_REQUESTS, Place, Role};
 use crate::observe::names::command_name;
 use crate::request::admitted::{Admitted, Deadlines};
 use crate::request::budget::{Priority, Reservation, Reservations, overloaded};
 use crate::request::offeree::{MaybeOfferee, Offeree, may_be_offered};
-use crate::request::operation::Operation;
+use crate::request::operation::{Completes, Operation, is_complete};
 use crate::request::origin::{Authority, Origin, Reach};
 use crate::request::undecided::{Outcome, Undecided};
 use crate::request::weight;
@@ -43,6 +44,8 @@ use crate::security::Connected;
 
 /// Time for a client to close its side after its last answer was written.
 const LINGER: Duration = Duration::from_secs(1);
+/// How often a closed connection frees the memory of its decided completes.
+const SWEEP: Duration = Duration::from_millis(50);
 
 /// The oldest protocol version with [`Reply::Local`].
 const LOCAL: u16 = 4;
@@ -79,14 +82,14 @@ struct Client {
 }
 
 /// Serves until the client closes the connection. Then its waiters leave their queues, and its
-/// commands that are not yet in a log entry are dropped. When `drain` is cancelled, no more
-/// requests are read, those in flight are answered, and the connection is closed.
+/// commands that are not yet in a log entry are dropped, except completes. When `drain` is cancelled,
+/// no more requests are read, those in flight are answered, and the connection is closed.
 pub(crate) async fn serve(
     frames: Frames<ReadHalf>,
     write: WriteHalf,
     router: Arc<Router>,
     drain: CancellationToken,
-    slot: &Slot,
+    place: &Place,
     session: Session,
 ) -> io::Result<()> {
     let Session { protocol, connected, login, from, offers_to } = session;
@@ -95,7 +98,7 @@ pub(crate) async fn serve(
     let _end = CloseOnDrop(&client);
     let reading = async {
         tokio::select! {
-            read = read_requests(Arc::clone(&client), frames, drain, slot, connected) => read,
+            read = read_requests(Arc::clone(&client), frames, drain, place, connected) => read,
             never = client.answer_overdue() => never,
         }
     };
@@ -103,7 +106,11 @@ pub(crate) async fn serve(
     tokio::pin!(reading, writing);
     let mut frames = tokio::select! {
         drained = &mut reading => drained?,
-        ended = &mut writing => return ended.map(drop),
+        ended = &mut writing => {
+            // A complete may have arrived before the connection broke.
+            drop(timeout(LINGER, reading).await);
+            return ended.map(drop);
+        }
     };
     client.outbox.end();
     let mut write = writing.await?;
@@ -119,10 +126,10 @@ async fn read_requests(
     client: Arc<Client>,
     mut frames: Frames<ReadHalf>,
     drain: CancellationToken,
-    slot: &Slot,
+    place: &Place,
     connected: Connected,
 ) -> io::Result<Frames<ReadHalf>> {
-    let permits = slot.requests();
+    let permits = place.requests();
     let refusals = Arc::new(Semaphore::new(MAX_REQUESTS));
     let mut requests = JoinSet::new();
     let mut waiting = JoinMap::new();
@@ -170,11 +177,11 @@ async fn read_requests(
         let may_forward = if request.forwarded { connected.check_forwards() } else { Ok(()) };
         let may_ask = client.login.as_ref().map_or(Ok(()), Login::check);
         let is_authenticated = client.login.as_ref().is_none_or(Login::is_authenticated);
-        slot.note_caller(client.login.as_ref().and_then(Login::principal));
+        place.note_caller(client.login.as_ref().and_then(Login::principal));
         let accepted = may_ask
             .and_then(|()| may_forward.inspect_err(|refusal| client.forged(connected, refusal)))
-            .and_then(|()| accept(slot, &permits, &request, extension.as_ref(), is_authenticated));
-        slot.check_operator(|| client.login.as_ref().is_none_or(Login::operates));
+            .and_then(|()| accept(place, &permits, &request, extension.as_ref(), is_authenticated));
+        place.check_operator(|| client.login.as_ref().is_none_or(Login::operates));
         let permit = match accepted {
             Ok(permit) => permit,
             Err(refusal) => {
@@ -188,11 +195,13 @@ async fn read_requests(
             continue;
         };
         let client = Arc::clone(&client);
-        let task = async move {
-            let answered = client.router.run(admitted).await;
-            client.push_answered(id, answered, permit);
-        };
-        if may_wait {
+        // A follower cancels a batch whose caller has hung up. With offers, it also cancels each batch
+        // that it has answered early, whose completes must not be proposed again.
+        let may_shrink =
+            Completes::of(&admitted.ask) == Completes::Some && admitted.offeree.is_none();
+        let answered = client.router.run(admitted);
+        let task = answered.map(move |answered| client.push_answered(id, answered, permit));
+        if may_wait || may_shrink {
             waiting.spawn(id, task);
         } else {
             requests.spawn(task);
@@ -204,16 +213,16 @@ async fn read_requests(
     Ok(frames)
 }
 
-/// Gives a request a slot for its connection, and a permit.
+/// Gives a request a place for its connection, and a permit.
 fn accept(
-    slot: &Slot,
+    place: &Place,
     permits: &Arc<Semaphore>,
     request: &Request,
     extension: Option<&Extension>,
     is_authenticated: bool,
 ) -> Result<OwnedSemaphorePermit, Refusal> {
     let priority = || Operation::of(&request.ask, extension).rules().priority;
-    match slot.take(role(request), is_authenticated) {
+    match place.take(role(request), is_authenticated) {
         Err(refusal) if priority() == Priority::Other => return Err(refusal),
         Ok(()) | Err(_) => {}
     }
@@ -253,12 +262,21 @@ fn may_wait(ask: &Ask) -> bool {
     }
 }
 
-/// When the connection ends, its requests no longer wait.
-struct CloseOnDrop<'a>(&'a Client);
+/// When the connection ends, only its completes still wait, until their deadlines.
+struct CloseOnDrop<'a>(&'a Arc<Client>);
 
 impl Drop for CloseOnDrop<'_> {
     fn drop(&mut self) {
         self.0.pending.close();
+        if !self.0.pending.is_empty() {
+            let client = Arc::clone(self.0);
+            self.0.router.detach(async move {
+                while !client.pending.is_empty() {
+                    let Err(_) = timeout(SWEEP, client.answer_overdue()).await;
+                    client.outbox.discard();
+                }
+            });
+        }
     }
 }
 
@@ -358,8 +376,10 @@ impl PendingCommand {
                 has_run,
                 offeree: None,
             };
-            let answered = client.router.run(admitted).await;
-            if let Some(PendingRequest { id, resources, .. }) = client.pending.take(number) {
+            let answered = client.router.run(admitted);
+            if let Some(answered) = client.router.stopped.run_until_cancelled(answered).await
+                && let Some(PendingRequest { id, resources, .. }) = client.pending.take(number)
+            {
                 client.push_answered(id, answered, resources.permit);
             }
         });
@@ -455,6 +475,7 @@ impl Client {
             origin,
             stopwatch,
             operation,
+            is_complete: is_complete(&command),
             resources,
         });
         let credential = authority.credential();

@@ -4,8 +4,8 @@
 //! as an extra line break or the next request, hides the end of the connection. So this module
 //! reads up to [`AHEAD_BYTES`] ahead of hyper. Behind more bytes than that, the end is not noticed.
 //!
-//! A client that closes only its sending side looks the same, and gets no answer. This is on
-//! purpose: a waiter that may be gone must not get a lease.
+//! A client that closes only its sending side looks the same. This is on purpose: a waiter that may be
+//! gone must not get a lease.
 
 use std::io;
 use std::mem::MaybeUninit;

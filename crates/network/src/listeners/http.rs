@@ -1,13 +1,16 @@
-//! The HTTP port: its connections, and their slots.
+//! The HTTP port: its connections, and their places.
 //!
 //! The routes are in [`crate::listeners::routes`]. The api crate defines the bodies of requests and
 //! answers.
 
 use std::convert::Infallible;
+use std::future::poll_fn;
 use std::io::{self, Cursor};
 use std::net::IpAddr;
+use std::pin::pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::task::Poll;
 use std::time::Duration;
 
 use hyper::StatusCode;
@@ -27,8 +30,8 @@ use crate::listeners::answers::send;
 use crate::listeners::app::App;
 use crate::listeners::guard::guard;
 use crate::listeners::hangup::Incoming;
+use crate::listeners::places::{Place, Port, Role};
 use crate::listeners::routes::Routes;
-use crate::listeners::slots::{Port, Role, Slot};
 use crate::listeners::{routes, rpc, socket};
 use crate::request::origin::Origin;
 use crate::router::logins::Login;
@@ -41,6 +44,8 @@ const HEAD: Duration = Duration::from_secs(30);
 const HEAD_BYTES: usize = 16 * 1024;
 /// Time for requests in flight to end when the node stops.
 const DRAIN: Duration = Duration::from_secs(10);
+/// A hangup does not drop these requests. A batch watches for one itself, once its body is read.
+const COMPLETING: [&str; 3] = ["/v1/complete", "/v1/complete_all", "/v1/batch"];
 
 /// Accepts connections until the node drains, then waits for requests in flight.
 pub(crate) async fn listen(
@@ -51,17 +56,17 @@ pub(crate) async fn listen(
 ) {
     let router = Routes::new(&app);
     let mut connections = JoinSet::new();
-    while let Some((socket, peer, slot)) = socket::accept(&*listener, &port, &native.drain).await {
+    while let Some((socket, peer, place)) = socket::accept(&*listener, &port, &native.drain).await {
         let (app, router, native) = (Arc::clone(&app), router.clone(), Arc::clone(&native));
         connections.spawn(async move {
             let served = async {
                 let socket = timeout(HANDSHAKE, app.security.accept_http(socket)).await??;
-                let served = serve(socket, peer.ip(), &app, router, &native.drain, &slot).await;
+                let served = serve(socket, peer.ip(), &app, router, &native.drain, &place).await;
                 let Some(upgraded) = served.map_err(io::Error::other)? else { return Ok(()) };
                 // Boxed, so that other connections do not hold its memory.
-                Box::pin(rpc::serve_upgraded(upgraded, peer.ip(), &native, &slot)).await
+                Box::pin(rpc::serve_upgraded(upgraded, peer.ip(), &native, &place)).await
             };
-            match slot.run_until_evicted(served).await {
+            match place.run_until_evicted(served).await {
                 Some(Ok(())) => {}
                 Some(Err(error)) => tracing::debug!(%peer, %error, "connection closed"),
                 None => tracing::debug!(%peer, "connection evicted to admit a new one"),
@@ -82,32 +87,42 @@ async fn serve(
     app: &App,
     router: Routes,
     drain: &CancellationToken,
-    slot: &Slot,
+    place: &Place,
 ) -> hyper::Result<Option<Socket>> {
     let is_upgraded = &AtomicBool::new(false);
+    let may_complete = &AtomicBool::new(false);
+    let incoming = Incoming::new(socket.read);
     let mut http = http1::Builder::new();
+    // Otherwise hyper drops a request that arrives together with the end of its connection.
+    http.half_close(true);
     http.timer(TokioTimer::new()).header_read_timeout(HEAD).max_buf_size(HEAD_BYTES);
     let service = service_fn(|mut request: hyper::Request<hyper::body::Incoming>| {
         let origin = Origin::of(request.headers(), from, app);
         let login = Login::new(&app.logins, from, origin.authority);
         let is_authenticated = login.as_ref().is_none_or(Login::is_authenticated);
-        slot.note_caller(login.as_ref().and_then(Login::principal));
-        let begun = begin(slot, &mut request, is_authenticated);
-        slot.check_operator(|| login.as_ref().is_none_or(Login::operates));
+        place.note_caller(login.as_ref().and_then(Login::principal));
+        let begun = begin(place, &mut request, is_authenticated);
+        place.check_operator(|| login.as_ref().is_none_or(Login::operates));
         request.extensions_mut().insert(origin);
+        may_complete.store(COMPLETING.contains(&request.uri().path()), Ordering::Relaxed);
+        if request.uri().path() == "/v1/batch" {
+            request.extensions_mut().insert(incoming.clone());
+        }
         let router = &router;
         async move {
             let response = match begun {
                 // Boxed, so that an idle connection does not hold the memory of a request.
-                Ok(_slot) => Box::pin(guard(app, request.map(axum::body::Body::new), router)).await,
+                Ok(_place) => {
+                    Box::pin(guard(app, request.map(axum::body::Body::new), router)).await
+                }
                 Err(refusal) => send(Response::refused(&refusal)),
             };
+            may_complete.store(false, Ordering::Relaxed);
             is_upgraded
                 .store(response.status() == StatusCode::SWITCHING_PROTOCOLS, Ordering::Relaxed);
             Ok::<_, Infallible>(response)
         }
     });
-    let incoming = Incoming::new(socket.read);
     let socket = TokioIo::new(tokio::io::join(incoming.clone(), socket.write));
     let mut connection = http.serve_connection(socket, service);
     let served = async {
@@ -117,7 +132,7 @@ async fn serve(
         }
         (&mut connection).await
     };
-    until_hangup(served, &incoming).await?;
+    until_hangup(served, &incoming, may_complete).await?;
     Ok(is_upgraded.load(Ordering::Relaxed).then(|| {
         let parts = connection.into_parts();
         let (read, write) = parts.io.into_inner().into_inner();
@@ -128,19 +143,26 @@ async fn serve(
 async fn until_hangup(
     served: impl Future<Output = hyper::Result<()>>,
     incoming: &Incoming,
+    may_complete: &AtomicBool,
 ) -> hyper::Result<()> {
+    let mut ended = pin!(incoming.ended());
+    // Only `served` changes the flag, and this is polled after it.
+    let ended = poll_fn(|context| match may_complete.load(Ordering::Relaxed) {
+        true => Poll::Pending,
+        false => ended.as_mut().poll(context),
+    });
     tokio::select! {
         biased;
         served = served => served,
         // The request in flight is dropped. If it was waiting, it leaves its queue.
-        () = incoming.ended() => Ok(()),
+        () = ended => Ok(()),
     }
 }
 
-/// Gives the connection a slot for this kind of request. Health checks, upgrades and the files of the
+/// Gives the connection a place for this kind of request. Health checks, upgrades and the files of the
 /// console need none, because they take no work.
 fn begin(
-    slot: &Slot,
+    place: &Place,
     request: &mut hyper::Request<hyper::body::Incoming>,
     is_authenticated: bool,
 ) -> Result<Option<OwnedSemaphorePermit>, Refusal> {
@@ -156,12 +178,12 @@ fn begin(
     };
     let holds = ["/v1/complete", "/v1/extend", "/v1/release", "/v1/abandon", "/v1/withdraw"]
         .contains(&path.trim_end_matches("_all"));
-    match slot.take(role, is_authenticated) {
+    match place.take(role, is_authenticated) {
         Err(_) if holds => {}
         Err(refusal) if path == "/v1/batch" => {
             drop(request.extensions_mut().insert(routes::NoPlace(refusal)))
         }
         taken => taken?,
     }
-    Ok(slot.requests().try_acquire_owned().ok())
+    Ok(place.requests().try_acquire_owned().ok())
 }

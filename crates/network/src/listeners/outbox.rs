@@ -1,6 +1,6 @@
 //! The answers of one connection that wait to be written.
 //!
-//! - **O1** A request keeps its slot on the connection and its memory until its answer is written.
+//! - **O1** A request keeps its place on the connection and its memory until its answer is written.
 //!   So a client that does not read its answers gets refusals first, and then its connection is
 //!   closed. If the client's machine is gone, the kernel closes the connection.
 //! - **O2** Small answers are written before large ones, and large ones one at a time. So a
@@ -79,6 +79,13 @@ impl<H> Outbox<H> {
     pub(crate) fn end(&self) {
         self.queue.lock().ending = true;
         self.more.notify_one();
+    }
+
+    /// Frees what can no longer be written, because the connection has ended.
+    pub(crate) fn discard(&self) {
+        let mut queue = self.queue.lock();
+        queue.small = Answers::default();
+        queue.large.clear();
     }
 
     /// Writes answers as they come. Returns after [`Outbox::end`], when all are written.

@@ -32,6 +32,7 @@ pub(crate) struct PendingRequest {
     pub(crate) stopwatch: Stopwatch,
     /// Its name in the metrics.
     pub(crate) operation: &'static str,
+    pub(crate) is_complete: bool,
     /// Released when its answer is written.
     pub(crate) resources: Resources,
 }
@@ -145,9 +146,14 @@ impl Pending {
         }
     }
 
-    /// Removes all requests, because the connection has ended.
+    pub(crate) fn is_empty(&self) -> bool {
+        self.table.lock().waiting.is_empty()
+    }
+
+    /// Removes all requests but completes, because the connection has ended.
     pub(crate) fn close(&self) {
-        for (_, handler) in std::mem::take(&mut self.table.lock().waiting).into_values() {
+        let mut table = self.table.lock();
+        for (_, (_, handler)) in table.waiting.extract_if(.., |_, (it, _)| !it.is_complete) {
             if let Handler::Task(Some(task)) = handler {
                 task.abort();
             }
@@ -199,6 +205,7 @@ mod tests {
             },
             stopwatch: Stopwatch::since(Instant::now()),
             operation: "acquire",
+            is_complete: false,
             resources: Resources { permit, reservations: Reservations::default() },
         }
     }

@@ -29,6 +29,7 @@ use axum::http::request::Parts;
 use axum::http::{StatusCode, Uri};
 use axum::response::Response as AxumResponse;
 use axum::routing::{get, post, put};
+use futures_util::future::OptionFuture;
 use http_body_util::{BodyExt, LengthLimitError, Limited};
 use hyper::body::{Body as _, Frame};
 use percent_encoding::percent_decode_str;
@@ -42,9 +43,10 @@ use tokio::time::{Instant, timeout};
 
 use crate::listeners::answers::{plain, send, send_held};
 use crate::listeners::app::App;
+use crate::listeners::hangup::Incoming;
 use crate::observe::exposition::Format;
 use crate::request::budget::{GrowingReservation, Priority, Reservations};
-use crate::request::operation::Rules;
+use crate::request::operation::{Completes, Rules};
 use crate::request::origin::Origin;
 use crate::request::undecided::Undecided;
 use crate::request::weight;
@@ -64,7 +66,7 @@ const NAME_KEY_SINCE: ClusterVersion = ClusterVersion(3);
 
 type Shared = State<Arc<App>>;
 
-/// Noted with a batch whose connection has got no slot. It gets this refusal, unless it comes from
+/// Noted with a batch whose connection has got no place. It gets this refusal, unless it comes from
 /// holders (C3).
 #[derive(Clone)]
 pub(super) struct NoPlace(pub(super) Refusal);
@@ -392,7 +394,14 @@ async fn batch(State(app): Shared, origin: Origin, request: Request) -> AxumResp
             let (reply, via) = (Reply::Batch(Vec::new()), Via::Local);
             Answered { reply, details: Vec::new(), via, reservations: Reservations::default() }
         } else {
-            app.router.ask(Ask::Batch(valid), NO_BUDGET, origin).await?
+            let admitted = app.router.admit(Ask::Batch(valid), NO_BUDGET, origin)?;
+            let may_shrink = Completes::of(&admitted.ask) != Completes::All;
+            let hangup = OptionFuture::from(head.extensions.get().map(Incoming::ended));
+            tokio::select! {
+                biased;
+                Some(()) = hangup, if may_shrink => return Err(Refusal::OutcomeUnknown),
+                answered = app.router.run(admitted) => answered?,
+            }
         };
         let details = std::mem::take(&mut answered.details);
         encode(&app, answered, |reply| Response::partial_batch_with(invalid, reply, details)).await

@@ -13,10 +13,9 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::task::JoinSet;
 use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
-use tokio_util::task::TaskTracker;
 
 use crate::listeners::client::{self, Session};
-use crate::listeners::slots::{self, Port, Slot};
+use crate::listeners::places::{self, Place, Port};
 use crate::listeners::socket;
 use crate::membership::copies;
 use crate::raft::identity::Identity;
@@ -40,8 +39,6 @@ pub(crate) struct Service {
     pub(crate) peers: PeerService,
     /// Cancelled to close the client connections after their requests are answered.
     pub(crate) drain: CancellationToken,
-    /// The tasks of the client connections.
-    pub(crate) clients: TaskTracker,
 }
 
 /// Accepts connections until it is cancelled, then closes all of them.
@@ -52,11 +49,11 @@ pub(crate) async fn listen(
     cancel: CancellationToken,
 ) {
     let mut connections = JoinSet::new();
-    while let Some((socket, peer, slot)) = socket::accept(&*listener, &port, &cancel).await {
+    while let Some((socket, peer, place)) = socket::accept(&*listener, &port, &cancel).await {
         let service = Arc::clone(&service);
         connections.spawn(async move {
             let accepted = service.security.accept_rpc(socket, peer.ip());
-            match slot.run_until_evicted(serve(accepted, peer.ip(), &service, &slot)).await {
+            match place.run_until_evicted(serve(accepted, peer.ip(), &service, &place)).await {
                 Some(Ok(())) => {}
                 Some(Err(error)) => tracing::debug!(%peer, %error, "connection closed"),
                 None => tracing::debug!(%peer, "connection evicted to admit a new one"),
@@ -86,22 +83,22 @@ async fn shake_hands((socket, is_peer): (Socket, IsPeer)) -> io::Result<Handshak
     Ok(Handshake { frames, write, hello, is_peer })
 }
 
-/// Serves a connection that the HTTP port has upgraded. It keeps its slot there.
+/// Serves a connection that the HTTP port has upgraded. It keeps its place there.
 pub(super) async fn serve_upgraded(
     socket: Socket,
     from: IpAddr,
     service: &Service,
-    slot: &Slot,
+    place: &Place,
 ) -> io::Result<()> {
     let is_peer = Err("this is the HTTP port".to_owned());
-    serve(async { Ok((socket, is_peer)) }, from, service, slot).await
+    serve(async { Ok((socket, is_peer)) }, from, service, place).await
 }
 
 async fn serve(
     accepted: impl Future<Output = io::Result<(Socket, IsPeer)>>,
     from: IpAddr,
     service: &Service,
-    slot: &Slot,
+    place: &Place,
 ) -> io::Result<()> {
     let dialled = timeout(HANDSHAKE, async { shake_hands(accepted.await?).await }).await;
     let dialled = dialled.map_err(|_| io::Error::from(io::ErrorKind::TimedOut))??;
@@ -134,7 +131,7 @@ async fn serve(
             Err(io::Error::other(format!("no protocol in common with {protocols}")))
         }
         (Welcome::Accepted { protocol, .. }, Role::Peer { node_id, founding, .. }) => {
-            slot.take(slots::Role::Peer, true).map_err(io::Error::other)?;
+            place.take(places::Role::Peer, true).map_err(io::Error::other)?;
             let allowed = service.identity.check_peer(node_id, founding);
             receive::serve(frames, write, protocol, &service.peers, node_id, allowed).await
         }
@@ -146,8 +143,8 @@ async fn serve(
             let forwarder = hello.forwarder.filter(|node| node.gets_offers(protocol, region));
             let offers_to = forwarder.map(|node| node.node_id);
             let session = Session { protocol, connected, login, from, offers_to };
-            let serving = client::serve(frames, write, router, drain, slot, session);
-            service.clients.track_future(serving).await
+            let serving = client::serve(frames, write, router, drain, place, session);
+            service.router.clients.track_future(serving).await
         }
     }
 }

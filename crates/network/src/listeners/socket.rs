@@ -9,22 +9,22 @@ use tenure_transport::{Listener, Socket};
 use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;
 
-use crate::listeners::slots::{Port, Slot};
+use crate::listeners::places::{Place, Port};
 
 /// Pause after a failed accept, for example because of too many open files.
 const PAUSE: Duration = Duration::from_millis(100);
 
-/// Accepts the next connection and gives it a slot. None when it is cancelled.
+/// Accepts the next connection and gives it a place. None when it is cancelled.
 pub(crate) async fn accept(
     listener: &dyn Listener,
     port: &Arc<Port>,
     cancel: &CancellationToken,
-) -> Option<(Socket, SocketAddr, Slot)> {
+) -> Option<(Socket, SocketAddr, Place)> {
     loop {
         let next = async {
             let (socket, peer) = listener.accept().await?;
-            let slot = port.enter(peer.ip()).await?;
-            Ok::<_, io::Error>((slot.watch(socket), peer, slot))
+            let place = port.enter(peer.ip()).await?;
+            Ok::<_, io::Error>((place.watch(socket), peer, place))
         };
         tokio::select! {
             () = cancel.cancelled() => return None,

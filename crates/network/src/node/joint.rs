@@ -1,8 +1,8 @@
 //! Finishes a change of the voters that was left half done.
 //!
-//! A change has two log entries, and the request that began it proposes both. It may end in between:
-//! its caller hangs up, its deadline passes, or its leader dies. The cluster then needs majorities of
-//! both the old and the new voters, though its status shows only one list.
+//! A joint change, which older builds make even for one voter, has two log entries. The request that
+//! proposes both may end in between: its caller hangs up, its deadline passes, or its leader dies. The
+//! cluster then needs majorities of both the old and the new voters, though its status shows only one list.
 
 use std::collections::BTreeSet;
 

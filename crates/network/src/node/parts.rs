@@ -11,6 +11,7 @@ use tenure_storage::{AppliedEntry, Disk, EntryObserver, LogStore, Raft, StateSto
 use tenure_transport::Dialler;
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
+use tokio_util::task::TaskTracker;
 
 use crate::autopilot::board::Board;
 use crate::clock::Clock;
@@ -234,6 +235,8 @@ impl Core {
             },
             request_timeout: config.request_timeout,
             stopping: CancellationToken::new(),
+            stopped: CancellationToken::new(),
+            clients: TaskTracker::new(),
             budget: Budget::new(config.memory),
             usage: Arc::new(Usage::new(config.credential_rate)),
             result_limits: ResultLimits::new(policy.max_result_sizes.clone(), metrics),

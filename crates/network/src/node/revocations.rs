@@ -6,7 +6,7 @@ use std::time::Duration;
 use tokio::time::sleep;
 
 use crate::leader::LeaderService;
-use crate::listeners::slots::Port;
+use crate::listeners::places::Port;
 use crate::request::origin::Authority;
 
 /// Pause between two checks. Many changes in a row then wake the waiters only a few times.

@@ -151,3 +151,27 @@ pub(crate) fn commands(ask: &Ask) -> &[Command] {
     }
     if let Ask::Batch(commands) = ask { commands } else { &[] }
 }
+
+pub(crate) fn is_complete(command: &Command) -> bool {
+    matches!(command, Command::Complete(_))
+        || matches!(command, Command::All(all) if matches!(all.first, Transition::Complete(_)))
+}
+
+/// How many commands of a request are completes. Only those count after their caller has hung up.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Completes {
+    None,
+    Some,
+    All,
+}
+
+impl Completes {
+    pub(crate) fn of(ask: &Ask) -> Self {
+        let commands = commands(ask);
+        match commands.iter().filter(|command| is_complete(command)).count() {
+            0 => Self::None,
+            count if count < commands.len() => Self::Some,
+            _ => Self::All,
+        }
+    }
+}

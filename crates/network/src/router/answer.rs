@@ -1,6 +1,5 @@
 //! The last step of a request: its answer gets memory, and is counted, audited and encoded.
 
-use std::sync::Arc;
 use std::time::Duration;
 
 use tenure_api::Refusal;
@@ -16,31 +15,22 @@ use crate::request::budget::{Reservation, overloaded};
 use crate::request::operation::Operation;
 use crate::request::origin::Origin;
 use crate::request::weight;
-use crate::router::{Answered, Router};
+use crate::router::Router;
 
 /// A follower waits this long for its own disk, and then asks the leader.
 const OWN_DISK: Duration = Duration::from_millis(250);
 
 impl Router {
-    /// Answers an admitted request, with memory for its answer (B3 of the budget). An operator's
-    /// change has a task of its own, so that it reaches the audit even if its caller hangs up.
-    pub(crate) async fn run(self: &Arc<Self>, admitted: Admitted) -> Result<Answered, Refusal> {
-        if !self.audit.wants(admitted.operation(), &admitted.origin) {
-            return self.run_here(admitted).await;
-        }
-        let router = Arc::clone(self);
-        let task = tokio::spawn(async move { router.run_here(admitted).await });
-        task.await.unwrap_or(Err(Refusal::OutcomeUnknown))
-    }
-
-    async fn run_here(&self, admitted: Admitted) -> Result<Answered, Refusal> {
-        let Admitted { ask, origin, .. } = &admitted;
-        let answered = self.answer_within_budget(&admitted).await;
+    /// Answers an admitted request, with memory for its answer (B3 of the budget).
+    pub(super) async fn answer(
+        &self,
+        admitted: &Admitted,
+    ) -> Result<(Reply, Via, Reservation), Refusal> {
+        let Admitted { ask, origin, .. } = admitted;
+        let answered = self.answer_within_budget(admitted).await;
         let answer = answered.as_ref().map(|(reply, via, _)| (reply, *via));
         self.report((ask, admitted.extension.as_ref()), origin, &admitted.stopwatch, answer);
-        let (reply, via, reservation) = answered?;
-        let details = admitted.details.into_inner();
-        Ok(Answered { reply, details, via, reservations: [admitted.reservation, reservation] })
+        answered
     }
 
     async fn answer_within_budget(

@@ -8,7 +8,7 @@ use std::time::Duration;
 use futures_util::future::join_all;
 use parking_lot::Mutex;
 use tenure_api::frame::{Ask, Change, Reply};
-use tenure_api::handshake::{Hello, Role};
+use tenure_api::handshake::{self, Hello, MAGIC, Role};
 use tenure_network::clock::RealClock;
 use tenure_network::{Config, JoinMode, Node, Policy, Profile, Security, Setup};
 use tenure_state_machine::{Acquire, Answer, Attempt, Command, Complete, Holder, Name, Payload};
@@ -180,6 +180,27 @@ impl Cluster {
         let mut response = String::new();
         socket.read.read_to_string(&mut response).await.unwrap();
         response
+    }
+
+    /// Sends bytes to a port (`http` or `rpc`), and closes the connection after this time.
+    pub(crate) async fn send_and_hang_up(
+        &self,
+        port: &str,
+        id: u64,
+        bytes: &[u8],
+        after: Duration,
+    ) {
+        let mut socket = self.links.memory.dial(&format!("{port}:{id}")).await.unwrap();
+        if port == "rpc" {
+            let mut hello = MAGIC.to_vec();
+            handshake::push(&mut hello, &Hello::new(None, Role::Client));
+            socket.write.write_all(&hello).await.unwrap();
+            socket.read.read_u8().await.unwrap();
+        }
+        socket.write.write_all(bytes).await.unwrap();
+        if !after.is_zero() {
+            sleep(after).await;
+        }
     }
 
     /// Waits until every node repeats this verdict.

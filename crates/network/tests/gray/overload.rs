@@ -1,5 +1,6 @@
 //! More requests than the disks or the links can commit.
 
+mod hangups;
 mod resends;
 mod results;
 
@@ -26,6 +27,13 @@ async fn with_syncs(sync_ms: u64) -> Cluster {
 async fn batch(caller: &Caller) -> Result<(), String> {
     let acquires = (0..128).map(|_| Command::Acquire(acquire("heavy", 30_000)));
     caller.ask(Ask::Batch(acquires.collect())).await.map(drop)
+}
+
+/// With syncs of 300 ms, nothing else leaves the queue for that long.
+async fn fill_window(cluster: &Cluster) {
+    let caller = cluster.caller(1).await;
+    let batches = join_all((0..24).map(|_| batch(&caller))).await;
+    assert!(batches.iter().any(Result::is_ok));
 }
 
 /// Acquires a record, and returns its heartbeat.

@@ -24,8 +24,10 @@ use tenure_api::frame::{Ask, Change, Consistency, Reply};
 use tenure_api::handshake::Role;
 use tenure_api::{Refusal, Response as ApiResponse, locks, query};
 use tenure_client::new_attempt;
-use tenure_state_machine::{Command, Name};
+use tenure_state_machine::{Command, Name, Transition};
+use tokio::io::AsyncWriteExt as _;
 use tokio::net::{TcpListener, TcpStream};
+use tokio::sync::oneshot;
 use tokio::task::JoinSet;
 use tokio::time::sleep;
 
@@ -78,10 +80,12 @@ impl Port {
         socket.set_nodelay(true)?;
         let is_upgraded = &AtomicBool::new(false);
         let service = service_fn(|request| {
-            let port = Arc::clone(&self);
+            // hyper never polls a request that arrives together with the end of its connection.
+            let (respond, response) = oneshot::channel();
+            tokio::spawn(Arc::clone(&self).handle(request, respond));
             async move {
                 // An error closes the connection without an answer.
-                let answer = port.answer(request).await.ok_or(io::ErrorKind::ConnectionAborted)?;
+                let answer = response.await.map_err(|_| io::ErrorKind::ConnectionAborted)?;
                 is_upgraded.store(answer.status() == 101, Ordering::Relaxed);
                 Ok::<_, io::Error>(answer.map(Full::new))
             }
@@ -108,8 +112,36 @@ impl Port {
         self.ports.carry_frames(handshake, (read, write), node.into_split()).await
     }
 
-    /// None breaks the connection.
-    async fn answer(&self, request: Request<Incoming>) -> Option<Whole> {
+    /// Drops the request if its caller hangs up. But a complete must still reach the node, which then
+    /// sees a hangup too.
+    async fn handle(
+        self: Arc<Self>,
+        request: Request<Incoming>,
+        mut respond: oneshot::Sender<Whole>,
+    ) {
+        let (uri, mut completing) = (request.uri().clone(), None);
+        tokio::select! {
+            biased;
+            answer = self.answer(request, &mut completing) => return drop(answer.map(|it| respond.send(it))),
+            () = respond.closed() => {}
+        }
+        if let Some((body, address)) = completing.zip(self.ports.nodes.http(self.id))
+            && let Ok(mut node) = TcpStream::connect(address).await
+        {
+            let (path, length) = (uri.path(), body.len());
+            let head = format!(
+                "POST {path} HTTP/1.1\r\nHost: {address}\r\nContent-Length: {length}\r\n\r\n"
+            );
+            drop(node.write_all(&[head.as_bytes(), &body].concat()).await);
+        }
+    }
+
+    /// None breaks the connection. `completing` gets the body if it has a complete and meets no fault.
+    async fn answer(
+        &self,
+        request: Request<Incoming>,
+        completing: &mut Option<Bytes>,
+    ) -> Option<Whole> {
         let (mut head, body) = request.into_parts();
         let Ok(body) = Limited::new(body, HTTP_BODY_BYTES).collect().await else {
             let limit = u64::try_from(HTTP_BODY_BYTES).unwrap_or(u64::MAX);
@@ -131,6 +163,8 @@ impl Port {
             head.headers.remove(HOST);
         }
         let ask = read(&head, &body);
+        // The node refuses a web page.
+        let is_program = !head.headers.contains_key(ORIGIN);
         let carry = self.carry(head, body.clone());
         let Some(ask) = ask else { return carry.await };
         if let Some(refusal) = change_refused(&ask) {
@@ -140,6 +174,7 @@ impl Port {
         let talk = self.ports.talk(&ask, &met);
         let answer = if met.is_empty() {
             let _waiting = self.ports.pending.request(&ask);
+            *completing = (is_program && has_complete(&ask)).then_some(body);
             carry.await?
         } else {
             let is_erase = matches!(ask, Ask::Erase(_));
@@ -180,6 +215,17 @@ impl Port {
             response.headers_mut().remove(LEADER);
         }
         Some(response)
+    }
+}
+
+fn has_complete(ask: &Ask) -> bool {
+    match ask {
+        Ask::Command { command: Command::All(all), .. } => {
+            matches!(all.first, Transition::Complete(_))
+        }
+        Ask::Command { command, .. } => matches!(command, Command::Complete(_)),
+        Ask::Batch(commands) => commands.iter().any(|it| matches!(it, Command::Complete(_))),
+        _ => false,
     }
 }
 

@@ -7,7 +7,7 @@ use tenure_api::frame::{Ask, Decided, Reply};
 use tenure_state_machine::{Answer, Extend, Token};
 use tokio::time::{sleep, timeout};
 
-use super::{complete, lease, with_syncs};
+use super::{complete, fill_window, lease, with_syncs};
 use crate::cluster::{Cluster, ms};
 
 const RESULT: [u8; 5000] = [7; 5000];
@@ -25,13 +25,6 @@ async fn send(cluster: &Cluster, id: u64, delay: Duration, held: &Extend) -> Dec
     let reply = cluster.caller(id).await.ask(ask).await;
     let Ok(Reply::Answer(decided)) = reply else { panic!("{reply:?}") };
     decided
-}
-
-/// Nothing else leaves the queue for the next 300 ms.
-async fn fill_window(cluster: &Cluster) {
-    let caller = cluster.caller(1).await;
-    let batches = join_all((0..24).map(|_| super::batch(&caller))).await;
-    assert!(batches.iter().any(Result::is_ok));
 }
 
 /// A second copy in the log would get `AlreadyComplete` with a position in an entry. A read has none.

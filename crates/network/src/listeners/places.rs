@@ -1,31 +1,31 @@
 //! Decides which connections a port keeps when it has more than it can keep.
 //!
-//! Each port has a fixed number of slots for each role: clients, peers and operators. A new
+//! Each port has a fixed number of places for each role: clients, peers and operators. A new
 //! connection has no role yet, and is *unclassified*. Its first request gives it a role. So
-//! any number of clients cannot take the slots of peers or of the operator.
+//! any number of clients cannot take the places of peers or of the operator.
 //!
-//! - **C1** If all slots of a role are taken, a new connection replaces the one of that role that
+//! - **C1** If all places of a role are taken, a new connection replaces the one of that role that
 //!   was idle longest. A connection with a request in flight is not idle.
 //! - **C2** An unclassified connection has no request in flight. So a new connection always gets a
-//!   slot, once the port has read what the other new ones have sent. Requests that are answered at
+//!   place, once the port has read what the other new ones have sent. Requests that are answered at
 //!   once, such as the health checks of an orchestrator, do not need a role.
-//! - **C3** If a request finds no slot, it is refused before any work is done for it. Heartbeats,
+//! - **C3** If a request finds no place, it is refused before any work is done for it. Heartbeats,
 //!   completes and releases are not refused: a holder must not lose its lease because many others
 //!   wait. Their connection stays unclassified, but it is not idle while the request is in flight.
 //! - **C4** A connection that is replaced is closed before the new one is served. So a port has at
-//!   most as many file descriptors as slots, plus one for the connection that it is accepting.
-//! - **C5** If one address has more than a quarter of the unclassified slots, its own connections are
+//!   most as many file descriptors as places, plus one for the connection that it is accepting.
+//! - **C5** If one address has more than a quarter of the unclassified places, its own connections are
 //!   replaced first. So one machine that opens connections without end, or begins TLS handshakes and
-//!   does not go on, costs itself its slots, and not others.
+//!   does not go on, costs itself its places, and not others.
 //! - **C6** A connection is *authenticated* if its caller needs no credential, or has one that this node
-//!   knows to be valid. An unauthenticated one never gets the slot of an operator. A request in flight
+//!   knows to be valid. An unauthenticated one never gets the place of an operator. A request in flight
 //!   does not protect it, nor does an answer that it has not read, and it is replaced before
-//!   authenticated ones. So an outsider cannot take the slots of those for whom the node works.
-//! - **C7** In the slot of an operator, only a caller that may operate counts as authenticated. So no
+//!   authenticated ones. So an outsider cannot take the places of those for whom the node works.
+//! - **C7** In the place of an operator, only a caller that may operate counts as authenticated. So no
 //!   client can keep the operator from revoking its credential.
-//! - **C8** One address has at most [`Slots::per_address`] slots of clients. Beyond that, C1 and C3
+//! - **C8** One address has at most [`Slots::per_address`] places of clients. Beyond that, C1 and C3
 //!   hold among its own connections.
-//! - **C9** If all slots of clients are taken, a credential replaces a connection of the credential that
+//! - **C9** If all places of clients are taken, a credential replaces a connection of the credential that
 //!   has the most, if that has at least two more. It takes an idle one if there is any, and else the
 //!   newest, even with requests in flight. So one credential cannot keep the others out.
 
@@ -61,7 +61,7 @@ const ACTIVE: u8 = 0;
 const QUIET: u8 = 1;
 /// All data was read, and the last search for an idle connection has already passed it once.
 const IDLE: u8 = 2;
-/// Pause before the next try to find a slot, when many connections arrive at once and none was
+/// Pause before the next try to find a place, when many connections arrive at once and none was
 /// read yet.
 const RETRY: Duration = Duration::from_millis(1);
 
@@ -100,13 +100,13 @@ impl Slots {
     }
 
     fn of(&self, role: Role) -> usize {
-        let slots = match role {
+        let places = match role {
             Role::Unclassified => self.strangers,
             Role::Client => self.clients,
             Role::Peer => self.peers,
             Role::Operator => self.operators,
         };
-        slots.max(1)
+        places.max(1)
     }
 }
 
@@ -124,7 +124,7 @@ const ROLES: [Role; 4] = [Role::Unclassified, Role::Client, Role::Peer, Role::Op
 /// The connections of one port.
 #[derive(Debug)]
 pub(crate) struct Port {
-    slots: Slots,
+    places: Slots,
     connections: Mutex<Connections>,
     /// C4: each connection has a permit until it is closed.
     open: Arc<Semaphore>,
@@ -159,13 +159,13 @@ struct Connection {
     caller: Mutex<Option<Principal>>,
     /// Requests in flight hold its permits, [`MAX_REQUESTS`] at most.
     requests: Arc<Semaphore>,
-    /// Cancelled when another connection gets its slot.
+    /// Cancelled when another connection gets its place.
     evicted: CancellationToken,
 }
 
-/// The slot of a connection. Dropping it frees the slot.
+/// The place of a connection. Dropping it frees the place.
 #[derive(Debug)]
-pub(crate) struct Slot {
+pub(crate) struct Place {
     port: Arc<Port>,
     connection: Arc<Connection>,
     /// The role, and the number of the connection.
@@ -174,14 +174,18 @@ pub(crate) struct Slot {
 }
 
 impl Port {
-    pub(crate) fn new(slots: Slots) -> Arc<Self> {
-        let all = ROLES.iter().map(|role| slots.of(*role)).sum();
-        Arc::new(Self { slots, connections: Mutex::default(), open: Arc::new(Semaphore::new(all)) })
+    pub(crate) fn new(places: Slots) -> Arc<Self> {
+        let all = ROLES.iter().map(|role| places.of(*role)).sum();
+        Arc::new(Self {
+            places,
+            connections: Mutex::default(),
+            open: Arc::new(Semaphore::new(all)),
+        })
     }
 
-    /// Gives a new connection an unclassified slot. If it replaces another one, waits until that
+    /// Gives a new connection an unclassified place. If it replaces another one, waits until that
     /// is closed (C2, C4).
-    pub(crate) async fn enter(self: &Arc<Self>, from: IpAddr) -> io::Result<Slot> {
+    pub(crate) async fn enter(self: &Arc<Self>, from: IpAddr) -> io::Result<Place> {
         let connection = Arc::new(Connection {
             from,
             state: AtomicU8::new(ACTIVE),
@@ -193,17 +197,17 @@ impl Port {
         });
         let number = loop {
             if let Some(number) =
-                self.connections.lock().admit(Role::Unclassified, &self.slots, &connection)
+                self.connections.lock().admit(Role::Unclassified, &self.places, &connection)
             {
                 break number;
             }
             sleep(RETRY).await;
         };
         let at = Mutex::new((Role::Unclassified, number));
-        let mut slot = Slot { port: Arc::clone(self), connection, at, open: None };
+        let mut place = Place { port: Arc::clone(self), connection, at, open: None };
         let open = Arc::clone(&self.open).acquire_owned().await;
-        slot.open = Some(open.map_err(io::Error::other)?);
-        Ok(slot)
+        place.open = Some(open.map_err(io::Error::other)?);
+        Ok(place)
     }
 
     /// Takes the protection of C6 from the connections whose credential is no longer valid. They stay
@@ -230,16 +234,16 @@ impl Connections {
         self.roles.entry(role).or_default()
     }
 
-    /// Gives a connection a slot of this role, and returns its number. It may replace an idle one
+    /// Gives a connection a place of this role, and returns its number. It may replace an idle one
     /// (C1). None if there is no idle one.
-    fn admit(&mut self, role: Role, slots: &Slots, connection: &Arc<Connection>) -> Option<u64> {
+    fn admit(&mut self, role: Role, places: &Slots, connection: &Arc<Connection>) -> Option<u64> {
         let number = self.last + 1;
         let role_group = self.role_group(role);
         let is_own = |other: &Connection| other.from == connection.from;
         let own = || role_group.connections.values().filter(|other| is_own(other)).count();
-        if role == Role::Client && slots.per_address.is_some_and(|most| own() >= most.get()) {
+        if role == Role::Client && places.per_address.is_some_and(|most| own() >= most.get()) {
             role_group.evict(role_group.idle(is_own)?);
-        } else if role_group.connections.len() >= slots.of(role) {
+        } else if role_group.connections.len() >= places.of(role) {
             let first = if role == Role::Unclassified {
                 let greedy = role_group.greedy();
                 greedy.and_then(|from| role_group.idle(|connection| connection.from == from))
@@ -328,13 +332,13 @@ impl Connection {
     }
 }
 
-impl Slot {
-    /// Notes the credential of a request. Called before each [`Slot::take`].
+impl Place {
+    /// Notes the credential of a request. Called before each [`Place::take`].
     pub(crate) fn note_caller(&self, caller: Option<Principal>) {
         *self.connection.caller.lock() = caller;
     }
 
-    /// Gives the connection a slot of this role, or that of a client if its caller is not authenticated
+    /// Gives the connection a place of this role, or that of a client if its caller is not authenticated
     /// (C6). Called before each request.
     ///
     /// # Errors
@@ -349,8 +353,8 @@ impl Slot {
         }
         let mut connections = self.port.connections.lock();
         let is_open = connections.role_group(at.0).connections.contains_key(&at.1);
-        let slots = &self.port.slots;
-        let number = is_open.then(|| connections.admit(role, slots, &self.connection)).flatten();
+        let places = &self.port.places;
+        let number = is_open.then(|| connections.admit(role, places, &self.connection)).flatten();
         let Some(number) = number else {
             return Err(overloaded("all connections of this kind have requests in flight"));
         };
@@ -359,7 +363,7 @@ impl Slot {
         Ok(())
     }
 
-    /// C7. Called after each [`Slot::take`], whatever it has returned.
+    /// C7. Called after each [`Place::take`], whatever it has returned.
     pub(crate) fn check_operator(&self, operates: impl FnOnce() -> bool) {
         let (role, _) = *self.at.lock();
         if role == Role::Operator && !operates() {
@@ -372,7 +376,7 @@ impl Slot {
         Arc::clone(&self.connection.requests)
     }
 
-    /// Serves the connection to its end. Returns none if another connection gets its slot before
+    /// Serves the connection to its end. Returns none if another connection gets its place before
     /// that.
     pub(crate) async fn run_until_evicted<T>(&self, serving: impl Future<Output = T>) -> Option<T> {
         tokio::select! {
@@ -390,7 +394,7 @@ impl Slot {
     }
 }
 
-impl Drop for Slot {
+impl Drop for Place {
     fn drop(&mut self) {
         let (role, number) = *self.at.lock();
         self.port.connections.lock().role_group(role).connections.remove(&number);
@@ -469,23 +473,23 @@ mod tests {
         Port::new(Slots { strangers: 2, clients: 3, peers: 1, operators: 1, per_address: None })
     }
 
-    async fn stranger(port: &Arc<Port>) -> Slot {
-        let slot = port.enter(HERE).await.unwrap();
-        set(&slot, QUIET);
-        slot
+    async fn stranger(port: &Arc<Port>) -> Place {
+        let place = port.enter(HERE).await.unwrap();
+        set(&place, QUIET);
+        place
     }
 
-    async fn client(port: &Arc<Port>) -> Result<Slot, Refusal> {
-        let slot = stranger(port).await;
-        slot.take(Role::Client, true).map(|()| slot)
+    async fn client(port: &Arc<Port>) -> Result<Place, Refusal> {
+        let place = stranger(port).await;
+        place.take(Role::Client, true).map(|()| place)
     }
 
-    fn is_closed(slot: &Slot) -> bool {
-        slot.run_until_evicted(std::future::pending::<()>()).now_or_never().is_some()
+    fn is_closed(place: &Place) -> bool {
+        place.run_until_evicted(std::future::pending::<()>()).now_or_never().is_some()
     }
 
-    fn set(slot: &Slot, state: u8) {
-        slot.connection.state.store(state, Ordering::Relaxed);
+    fn set(place: &Place, state: u8) {
+        place.connection.state.store(state, Ordering::Relaxed);
     }
 
     #[tokio::test]
@@ -496,9 +500,9 @@ mod tests {
             others.push(client(&port).await.unwrap());
         }
         for role in [Role::Peer, Role::Operator] {
-            let slot = stranger(&port).await;
-            slot.take(role, true).unwrap();
-            others.push(slot);
+            let place = stranger(&port).await;
+            place.take(role, true).unwrap();
+            others.push(place);
         }
         let (first, second) = (stranger(&port).await, stranger(&port).await);
         let mut third = std::pin::pin!(port.enter(HERE));
@@ -508,7 +512,7 @@ mod tests {
         drop(first);
         drop(third.await.unwrap());
         assert!(
-            others.iter().all(|slot| !is_closed(slot)),
+            others.iter().all(|place| !is_closed(place)),
             "C1: a stranger replaces only a stranger"
         );
         // The connection that was dropped before it was served has left no entry.
@@ -541,9 +545,9 @@ mod tests {
             per_address: None,
         });
         let enter = async |last: u8| {
-            let slot = port.enter([10, 0, 0, last].into()).await.unwrap();
-            set(&slot, QUIET);
-            slot
+            let place = port.enter([10, 0, 0, last].into()).await.unwrap();
+            set(&place, QUIET);
+            place
         };
         // The other one is the longest idle.
         let other = enter(1).await;
@@ -574,8 +578,8 @@ mod tests {
         let port = port();
         let mut clients = Vec::new();
         for _ in 0..3 {
-            let slot = client(&port).await.unwrap();
-            clients.push((slot.requests().try_acquire_owned().unwrap(), slot));
+            let place = client(&port).await.unwrap();
+            clients.push((place.requests().try_acquire_owned().unwrap(), place));
         }
         assert!(matches!(client(&port).await, Err(Refusal::Overloaded { .. })), "C3");
         let other = stranger(&port).await;
@@ -583,40 +587,41 @@ mod tests {
         other.take(Role::Peer, true).unwrap();
         drop(clients.pop());
         other.take(Role::Client, true).unwrap();
-        assert!(clients.iter().all(|(_, slot)| !is_closed(slot)));
+        assert!(clients.iter().all(|(_, place)| !is_closed(place)));
     }
 
     #[tokio::test]
-    async fn callers_without_a_credential_take_no_slot_of_others() {
+    async fn callers_without_a_credential_take_no_place_of_others() {
         let port = port();
         let (a, operator) = (client(&port).await.unwrap(), stranger(&port).await);
         operator.take(Role::Operator, true).unwrap();
         let mut outsiders = Vec::new();
         for _ in 0..2 {
-            let slot = stranger(&port).await;
-            slot.take(Role::Operator, false).unwrap();
+            let place = stranger(&port).await;
+            place.take(Role::Operator, false).unwrap();
             // The port does not read on, because the caller does not read its answers.
-            slot.connection.has_unread.store(true, Ordering::Relaxed);
-            set(&slot, ACTIVE);
-            outsiders.push((slot.requests().try_acquire_owned().unwrap(), slot));
+            place.connection.has_unread.store(true, Ordering::Relaxed);
+            set(&place, ACTIVE);
+            outsiders.push((place.requests().try_acquire_owned().unwrap(), place));
         }
         assert!(!is_closed(&operator) && !is_closed(&a), "C6");
         let (b, c) = (client(&port).await.unwrap(), client(&port).await.unwrap());
-        assert!(outsiders.iter().all(|(_, slot)| is_closed(slot)), "C6");
-        assert!([&a, &b, &c].into_iter().all(|slot| !is_closed(slot)));
+        assert!(outsiders.iter().all(|(_, place)| is_closed(place)), "C6");
+        assert!([&a, &b, &c].into_iter().all(|place| !is_closed(place)));
     }
 
     #[tokio::test]
-    async fn a_revoked_credential_loses_its_slots_first_and_its_unread_answers_at_once() {
+    async fn a_revoked_credential_loses_its_places_first_and_its_unread_answers_at_once() {
         let port = port();
         let mut clients = Vec::new();
         for id in ["valid", "revoked", "revoked"] {
-            let slot = stranger(&port).await;
-            slot.note_caller(Some(Principal { id: CredentialId::new(id).unwrap(), hash: [0; 32] }));
-            slot.take(Role::Client, true).unwrap();
-            clients.push((slot.requests().try_acquire_owned().unwrap(), slot));
+            let place = stranger(&port).await;
+            place
+                .note_caller(Some(Principal { id: CredentialId::new(id).unwrap(), hash: [0; 32] }));
+            place.take(Role::Client, true).unwrap();
+            clients.push((place.requests().try_acquire_owned().unwrap(), place));
         }
-        let closed = || Vec::from_iter(clients.iter().map(|(_, slot)| is_closed(slot)));
+        let closed = || Vec::from_iter(clients.iter().map(|(_, place)| is_closed(place)));
         clients[2].1.connection.has_unread.store(true, Ordering::Relaxed);
         port.demote(|caller| caller.id.as_str() == "valid");
         assert_eq!(closed(), [false, false, true]);
