@@ -153,6 +153,99 @@ async def test_a_joined_once_is_completed_with_the_request(
 
 
 @on_postgresql
+@each_library
+@pytest.mark.parametrize("in_receipt", [False, True])
+async def test_a_joined_once_is_undone_with_its_savepoint(
+    cluster: Cluster, engine: Any, library: str, in_receipt: bool
+) -> None:
+    async def handler(tx: Any, failing: int) -> None:
+        async def order(number: int, db: Any) -> None:
+            await orders.client.once(
+                orders.name, number, lambda: orders.insert(db, number), join=True
+            )
+            if number == failing:
+                raise KeyError
+
+        for number in (1, 2, 3):
+            with contextlib.suppress(KeyError):
+                if in_receipt:
+                    await lease().atransaction(
+                        tx, functools.partial(order, number), step=str(number)
+                    )
+                else:
+                    async with (
+                        tx.begin_nested() if hasattr(tx, "begin_nested") else tx.transaction()
+                    ):
+                        await order(number, tx)
+
+    async with serving(engine, AsyncClient(cluster.endpoints), library) as orders:
+        for failing, rows in ((2, [1, 3]), (0, [1, 2, 3])):
+            response = await orders.post(functools.partial(handler, failing=failing), failing)
+            assert (response, orders.rows()) == ((201, None), rows)
+
+
+@on_postgresql
+@each_library
+@pytest.mark.parametrize("is_own_task", [True, False])
+async def test_the_tasks_around_a_nested_receipt_that_fails(
+    engine: Any, library: str, is_own_task: bool, caplog: pytest.LogCaptureFixture
+) -> None:
+    async def pay(tx: Any) -> None:
+        await go.wait()
+        await orders.insert(tx, 2)
+
+    async def body(tx: Any) -> None:
+        await orders.insert(tx, 3)
+        if is_own_task:
+            tasks.append(asyncio.ensure_future(pay(tx)))
+        else:
+            go.set()
+            await tasks[0]
+        raise KeyError
+
+    async def handler(tx: Any) -> int:
+        if not is_own_task:
+            tasks.append(asyncio.ensure_future(pay(tx)))
+        with contextlib.suppress(KeyError):
+            await lease().atransaction(tx, body)
+        go.set()
+        await asyncio.wait(tasks)
+        return await lease().atransaction(tx, orders.insert)
+
+    go = asyncio.Event()
+    tasks: list[Any] = []
+    async with serving(engine, Node().async_client(), library) as orders:
+        assert (await orders.post(handler), orders.rows()) == ((201, 1), [1])
+    assert isinstance(tasks[0].exception(), ReceiptError) == is_own_task
+    assert ("ran concurrently" in caplog.text) != is_own_task
+
+
+@on_postgresql
+async def test_a_handler_cannot_commit_its_connection(engine: Any) -> None:
+    async def handler(tx: Any) -> None:
+        await orders.insert(tx, 2)
+        await tx.commit()
+
+    async with serving(engine, Node().async_client(), "engine") as orders:
+        with pytest.raises(ReceiptError, match="must not commit"):
+            await orders.post(handler)
+        assert (await orders.post(), orders.rows()) == ((201, 1), [1])
+
+
+@on_postgresql
+@each_library
+async def test_a_failed_store_does_not_show_the_key(engine: Any, library: str, key: str) -> None:
+    async def body(tx: Any) -> None:
+        with contextlib.suppress(Exception):
+            await sql(tx, "SELECT 1 / 0")
+
+    async with pooled(engine, library) as db:
+        with pytest.raises(Exception, match="transaction is aborted") as caught:
+            await receipts.atransaction(db, "s", key, body)
+    assert key not in str(caught.value)
+
+
+@on_postgresql
 @pytest.mark.parametrize(("join", "warnings"), [(None, 1), (False, 0)])
 async def test_a_plain_once_completes_at_once(
     engine: Any, caplog: pytest.LogCaptureFixture, join: Any, warnings: int

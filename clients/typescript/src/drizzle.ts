@@ -41,6 +41,16 @@ function listenForErrors(client: Emitter): void {
   client.on("error", ignore);
 }
 
+/** Drizzle's message lists the parameters, which would put the key and the result into logs. */
+function throwWithoutParams(error: unknown): never {
+  if (error instanceof Error && "params" in error) {
+    const message = `Failed query of a receipt: ${String(error.cause)}`;
+    const stack = error.stack?.replace(error.message, () => message);
+    Object.assign(error, { message, params: [], stack });
+  }
+  throw error;
+}
+
 export function drizzleAdapter<Tx extends DrizzleTransaction>(
   db: DrizzleDatabase<Tx>,
   { schema }: AdapterOptions = {},
@@ -67,9 +77,9 @@ export function drizzleAdapter<Tx extends DrizzleTransaction>(
     transaction: (fn) => db.transaction(fn),
     transactionAt: (isolationLevel, fn) => db.transaction(fn, { isolationLevel } as never),
     query: async (tx, _, values, parts) => {
-      const result = await tx.execute(
-        sql(Object.assign(parts, { raw: parts }), ...values) as never,
-      );
+      const result = await tx
+        .execute(sql(Object.assign(parts, { raw: parts }), ...values) as never)
+        .then(undefined, throwWithoutParams);
       if (isPg) {
         return (result as { rows: unknown }).rows;
       }

@@ -3,6 +3,7 @@
 import assert from "node:assert/strict";
 import { AsyncLocalStorage } from "node:async_hooks";
 import { type TestContext, after, describe, test } from "node:test";
+import { inspect } from "node:util";
 
 import pg from "pg";
 
@@ -232,6 +233,43 @@ test("a savepoint that undoes a concurrent query of the handler fails the reques
     await Promise.allSettled([lease.transaction(tx, body), beside]);
   });
   assert.deepEqual([(await post()).status, await rows(key)], [500, 0]);
+});
+
+for (const [name, method] of [
+  ["drizzle", "transaction"],
+  ["prisma", "$transaction"],
+] as const) {
+  test(`a joined once is undone with a savepoint of ${name}`, async (t) => {
+    const [{ db, insert }, key, node] = [LIBRARIES[name], newAttempt(), new Node()];
+    const client = node.client();
+    const { post } = await shop(t, { receipt: db }, async (tx) => {
+      const nesting = tx as unknown as Record<typeof method, (work: unknown) => Promise<void>>;
+      for (const step of ["a", "b", "c"]) {
+        await nesting[method](async (inner: unknown) => {
+          await client.once("s", step, async () => insert(inner, key).then(ignore), { join: true });
+          assert.notEqual(step, "b");
+        }).catch(ignore);
+      }
+    });
+    assert.deepEqual([(await post()).status, await rows(key)], [201, 2]);
+    assert.deepEqual(
+      node
+        .bodies("/v1/complete")
+        .map((body) => body["key"])
+        .sort(),
+      ["a", "c"],
+    );
+  });
+}
+
+test("a failed statement of a receipt does not show the key", async () => {
+  const key = newAttempt();
+  const call = transaction(onDrizzle, "s", key, (tx) =>
+    tx.execute("SELECT 1 / 0").then(ignore, ignore),
+  );
+  const shown = await call.then(never, inspect);
+  assert.match(shown, /transaction is aborted/);
+  assert.ok(!shown.includes(key));
 });
 
 test("middlewares share the queue of their pool, and a request that waits too long gets 503", async (t) => {

@@ -49,6 +49,8 @@ export interface QueryGuard {
   check(): void;
   /** Reports that the transaction has a lower level: by rejecting, or in the log if none was chosen. */
   requireIsolation(level: string): Promise<void>;
+  /** Runs a savepoint of the library. If it rejects, the calls that joined in it are not completed. */
+  nested<T>(run: () => T | PromiseLike<T>): Promise<T>;
 }
 
 export interface PoolInfo {

@@ -29,8 +29,9 @@ export function guardDrizzle<Tx extends object>(given: Tx, guard: QueryGuard): T
       if (config?.isolationLevel !== undefined) {
         await guard.requireIsolation(config.isolationLevel);
       }
-      guard.check();
-      return tx.transaction.call(handle, (inner) => work(guardDrizzle(inner, guard) ?? inner));
+      return guard.nested(() =>
+        tx.transaction.call(handle, (inner) => work(guardDrizzle(inner, guard) ?? inner)),
+      );
     },
   });
   return handle as Tx;

@@ -52,9 +52,11 @@ export class Joinable {
 
   /** Joins the work of the running code. `verify` checks it in the database after the commit. */
   join(verify?: () => Promise<boolean>): Join {
-    const { span } = this.lifetime;
+    const { joined, span } = this.lifetime;
+    const call = { isUndone: false };
+    joined.push(call);
     const committed = this.#committed
-      .then((isCommitted) => isCommitted && !span.isUndone && (verify?.() ?? true))
+      .then((isCommitted) => isCommitted && !span.isUndone && (verify?.() ?? !call.isUndone))
       .catch(() => false);
     return { transaction: this, committed };
   }

@@ -69,6 +69,8 @@ const spans = new Context<Span>();
 const sending = new Context<object>();
 
 export class Lifetime<Tx = unknown> implements QueryGuard {
+  /** The calls that have joined the transaction, in order. */
+  readonly joined: { isUndone: boolean }[] = [];
   readonly #root = new Span(this);
   #lastQuery: Promise<unknown> = Promise.resolve();
   /** Set once the transaction is over in the database. */
@@ -157,6 +159,17 @@ export class Lifetime<Tx = unknown> implements QueryGuard {
         throw error;
       }
       this.log.warn(error.message);
+    }
+  }
+
+  async nested<T>(run: () => T | PromiseLike<T>): Promise<T> {
+    this.check();
+    const before = this.joined.length;
+    try {
+      return await run();
+    } catch (error) {
+      this.joined.slice(before).forEach((call) => (call.isUndone = true));
+      throw error;
     }
   }
 

@@ -58,7 +58,8 @@ function nested(transaction: Method, guard: QueryGuard) {
     if (typeof work !== "function") {
       return guard.run(async () => transaction(work, options));
     }
-    guard.check();
-    return transaction((inner: object) => (work as Method)(guardPrisma(inner, guard)), options);
+    return guard.nested(() =>
+      transaction((inner: object) => (work as Method)(guardPrisma(inner, guard)), options),
+    );
   };
 }

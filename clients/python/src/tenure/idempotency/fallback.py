@@ -84,8 +84,10 @@ class Breaker:
             self.is_open, self._is_probing = True, False
             self._probe_at = time.monotonic() + self._cooldown
         if is_news:
-            what = "%s: requests fall back to their receipts (%d so far): %s"
-            log.warning(what, self._service, self._count, error)
+            count = f" ({self._count} so far)" if self._count else ""
+            log.warning(
+                "%s: requests fall back to their receipts%s: %s", self._service, count, error
+            )
 
     def _answered(self) -> None:
         with self._lock:

@@ -12,7 +12,7 @@ from typing import Any, Callable, TypeVar
 from tenure.errors import InvalidArgument
 from tenure.receipts.adapter import Adapter, AsyncAdapter, Rows
 from tenure.receipts.database import Database, run_blocking
-from tenure.receipts.request import open_request
+from tenure.receipts.request import note_savepoint, open_request
 
 T = TypeVar("T")
 Work = Callable[[Database], Coroutine[Any, Any, T]]
@@ -67,6 +67,8 @@ async def arun(db: Any, work: Work[T], *, is_owned: bool = False) -> T:
         return await arun_from(db.connect, work)
     if _is(db, "asyncpg", "Pool"):
         return await arun_from(db.acquire, work)
+    if _checks_out(db):
+        return await arun_from(db, work)
     if _is(db, _ASYNC_ALCHEMY, "AsyncConnection", "AsyncSession"):
         result: T = await db.run_sync(_adapter("sqlalchemy").run, work, db, is_nested, is_owned)
         return result
@@ -82,6 +84,17 @@ async def arun(db: Any, work: Work[T], *, is_owned: bool = False) -> T:
             "db",
         )
     return await work(Database(db))
+
+
+def _checks_out(db: object) -> bool:
+    """Whether it is a known function that checks a connection out, such as ``pool.connection``."""
+    owner = getattr(db, "__self__", None)
+    return (
+        _is(db, _ASYNC_ALCHEMY, "async_sessionmaker")
+        or _is(owner, _ASYNC_ALCHEMY, "AsyncEngine")
+        or _is(owner, "asyncpg", "Pool")
+        or _is(owner, "psycopg_pool", "AsyncConnectionPool")
+    )
 
 
 async def arun_from(source: Any, work: Work[T]) -> T:
@@ -133,9 +146,11 @@ class _Savepoint(AsyncAdapter):
     async def transaction(self, fn: Callable[[Any], Awaitable[T]]) -> T:
         savepoint = f"SAVEPOINT tenure_{id(self)}"
         await self.query(self._tx, savepoint, [])
+        rolled_back = note_savepoint(self._tx)
         try:
             value = await fn(self._tx)
         except BaseException:
+            rolled_back()
             await self.query(self._tx, f"ROLLBACK TO {savepoint}", [])
             raise
         await self.query(self._tx, f"RELEASE {savepoint}", [])

@@ -7,41 +7,55 @@ after the rollback: outside of any transaction, or in that of the connection's n
 from __future__ import annotations
 
 import asyncio
+import logging
 from contextvars import ContextVar
 from typing import Any, Callable
 
 from tenure.errors import ReceiptError
 from tenure.receipts.adapter import awaited
 
+log = logging.getLogger("tenure")
+
 after_response: ContextVar[bool] = ContextVar("tenure_after_response", default=False)
 """True in a request's background tasks, which begin after its transaction has ended."""
+_nested: ContextVar[tuple[Lifetime, ...]] = ContextVar("tenure_nested_bodies", default=())
+"""The bodies of the nested receipts that the running code has come from."""
 
 
 class Lifetime:
     """The lifetime of one body. Each of the body's queries runs in a ``with`` block of it."""
 
-    def __init__(self) -> None:
+    def __init__(self, root: Lifetime | None = None) -> None:
+        self._root = root
         self._has_returned = self._has_ended = False
-        self._in_flight = 0
+        self._in_flight = self._queries = 0
         self._idle = asyncio.Event()
         self._late_failure: BaseException | None = None
 
+    def _with_nested(self) -> list[Lifetime]:
+        return [self, *(nested for nested in _nested.get() if nested._root is self)]
+
     def __enter__(self) -> None:
-        if self._has_ended:
-            error = ReceiptError(
-                "the receipt's transaction has ended: await each query in the body"
-            )
-            self._late_failure = self._late_failure or error
-            raise error
-        self._in_flight += 1
-        self._idle.clear()
+        lifetimes = self._with_nested()
+        for one in lifetimes:
+            if one._has_ended:
+                error = ReceiptError(
+                    "the receipt's transaction has ended: await each query in the body"
+                )
+                one._late_failure = one._late_failure or error
+                raise error
+        for one in lifetimes:
+            one._queries += 1
+            one._in_flight += 1
+            one._idle.clear()
 
     def __exit__(self, _: object, error: BaseException | None, __: object) -> None:
         if self._has_returned:
             self._late_failure = self._late_failure or error
-        self._in_flight -= 1
-        if not self._in_flight:
-            self._idle.set()
+        for one in self._with_nested():
+            one._in_flight -= 1
+            if not one._in_flight:
+                one._idle.set()
 
     async def run(self, body: Callable[[Any], Any], handle: Any) -> Any:
         """Runs the body, and waits for the queries that it has started."""
@@ -58,6 +72,27 @@ class Lifetime:
         await self._end()
         self.check()
         return value
+
+    async def run_nested(self, body: Callable[[Any], Any], handle: Any) -> Any:
+        """Runs the body of a receipt that is a savepoint. If it fails, its tasks lose their access,
+        because their writes would follow the rollback and commit with the request."""
+        nested, outer, before = Lifetime(self), _nested.get(), self._queries - self._in_flight
+        _nested.set((*outer, nested))
+        try:
+            return await awaited(body(handle))
+        except BaseException as error:
+            nested._has_ended = True
+            if isinstance(error, Exception):
+                await nested._end()
+            # They may have been reads, so this does not fail the request.
+            if self._queries - before > nested._queries:
+                log.error(  # noqa: TRY400 - the body's error goes to its caller
+                    "a nested receipt has failed, and its rollback also undoes any writes of the "
+                    "queries that ran concurrently: await the receipt before other queries"
+                )
+            raise
+        finally:
+            _nested.set(outer)
 
     async def _end(self) -> None:
         self._has_ended = True

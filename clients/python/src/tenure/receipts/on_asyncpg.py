@@ -12,6 +12,7 @@ from asyncpg.prepared_stmt import PreparedStatement
 from tenure.receipts.adapter import AsyncAdapter, Rows, T
 from tenure.receipts.database import already_in_transaction
 from tenure.receipts.lifetime import Lifetime
+from tenure.receipts.request import note_savepoint
 
 
 class Asyncpg(AsyncAdapter):
@@ -48,6 +49,8 @@ class _Guarded:
     def __getattribute__(self, name: str) -> Any:
         target, lifetime = object.__getattribute__(self, "_guarded")
         found = getattr(target, name)
+        if name == "transaction":
+            return lambda **options: _Savepoint(found(**options), self)
         # A pool's proxy wraps the coroutine functions in plain ones.
         if not (inspect.ismethod(found) and inspect.iscoroutinefunction(inspect.unwrap(found))):
             return found
@@ -61,6 +64,33 @@ class _Guarded:
 
     def __repr__(self) -> str:
         return repr(object.__getattribute__(self, "_guarded")[0])
+
+
+class _Savepoint:
+    """A body's nested transaction, which reports its rollback."""
+
+    def __init__(self, transaction: Any, connection: object) -> None:
+        self._transaction, self._handle = transaction, connection
+
+    def __getattr__(self, name: str) -> Any:
+        return getattr(self._transaction, name)
+
+    async def start(self) -> None:
+        await self._transaction.start()
+        self._rolled_back = note_savepoint(self._handle)
+
+    async def rollback(self) -> None:
+        await self._transaction.rollback()
+        self._rolled_back()
+
+    async def __aenter__(self) -> None:
+        await self._transaction.__aenter__()
+        self._rolled_back = note_savepoint(self._handle)
+
+    async def __aexit__(self, *raised: object) -> None:
+        if raised[0] is not None:
+            self._rolled_back()
+        await self._transaction.__aexit__(*raised)
 
 
 class _Connection(_Guarded, PoolConnectionProxy):  # type: ignore[misc]

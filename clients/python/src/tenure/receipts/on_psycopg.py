@@ -14,6 +14,7 @@ from psycopg.rows import tuple_row
 from tenure.receipts.adapter import Adapter, AsyncAdapter, Rows, T
 from tenure.receipts.database import already_in_transaction
 from tenure.receipts.lifetime import Lifetime, unawaited_failure
+from tenure.receipts.request import note_savepoint
 
 
 def _require_idle(connection: psycopg.BaseConnection[Any]) -> None:
@@ -87,6 +88,17 @@ def _guarded(base: Any) -> Any:
 
         def __del__(self) -> None:
             """The connection stays open."""
+
+        @contextlib.asynccontextmanager
+        async def transaction(self, *args: Any, **kwargs: Any) -> AsyncIterator[Any]:
+            async with super().transaction(*args, **kwargs) as savepoint:
+                rolled_back, is_kept = note_savepoint(self), False
+                try:
+                    yield savepoint
+                    is_kept = not savepoint.force_rollback
+                finally:
+                    if not is_kept:
+                        rolled_back()
 
         @property
         @contextlib.asynccontextmanager

@@ -8,6 +8,7 @@ from collections.abc import Coroutine, Iterator, Sequence
 from typing import Any, Callable
 
 from sqlalchemy import Connection, Engine, event, text
+from sqlalchemy.exc import StatementError
 from sqlalchemy.orm import (
     ORMExecuteState,
     Session,
@@ -28,6 +29,7 @@ from tenure.receipts.database import (
 )
 from tenure.receipts.isolation import is_higher
 from tenure.receipts.lifetime import Lifetime, after_response
+from tenure.receipts.request import note_savepoint
 
 
 def run(
@@ -64,7 +66,12 @@ class _SQLAlchemy(Adapter):
             with tx.connect() as connection:
                 return self.query(connection, sql, values)
         connection = tx.connection() if isinstance(tx, Session) else tx
-        result = connection.execute(text(sql), {f"p{n}": it for n, it in enumerate(values, 1)})
+        try:
+            result = connection.execute(text(sql), {f"p{n}": it for n, it in enumerate(values, 1)})
+        except StatementError as error:
+            # Its message would put the key and the result into logs.
+            error.hide_parameters = True
+            raise
         return result.all() if result.returns_rows else result.rowcount
 
     def run_body(self, tx: Any, body: Callable[[Any], Any]) -> Any:
@@ -121,6 +128,28 @@ class SQLAlchemyConnection(_SQLAlchemy):
         with self._begin():
             _ensure_transaction(self._connection)
             return self._call(fn, self._connection)
+
+    def run_body(self, tx: Any, body: Callable[[Any], Any]) -> Any:
+        if self._is_owned:
+            _watch_savepoints(tx, self._facade)
+        if "commit" in vars(tx):
+            return super().run_body(tx, body)
+        tx.commit = _refuse_commit
+        try:
+            return super().run_body(tx, body)
+        finally:
+            del tx.commit
+
+
+def _refuse_commit() -> None:
+    raise ReceiptError("a body must not commit: its receipt has no result yet")
+
+
+def _watch_savepoints(connection: Connection, facade: object) -> None:
+    rollbacks: list[Callable[[], None]] = []
+    event.listen(connection, "savepoint", lambda *_: rollbacks.append(note_savepoint(facade)))
+    event.listen(connection, "release_savepoint", lambda *_: rollbacks and rollbacks.pop())
+    event.listen(connection, "rollback_savepoint", lambda *_: rollbacks and rollbacks.pop()())
 
 
 class SQLAlchemySession(_SQLAlchemy):
@@ -220,7 +249,7 @@ class _Events:
 
     def before_commit(self, session: Session) -> None:
         if _innermost(session) in self.in_body:
-            raise ReceiptError("a body must not commit: its receipt has no result yet")
+            _refuse_commit()
 
     def after_commit(self, _: Session) -> None:
         self._has_committed = True

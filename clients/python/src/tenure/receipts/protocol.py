@@ -166,7 +166,18 @@ class Transaction:
         return self._value if found is None else decode(self.codec, found.payload)
 
     async def run_body(self, database: Database, tx: Any) -> Any:
-        return await database.call(tx, self.body)
+        request = open_request()
+        # Only the built-in adapters for asyncio have one.
+        lifetime = None if request is None else getattr(request.adapter, "_lifetime", None)
+        if request is None or lifetime is None:
+            return await database.call(tx, self.body)
+
+        def body(given: Any) -> Any:
+            return (
+                lifetime.run_nested(self.body, given) if given is request.tx else self.body(given)
+            )
+
+        return await database.call(tx, body)
 
     async def _confirm(self, database: Database, attempt: str, tx: Any) -> None:
         """The handler may have rolled back a savepoint around this receipt."""

@@ -35,6 +35,17 @@ class OpenRequest:
         elif isinstance(self.adapter, Adapter) and self.adapter.in_transaction():
             self.adapter.watch(_SavepointWatch(ledger, step))
 
+    def savepoint(self) -> Callable[[], None]:
+        begun = len(self._joined)
+
+        def rolled_back() -> None:
+            for ledger, step in self._joined[begun:]:
+                # A receipt is confirmed by its row.
+                if step == JOIN_STEP:
+                    ledger.settle(step, False)
+
+        return rolled_back
+
     def end(self, *, has_committed: bool) -> None:
         self._has_committed = has_committed
         for ledger, step in self._joined:
@@ -65,6 +76,13 @@ def open_request() -> OpenRequest | None:
     """The request whose handler the caller is running in."""
     request = handling.get()
     return None if request is None or request.tx is None else request
+
+
+def note_savepoint(tx: object) -> Callable[[], None]:
+    """Notes that a savepoint begins. Call the returned function if it rolls back, so that the
+    actions that have joined the request since are not completed."""
+    request = open_request()
+    return request.savepoint() if request is not None and request.tx is tx else lambda: None
 
 
 def keep_writes() -> None:
