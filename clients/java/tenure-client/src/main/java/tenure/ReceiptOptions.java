@@ -15,21 +15,29 @@ public final class ReceiptOptions {
   static final String REQUEST_STEP = "\u001frequest";
 
   private static final ReceiptOptions DEFAULTS =
-      new ReceiptOptions("", Duration.ofSeconds(5), null, Transaction.DEFAULT_ISOLATION, Set.of());
+      new ReceiptOptions(
+          "", Duration.ofSeconds(5), null, Transaction.DEFAULT_ISOLATION, Set.of(), false);
 
   final String step;
   final Duration wait;
   final String schema;
   final int isolation;
+  final boolean guardsConnection;
   private final Set<String> equivalents;
 
   private ReceiptOptions(
-      String step, Duration wait, String schema, int isolation, Set<String> equivalents) {
+      String step,
+      Duration wait,
+      String schema,
+      int isolation,
+      Set<String> equivalents,
+      boolean guardsConnection) {
     this.step = step;
     this.wait = wait;
     this.schema = schema;
     this.isolation = isolation;
     this.equivalents = equivalents;
+    this.guardsConnection = guardsConnection;
   }
 
   public static ReceiptOptions defaults() {
@@ -38,12 +46,13 @@ public final class ReceiptOptions {
 
   /** For middleware: the reserved step whose result is the response to a whole request. */
   public ReceiptOptions wholeRequest() {
-    return new ReceiptOptions(REQUEST_STEP, wait, schema, isolation, equivalents);
+    return new ReceiptOptions(REQUEST_STEP, wait, schema, isolation, equivalents, guardsConnection);
   }
 
   /** For middleware: other fingerprints of the same request, with which a receipt also replays. */
   public ReceiptOptions accepting(String... fingerprints) {
-    return new ReceiptOptions(step, wait, schema, isolation, Set.copyOf(List.of(fingerprints)));
+    return new ReceiptOptions(
+        step, wait, schema, isolation, Set.copyOf(List.of(fingerprints)), guardsConnection);
   }
 
   boolean accepts(String own, String stored) {
@@ -59,7 +68,7 @@ public final class ReceiptOptions {
       throw new InvalidArgumentException(
           "step", "must have at most 64 characters, and no control characters");
     }
-    return new ReceiptOptions(step, wait, schema, isolation, equivalents);
+    return new ReceiptOptions(step, wait, schema, isolation, equivalents, guardsConnection);
   }
 
   /** How long to wait for another holder's open transaction: 5 s. It does not apply to the body. */
@@ -67,7 +76,7 @@ public final class ReceiptOptions {
     if (Time.checked("wait", wait).compareTo(Duration.ofDays(1)) > 0) {
       throw new InvalidArgumentException("wait", "must be at most a day");
     }
-    return new ReceiptOptions(step, wait, schema, isolation, equivalents);
+    return new ReceiptOptions(step, wait, schema, isolation, equivalents, guardsConnection);
   }
 
   /**
@@ -78,7 +87,19 @@ public final class ReceiptOptions {
     if (requireNonNull(schema, "schema").isEmpty() || schema.indexOf('\0') >= 0) {
       throw new InvalidArgumentException("schema", "must not be empty or contain NUL");
     }
-    return new ReceiptOptions(step, wait, schema, isolation, equivalents);
+    return new ReceiptOptions(step, wait, schema, isolation, equivalents, guardsConnection);
+  }
+
+  /**
+   * Set this if the body shares its connection with other threads. The connection and its
+   * statements then fail as soon as the body has ended. By default they fail once the connection is
+   * closed, so a statement between the rollback and the close can commit.
+   *
+   * <p>The guarded connection is a proxy: use {@link Connection#unwrap} instead of a cast. A
+   * connection or a transaction of the caller is never guarded.
+   */
+  public ReceiptOptions guardConnection(boolean guards) {
+    return new ReceiptOptions(step, wait, schema, isolation, equivalents, guards);
   }
 
   /**
@@ -90,6 +111,6 @@ public final class ReceiptOptions {
       throw new InvalidArgumentException(
           "isolation", "must be a level of java.sql.Connection, such as TRANSACTION_SERIALIZABLE");
     }
-    return new ReceiptOptions(step, wait, schema, level, equivalents);
+    return new ReceiptOptions(step, wait, schema, level, equivalents, guardsConnection);
   }
 }

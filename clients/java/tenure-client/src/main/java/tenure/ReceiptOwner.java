@@ -47,7 +47,7 @@ record ReceiptOwner(Name name, String fingerprint, ReceiptSteps steps, ResultEnc
     requireNonNull(body, "body");
     ReceiptAdapter.Body<JdbcAdapter.Handle, T, Throwable> guarded =
         handle ->
-            handle.transaction().outer().isPresent()
+            !receipt.guardsConnection || handle.transaction().outer().isPresent()
                 ? body.run(handle.connection())
                 : BodyConnection.run(handle.connection(), body);
     var adapter = JdbcAdapter.of(database, requireNonNull(receipt, "receipt").isolation);

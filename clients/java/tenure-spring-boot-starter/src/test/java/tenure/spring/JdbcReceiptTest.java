@@ -83,6 +83,12 @@ final class JdbcReceiptTest {
         .value();
   }
 
+  private void guarded(TransactionBody<Integer, Exception> body) throws Exception {
+    ReceiptOptions options = ReceiptOptions.defaults().guardConnection(true);
+    CLIENT.once(
+        name, lease -> lease.transaction(database, Codec.json(Integer.class), options, body));
+  }
+
   private Integer withoutLease(Name given, String fingerprint) throws SQLException {
     return Receipts.transaction(
         database, given, fingerprint, Integer.class, connection -> db.update(insert));
@@ -144,6 +150,34 @@ final class JdbcReceiptTest {
   }
 
   @Test
+  void theConnectionKeepsItsClassAndFailsAfterTheCall() throws Exception {
+    try (var pool = new HikariDataSource()) {
+      pool.setDataSource(database);
+      pool.setMaximumPoolSize(2);
+      for (DataSource source : List.of(database, pool)) {
+        CompletableFuture<Connection> given = new CompletableFuture<>();
+        CompletableFuture<Statement> statement = new CompletableFuture<>();
+        TransactionBody<Integer, Exception> body =
+            connection -> {
+              given.complete(connection);
+              statement.complete(connection.createStatement());
+              throw new IOException();
+            };
+        assertThatThrownBy(
+                () -> CLIENT.once(name, lease -> lease.transaction(source, Integer.class, body)))
+            .isInstanceOf(IOException.class);
+        try (Connection next = source.getConnection()) {
+          assertThat(given.join()).hasSameClassAs(next);
+          assertThatThrownBy(() -> statement.join().execute(insert))
+              .isInstanceOf(SQLException.class);
+          assertThatThrownBy(() -> given.join().createStatement().execute(insert))
+              .isInstanceOf(SQLException.class);
+        }
+      }
+    }
+  }
+
+  @Test
   void aStatementCannotWriteAfterTheRollback() {
     CompletableFuture<Throwable> late = new CompletableFuture<>();
     TransactionBody<Integer, Exception> body =
@@ -160,7 +194,7 @@ final class JdbcReceiptTest {
               });
           throw new IOException();
         };
-    assertThatThrownBy(() -> underLease(body)).isInstanceOf(IOException.class);
+    assertThatThrownBy(() -> guarded(body)).isInstanceOf(IOException.class);
     assertThat(rows()).isZero();
     assertThat(late.join()).hasMessage("the receipt's transaction has ended");
   }
@@ -191,7 +225,7 @@ final class JdbcReceiptTest {
               });
           return 1;
         };
-    assertThatThrownBy(() -> underLease(body)).hasMessageContaining("did not wait for");
+    assertThatThrownBy(() -> guarded(body)).hasMessageContaining("did not wait for");
     assertThat(rows()).isZero();
   }
 
