@@ -23,6 +23,10 @@ final class Attempt {
   final String id;
   final Target target;
   final Options options;
+
+  /** Null unless the call may return early. */
+  final EarlyResults.Origin origin;
+
   final Sends sends = new Sends();
   private final Cancellation cancellation = new Cancellation();
 
@@ -37,6 +41,7 @@ final class Attempt {
     this.cluster = cluster;
     this.target = target;
     this.options = requireNonNull(options, "options");
+    origin = options.returnsEarly ? EarlyResults.Origin.here() : null;
     id = options.attempt == null ? UUID.randomUUID().toString() : options.attempt;
   }
 
@@ -47,8 +52,13 @@ final class Attempt {
   /** An error of the response names the attempt only if it can be resumed. */
   <T> CompletableFuture<T> start(
       String trace, BiFunction<Attempt, Limits, CompletableFuture<T>> command) {
-    CompletableFuture<T> response =
-        command.apply(this, cluster.waiting(options, trace, cancellation).reportingTo(sends));
+    CompletableFuture<Void> recorded =
+        target.isSeveral()
+            ? completedFuture(null)
+            : cluster.early.await(target.names().get(0), cluster.timeout(options));
+    cancellation.onCancel(() -> recorded.complete(null));
+    Limits limits = cluster.waiting(options, trace, cancellation).reportingTo(sends);
+    CompletableFuture<T> response = recorded.thenCompose(done -> command.apply(this, limits));
     if (options.isResumable || options.attempt != null) {
       return response;
     }

@@ -26,6 +26,7 @@ final class Cluster {
   final Wire wire;
   final Commands commands;
   final Pending pending;
+  final EarlyResults early;
   final long timeout;
   final long sendTimeout;
   final long recordWithin;
@@ -42,7 +43,8 @@ final class Cluster {
 
   Cluster(TenureBuilder settings) {
     wire = new Wire(settings.wire());
-    commands = new Commands(wire, settings.holder(), this::warn);
+    early = new EarlyResults(wire.threads(), Time::now);
+    commands = new Commands(wire, settings.holder(), this::warn, early);
     timeout = Time.nanos(settings.timeout);
     sendTimeout = Time.nanos(settings.sendTimeout);
     recordWithin = Time.nanos(settings.recordWithin);
@@ -78,6 +80,11 @@ final class Cluster {
     return isClosed && !(isClosing && Perform.isInAction());
   }
 
+  /** Whether a close, or the JVM's exit, will still wait for the work that is pending now. */
+  boolean willFlush() {
+    return !isClosed && pending.flushesAtExit();
+  }
+
   void checkOpen() {
     if (isClosed()) {
       throw new IllegalStateException("the client is closed");
@@ -105,6 +112,13 @@ final class Cluster {
 
   void warn(ResultWarning warning) {
     warnings.log(warning);
+    tell(resultListeners, warning);
+  }
+
+  /** Unlike a flaw of a result's type, each of these failures is logged. */
+  void warnNotRecorded(String scope, String why) {
+    ResultWarning warning = ResultWarning.notRecorded(scope, why);
+    LOG.log(Level.WARNING, warning.toString());
     tell(resultListeners, warning);
   }
 

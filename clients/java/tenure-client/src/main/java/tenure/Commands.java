@@ -35,6 +35,7 @@ final class Commands {
   private final Wire wire;
   private final String holder;
   private final Consumer<ResultWarning> warnings;
+  private final EarlyResults early;
 
   /** Cluster time less this client's. The cluster may fall behind that, but hardly get ahead. */
   private volatile long clusterAhead = UNKNOWN;
@@ -42,7 +43,8 @@ final class Commands {
   /** An answer, and a time before its send. A lease began after that. */
   record Timed<T>(T answer, long sentAt) {}
 
-  Commands(Wire wire, String holder, Consumer<ResultWarning> warnings) {
+  Commands(Wire wire, String holder, Consumer<ResultWarning> warnings, EarlyResults early) {
+    this.early = early;
     this.wire = wire;
     this.warnings = warnings;
     this.holder = Text.wellFormed("holder", holder);
@@ -224,7 +226,14 @@ final class Commands {
           }
           return new Call(target.kind(Call.Kind.ENDING), target.path("complete"), body);
         };
-    return command(call, limits, body -> completed(target, body)).thenApply(Timed::answer);
+    // A payload that fails a local check says nothing about the cluster's health.
+    return Futures.attempt(
+        () -> {
+          Call checked = call.get();
+          return command(() -> checked, limits, body -> completed(target, body))
+              .thenApply(Timed::answer)
+              .whenComplete((completed, error) -> early.noteComplete(error != null));
+        });
   }
 
   private Completed completed(Target target, JsonNode body) {
@@ -234,6 +243,20 @@ final class Commands {
       warnings.accept(ResultWarning.oversized(target.names().get(0).scope(), limit));
     }
     return completed;
+  }
+
+  /** Whether a complete with this payload passes the local checks. */
+  static boolean canSend(Payload payload) {
+    try {
+      if (payload != null) {
+        ObjectNode body = Json.object();
+        write(payload, body);
+        var unused = new Call(Call.Kind.ENDING, "", body);
+      }
+      return true;
+    } catch (TenureException refusal) {
+      return false;
+    }
   }
 
   private static void write(Payload payload, ObjectNode to) {

@@ -14,6 +14,7 @@ import java.util.Set;
 import java.util.concurrent.CompletableFuture;
 import java.util.concurrent.CompletionException;
 import java.util.concurrent.CompletionStage;
+import java.util.function.Consumer;
 import java.util.function.Supplier;
 import javax.sql.DataSource;
 import tenure.internal.Cancellation;
@@ -36,6 +37,8 @@ import tenure.internal.sql.TransactionProvider;
  * it ends the lease as after an error.
  */
 public final class Lease implements Leased, AutoCloseable {
+  final EarlyResults.Inner inner = new EarlyResults.Inner();
+
   private final Cluster cluster;
   private final Name name;
   private final Name record;
@@ -43,6 +46,9 @@ public final class Lease implements Leased, AutoCloseable {
 
   /** Null for a fallback. */
   private final Acquired acquired;
+
+  /** Null unless the call may return early. */
+  private final EarlyResults.Origin origin;
 
   private final Options options;
   private final Runnable afterRelease;
@@ -61,6 +67,9 @@ public final class Lease implements Leased, AutoCloseable {
   private boolean isKept;
   private Recording recording;
 
+  /** Replaces the usual mark after an early return. It may be null. */
+  private volatile Payload markIfTooLarge;
+
   /** Done when the first end has sent what it must. Null before it. */
   private CompletableFuture<Void> ended;
 
@@ -77,6 +86,7 @@ public final class Lease implements Leased, AutoCloseable {
     record = claimed.record();
     slot = claimed.slot();
     options = attempt.options;
+    origin = attempt.origin;
     afterRelease = attempt::released;
     this.trace = trace;
     encoder = new ResultEncoder(cluster::warn, name.scope(), options.strictResults);
@@ -88,6 +98,7 @@ public final class Lease implements Leased, AutoCloseable {
     this.cluster = cluster;
     this.name = name;
     acquired = null;
+    origin = null;
     record = name;
     slot = 0;
     this.options = options;
@@ -257,6 +268,27 @@ public final class Lease implements Leased, AutoCloseable {
   }
 
   /**
+   * For middleware: as {@link #complete(Payload)}, but {@linkplain Options#returnEarly returns
+   * early} if the lease's options allow it. If the cluster then refuses the payload's size, {@code
+   * ifTooLarge} is stored.
+   *
+   * @return whether it has returned early, which ends the lease
+   */
+  public boolean completeEarly(Payload payload, Payload ifTooLarge) {
+    return await(
+        completeWith(
+            payload,
+            Options.defaults(),
+            () -> {
+              Recording next = prepare(payload, Options.defaults());
+              return sendEarly(next, payload, ifTooLarge)
+                  .thenCompose(
+                      isEarly ->
+                          isEarly ? completedFuture(true) : next.first.thenApply(done -> false));
+            }));
+  }
+
+  /**
    * Does what {@code once} does with a result: encodes it, completes the record with it or with a
    * mark, and ends the lease. Under a {@link ReceiptFallback}, the receipt has the result, so a
    * failure to complete the record is no error.
@@ -379,6 +411,11 @@ public final class Lease implements Leased, AutoCloseable {
   }
 
   private CompletableFuture<Completed> completeWith(Payload payload, Options ofComplete) {
+    return completeWith(payload, ofComplete, () -> store(payload, ofComplete).first);
+  }
+
+  private <T> CompletableFuture<T> completeWith(
+      Payload payload, Options ofComplete, Supplier<CompletableFuture<T>> store) {
     if (isFallback()) {
       return failedFuture(noGrant());
     }
@@ -387,7 +424,7 @@ public final class Lease implements Leased, AutoCloseable {
           "the caller's transaction is still open; Lease.record returns normally in this case";
       return failedFuture(new NotRecordedException(why, payload, token(), null));
     }
-    return unlessBlocked(() -> bounded(store(payload, ofComplete).first));
+    return unlessBlocked(() -> bounded(store.get()));
   }
 
   private <T> CompletableFuture<T> bounded(CompletableFuture<T> call) {
@@ -422,6 +459,34 @@ public final class Lease implements Leased, AutoCloseable {
   }
 
   private Recording store(Payload payload, Options ofComplete) {
+    Recording next = prepare(payload, ofComplete);
+    afterInner(() -> next.ready.complete(null), next.first::completeExceptionally);
+    return next;
+  }
+
+  /**
+   * Runs {@code task} once the action's pending results are recorded or given up. If that takes
+   * longer than the timeout, {@code ifLate} lets the caller go first.
+   */
+  private void afterInner(Runnable task, Consumer<TenureException> ifLate) {
+    CompletableFuture<Void> recorded = inner.done();
+    if (recorded.isDone()) {
+      task.run();
+      return;
+    }
+    Runnable late =
+        () ->
+            ifLate.accept(
+                new UnavailableException("the result of an inner call is not recorded yet"));
+    // A caller that chose the attempt may resume this lease, so nothing may end it after the call.
+    Threads.Timer timer =
+        options.attempt == null
+            ? cluster.wire.threads().after(cluster.timeout(options), late)
+            : Threads.Timer.NONE;
+    cluster.pending.add(recorded.thenRun(timer::cancel).thenRun(task));
+  }
+
+  private Recording prepare(Payload payload, Options ofComplete) {
     Recording next = new Recording(cluster, name, token(), beats, payload, ofComplete);
     Recording before;
     synchronized (lock) {
@@ -451,6 +516,11 @@ public final class Lease implements Leased, AutoCloseable {
    * @param mayShrink whether the caller gets time to replace a result that is too large
    */
   <T> CompletableFuture<Payload> save(Codec<T> codec, T value, boolean mayShrink) {
+    return save(codec, value, mayShrink, origin != null);
+  }
+
+  private <T> CompletableFuture<Payload> save(
+      Codec<T> codec, T value, boolean mayShrink, boolean mayReturnEarly) {
     // A program's own codec may wait for such a value, or collect it.
     Cause unfinished = codec instanceof JsonCodec ? Results.unfinished(value) : null;
     if (unfinished != null) {
@@ -467,7 +537,73 @@ public final class Lease implements Leased, AutoCloseable {
     if (deferUntilCommit(payload, Options.defaults())) {
       return completedFuture(payload);
     }
-    return unlessBlocked(() -> saveEncoded(payload, value, mayShrink));
+    return unlessBlocked(
+        () -> {
+          if (!mayReturnEarly) {
+            return awaitSaved(store(payload, Options.defaults()), payload, value, mayShrink);
+          }
+          Recording next = prepare(payload, Options.defaults());
+          return sendEarly(next, payload, null)
+              .thenCompose(
+                  isEarly ->
+                      isEarly
+                          ? completedFuture(payload)
+                          : awaitSaved(next, payload, value, mayShrink));
+        });
+  }
+
+  /**
+   * Gives true if the call may return now. The lease has then ended, and the recording continues.
+   */
+  private CompletableFuture<Boolean> sendEarly(
+      Recording next, Payload payload, Payload ifTooLarge) {
+    CompletableFuture<Boolean> decision = new CompletableFuture<>();
+    afterInner(
+        () -> {
+          boolean isEarly = !next.first.isDone() && admitEarly(payload);
+          if (isEarly) {
+            markIfTooLarge = ifTooLarge;
+            cluster.pending.add(settled.thenRun(() -> concludeEarly(next.failure)));
+            finish(Cause.LEFT);
+          }
+          next.ready.complete(null);
+          decision.complete(isEarly);
+        },
+        late -> {
+          next.first.completeExceptionally(late);
+          decision.complete(false);
+        });
+    return decision;
+  }
+
+  private boolean admitEarly(Payload payload) {
+    return origin != null
+        && !acquired.manual()
+        && !isLost()
+        && !beats.isConcluded()
+        && beats.left() >= Math.max(Time.nanos(options.lease) / 2, Time.SECOND)
+        && Commands.canSend(payload)
+        && cluster.willFlush()
+        && cluster.early.admit(name, payload, origin);
+  }
+
+  private void concludeEarly(Throwable failure) {
+    if (failure != null) {
+      if (isLost()) {
+        reportLoss(beats.reason(), true);
+      }
+      cluster.warnNotRecorded(
+          name.scope(), failure + (isCompleted() ? "" : "; its action may run again"));
+    }
+    cluster.early.remove(name);
+  }
+
+  /**
+   * An asynchronous action has no thread, so any call during it may have been its own. The wait is
+   * shorter than the timeout, so that an unrelated result cannot fail this call.
+   */
+  void encloseCallsSince(long time) {
+    inner.add(cluster.early.awaitCallsSince(time, cluster.timeout(options) / 2));
   }
 
   private void joinIfAsked() {
@@ -483,27 +619,26 @@ public final class Lease implements Leased, AutoCloseable {
     }
   }
 
-  private CompletableFuture<Payload> saveEncoded(Payload payload, Object value, boolean mayShrink) {
+  private CompletableFuture<Payload> awaitSaved(
+      Recording sent, Payload payload, Object value, boolean mayShrink) {
     CompletableFuture<Payload> saved = new CompletableFuture<>();
     cluster.pending.add(saved);
-    store(payload, Options.defaults())
-        .first
-        .whenComplete(
-            (completed, error) -> {
-              NotRecordedException failure = error == null ? null : notRecorded(value, error);
-              if (mayShrink && failure instanceof ResultTooLargeException) {
-                finishLater();
-                saved.completeExceptionally(failure);
-              } else {
-                finish(Cause.LEFT).thenRun(() -> Futures.pass(saved, payload, failure));
-              }
-            });
+    sent.first.whenComplete(
+        (completed, error) -> {
+          NotRecordedException failure = error == null ? null : notRecorded(value, error);
+          if (mayShrink && failure instanceof ResultTooLargeException) {
+            finishLater();
+            saved.completeExceptionally(failure);
+          } else {
+            finish(Cause.LEFT).thenRun(() -> Futures.pass(saved, payload, failure));
+          }
+        });
     return saved;
   }
 
   /** As {@link #save}, for a value that has no payload. The future always fails. */
   CompletableFuture<Payload> saveMark(Object value, Throwable why) {
-    return save(Codec.raw(), Payload.mark(why), false)
+    return save(Codec.raw(), Payload.mark(why), false, false)
         .handle(
             (mark, error) -> {
               throw error == null
@@ -541,12 +676,18 @@ public final class Lease implements Leased, AutoCloseable {
       before = recording;
       recording = null;
     }
-    beats.conclude("released");
     if (before != null) {
       before.stop();
     }
-    CompletableFuture<Void> sent = send(Ending.RELEASE, cluster.timeout(options));
-    cluster.pending.add(sent);
+    CompletableFuture<Void> sent = new CompletableFuture<>();
+    afterInner(
+        () -> {
+          beats.conclude("released");
+          cluster.pending.add(
+              send(Ending.RELEASE, cluster.timeout(options))
+                  .whenComplete((done, error) -> Futures.pass(sent, done, error)));
+        },
+        sent::completeExceptionally);
     return sent;
   }
 
@@ -590,38 +731,44 @@ public final class Lease implements Leased, AutoCloseable {
     }
     if (open != null) {
       finishRecording(open, done);
-    } else if (ending == Ending.KEEP || beats.isConcluded()) {
-      settle(done);
     } else {
-      String how = ending == Ending.RELEASE ? "released" : "abandoned";
-      long timeout = Math.max(Time.MS, Math.min(beats.left(), cluster.timeout(options)));
-      cluster.pending.addCleanup(settled, () -> {});
-      beats.conclude(how);
-      send(ending, timeout)
-          .whenComplete(
-              (sent, error) -> {
-                if (Futures.unwrap(error) instanceof LeaseLostException refusal) {
-                  // A program may have completed the record itself, with the plain command.
-                  if (options.lock != null
-                      || !refusal.currentToken().equals(OptionalLong.of(token()))) {
-                    reportLoss(refusal, false);
-                  }
-                } else if (error != null && !isExpected(Futures.seen(error))) {
-                  Cluster.LOG.log(
-                      Level.WARNING,
-                      name.scope()
-                          + " is not "
-                          + how
-                          + " yet: "
-                          + Futures.unwrap(error).getMessage());
-                }
-                if (ending == Ending.RELEASE) {
-                  afterRelease.run();
-                }
-                settle(done);
-              });
+      afterInner(() -> finishWithoutResult(ending, done), late -> done.complete(null));
     }
     return done;
+  }
+
+  private void finishWithoutResult(Ending ending, CompletableFuture<Void> done) {
+    if (ending == Ending.KEEP || beats.isConcluded()) {
+      settle(done);
+      return;
+    }
+    String how = ending == Ending.RELEASE ? "released" : "abandoned";
+    long timeout = Math.max(Time.MS, Math.min(beats.left(), cluster.timeout(options)));
+    cluster.pending.addCleanup(settled, () -> {});
+    beats.conclude(how);
+    send(ending, timeout)
+        .whenComplete(
+            (sent, error) -> {
+              if (Futures.unwrap(error) instanceof LeaseLostException refusal) {
+                // A program may have completed the record itself, with the plain command.
+                if (options.lock != null
+                    || !refusal.currentToken().equals(OptionalLong.of(token()))) {
+                  reportLoss(refusal, false);
+                }
+              } else if (error != null && !isExpected(Futures.seen(error))) {
+                Cluster.LOG.log(
+                    Level.WARNING,
+                    name.scope()
+                        + " is not "
+                        + how
+                        + " yet: "
+                        + Futures.unwrap(error).getMessage());
+              }
+              if (ending == Ending.RELEASE) {
+                afterRelease.run();
+              }
+              settle(done);
+            });
   }
 
   private void reportLoss(LeaseLostException loss, boolean hasResult) {
@@ -656,7 +803,10 @@ public final class Lease implements Leased, AutoCloseable {
           } else if (mark == null || latest == null) {
             settle(done);
           } else {
-            Recording marking = store(mark, Options.defaults());
+            boolean isReplaced =
+                markIfTooLarge != null
+                    && Futures.seen(open.failure) instanceof PayloadTooLargeException;
+            Recording marking = store(isReplaced ? markIfTooLarge : mark, Options.defaults());
             marking.first.whenComplete((completed, error) -> done.complete(null));
             marking.over.thenRun(() -> settle(done));
           }

@@ -13,6 +13,8 @@ import java.util.concurrent.CompletionStage;
 import java.util.function.Function;
 import java.util.function.Supplier;
 import tenure.ItemOutcome.Status;
+import tenure.internal.Enclosing;
+import tenure.internal.Time;
 
 /** One call for many items. Its steps follow each other, so only their futures are shared. */
 final class Many<I, T> {
@@ -107,11 +109,11 @@ final class Many<I, T> {
     }
   }
 
-  Many(Cluster cluster, Items<I> items, Codec<T> codec, Options options) {
+  Many(Cluster cluster, Items<I> items, Codec<T> codec, Options given) {
     cluster.checkOpen();
     this.cluster = cluster;
     this.codec = requireNonNull(codec, "codec");
-    requireNonNull(options, "options");
+    Options options = requireNonNull(given, "options").returnEarly(false);
     trace = cluster.trace();
     Map<Name, Entry> firsts = new HashMap<>();
     for (I item : items.list) {
@@ -215,6 +217,7 @@ final class Many<I, T> {
       Futures.checkInterrupt();
       await(claimAll());
       Group group = new Group();
+      Enclosing enclosing = Enclosing.enter(group.leases);
       try {
         group.returned(
             group.leases.isEmpty() ? null : action.run(group.items(), List.copyOf(group.leases)));
@@ -224,6 +227,8 @@ final class Many<I, T> {
       } catch (Error error) {
         group.failed(error);
         throw error;
+      } finally {
+        enclosing.leave();
       }
       await(allDone());
       return conclude();
@@ -240,6 +245,7 @@ final class Many<I, T> {
         call,
         () -> {
           Group group = new Group();
+          long began = Time.now();
           Futures.<List<T>>attempt(
                   () ->
                       group.leases.isEmpty()
@@ -247,6 +253,7 @@ final class Many<I, T> {
                           : action.run(group.items(), List.copyOf(group.leases)))
               .whenComplete(
                   (values, error) -> {
+                    group.leases.forEach(lease -> lease.encloseCallsSince(began));
                     if (error == null) {
                       group.returned(values);
                     } else {

@@ -26,6 +26,7 @@ public final class Options {
   boolean isResumable = true;
   Duration maxHold;
   Boolean join;
+  boolean returnsEarly;
 
   /** Whether a {@link ReceiptFallback} acquires the lease. */
   boolean hasFallback;
@@ -137,6 +138,20 @@ public final class Options {
     return with(copy -> copy.join = join);
   }
 
+  /**
+   * Whether {@code once} may return before its result is recorded, which saves one commit. A crash
+   * can then repeat an action whose caller saw success, and other clients briefly see the record in
+   * progress. A later failure is logged, and reported as a {@link ResultWarning}.
+   *
+   * <p>The call still waits in a manual scope or a joined transaction, near the end of its lease,
+   * and while completes fail or queue up. An enclosing {@code once} or {@code lock} on the same
+   * thread waits for the result. An asynchronous one waits, up to half its timeout, for all calls
+   * that its client began during its action.
+   */
+  public Options returnEarly(boolean returnsEarly) {
+    return with(copy -> copy.returnsEarly = returnsEarly);
+  }
+
   Options with(Consumer<Options> change) {
     Options copy = new Options();
     copy.lease = lease;
@@ -153,6 +168,7 @@ public final class Options {
     copy.maxHold = maxHold;
     copy.lock = lock;
     copy.join = join;
+    copy.returnsEarly = returnsEarly;
     copy.hasFallback = hasFallback;
     change.accept(copy);
     return copy;

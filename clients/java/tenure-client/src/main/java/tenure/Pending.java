@@ -22,6 +22,7 @@ final class Pending {
   private final AtomicInteger skipped = new AtomicInteger();
   private volatile long cleanupUntil;
   private Thread exitHook;
+  private volatile boolean isFinishing;
 
   /**
    * @param hurry skips a delay that only serves the caller, who will not come back
@@ -88,11 +89,18 @@ final class Pending {
     }
   }
 
+  /** Installs the exit hook. False if the JVM is exiting already. */
+  synchronized boolean flushesAtExit() {
+    outlastCalls();
+    return exitHook != null && !isFinishing;
+  }
+
   /**
    * Waits for all work, and gives up the rest after {@code timeout}, or at a further interrupt.
    * {@code last} runs after that work, and may add more.
    */
   void finish(long timeout, Runnable last) {
+    isFinishing = true;
     long end = Time.now() + timeout;
     cleanupUntil = Time.now() + closeTimeout;
     boolean isInterrupted = Thread.interrupted();

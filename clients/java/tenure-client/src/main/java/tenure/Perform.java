@@ -4,11 +4,14 @@ import static java.util.Objects.requireNonNull;
 import static java.util.concurrent.CompletableFuture.completedFuture;
 import static java.util.concurrent.CompletableFuture.failedFuture;
 
+import java.util.List;
 import java.util.concurrent.CancellationException;
 import java.util.concurrent.CompletableFuture;
 import java.util.concurrent.CompletionStage;
 import java.util.concurrent.Future;
 import java.util.function.Function;
+import tenure.internal.Enclosing;
+import tenure.internal.Time;
 
 /** Runs an action under its lease. Unless that gives a value, the lease has ended. */
 final class Perform {
@@ -23,9 +26,11 @@ final class Perform {
   private static <T, X extends Throwable> T run(Action<T, X> action, Lease lease) throws X {
     boolean wasInAction = isInAction();
     IS_IN_ACTION.set(true);
+    Enclosing enclosing = Enclosing.enter(List.of(lease));
     try {
       return action.run(lease);
     } finally {
+      enclosing.leave();
       IS_IN_ACTION.set(wasInAction);
     }
   }
@@ -74,6 +79,7 @@ final class Perform {
       return fail(lease, Cause.NOT_BEGUN, error);
     }
     CompletionStage<T> stage;
+    long began = Time.now();
     Watchdog watchdog = lease.watch(null);
     try {
       stage =
@@ -87,6 +93,7 @@ final class Perform {
         .handle(
             (value, error) -> {
               watchdog.end();
+              lease.encloseCallsSince(began);
               if (error != null) {
                 return Perform.<T>fail(lease, Cause.of(error, call.isDone()), error);
               }

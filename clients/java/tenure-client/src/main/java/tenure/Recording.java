@@ -11,6 +11,9 @@ import tenure.internal.Time;
 
 /** One result on its way into a record. If the first call fails, it goes on behind its caller. */
 final class Recording {
+  /** Nothing is sent until the lease completes this. */
+  final CompletableFuture<Void> ready = new CompletableFuture<>();
+
   /** The outcome of the first call. */
   final CompletableFuture<Completed> first = new CompletableFuture<>();
 
@@ -20,6 +23,9 @@ final class Recording {
   /** Those of the first call. */
   final Sends sends = new Sends();
 
+  /** Why the latest call has failed, or null. */
+  volatile Throwable failure;
+
   private final Cancellation cancellation = new Cancellation();
   private final Cluster cluster;
   private final Name name;
@@ -27,7 +33,7 @@ final class Recording {
   private final Heartbeats beats;
   private final Payload payload;
   private final Options options;
-  private final long until;
+  private volatile long until;
 
   Recording(
       Cluster cluster, Name name, long token, Heartbeats beats, Payload payload, Options options) {
@@ -37,7 +43,6 @@ final class Recording {
     this.beats = beats;
     this.payload = payload;
     this.options = options;
-    until = Time.now() + cluster.recordWithin;
   }
 
   /**
@@ -49,7 +54,12 @@ final class Recording {
     } else {
       cluster.pending.add(over, () -> {}, this::stop);
     }
-    send(timeout, trace);
+    cancellation.onCancel(() -> ready.complete(null));
+    ready.thenRun(
+        () -> {
+          until = Time.now() + cluster.recordWithin;
+          send(timeout, trace);
+        });
   }
 
   void stop() {
@@ -70,6 +80,7 @@ final class Recording {
         .complete(Target.one(name), token, payload, options, limits)
         .whenComplete(
             (completed, error) -> {
+              failure = Futures.unwrap(error);
               if (error == null) {
                 beats.completed();
                 cluster.tell(Event.Kind.RAN, name.scope(), 0);

@@ -3,7 +3,10 @@ package tenure;
 /** A result that duplicates will not get as it was returned. The first caller got it unchanged. */
 public final class ResultWarning {
   private final String scope;
+
+  /** Null if the recording has failed. */
   private final ReadBackException.Kind kind;
+
   private final String detail;
 
   ResultWarning(String scope, ReadBackException difference) {
@@ -22,15 +25,23 @@ public final class ResultWarning {
     return new ResultWarning(scope, ReadBackException.Kind.OTHER_DATA, detail);
   }
 
+  static ResultWarning notRecorded(String scope, String why) {
+    return new ResultWarning(scope, null, why);
+  }
+
   public String scope() {
     return scope;
   }
 
   /**
    * {@code other_type} if duplicates get the same data with other Java types, {@code unreadable} if
-   * the result is stored and cannot be decoded, or {@code not_kept} if it is not stored.
+   * the result is stored and cannot be decoded, or {@code not_kept} if it is not stored. It is
+   * {@code not_recorded} if the call returned early, and its result was then refused or given up.
    */
   public String reason() {
+    if (kind == null) {
+      return "not_recorded";
+    }
     return switch (kind) {
       case SAME_DATA -> "other_type";
       case UNDECODABLE -> "unreadable";
@@ -40,6 +51,9 @@ public final class ResultWarning {
 
   @Override
   public String toString() {
+    if (kind == null) {
+      return scope + ": a call returned early, and its result was not recorded: " + detail;
+    }
     String effect =
         switch (kind) {
           case SAME_DATA -> "it is stored, and duplicates get the same data with other types";

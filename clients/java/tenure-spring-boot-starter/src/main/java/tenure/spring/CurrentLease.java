@@ -1,7 +1,9 @@
 package tenure.spring;
 
+import java.util.List;
 import org.aopalliance.intercept.MethodInvocation;
 import tenure.Lease;
+import tenure.internal.Enclosing;
 
 /** The lease of the {@link Idempotent} method that runs on this thread. */
 public final class CurrentLease {
@@ -27,9 +29,11 @@ public final class CurrentLease {
   static Object proceed(MethodInvocation invocation, Lease lease) throws Throwable {
     Lease outer = CURRENT.get();
     CURRENT.set(lease);
+    Enclosing enclosing = Enclosing.enter(List.of(lease));
     try {
       return invocation.proceed();
     } finally {
+      enclosing.leave();
       if (outer == null) {
         CURRENT.remove();
       } else {

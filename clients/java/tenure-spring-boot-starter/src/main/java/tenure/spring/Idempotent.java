@@ -74,4 +74,11 @@ public @interface Idempotent {
    * higher level than the transaction has is refused.
    */
   Isolation isolation() default Isolation.DEFAULT;
+
+  /**
+   * Whether the call may {@linkplain tenure.Options#returnEarly return before its result is
+   * recorded}. It is ignored in a transaction that the method joins, including that of its own
+   * {@code @Transactional}.
+   */
+  boolean returnEarly() default false;
 }

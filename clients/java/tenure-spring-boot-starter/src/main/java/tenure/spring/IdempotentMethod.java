@@ -209,7 +209,8 @@ final class IdempotentMethod {
 
   private static Options options(Idempotent annotation, UnaryOperator<String> placeholders) {
     // Uncommitted joins the transaction.
-    Options options = Options.defaults().resumable(false).join(false);
+    Options options =
+        Options.defaults().resumable(false).join(false).returnEarly(annotation.returnEarly());
     if (!annotation.lease().isEmpty()) {
       options =
           options.lease(

@@ -13,6 +13,7 @@ import tenure.InProgressException;
 import tenure.Lease;
 import tenure.Leased;
 import tenure.NoResultException;
+import tenure.Options;
 import tenure.Replay;
 import tenure.Tenure;
 import tenure.TransactionBody;
@@ -30,10 +31,11 @@ record Invocation(
     if (earlier.isPresent() && !earlier.get().abandonIfUndone()) {
       return earlier.get().hasResult() ? replay(earlier.get()) : runIn(earlier.get());
     }
+    Options options = inTransaction ? call.options().returnEarly(false) : call.options();
     Leased leased =
         method.hasFallback
-            ? method.receipt.get().tryLeaseWithFallback(client, call)
-            : client.tryLease(call.name(), call.options());
+            ? method.receipt.get().tryLeaseWithFallback(client, call.name(), options)
+            : client.tryLease(call.name(), options);
     if (leased instanceof Lease lease) {
       return inTransaction ? runIn(Uncommitted.register(lease, method)) : runAlone(lease);
     }

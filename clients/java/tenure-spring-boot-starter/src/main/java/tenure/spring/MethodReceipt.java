@@ -11,6 +11,8 @@ import tenure.Codec;
 import tenure.InvalidArgumentException;
 import tenure.Lease;
 import tenure.Leased;
+import tenure.Name;
+import tenure.Options;
 import tenure.ReceiptOptions;
 import tenure.Tenure;
 import tenure.TransactionBody;
@@ -34,8 +36,8 @@ final class MethodReceipt {
                 : beans.getBean(PlatformTransactionManager.class));
   }
 
-  Leased tryLeaseWithFallback(Tenure client, IdempotentMethod.Call call) {
-    return client.fallback().tryLease(call.name(), call.options(), database, options);
+  Leased tryLeaseWithFallback(Tenure client, Name name, Options ofCall) {
+    return client.fallback().tryLease(name, ofCall, database, options);
   }
 
   Object run(Lease lease, Codec<Object> codec, TransactionBody<Object, Throwable> body)

@@ -40,6 +40,11 @@ public class Purchases {
     return purchase;
   }
 
+  @Idempotent(scope = "early", key = "#key", receipt = true, returnEarly = true)
+  public long addEarly(String key) {
+    return add(key);
+  }
+
   @Idempotent(
       scope = "purchases",
       key = "#key",

@@ -48,6 +48,8 @@ final class FilterConfiguration {
     LaterSettings.apply(
         environment, LaterSettings.ROLLBACK_ON_ERROR, Boolean.class, filter::rollbackOnError);
     LaterSettings.apply(environment, LaterSettings.FALLBACK, Boolean.class, filter::fallback);
+    LaterSettings.apply(
+        environment, LaterSettings.RETURN_EARLY, Boolean.class, filter::returnEarly);
     Given.apply("idempotency.methods", settings.methods(), filter::methods);
     Given.apply("idempotency.lease", settings.lease(), filter::lease);
     Given.apply("idempotency.ttl", settings.ttl(), filter::ttl);

@@ -15,6 +15,7 @@ import tenure.spring.Durations;
 final class LaterSettings {
   static final String HEADER = "idempotency.header";
   static final String DISCONNECT_TIMEOUT = "idempotency.disconnect-timeout";
+  static final String RETURN_EARLY = "idempotency.return-early";
   static final String RECEIPT = "idempotency.receipt";
   static final String ISOLATION = "idempotency.isolation";
   static final String FALLBACK = "idempotency.fallback.enabled";
@@ -30,6 +31,7 @@ final class LaterSettings {
       Set.of(
           HEADER,
           DISCONNECT_TIMEOUT,
+          RETURN_EARLY,
           RECEIPT,
           ISOLATION,
           FALLBACK,

@@ -21,11 +21,12 @@ record Endpoint(
     Duration waitUpTo,
     Boolean receipt,
     Boolean fallback,
+    Boolean returnEarly,
     Isolation isolation) {
   static final String ATTRIBUTE = Endpoint.class.getName();
 
   static final Endpoint UNANNOTATED =
-      new Endpoint(true, false, null, null, null, null, null, null, Isolation.DEFAULT);
+      new Endpoint(true, false, null, null, null, null, null, null, null, Isolation.DEFAULT);
   private static final Set<String> UNSAFE = Set.of("POST", "PATCH", "PUT", "DELETE");
 
   static Endpoint of(HttpServletRequest request) {
@@ -45,6 +46,7 @@ record Endpoint(
             duration("waitUpTo", placeholders.apply(given.waitUpTo())),
             flag("receipt", placeholders.apply(given.receipt())),
             flag("fallback", placeholders.apply(given.fallback())),
+            flag("returnEarly", placeholders.apply(given.returnEarly())),
             given.isolation());
     // A duration that is out of range stops the start.
     endpoint.options(Options.defaults());
@@ -85,6 +87,7 @@ record Endpoint(
   Options options(Options ofFilter) {
     Options options = lease == null ? ofFilter : ofFilter.lease(Durations.lease(lease));
     options = ttl == null ? options : options.ttl(Durations.ttl(ttl));
+    options = returnEarly == null ? options : options.returnEarly(returnEarly);
     return waitUpTo == null ? options : options.waitUpTo(waitUpTo);
   }
 }

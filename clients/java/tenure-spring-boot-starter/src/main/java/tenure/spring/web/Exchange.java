@@ -9,6 +9,7 @@ import jakarta.servlet.ServletException;
 import jakarta.servlet.http.HttpServletRequest;
 import jakarta.servlet.http.HttpServletResponse;
 import java.io.IOException;
+import java.util.List;
 import java.util.Optional;
 import java.util.concurrent.CompletableFuture;
 import java.util.concurrent.TimeUnit;
@@ -27,6 +28,7 @@ import tenure.PayloadTooLargeException;
 import tenure.ReceiptException;
 import tenure.ReceiptOptions;
 import tenure.TenureException;
+import tenure.internal.Enclosing;
 
 /**
  * A request that holds its record. It can span several dispatches: the first, forwards,
@@ -53,6 +55,7 @@ final class Exchange implements AsyncListener {
   private final Lease lease;
   private final Settings settings;
   private final Answers answers;
+  private final Places places;
   private final HeldResponse held;
   private final AsyncRequest request;
   private final Disconnect disconnect = new Disconnect();
@@ -83,11 +86,13 @@ final class Exchange implements AsyncListener {
       Settings settings,
       ReceiptOptions receiptOptions,
       Answers answers,
+      Places places,
       HttpServletRequest request,
       HttpServletResponse response) {
     this.lease = lease;
     this.settings = settings;
     this.answers = answers;
+    this.places = places;
     hasFallback = Endpoint.of(request).hasFallback(settings);
     receipt =
         receiptOptions == null
@@ -291,6 +296,7 @@ final class Exchange implements AsyncListener {
   private void dispatch(HttpServletRequest current, HttpServletResponse response, FilterChain chain)
       throws IOException, ServletException {
     wentAsync = false;
+    Enclosing enclosing = Enclosing.enter(List.of(lease));
     try {
       chain.doFilter(current, response);
     } catch (Throwable thrown) {
@@ -298,6 +304,8 @@ final class Exchange implements AsyncListener {
         throw thrown;
       }
       return;
+    } finally {
+      enclosing.leave();
     }
     returned(current);
   }
@@ -459,11 +467,14 @@ final class Exchange implements AsyncListener {
   }
 
   private void complete(int status, Payload payload) {
+    Payload mark = StoredResponse.notKept(status, TOO_LARGE);
     try {
-      lease.complete(payload);
+      if (lease.completeEarly(payload, mark)) {
+        places.exempt(lease);
+      }
     } catch (PayloadTooLargeException e) {
       LOG.warn(lease.name().scope() + ": a response is not kept: " + e.getMessage());
-      lease.complete(StoredResponse.notKept(status, TOO_LARGE));
+      lease.complete(mark);
     }
   }
 

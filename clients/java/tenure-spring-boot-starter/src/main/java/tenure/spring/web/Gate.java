@@ -78,7 +78,8 @@ final class Gate {
       Leased leased = acquire(name, () -> tryLease(source, options, identity));
       if (leased instanceof Lease lease) {
         var buffered = new BufferedRequest(request, body, settings.multipart());
-        return Optional.of(new Exchange(lease, settings, receipt, answers, buffered, response));
+        return Optional.of(
+            new Exchange(lease, settings, receipt, answers, places, buffered, response));
       }
       if (leased instanceof InProgress held) {
         // The holder of a multipart request may have hashed its bytes, with another boundary.
@@ -174,7 +175,7 @@ final class Gate {
       throw Refusal.ofCluster(e);
     } finally {
       if (leased instanceof Lease lease) {
-        var unused = lease.settled().whenComplete((done, error) -> places.leave());
+        places.leaveWhenSettled(lease);
       } else {
         places.leave();
       }

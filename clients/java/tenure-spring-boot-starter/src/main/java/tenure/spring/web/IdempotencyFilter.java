@@ -260,6 +260,12 @@ public final class IdempotencyFilter implements Filter, ServletRequestListener, 
       return this;
     }
 
+    /** Sends a response {@linkplain Options#returnEarly before it is recorded}. */
+    public Builder returnEarly(boolean returnsEarly) {
+      options = options.returnEarly(returnsEarly);
+      return this;
+    }
+
     /** The longest {@code Retry-After}: one second. */
     public Builder retryAfter(Duration longest) {
       if (longest.isNegative() || longest.toDays() > 1) {

@@ -47,4 +47,10 @@ public @interface IdempotentEndpoint {
    * or {@code "false"}.
    */
   String fallback() default "";
+
+  /**
+   * Whether the response is sent {@linkplain tenure.Options#returnEarly before it is recorded}:
+   * {@code "true"} or {@code "false"}.
+   */
+  String returnEarly() default "";
 }

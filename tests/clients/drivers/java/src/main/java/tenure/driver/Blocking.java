@@ -87,7 +87,7 @@ final class Blocking implements Calls {
         step.lockOptions(),
         lock -> {
           CompletableFuture<Step> gate = gates.arrive(step, lock);
-          Gates.obey(step.is("stubborn") ? gate.join() : gate.get(), lock::lost, lock::keep);
+          gates.obey(step.is("stubborn") ? gate.join() : gate.get(), lock::lost, lock::keep);
         });
   }
 

@@ -24,7 +24,7 @@ public final class Driver {
 
   private final Map<String, Tenure> clients = new ConcurrentHashMap<>();
   private final Map<Long, Step> running = new ConcurrentHashMap<>();
-  private final Gates gates = new Gates();
+  private final Gates gates = new Gates(this::run);
   private final Calls calls;
   private volatile boolean isWarm;
 
@@ -59,19 +59,18 @@ public final class Driver {
   /** Each step has a thread, which only waits if the subject has futures. */
   private void start(Step step) {
     running.put(step.id(), step);
-    Thread thread =
-        new Thread(
-            () -> {
-              ObjectNode outcome;
-              try {
-                outcome = perform(step);
-              } catch (Exception error) {
-                outcome = Reports.of(step, error);
-              }
-              running.remove(step.id());
-              report(outcome.put("id", step.id()));
-            });
-    thread.start();
+    new Thread(() -> run(step)).start();
+  }
+
+  private void run(Step step) {
+    ObjectNode outcome;
+    try {
+      outcome = perform(step);
+    } catch (Exception error) {
+      outcome = Reports.of(step, error);
+    }
+    running.remove(step.id());
+    report(outcome.put("id", step.id()));
   }
 
   private ObjectNode perform(Step step) throws Exception {

@@ -7,6 +7,7 @@ import java.util.concurrent.CompletableFuture;
 import java.util.concurrent.CompletionStage;
 import java.util.concurrent.ConcurrentHashMap;
 import java.util.concurrent.atomic.AtomicLong;
+import java.util.function.Consumer;
 import java.util.function.Supplier;
 import tenure.HeldLock;
 import tenure.Lease;
@@ -18,6 +19,11 @@ import tools.jackson.databind.node.ObjectNode;
 final class Gates {
   private final AtomicLong numbers = new AtomicLong();
   private final Map<Long, CompletableFuture<Step>> closed = new ConcurrentHashMap<>();
+  private final Consumer<Step> perform;
+
+  Gates(Consumer<Step> perform) {
+    this.perform = perform;
+  }
 
   /** The error of an action's own. */
   static final class Thrown extends Exception {
@@ -77,7 +83,10 @@ final class Gates {
     return obey(how, leases.get(0)::lost, () -> leases.forEach(Lease::keep));
   }
 
-  static Step obey(Step how, Supplier<CompletionStage<?>> lost, Runnable keep) throws Exception {
+  Step obey(Step how, Supplier<CompletionStage<?>> lost, Runnable keep) throws Exception {
+    if (how.has("first")) {
+      perform.accept(new Step(how.line.get("first")));
+    }
     if (how.is("until_lost")) {
       lost.get().toCompletableFuture().join();
     }

@@ -80,7 +80,7 @@ final class WithFutures implements Calls {
                       if (!step.is("stubborn")) {
                         lock.lost().thenAccept(gate::completeExceptionally);
                       }
-                      return after(step, gate, how -> Gates.obey(how, lock::lost, lock::keep));
+                      return after(step, gate, how -> gates.obey(how, lock::lost, lock::keep));
                     }));
   }
 

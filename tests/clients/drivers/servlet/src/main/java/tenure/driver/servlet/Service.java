@@ -125,6 +125,7 @@ final class Service {
     step.optional("lease_ms").ifPresent(ms -> filter.lease(Duration.ofMillis(ms.asLong())));
     step.optional("wait_ms").ifPresent(ms -> filter.waitUpTo(Duration.ofMillis(ms.asLong())));
     step.optional("running_limit").ifPresent(limit -> filter.runningLimit(limit.asInt()));
+    filter.returnEarly(step.path("return_early").asBoolean(false));
     step.path("hooks").forEachEntry((name, mode) -> addHook(filter, name, mode));
     return filter.build();
   }
