@@ -9,6 +9,7 @@ import sys
 import threading
 import time
 import uuid
+from collections.abc import Iterator
 from concurrent.futures import Future
 from pathlib import Path
 
@@ -19,7 +20,7 @@ ROOT = Path(__file__).parents[3]
 DRIVERS = ROOT / "tests/clients/drivers"
 TARGET = Path(os.environ.get("CARGO_TARGET_DIR", ROOT / "target"))
 COMMANDS = {
-    "Rust": [f"{TARGET}/quick/tenure-driver", "async"],
+    "Rust": [os.environ.get("TENURE_RUST_DRIVER", f"{TARGET}/quick/tenure-driver"), "async"],
     "Python asyncio": [sys.executable, "-B", f"{DRIVERS}/python/driver.py", "asyncio"],
     "Python threads": [sys.executable, "-B", f"{DRIVERS}/python/driver.py", "threads"],
     "Node.js": ["node", f"{DRIVERS}/typescript/build/driver.js"],
@@ -29,6 +30,7 @@ COMMANDS = {
 RATE = 100
 SECONDS = 4
 DEADLINE = 15
+ROUNDS = 3
 
 
 class Driver:
@@ -62,12 +64,12 @@ class Driver:
         self._write(id=number, client="a", **fields)
         return took
 
-    def once(self, key: str, outcome: str = "ran") -> Future[float]:
-        return self.step(outcome, do="once", scope="wan", key=key)
+    def once(self, key: str, outcome: str = "ran", **options: object) -> Future[float]:
+        return self.step(outcome, do="once", scope="wan", key=key, **options)
 
 
-def measure(command: list[str], near: Node) -> list[str]:
-    """A lone first attempt, and first attempts and duplicates in turns at a fixed rate."""
+@contextlib.contextmanager
+def started(command: list[str], near: Node) -> Iterator[Driver]:
     variables, pipe = os.environ | {"PYTHONPATH": f"{ROOT}/clients/python/src"}, subprocess.PIPE
     with contextlib.ExitStack() as running:
         process = subprocess.Popen(command, stdin=pipe, stdout=pipe, text=True, env=variables)
@@ -75,11 +77,23 @@ def measure(command: list[str], near: Node) -> list[str]:
         running.callback(process.kill)
         driver, addresses = Driver(process), {"http": [near.http], "rpc": [near.bound]}
         driver.step("ok", do="client", region=near.region, **addresses).result(DEADLINE)
+        yield driver
+
+
+def paced(seconds: int) -> Iterator[int]:
+    began = time.monotonic()
+    for number in range(RATE * seconds):
+        time.sleep(max(0, began + number / RATE - time.monotonic()))
+        yield number
+
+
+def measure(command: list[str], near: Node) -> list[str]:
+    """A lone first attempt, and first attempts and duplicates in turns at a fixed rate."""
+    with started(command, near) as driver:
         keys = [uuid.uuid4().hex for _ in range(7)]
         lone = [driver.once(key).result(DEADLINE) for key in keys]
-        began, calls = time.monotonic(), []
-        for number in range(RATE * (1 + SECONDS)):
-            time.sleep(max(0, began + number / RATE - time.monotonic()))
+        calls = []
+        for number in paced(1 + SECONDS):
             old = keys[number % len(keys)]
             calls.append(
                 driver.once(old, "replayed") if number % 2 else driver.once(f"{old}{number}")
@@ -88,3 +102,20 @@ def measure(command: list[str], near: Node) -> list[str]:
         times = [call.result(DEADLINE) for call in calls][RATE:]
     figures = [(lone, 0.5), (times[::2], 0.5), (times[1::2], 0.5), (times[1::2], 0.9)]
     return [ms(quantile(*figure)) for figure in figures]
+
+
+def measure_early_return(command: list[str], near: Node) -> list[str]:
+    """First attempts at a fixed rate, without and with `return_early`, in turns of a second."""
+    calls: dict[bool, list[Future[float]]] = {False: [], True: []}
+    with started(command, near) as driver:
+        driver.once(uuid.uuid4().hex).result(DEADLINE)
+        for number in paced(2 * (1 + ROUNDS)):
+            is_early = number // RATE % 2 == 1
+            calls[is_early].append(driver.once(uuid.uuid4().hex, return_early=is_early))
+        # Connections open in the first round.
+        default, early = (
+            quantile([call.result(DEADLINE) for call in group][RATE:], 0.5)
+            for group in calls.values()
+        )
+        driver.step("ok", do="close").result(DEADLINE)
+    return [f"{default * 1000:.2f}", f"{early * 1000:.2f}", f"{early / default:.2f}"]

@@ -1,4 +1,4 @@
-"""A cluster over three regions, beside etcd on the same links. It takes about six minutes."""
+"""A cluster over three regions, beside etcd on the same links. It takes about eight minutes."""
 
 import argparse
 import itertools
@@ -16,7 +16,7 @@ from typing import Any, TypeVar
 import callers
 from command import header, ms, parser_of, positive, row, run
 from links import Links
-from stores import REGIONS, Etcd, Store, Tenure, until
+from stores import REGIONS, Etcd, Node, Store, Tenure, until
 
 T = TypeVar("T")
 
@@ -147,6 +147,14 @@ def closed_loop(tenure: Tenure, clients: int) -> tuple[float, float]:
         return results["ops_per_s"], (time.process_time() - used) / (time.monotonic() - began)
 
 
+def each_client(measure: Callable[[list[str], Node], list[str]], near: Node) -> None:
+    for name, command in callers.COMMANDS.items():
+        try:
+            row(name, measure(command, near))
+        except OSError as error:
+            row(name, [f"not measured: {error!r}"])
+
+
 class Parts:
     def __init__(self, args: argparse.Namespace) -> None:
         self.tenure, self.etcd, self.rate, self.leader = (
@@ -256,11 +264,20 @@ class Parts:
         header(f"p50 in ms from {far}; the leader is in {self.leader}", columns)
         with Tenure(self.tenure, self.links(), self.three) as tenure:
             ready(tenure, far)
-            for name, command in callers.COMMANDS.items():
-                try:
-                    row(name, callers.measure(command, tenure.near[far]))
-                except OSError as error:
-                    row(name, [f"not measured: {error!r}"])
+            each_client(callers.measure, tenure.near[far])
+
+    def early(self) -> None:
+        """`once` of each client with and without `return_early`, far away and in one region"""
+        far, columns = self.three[-1], ["default", "return early", "ratio"]
+        title = f"p50 in ms of {callers.RATE} first attempts per second"
+        header(f"{title} from {far}; the leader is in {self.leader}", columns)
+        with Tenure(self.tenure, self.links(), self.three) as tenure:
+            ready(tenure, far)
+            each_client(callers.measure_early_return, tenure.near[far])
+        header(f"{title} in one region", columns)
+        with Tenure(self.tenure, None, [self.leader] * 3, "lan") as tenure:
+            ready(tenure, self.leader)
+            each_client(callers.measure_early_return, tenure.leader)
 
     def failover(self) -> None:
         """the time without service after the loss of the leader's region"""
@@ -280,6 +297,7 @@ PARTS = {
         Parts.throughput,
         Parts.local,
         Parts.clients,
+        Parts.early,
         Parts.failover,
     )
 }
