@@ -49,6 +49,12 @@ fn approved_actions_keep_the_cluster_serving() {
     are_right(&["--actions", "--from", "0", "--seeds", "12"]);
 }
 
+/// In this seed, the leader has a slow disk and no cache for its log.
+#[test]
+fn an_overloaded_leader_that_applies_from_its_disk_loses_no_lease() {
+    are_right(&["--pairs", "--slack", "2", "--from", "73000014", "--seeds", "1"]);
+}
+
 #[test]
 fn locks_keep_their_invariants() {
     are_right(&["--locks", "--from", "0", "--seeds", "4"]);

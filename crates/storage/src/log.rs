@@ -16,6 +16,7 @@ use std::fmt::Debug;
 use std::io;
 use std::ops::{Bound, RangeBounds};
 use std::sync::Arc;
+use std::sync::atomic::AtomicU64;
 use std::time::Duration;
 
 use futures_util::{Stream, StreamExt, stream};
@@ -89,6 +90,8 @@ struct Shared {
     /// When the writer began its current write; none while it is idle.
     writing: Mutex<Option<Instant>>,
     latency: Mutex<Latency>,
+    /// The index of the last entry that apply has taken.
+    applying: AtomicU64,
     counters: LogCounters,
     times: Arc<LogTimes>,
     fail: FailStop,
@@ -119,6 +122,7 @@ impl LogStore {
             fail,
             versions,
             workers: workers.clone(),
+            applying: AtomicU64::new(0),
             _lock: lock,
         });
         let writer = Arc::new(Writer::start(workers, Arc::clone(&shared))?);
@@ -495,7 +499,7 @@ impl RaftLogReader<TypeConfig> for LogStore {
         });
         let mut budget = self.defers_reads.then(deferred::Budget::default);
         chunks.flat_map(stream::iter).map(move |entry| match &mut budget {
-            Some(budget) => entry.map(|entry| budget.admit(entry)),
+            Some(budget) => entry.map(|entry| budget.admit(shared, entry)),
             None => entry,
         })
     }

@@ -12,7 +12,7 @@
 //!   than the state is an error.
 //! - **SA6** The directory of a replaced tree is removed when its last reader is dropped.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeSet, VecDeque};
 use std::io;
 use std::ops::ControlFlow;
 use std::path::{Path, PathBuf};
@@ -510,10 +510,10 @@ impl RaftStateMachine<TypeConfig> for StateStore {
     where
         S: Stream<Item = io::Result<EntryResponder<TypeConfig>>> + Unpin + OptionalSend,
     {
-        let (mut step, mut bytes) = (Vec::new(), 0);
+        let (mut step, mut bytes, mut chunk) = (Vec::new(), 0, VecDeque::new());
         while let Some(next) = entries.next().await {
             let mut next = self.shared.fail.guard("an entry could not be read", next)?;
-            self.log.load_deferred(&mut next.0).await?;
+            self.log.load_deferred(&mut next.0, &mut chunk).await?;
             bytes += command_bytes(&next.0);
             step.push(next);
             if step.len() == apply::STEP_ENTRIES || bytes >= apply::STEP_BYTES {

@@ -1,5 +1,6 @@
 //! What the log returns, and what it refuses.
 
+use std::collections::VecDeque;
 use std::io;
 use std::path::Path;
 use std::sync::{Arc, Mutex};
@@ -152,8 +153,9 @@ async fn entries_that_are_read_ahead_take_little_memory_and_are_loaded_whole() {
         let mut log = node.storage.log.with_deferred_reads();
         let mut ahead: Vec<_> = log.entries_stream(..).await.map(Result::unwrap).collect().await;
         assert!(ahead.iter().map(crate::types::command_bytes).sum::<usize>() <= 2 << 20);
+        let mut chunk = VecDeque::new();
         for entry in &mut ahead {
-            log.load_deferred(entry).await.unwrap();
+            log.load_deferred(entry, &mut chunk).await.unwrap();
         }
         assert!(ahead == all);
     }
