@@ -147,3 +147,23 @@ fn a_watch_ends_with_a_command_on_its_record_and_with_its_term() {
         assert_eq!(leader.send().unwrap().contains(&id), holds, "{touched}, {term}");
     }
 }
+
+#[test]
+fn the_queue_is_not_swept_for_every_entry() {
+    for (since_sweep, why) in [(62, Rejection::Outdated), (63, Rejection::Overloaded)] {
+        let mut leader = Leader::new();
+        let [_, second] = [(); 2].map(|()| leader.submit(vec![extend("a"); 256]));
+        leader.now += ms(1000);
+        leader.send().unwrap();
+        leader.left.0.insert(second);
+        leader.now += ms(since_sweep);
+        assert_eq!(leader.flush(), None);
+        assert_eq!(leader.rejected, [(second, why)]);
+    }
+}
+
+#[test]
+fn a_complete_of_the_minimum_weight_costs_no_lookup() {
+    let fits = 4096 - complete("a", 1, 0).size();
+    assert_eq!([fits, fits + 1].map(|bytes| needs_record(&complete("a", 1, bytes))), [false, true]);
+}

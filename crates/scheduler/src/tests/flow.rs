@@ -125,3 +125,14 @@ fn the_window_keeps_a_link_busy_without_a_long_queue() {
         assert!(took.0 <= total && took.1 <= delay, "{base}, {per_mb:?}: {took:?}");
     }
 }
+
+#[test]
+fn a_measured_window_outlasts_a_short_pause_but_not_a_long_one() {
+    for (pause, entries) in [(9999, 8), (10_000, 3)] {
+        let mut leader = Leader::new();
+        transfer(&mut leader, ms(1), [1, 1]);
+        leader.now += ms(pause);
+        (1..=8).for_each(|token| _ = leader.submit(vec![complete("a", token, MB)]));
+        assert_eq!(std::iter::from_fn(|| leader.flush()).count(), entries, "{pause} ms");
+    }
+}
