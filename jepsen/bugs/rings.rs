@@ -402,7 +402,15 @@ pub(crate) const BUGS: [Bug; 69] = [
     Bug { number: 53, name: "voter-not-synced", rings: &[REGIONS] },
     Bug { number: 54, name: "offer-of-old-term", rings: &[REGIONS] },
     Bug { number: 55, name: "read-ignores-offers", rings: &[REGIONS] },
-    Bug { number: 56, name: "place-without-term", rings: &[REGIONS] },
+    Bug {
+        number: 56,
+        name: "place-without-term",
+        rings: &[Ring::Fixed(
+            NETWORK,
+            NETWORK_UNITS,
+            "router::early::tests::only_the_offered_entry_answers_a_request",
+        )],
+    },
     Bug { number: 57, name: "match-by-content", rings: &[REGIONS] },
     Bug { number: 58, name: "slot-beyond-limit", rings: &[LOCKS] },
     Bug { number: 59, name: "second-slot-granted", rings: &[LOCKS] },
