@@ -45,8 +45,8 @@
   cases:
     once: {outer: {}, then: return, outcome: ran, record: complete}
     once that throws: {outer: {}, then: throw, outcome: failed, record: absent}
-    lock: {wrappers: [lock], outer: {}, then: leave, outcome: ok, record: absent}
-    lock that throws: {wrappers: [lock], outer: {}, then: throw, outcome: failed, record: absent}
+    lock: {wrappers: [lock], needs: [library], outer: {}, then: leave, outcome: ok, record: absent}
+    lock that throws: {wrappers: [lock], needs: [library], outer: {}, then: throw, outcome: failed, record: absent}
     once that returns early: {outer: {return_early: true}, then: return, outcome: ran, record: complete}
   steps:
     - fault: {<<: *outage, key: inner}
