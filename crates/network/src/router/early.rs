@@ -144,3 +144,21 @@ impl Form {
         }
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn only_the_offered_entry_answers_a_request() {
+        for (term, index, is_offered) in [(2, 7, true), (3, 7, false), (2, 8, false)] {
+            let (apply, applied) = broadcast::channel(2);
+            for (term, index) in [(2, 6), (term, index)] {
+                let answers = Arc::new(Answers { now_ms: index, answers: Vec::new() });
+                apply.send((LogId::new(CommittedLeaderId::new(term), index), answers)).unwrap();
+            }
+            let found = answers_at(applied, Position { term: 2, index: 7, slot: 0 }).await;
+            assert_eq!(found.map(|it| it.now_ms), is_offered.then_some(7), "{term}-{index}");
+        }
+    }
+}

@@ -122,7 +122,9 @@ impl Port {
         let (uri, mut completing) = (request.uri().clone(), None);
         tokio::select! {
             biased;
-            answer = self.answer(request, &mut completing) => return drop(answer.map(|it| respond.send(it))),
+            answer = self.answer(request, &mut completing) => {
+                return answer.map_or((), |answer| drop(respond.send(answer)));
+            }
             () = respond.closed() => {}
         }
         if let Some((body, address)) = completing.zip(self.ports.nodes.http(self.id))
