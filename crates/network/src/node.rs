@@ -214,10 +214,11 @@ impl Node {
     }
 
     async fn failure(&self) -> String {
-        // These metrics change rarely, and end when Raft ends. The full metrics change with every
-        // entry.
-        let mut server = self.raft.server_metrics();
+        let (mut roles, mut server) =
+            (self.shared.router.roles.clone(), self.raft.server_metrics());
         let raft = async {
+            // Both end when Raft ends, but the metrics would wake the caller's thread for every entry.
+            while roles.changed().await.is_ok() {}
             while server.changed().await.is_ok() {}
             let metrics = self.raft.metrics();
             let state = metrics.borrow_watched().running_state.clone();

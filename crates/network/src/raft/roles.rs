@@ -4,8 +4,9 @@ use std::sync::Arc;
 
 use openraft::ServerState;
 use openraft::async_runtime::WatchReceiver;
+use openraft::metrics::RaftServerMetrics;
 use tenure_api::NodeAddress;
-use tenure_storage::Raft;
+use tenure_storage::{Raft, TypeConfig};
 use tokio::sync::watch;
 
 use crate::leader::propose::Proposer;
@@ -50,6 +51,11 @@ pub(crate) struct Follow {
     pub(crate) token_floor: u64,
 }
 
+/// The metrics that decide the roles. The others change with every message from the leader.
+fn role_inputs(metrics: &RaftServerMetrics<TypeConfig>) -> impl PartialEq + use<> {
+    (metrics.vote, metrics.state, metrics.current_leader, *metrics.membership_config.log_id())
+}
+
 /// Follows Raft, and ends when Raft ends. When this node becomes leader, it anchors the leader's
 /// time. When it is deposed, it ends that time and hands back its waiters. It publishes each change
 /// in `roles`.
@@ -62,8 +68,9 @@ pub(crate) async fn follow(with: Follow) {
     let mut last_leader = None;
     loop {
         let heard_leader = *heard.borrow_and_update();
+        let seen = server.borrow_watched().clone();
         let (leads, term, leader) = {
-            let now = server.borrow_watched();
+            let now = &seen;
             let is_behind = heard_leader.term > now.vote.leader_id.term;
             let leads = now.state == ServerState::Leader && !is_behind;
             // Raft has the new term one sync before it names that term's leader.
@@ -109,7 +116,7 @@ pub(crate) async fn follow(with: Follow) {
         // Every applied entry would wake this loop, so it watches them only until this node can
         // answer requests.
         tokio::select! {
-            changed = server.changed() => if changed.is_err() { break },
+            changed = server.wait_until(|now| role_inputs(now) != role_inputs(&seen)) => if changed.is_err() { break },
             changed = applied.changed(), if leads && !serves => if changed.is_err() { break },
             Ok(()) = heard.changed() => {}
             () = identity::propose_incarnation(&proposer, &identity, token_floor), if needs_incarnation => {}
