@@ -3,7 +3,7 @@
 use std::cell::Cell;
 use std::collections::BTreeSet;
 use std::process::Stdio;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use serde_json::{Value, json};
 use tenure_jepsen::cluster::{Cluster, Ports};
@@ -82,7 +82,13 @@ fn answers_for_a_record_in_progress_have_all_members() {
     let again = ask.outcome("acquire", &mine, "acquired", &ACQUIRED);
     assert_eq!((&again["token"], &again["resumed"]), (&token, &json!(true)));
 
-    let held = ask.post("acquire", &name);
+    // The leader responds with a read only within 100 ms of a write.
+    let held = eventually("a request closely follows a write", Duration::from_secs(30), || {
+        let began = Instant::now();
+        ask.post("release", &json!({ "scope": "clock", "key": "k", "token": 1 }));
+        let held = ask.post("acquire", &name);
+        (began.elapsed() < Duration::from_millis(100)).then_some(held)
+    });
     let retry_after = held.header("retry-after").unwrap().to_owned();
     let body = assert_problem(&held, 409, "in_progress", &HELD);
     assert_at(&body, true);
