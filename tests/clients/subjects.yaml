@@ -35,6 +35,7 @@ rust-blocking:
     <<: *rust
     middleware: tower is asynchronous
     cancel: nothing cuts a thread off
+    call-in-task: &thread-per-call the driver makes each call in its own thread
 
 python-threads:
   language: python
@@ -48,6 +49,7 @@ python-threads:
       stay-lost: a late heartbeat renews a lease whose loss nobody has seen
       middy: Middy is a library for Node.js
     cancel-early: an interrupt reaches only the main thread, so a driver can raise it only at a gate
+    call-in-task: *thread-per-call
 
 python-asyncio:
   language: python
@@ -92,6 +94,8 @@ java-blocking:
       middleware: the servlet filter is a subject of its own
       released-fingerprint: the client has only the portable one
       fork: a JVM does not fork
+      call-in-task: *thread-per-call
+      lock/share-threads: each of up to 1,024 waiting locks has a thread for its connection
       lazy-body: a function has run when it returns a publisher
       coroutine: a future has begun when it is made
     lease/see-exit: close() does not learn how its block was left

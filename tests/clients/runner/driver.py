@@ -60,6 +60,9 @@ class Driver:
                 count += os.readlink(descriptor).startswith("socket:")
         return count
 
+    def threads(self) -> int:
+        return len(list(Path(f"/proc/{self.process.pid}/task").iterdir()))
+
     def _read(self) -> None:
         assert self.process.stdout is not None
         try:

@@ -9,6 +9,7 @@ import itertools
 import json
 import re
 from base64 import b64decode
+from collections.abc import Callable
 from contextlib import suppress
 from datetime import datetime
 from typing import Any
@@ -278,12 +279,18 @@ class Play:
         expect({"outcome": "ok"}, self.inbox.outcome("close"))
 
     def do_sockets(self, expected: Fields) -> None:
-        """How many sockets the client has while it takes up the calls that were started."""
+        self.check_usage(Client.sockets, expected)
+
+    def do_threads(self, expected: Fields) -> None:
+        self.check_usage(Client.threads, expected)
+
+    def check_usage(self, count: Callable[[Client], int], expected: Fields) -> None:
+        """Samples a resource of the client while it takes up the calls that were started."""
         client = self.caller()
         assert isinstance(client, Client)
         client.perform({"do": "fingerprint", "portable": True, "value": "null"})
         for _ in polls(0.5):
-            expect(expected, client.sockets())
+            expect(expected, count(client))
 
     def do_load(self, fields: Fields) -> None:
         load.Load(self.cluster, self.inbox, self.caller(), self.caller("other"), fields).run()

@@ -70,11 +70,14 @@ class Client(Caller):
         self.driver, self.wrapper = driver, wrapper
         self.client_name = f"client-{next(_clients)}"
         self._ids: dict[str, int] = {}
-        self._sockets_before = driver.sockets()
+        self._sockets_before, self._threads_before = driver.sockets(), driver.threads()
         self.perform({"do": "client", "http": cluster.http, "rpc": cluster.rpc, **settings})
 
     def sockets(self) -> int:
         return self.driver.sockets() - self._sockets_before
+
+    def threads(self) -> int:
+        return self.driver.threads() - self._threads_before
 
     def prepare(self, call: str, step: Fields) -> Fields:
         line = self.driver.announce(self.inbox, call, {"client": self.client_name, **step})

@@ -177,6 +177,22 @@
     - repeat: {times: 120, steps: [operator: {do: complete, key: k<n>}]}
     - repeat: {times: 120, steps: [ended: {call: c<n>, outcome: replayed}]}
 
+- name: the client starts no thread per waiting call
+  wrappers: [once, lock]
+  client: {timeout_ms: 60000, send_timeout_ms: 60000}
+  cases:
+    in tasks: {threads: 190, needs: [library, share-threads, call-in-task]}
+    in threads: {threads: 390, needs: [library, share-threads], lacks: call-in-task}
+  steps:
+    - repeat: {times: 200, steps: [hold: {key: k<n>}]}
+    - fault: {op: acquire, do: {delay_ms: 0}, lasts: true}
+    - repeat: {times: 200, steps: [start: {call: c<n>, key: k<n>, wait_ms: 120000}]}
+    - fired: 60
+    - threads: {at_most: $threads}
+    - repeat: {times: 200, steps: [operator: {do: release, key: k<n>}]}
+    - repeat: {times: 200, steps: [began: {call: c<n>}, open: {call: c<n>}]}
+    - repeat: {times: 200, steps: [ended: {call: c<n>, outcome: {any: [ran, ok]}}]}
+
 - name: slow acquires hold up no command of a holder
   wrappers: [once]
   client: {timeout_ms: 30000}
