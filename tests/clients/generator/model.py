@@ -153,4 +153,7 @@ class Model:
             allow(outcomes, [may_have_run], self.records(may_have_run))
         if self.left and PHASES[self.left] == "acquire":
             allow({"cancelled"}, [], self.unused_records())
+        if self.is_http and "close" in self.case.during("unreachable"):
+            # Nothing shows that the request has reached the middleware, so close may come first.
+            allow({"refused"}, [], self.unused_records())
         return allowed
