@@ -3,7 +3,7 @@
 use std::cell::Cell;
 use std::collections::BTreeSet;
 use std::process::Stdio;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use serde_json::{Value, json};
 use tenure_jepsen::cluster::{Cluster, Ports};
@@ -11,6 +11,7 @@ use tenure_jepsen::eventually;
 use tenure_jepsen::http::{self, Answer, Connection};
 use tenure_jepsen::problem::{assert_at, assert_members, assert_problem};
 use tenure_jepsen::process::{Process, tenure};
+use tokio::time::Instant;
 
 const ATTEMPT: &str = "0192d3a1-secret-attempt";
 const PRINT: &str = "0123456789abcdef";
