@@ -42,7 +42,7 @@ jobs:
     runs-on: ubuntu-24.04
     # The binary needs a C library as new as that of its build, and the Containerfile has Debian 12's.
     container: rust:1-bookworm
-    timeout-minutes: 120
+    timeout-minutes: 240
     steps:
       - uses: actions/checkout@v5
         with:
