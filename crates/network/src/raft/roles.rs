@@ -68,9 +68,8 @@ pub(crate) async fn follow(with: Follow) {
     let mut last_leader = None;
     loop {
         let heard_leader = *heard.borrow_and_update();
-        let seen = server.borrow_watched().clone();
-        let (leads, term, leader) = {
-            let now = &seen;
+        let (leads, term, leader, seen) = {
+            let now = server.borrow_watched();
             let is_behind = heard_leader.term > now.vote.leader_id.term;
             let leads = now.state == ServerState::Leader && !is_behind;
             // Raft has the new term one sync before it names that term's leader.
@@ -85,7 +84,7 @@ pub(crate) async fn follow(with: Follow) {
                 let member = now.membership_config.membership().get_node(&id)?;
                 Some(identity.addresses.of(id, member))
             });
-            (leads, now.vote.leader_id.term, member)
+            (leads, now.vote.leader_id.term, member, role_inputs(&now))
         };
         let at = *applied.borrow_and_update();
         // T1: a term has only one leader. So an applied entry of this term is this node's own.
@@ -116,7 +115,7 @@ pub(crate) async fn follow(with: Follow) {
         // Every applied entry would wake this loop, so it watches them only until this node can
         // answer requests.
         tokio::select! {
-            changed = server.wait_until(|now| role_inputs(now) != role_inputs(&seen)) => if changed.is_err() { break },
+            changed = server.wait_until(|now| role_inputs(now) != seen) => if changed.is_err() { break },
             changed = applied.changed(), if leads && !serves => if changed.is_err() { break },
             Ok(()) = heard.changed() => {}
             () = identity::propose_incarnation(&proposer, &identity, token_floor), if needs_incarnation => {}
