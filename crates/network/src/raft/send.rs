@@ -7,8 +7,8 @@
 //!   if an answer is missing.
 //! - **N3** An append that only announces a commit is held back for a moment, and dropped if
 //!   another one follows, which announces the commit too. So a serial client costs four frames for
-//!   each command, not eight. Nothing is held back while a request waits for a record, because a
-//!   follower may be watching for it.
+//!   each command, not eight. While a request waits for a record, a follower may be watching for its
+//!   result. Then only the commits of acquires, extends and releases are held back.
 //! - **N4** The number of unanswered appends is bounded. The entries that wait meanwhile go into one
 //!   append, so a slow member needs one sync for all of them.
 
@@ -26,10 +26,10 @@ use openraft::raft::{
     AppendEntriesRequest, AppendResult, SnapshotResponse, TransferLeaderRequest,
     TransferLeaderResponse, VoteRequest, VoteResponse,
 };
-use openraft::{OptionalSend, alias::SnapshotOf};
+use openraft::{EntryPayload, OptionalSend, alias::SnapshotOf};
 use tenure_api::handshake::{self, MAGIC};
-use tenure_state_machine::Reached;
-use tenure_storage::{Member, Snapshot, TypeConfig, Vote};
+use tenure_state_machine::{Command, Reached};
+use tenure_storage::{LogEntry, Member, Snapshot, TypeConfig, Vote};
 use tenure_transport::{Dialler, wire};
 use tokio::io::AsyncWriteExt;
 use tokio::time::{Instant, sleep_until, timeout};
@@ -348,6 +348,7 @@ impl RaftNetworkV2<TypeConfig> for Peer {
                 target: self.target,
                 input: Some(input),
                 held: None,
+                watched: None,
                 needs_after: None,
                 given_up,
                 connection: &mut self.stream,
@@ -381,6 +382,14 @@ fn needs_after(request: &Sent) -> Option<u64> {
     request.entries.first().map(|entry| entry.log_id.index.saturating_sub(1))
 }
 
+/// Whether a follower's waiter may need this entry: for a result, or for the leader's time (N3).
+fn may_be_watched(entry: &LogEntry) -> bool {
+    let EntryPayload::Normal(entry) = &entry.payload else { return true };
+    let is_lease =
+        |it: &Command| matches!(it, Command::Acquire(_) | Command::Extend(_) | Command::Release(_));
+    entry.commands.is_empty() || !entry.commands.iter().all(is_lease)
+}
+
 /// A stream of appends. It sends requests while it waits for answers. It may be dropped at any
 /// moment, because the connection keeps what is in flight.
 struct Appends<'s, S> {
@@ -389,6 +398,8 @@ struct Appends<'s, S> {
     input: Option<S>,
     /// An append without entries, and when it is sent at the latest (N3).
     held: Option<(Sent, Instant)>,
+    /// The index of the last entry that [`may_be_watched`], until its commit is sent.
+    watched: Option<u64>,
     /// The stream keeps the log after this index from being purged. None until it has sent entries.
     needs_after: Option<u64>,
     /// Answers that arrive first. They belong to earlier streams, which were given up.
@@ -462,7 +473,8 @@ impl<S: Stream<Item = Sent> + Unpin> Appends<'_, S> {
             return self.send_held();
         };
         let replaced = self.held.take();
-        if !request.entries.is_empty() || self.dialler.waiters.count() > 0 {
+        let is_awaited = self.watched.is_some() && self.dialler.waiters.count() > 0;
+        if !request.entries.is_empty() || is_awaited {
             return self.send(request);
         }
         let until = replaced.map_or_else(|| Instant::now() + HOLD_COMMIT, |(_, until)| until);
@@ -479,6 +491,10 @@ impl<S: Stream<Item = Sent> + Unpin> Appends<'_, S> {
             return Err(broken(io::ErrorKind::NotConnected.into()));
         };
         self.needs_after = self.needs_after.or(needs_after(&request));
+        self.watched.take_if(|index| request.leader_commit.is_some_and(|id| id.index >= *index));
+        if let Some(entry) = request.entries.iter().rfind(|entry| may_be_watched(entry)) {
+            self.watched = Some(entry.log_id.index);
+        }
         let frame = self.dialler.frame(PeerMessage::Stream(request.into()));
         connection.push(&frame).map_err(broken)?;
         if connection.unanswered == 0 {
@@ -509,7 +525,7 @@ mod tests {
     use openraft::entry::RaftEntry;
     use openraft::vote::leader_id_std::CommittedLeaderId;
     use tenure_scheduler::Watcher;
-    use tenure_state_machine::Name;
+    use tenure_state_machine::{Complete, Entry, Name, Release, Token};
     use tenure_storage::{Disk, LogId, SimulatedDisk};
     use tenure_transport::wire::Frames;
     use tenure_transport::{Socket, Tcp};
@@ -607,18 +623,23 @@ mod tests {
 
     /// Streams an append after each pause in milliseconds, with an entry or without. Its commit is
     /// its number. Returns the numbers that reach the peer, and when they do.
-    async fn arrivals(
+    async fn arrivals(peer: Peer, there: DuplexStream, input: &[(u64, bool)]) -> Vec<(u64, u128)> {
+        let input = (0..).zip(input).map(|(number, &(ms, has_entry))| {
+            (ms, has_entry.then(|| RaftEntry::new_blank(log_id(number))), number)
+        });
+        commits(peer, there, input.collect()).await
+    }
+
+    /// The same for any pause, entry and commit.
+    async fn commits(
         mut peer: Peer,
         there: DuplexStream,
-        input: &[(u64, bool)],
+        input: Vec<(u64, Option<LogEntry>, u64)>,
     ) -> Vec<(u64, u128)> {
-        let input =
-            stream::iter((0..).zip(input.to_vec())).then(async |(number, (ms, has_entry))| {
-                let entries =
-                    has_entry.then(|| RaftEntry::new_blank(log_id(number))).into_iter().collect();
-                let empty = append(Duration::from_millis(ms)).await;
-                Sent { entries, leader_commit: Some(log_id(number)), ..empty }
-            });
+        let input = stream::iter(input).then(async |(ms, entry, commit)| {
+            let empty = append(Duration::from_millis(ms)).await;
+            Sent { entries: Vec::from_iter(entry), leader_commit: Some(log_id(commit)), ..empty }
+        });
         let input = input.chain(stream::pending()).boxed();
         let (began, mut arrived) = (Instant::now(), Vec::new());
         let send = async { peer.stream_append(input, option()).await.unwrap().next().await };
@@ -652,5 +673,25 @@ mod tests {
             .watch(&Name::new("s", "k").unwrap(), Watcher::OfState, None)
             .unwrap();
         assert_eq!(arrivals(peer, there, &[(0, true), (10, false)]).await, [(0, 0), (1, 10)]);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn the_commit_of_a_release_is_held_back_unless_a_result_precedes_it() {
+        let (peer, there) = peer();
+        let (name, token) = (Name::new("s", "k").unwrap(), Token::new(1).unwrap());
+        let _waiter = peer.dialler.waiters.watch(&name, Watcher::OfState, None).unwrap();
+        let release = Command::Release(Release { name: name.clone(), token, not_after_ms: None });
+        let complete = Complete { name, token, ttl_ms: None, payload: None, not_after_ms: None };
+        let entry = |index, commands| {
+            let payload = EntryPayload::Normal(Arc::new(Entry { stamp_ms: 0, commands }));
+            Some(LogEntry { log_id: log_id(index), payload })
+        };
+        let input = vec![
+            (0, entry(1, vec![release.clone(), Command::Complete(complete)]), 0),
+            (10, entry(2, vec![release]), 0),
+            (10, None, 1),
+            (10, None, 2),
+        ];
+        assert_eq!(commits(peer, there, input).await, [(0, 0), (0, 10), (1, 20), (2, 32)]);
     }
 }
