@@ -21,7 +21,7 @@ use tenure_scheduler::{Next, Rejection};
 use tenure_state_machine::{Answer, At, Command, Entry};
 use tenure_storage::{LogTimes, Raft, TypeConfig};
 use tokio::time::{Instant, sleep_until};
-use tokio_util::sync::{CancellationToken, DropGuard};
+use tokio_util::task::AbortOnDropHandle;
 
 use super::caller::{self, Caller};
 use super::gate::Gate;
@@ -38,14 +38,13 @@ use crate::time::cluster_time::Present;
 #[derive(Debug, Clone)]
 pub(crate) struct Proposer {
     schedule: Arc<Schedule>,
-    _running: Arc<DropGuard>,
+    _running: Arc<AbortOnDropHandle<()>>,
 }
 
 impl Proposer {
     pub(crate) fn start(task: Task) -> Self {
-        let (schedule, running) = (Arc::clone(&task.schedule), CancellationToken::new());
-        tokio::spawn(running.clone().run_until_cancelled_owned(task.run()));
-        Self { schedule, _running: Arc::new(running.drop_guard()) }
+        let schedule = Arc::clone(&task.schedule);
+        Self { schedule, _running: Arc::new(AbortOnDropHandle::new(tokio::spawn(task.run()))) }
     }
 
     /// Whether the log makes no progress.
