@@ -60,10 +60,19 @@ pub struct EncodeError(#[source] bincode::Error);
 /// # Errors
 /// [`EncodeError`] when it would take more than [`ENCODED_BYTES`].
 pub fn encode_into<T: Serialize>(bytes: &mut Vec<u8>, value: &T) -> Result<(), EncodeError> {
+    encode_after(bytes, &[], value)
+}
+
+fn encode_after<T: Serialize>(
+    bytes: &mut Vec<u8>,
+    head: &[u8],
+    value: &T,
+) -> Result<(), EncodeError> {
     // The size is computed once, for the limit and for the allocation. bincode would compute it
     // again.
     let size = options().serialized_size(value).map_err(EncodeError)?;
-    bytes.reserve(usize::try_from(size).unwrap_or_default());
+    bytes.reserve(head.len() + usize::try_from(size).unwrap_or_default());
+    bytes.extend_from_slice(head);
     options().with_no_limit().serialize_into(bytes, value).map_err(EncodeError)
 }
 
@@ -103,8 +112,8 @@ pub fn decode_beginning<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, DecodeEr
 /// # Errors
 /// As [`encode_into`].
 pub fn seal<T: Serialize>(version: u8, value: &T) -> Result<Vec<u8>, EncodeError> {
-    let mut bytes = vec![version, 0, 0, 0, 0];
-    encode_into(&mut bytes, value)?;
+    let mut bytes = Vec::new();
+    encode_after(&mut bytes, &[version, 0, 0, 0, 0], value)?;
     let body = bytes.get(SEAL..).unwrap_or_default();
     let checksum = crc32c::crc32c(body).to_le_bytes();
     for (byte, sum) in bytes.iter_mut().skip(1).zip(checksum) {

@@ -37,9 +37,7 @@ impl Name {
     pub fn new(scope: &str, key: &str) -> Result<Self, Invalid> {
         check_scope(scope)?;
         check("key", key, KEY_CHARS)?;
-        let mut stored = Self::scope_prefix(scope);
-        stored.extend_from_slice(key.as_bytes());
-        Ok(Self(stored.into()))
+        Ok(Self([&prefix(scope.len())[..], scope.as_bytes(), key.as_bytes()].concat().into()))
     }
 
     /// As [`Name::new`], but also takes the key of a [slot](Name::slot), as a grant or a listing
@@ -71,9 +69,7 @@ impl Name {
     /// Which slot this is. 0 for a plain record.
     #[must_use]
     pub fn slot_number(&self) -> u8 {
-        // Asked for each command, so most names are not decoded.
-        let is_marked = self.0.iter().rev().take(4).any(|byte| char::from(*byte) == SLOT_MARK);
-        if is_marked { split_slot(self.key()).1 } else { 0 }
+        if may_end_in_slot(&self.0) { split_slot(self.key()).1 } else { 0 }
     }
 
     /// The first bytes of all stored names in `scope`. No other names begin with them.
@@ -85,10 +81,8 @@ impl Name {
     /// The first bytes of all stored names whose scopes have `length` bytes and begin with `text`.
     #[must_use]
     pub fn stored_prefix(length: usize, text: &str) -> Vec<u8> {
-        // A valid scope has at most 4 * SCOPE_CHARS bytes, which fits.
-        let length = u16::try_from(length).unwrap_or(u16::MAX);
         let mut stored = Vec::with_capacity(PREFIX + text.len() + 32);
-        stored.extend_from_slice(&length.to_be_bytes());
+        stored.extend_from_slice(&prefix(length));
         stored.extend_from_slice(text.as_bytes());
         stored
     }
@@ -159,11 +153,24 @@ fn is_plain(text: &str) -> bool {
 
 /// The plain key and the slot. A number has only one spelling, so that a slot has only one name.
 fn split_slot(key: &str) -> (&str, u8) {
+    if !may_end_in_slot(key.as_bytes()) {
+        return (key, 0);
+    }
     let slot = key.rsplit_once(SLOT_MARK).and_then(|(plain, digits)| {
         let slot = digits.parse().ok().filter(|_| !digits.starts_with(['0', '+']))?;
         Some((plain, slot))
     });
     slot.unwrap_or((key, 0))
+}
+
+/// Asked for each command, so it reads only the bytes that a mark and three digits would take.
+fn may_end_in_slot(bytes: &[u8]) -> bool {
+    bytes.iter().rev().take(4).any(|byte| char::from(*byte) == SLOT_MARK)
+}
+
+/// A valid scope has at most 4 * [`SCOPE_CHARS`] bytes, which fits.
+fn prefix(scope_bytes: usize) -> [u8; PREFIX] {
+    u16::try_from(scope_bytes).unwrap_or(u16::MAX).to_be_bytes()
 }
 
 fn split(stored: &[u8]) -> Option<(&[u8], &[u8])> {

@@ -27,7 +27,10 @@ static HASHER: LazyLock<RandomState> = LazyLock::new(RandomState::new);
 
 impl From<Name> for Key {
     fn from(name: Name) -> Self {
-        Self { hash: HASHER.hash_one(&name), name }
+        // `hash_one` would hash the length first, which a single field does not need.
+        let mut hasher = HASHER.build_hasher();
+        hasher.write(name.as_stored());
+        Self { hash: hasher.finish(), name }
     }
 }
 
