@@ -80,6 +80,11 @@ fn damage_is_remembered_over_a_restart() {
             .status
             .success()
     };
+    // Otherwise the restarted node would find the damage by itself, perhaps before it is ready.
+    eventually("the lease index is built", READY_WITHIN, || {
+        let metrics = http::get(&node.http, "/metrics").ok()?.body;
+        String::from_utf8_lossy(&metrics).contains("tenure_leases_in_progress").then_some(())
+    });
     run(&format!("run --scope s --key k -- /bin/echo {}", "result".repeat(500))).unwrap();
     let blob = eventually("the result is in a blob file", READY_WITHIN, || {
         assert_eq!(http::post(&node.http, "/v1/cluster/snapshot", &json!({})).status, 200);
