@@ -4,16 +4,21 @@
 //! the order in which `select!` polls its branches, election timeouts. This binary defines its own
 //! `getrandom`, which returns a stream of numbers drawn from the run's seed. The standard library
 //! documents that its use of the function may be replaced in this way.
+//!
+//! The real clocks are random, too: a version 7 UUID draws more numbers in each new millisecond. So
+//! this binary also defines `clock_gettime`, which stands still during a run.
 
 use std::io::Read as _;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 /// The state of the stream.
 static STREAM: AtomicU64 = AtomicU64::new(0);
+static HAS_BEGUN: AtomicBool = AtomicBool::new(false);
 
 /// From now on the process draws from the stream of `seed`. A thread keeps random state that it has
 /// already drawn, so start a new thread after this.
 pub(crate) fn begin(seed: u64) {
+    HAS_BEGUN.store(true, Ordering::SeqCst);
     STREAM.store(seed.wrapping_mul(0x2545_f491_4f6c_dd1d), Ordering::SeqCst);
 }
 
@@ -45,4 +50,18 @@ extern "C" fn getrandom(bytes: *mut u8, length: usize, _flags: u32) -> isize {
         unsafe { bytes.add(at).write(byte) };
     }
     isize::try_from(length).unwrap_or(isize::MAX)
+}
+
+/// Replaces the C library's function. The process that starts the runs has the real time.
+#[expect(unsafe_code, reason = "a C function of this name is called wherever a clock is read")]
+#[unsafe(no_mangle)]
+extern "C" fn clock_gettime(clock: libc::clockid_t, time: *mut libc::timespec) -> libc::c_int {
+    if !HAS_BEGUN.load(Ordering::SeqCst) {
+        // SAFETY: the caller passes a writable time.
+        let result = unsafe { libc::syscall(libc::SYS_clock_gettime, clock, time) };
+        return if result == 0 { 0 } else { -1 };
+    }
+    // SAFETY: as above.
+    unsafe { time.write(libc::timespec { tv_sec: 1_700_000_000, tv_nsec: 0 }) };
+    0
 }
