@@ -6,9 +6,9 @@ use std::sync::Mutex;
 use std::time::Duration;
 
 use serde_json::Value;
-use tokio::time::Instant;
 
 use crate::Variant;
+use crate::entropy::uptime;
 
 /// Time between two progress lines.
 const PROGRESS: Duration = Duration::from_secs(10);
@@ -81,7 +81,7 @@ struct Sum {
     /// The commands that repeat the wrong runs.
     failed: Vec<String>,
     seen: BTreeMap<String, u64>,
-    printed: Option<Instant>,
+    printed: Option<Duration>,
 }
 
 /// Runs seeds from `first` on, `jobs` at a time. Returns the exit code: 0 if all runs were correct,
@@ -93,11 +93,11 @@ pub(crate) fn run(
     fail_fast: bool,
     variant: Variant,
 ) -> u8 {
-    let started = Instant::now();
+    let started = uptime();
     let sum = Mutex::new(Sum::default());
     let goes_on = |next: u64| match extent {
         Extent::Seeds(seeds) => next < seeds,
-        Extent::Time(time) => started.elapsed() < time,
+        Extent::Time(time) => uptime() - started < time,
     };
     let work = || {
         loop {
@@ -138,7 +138,7 @@ impl Sum {
         seed: u64,
         variant: Variant,
         result: Result<Value, String>,
-        started: Instant,
+        started: Duration,
     ) {
         self.done += 1;
         let wrong: Vec<String> = match &result {
@@ -163,18 +163,18 @@ impl Sum {
             eprintln!("  again: {again}");
             self.failed.push(again);
         }
-        if self.printed.is_none_or(|printed| printed.elapsed() >= PROGRESS) {
-            self.printed = Some(Instant::now());
+        if self.printed.is_none_or(|printed| uptime() - printed >= PROGRESS) {
+            self.printed = Some(uptime());
             self.print_progress(started);
         }
     }
 
-    fn print_progress(&self, started: Instant) {
-        let per_minute = self.done as f64 * 60.0 / started.elapsed().as_secs_f64();
+    fn print_progress(&self, started: Duration) {
+        let per_minute = self.done as f64 * 60.0 / (uptime() - started).as_secs_f64();
         eprintln!("{} seeds, {per_minute:.0} a minute, {} wrong", self.done, self.failed.len());
     }
 
-    fn verdict(self, started: Instant, variant: Variant) -> u8 {
+    fn verdict(self, started: Duration, variant: Variant) -> u8 {
         self.print_progress(started);
         println!("{}", serde_json::to_string(&self.seen).expect("counts are JSON"));
         for again in &self.failed {

@@ -6,19 +6,22 @@
 //! documents that its use of the function may be replaced in this way.
 //!
 //! The real clocks are random, too: a version 7 UUID draws more numbers in each new millisecond. So
-//! this binary also defines `clock_gettime`, which stands still during a run.
+//! this binary also defines `clock_gettime`, which returns a constant.
 
+use std::ffi::c_int;
 use std::io::Read as _;
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::mem::MaybeUninit;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Duration;
+
+use rustix::time::{ClockId, Timespec};
 
 /// The state of the stream.
 static STREAM: AtomicU64 = AtomicU64::new(0);
-static HAS_BEGUN: AtomicBool = AtomicBool::new(false);
 
 /// From now on the process draws from the stream of `seed`. A thread keeps random state that it has
 /// already drawn, so start a new thread after this.
 pub(crate) fn begin(seed: u64) {
-    HAS_BEGUN.store(true, Ordering::SeqCst);
     STREAM.store(seed.wrapping_mul(0x2545_f491_4f6c_dd1d), Ordering::SeqCst);
 }
 
@@ -52,16 +55,15 @@ extern "C" fn getrandom(bytes: *mut u8, length: usize, _flags: u32) -> isize {
     isize::try_from(length).unwrap_or(isize::MAX)
 }
 
-/// Replaces the C library's function. The process that starts the runs has the real time.
+/// The kernel's monotonic clock, for the duration of a campaign. rustix bypasses the C library.
+pub(crate) fn uptime() -> Duration {
+    rustix::time::clock_gettime(ClockId::Monotonic).try_into().expect("it is not negative")
+}
+
+/// Replaces the C library's function.
 #[expect(unsafe_code, reason = "a C function of this name is called wherever a clock is read")]
 #[unsafe(no_mangle)]
-extern "C" fn clock_gettime(clock: libc::clockid_t, time: *mut libc::timespec) -> libc::c_int {
-    if !HAS_BEGUN.load(Ordering::SeqCst) {
-        // SAFETY: the caller passes a writable time.
-        let result = unsafe { libc::syscall(libc::SYS_clock_gettime, clock, time) };
-        return if result == 0 { 0 } else { -1 };
-    }
-    // SAFETY: as above.
-    unsafe { time.write(libc::timespec { tv_sec: 1_700_000_000, tv_nsec: 0 }) };
+extern "C" fn clock_gettime(_clock: c_int, time: &mut MaybeUninit<Timespec>) -> c_int {
+    time.write(Timespec { tv_sec: 1_700_000_000, tv_nsec: 0 });
     0
 }
