@@ -71,7 +71,7 @@ fn variable(name: &str) -> Result<String> {
     std::env::var(name).with_context(|| format!("cannot read {name}"))
 }
 
-/// The definitions and flags that `librocksdb-sys` uses with the feature `lz4`.
+/// The definitions and flags that `librocksdb-sys` uses with the feature `lz4`, and two for speed.
 fn configure(sources: &Path) -> Result<cc::Build> {
     let mut build = cc::Build::new();
     build.cpp(true).std("c++20").warnings(false).cargo_metadata(false).cargo_warnings(true);
@@ -101,6 +101,14 @@ fn configure(sources: &Path) -> Result<cc::Build> {
     };
     for name in everywhere.iter().chain(platform) {
         build.define(name, None);
+    }
+
+    // Other builds share their cached library with the earlier releases that the tests compile.
+    if is_fully_optimized()? {
+        // In position-independent code, GCC would inline no exported function.
+        build.flag_if_supported("-fno-semantic-interposition");
+        // Nothing reads these counters, and each key comparison would check whether they are on.
+        build.define("NPERF_CONTEXT", None);
     }
 
     // Checksums use the processor's instructions only if the compiler may.
@@ -133,12 +141,16 @@ fn cache_directory(build: &cc::Build, sources: &Path) -> Option<PathBuf> {
     Some(directory)
 }
 
+fn is_fully_optimized() -> Result<bool> {
+    Ok(!matches!(variable("OPT_LEVEL")?.as_str(), "0" | "1"))
+}
+
 /// One unit for each of cargo's jobs. Fully optimized, two units would need 8 GB together.
 fn unit_count() -> Result<usize> {
-    Ok(match variable("OPT_LEVEL")?.as_str() {
-        "0" | "1" => variable("NUM_JOBS")?.parse::<usize>()?.clamp(MIN_UNITS, MAX_UNITS),
-        _ => MAX_UNITS,
-    })
+    if is_fully_optimized()? {
+        return Ok(MAX_UNITS);
+    }
+    Ok(variable("NUM_JOBS")?.parse::<usize>()?.clamp(MIN_UNITS, MAX_UNITS))
 }
 
 /// Writes files that each include a run of neighbouring sources, which share the most headers.
