@@ -131,8 +131,11 @@ impl Memory {
         let cached = self.tail.front().map_or(self.next(), |cached| cached.entry.index());
         let skip = usize::try_from(first.saturating_sub(cached)).unwrap_or(usize::MAX);
         let mut reading = Reading::new(limit);
-        let tail = self.tail.iter().skip(skip).map(|cached| &cached.entry);
-        reading.extend(tail.take_while(|entry| entry.index() < end).cloned());
+        for Cached { entry, bytes } in self.tail.iter().skip(skip) {
+            if entry.index() >= end || !reading.take_sized(entry.clone(), *bytes) {
+                break;
+            }
+        }
         (first..end.min(cached), reading.into_entries())
     }
 
@@ -218,19 +221,19 @@ impl Memory {
         self.unwritten_commits.drain(..reached).next_back().map(|(_, committed)| committed)
     }
 
-    /// Marks the writes through `sequence` as durable. Drops the oldest durable entries from memory
-    /// if there are too many.
-    pub(super) fn mark_durable(&mut self, sequence: u64) {
+    /// Marks the writes through `sequence` as durable. If memory has too many entries, returns the
+    /// oldest durable ones. They take long to drop: do that without a lock.
+    pub(super) fn mark_durable(&mut self, sequence: u64) -> Vec<LogEntry> {
         while self.pending.front().is_some_and(|pending| pending.sequence <= sequence) {
             self.pending.pop_front();
         }
-        let keep_from = self.first_pending();
-        while self.tail.len() > CACHED_ENTRIES || self.tail_bytes > self.budget.log_tail() {
-            match self.tail.front() {
-                Some(front) if front.entry.index() < keep_from => self.pop_front(),
-                _ => return,
-            }
+        let (keep_from, mut evicted) = (self.first_pending(), Vec::new());
+        while (self.tail.len() > CACHED_ENTRIES || self.tail_bytes > self.budget.log_tail())
+            && self.tail.front().is_some_and(|front| front.entry.index() < keep_from)
+        {
+            evicted.extend(self.pop_front());
         }
+        evicted
     }
 
     /// All entries before this index are durable.
@@ -239,10 +242,10 @@ impl Memory {
         self.pending.iter().map(|pending| pending.first).min().unwrap_or(u64::MAX)
     }
 
-    fn pop_front(&mut self) {
-        if let Some(cached) = self.tail.pop_front() {
-            self.tail_bytes -= cached.bytes;
-        }
+    fn pop_front(&mut self) -> Option<LogEntry> {
+        let Cached { entry, bytes } = self.tail.pop_front()?;
+        self.tail_bytes -= bytes;
+        Some(entry)
     }
 }
 
@@ -261,7 +264,12 @@ impl Reading {
 
     /// Adds the entry and returns true, or returns false if the read is full.
     pub(super) fn take(&mut self, entry: LogEntry) -> bool {
-        self.bytes = self.bytes.saturating_add(size(&entry));
+        let bytes = size(&entry);
+        self.take_sized(entry, bytes)
+    }
+
+    fn take_sized(&mut self, entry: LogEntry, bytes: usize) -> bool {
+        self.bytes = self.bytes.saturating_add(bytes);
         self.full |= self.bytes > self.limit && !self.entries.is_empty();
         if !self.full {
             self.entries.push(entry);

@@ -138,9 +138,10 @@ fn finish(shared: &Shared, group: Vec<Write>, written: &io::Result<()>) {
         Ok(()) => Ok(()),
         Err(error) => Err(io::Error::new(error.kind(), error.to_string())),
     };
+    let mut evicted = Vec::new();
     if let (Ok(()), Some(last)) = (written, group.last()) {
         let mut memory = shared.memory.write();
-        memory.mark_durable(last.sequence);
+        evicted = memory.mark_durable(last.sequence);
         shared.times.passed(memory.first_pending(), |times| &mut times.synced);
         shared.latency.lock().synced(memory.submitted > last.sequence);
         drop(memory);
@@ -154,4 +155,6 @@ fn finish(shared: &Shared, group: Vec<Write>, written: &io::Result<()>) {
             Completion::Ignored => {}
         }
     }
+    // Last, so that the commit does not wait for it.
+    drop(evicted);
 }

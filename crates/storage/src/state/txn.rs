@@ -76,8 +76,10 @@ impl Txn {
 
     /// The changed records.
     pub(crate) fn into_changes(self) -> Vec<(Key, Changed)> {
+        let mut changes = Vec::with_capacity(self.touched.len());
         let changed = self.touched.into_iter().filter(|(_, touched)| touched.is_changed);
-        changed.map(|(name, touched)| (name, touched.change)).collect()
+        changes.extend(changed.map(|(name, touched)| (name, touched.change)));
+        changes
     }
 
     fn change(&mut self, name: Key, previous: Option<Indexed>, new: Option<Record>) {
