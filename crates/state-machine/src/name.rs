@@ -92,7 +92,14 @@ impl Name {
     /// # Errors
     /// [`Invalid::Argument`] if [`Name::of_record`] could not have made these bytes.
     pub fn from_stored(stored: &[u8]) -> Result<Self, Invalid> {
-        let (scope, key) = split(stored)
+        let parts = split(stored);
+        // Every node checks every name that it decodes, and most are plain ASCII.
+        if parts.is_some_and(|(scope, key)| {
+            is_plain(scope, SCOPE_CHARS) && !scope.contains(&b':') && is_plain(key, KEY_CHARS)
+        }) {
+            return Ok(Self(stored.into()));
+        }
+        let (scope, key) = parts
             .and_then(|(scope, key)| text(scope).zip(text(key)))
             .ok_or_else(|| Invalid::argument("scope", "the stored name is not well formed"))?;
         check_scope(scope)?;
@@ -132,8 +139,7 @@ pub fn check_scope(scope: &str) -> Result<(), Invalid> {
 }
 
 fn check(field: &'static str, text: &str, max: usize) -> Result<(), Invalid> {
-    // Every node checks every name that it decodes. Most are plain ASCII, which needs one pass.
-    if (1..=max).contains(&text.len()) && is_plain(text) {
+    if is_plain(text.as_bytes(), max) {
         return Ok(());
     }
     in_length(field, text, 1, max)?;
@@ -146,9 +152,11 @@ fn check(field: &'static str, text: &str, max: usize) -> Result<(), Invalid> {
     Ok(())
 }
 
-/// Without an early exit, the compiler checks many bytes at once.
-fn is_plain(text: &str) -> bool {
-    text.bytes().fold(true, |is_plain, byte| is_plain & byte.is_ascii_graphic())
+/// Whether these are 1 to `max` visible ASCII characters. Without an early exit, the compiler checks many
+/// bytes at once.
+fn is_plain(bytes: &[u8], max: usize) -> bool {
+    (1..=max).contains(&bytes.len())
+        && bytes.iter().fold(true, |is_plain, byte| is_plain & byte.is_ascii_graphic())
 }
 
 /// The plain key and the slot. A number has only one spelling, so that a slot has only one name.
@@ -221,6 +229,20 @@ impl<'de> Deserialize<'de> for Name {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_stored_name_is_valid_only_if_its_parts_are() {
+        let lengths = [0, SCOPE_CHARS, SCOPE_CHARS + 1, KEY_CHARS, KEY_CHARS + 1];
+        let odd = ["a:b", " ", "a b", "a\n", "\u{7f}", "é", "k\u{1f}1"].map(str::to_owned);
+        let parts = Vec::from_iter(lengths.map(|length| "x".repeat(length)).into_iter().chain(odd));
+        for scope in &parts {
+            for key in &parts {
+                let stored = [&Name::scope_prefix(scope), key.as_bytes()].concat();
+                let expected = Name::of_record(scope, key).ok();
+                assert_eq!(Name::from_stored(&stored).ok(), expected, "{scope:?}, {key:?}");
+            }
+        }
+    }
 
     #[test]
     fn a_slot_of_the_longest_key_has_one_name_that_no_plain_key_has() {
