@@ -234,8 +234,9 @@ impl<R, W: Clone> Scheduler<R, W> {
 
     /// Takes proposals from the queue until an entry is full. None if all of them were rejected.
     fn gather(&mut self, term: u64, now: Duration, shell: &impl Shell<R>) -> Option<Entry<R>> {
-        let (commands, requests, held) = Default::default();
-        let mut draft = Draft { term, commands, requests, weight: 0, held };
+        let expected = self.admission.weight().min(ENTRY_BYTES) / COMMAND_WEIGHT;
+        let (commands, requests) = (Vec::with_capacity(expected), Vec::with_capacity(expected));
+        let mut draft = Draft { term, commands, requests, weight: 0, held: Held::default() };
         while let Some(proposal) = self.admission.pop(draft.room(), now) {
             let (first, before) = (draft.commands.len(), draft.weight);
             match resend_key(&proposal) {

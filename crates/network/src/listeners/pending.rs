@@ -65,7 +65,8 @@ pub(crate) struct Pending {
 
 #[derive(Debug, Default)]
 struct Table {
-    waiting: BTreeMap<u64, (PendingRequest, Handler)>,
+    /// Boxed, because removing the oldest request moves its neighbors.
+    waiting: BTreeMap<u64, (Box<PendingRequest>, Handler)>,
     last: u64,
     /// No request has an earlier deadline than this. None if the table is empty.
     earliest: Option<Instant>,
@@ -74,7 +75,7 @@ struct Table {
 impl Pending {
     /// Adds a request, and returns its number.
     pub(crate) fn insert(&self, waiting: PendingRequest) -> u64 {
-        let deadline = waiting.deadline;
+        let (deadline, waiting) = (waiting.deadline, Box::new(waiting));
         let mut table = self.table.lock();
         table.last += 1;
         let number = table.last;
@@ -122,7 +123,7 @@ impl Pending {
     /// X1: removes a request, because its answer is there.
     pub(crate) fn take(&self, number: u64) -> Option<PendingRequest> {
         let mut table = self.table.lock();
-        table.waiting.remove(&number).map(|(waiting, _)| waiting)
+        table.waiting.remove(&number).map(|(waiting, _)| *waiting)
     }
 
     /// Waits for requests whose deadline has passed, removes them, and returns them.
@@ -163,13 +164,13 @@ impl Pending {
 
 impl Table {
     fn take_overdue(&mut self, now: Instant) -> Vec<(PendingRequest, Undecided)> {
-        let is_over = |(waiting, handler): &(PendingRequest, Handler)| {
+        let is_over = |(waiting, handler): &(Box<PendingRequest>, Handler)| {
             waiting.deadline <= now && matches!(handler, Handler::Leader(_))
         };
         let over = self.waiting.extract_if(.., |_, entry| is_over(entry));
         let over = over.filter_map(|(_, (waiting, handler))| {
             let Handler::Leader(state) = handler else { return None };
-            Some((waiting, state.give_up(Undecided::timed_out())))
+            Some((*waiting, state.give_up(Undecided::timed_out())))
         });
         let over = over.collect();
         let left =
