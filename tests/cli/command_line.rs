@@ -200,6 +200,49 @@ fn an_erase_needs_the_number_of_records_and_a_quota_makes_room_for_so_many() {
     cluster.assert_sound();
 }
 
+/// Acquires the next slot of the semaphore `s/k`, and completes it if there is a result.
+fn fill_slot(node: &str, result: Option<&str>) -> Value {
+    let slot = json!({"scope": "s", "key": "k", "limit": 16});
+    let grant = http::post(node, "/v1/acquire_slot", &slot).body();
+    let Some(text) = result else { return grant };
+    let (key, token) = (&grant["key"], &grant["token"]);
+    let complete = json!({"scope": "s", "key": key, "token": token, "payload": {"body": text}});
+    let completed = http::post(node, "/v1/complete", &complete);
+    assert_eq!(completed.status, 200);
+    completed.body()
+}
+
+#[test]
+fn an_erase_of_a_key_counts_and_deletes_the_same_slots() {
+    let cluster = Cluster::start();
+    let run = |line: &str| run(&cluster, &line.split(' ').collect::<Vec<_>>());
+    fill_slot(&cluster.node(1).http, None);
+    // More than one page of a listing.
+    let large = "A".repeat(1_200_000);
+    (0..6).for_each(|_| drop(fill_slot(&cluster.node(1).http, Some(&large))));
+    run("acquire s k2");
+    let counted = json!({"complete": 6, "in_progress": 1, "to_delete": 6});
+    assert_eq!(run("erase s --key k --expect 0"), (2, counted));
+    assert_eq!(run("erase s --key k --in-progress delete --expect 7").1["deleted"], 7);
+    assert_eq!(run("erase s --all").1, json!({"complete": 0, "in_progress": 1, "to_delete": 0}));
+}
+
+#[test]
+fn an_erase_by_time_judges_each_slot_by_its_own_time() {
+    let cluster = Cluster::start();
+    let run = |line: &str| run(&cluster, &line.split(' ').collect::<Vec<_>>());
+    let first = fill_slot(&cluster.node(1).http, None);
+    let since = fill_slot(&cluster.node(1).http, Some(""))["completed_ms"].as_u64().unwrap() + 1;
+    assert_eq!(run("erase s --key k --completed-since 0").1["to_delete"], 1);
+    let erase = format!("erase s --key k --completed-since {since} --expect 1");
+    eventually("the clock has moved", Duration::from_secs(10), || {
+        (run(&erase).1["to_delete"] == 0).then_some(())
+    });
+    assert_eq!(run(&format!("complete s k --token {}", first["token"])).0, 0);
+    assert_eq!(run(&erase).1["deleted"], 1);
+    assert_eq!((run("get s k").0, run("get s k --slot 1").0), (3, 0));
+}
+
 #[test]
 fn a_new_credential_is_all_of_the_output_or_in_a_file_that_only_its_owner_reads() {
     let cluster = Secured::of(1);

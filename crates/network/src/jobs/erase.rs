@@ -204,10 +204,9 @@ impl LeaderService {
         what: &EraseWhat,
         progress: &Progress,
     ) -> Outcome<(Vec<(Name, Phase)>, Option<Name>)> {
-        // A key comes before all others that begin with it.
-        let (prefix, only) = match what {
-            EraseWhat::Record(name) => (name.key(), Some(name.clone())),
-            EraseWhat::Keys { prefix, .. } => (prefix.as_str(), None),
+        let prefix = match what {
+            EraseWhat::Record(name) => name.key(),
+            EraseWhat::Keys { prefix, .. } => prefix,
         };
         let stored = |key: &str| {
             let mut stored = Name::scope_prefix(what.scope());
@@ -215,7 +214,7 @@ impl LeaderService {
             stored
         };
         let (prefix, after) = (stored(prefix), progress.after.as_deref().map(stored));
-        let began = progress.began;
+        let (began, what) = (progress.began, what.clone());
         let found = self.state.blocking(move |state| {
             let page = Page {
                 prefix: &prefix,
@@ -229,11 +228,9 @@ impl LeaderService {
             })?;
             let records = records
                 .into_iter()
-                .filter(|(name, _)| {
-                    only.as_ref().is_none_or(|only| [name, &name.slot(0)].contains(&only))
-                })
+                .filter(|(name, _)| what.covers_key(name))
                 .filter_map(|(name, record)| Some((name, began.phase_of(&record)?)));
-            Ok((records.collect(), next.filter(|_| only.is_none())))
+            Ok((records.collect(), next.filter(|name| what.covers_key(name))))
         });
         Ok(found.await?)
     }

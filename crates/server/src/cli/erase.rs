@@ -7,14 +7,14 @@ use serde_json::json;
 use tenure_api::erase::{EraseFrom, EraseRequest, EraseWhat, Erased};
 use tenure_api::find::principal_scope;
 use tenure_api::frame::{List, PAGE_MAX, Records, Reply};
-use tenure_api::{Code, Listed, Refusal, Response, ViewState};
+use tenure_api::{Code, Refusal, Response, ViewState};
 use tenure_client::{CallError, Client, Config};
 use tenure_state_machine::{Invalid, Name};
 
 use super::access::Keys;
 use super::connect::Connect;
 use super::coverage;
-use super::current::Lister;
+use super::current::{Lister, unused_key};
 use super::erase_since::{self, Since};
 use super::input::warn_of_star;
 use super::members::exit_code_of;
@@ -43,7 +43,7 @@ pub(crate) struct Forget {
 pub(crate) struct Erase {
     /// The scope
     scope: String,
-    /// Erase the record with this key
+    /// Erase the record with this key, or all slots of the semaphore with this key
     #[arg(long, group = "keys")]
     key: Option<String>,
     /// Erase all records whose keys start with this prefix
@@ -209,8 +209,7 @@ impl Erase {
         let (_, _, at) = lister.records(first).await?;
         let time = since.cluster_time(config, at.now_ms).await?;
         let ms = time.latest_ms;
-        let mut names =
-            erase_since::select(lister, &request.what, self.all_principals, time).await?;
+        let names = erase_since::select(lister, &request.what, self.all_principals, time).await?;
         let count = names.len() as u64;
         // "15m" moves on while the operator reads the count, and would miss the oldest records.
         if since != Since::ClusterMs(ms) || !self.expects(count) {
@@ -225,14 +224,15 @@ impl Erase {
             let found = json!({ "complete": count, "completed_since_ms": ms, "to_delete": count });
             return Ok(Err(found));
         }
-        let Some(last) = names.pop() else {
+        let Some(last) = names.last() else {
             return Ok(Ok(Erased { deleted: 0, kept: 0, next: None, pending: Vec::new(), at }));
         };
+        // This kind of request finds out which members lag behind. With a selected key, it would also
+        // delete the older results in that key's other slots.
+        let what = EraseWhat::Record(Name::new(last.scope(), &unused_key())?);
         let (deleted, kept) = erase_since::erase(client, names).await?;
-        // This kind of request also finds out which members lag behind.
-        let last =
-            erase(client, EraseRequest { what: EraseWhat::Record(last), ..request }, None).await?;
-        Ok(Ok(Erased { deleted: deleted + last.deleted, kept: kept + last.kept, ..last }))
+        let last = erase(client, EraseRequest { what, ..request }, None).await?;
+        Ok(Ok(Erased { deleted, kept, ..last }))
     }
 }
 
@@ -333,19 +333,18 @@ impl Found {
             page_size: PAGE_MAX,
             after: None,
         };
+        let is_meant =
+            |key: &str| Name::of_record(what.scope(), key).is_ok_and(|name| what.covers_key(&name));
         let mut found = Self::default();
         loop {
             let (records, next, _) = lister.list(page.clone()).await?;
-            let one = if let EraseWhat::Record(name) = what { Some(name.key()) } else { None };
-            let is_meant = |record: &&Listed| one.is_none_or(|one| record.key == one);
-            for record in records.iter().filter(is_meant) {
+            for record in records.iter().filter(|record| is_meant(&record.key)) {
                 match record.view.state {
                     ViewState::Complete { .. } => found.complete += 1,
                     ViewState::InProgress { .. } => found.running += 1,
                 }
             }
-            // A key comes before all others that begin with it.
-            if next.is_none() || one.is_some() {
+            if !next.as_deref().is_some_and(is_meant) {
                 return Ok(found);
             }
             page.after = next;

@@ -149,12 +149,9 @@ pub(super) async fn select(
     all_principals: bool,
     since: ClusterTime,
 ) -> Result<Vec<Name>, Failure> {
-    let (prefix, is_key) = match what {
-        EraseWhat::Record(name) => (name.key(), true),
-        EraseWhat::Keys { prefix, .. } => (prefix.as_str(), false),
-    };
-    let is_meant = |name: &Name| {
-        name.key().strip_prefix(prefix).is_some_and(|rest| rest.is_empty() || !is_key)
+    let prefix = match what {
+        EraseWhat::Record(name) => name.key(),
+        EraseWhat::Keys { prefix, .. } => prefix,
     };
     let (mut selected, mut uncertain) = (Vec::new(), 0);
     let (mut after, mut read, mut progress) = (None, 0, Progress::default());
@@ -164,7 +161,7 @@ pub(super) async fn select(
             false => page_of_scope(lister, what.scope(), prefix, after).await?,
         };
         read += records.len();
-        for (name, view) in records.into_iter().filter(|(name, _)| is_meant(name)) {
+        for (name, view) in records.into_iter().filter(|(name, _)| what.covers_key(name)) {
             let ViewState::Complete { completed_ms, .. } = view.state else { continue };
             uncertain += usize::from((since.earliest_ms..since.latest_ms).contains(&completed_ms));
             selected.extend((completed_ms >= since.latest_ms).then_some(name));
