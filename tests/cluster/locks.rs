@@ -131,6 +131,32 @@ async fn a_frozen_process_with_five_waiters_costs_one_lease() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn only_a_suspected_waiter_is_asked_to_return_at_once() {
+    let rig = Rig::start().await;
+    let retry_after = |holder: &str| {
+        let wait = json!({
+            "scope": "test", "key": "k", "holder": holder, "attempt": holder, "wait_ms": 60_000
+        });
+        let http = rig.http.clone();
+        tokio::spawn(async move {
+            let response = http.post("/v1/acquire", wait).await.unwrap();
+            json!(response.headers.get("retry-after").map(|seconds| seconds.to_str().unwrap()))
+        })
+    };
+    granted(rig.call("acquire", json!({"holder": "suspect"})).await);
+    let suspect = retry_after("suspect");
+    rig.cluster.waiters(rig.leader, 1).await;
+    let superseded = retry_after("other");
+    rig.cluster.waiters(rig.leader, 2).await;
+    let newer = rig.wait("acquire", json!({"attempt": "other"}), 2).await;
+    // Two copies of one attempt would otherwise replace each other in a tight loop.
+    assert_eq!(soon(superseded).await, "1");
+    rig.expire_leases();
+    granted(soon(newer).await);
+    assert_eq!(soon(suspect).await, "0");
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_semaphore_admits_its_limit_and_then_queues() {
     let rig = Rig::start().await;
     let key = "é".repeat(255);
@@ -151,6 +177,21 @@ async fn a_semaphore_admits_its_limit_and_then_queues() {
     assert_eq!(granted(soon(first).await)["slot"], 2);
     rig.expire_leases();
     assert!(granted(soon(second).await)["took_over"].is_object());
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_waiter_gets_a_completed_slot_when_its_result_expires() {
+    // A purge would wake the waiter, too.
+    let options = Options::default().with(|config| config.purge_interval = Duration::ZERO);
+    let rig = Rig::start_with(options).await;
+    let slot = json!({"limit": 2, "lease_ms": 600_000});
+    granted(rig.call("acquire_slot", slot.clone()).await);
+    let second = granted(rig.call("acquire_slot", slot.clone()).await);
+    let result = json!({"key": second["key"], "token": second["token"], "ttl_ms": 30_000});
+    assert_eq!(rig.call("complete", result).await["outcome"], "completed");
+    let waiter = rig.wait("acquire_slot", slot, 1).await;
+    rig.expire_leases();
+    assert_eq!(granted(soon(waiter).await)["key"], second["key"]);
 }
 
 #[tokio::test(flavor = "multi_thread")]

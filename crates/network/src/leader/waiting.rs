@@ -54,8 +54,14 @@ struct Survey {
     /// The `in_progress` of the slot that will be free first.
     in_progress: Option<Decided>,
     free: Vec<u8>,
-    /// When the next lease runs out that can be taken over.
+    /// When the next slot becomes free by itself: its lease or its result expires.
     next_expiry_ms: Option<u64>,
+}
+
+impl Survey {
+    fn note_expiry(&mut self, expiry_ms: Option<u64>) {
+        self.next_expiry_ms = expiry_ms.into_iter().chain(self.next_expiry_ms).min();
+    }
 }
 
 impl LeaderService {
@@ -76,7 +82,9 @@ impl LeaderService {
             let term = self.gate.present()?.term;
             let over = Instant::now() >= until || turn == Turn::Superseded;
             if turn == Turn::Dismissed {
-                return Err(send_again("retry to show that the caller is still waiting"));
+                // No delay: if the caller is alive, the lock could be idle until it returns.
+                let reason = "retry to show that the caller is still waiting".to_owned();
+                return Err(Undecided::Refused(Refusal::Overloaded { reason, retry_after_ms: 0 }));
             }
             if turn == Turn::Proposed {
                 if Instant::now() >= deadline {
@@ -105,9 +113,9 @@ impl LeaderService {
                 return Ok((decided, 0));
             }
             if turn == Turn::Superseded {
-                return Err(send_again(
+                return Err(Undecided::Refused(overloaded(
                     "a newer request of the same attempt took its place in the queue",
-                ));
+                )));
             }
             let is_urgent = over || held_by(&slots, &acquire.attempt).is_some();
             let reserved = self
@@ -167,14 +175,14 @@ impl LeaderService {
                 }
                 Plan::Wait(answer) => {
                     let automatic = record.as_deref().filter(|record| !record.is_manual());
-                    let expiry_ms = automatic.and_then(lease_until_ms);
-                    survey.next_expiry_ms =
-                        expiry_ms.into_iter().chain(survey.next_expiry_ms).min();
+                    survey.note_expiry(automatic.and_then(lease_until_ms));
                     let both = survey.in_progress.into_iter().chain([Decided { answer, at }]);
                     survey.in_progress = both.min_by_key(free_in_ms);
                 }
                 // Somebody has completed this slot, so it is out of use until its result expires.
-                Plan::Read(Answer::Replay(_)) if slot > 0 => {}
+                Plan::Read(Answer::Replay(_)) if slot > 0 => {
+                    survey.note_expiry(record.as_deref().map(Record::deadline_ms));
+                }
                 Plan::Read(answer) => {
                     return Ok(Survey { settled: Some(Decided { answer, at }), ..survey });
                 }
@@ -274,10 +282,6 @@ fn free_in_ms(decided: &Decided) -> u64 {
         Answer::InProgress { retry_after_ms: ms @ 1.., .. } => ms,
         _ => u64::MAX,
     }
-}
-
-fn send_again(why: &str) -> Undecided {
-    Undecided::Refused(overloaded(why))
 }
 
 /// The token that completed the record. None if the record is not COMPLETE.
