@@ -134,6 +134,8 @@ LOADS = {"capacity": capacity, "tenfold": tenfold}
 def main() -> None:
     parser = parser_of("overload", __doc__, LOADS)
     parser.add_argument("--etcd", default="etcd", metavar="BIN", help="skipped if there is none")
+    parser.add_argument("--before", metavar="BIN", help="another build of Tenure to compare with")
+    parser.add_argument("--rounds", type=positive, default=1, help="of all stores (default: 1)")
     parser.add_argument("--sync-ms", type=positive, default=300, help="per sync (default: 300)")
     parser.add_argument("--callers", type=positive, default=40, help="at capacity (default: 40)")
     parser.add_argument("--seconds", type=positive, default=20, help="of each row (default: 20)")
@@ -145,9 +147,11 @@ def main() -> None:
     if not shutil.which(args.etcd):
         print("etcd is not installed: skipped", file=sys.stderr)
         del systems["etcd"]
+    if args.before:
+        systems["Tenure before"] = lambda: Tenure(args.before, None, REGIONS, "lan")
     goodput_columns = ["callers", "batches per second", "of the peak, %", "leases lost"]
     header("store", [*goodput_columns, "light user succeeds, %", "its p99, ms"])
-    for system, new in systems.items():
+    for system, new in [*systems.items()] * args.rounds:
         peak = 0.0
         for callers in sorted(args.callers * LOADS[part]() for part in args.parts):
             goodput, lost, times = measure(new(), callers, args)

@@ -2,7 +2,8 @@
 // and the mutex of etcd's concurrency package on three members. Start it with `scripts/bench --locks`.
 //
 // Both clusters sync to disk, and the critical section is empty. Each contender is a goroutine, and with
-// etcd has a session of its own. The runs are interleaved, and each figure is a median.
+// etcd has a session of its own. The runs are interleaved, and each figure is a median. A ratio
+// also has its quartiles.
 package main
 
 import (
@@ -14,13 +15,11 @@ import (
 	"os"
 	"os/signal"
 	"slices"
+	"strings"
 	"sync"
 	"sync/atomic"
 	"syscall"
 	"time"
-
-	"tenure"
-	"tenure/internal/dev"
 )
 
 // A contender takes the lock, calls held, and releases the lock.
@@ -30,9 +29,10 @@ type contender func(ctx context.Context, held func()) error
 type system func(key string, count int) ([]contender, func(), error)
 
 var (
-	etcdBinary = flag.String("etcd", "etcd", "the etcd `binary`")
-	duration   = flag.Duration("duration", 5*time.Second, "the time of one run")
-	rounds     = flag.Int("rounds", 3, "runs per system and number of contenders")
+	etcdBinary   = flag.String("etcd", "etcd", "the etcd `binary`")
+	beforeBinary = flag.String("before", "", "another tenure `binary` to compare with")
+	duration     = flag.Duration("duration", 5*time.Second, "the time of one run")
+	rounds       = flag.Int("rounds", 3, "runs per system and number of contenders")
 )
 
 func main() {
@@ -53,39 +53,55 @@ func compare(ctx context.Context) error {
 		return err
 	}
 	defer etcd.stop()
-	cluster, err := dev.StartProcesses(3)
+	ours, err := startTenure("")
 	if err != nil {
 		return err
 	}
-	defer cluster.Stop()
-	client, err := tenure.NewClient(tenure.Config{Endpoints: cluster.Endpoints(), IgnoreEnvironment: true})
-	if err != nil {
-		return err
-	}
-	defer client.Close()
-	ours := func(key string, count int) ([]contender, func(), error) {
-		lock := func(ctx context.Context, held func()) error {
-			return client.Lock(ctx, "bench", key, func(context.Context, *tenure.Lock) error { held(); return nil })
+	defer ours.stop()
+	systems := []system{ours.contenders, etcd.contenders}
+	header := fmt.Sprintf("| contenders | Tenure, handovers/s | etcd %s | ratio |", etcd.version)
+	if *beforeBinary != "" {
+		before, err := startTenure(*beforeBinary)
+		if err != nil {
+			return err
 		}
-		return slices.Repeat([]contender{lock}, count), func() {}, nil
+		defer before.stop()
+		systems, header = append(systems, before.contenders), header+" Tenure before | ratio |"
 	}
 
-	fmt.Printf("| contenders | Tenure, handovers/s | etcd %s | ratio |\n|---|---|---|---|\n", etcd.version)
+	fmt.Printf("%s\n|%s\n", header, strings.Repeat("---|", 2*len(systems)))
 	for _, count := range []int{1, 8, 256} {
-		var rates [2][]float64
+		rates := make([][]float64, len(systems))
 		for round := range *rounds {
-			for i, one := range []system{ours, etcd.contenders} {
-				rate, err := measure(ctx, one, fmt.Sprintf("lock-%d-%d", count, round), count)
+			for turn := range systems {
+				// No system always follows the same one.
+				i := turn
+				if round%2 == 1 {
+					i = len(systems) - 1 - turn
+				}
+				rate, err := measure(ctx, systems[i], fmt.Sprintf("lock-%d-%d", count, round), count)
 				if err != nil {
 					return err
 				}
 				rates[i] = append(rates[i], rate)
 			}
 		}
-		a, b := median(rates[0]), median(rates[1])
-		fmt.Printf("| %d | %.0f | %.0f | %.2f |\n", count, a, b, a/b)
+		fmt.Printf("| %d | %.0f |", count, quantile(rates[0], 0.5))
+		for _, other := range rates[1:] {
+			fmt.Printf(" %.0f | %s |", quantile(other, 0.5), ratio(rates[0], other))
+		}
+		fmt.Println()
 	}
 	return nil
+}
+
+// ratio compares the rates within each round, because the machine's speed changes between rounds.
+func ratio(ours, other []float64) string {
+	ratios := make([]float64, len(ours))
+	for round := range ours {
+		ratios[round] = ours[round] / other[round]
+	}
+	return fmt.Sprintf("%.2f (%.2f to %.2f)", quantile(ratios, 0.5), quantile(ratios, 0.25), quantile(ratios, 0.75))
 }
 
 // measure returns the handovers per second. The time starts once each contender has had a turn, so that
@@ -136,4 +152,6 @@ func measure(ctx context.Context, of system, key string, count int) (float64, er
 	return rate, context.Cause(ctx)
 }
 
-func median(all []float64) float64 { return slices.Sorted(slices.Values(all))[len(all)/2] }
+func quantile(all []float64, part float64) float64 {
+	return slices.Sorted(slices.Values(all))[int(part*float64(len(all)))]
+}
