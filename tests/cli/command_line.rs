@@ -201,8 +201,8 @@ fn an_erase_needs_the_number_of_records_and_a_quota_makes_room_for_so_many() {
 }
 
 /// Acquires the next slot of the semaphore `s/k`, and completes it if there is a result.
-fn fill_slot(node: &str, result: Option<&str>) -> Value {
-    let slot = json!({"scope": "s", "key": "k", "limit": 16});
+fn fill_slot(node: &str, attempt: char, result: Option<&str>) -> Value {
+    let slot = json!({"scope": "s", "key": "k", "attempt": attempt, "limit": 16});
     let grant = http::post(node, "/v1/acquire_slot", &slot).body();
     let Some(text) = result else { return grant };
     let (key, token) = (&grant["key"], &grant["token"]);
@@ -216,10 +216,10 @@ fn fill_slot(node: &str, result: Option<&str>) -> Value {
 fn an_erase_of_a_key_counts_and_deletes_the_same_slots() {
     let cluster = Cluster::start();
     let run = |line: &str| run(&cluster, &line.split(' ').collect::<Vec<_>>());
-    fill_slot(&cluster.node(1).http, None);
+    fill_slot(&cluster.node(1).http, 'a', None);
     // More than one page of a listing.
     let large = "A".repeat(1_200_000);
-    (0..6).for_each(|_| drop(fill_slot(&cluster.node(1).http, Some(&large))));
+    ('b'..='g').for_each(|attempt| drop(fill_slot(&cluster.node(1).http, attempt, Some(&large))));
     run("acquire s k2");
     let counted = json!({"complete": 6, "in_progress": 1, "to_delete": 6});
     assert_eq!(run("erase s --key k --expect 0"), (2, counted));
@@ -231,8 +231,9 @@ fn an_erase_of_a_key_counts_and_deletes_the_same_slots() {
 fn an_erase_by_time_judges_each_slot_by_its_own_time() {
     let cluster = Cluster::start();
     let run = |line: &str| run(&cluster, &line.split(' ').collect::<Vec<_>>());
-    let first = fill_slot(&cluster.node(1).http, None);
-    let since = fill_slot(&cluster.node(1).http, Some(""))["completed_ms"].as_u64().unwrap() + 1;
+    let first = fill_slot(&cluster.node(1).http, 'a', None);
+    let since =
+        fill_slot(&cluster.node(1).http, 'b', Some(""))["completed_ms"].as_u64().unwrap() + 1;
     assert_eq!(run("erase s --key k --completed-since 0").1["to_delete"], 1);
     let erase = format!("erase s --key k --completed-since {since} --expect 1");
     eventually("the clock has moved", Duration::from_secs(10), || {

@@ -131,29 +131,25 @@ async fn a_frozen_process_with_five_waiters_costs_one_lease() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn only_a_suspected_waiter_is_asked_to_return_at_once() {
+async fn a_suspected_waiter_may_return_at_once_and_keeps_its_position() {
     let rig = Rig::start().await;
-    let retry_after = |holder: &str| {
-        let wait = json!({
-            "scope": "test", "key": "k", "holder": holder, "attempt": holder, "wait_ms": 60_000
-        });
-        let http = rig.http.clone();
-        tokio::spawn(async move {
-            let response = http.post("/v1/acquire", wait).await.unwrap();
-            json!(response.headers.get("retry-after").map(|seconds| seconds.to_str().unwrap()))
-        })
-    };
     granted(rig.call("acquire", json!({"holder": "suspect"})).await);
-    let suspect = retry_after("suspect");
+    let wait = json!({
+        "scope": "test", "key": "k", "holder": "suspect", "attempt": "a", "wait_ms": 60_000
+    });
+    let (http, request) = (rig.http.clone(), wait.clone());
+    let suspect = tokio::spawn(async move { http.post("/v1/acquire", request).await.unwrap() });
     rig.cluster.waiters(rig.leader, 1).await;
-    let superseded = retry_after("other");
-    rig.cluster.waiters(rig.leader, 2).await;
-    let newer = rig.wait("acquire", json!({"attempt": "other"}), 2).await;
-    // Two copies of one attempt would otherwise replace each other in a tight loop.
-    assert_eq!(soon(superseded).await, "1");
+    let other = rig.wait("acquire", json!({}), 2).await;
     rig.expire_leases();
-    granted(soon(newer).await);
-    assert_eq!(soon(suspect).await, "0");
+    let held = granted(soon(other).await);
+    let dismissed = within(SOON, "the refusal", suspect).await.unwrap();
+    assert_eq!(dismissed.status, 429);
+    assert_eq!(dismissed.headers["retry-after"], "0");
+    let _newcomer = rig.wait("acquire", json!({}), 1).await;
+    let returned = rig.wait("acquire", wait, 2).await;
+    rig.release(&held).await;
+    granted(soon(returned).await);
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -184,12 +180,12 @@ async fn a_waiter_gets_a_completed_slot_when_its_result_expires() {
     // A purge would wake the waiter, too.
     let options = Options::default().with(|config| config.purge_interval = Duration::ZERO);
     let rig = Rig::start_with(options).await;
-    let slot = json!({"limit": 2, "lease_ms": 600_000});
-    granted(rig.call("acquire_slot", slot.clone()).await);
-    let second = granted(rig.call("acquire_slot", slot.clone()).await);
+    let slot = |attempt: &str| json!({"attempt": attempt, "limit": 2, "lease_ms": 600_000});
+    granted(rig.call("acquire_slot", slot("a")).await);
+    let second = granted(rig.call("acquire_slot", slot("b")).await);
     let result = json!({"key": second["key"], "token": second["token"], "ttl_ms": 30_000});
     assert_eq!(rig.call("complete", result).await["outcome"], "completed");
-    let waiter = rig.wait("acquire_slot", slot, 1).await;
+    let waiter = rig.wait("acquire_slot", slot("c"), 1).await;
     rig.expire_leases();
     assert_eq!(granted(soon(waiter).await)["key"], second["key"]);
 }
