@@ -132,6 +132,15 @@ impl EraseWhat {
         }
     }
 
+    /// The prefix to list: every key that [`EraseWhat::covers_key`] accepts starts with it.
+    #[must_use]
+    pub fn key_prefix(&self) -> &str {
+        match self {
+            Self::Record(name) => name.key(),
+            Self::Keys { prefix, .. } => prefix,
+        }
+    }
+
     fn read(fields: &mut Fields<'_>) -> Result<Self, Refusal> {
         let scope = fields.need_text("scope")?.into_owned();
         let (key, prefix) = (fields.text("key")?, fields.text("prefix")?);

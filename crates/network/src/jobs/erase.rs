@@ -204,16 +204,12 @@ impl LeaderService {
         what: &EraseWhat,
         progress: &Progress,
     ) -> Outcome<(Vec<(Name, Phase)>, Option<Name>)> {
-        let prefix = match what {
-            EraseWhat::Record(name) => name.key(),
-            EraseWhat::Keys { prefix, .. } => prefix,
-        };
         let stored = |key: &str| {
             let mut stored = Name::scope_prefix(what.scope());
             stored.extend_from_slice(key.as_bytes());
             stored
         };
-        let (prefix, after) = (stored(prefix), progress.after.as_deref().map(stored));
+        let (prefix, after) = (stored(what.key_prefix()), progress.after.as_deref().map(stored));
         let (began, what) = (progress.began, what.clone());
         let found = self.state.blocking(move |state| {
             let page = Page {

@@ -325,10 +325,7 @@ impl Found {
     async fn count(lister: Lister<'_>, what: &EraseWhat) -> Result<Self, Failure> {
         let mut page = List {
             scope: what.scope().to_owned(),
-            prefix: match what {
-                EraseWhat::Record(name) => name.key().to_owned(),
-                EraseWhat::Keys { prefix, .. } => prefix.clone(),
-            },
+            prefix: what.key_prefix().to_owned(),
             state: None,
             page_size: PAGE_MAX,
             after: None,

@@ -149,16 +149,12 @@ pub(super) async fn select(
     all_principals: bool,
     since: ClusterTime,
 ) -> Result<Vec<Name>, Failure> {
-    let prefix = match what {
-        EraseWhat::Record(name) => name.key(),
-        EraseWhat::Keys { prefix, .. } => prefix,
-    };
     let (mut selected, mut uncertain) = (Vec::new(), 0);
     let (mut after, mut read, mut progress) = (None, 0, Progress::default());
     loop {
         let (records, next) = match all_principals {
             true => page_of_service(lister, what.scope(), after).await?,
-            false => page_of_scope(lister, what.scope(), prefix, after).await?,
+            false => page_of_scope(lister, what.scope(), what.key_prefix(), after).await?,
         };
         read += records.len();
         for (name, view) in records.into_iter().filter(|(name, _)| what.covers_key(name)) {
