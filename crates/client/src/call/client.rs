@@ -581,8 +581,9 @@ impl Client {
                     }
                 }
             };
+            let is_overloaded = matches!(obstacle, Obstacle::Refusal(Refusal::Overloaded { .. }));
             if let (Some(region), Some(failed), None) = (&self.near, &near, &before) {
-                if asked_pause.is_zero() {
+                if asked_pause.is_zero() && !is_overloaded {
                     self.route.avoid(failed.address());
                 }
                 // With so little time left, the leader may never get to show that it answers.
@@ -591,9 +592,7 @@ impl Client {
                 }
             }
             // A node ends a wait in this way to see that the waiter is alive, so the backoff restarts.
-            if matches!(obstacle, Obstacle::Refusal(Refusal::Overloaded { .. }))
-                && !wait.is_zero()
-                && sent_at.elapsed() >= self.shared.retry.pause_min
+            if is_overloaded && !wait.is_zero() && sent_at.elapsed() >= self.shared.retry.pause_min
             {
                 pauses = self.shared.retry.pauses();
                 self.outage.iter().for_each(|outage| outage.ended());

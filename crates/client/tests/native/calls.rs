@@ -95,6 +95,32 @@ async fn a_leader_that_is_named_in_a_refusal_is_asked_next() {
     assert_eq!(token_of(&acquired.unwrap()), 4);
 }
 
+#[tokio::test]
+async fn a_resend_avoids_the_node_of_the_region_only_if_that_has_failed() {
+    let resend = Refusal::Overloaded { reason: "still waiting?".to_owned(), retry_after_ms: 0 };
+    for (refusal, expected) in [(resend, "near"), (Refusal::NoLeader, "far")] {
+        let mut in_region = welcome(CLUSTER, 1);
+        let Welcome::Accepted { region, .. } = &mut in_region else { unreachable!() };
+        *region = Some("eu".parse().unwrap());
+        let mut near = PlayedNode::handshake(in_region).await;
+        let mut far = PlayedNode::handshake(welcome(CLUSTER, 2)).await;
+        let endpoints = [near.address.clone(), far.address.clone()];
+        let client = Client::builder().endpoints(endpoints).region("eu").build().unwrap();
+        let play = async {
+            let (request, line) = near.request().await;
+            line.reply(&request, Err(refusal));
+            let (node, (again, line)) = tokio::select! {
+                again = near.request() => ("near", again),
+                again = far.request() => ("far", again),
+            };
+            line.answer(&again, acquired(1));
+            node
+        };
+        let (outcome, node) = soon(async { tokio::join!(acquire(&client), play) }).await;
+        assert_eq!((token_of(&outcome.unwrap()), node), (1, expected));
+    }
+}
+
 #[tokio::test(start_paused = true)]
 async fn a_silent_leader_delays_no_call_and_is_probed_ever_more_rarely() {
     let net = tenure_transport::Memory::default();
