@@ -213,6 +213,26 @@ fn fill_slot(node: &str, attempt: char, result: Option<&str>) -> Value {
 }
 
 #[test]
+fn an_operator_ends_the_lease_of_one_slot() {
+    let cluster = Cluster::start();
+    let run = |line: &str| run(&cluster, &line.split(' ').collect::<Vec<_>>());
+    let slots =
+        ['a', 'b', 'c', 'd', 'e'].map(|attempt| fill_slot(&cluster.node(1).http, attempt, None));
+    let end = |command: &str, slot: usize| {
+        run(&format!("lease {command} --token {} --reason stuck", slots[slot]["token"])).0
+    };
+    assert_eq!(end("release s k", 1), 5);
+    assert_eq!(end("release s k --slot 1", 1), 0);
+    assert_eq!(end("hand-over s k --slot 2", 2), 0);
+    assert_eq!(end(&format!("release s {}", slots[3]["key"].as_str().unwrap()), 3), 0);
+    assert_eq!(run(&format!("abandon s k --slot 4 --token {}", slots[4]["token"])).0, 0);
+    assert_eq!(end("complete s k --slot 4", 4), 0);
+    let states =
+        [0, 1, 2, 3, 4].map(|slot| run(&format!("get s k --slot {slot}")).1["state"].clone());
+    assert_eq!(json!(states), json!(["in_progress", null, "in_progress", null, "complete"]));
+}
+
+#[test]
 fn an_erase_of_a_key_counts_and_deletes_the_same_slots() {
     let cluster = Cluster::start();
     let run = |line: &str| run(&cluster, &line.split(' ').collect::<Vec<_>>());

@@ -7,7 +7,7 @@ use base64::engine::general_purpose::STANDARD;
 use hyper::Method;
 use serde_json::{Value, json};
 use tenure_api::find::is_principal_scope;
-use tenure_state_machine::Invalid;
+use tenure_state_machine::{Invalid, Name};
 
 use super::durations::Millis;
 use super::nodes::{self, Nodes};
@@ -59,18 +59,36 @@ enum Action {
 }
 
 /// The holder is not stopped. It is refused from its next request on.
-#[derive(Debug, clap::Args, serde::Serialize)]
+#[derive(Debug, clap::Args)]
 struct Lease {
     /// The scope
     scope: String,
     /// The key
     key: String,
+    /// Semaphore slot, 0 to 255. Slot 0 is the plain record
+    #[arg(long, value_name = "N", default_value_t = 0, hide_default_value = true)]
+    slot: u8,
     /// The holder's token, as `tenure list` shows it
     #[arg(long)]
     token: u64,
     /// Reason to record in the audit log and the node's log
     #[arg(long)]
     reason: String,
+}
+
+impl Lease {
+    fn record_key(&self) -> Result<String, Invalid> {
+        match self.slot {
+            // The key may already name a slot, as in the JSON of a listing.
+            0 => Ok(self.key.clone()),
+            slot => Ok(Name::new(&self.scope, &self.key)?.slot(slot).key().to_owned()),
+        }
+    }
+
+    fn body(&self) -> Result<Value, Failure> {
+        let (Self { scope, token, reason, .. }, key) = (self, self.record_key()?);
+        Ok(json!({ "scope": scope, "key": key, "token": token, "reason": reason }))
+    }
 }
 
 #[derive(Debug, clap::Args)]
@@ -93,7 +111,7 @@ struct Complete {
 
 impl Complete {
     fn body(&self) -> Result<Value, Failure> {
-        let Lease { scope, key, token, reason } = &self.lease;
+        let (Lease { scope, token, reason, .. }, key) = (&self.lease, self.lease.record_key()?);
         let payload = self.payload.read()?;
         let is_bare = payload.as_ref().is_some_and(|payload| payload.attributes().is_empty());
         if is_bare && self.http_status.is_none() && is_principal_scope(scope) {
@@ -128,15 +146,14 @@ impl Args {
                 ("/v1/policies", Some(json!({ name: value, "steal": steal.to_lowercase() })))
             }
             Action::Policies => ("/v1/policies", None),
-            Action::Complete(complete) => match complete.body() {
-                Ok(body) => return settle(&self.nodes, "/v1/force_complete", body, format).await,
-                Err(failure) => return reply::print(format, Err(failure), ""),
-            },
+            Action::Complete(complete) => {
+                return settle(&self.nodes, "/v1/force_complete", complete.body(), format).await;
+            }
             Action::HandOver(lease) => {
-                return settle(&self.nodes, "/v1/hand_over", json!(lease), format).await;
+                return settle(&self.nodes, "/v1/hand_over", lease.body(), format).await;
             }
             Action::Release(lease) => {
-                return settle(&self.nodes, "/v1/force_release", json!(lease), format).await;
+                return settle(&self.nodes, "/v1/force_release", lease.body(), format).await;
             }
         };
         let method = if body.is_some() { Method::POST } else { Method::GET };
@@ -150,9 +167,13 @@ impl Args {
 async fn settle(
     cluster: &Nodes,
     path: &str,
-    body: Value,
+    body: Result<Value, Failure>,
     format: Format,
 ) -> anyhow::Result<ExitCode> {
+    let body = match body {
+        Ok(body) => body,
+        Err(failure) => return reply::print(format, Err(failure), ""),
+    };
     let answer = match cluster.request(Method::POST, path, Some(body)).await {
         Ok(answer) => answer,
         Err(code) => return Ok(code),
