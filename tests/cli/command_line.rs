@@ -233,6 +233,15 @@ fn an_operator_ends_the_lease_of_one_slot() {
 }
 
 #[test]
+fn forget_deletes_only_one_slot() {
+    let cluster = Cluster::start();
+    let run = |line: &str| run(&cluster, &line.split(' ').collect::<Vec<_>>());
+    ('a'..='c').for_each(|attempt| drop(fill_slot(&cluster.node(1).http, attempt, None)));
+    assert_eq!(run("forget s k --slot 0 --in-progress").1["deleted"], 1);
+    assert_eq!([0, 1, 2].map(|slot| run(&format!("get s k --slot {slot}")).0), [3, 0, 0]);
+}
+
+#[test]
 fn an_erase_of_a_key_counts_and_deletes_the_same_slots() {
     let cluster = Cluster::start();
     let run = |line: &str| run(&cluster, &line.split(' ').collect::<Vec<_>>());

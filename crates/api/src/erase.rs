@@ -122,25 +122,6 @@ impl EraseRequest {
 }
 
 impl EraseWhat {
-    /// Whether a record with the key of `name` is meant, in whichever scope. A plain key also means the
-    /// other slots of its semaphore. They sort directly after it.
-    #[must_use]
-    pub fn covers_key(&self, name: &Name) -> bool {
-        match self {
-            Self::Record(meant) => [name.key(), name.slot(0).key()].contains(&meant.key()),
-            Self::Keys { prefix, .. } => name.key().starts_with(prefix),
-        }
-    }
-
-    /// The prefix to list: every key that [`EraseWhat::covers_key`] accepts starts with it.
-    #[must_use]
-    pub fn key_prefix(&self) -> &str {
-        match self {
-            Self::Record(name) => name.key(),
-            Self::Keys { prefix, .. } => prefix,
-        }
-    }
-
     fn read(fields: &mut Fields<'_>) -> Result<Self, Refusal> {
         let scope = fields.need_text("scope")?.into_owned();
         let (key, prefix) = (fields.text("key")?, fields.text("prefix")?);

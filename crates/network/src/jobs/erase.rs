@@ -19,7 +19,7 @@ use tenure_api::Member;
 use tenure_api::erase::{EraseFrom, EraseRequest, EraseWhat, Erased};
 use tenure_api::frame::{Ask, Consistency, Decided, Phase, Reply};
 use tenure_api::handshake::{Hello, Role};
-use tenure_state_machine::limits::{ENTRY_NAMES, SLOTS};
+use tenure_state_machine::limits::ENTRY_NAMES;
 use tenure_state_machine::{
     Answer, ClusterVersion, Command, Erase, EraseMany, Name, Record, State, time, visible,
 };
@@ -117,25 +117,15 @@ impl LeaderService {
         name: &Name,
         deadline: Instant,
     ) -> Outcome<Done> {
+        let name = name.clone();
         let (in_progress, not_after_ms) = (request.in_progress, request.not_after_ms);
-        let erase = |name| Command::Erase(Erase { name, in_progress, not_after_ms });
-        let mut commands = vec![erase(name.clone())];
-        self.gate.check_version(&commands)?;
-        // A key also names the other slots of its semaphore.
-        if name.slot_number() == 0 && self.state.version() >= Name::SLOTS_SINCE {
-            let (records, _) = self.fetch_slots(name, SLOTS, deadline).await?;
-            let used = (0..=u8::MAX).zip(records).skip(1).filter(|(_, record)| record.is_some());
-            commands.extend(used.map(|(slot, _)| erase(name.slot(slot))));
-        }
-        let all = self.proposer.propose(commands, deadline).await?;
-        let at = all.first().ok_or(Undecided::Unknown)?.at;
-        let mut erased = Erased { deleted: 0, kept: 0, next: None, pending: Vec::new(), at };
-        for decided in all {
-            let Answer::Erased { deleted, kept } = decided.answer else { return Ok(Err(decided)) };
-            erased.deleted += u64::from(deleted);
-            erased.kept += u64::from(kept);
-        }
-        Ok(Ok(erased))
+        let command = Command::Erase(Erase { name, in_progress, not_after_ms });
+        self.gate.check_version(std::slice::from_ref(&command))?;
+        let decided = self.proposer.propose(vec![command], deadline).await?;
+        let decided = decided.into_iter().next().ok_or(Undecided::Unknown)?;
+        let Answer::Erased { deleted, kept } = decided.answer else { return Ok(Err(decided)) };
+        let (deleted, kept, at) = (deleted.into(), kept.into(), decided.at);
+        Ok(Ok(Erased { deleted, kept, next: None, pending: Vec::new(), at }))
     }
 
     async fn erase_many(&self, request: &EraseRequest, deadline: Instant) -> Outcome<Done> {
@@ -204,13 +194,18 @@ impl LeaderService {
         what: &EraseWhat,
         progress: &Progress,
     ) -> Outcome<(Vec<(Name, Phase)>, Option<Name>)> {
+        // A key comes before all others that begin with it.
+        let (prefix, only) = match what {
+            EraseWhat::Record(name) => (name.key(), Some(name.clone())),
+            EraseWhat::Keys { prefix, .. } => (prefix.as_str(), None),
+        };
         let stored = |key: &str| {
             let mut stored = Name::scope_prefix(what.scope());
             stored.extend_from_slice(key.as_bytes());
             stored
         };
-        let (prefix, after) = (stored(what.key_prefix()), progress.after.as_deref().map(stored));
-        let (began, what) = (progress.began, what.clone());
+        let (prefix, after) = (stored(prefix), progress.after.as_deref().map(stored));
+        let began = progress.began;
         let found = self.state.blocking(move |state| {
             let page = Page {
                 prefix: &prefix,
@@ -224,9 +219,9 @@ impl LeaderService {
             })?;
             let records = records
                 .into_iter()
-                .filter(|(name, _)| what.covers_key(name))
+                .filter(|(name, _)| only.as_ref().is_none_or(|only| only == name))
                 .filter_map(|(name, record)| Some((name, began.phase_of(&record)?)));
-            Ok((records.collect(), next.filter(|name| what.covers_key(name))))
+            Ok((records.collect(), next.filter(|_| only.is_none())))
         });
         Ok(found.await?)
     }

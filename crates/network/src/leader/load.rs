@@ -25,7 +25,7 @@ pub(crate) const BATCH_REPLAY_BYTES: usize = 8 * 1024 * 1024;
 pub(crate) type RecordAt = (Option<Arc<Record>>, Applied);
 
 /// The record of each slot, at one position in the log. A plain record is one slot.
-pub(crate) type Slots = (Vec<Option<Arc<Record>>>, Applied);
+pub(super) type Slots = (Vec<Option<Arc<Record>>>, Applied);
 
 /// The records of a command, at one position.
 pub(super) enum Seen {
@@ -81,7 +81,7 @@ impl LeaderService {
     }
 
     /// Reads the first `limit` slots of a record.
-    pub(crate) async fn fetch_slots(
+    pub(super) async fn fetch_slots(
         &self,
         name: &Name,
         limit: u16,

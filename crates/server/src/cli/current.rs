@@ -22,11 +22,7 @@ const READ: Duration = Duration::from_secs(15);
 /// A scope and key that no record has. Only a majority can say so, where any node could replay a
 /// COMPLETE record by itself.
 fn unused_name() -> (&'static str, String) {
-    ("any", unused_key())
-}
-
-pub(super) fn unused_key() -> String {
-    format!("{:032x}", rand::random::<u128>())
+    ("any", format!("{:032x}", rand::random::<u128>()))
 }
 
 /// The refusal of a node that cannot read linearizably. None after any other answer or failure.

@@ -14,8 +14,8 @@ use tenure_state_machine::{Invalid, Name};
 use super::access::Keys;
 use super::connect::Connect;
 use super::coverage;
-use super::current::{Lister, unused_key};
-use super::erase_since::{self, Since};
+use super::current::Lister;
+use super::erase_since::{self, Since, key_prefix, selects};
 use super::input::warn_of_star;
 use super::members::exit_code_of;
 use super::output::{self, Format, Progress, say};
@@ -111,7 +111,7 @@ impl Forget {
     pub(super) async fn run(&self) -> Result<Reply, Failure> {
         let (what, in_progress) = (EraseWhat::Record(self.name.name()?), self.in_progress);
         let request = EraseRequest { what, in_progress, from: None, not_after_ms: None };
-        let erased = erase(&self.connect.client()?, request, None).await?;
+        let erased = erase(&self.connect.client()?, request, Vec::new(), None).await?;
         if erased.deleted == 0 {
             say(match erased.kept {
                 0 => "tenure: there is no such record",
@@ -172,7 +172,7 @@ impl Erase {
         lister: Lister<'_>,
         mut request: EraseRequest,
     ) -> Result<Done, Failure> {
-        let Found { complete, running } = Found::count(lister, &request.what).await?;
+        let Found { complete, running, slots } = Found::count(lister, &request.what).await?;
         let count = if request.in_progress { complete + running } else { complete };
         if count == 0
             && matches!(coverage::has_principals(lister, request.what.scope()).await, Ok(true))
@@ -188,10 +188,10 @@ impl Erase {
         }
         // The erase begins before the count: an action that ends meanwhile keeps its result.
         request.from = Some(EraseFrom::timed(lister.now_ms, String::new()));
-        Ok(Ok(match erase(client, request.clone(), Some(count)).await {
+        Ok(Ok(match erase(client, request.clone(), slots.clone(), Some(count)).await {
             // An earlier build cannot be told the beginning.
             Err(Failure::Erase(CallError::Refused(Refusal::InvalidArgument { .. }))) => {
-                erase(client, EraseRequest { from: None, ..request }, Some(count)).await?
+                erase(client, EraseRequest { from: None, ..request }, slots, Some(count)).await?
             }
             erased => erased?,
         }))
@@ -209,7 +209,8 @@ impl Erase {
         let (_, _, at) = lister.records(first).await?;
         let time = since.cluster_time(config, at.now_ms).await?;
         let ms = time.latest_ms;
-        let names = erase_since::select(lister, &request.what, self.all_principals, time).await?;
+        let mut names =
+            erase_since::select(lister, &request.what, self.all_principals, time).await?;
         let count = names.len() as u64;
         // "15m" moves on while the operator reads the count, and would miss the oldest records.
         if since != Since::ClusterMs(ms) || !self.expects(count) {
@@ -224,15 +225,14 @@ impl Erase {
             let found = json!({ "complete": count, "completed_since_ms": ms, "to_delete": count });
             return Ok(Err(found));
         }
-        let Some(last) = names.last() else {
+        let Some(last) = names.pop() else {
             return Ok(Ok(Erased { deleted: 0, kept: 0, next: None, pending: Vec::new(), at }));
         };
-        // This kind of request finds out which members lag behind. With a selected key, it would also
-        // delete the older results in that key's other slots.
-        let what = EraseWhat::Record(Name::new(last.scope(), &unused_key())?);
         let (deleted, kept) = erase_since::erase(client, names).await?;
-        let last = erase(client, EraseRequest { what, ..request }, None).await?;
-        Ok(Ok(Erased { deleted, kept, ..last }))
+        // This kind of request also finds out which members lag behind.
+        let request = EraseRequest { what: EraseWhat::Record(last), ..request };
+        let last = erase(client, request, Vec::new(), None).await?;
+        Ok(Ok(Erased { deleted: deleted + last.deleted, kept: kept + last.kept, ..last }))
     }
 }
 
@@ -277,11 +277,12 @@ fn listed(ids: &[u64]) -> String {
     ids.iter().map(u64::to_string).collect::<Vec<_>>().join(", ")
 }
 
-/// Sends requests until all is erased. Returns the sum. Shows the progress if the number of records
-/// is given.
+/// Sends requests until all is erased, and then one for each of `slots`. Returns the sum. Shows the
+/// progress if the number of records is given.
 async fn erase(
     client: &Client,
     mut request: EraseRequest,
+    mut slots: Vec<Name>,
     count: Option<u64>,
 ) -> Result<Erased, Failure> {
     let (mut deleted, mut kept) = (0, 0);
@@ -297,7 +298,11 @@ async fn erase(
         let erased = erased.ok_or(Refusal::OutcomeUnknown)?;
         deleted += erased.deleted;
         kept += erased.kept;
-        if erased.next.is_none() {
+        if erased.next.is_some() {
+            request.from = erased.next;
+        } else if let Some(slot) = slots.pop() {
+            request.what = EraseWhat::Record(slot);
+        } else {
             drop(progress);
             if !erased.pending.is_empty() {
                 say(format_args!(
@@ -310,7 +315,6 @@ async fn erase(
         if let Some(count) = count {
             progress.show(&format!("deleted {deleted} of {count} records"));
         }
-        request.from = erased.next;
     }
 }
 
@@ -319,29 +323,35 @@ async fn erase(
 struct Found {
     complete: u64,
     running: u64,
+    /// The other slots of a key's semaphore. For a node, a key names only one record.
+    slots: Vec<Name>,
 }
 
 impl Found {
     async fn count(lister: Lister<'_>, what: &EraseWhat) -> Result<Self, Failure> {
         let mut page = List {
             scope: what.scope().to_owned(),
-            prefix: what.key_prefix().to_owned(),
+            prefix: key_prefix(what).to_owned(),
             state: None,
             page_size: PAGE_MAX,
             after: None,
         };
-        let is_meant =
-            |key: &str| Name::of_record(what.scope(), key).is_ok_and(|name| what.covers_key(&name));
+        let selected =
+            |key: &str| Name::of_record(what.scope(), key).ok().filter(|name| selects(what, name));
         let mut found = Self::default();
         loop {
             let (records, next, _) = lister.list(page.clone()).await?;
-            for record in records.iter().filter(|record| is_meant(&record.key)) {
+            for record in records {
+                let Some(name) = selected(&record.key) else { continue };
+                if matches!(what, EraseWhat::Record(given) if *given != name) {
+                    found.slots.push(name);
+                }
                 match record.view.state {
                     ViewState::Complete { .. } => found.complete += 1,
                     ViewState::InProgress { .. } => found.running += 1,
                 }
             }
-            if !next.as_deref().is_some_and(is_meant) {
+            if next.as_deref().and_then(selected).is_none() {
                 return Ok(found);
             }
             page.after = next;

@@ -141,6 +141,23 @@ impl ClusterTime {
     }
 }
 
+/// Whether `tenure erase` selects a record with the key of `name`, in whichever scope. `--key` also
+/// selects the other slots of a semaphore, which sort directly after it.
+pub(super) fn selects(what: &EraseWhat, name: &Name) -> bool {
+    match what {
+        EraseWhat::Record(given) => [name.key(), name.slot(0).key()].contains(&given.key()),
+        EraseWhat::Keys { prefix, .. } => name.key().starts_with(prefix),
+    }
+}
+
+/// The prefix of every key that [`selects`] accepts.
+pub(super) fn key_prefix(what: &EraseWhat) -> &str {
+    match what {
+        EraseWhat::Record(name) => name.key(),
+        EraseWhat::Keys { prefix, .. } => prefix,
+    }
+}
+
 /// The records of `what` that were completed at `since` or later. With `all_principals`, its scope
 /// is the name of a service. Fails if it is uncertain whether a record is one of them.
 pub(super) async fn select(
@@ -154,10 +171,10 @@ pub(super) async fn select(
     loop {
         let (records, next) = match all_principals {
             true => page_of_service(lister, what.scope(), after).await?,
-            false => page_of_scope(lister, what.scope(), what.key_prefix(), after).await?,
+            false => page_of_scope(lister, what.scope(), key_prefix(what), after).await?,
         };
         read += records.len();
-        for (name, view) in records.into_iter().filter(|(name, _)| what.covers_key(name)) {
+        for (name, view) in records.into_iter().filter(|(name, _)| selects(what, name)) {
             let ViewState::Complete { completed_ms, .. } = view.state else { continue };
             uncertain += usize::from((since.earliest_ms..since.latest_ms).contains(&completed_ms));
             selected.extend((completed_ms >= since.latest_ms).then_some(name));
