@@ -99,6 +99,8 @@ def test_a_trace_goes_from_the_caller_through_a_follower_to_the_log(dev, collect
     assert int(trace, 16) == call.context.trace_id
     assert "secret" not in str(collector.spans)
 
+    # This gauge appears only after the first count, which must not fall between the two scrapes.
+    wait_for(lambda: "tenure_leases_expired" in metrics(cluster, follower), "leases are counted")
     # The official parsers read both formats, and only OpenMetrics has exemplars.
     plain = list(parser.text_string_to_metric_families(metrics(cluster, follower)))
     text = metrics(cluster, follower, "application/openmetrics-text; version=1.0.0")
