@@ -191,7 +191,7 @@ class Held:
 
     def _enter(self) -> None:
         self._is_entered = True
-        blocks.around.set((*blocks.running(), self._holding))
+        blocks.enter(self._holding)
         self._holding.start()
 
     def _complete(

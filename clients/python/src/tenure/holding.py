@@ -523,7 +523,7 @@ class Holding:
             return None
         # A late heartbeat may extend a lost lease, whose action has stopped halfway.
         is_lost = self.time.look() is not None
-        is_overheld = self.time.is_overheld and self.time.left() > 0
+        is_overheld = self.time.is_overheld and self.time.left() > 0 and self._on_error != "keep"
         cause = Cause.UNSURE if self.time.kept or (is_lost and not is_overheld) else cause
         has_receipt = self.ledger is not None and self.ledger.may_have_effect()
         ending = decide(

@@ -195,7 +195,7 @@ class Entering:
 async def act(leases: tuple[Held, ...], action: Callable[[], Any]) -> Any:
     """Runs an action under its leases. A plain function has run when it returns."""
     outer = current.set(leases)
-    enclosing = blocks.around.set((*blocks.around.get(), leases[0]._holding))
+    enclosing = blocks.enter(leases[0]._holding)
     try:
         value = action()
         if not inspect.isawaitable(value):

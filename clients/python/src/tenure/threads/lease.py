@@ -129,7 +129,7 @@ class Lease(Held, SignalSafe):
 def act(leases: tuple[Held, ...], action: Callable[[], Any]) -> Any:
     """Runs an action under its leases."""
     outer = current.set(leases)
-    enclosing = blocks.around.set((*blocks.around.get(), leases[0]._holding))
+    enclosing = blocks.enter(leases[0]._holding)
     try:
         return action()
     finally:
