@@ -29,7 +29,7 @@ public enum Ending {
       return KEEP;
     }
     if (isOverrun && cause != Cause.UNSURE) {
-      return ABANDON;
+      return options.onError == KEEP ? KEEP : ABANDON;
     }
     if (options.lock != null && (cause == Cause.FAILED || cause == Cause.CUT_OFF)) {
       return grant.manual() ? ABANDON : RELEASE;

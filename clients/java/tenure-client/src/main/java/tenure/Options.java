@@ -109,8 +109,9 @@ public final class Options {
   /**
    * How long an action may run: by default without a limit. After that the lease counts as lost, a
    * blocking action is interrupted, and the heartbeats stop. The lease is abandoned when the action
-   * has stopped. A result that the action still returns is stored unless another caller has taken
-   * over. It applies to {@code once}, {@code onceMany} and {@code withLease}.
+   * has stopped, unless {@link #onError} is {@link Ending#KEEP}. A result that the action still
+   * returns is stored unless another caller has taken over. It applies to {@code once}, {@code
+   * onceMany} and {@code withLease}.
    */
   public Options maxHold(Duration maxHold) {
     if (Time.checked("maxHold", maxHold).isZero()) {

@@ -102,7 +102,17 @@ final class Blocking implements Calls {
 
   private Step act(Step step, List<Lease> leases) throws Exception {
     CompletableFuture<Step> gate = gates.arrive(step, leases);
-    Step how = step.is("stubborn") || step.has("max_hold_ms") ? gate.join() : gate.get();
+    Step how;
+    try {
+      how = step.is("stubborn") ? gate.join() : gate.get();
+    } catch (InterruptedException interrupt) {
+      // The action stays at its gate after max_hold, but a cancel cuts it off.
+      if (!step.has("max_hold_ms") || !leases.get(0).isLost()) {
+        throw interrupt;
+      }
+      how = gate.join();
+      Thread.currentThread().interrupt();
+    }
     return gates.pass(step, how, leases);
   }
 }

@@ -97,7 +97,7 @@ final class Gates {
       Thread.sleep(how.duration("block_ms").orElseThrow().toMillis());
     }
     return switch (how.text("then")) {
-      case "throw" -> throw new Thrown();
+      case "throw" -> throw how.is("stop") ? new InterruptedException() : new Thrown();
       case "unsure" -> throw new UnsureException("perhaps");
       default -> how;
     };

@@ -83,6 +83,7 @@ final class Step {
     options = duration("ttl_ms").map(options::ttl).orElse(options);
     options = duration("wait_ms").map(options::waitUpTo).orElse(options);
     options = duration("max_hold_ms").map(options::maxHold).orElse(options);
+    options = has("join") ? options.join(is("join")) : options;
     return has("on_error")
         ? options.onError(Ending.valueOf(text("on_error").toUpperCase(Locale.ROOT)))
         : options;
