@@ -118,7 +118,7 @@ final class Cluster {
   /** Unlike a flaw of a result's type, each of these failures is logged. */
   void warnNotRecorded(String scope, String why) {
     ResultWarning warning = ResultWarning.notRecorded(scope, why);
-    LOG.log(Level.WARNING, warning.toString());
+    Losses.warn(warning.toString());
     tell(resultListeners, warning);
   }
 

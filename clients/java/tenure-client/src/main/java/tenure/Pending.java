@@ -2,7 +2,6 @@ package tenure;
 
 import static java.util.concurrent.TimeUnit.NANOSECONDS;
 
-import java.lang.System.Logger.Level;
 import java.util.List;
 import java.util.Set;
 import java.util.concurrent.CompletableFuture;
@@ -115,14 +114,15 @@ final class Pending {
       isInterrupted |= cut instanceof InterruptedException;
       List<Work> left = open();
       left.forEach(work -> work.stop.run());
-      Cluster.LOG.log(
-          Level.WARNING,
-          "closed before " + left.size() + " leases had ended: their actions may run again");
+      Losses.warn(
+          "closed before "
+              + left.size()
+              + " leases had ended: results that were not recorded yet are dropped, and their"
+              + " actions may run again");
     }
     int remaining = skipped.getAndSet(0);
     if (remaining > 0) {
-      Cluster.LOG.log(
-          Level.WARNING,
+      Losses.warn(
           "closed with "
               + remaining
               + " withdrawals or releases unconfirmed: their records may stay held until their"

@@ -1,6 +1,5 @@
 package tenure;
 
-import java.lang.System.Logger.Level;
 import java.util.concurrent.CompletableFuture;
 import java.util.concurrent.ThreadLocalRandom;
 import tenure.internal.Cancellation;
@@ -107,8 +106,7 @@ final class Recording {
       over.complete(Payload.mark(seen));
     } else if (beats.isConcluded() || Time.now() >= until) {
       if (first.isDone() && (!beats.isConcluded() || beats.isLost())) {
-        Cluster.LOG.log(
-            Level.WARNING,
+        Losses.warn(
             name.scope()
                 + ": an action ran, is not recorded, and may run again: "
                 + error.getMessage());
