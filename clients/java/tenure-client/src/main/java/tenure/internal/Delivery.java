@@ -2,9 +2,9 @@ package tenure.internal;
 
 import java.util.Set;
 import java.util.concurrent.CompletableFuture;
-import java.util.concurrent.Semaphore;
 import java.util.concurrent.ThreadLocalRandom;
 import java.util.concurrent.atomic.AtomicBoolean;
+import java.util.concurrent.atomic.AtomicReference;
 import tenure.InvalidArgumentException;
 import tenure.OutcomeUnknownException;
 import tenure.PayloadTooLargeException;
@@ -47,7 +47,11 @@ final class Delivery {
   private final Call call;
   private final Limits limits;
   private final Sends sends;
-  private final Wire.Waits waits;
+  private final WaitRoom waits;
+
+  /** The call's position in the queue of {@link #waits}, or null. The call polls meanwhile. */
+  private final AtomicReference<CompletableFuture<WaitRoom.Seat>> turn = new AtomicReference<>();
+
   private long waitsUntil;
   private long deadline;
 
@@ -90,6 +94,7 @@ final class Delivery {
   CompletableFuture<Reply> start() {
     long patience = Math.min(limits.timeout() / 2, call.lease().orElse(Long.MAX_VALUE) / NEAR_PART);
     reserve = call.lease().isPresent() ? limits.timeout() - patience : 0;
+    reply.whenComplete((done, error) -> leaveQueue());
     wire.near.find(
         patience,
         node -> {
@@ -113,21 +118,23 @@ final class Delivery {
 
   private void send(Address to, long waitLeft) {
     NearAcquires acquires = wire.nearAcquires;
-    if (mustWait && waitLeft > 0 && waits.room().tryAcquire()) {
-      send(to, waitLeft, waits.lane(), waits.room());
+    if (mustWait && waitLeft > 0 && queueForSeat().isDone()) {
+      CompletableFuture<WaitRoom.Seat> seat = turn.getAndSet(null);
+      long wait = Math.min(waitLeft, seat.join().maxWait());
+      send(to, waitLeft, wait, waits.lane, () -> waits.leave(seat));
     } else if (to == null
         && call.kind() == Call.Kind.ACQUIRE
         && wire.near.hasRegion()
         && acquires.routedRoom.tryAcquire()) {
-      send(null, waitLeft, acquires.routed, acquires.routedRoom);
+      send(null, waitLeft, 0, acquires.routed, acquires.routedRoom::release);
     } else if (to == null
         || call.kind() != Call.Kind.ACQUIRE
         || Boolean.FALSE.equals(isDuplicate)) {
-      send(to, waitLeft, wire.laneOf(call, to != null), null);
+      send(to, waitLeft, 0, wire.laneOf(call, to != null), null);
     } else if (isDuplicate != null) {
-      send(to, waitLeft, acquires.duplicates, null);
+      send(to, waitLeft, 0, acquires.duplicates, null);
     } else if (acquires.room.tryAcquire()) {
-      send(to, waitLeft, acquires.unbatched, acquires.room);
+      send(to, waitLeft, 0, acquires.unbatched, acquires.room::release);
     } else if (acquires.hasReplayRoute()) {
       acquires.replay(call, to, deadline, limits.traceparent(), this::replayed);
     } else {
@@ -143,6 +150,20 @@ final class Delivery {
     }
   }
 
+  private CompletableFuture<WaitRoom.Seat> queueForSeat() {
+    if (turn.get() == null) {
+      turn.set(waits.enter());
+    }
+    return turn.get();
+  }
+
+  private void leaveQueue() {
+    CompletableFuture<WaitRoom.Seat> unused = turn.getAndSet(null);
+    if (unused != null) {
+      waits.leave(unused);
+    }
+  }
+
   private void replayed(JsonNode replay, long movedDeadline) {
     if (replay != null) {
       reply.complete(new Reply(replay, sends.wasInDoubt, Time.now()));
@@ -155,15 +176,19 @@ final class Delivery {
     send();
   }
 
-  /** With a permit of {@code room}, which may be null, the send has a connection of its own. */
-  private void send(Address to, long waitLeft, Lane lane, Semaphore room) {
-    boolean isWait = lane == waits.lane();
-    long wait = isWait ? Math.min(waitLeft, Defaults.REQUEST_WAIT_MAX.toNanos()) : 0;
+  /** {@code room} frees the send's own connection, or is null for a send that may share one. */
+  private void send(Address to, long waitLeft, long wait, Lane lane, Runnable room) {
+    boolean isWait = wait > 0;
     boolean shares = mayShare && room == null && call.fitsBatch();
     long budget = wait + limits.sendTimeout();
     long reserved = to == null ? 0 : reserve;
     Lane.Ticket ticket =
         new Lane.Ticket(call, to, shares, budget, deadline - reserved, limits.traceparent()) {
+          @Override
+          boolean isWait() {
+            return isWait;
+          }
+
           @Override
           JsonNode body(long left) {
             return call.body((wait + Time.MS - 1) / Time.MS, left);
@@ -193,9 +218,9 @@ final class Delivery {
     lane.send(ticket);
   }
 
-  private static void free(Semaphore room) {
+  private static void free(Runnable room) {
     if (room != null) {
-      room.release();
+      room.run();
     }
   }
 
@@ -251,6 +276,9 @@ final class Delivery {
       wire.near.leave(near);
     }
     isRetry = true;
+    if (mustWait && waitsUntil > Time.now()) {
+      wire.http.doubtQuietNodes();
+    }
     long delay = Math.max(rest, nextPause(Defaults.PAUSE_MAX.toNanos()));
     if (delay < left) {
       if (Time.now() >= reportAt) {
@@ -269,19 +297,24 @@ final class Delivery {
 
   /** Pauses before a further look at a held record, unless a node can do the waiting. */
   private void poll(long waited, long waitLeft) {
-    boolean isFirst = !mustWait;
     mustWait = true;
-    if (waited > 0) {
+    if (waitLeft <= 0) {
+      sendAfter(0);
+      return;
+    }
+    CompletableFuture<WaitRoom.Seat> seat = queueForSeat();
+    if (seat.isDone()) {
       pause = Defaults.PAUSE_MIN.toNanos();
       send();
-    } else if (isFirst && waits.room().availablePermits() > 0) {
-      send();
     } else {
-      sendAfter(Math.min(nextPause(POLL_MAX), waitLeft));
+      // A waiter whose turn has just ended has had a fresh look.
+      pause = waited > 0 ? POLL_MAX : pause;
+      seat.thenRun(sendAfter(Math.min(nextPause(POLL_MAX), Math.max(0, waitsUntil - Time.now()))));
     }
   }
 
-  private void sendAfter(long delay) {
+  /** Returns the task that ends the pause early. */
+  private Runnable sendAfter(long delay) {
     AtomicBoolean isOver = new AtomicBoolean();
     Runnable wake =
         () -> {
@@ -291,6 +324,7 @@ final class Delivery {
         };
     limits.cancellation().onCancel(wake);
     wire.threads().after(delay, wake);
+    return wake;
   }
 
   /** The pauses double, with jitter. */

@@ -16,8 +16,12 @@ sealed interface Exchange {
   /** Whether a node or a gateway has refused the caller for a rate limit or a permission. */
   boolean isDenial();
 
-  /** An answer. If it was not JSON, {@code body} has only its text, as {@code detail}. */
-  record Answered(int status, JsonNode body, long retryAfter, String region) implements Exchange {
+  /**
+   * An answer. If it was not JSON, {@code body} has only its text, as {@code detail}. {@code
+   * region} and {@code leader} are empty if the node did not name them.
+   */
+  record Answered(int status, JsonNode body, long retryAfter, String region, String leader)
+      implements Exchange {
     String code() {
       return Json.textOrEmpty(body, "code");
     }

@@ -21,7 +21,8 @@ import tools.jackson.databind.node.ObjectNode;
  */
 final class Handshake {
   static final String ADVICE = "give the address of a node, such as 127.0.0.1:7601";
-  static final String EXPECTS_TLS = "it expects TLS: give a ca, or https:// in the endpoint";
+  static final String EXPECTS_TLS =
+      "the node needs TLS: set ca or TENURE_CA, or use https:// in the endpoint";
 
   private static final byte[] MAGIC = "tenure\r\n".getBytes(UTF_8);
   private static final int FRAME_BYTES = 4096;
@@ -82,7 +83,7 @@ final class Handshake {
       throw new IOException(
           "it closes connections without responding: if it is not a Tenure node, "
               + ADVICE
-              + "; if it expects TLS, give a ca");
+              + "; if the node needs TLS, set ca or TENURE_CA");
     }
     if (head.getShort(0) == TLS_ALERT) {
       throw new IOException(EXPECTS_TLS);

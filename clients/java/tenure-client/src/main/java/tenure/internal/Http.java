@@ -33,8 +33,8 @@ final class Http {
 
   private static final long KNOWN_FOR = 15 * Time.SECOND;
 
-  /** After so long without an answer, as during a wait, the client asks whether the node lives. */
-  private static final long SILENCE = 10 * Time.SECOND;
+  /** After a waiter's node has failed, only a response of this age shows that a node is alive. */
+  private static final long FRESH = Time.SECOND;
 
   private static final int DETAIL_BYTES = 200;
   private static final String OTHER_CLUSTER =
@@ -49,6 +49,7 @@ final class Http {
   private final Settings settings;
   private final Route route;
   private final Threads threads;
+  private final Liveness liveness;
   private final Map<Address, Long> knownUntil = new ConcurrentHashMap<>();
   private final Map<String, CompletableFuture<Exchange>> questions = new ConcurrentHashMap<>();
   private HttpClient client;
@@ -71,10 +72,6 @@ final class Http {
       }
     }
 
-    private synchronized boolean isOver() {
-      return sender == null;
-    }
-
     /** Returns why it was cancelled, or null. */
     private synchronized String land() {
       sender = null;
@@ -87,6 +84,13 @@ final class Http {
     this.settings = settings;
     this.route = route;
     this.threads = threads;
+    liveness = new Liveness(this, route, threads, Time.nanos(settings.dialTimeout()));
+  }
+
+  /** Requires a new probe of each node that has not just responded: it may be a frozen leader. */
+  void doubtQuietNodes() {
+    long oldest = Time.now() + KNOWN_FOR - FRESH;
+    knownUntil.values().removeIf(until -> until < oldest);
   }
 
   /** Makes sure that a node of the cluster is behind an address, which may be its RPC port. */
@@ -174,6 +178,11 @@ final class Http {
 
   /** A question that a node answers at once. */
   Exchange get(Address address, String path) {
+    int doublings = isWarm ? 0 : Math.min(2, coldTries.getAndIncrement());
+    return get(address, path, Time.nanos(settings.dialTimeout().multipliedBy(1L << doublings)));
+  }
+
+  Exchange get(Address address, String path, long limit) {
     try {
       // Making the client takes long in a new JVM, and is not the node's fault.
       client();
@@ -181,18 +190,22 @@ final class Http {
       return new Failed(false, error.getMessage(), false);
     }
     Flight flight = new Flight();
-    int doublings = isWarm ? 0 : Math.min(2, coldTries.getAndIncrement());
-    long limit = Time.nanos(settings.dialTimeout().multipliedBy(1L << doublings));
-    Threads.Timer timer = threads.after(limit, () -> flight.cancel("timed out"));
-    Exchange exchange = send(address, new Request(path, null, null), flight, 0);
+    Threads.Timer timer =
+        threads.after(
+            limit,
+            () -> {
+              route.avoid(address);
+              flight.cancel("timed out");
+            });
+    Exchange exchange = send(address, new Request(path, null, null), flight, false);
     timer.cancel();
     return exchange;
   }
 
-  /** Sends once. The caller cancels the flight after {@code budget}. */
-  Exchange send(Address address, Request request, Flight flight, long budget) {
-    if (budget > SILENCE) {
-      watch(address, flight);
+  /** Sends once. The caller cancels a flight that takes too long. */
+  Exchange send(Address address, Request request, Flight flight, boolean isWatched) {
+    if (isWatched) {
+      liveness.watch(address, flight);
     }
     try {
       HttpResponse<byte[]> response = sendAuthenticated(address, request);
@@ -205,6 +218,10 @@ final class Http {
       String why = flight.land();
       knownUntil.remove(address);
       return why == null ? Failed.of(error) : new Failed(true, why, false);
+    } finally {
+      if (isWatched) {
+        liveness.forget(address, flight);
+      }
     }
   }
 
@@ -270,25 +287,8 @@ final class Http {
         response.statusCode(),
         body,
         retryAfter * Time.SECOND,
-        response.headers().firstValue("x-tenure-region").orElse(""));
-  }
-
-  private void watch(Address address, Flight flight) {
-    Runnable look =
-        () -> {
-          if (shared("look " + address, () -> get(address, "/livez")) instanceof Failed) {
-            flight.cancel(SILENT);
-          } else {
-            watch(address, flight);
-          }
-        };
-    threads.after(
-        SILENCE,
-        () -> {
-          if (!flight.isOver()) {
-            threads.send(look);
-          }
-        });
+        response.headers().firstValue("x-tenure-region").orElse(""),
+        response.headers().firstValue("x-tenure-leader").orElse(""));
   }
 
   private HttpClient client() {

@@ -27,6 +27,9 @@ final class Lane {
   /** Commands that have queued behind these for so long get a further connection. */
   private static final long STALL = 10 * Time.MS;
 
+  /** A request with a longer budget does not rely on its timeout to notice a frozen node. */
+  private static final long UNWATCHED = 10 * Time.SECOND;
+
   private static final Failed TIMED_OUT = new Failed(true, "timed out", false);
 
   private final Route route;
@@ -81,6 +84,11 @@ final class Lane {
 
     /** Whether it asks only for a local replay. Such sends need a lane of their own. */
     boolean isReplayOnly() {
+      return false;
+    }
+
+    /** Whether the node may hold the request until a record changes. */
+    boolean isWait() {
       return false;
     }
 
@@ -294,8 +302,9 @@ final class Lane {
     if (trip.tickets.isEmpty()) {
       return;
     }
-    long budget = trip.tickets.get(0).budget;
-    Exchange exchange = http.send(trip.address, request(trip), trip.flight, budget);
+    Ticket first = trip.tickets.get(0);
+    boolean isWatched = first.isWait() || first.budget > UNWATCHED;
+    Exchange exchange = http.send(trip.address, request(trip), trip.flight, isWatched);
     List<Ticket> ended = new ArrayList<>();
     synchronized (this) {
       if (exchange instanceof Answered answered && answered.status() < 429) {
@@ -338,7 +347,7 @@ final class Lane {
     JsonNode status = results.path(place).path("status");
     Exchange part =
         results.size() == size && status.isInt()
-            ? new Answered(status.intValue(), results.path(place).path("body"), 0, "")
+            ? new Answered(status.intValue(), results.path(place).path("body"), 0, "", "")
             : new Failed(true, "its response does not match the batch", false);
     return new Sent(part, trip.address, trip.sentAt, Of.PLACE);
   }

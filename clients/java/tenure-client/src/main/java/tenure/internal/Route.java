@@ -17,11 +17,15 @@ final class Route {
 
   private static final long MAX_PROBE_BACKOFF = 30 * Time.SECOND;
 
+  /** How long a node is skipped after it has missed a probe. */
+  private static final long SILENT_REST = 3 * Time.SECOND;
+
   private final List<Address> endpoints;
   private final boolean followsLeader;
   private final boolean tls;
   private final Map<Address, Long> unpreferredUntil = new HashMap<>();
   private final Map<Address, Long> restsUntil = new HashMap<>();
+  private final Map<Address, Long> silentUntil = new HashMap<>();
 
   /** The HTTP address behind each endpoint that is an RPC port. */
   private final Map<Address, Address> http = new HashMap<>();
@@ -128,10 +132,35 @@ final class Route {
     }
     Address endpoint = endpoints.get(next);
     if (address.equals(endpoint) || address.equals(http.get(endpoint))) {
-      next = (next + 1) % endpoints.size();
+      next = successor();
     }
     // The node may come back with another one.
     http.values().removeIf(address::equals);
+  }
+
+  /** The next endpoint that has not missed a probe, or else simply the next endpoint. */
+  private int successor() {
+    for (int turn = 1; turn < endpoints.size(); turn++) {
+      int index = (next + turn) % endpoints.size();
+      if (silentUntil.getOrDefault(endpoints.get(index), 0L) <= Time.now()) {
+        return index;
+      }
+    }
+    return (next + 1) % endpoints.size();
+  }
+
+  /** Skips a node that has missed a probe, when a call looks for another endpoint. */
+  synchronized void avoid(Address address) {
+    for (Address endpoint : endpoints) {
+      if (address.equals(httpOf(endpoint))) {
+        silentUntil.put(endpoint, Time.now() + SILENT_REST);
+      }
+    }
+  }
+
+  /** Whether the {@code host:port} that a node has named is this address. */
+  boolean isNameOf(String name, Address address) {
+    return !name.isEmpty() && address.equals(named(name));
   }
 
   /**

@@ -6,7 +6,6 @@ import java.nio.file.Path;
 import java.util.List;
 import java.util.concurrent.CompletableFuture;
 import java.util.concurrent.CopyOnWriteArrayList;
-import java.util.concurrent.Semaphore;
 import java.util.function.Predicate;
 import java.util.regex.Matcher;
 import java.util.regex.Pattern;
@@ -35,18 +34,15 @@ public final class Wire {
   final Route route;
   final Near near;
   final NearAcquires nearAcquires;
-  private final Waits waits;
-  private final Waits lockWaits;
+  private final WaitRoom waits;
+  private final WaitRoom lockWaits;
   private final Threads threads = new Threads();
-  private final Http http;
+  final Http http;
 
   /** The region's node has its own lanes, so that neither it nor the leader holds up the other. */
   private final Lanes nearby;
 
   private final Lanes far;
-
-  /** A wait must not queue behind others, where it would miss its result. */
-  record Waits(Lane lane, Semaphore room) {}
 
   private record Lanes(Lane acquires, Lane endings, Lane heartbeats, Lane others) {}
 
@@ -61,8 +57,8 @@ public final class Wire {
     Lane endings = new Lane(route, http, threads, NEAR_ENDINGS, NEAR_ENDINGS);
     nearby = new Lanes(lane(8), endings, lane(8), lane(16));
     far = new Lanes(lane(8), lane(8), lane(8), lane(16));
-    waits = new Waits(lane(WAITS), new Semaphore(WAITS));
-    lockWaits = new Waits(lane(LOCK_WAITS), new Semaphore(LOCK_WAITS));
+    waits = new WaitRoom(lane(WAITS), WAITS);
+    lockWaits = new WaitRoom(lane(LOCK_WAITS), LOCK_WAITS);
   }
 
   private static int openFileLimit() {
@@ -102,7 +98,7 @@ public final class Wire {
     http.disconnect();
   }
 
-  Waits waitsOf(Call call) {
+  WaitRoom waitsOf(Call call) {
     return call.isOfLock() ? lockWaits : waits;
   }
 

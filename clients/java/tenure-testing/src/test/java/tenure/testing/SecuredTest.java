@@ -100,6 +100,17 @@ class SecuredTest {
   }
 
   @Test
+  void aClientWithoutACaLearnsThatEitherPortNeedsTls() {
+    for (String port : List.of("http", "rpc")) {
+      try (Tenure plain = client(port)) {
+        assertThat(plain.health().detail())
+            .contains("the node needs TLS", "TENURE_CA")
+            .doesNotContain("not a Tenure node");
+      }
+    }
+  }
+
+  @Test
   void aNodeWithoutTlsIsNamed() {
     try (TestCluster cluster = TestCluster.start()) {
       Tenure tenure =
