@@ -27,6 +27,7 @@ def pytest_addoption(parser: pytest.Parser) -> None:
     add("--whole", action="store_true", help="play the whole set instead of a sample")
     add("--seed", type=int, default=1, help="draws the sample, the grants and the pairs")
     add("--pairs", type=int, default=30, help="pairs of events per wrapper in the whole set")
+    add("--draws", type=int, default=6, help="drawn cases per pair of options in the whole set")
     add("--cases", default="", metavar="REGEX", help="play only the cases whose names match")
     add("--replay", type=Path, metavar="FILE", help="play the scenarios that a failure printed")
     add("--slack", type=float, help="seconds by which cancel and close may exceed their bounds")

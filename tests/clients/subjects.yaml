@@ -20,10 +20,12 @@ rust:
       model: a struct is the model
       surrogate: a string cannot hold a lone surrogate
       middy: Middy is a library for Node.js
+      join: &no-request-transaction the client has no transaction of a whole request to join
     once/outlive-lease: &dropped an action whose lease is lost is dropped
     lock/outlive-lease: *dropped
     once_many/outlive-lease: *dropped
     middleware/outlive-lease: *dropped
+    keep-only-errors: OnError::Keep also keeps the lease of a future that is dropped
     stubborn: a future that is dropped cannot go on
     tower/compress: axum has no compression of its own, and the workspace does not depend on tower-http
 
@@ -113,6 +115,7 @@ go:
   databases: {database-sql: [postgresql, mysql]}
   cannot:
     cancel-by-close: a waiting lock returns ErrClosed
+    join: *no-request-transaction
     share-waits: *own-connection
     hide-attempt: the error of a cancelled call names its attempt, which the program may resume
     bare-connection: database/sql does not tell whether one is in a transaction, so the client takes a pool
@@ -166,4 +169,5 @@ run:
     send-timeout: *no-flag
     close: the process exits when its call ends
     outlive-lease: it stops a command whose lease is lost
+    keep-only-errors: --on-failure=keep also keeps the lease after a signal
     max_hold: its limit is --timeout, which stops the command

@@ -24,16 +24,22 @@ from runner.stage import Stage
 
 SAMPLE = 12
 """Cases per wrapper."""
+SAMPLE_WITH_OPTIONS = 4
+WITH_OPTIONS = pytest.StashKey[bool]()
 
 
 def scenarios(subject: str, config: pytest.Config) -> Iterator[Fields]:
-    option = config.option
+    option, has_options = config.option, config.stash.get(WITH_OPTIONS, False)
     if option.replay:
-        saved = yaml.safe_load(option.replay.read_text())
+        saved = [] if has_options else yaml.safe_load(option.replay.read_text())
         yield from (one for one in saved if one["wrapper"].startswith(f"{subject}/"))
         return
     for wrapper in cases.wrappers(subject):
-        if option.whole:
+        if has_options and option.whole:
+            calls = cases.with_options(wrapper, option.seed, option.draws)
+        elif has_options:
+            calls = cases.sample_with_options(wrapper, option.seed, SAMPLE_WITH_OPTIONS)
+        elif option.whole:
             calls = cases.calls(wrapper, option.seed, option.pairs)
         else:
             calls = cases.sample(wrapper, option.seed, SAMPLE)
@@ -84,3 +90,12 @@ def test_generated(stage: Stage, subject: str, request: pytest.FixtureRequest) -
         pytest.fail(
             "\n".join([f"# {len(failures)} of {len(chosen)} cases", *failures]), pytrace=False
         )
+
+
+def test_options(stage: Stage, subject: str, request: pytest.FixtureRequest) -> None:
+    """A test of its own, because CI takes ``test_generated`` from the last release."""
+    request.config.stash[WITH_OPTIONS] = True
+    try:
+        test_generated(stage, subject, request)
+    finally:
+        del request.config.stash[WITH_OPTIONS]

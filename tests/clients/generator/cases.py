@@ -8,7 +8,7 @@ from contextlib import suppress
 from dataclasses import replace
 from random import Random
 
-from generator.model import EVENTS, PHASES, Case
+from generator.model import EVENTS, PHASES, Case, Option
 from generator.responses import RESPONSES
 from generator.schedule import Call, Impossible
 from runner.catalog import SUBJECTS, Wrapper, excuse_of, wrappers_of
@@ -32,6 +32,18 @@ ALWAYS = (
     Case("middleware", then="break", response="late sized stream"),
 )
 """Part of every sample, because released clients have failed them."""
+OPTIONS: dict[str, tuple[tuple[str, ...], tuple[object, ...]]] = {
+    "on_error": (("once", "run"), ("release", "abandon", "keep")),
+    "max_hold": (("once", "lock"), ("long",)),
+    "wait": (("once", "lease", "middleware", "run"), ("long",)),
+    "join": (("once",), (True, False)),
+}
+"""The wrappers that have each option, and its values. Only an event ends a ``long`` time."""
+OVERHELD = (("action", "max_hold"),)
+KEEP_AFTER_MAX_HOLD = Case(
+    "once", OVERHELD, "stop", options=(("on_error", "keep"), ("max_hold", "long"))
+)
+"""Part of every sample with options, because released clients have failed it."""
 
 
 def wrappers(subject: str) -> list[Wrapper]:
@@ -64,6 +76,43 @@ def sample(wrapper: Wrapper, seed: int, count: int) -> list[Call]:
         group = [call for call in untimed if call.case.return_early == early]
         drawn += random.sample(group, min(size, len(group)))
     return drawn
+
+
+def with_options(wrapper: Wrapper, seed: int, draws: int) -> list[Call]:
+    """Each pair of options, with each way in which an action ends, and with so many drawn cases."""
+    random = Random(f"{seed} {wrapper} options")
+    kind = wrapper.kind
+    found: list[Call] = []
+    endings = [Case(kind), Case(kind, (), "throw"), Case(kind, (("action", "cancel"),))]
+    overheld = [Case(kind, OVERHELD, then) for then in ("return", "throw", "stop")]
+    others = [call.case for call in calls(wrapper, seed, draws) if call.case.events != HANG_UP]
+    for options in _option_pairs(wrapper):
+        fixed = endings + (overheld if kind == "once" and "max_hold" in dict(options) else [])
+        found += _possible(wrapper, [replace(case, options=options) for case in fixed], random)
+        drawn = (replace(case, options=options) for case in random.sample(others, len(others)))
+        found += itertools.islice(_possible(wrapper, drawn, random), draws)
+    return list({call.case: call for call in found}.values())
+
+
+def sample_with_options(wrapper: Wrapper, seed: int, count: int) -> list[Call]:
+    """As ``sample``. It leaves out the wrappers that have only one option."""
+    random = Random(f"{seed} {wrapper} options")
+    if wrapper.kind not in ("once", "run"):
+        return []
+    untimed = [call for call in with_options(wrapper, seed, 2) if not call.is_timed]
+    always = [KEEP_AFTER_MAX_HOLD] if wrapper.kind == "once" else []
+    return [*_possible(wrapper, always, random), *random.sample(untimed, count)]
+
+
+def _option_pairs(wrapper: Wrapper) -> list[tuple[Option, ...]]:
+    """Each combination of the values of two options, or the values of the only option."""
+    values = [
+        [(name, value) for value in values]
+        for name, (kinds, values) in OPTIONS.items()
+        if wrapper.kind in kinds and not excuse_of(wrapper, [name])
+    ]
+    groups = itertools.combinations(values, min(2, len(values))) if values else ()
+    return [pair for group in groups for pair in itertools.product(*group)]
 
 
 def scenario(wrapper: Wrapper, call: Call) -> Fields:

@@ -24,6 +24,9 @@ EVENTS = (
     *("cancel", "close", "lost request", "lost response", "late copy"),
     *("stall", "outage", "expiry", "max_hold"),
 )
+Option = tuple[str, object]
+"""An option of the call, and its value."""
+RECORD_AFTER = {"release": "absent", "abandon": "trace", "keep": "held"}
 
 
 @dataclass(frozen=True)
@@ -31,10 +34,12 @@ class Case:
     kind: str
     events: tuple[tuple[str, str], ...] = ()
     then: str = "return"
-    """The action will ``return`` or ``throw``, or its stream will ``break``."""
+    """The action will ``return``, ``throw``, or ``stop`` at the signal of its loss, or its stream
+    will ``break``."""
     grant: str = "fresh"
     response: str = "plain"
     return_early: bool = False
+    options: tuple[Option, ...] = ()
 
     def during(self, phase: str) -> list[str]:
         return [event for when, event in self.events if when == phase]
@@ -43,7 +48,8 @@ class Case:
         events = [f"{phase}: {event}" for phase, event in self.events]
         response = [self.response] if self.kind == "middleware" else []
         early = ["early"] if self.return_early else []
-        return ", ".join([*events, *response, self.then, self.grant, *early])
+        options = [f"{name}={value}".lower() for name, value in self.options]
+        return ", ".join([*events, *response, self.then, self.grant, *early, *options])
 
 
 class Model:
@@ -51,6 +57,7 @@ class Model:
         self.case, self.can = case, can
         self.is_lock, self.is_http = case.kind == "lock", case.kind == "middleware"
         self.is_process = not can("close")  # It closes its client when the call ends.
+        self.on_error = str(dict(case.options).get("on_error", ""))
         self.may_have_run = {case.grant == "took over"}
         self.gave_up: set[str] = set()  # The outcomes of a call that ends before its action.
         self.also: set[str] = set()  # Outcomes that race with the usual one.
@@ -95,6 +102,8 @@ class Model:
             return {"cancelled"}
         if self.is_stopped:
             return {"lost"}
+        if self.cause == "stop":
+            return {"lost", "cancelled", "failed"}
         if self.cause != "return":
             return {"cancelled" if self.cause == "cancel" else "failed"}
         if self.is_lock:
@@ -109,7 +118,7 @@ class Model:
         if self.has_result:
             return {"complete"}
         if self.lost == "max_hold":
-            return {"trace"}
+            return {"held" if self.on_error == "keep" else "trace"}
         if self.lost and (self.sees_loss or self.can("stay-lost")):
             return {"held"}
         if self.lost:
@@ -120,6 +129,10 @@ class Model:
             return {"trace" if is_manual and self.cause != "return" else "absent"}
         if self.cause == "break":
             return {"trace" if self.can("see-throw") else "held"}
+        if self.cause == "throw" and self.on_error:
+            return {RECORD_AFTER[self.on_error]}
+        if self.cause == "cancel" and self.on_error == "keep" and not self.can("keep-only-errors"):
+            return {"held"}
         had_no_effect = self.cause == "throw" and self.can("see-throw") and not may_have_run
         return {"absent" if had_no_effect and not is_manual else "trace"}
 

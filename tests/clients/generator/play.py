@@ -176,10 +176,9 @@ class GeneratedPlay(Play):
             runs.append(gate.fields["may_have_run"])
 
     def open(self, gate: Report, then: str, how: Fields) -> None:
-        fails = then == ("break" if "in" in gate.fields else "throw")
-        self.caller().open(
-            gate, how | ({"then": "throw"} if fails else RESPONSES.get(self.response, {}))
-        )
+        fails = then in (["break"] if "in" in gate.fields else ["throw", "stop"])
+        ends = {"then": "throw"} if fails else RESPONSES.get(self.response, {})
+        self.caller().open(gate, how | ends | ({"stop": True} if then == "stop" else {}))
 
     def run_actions(
         self, call: str, then: str, runs: list[bool], seconds: float | None = None

@@ -38,6 +38,8 @@ class Call(Model):
         if case.return_early:
             require(case.kind in ("once", "middleware") and can("return-early"))
             self.options["return_early"] = True
+        for name, value in case.options:
+            self.options |= {f"{name}_ms": LONG_MS} if value == "long" else {name: value}
         self.timer = ""  # The one that is short.
         self.is_timed = False  # A machine that pauses for seconds could change the result.
 
@@ -123,6 +125,7 @@ class Call(Model):
     def act(self) -> None:
         self.step("began", {"may_have_run": {"any": sorted(self.may_have_run)}})
         self.happen("action")
+        require(self.cause != "stop" or self.lost == "max_hold")
         # `tenure run` keeps the lease unless a failed command's processes are gone in time.
         self.is_timed |= self.is_process and self.cause != "return"
         if self.cause != "cancel":
@@ -263,6 +266,7 @@ class Call(Model):
             # The client is paused: its grant arrives after the lease has expired.
             require(self.case.events == (("acquiring", "expiry"),))
             require(self.is_lock or self.can("send-timeout"))
+            require("wait_ms" not in self.options)
             self.apply()
             self.outlast("lease_ms")
             self.step("operator", {"do": "abandon"})
@@ -337,7 +341,8 @@ class Call(Model):
 
     def outlast_stall(self) -> None:
         """The request times out, and is sent again."""
-        may_wait = self.rival or (self.is_lock and self.phase == "acquiring")
+        has_wait = self.is_lock or "wait_ms" in self.options
+        may_wait = self.rival or (has_wait and self.phase == "acquiring")
         if not (self.gave_up or self.left or self.is_closed or may_wait):
             self.shorten("send_timeout_ms")
             self.step("resent", self.request)

@@ -52,15 +52,20 @@ class Tasks:
         opened = self.gates[gate] = asyncio.Queue()
         protocol.report({"id": step["id"], "gate": gate, **line})
         while how is None:
-            is_stubborn = step.get("stubborn") or (step["do"] == "once" and "max_hold_ms" in step)
-            with contextlib.suppress(*[asyncio.CancelledError] if is_stubborn else []):
+            try:
                 how = await opened.get()
+            except asyncio.CancelledError:
+                is_lost = step["do"] == "once" and any(lease.lost.is_set() for lease in leases)
+                if not (step.get("stubborn") or is_lost):
+                    raise
         del self.gates[gate]
         protocol.prepare(how, leases)
         if how.get("until_lost"):
             assert isinstance(leases[0], (tenure.AsyncLease, tenure.AsyncLock))
             with contextlib.suppress(asyncio.CancelledError):
                 await leases[0].lost.wait()
+        if how.get("stop"):
+            raise asyncio.CancelledError
         if "first" in how:
             await self.perform(how["first"])
         protocol.fail_if_told(how)

@@ -58,6 +58,8 @@ class Threads:
         if how.get("until_lost"):
             assert isinstance(leases[0], (tenure.Lease, tenure.Lock))
             leases[0].lost.wait()
+        if how.get("stop"):
+            leases[0].check()
         if "first" in how:
             self.perform(how["first"])
         protocol.fail_if_told(how)

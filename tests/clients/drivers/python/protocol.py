@@ -65,7 +65,7 @@ def of_client(step: Fields) -> Fields:
 
 def of_lease(step: Fields) -> Fields:
     given = arguments(step, "lease_ms", "ttl_ms", "wait_ms", "fingerprint", "attempt", "on_error")
-    given |= arguments(step, "max_hold_ms", "return_early")
+    given |= arguments(step, "max_hold_ms", "return_early", "join")
     return {"scope": step["scope"], "key": KEYS[step.get("key_type", "text")](step["key"]), **given}
 
 
