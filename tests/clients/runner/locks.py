@@ -3,10 +3,12 @@
 from __future__ import annotations
 
 import copy
+import time
 
 from runner.catalog import Trial
 from runner.judge import Failure, Fields, expect, polls
 from runner.play import Play, split_call
+from runner.processes import Processes
 from runner.relay import Relay
 from runner.stage import Stage
 from runner.wrappers import KEY
@@ -33,6 +35,33 @@ class LockPlay(Play):
         self.callers[by] = self.stage.caller(
             self.trial.wrapper, seen, self.inbox, self.scope, self.trial.scenario
         )
+
+    def do_begins_at_follower(self, by: str) -> None:
+        """The first endpoint of this program is a follower, and its second is the leader."""
+        seen = copy.copy(self.cluster)
+        seen.http, seen.rpc = ([one[1], one[0], one[2]] for one in (seen.http, seen.rpc))
+        self.callers[by] = self.stage.caller(
+            self.trial.wrapper, seen, self.inbox, self.scope, self.trial.scenario
+        )
+
+    def do_free_after_freeze(self, fields: Fields) -> None:
+        """The leader freezes, and its successor releases the key of each of these ``calls``. Each
+        call then gets its lock ``within_ms``."""
+        assert isinstance(self.cluster, Processes)
+        names = [self.name(self.calls[call][1]) for call in fields["calls"]]
+        releases = [name | {"token": self.record(name)["token"]} for name in names]
+        self.cluster.freeze_leader()
+        frozen = time.monotonic()
+        for release in releases:
+            # After an unknown outcome, the retry finds that the token no longer holds the record.
+            if not any(self.cluster.ask("POST", "release", release)[0] < 500 for _ in polls()):
+                raise Failure("no other node has become the leader")
+        freed = time.monotonic()
+        for call in fields["calls"]:
+            Play.do_began(self, {"call": call})
+        idle_ms = round(1000 * (time.monotonic() - freed))
+        seen = {"failover_ms": round(1000 * (freed - frozen)), "idle_ms": idle_ms}
+        expect({"idle_ms": {"at_most": fields["within_ms"]}}, seen)
 
     def do_cut(self, _: Fields) -> None:
         for relay in self.relays:

@@ -18,6 +18,7 @@ from runner.judge import Fields
 from runner.middleware import Middleware
 from runner.nginx import BehindGateway
 from runner.one_address import OneAddress
+from runner.processes import Processes
 from runner.regions import Regions
 from runner.released import Released
 from runner.sql import Database
@@ -27,6 +28,7 @@ CLIENTS = {"lock": Lock, "once_many": OnceMany, "powertools": Powertools}
 CLUSTERS: dict[str, Callable[[str], Cluster]] = {
     "one node": Cluster,
     "three nodes": lambda binary: Cluster(binary, 3),
+    "three processes": Processes,
     "released": lambda _: Released(os.environ["TENURE_RELEASED_BIN"]),
     "gateway": BehindGateway,
     "strict gateway": lambda binary: BehindGateway(binary, "client_max_body_size 2k;"),
@@ -70,7 +72,7 @@ class Stage:
         if kind not in self._clusters:
             self._clusters[kind] = CLUSTERS[kind](self.binary)
         cluster = self._clusters[kind]
-        if isinstance(cluster, Regions):
+        if isinstance(cluster, (Processes, Regions)):
             cluster.begin()
         return cluster
 

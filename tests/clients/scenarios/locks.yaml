@@ -68,6 +68,22 @@
     - began: {call: c}
     - leave: c
 
+# The target is 2 s. A client that checks a silent node only after 10 s needs 8 s or more.
+- name: a waiter leaves a frozen leader
+  wrappers: [lock]
+  cluster: three processes
+  steps:
+    - hold: {key: a}
+    - hold: {key: b}
+    - begins_at_follower: other
+    - start: {call: a, key: a}
+    - start: {call: b, key: b, by: other}
+    - waiters: 2
+    - free_after_freeze: {calls: [a, b], within_ms: 6000}
+    - heal
+    - leave: a
+    - leave: b
+
 - name: a waiter that is cancelled leaves the queue
   wrappers: [lock]
   needs: [cancel, cancel-early]
