@@ -101,11 +101,28 @@ def _guarded(base: Any) -> Any:
                         rolled_back()
 
         @property
-        @contextlib.asynccontextmanager
-        async def lock(self) -> AsyncIterator[None]:
+        def lock(self) -> _Lock:
             """Every operation of a connection or of its cursors takes this lock."""
-            with self._lifetime:
-                async with vars(self)["lock"]:
-                    yield
+            return _Lock(vars(self)["lock"], self._lifetime)
 
     return Guarded
+
+
+class _Lock:
+    """A connection's lock, within a lifetime. A pipeline takes one such object many times."""
+
+    def __init__(self, lock: Any, lifetime: Lifetime) -> None:
+        self._lock, self._lifetime = lock, lifetime
+
+    def __getattr__(self, name: str) -> Any:
+        return getattr(self._lock, name)
+
+    async def __aenter__(self) -> None:
+        with contextlib.ExitStack() as entered:
+            entered.enter_context(self._lifetime)
+            await self._lock.acquire()
+            entered.pop_all()
+
+    async def __aexit__(self, kind: object, error: BaseException | None, trace: object) -> None:
+        self._lock.release()
+        self._lifetime.__exit__(kind, error, trace)
