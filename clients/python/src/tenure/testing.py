@@ -10,7 +10,8 @@ duplicate a minute late. A test can bring this about in milliseconds::
         cluster.advance(31)
         client.acquire("mail", "order-1")  # takes over
 
-With pytest, the fixture ``tenure_cluster`` is such a cluster, new for each test.
+With pytest, the fixture ``tenure_cluster`` is such a cluster, new for each test. With
+unittest or Django, derive the test case from :class:`ClusterTestCase`.
 
 The cluster is the program ``tenure`` (``tenure dev --test``), from ``$TENURE_BIN`` or the ``PATH``.
 Only its time moves: the clocks of its clients do not, nor do the time limits of requests.
@@ -23,17 +24,19 @@ import json
 import os
 import shutil
 import subprocess
+import unittest
 import urllib.error
 import urllib.request
 from datetime import timedelta
 from typing import Any, TypeVar, Union
+from unittest import mock
 
 from tenure import AsyncClient, Client
 from tenure.clock import ClusterClock
-from tenure.keeper import KEEPERS
+from tenure.keeper import KEEPERS, Keeper
 from tenure.route import Route
 
-__all__ = ["Cluster"]
+__all__ = ["Cluster", "ClusterTestCase"]
 
 Seconds = Union[float, timedelta]
 """A duration: in seconds, or as a timedelta."""
@@ -106,14 +109,17 @@ class Cluster:
     def attach(self, client: AnyClient) -> AnyClient:
         """Makes a client that exists already, such as that of a module with ``@client.once``, use
         this cluster as long as it runs. Returns the client."""
-        cluster = client._cluster
+        self._redirect(client._keeper)
+        if isinstance(client, Client):
+            self._attached.callback(client.close)
+        return client
+
+    def _redirect(self, keeper: Keeper) -> None:
+        cluster = keeper.cluster
         self._attached.callback(vars(cluster).update, vars(cluster).copy())
         cluster.route = Route(self.endpoints, follow_leader=True, cluster_id=None)
         cluster.clock, cluster.tls, cluster.credential = ClusterClock(), None, None
         cluster.ca_file = None
-        if isinstance(client, Client):
-            self._attached.callback(client.close)
-        return client
 
     def advance(self, by: Seconds) -> int:
         """Moves the cluster's time forward, and returns it, in milliseconds. Leases run out.
@@ -197,6 +203,29 @@ class Cluster:
             with error:
                 problem = json.load(error)
             raise ValueError(problem["detail"]) from None
+
+
+class ClusterTestCase(unittest.TestCase):
+    """Gives each test a new cluster, so that tests which use one key do not share its record::
+
+        class OrderTests(ClusterTestCase, django.test.TestCase): ...
+
+    During a test, every existing client of the process uses ``self.tenure_cluster``, and so does a
+    new client that reads ``TENURE_ENDPOINTS``.
+    """
+
+    tenure_cluster: Cluster
+
+    def run(self, result: unittest.TestResult | None = None) -> unittest.TestResult | None:
+        # Unlike setUp, this also works for a subclass that does not call super().
+        with Cluster() as cluster, mock.patch.dict(os.environ):
+            self.tenure_cluster = cluster
+            os.environ["TENURE_ENDPOINTS"] = ",".join(cluster.endpoints)
+            for name in ("TENURE_CA", "TENURE_CREDENTIAL", "TENURE_CREDENTIAL_FILE"):
+                os.environ.pop(name, None)
+            for keeper in list(KEEPERS):
+                cluster._redirect(keeper)
+            return super().run(result)
 
 
 def find_binary() -> str:
