@@ -35,6 +35,12 @@ def node(few_tries: None) -> Node:
     return made
 
 
+@pytest.fixture(autouse=True)
+def _no_probes(monkeypatch: pytest.MonkeyPatch) -> None:
+    """These tests count requests. test_long_outages.py has the probes."""
+    monkeypatch.setattr("tenure.idempotency.outage.PROBE_EVERY", 3600)
+
+
 def test_a_receipt_without_a_lease_is_the_same_row(shop: Shop) -> None:
     def order(value: int, **options: Any) -> int:
         return receipts.transaction(
@@ -127,16 +133,6 @@ async def test_a_fallback_has_a_lease_without_a_token(engine: Any, node: Node) -
         assert await orders.post(handler) == (201, [True, False, 1])
         assert await orders.post(body=b"other") == (422, "key_reused")
     assert {send.path for send in node.sends} == {"/v1/acquire"}
-
-
-@on_postgresql
-async def test_fallbacks_are_bounded_per_key_and_in_all(engine: Any, node: Node) -> None:
-    async with serving(engine, node.async_client(), fallback={"limit": 2}) as orders:
-        async with orders.running("a"):
-            assert await orders.post(key="a") == (503, "too_many_running")
-            async with orders.running("b"):
-                assert await orders.post(key="c") == (503, "too_many_running")
-        assert (await orders.post(key="a"), orders.rows()) == ((201, 1), [1, 1])
 
 
 @on_postgresql

@@ -17,7 +17,7 @@ from tenure.errors import InvalidArgument
 from tenure.held import current
 from tenure.holding import Holding
 from tenure.idempotency import Fallback, Options, Principal
-from tenure.idempotency.asgi_receipt import HeldBack, text_of
+from tenure.idempotency.asgi_receipt import HeldBack, route_of, text_of
 from tenure.idempotency.finality import declared_length, is_truncated
 from tenure.idempotency.gate import Gate
 from tenure.idempotency.problem import Problem
@@ -47,9 +47,10 @@ class Idempotency:
     what an outer middleware has left in it: a replay never reaches ``app``.
 
     With ``receipt``, the handler runs in a SQL transaction, which it finds in
-    ``request.state.transaction``, and its response commits in it as the receipt. ``receipt`` is an
-    asyncpg Pool, an AsyncEngine, an AsyncAdapter, or a function that returns an ``async with``
-    block of a connection or session. ``receipt_schema`` is the schema of the table of receipts.
+    ``request.state.transaction``, and its response commits in it as the receipt. ``receipt`` is a
+    SQLAlchemy engine or session factory, blocking or not, an asyncpg Pool, an AsyncAdapter, or a
+    function that returns an ``async with`` block of a connection. ``receipt_schema`` is the schema
+    of the table of receipts.
     """
 
     def __init__(
@@ -77,14 +78,26 @@ class Idempotency:
 
     async def __call__(self, scope: Scope, receive: Receive, send: Send) -> None:
         if scope["type"] == "lifespan":
-            await self._app(scope, lambda: self._lifespan(receive), send)
-        elif scope["type"] == "http" and self._gate.covers(
-            scope["method"], _field(scope, self._header)
-        ):
-            # Some servers cancel a request whose client has gone. Its handler must go on.
-            await _attend(self._background.start(self._serve(scope, receive, send)))
-        else:
+            await self._lifespan(scope, receive, send)
+            return
+        gate = self._gate
+        field = _field(scope, self._header) if scope["type"] == "http" else None
+        is_covered = scope["type"] == "http" and gate.covers(scope["method"], field)
+        if not is_covered or gate.excludes(_target(scope)):
             await self._app(scope, receive, send)
+            return
+        try:
+            gate.check_key_early(field)
+        except Problem as problem:
+            await _answer(send, gate.refusal(problem))
+            return
+        found = self._principal(scope)
+        principal = await found if inspect.isawaitable(found) else found
+        if gate.lets_pass(principal, field):
+            await self._app(scope, receive, send)
+        else:
+            # Some servers cancel a request whose client has gone. Its handler must go on.
+            await _attend(self._background.start(self._serve(scope, principal, receive, send)))
 
     async def drain(self) -> None:
         """Waits until the running handlers have ended and are recorded, and refuses new requests
@@ -93,17 +106,32 @@ class Idempotency:
             await self._background.ended()
             await self._client.aclose()
 
-    async def _lifespan(self, receive: Receive) -> Message:
-        message = await receive()
-        if message["type"] == "lifespan.shutdown":
-            await self.drain()
-        return message
+    async def _lifespan(self, scope: Scope, receive: Receive, send: Send) -> None:
+        """Handlers end before the application's own shutdown. The client is closed after it,
+        because closing waits for the locks that the application releases there."""
 
-    async def _serve(self, scope: Scope, receive: Receive, send: Send) -> None:
+        async def receiving() -> Message:
+            message = await receive()
+            if message["type"] == "lifespan.shutdown":
+                with self._gate.draining():
+                    await self._background.ended()
+                    self._client._keeper.cancel_waiters()
+                    await self._client._connections().drive(self._client._keeper.drain())
+            return message
+
+        async def sending(message: Message) -> None:
+            if message["type"].startswith("lifespan.shutdown."):
+                await self._client.aclose()
+            await send(message)
+
+        await self._app(scope, receiving, sending)
+
+    async def _serve(
+        self, scope: Scope, principal: Principal, receive: Receive, send: Send
+    ) -> None:
         gate, gone = self._gate, None
         try:
-            key, found = gate.key(_field(scope, self._header)), self._principal(scope)
-            name = gate.scope(await found if inspect.isawaitable(found) else found)
+            key, name = gate.key(_field(scope, self._header)), gate.scope(principal)
             body, kind = await self._read(receive), next(_fields(scope, b"content-type"), None)
             identity = gate.identity(scope, scope["method"], _target(scope), kind, body)
             # After the body, a server has nothing to tell but that the client has gone.
@@ -134,13 +162,13 @@ class Idempotency:
         self, whole: WholeRequest, holding: Holding, held: HeldBack, scope: Scope, send: Send
     ) -> None:
         async def handle(tx: Any) -> Any:
-            scope.setdefault("state", {})["transaction"] = tx
             try:
-                reply = await held.respond(self._app, scope)
+                reply = await held.respond(self._app, scope, tx)
             except BaseException:
                 # It must not use the connection after the rollback.
                 await held.stop()
                 raise
+            whole.note_use(reply, route_of(scope), is_used=held.is_used, is_automatic=False)
             return whole.result_of(reply, has_raised=held.has_raised)
 
         lease = AsyncLease._of(holding, self._client._connections)
@@ -153,6 +181,7 @@ class Idempotency:
             self._gate.leave(holding, Cause.UNSURE)
             self._gate.close(holding)
             await held.stop()
+            await whole.finish()
 
     async def _read(self, receive: Receive) -> bytes:
         body = bytearray()

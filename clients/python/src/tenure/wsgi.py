@@ -54,13 +54,34 @@ class Idempotency:
         self._header = "HTTP_" + self._gate.options.header.upper().replace("-", "_")
 
     def __call__(self, environ: Environ, start: Start) -> Iterable[bytes]:
-        gate = self._gate
-        method, field = environ["REQUEST_METHOD"], environ.get(self._header)
-        if not gate.covers(method, field):
+        gate, field = self._gate, environ.get(self._header)
+        if not self._covers(environ):
             return self._app(environ, start)
         try:
-            key, scope = gate.key(field), gate.scope(self._principal(environ))
-            body, kind = self._read(environ), environ.get("CONTENT_TYPE")
+            gate.check_key_early(field)
+        except Problem as problem:
+            return _answer(start, gate.refusal(problem))
+        principal = self._principal(environ)
+        if gate.lets_pass(principal, field):
+            return self._app(environ, start)
+        return self._serve(self._app, environ, start, principal, self._take_body)
+
+    def _covers(self, environ: Environ) -> bool:
+        gate, method, field = self._gate, environ["REQUEST_METHOD"], environ.get(self._header)
+        return gate.covers(method, field) and not gate.excludes(_target(environ))
+
+    def _serve(
+        self,
+        app: App,
+        environ: Environ,
+        start: Start,
+        principal: Principal,
+        read: Callable[[Environ], bytes],
+    ) -> Iterable[bytes]:
+        gate, method = self._gate, environ["REQUEST_METHOD"]
+        try:
+            key, scope = gate.key(environ.get(self._header)), gate.scope(principal)
+            body, kind = read(environ), environ.get("CONTENT_TYPE")
             identity = gate.identity(environ, method, _target(environ), kind, body)
             admitting = gate.admit(scope, key, identity, environ.get("HTTP_ACCEPT_ENCODING"))
             admitted = self._client._connections().drive(admitting)
@@ -74,7 +95,7 @@ class Idempotency:
         outer = current.set((lease,))
         try:
             lease._enter()
-            return _Response(gate, self._client, admitted).run(self._app, environ, start)
+            return _Response(gate, self._client, admitted).run(app, environ, start)
         except BaseException:
             gate.leave(admitted, Cause.CUT_OFF)
             raise
@@ -88,9 +109,12 @@ class Idempotency:
             self._client._connections().drive(self._gate.idle())
             self._client.close()
 
-    def _read(self, environ: Environ) -> bytes:
-        """Reads the body of a request, and puts it back for the application."""
-        body = bytearray()
+    def _take_body(self, environ: Environ) -> bytes:
+        return self._read(environ, bytearray())
+
+    def _read(self, environ: Environ, body: bytearray) -> bytes:
+        """Reads the body of a request, and puts it back for the application. After a refusal,
+        ``body`` has what was read."""
         try:
             length = int(environ.get("CONTENT_LENGTH") or 0)
             self._gate.check_size(length)

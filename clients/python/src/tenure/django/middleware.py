@@ -4,13 +4,14 @@ its response commits in that transaction as the receipt. It works under WSGI and
 from __future__ import annotations
 
 import contextlib
+import io
 import itertools
 from collections.abc import Iterator
 from typing import Any, Callable
 
 from asgiref.sync import SyncToAsync
 from django.conf import settings
-from django.core.exceptions import ImproperlyConfigured
+from django.core.exceptions import ImproperlyConfigured, RequestDataTooBig
 from django.db import DEFAULT_DB_ALIAS, connections
 from django.http import HttpResponse, HttpResponseBase
 from django.utils.module_loading import import_string
@@ -21,7 +22,7 @@ from tenure.ending import Cause
 from tenure.held import current
 from tenure.holding import Holding
 from tenure.idempotency.finality import require_whole
-from tenure.idempotency.gate import Gate
+from tenure.idempotency.gate import Gate, Principal
 from tenure.idempotency.options import Options
 from tenure.idempotency.problem import Problem
 from tenure.idempotency.stored import Reply
@@ -75,15 +76,38 @@ class Idempotency:
 
     def __call__(self, request: Any) -> Any:
         gate, field = self._gate, request.headers.get(self._gate.options.header)
-        if not (request.path_info.startswith(self._paths) and gate.covers(request.method, field)):
+        is_covered = request.path_info.startswith(self._paths) and gate.covers(
+            request.method, field
+        )
+        if not is_covered or gate.excludes(_target(request)):
             return self._get_response(request)
-        accepted = request.headers.get("accept-encoding")
+        body: bytes | Problem
         try:
-            key, body = gate.key(field), self._read(request)
-            principal = self._principal(request)
-            if isinstance(principal, HttpResponseBase):
-                return principal
-            scope, kind = gate.scope(principal), request.META.get("CONTENT_TYPE")
+            gate.check_key_early(field)
+            # An authenticator may consume the body.
+            body = self._read(request)
+        except Problem as problem:
+            if not gate.options.allow_anonymous:
+                return _response_of(gate.refusal(problem))
+            body = problem
+        request._tenure_allows_anonymous = gate.options.allow_anonymous
+        principal = self._principal(request)
+        if isinstance(principal, HttpResponseBase):
+            return principal
+        if isinstance(body, bytes) and not request._read_started:
+            # drf_user's copy of the request shares its stream.
+            request._stream = io.BytesIO(body)
+        if gate.lets_pass(principal, field):
+            return self._get_response(request)
+        if isinstance(body, Problem):
+            return _response_of(gate.refusal(body))
+        return self._serve(request, field, principal, body)
+
+    def _serve(self, request: Any, field: str | None, principal: Principal, body: bytes) -> Any:
+        gate, accepted = self._gate, request.headers.get("accept-encoding")
+        try:
+            key, scope = gate.key(field), gate.scope(principal)
+            kind = request.META.get("CONTENT_TYPE")
             identity = gate.identity(request, request.method, _target(request), kind, body)
             whole = WholeRequest(gate, self._backend, scope, key, identity, accepted)
             admitted = run_blocking(whole.admit())
@@ -107,12 +131,29 @@ class Idempotency:
         declared = int(length) if length.isascii() and length.isdigit() else 0
         self._gate.check_size(declared)
         try:
-            body: bytes = request.body
+            body = self._body_of(request)
         except OSError:
             raise Problem("body_broken") from None
         self._gate.check_size(len(body))
         if len(body) < declared:
             raise Problem("body_broken")
+        return body
+
+    def _body_of(self, request: Any) -> bytes:
+        body: bytes
+        try:
+            body = request.body
+        except RequestDataTooBig:
+            if request._read_started:
+                raise
+            # DATA_UPLOAD_MAX_MEMORY_SIZE does not count files, so the view's own reads decide.
+            if request._stream.seekable():
+                request._stream.seek(0)
+            body = request._stream.read(self._gate.options.request_limit + 1)
+            if len(body) <= self._gate.options.request_limit:
+                request._stream = io.BytesIO(body)
+            elif request._stream.seekable():
+                request._stream.seek(0)
         return body
 
     def _run(self, request: Any, holding: Holding, whole: WholeRequest) -> Any:
@@ -121,6 +162,10 @@ class Idempotency:
 
         def handle(tx: Any) -> Any:
             reply = view.run(self._get_response, request)
+            if view.is_csrf_refusal(request):
+                whole.decline(reply)
+            route = f"{request.method} {getattr(request.resolver_match, 'route', '')}"
+            whole.note_use(reply, route, is_used=view.has_written, is_automatic=True)
             return whole.result_of(
                 reply, is_rolled_back=view.is_rolled_back, has_raised=view.has_raised
             )
@@ -159,6 +204,20 @@ class _View:
     def expect_savepoint(self) -> None:
         """With ATOMIC_REQUESTS, Django wraps the view in a savepoint next."""
         self._expects_savepoint = self._connection.settings_dict["ATOMIC_REQUESTS"]
+
+    @property
+    def has_written(self) -> bool:
+        return self._writes > 0
+
+    def is_csrf_refusal(self, request: Any) -> bool:
+        """Whether the CSRF check has responded, as a middleware, as a decorator or in DRF."""
+        response = self.response
+        if response.status_code != 403 or getattr(request, "csrf_processing_done", False):
+            return False
+        if isinstance(data := getattr(response, "data", None), dict):
+            return str(data.get("detail")).startswith("CSRF Failed: ")
+        # The check logs its own response. Django logs a view's response only later.
+        return getattr(response, "_has_been_logged", False) and not self.has_raised
 
     def run(self, get_response: Callable[[Any], Any], request: Any) -> Reply:
         with self._connection.execute_wrapper(self._observe):

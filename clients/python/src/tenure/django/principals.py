@@ -37,7 +37,8 @@ def user(request: Any, *, tenant: Tenant = None) -> str | None:
 def drf_user(request: Any, *, tenant: Tenant = None) -> Any:
     """The primary key of the user that the authenticators of a Django REST Framework view find.
 
-    Without one, this returns the view's own 401 or 403. For another view, it is :func:`user`.
+    Without one, this returns the view's own 401 or 403. With ``allow_anonymous``, a request without
+    credentials passes to the view instead. For another view, it is :func:`user`.
     A URL that matches no view has no DRF user, so a POST to it, or without its trailing slash, gets
     403 ``no_principal`` instead of 404.
     """
@@ -68,6 +69,8 @@ def drf_user(request: Any, *, tenant: Tenant = None) -> Any:
             request._tenure_login = type(view), changed, added
             _reuse_logins()
             return found
+        if getattr(request, "_tenure_allows_anonymous", False):
+            return None
         error = NotAuthenticated()
     except APIException as refusal:
         error = refusal

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import functools
 import sys
 from collections import UserDict
 from collections.abc import Awaitable, MutableMapping
@@ -11,9 +12,14 @@ from typing import Any, Callable
 from tenure.errors import ReceiptError
 from tenure.idempotency.finality import require_whole
 from tenure.idempotency.stored import Reply
-from tenure.receipts.lifetime import after_response
+from tenure.receipts.lifetime import after_response, current_task
 
 Message = MutableMapping[str, Any]
+Send = Callable[[Message], Awaitable[None]]
+
+_HELD = "tenure.held_back"
+_HAND_OVER = 100
+"""In how many turns of the event loop an inner middleware passes a finished response on."""
 
 
 class HeldBack:
@@ -30,15 +36,21 @@ class HeldBack:
         self._task: asyncio.Future[None] | None = None
         self.has_raised = False
         """Whether Starlette has looked for an exception handler before the response began."""
+        self.is_used = False
+        """Whether the application has asked for the request's transaction."""
 
-    async def respond(self, app: Callable[..., Awaitable[None]], scope: Message) -> Reply:
+    async def respond(self, app: Callable[..., Awaitable[None]], scope: Message, tx: Any) -> Reply:
         """Runs the application until its response is whole, or a success is over the limit."""
-        watched = _WatchedScope(scope)
-        watched.on_exception = self._note_exception
+        state = scope.setdefault("state", {})
+        state["transaction"] = tx
+        watched = _WatchedScope(scope, state=_WatchedState(state, self._note_use))
+        watched.on_exception, watched[_HELD] = self._note_exception, self
+        if "starlette.middleware.exceptions" in sys.modules:
+            _follow_routers()
         self._task = task = asyncio.ensure_future(app(watched, self._receive, self._take))
         await asyncio.wait([task, self._has_responded], return_when=asyncio.FIRST_COMPLETED)
         # Outer middleware reads what the router has added.
-        scope.update(watched)
+        scope.update({name: it for name, it in watched.items() if name not in (_HELD, "state")})
         if not self._has_responded.done():
             task.result()
             raise ReceiptError("the application returned without a whole response")
@@ -50,7 +62,7 @@ class HeldBack:
         require_whole(scope["method"], reply, self._limit)
         return reply
 
-    async def send(self, send: Callable[[Message], Awaitable[None]]) -> None:
+    async def send(self, send: Send) -> None:
         """Sends the response, and lets the application go on to its end."""
         assert self._head is not None
         assert self._task is not None
@@ -65,6 +77,32 @@ class HeldBack:
         """Cancels an application whose response is not sent."""
         if self._task is not None and self._task.cancel():
             await asyncio.gather(self._task, return_exceptions=True)
+
+    def follow(self, send: Send) -> Send:
+        """Wraps a router's ``send``, to tell the router's background tasks from a handler that
+        still runs after an inner middleware has responded in its place."""
+        router, has_responded = current_task(), False
+        # A stream is sent from another task, and a blocking background task runs in a thread.
+        after_response.set(lambda: has_responded and current_task() in (router, None))
+
+        async def following(message: Message) -> None:
+            nonlocal has_responded
+            await send(message)
+            if message["type"] != "http.response.body" or message.get("more_body"):
+                return
+            # Older versions of BaseHTTPMiddleware let the router go on before they have sent.
+            for _ in range(_HAND_OVER):
+                if self._has_responded.done():
+                    await self._is_sent.wait()
+                    has_responded = True
+                    after_response.set(lambda: True)
+                    return
+                await asyncio.sleep(0)
+
+        return following
+
+    def _note_use(self) -> None:
+        self.is_used = True
 
     def _note_exception(self) -> None:
         # An HTTPException with a 3xx is a way to redirect.
@@ -88,7 +126,22 @@ class HeldBack:
             if is_too_large or not message.get("more_body"):
                 self._has_responded.set_result(None)
                 await self._is_sent.wait()
-                after_response.set(True)
+                after_response.set(lambda: True)
+
+
+@functools.cache
+def _follow_routers() -> None:
+    """Starlette has no hook inside an application's own middleware, which may run the router in
+    another task. ExceptionMiddleware is always the innermost one."""
+    innermost = sys.modules["starlette.middleware.exceptions"].ExceptionMiddleware
+    call = innermost.__call__
+
+    @functools.wraps(call)
+    async def following(self: object, scope: Message, receive: object, send: Send) -> None:
+        held: HeldBack | None = scope.get(_HELD)
+        await call(self, scope, receive, send if held is None else held.follow(send))
+
+    innermost.__call__ = following
 
 
 class _WatchedScope(dict[str, Any]):
@@ -102,6 +155,21 @@ class _WatchedScope(dict[str, Any]):
         super().__setitem__(name, value)
 
 
+class _WatchedState(UserDict[str, Any]):
+    """A view of the request's state, which outer middleware shares."""
+
+    def __init__(self, state: dict[str, Any], on_use: Callable[[], None]) -> None:
+        self.data, self._on_use = state, on_use
+
+    def __getitem__(self, name: str) -> Any:
+        if name == "transaction":
+            self._on_use()
+        return self.data[name]
+
+    def copy(self) -> Any:
+        return {name: self[name] for name in self.data}
+
+
 class _WatchedHandlers(UserDict[Any, Any]):
     def __init__(self, handlers: dict[Any, Any], on_lookup: Callable[[], None]) -> None:
         self.data, self._on_lookup = handlers, on_lookup
@@ -113,6 +181,13 @@ class _WatchedHandlers(UserDict[Any, Any]):
     def __getitem__(self, key: object) -> Any:
         self._on_lookup()
         return self.data[key]
+
+
+def route_of(scope: Message) -> str:
+    """The method and the template of the route that a request has reached."""
+    template = getattr(scope.get("route"), "path", None)
+    handler = getattr(scope.get("endpoint"), "__qualname__", "the application")
+    return f"{scope['method'].upper()} {template or handler}"
 
 
 def text_of(given: bytes | str) -> str:

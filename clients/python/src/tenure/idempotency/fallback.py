@@ -5,22 +5,38 @@ from __future__ import annotations
 import logging
 import time
 from collections.abc import Mapping
-from typing import Any, Callable, NoReturn, cast
+from typing import Any, Callable, NoReturn, Union, cast
 
 from tenure import clock, native
 from tenure.answers import Acquired, At, InProgress, Replay
-from tenure.call import is_outage, root_of
-from tenure.commands import Acquire, seconds
+from tenure.call import Limits, is_outage, root_of
+from tenure.cluster import Cluster
+from tenure.commands import Acquire, key_text, seconds
 from tenure.defaults import LEASE_MAX
 from tenure.ending import Cause
-from tenure.errors import FingerprintMismatch, InvalidArgument, LeaseLost, TenureError, Unavailable
-from tenure.holding import Holding, Keeper, in_progress
+from tenure.errors import (
+    FingerprintMismatch,
+    InvalidArgument,
+    LeaseLost,
+    OutcomeUnknown,
+    TenureError,
+    Unavailable,
+)
+from tenure.holding import Holding, acquire_lease, in_progress
 from tenure.idempotency.options import Fallback
+from tenure.idempotency.outage import PROBE_EVERY, Outage
+from tenure.idempotency.places import Name, Places, Waiter
 from tenure.idempotency.problem import Problem
-from tenure.once import Run
-from tenure.steps import Call
+from tenure.keeper import Keeper
+from tenure.once import Options as CallOptions
+from tenure.steps import Call, Pause
+from tenure.withdrawal import Attempt
 
 log = logging.getLogger("tenure")
+
+POLL = 0.1
+"""How often a request beyond the limit looks whether the outage is over, in seconds."""
+Admitted = Union[Holding, Replay]
 
 
 class Breaker:
@@ -38,23 +54,90 @@ class Breaker:
         if type(options.limit) is not int or options.limit < 1:
             raise InvalidArgument("must be an integer of at least 1", "fallback.limit")
         self._cooldown = seconds(options.cooldown, "fallback.cooldown")
-        self._keeper, self._service, self._limit = keeper, service, options.limit
+        self._keeper, self._service = keeper, service
         self._lock = native.RLock()
-        self._running: set[tuple[str, str]] = set()
+        self.places = Places(options.limit)
         self.is_open = False
-        self._probe_at = 0.0
-        self._is_probing = False
+        self._retry_at = 0.0
+        self._is_retrying = False
+        self._outage: Outage | None = None
         self._count = 0
 
-    def acquire(self, run: Run) -> Call[Holding | Replay | None]:
-        """The cluster's answer, or None if the request is to fall back."""
-        if not self._may_try():
-            return None
+    def acquire(self, command: Acquire, options: CallOptions, may_wait: bool) -> Call[Admitted]:
+        """The cluster's answer, or a fallback. ``may_wait`` lets a duplicate of a running fallback
+        wait for its place."""
+        limits = self._keeper.cluster.limits(None, options.limits.wait)
+        # All tries are one attempt, so that a later one does not meet an earlier one's grant.
+        attempt = Attempt(self._keeper, command, limits)
+        answer = None
         try:
-            answer = yield from run.acquire()
+            answer = yield from attempt.run(self._admit(attempt, command, options, may_wait))
+        finally:
+            if attempt.is_in_doubt and (answer is None or isinstance(answer, Unleased)):
+                attempt.withdraw()
+        return answer
+
+    def _admit(
+        self, attempt: Attempt, command: Acquire, options: CallOptions, may_wait: bool
+    ) -> Call[Admitted]:
+        name, limits = (command.scope, key_text(command.key)), options.limits
+        # A probe may notice the cluster's return later than the request itself would have.
+        deadline = time.monotonic() + self._keeper.cluster.timeout + PROBE_EVERY
+        tries, is_last = self._may_try(), False
+        while True:
+            if tries:
+                answer = yield from self._try(attempt, command, options, limits)
+                if answer is not None:
+                    return answer
+                # A cluster that is full has responded, and would only refuse again.
+                is_last = self._outage is None or self._outage.is_over
+                is_last |= time.monotonic() >= deadline
+            if self.places.take(name):
+                return self._unleased(command, name)
+            if is_last or (name in self.places and not may_wait):
+                raise Problem("too_many_running")
+            if (yield from self._wait(name, deadline)):
+                return self._unleased(command, name)
+            if tries:
+                # The cluster has responded to a probe, so it may only be slow.
+                limits = limits._replace(timeout=max(self.timeout, deadline - time.monotonic()))
+            tries = True
+
+    def _wait(self, name: Name, deadline: float) -> Call[bool]:
+        """Waits for a place or for the cluster. Returns whether a place came first."""
+        waiter, outage = Waiter(name), self._outage
+        self.places.enqueue(waiter)
+        try:
+            while outage is not None and not outage.is_over:
+                # It polls, because the keeper's thread cannot wake a greenlet.
+                waiter.pause = Pause(POLL)
+                if waiter.has_place or outage.is_long or time.monotonic() >= deadline:
+                    break
+                yield waiter.pause
+        except BaseException:
+            self.places.dequeue(waiter)
+            if waiter.has_place:
+                self.places.free(name)
+            raise
+        self.places.dequeue(waiter)
+        if not (waiter.has_place or outage is None or outage.is_over):
+            raise Problem("too_many_running")
+        return waiter.has_place
+
+    def _try(
+        self, attempt: Attempt, command: Acquire, options: CallOptions, limits: Limits
+    ) -> Call[Admitted | None]:
+        """The cluster's answer, or None if the request is to fall back."""
+        keeper, began = self._keeper, time.monotonic()
+        try:
+            answer = yield from acquire_lease(
+                keeper, command, options.lease, limits, codec=options.codec
+            )
         except TenureError as error:
+            attempt.is_in_doubt |= isinstance(error, OutcomeUnknown)
             if is_outage(error):
-                self.failed(error)
+                # A request that waits for another holder may have reached the cluster meanwhile.
+                self.failed(error, None if limits.wait else began)
                 return None
             self._answered()
             root = root_of(error)
@@ -63,26 +146,39 @@ class Breaker:
             if isinstance(root, (InProgress, FingerprintMismatch)):
                 raise (in_progress(root) if isinstance(root, InProgress) else root) from None
             raise
+        finally:
+            if limits.wait:
+                keeper.cluster.happened("waited", command.scope, time.monotonic() - began)
         self._answered()
         if isinstance(answer, Holding):
             answer.patience, answer.is_backed = self.timeout, True
         return answer
 
     def _may_try(self) -> bool:
-        """Whether a request goes to the cluster. After the cooldown, one request probes it."""
+        """Whether a request goes to the cluster first. After the cooldown, one request does."""
         with self._lock:
+            if self._outage is not None:
+                self._outage.needed_at = time.monotonic()
             if self.is_open:
-                if time.monotonic() < self._probe_at:
+                if time.monotonic() < self._retry_at:
                     return False
-                self._probe_at = time.monotonic() + self.timeout + self._cooldown
-                self._is_probing = True
+                self._retry_at = time.monotonic() + self.timeout + self._cooldown
+                self._is_retrying = True
             return True
 
-    def failed(self, error: TenureError) -> None:
+    def failed(self, error: TenureError, began: float | None = None) -> None:
+        """Notes the outage error of a call that began at this time."""
+        now, is_silent = time.monotonic(), isinstance(root_of(error), (Unavailable, OutcomeUnknown))
         with self._lock:
-            is_news = self._is_probing or not self.is_open
-            self.is_open, self._is_probing = True, False
-            self._probe_at = time.monotonic() + self._cooldown
+            is_news = self._is_retrying or not self.is_open
+            self.is_open, self._is_retrying = True, False
+            self._retry_at = now + self._cooldown
+            if not is_silent:
+                self._end_outage()
+            elif self._outage is None or self._outage.is_over:
+                # Another call may have had an answer while this one was under way.
+                since = now if began is None else max(began, now - self.timeout)
+                self._outage = Outage(self._keeper, self._service, since, self.timeout)
         if is_news:
             count = f" ({self._count} so far)" if self._count else ""
             log.warning(
@@ -93,28 +189,24 @@ class Breaker:
         with self._lock:
             was_open, count = self.is_open, self._count
             self.is_open, self._count = False, 0
+            self._end_outage()
         if was_open:
             log.warning("%s: the cluster responds again, after %d fallbacks", self._service, count)
 
-    def enter(self, scope: str, key: str) -> bool:
-        """Takes the key's slot, if it is free and within the limit."""
-        with self._lock:
-            if (scope, key) in self._running or len(self._running) >= self._limit:
-                return False
-            self._running.add((scope, key))
-            return True
+    def _end_outage(self) -> None:
+        if self._outage is not None:
+            self._outage.is_over, self._outage = True, None
 
-    def leave(self, scope: str, key: str) -> None:
-        self._running.discard((scope, key))
+    def is_cut_off(self, cluster: Cluster) -> bool:
+        """Whether a client's cluster is this middleware's, and is in a long outage."""
+        outage, route = self._outage, self._keeper.cluster.route
+        return outage is not None and outage.is_long and route.overlaps(cluster.route)
 
-    def admit(self, scope: str, key: str, fingerprint: str) -> Unleased:
+    def _unleased(self, command: Acquire, name: Name) -> Unleased:
         with self._lock:
-            if not self.enter(scope, key):
-                raise Problem("too_many_running")
             self._count += 1
             self._keeper.cluster.fallbacks += 1
-        command = Acquire(scope, key, fingerprint=fingerprint)
-        return Unleased(self._keeper, command, lambda: self.leave(scope, key))
+        return Unleased(self._keeper, command, lambda: self.places.free(name))
 
 
 def _refuse() -> NoReturn:

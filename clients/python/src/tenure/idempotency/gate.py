@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import contextlib
+import fnmatch
 import hashlib
 import json
 import logging
@@ -12,10 +13,11 @@ from collections.abc import Iterator
 from dataclasses import replace
 from typing import Any, Union
 
-from tenure.answers import Payload, Replay
+from tenure import operations
+from tenure.answers import Absent, Payload, RecordComplete, Replay
 from tenure.call import is_outage, root_of
 from tenure.codec import is_mark
-from tenure.commands import key_text, milliseconds, seconds
+from tenure.commands import Acquire, key_text, milliseconds, seconds
 from tenure.ending import Cause, cause_of, is_interrupt
 from tenure.errors import (
     AlreadyComplete,
@@ -70,7 +72,7 @@ class Gate:
             raise InvalidArgument("must have 1 to 63 characters and no ':'", "service")
         if options.response_limit > PAYLOAD_BYTES:
             raise InvalidArgument(f"must be at most {PAYLOAD_BYTES} bytes", "response_limit")
-        for name in ("methods", "unstored_headers"):
+        for name in ("methods", "unstored_headers", "exclude"):
             if isinstance(getattr(options, name), str):
                 raise InvalidArgument("must be a list of names, not one string", name)
         for name in ("lease", "ttl", "wait", "disconnect_timeout", "queue_timeout"):
@@ -108,11 +110,40 @@ class Gate:
         self._tries = replace(self._calls, limits=calls.limits._replace(wait=0.0))
         self._service = service
         self._methods = {method.upper() for method in options.methods}
+        self._excluded = [_pattern(path) for path in options.exclude]
+        self._warned: set[object] = set()
 
     def covers(self, method: str, field: str | None) -> bool:
         """Whether a request with this ``Idempotency-Key`` needs a record."""
         # Flask and Django route "post" as POST.
         return method.upper() in self._methods and (field is not None or not self.options.optional)
+
+    def excludes(self, target: bytes) -> bool:
+        """Whether a request for this path and query passes through."""
+        path = target.partition(b"?")[0].decode("latin-1")
+        return any(pattern.match(path) for pattern in self._excluded)
+
+    def check_key_early(self, field: str | None) -> None:
+        """Refuses a bad key before the authentication, unless the request may need no key."""
+        if not self.options.allow_anonymous:
+            self.key(field)
+
+    def lets_pass(self, principal: object, field: str | None) -> bool:
+        """Whether a covered request passes through, because it has no principal."""
+        passes = self.options.allow_anonymous and principal in (None, "")
+        if passes and field is not None:
+            self.warn_once(
+                "anonymous",
+                "a request with a key has no principal, so allow_anonymous lets it pass "
+                "unprotected. If its sender was logged in, authenticate before the middleware or "
+                "in its principal function. This is logged once",
+            )
+        return passes
+
+    def warn_once(self, subject: object, warning: str) -> None:
+        if subject not in self._warned:
+            self._warned.add(subject)
+            log.warning("%s: %s", self._service, warning)
 
     def key(self, field: str | None) -> str:
         """The key of a covered request."""
@@ -122,7 +153,7 @@ class Gate:
 
     def scope(self, principal: Principal) -> str:
         """The scope of a covered request."""
-        if principal is None or (isinstance(principal, str) and not principal):
+        if principal is None or principal == "":
             raise Problem("no_principal")
         try:
             return scope_of(self._service, principal)
@@ -148,7 +179,7 @@ class Gate:
             return identity
         given = self.options.fingerprint(request, body)
         own = hashlib.sha256(given.encode() if isinstance(given, str) else given)
-        return identity._replace(fingerprint=own.hexdigest())
+        return identity._replace(fingerprint=own.hexdigest(), respelled=None)
 
     def admit(
         self,
@@ -169,12 +200,24 @@ class Gate:
             limit = self.options.running_limit
             if limit is not None and len(self._running) > limit:
                 raise Problem("too_many_running")
+            fingerprint = identity.fingerprint
             try:
-                return (yield from self._acquire(scope, key, identity.fingerprint, waits))
+                return (yield from self._acquire(scope, key, fingerprint, waits))
             except FingerprintMismatch as mismatch:
-                if mismatch.stored != identity.raw:
+                if mismatch.stored == identity.raw:
+                    fingerprint = identity.raw
+                elif not identity.matches_respelled(mismatch.stored):
                     raise
-            return (yield from self._acquire(scope, key, identity.raw, waits))
+                elif reply := (yield from self._respelled(scope, key, identity, accept_encoding)):
+                    return reply
+            except AlreadyInProgress as held:
+                is_mismatch = held.fingerprint_differs and not identity.is_multipart
+                if not is_mismatch or identity.respelled is None:
+                    raise
+                reply = yield from self._respelled(scope, key, identity, accept_encoding, held)
+                if reply:
+                    return reply
+            return (yield from self._acquire(scope, key, fingerprint, waits))
         except AlreadyComplete as complete:
             return replayed(complete.replay.payload, accept_encoding)
         except PermissionDenied as error:
@@ -185,6 +228,27 @@ class Gate:
             raise _problem(error, identity) from None
         finally:
             self._running.discard(this)
+
+    def _respelled(
+        self,
+        scope: str,
+        key: str,
+        identity: Identity,
+        accept_encoding: str | None,
+        held: AlreadyInProgress | None = None,
+    ) -> Call[Reply | None]:
+        """The response to the same request with or without a trailing slash. It is read, because
+        an acquire with that fingerprint could be granted. None means that the record is gone."""
+        cluster = self._keeper.cluster
+        record = yield from operations.get(cluster, scope, key, False, cluster.limits(None))
+        if isinstance(record, Absent):
+            return None
+        if not identity.matches(record.fingerprint or identity.fingerprint):
+            raise Problem("key_reused")
+        if not isinstance(record, RecordComplete):
+            raise _in_progress(held)
+        cluster.happened("replayed", scope)
+        return replayed(record.payload, accept_encoding)
 
     def leave(self, holding: Holding, cause: Cause) -> None:
         """Ends a request. If its lease has not ended yet, the keeper ends it."""
@@ -212,12 +276,13 @@ class Gate:
             yield Pause(0.01)
 
     def _acquire(self, scope: str, key: str, fingerprint: str, waits: bool) -> Call[Holding]:
-        name = scope, key, fingerprint
-        run = Run(self._keeper, {}, name, None, self._calls if waits else self._tries)
+        calls = self._calls if waits else self._tries
         if self.breaker is None:
+            run = Run(self._keeper, {}, (scope, key, fingerprint), None, calls)
             answer = yield from run.acquire()
         else:
-            answer = (yield from self.breaker.acquire(run)) or self.breaker.admit(*name)
+            command = Acquire(scope, key, calls.lease, calls.ttl, fingerprint=fingerprint)
+            answer = yield from self.breaker.acquire(command, calls, bool(self.options.wait))
         if isinstance(answer, Replay):
             self._keeper.cluster.happened("replayed", scope)
             raise AlreadyComplete(answer)
@@ -347,19 +412,28 @@ class Gate:
             return reply
 
 
+def _pattern(path: object) -> re.Pattern[str]:
+    if not isinstance(path, str) or not path.startswith(("/", "*")):
+        raise InvalidArgument("must be a list of paths that begin with / or *", "exclude")
+    return re.compile(fnmatch.translate(re.sub(r"[?[]", r"[\g<0>]", path)))
+
+
+def _in_progress(held: AlreadyInProgress | None) -> Problem:
+    if held is None:
+        return Problem("in_progress")
+    if held.expired:
+        until = "until an operator of the service resolves it"
+        detail = f"the request may have run, and is not run again {until}"
+        return Problem("in_progress", detail, expired=True)
+    return Problem("in_progress", lease_left=held.retry_after_ms / 1000)
+
+
 def _problem(error: TenureError, identity: Identity) -> Problem:
     if isinstance(error, AlreadyInProgress):
         # The holder of a multipart request may have hashed its boundary.
         if error.fingerprint_differs and not identity.is_multipart:
             return Problem("key_reused")
-        if error.expired:
-            until = "until an operator of the service resolves it"
-            return Problem(
-                "in_progress",
-                f"the request may have run, and is not run again {until}",
-                expired=True,
-            )
-        return Problem("in_progress", lease_left=error.retry_after_ms / 1000)
+        return _in_progress(error)
     if isinstance(error, FingerprintMismatch):
         return Problem("key_reused")
     log.warning("could not get a lease, so the request was not processed: %s", error)

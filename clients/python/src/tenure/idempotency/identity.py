@@ -5,7 +5,7 @@ from __future__ import annotations
 
 import hashlib
 from collections.abc import Iterable
-from typing import NamedTuple
+from typing import Callable, NamedTuple
 
 
 class Identity(NamedTuple):
@@ -15,6 +15,15 @@ class Identity(NamedTuple):
     raw: str
     """The hash of the bytes. The record of a service that knew no other may hold it."""
     is_multipart: bool
+    respelled: Callable[[], Identity] | None = None
+    """The identity with the path's trailing slash added or removed, as a router's redirect does."""
+
+    def matches_respelled(self, stored: str | None) -> bool:
+        return self.respelled is not None and stored in self.respelled()[:2]
+
+    def matches(self, stored: str) -> bool:
+        """Whether this request may have been stored with this fingerprint."""
+        return stored in (self.fingerprint, self.raw) or self.matches_respelled(stored)
 
 
 def fingerprint_of(method: str, target: bytes, body: bytes, *more: bytes) -> str:
@@ -25,6 +34,17 @@ def fingerprint_of(method: str, target: bytes, body: bytes, *more: bytes) -> str
 def identity_of(method: str, target: bytes, content_type: str | None, body: bytes) -> Identity:
     """The identity of a request. The boundary of a multipart body is no part of it, because a
     client draws a new one for each try."""
+    identity = _exactly(method, target, content_type, body)
+    path, mark, query = target.partition(b"?")
+    other = path[:-1] if path.endswith(b"/") else path + b"/"
+    if not other:
+        return identity
+    return identity._replace(
+        respelled=lambda: _exactly(method, other + mark + query, content_type, body)
+    )
+
+
+def _exactly(method: str, target: bytes, content_type: str | None, body: bytes) -> Identity:
     raw, boundary = fingerprint_of(method, target, body), _boundary(content_type or "")
     if not boundary:
         return Identity(raw, raw, is_multipart=False)

@@ -27,7 +27,8 @@ class Fallback:
     timeout: Duration = 1.0
     """How long a request waits for its lease, and again for the recording of its response."""
     limit: int = 32
-    """The maximum number of fallbacks and receipt reads at a time. Further requests get 503."""
+    """The maximum number of fallbacks and receipt reads at a time. A further request waits for a
+    place or for the cluster. It gets 503 once the outage is longer than the client's timeout."""
     cooldown: Duration = 5.0
     """How long requests skip the cluster after a failure, before one of them tries it again."""
 
@@ -91,3 +92,11 @@ class Options:
     return_early: bool = False
     """Sends the response before it is recorded, as in :meth:`tenure.Client.once`. Without a
     receipt, a crash can then repeat a request whose client saw success."""
+    allow_anonymous: bool = False
+    """Lets a request without a principal pass through unprotected, with or without a key. By
+    default it gets 403."""
+    exclude: Collection[str] = ()
+    """Paths that pass through. Each matches the whole path as the client sent it, without the
+    query. ``*`` matches any characters, including ``/``."""
+    warn_unused_receipt: bool = True
+    """Warns, once per route, of a success whose handler has not used the request's transaction."""

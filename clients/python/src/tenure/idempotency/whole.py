@@ -5,13 +5,16 @@ from __future__ import annotations
 
 from collections.abc import Awaitable
 from dataclasses import dataclass
-from typing import Any, Callable
+from typing import Any, Callable, NoReturn
 
 from tenure.answers import Payload
+from tenure.cluster import Cluster
 from tenure.commands import seconds
+from tenure.cut_off import is_cut_off
 from tenure.ending import Cause, is_interrupt
 from tenure.errors import AlreadyInProgress, FingerprintMismatch, InvalidArgument
 from tenure.holding import Holding
+from tenure.idempotency.fallback import Unleased
 from tenure.idempotency.finality import retry_cause
 from tenure.idempotency.gate import NOT_COMMITTED, Gate, log, replayed
 from tenure.idempotency.identity import Identity
@@ -19,7 +22,7 @@ from tenure.idempotency.problem import Problem
 from tenure.idempotency.stored import Reply
 from tenure.receipts.database import Database
 from tenure.receipts.drivers import Work, is_pool_exhausted, pool_of
-from tenure.receipts.protocol import REQUEST_STEP, Name, Payloads, Receipt, Transaction, read
+from tenure.receipts.protocol import REQUEST_STEP, Name, Payloads, Receipt, Transaction, peek
 from tenure.receipts.request import OpenRequest, handling
 from tenure.steps import Call
 from tenure.turns import Turn
@@ -37,8 +40,10 @@ class _RollBack(Exception):
     """Undoes the handler's work. A ``payload`` is stored all the same. ``cause`` says why a success
     becomes an error."""
 
-    def __init__(self, reply: Reply, payload: Payload | None = None, cause: str = "") -> None:
-        self.reply, self.payload, self.cause = reply, payload, cause
+    def __init__(
+        self, reply: Reply, payload: Payload | None = None, cause: str = "", has_begun: bool = True
+    ) -> None:
+        self.reply, self.payload, self.cause, self.has_begun = reply, payload, cause, has_begun
 
 
 @dataclass
@@ -68,8 +73,8 @@ class WholeRequest:
     ) -> None:
         self._gate, self._backend, self._identity = gate, backend, identity
         self._name = Name(scope, key, REQUEST_STEP)
-        self._fingerprints = identity.fingerprint, identity.raw
         self._accept_encoding = accept_encoding
+        self._clean_ups: list[Callable[[], Awaitable[None]]] = []
 
     async def admit(self, *, is_second_try: bool = False) -> Holding | Reply:
         """As :meth:`Gate.admit`. With a fallback, a finished receipt overrides a 409 or a 422."""
@@ -82,7 +87,7 @@ class WholeRequest:
         except Problem as problem:
             found = await self._peek() if problem.document["status"] in (409, 422) else None
             if found is not None and found.is_finished:
-                if found.fingerprint not in (None, *self._fingerprints):
+                if found.fingerprint is not None and not self._identity.matches(found.fingerprint):
                     raise Problem("key_reused") from None
                 return replayed(found.payload, self._accept_encoding)
             if waits or not gate.options.wait or problem.document["code"] != "in_progress":
@@ -91,25 +96,50 @@ class WholeRequest:
         return admitted
 
     async def _peek(self) -> Receipt | None:
+        breaker, name = self._gate.breaker, self._name
+        if breaker is None or not breaker.places.take(name[:2]):
+            return None
+
         async def work(database: Database) -> Receipt | None:
             table = database.dialect.table(self._backend.schema)
             return await database.transaction(
-                lambda tx: read(database, tx, table, name, locks=False)
+                lambda tx: peek(database, tx, table, name, breaker.timeout)
             )
 
-        breaker, name = self._gate.breaker, self._name
         found: Receipt | None = None
-        if breaker is not None and breaker.enter(name.scope, name.key):
-            try:
-                found = await self._backend.peek(work, breaker.timeout)
-            except Exception as error:
-                if is_interrupt(error):
-                    raise
-                # The message of the error may have the key.
-                log.warning("%s: a receipt could not be read: %s", name.scope, type(error).__name__)
-            finally:
-                breaker.leave(name.scope, name.key)
+        try:
+            found = await self._backend.peek(work, breaker.timeout)
+        except Exception as error:
+            if is_interrupt(error):
+                raise
+            # The message of the error may have the key.
+            log.warning("%s: a receipt could not be read: %s", name.scope, type(error).__name__)
+        finally:
+            breaker.places.free(name[:2])
         return found
+
+    def note_use(self, reply: Reply, route: str, *, is_used: bool, is_automatic: bool) -> None:
+        """Warns where a request does not do what it would without a receipt. ``is_automatic``
+        means that handlers join the transaction by themselves."""
+        gate, status = self._gate, reply.status
+        if is_used and status in (307, 308):
+            gate.warn_once(
+                ("redirect", route),
+                f"{route!r} responded with {status}, which asks for the request again, so the "
+                "handler's writes were rolled back. Redirect with 303 to keep them",
+            )
+        is_success = status < 400 and retry_cause(reply) is None
+        if is_success and not (is_used or is_automatic) and gate.options.warn_unused_receipt:
+            gate.warn_once(
+                ("unused", route),
+                f"{route!r} succeeded without using the request's transaction, so its receipt "
+                "protects none of its writes. Write through tenure.fastapi.session_dependency or "
+                "request.state.transaction. If it writes nothing, set warn_unused_receipt=False",
+            )
+
+    def decline(self, reply: Reply) -> NoReturn:
+        """Ends a request that was turned away before its handler began. Nothing is stored."""
+        raise _RollBack(reply, has_begun=False)
 
     def result_of(
         self, reply: Reply, *, is_rolled_back: bool = False, has_raised: bool = False
@@ -152,9 +182,14 @@ class WholeRequest:
         """
         self._holding, self._ledger = holding, holding.open_ledger()
         self._request = OpenRequest(self._ledger)
-        drive = self._backend.drive
+        self._clean_ups = self._request.clean_ups
+        drive, outer = self._backend.drive, is_cut_off.get()
         try:
-            ending = await self._in_turn(handle)
+            is_cut_off.set(self._is_cut_off if isinstance(holding, Unleased) else None)
+            try:
+                ending = await self._in_turn(handle)
+            finally:
+                is_cut_off.set(outer)
         except GeneratorExit:
             raise
         except BaseException as error:
@@ -165,6 +200,16 @@ class WholeRequest:
             return answer
         replacement: Reply | None = await drive(ending)
         return replacement
+
+    def _is_cut_off(self, cluster: Cluster) -> bool:
+        """A background task holds no transaction, so it may wait."""
+        breaker = self._gate.breaker
+        return breaker is not None and self._request.tx is not None and breaker.is_cut_off(cluster)
+
+    async def finish(self) -> None:
+        """The application is done with the request, including its background tasks."""
+        for clean_up in self._clean_ups:
+            await clean_up()
 
     async def _in_turn(self, handle: Callable[[Any], Any]) -> Call[Reply | None]:
         """Leaves a connection of the pool free, because handlers may also read through the pool."""
@@ -197,7 +242,7 @@ class WholeRequest:
             Payloads(),
             schema=self._backend.schema,
             isolation=self._gate.options.isolation,
-            also_accepts=self._fingerprints,
+            also_accepts=self._identity.matches,
         )
         transaction.request, has_committed = request, False
         try:
@@ -224,6 +269,9 @@ class WholeRequest:
 
     def _unstored(self, undone: _RollBack) -> Call[Reply | None]:
         gate, holding = self._gate, self._holding
+        if not undone.has_begun:
+            yield from gate.end(holding, Cause.NOT_BEGUN)
+            return None
         if undone.cause:
             detail = f"the handler's work was rolled back, because {undone.cause}"
             code = "response_broken" if undone.cause == _ROLLED_BACK else "internal"

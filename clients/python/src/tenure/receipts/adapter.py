@@ -46,6 +46,10 @@ class _Common:
         """Called with the option ``isolation``. Returns whether to apply it."""
         return True
 
+    def _read_only_advice(self) -> str | None:
+        """Why a claim may have reached a read-only database, if the library can be the cause."""
+        return None
+
 
 class Adapter(_Common, ABC):
     """Lets receipts use a blocking library. Test it with :func:`tenure.receipts.check_adapter`."""
@@ -63,7 +67,8 @@ class Adapter(_Common, ABC):
 
     def in_transaction(self) -> bool:
         """Whether the caller has a transaction open that a receipt can join. If so,
-        :meth:`transaction` must use a savepoint, and :meth:`watch` must be implemented."""
+        :meth:`transaction` must use a savepoint, and :meth:`watch` must be implemented. If the
+        rollback to that savepoint fails, raise its error, and keep the caller from committing."""
         return False
 
     def watch(self, hook: CommitHook) -> None:

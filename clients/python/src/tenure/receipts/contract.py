@@ -120,7 +120,7 @@ class _Contract:
         if self._database.dialect is POSTGRESQL:
             cases += [self.one_transaction, self.bounded_wait, self.refused_commit]
         elif self._database.dialect is MYSQL:
-            cases += [self.caught_deadlock]
+            cases += [self.caught_deadlock, self.ended_transaction]
         try:
             for case in cases:
                 if (error := await _error_of(case())) is not None:
@@ -141,7 +141,7 @@ class _Contract:
 
     async def _effect(self, tx: Any, key: str) -> None:
         dialect, values = self._database.dialect, [self._scope, key, "effect", None, "0"]
-        values += ["1000", self._table] if dialect is POSTGRESQL else []
+        values += [self._table, "0"] if dialect is POSTGRESQL else []
         await self._database.execute(tx, dialect.claim, self._table, *values, wait=1)
 
     def _has(self, key: str, step: str) -> drivers.Work[bool]:
@@ -247,6 +247,28 @@ class _Contract:
         await _error_of(self._call("deadlock", body).run(self._database))
         has_committed = await self._has("deadlock", "effect")(self._database)
         _require(not has_committed, "autocommit must be off during the transaction")
+
+    async def ended_transaction(self) -> None:
+        database, errors = self._database, []
+
+        async def body(tx: Any) -> None:
+            # As after a deadlock, which a caller takes for a duplicate.
+            await database.execute(tx, "ROLLBACK", "")
+            raise protocol.TransactionOpen
+
+        async def outer(tx: Any) -> None:
+            await database.execute(tx, "SELECT 1", "")
+            if (joined := Database(database.adapter)).is_joined:
+                call = self._call("ended", body)
+                call.join = True
+                errors.append(await _error_of(call.run(joined)))
+                await self._effect(tx, "ended")
+
+        await _error_of(database.transaction(outer))
+        is_skipped = any(isinstance(error, AlreadyInProgress) for error in errors)
+        _require(not is_skipped, "transaction must raise the error of a rollback to a savepoint")
+        has_committed = await self._has("ended", "effect")(database)
+        _require(not has_committed, "a transaction that has lost a savepoint must not commit")
 
     async def one_transaction(self) -> None:
         async def body(tx: Any) -> None:

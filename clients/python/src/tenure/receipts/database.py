@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import functools
 import logging
+import math
 from collections.abc import Coroutine, Mapping
 from typing import Any, Callable, NamedTuple, TypeVar, cast
 
@@ -23,6 +24,10 @@ class Executed(NamedTuple):
     row: list[str | None] | None
     changed: int | None
     """The number of affected rows, if the adapter reports it."""
+
+
+class SavepointLost(ReceiptError):
+    """Stands for the error of a rollback to a savepoint, if the library hides that."""
 
 
 class Database:
@@ -68,14 +73,28 @@ class Database:
         columns = rows[0].values() if isinstance(rows[0], Mapping) else rows[0]
         return Executed([_text(column) for column in columns], None)
 
+    async def limit_wait(self, tx: Any, seconds: float) -> str:
+        """Limits PostgreSQL's wait for locks. Returns the previous limit."""
+        limit = str(math.ceil(seconds * 1000))
+        row, _ = await self.execute(tx, self.dialect.limit_wait, "", limit)
+        if row is None or row[0] is None:
+            raise ReceiptError("the adapter's query did not return the rows of a statement")
+        return row[0]
+
     def fault(self, error: BaseException) -> Fault | None:
+        if isinstance(error, SavepointLost):
+            return Fault.NO_SAVEPOINT
         code = self.adapter.error_code(error)
         if code is not None:
             return self.dialect.fault([code])
         # SQLAlchemy and Django wrap the driver's error.
         for one in (getattr(error, "orig", None), error.__cause__, error):
+            if one is None:
+                continue
             codes = [getattr(one, name, None) for name in ("sqlstate", "pgcode")]
-            if one is not None and (fault := self.dialect.fault([*codes, *one.args[:1]])):
+            # pg8000 passes the fields of the server's message.
+            codes += [it.get("C") if isinstance(it, Mapping) else it for it in one.args[:1]]
+            if fault := self.dialect.fault(codes):
                 return fault
         return None
 

@@ -20,6 +20,9 @@ class Fault(enum.Enum):
     CONSTRAINT = enum.auto()
     LOCK_TIMEOUT = enum.auto()
     NO_TABLE = enum.auto()
+    NO_SAVEPOINT = enum.auto()
+    """The database has ended the transaction that had the savepoint."""
+    READ_ONLY = enum.auto()
 
 
 TABLE = "tenure_receipts"
@@ -39,11 +42,20 @@ class Dialect:
     """By a pattern for the error's code."""
     count: str = ""
     """How many rows the sweep has deleted."""
+    limit_wait: str = ""
+    """Limits the wait for locks in this transaction, and returns the previous limit."""
 
     @property
     def peek(self) -> str:
-        """As ``read``, but it takes no lock and waits for none."""
-        return self.read.removesuffix(" LOCK IN SHARE MODE")
+        """As ``read``, but it takes no row lock. MySQL waits ``{wait}`` seconds for the table."""
+        statement = self.read.removesuffix(" LOCK IN SHARE MODE")
+        if self is not MYSQL:
+            return statement
+        # Only MariaDB runs the first comment, and only MySQL knows the hint.
+        return (
+            "/*M! SET STATEMENT lock_wait_timeout = {wait:d} FOR */ "
+            "SELECT /*+ SET_VAR(lock_wait_timeout = {wait:d}) */" + statement.removeprefix("SELECT")
+        )
 
     @property
     def unclaim(self) -> str:
@@ -95,21 +107,23 @@ POSTGRESQL = Dialect(
 )""",
         _INDEX,
     ),
-    # One statement sets the timeout and restores it, so that it does not apply to the body.
-    claim="""WITH previous AS MATERIALIZED (SELECT current_setting('lock_timeout') AS timeout),
-        claim AS (
+    # A statement waits for its table while it is parsed, so it cannot set its own limit.
+    limit_wait="""WITH previous AS MATERIALIZED (SELECT current_setting('lock_timeout') AS timeout)
+        SELECT timeout, set_config('lock_timeout', CAST(? AS text), true) AS limited
+        FROM previous""",
+    # It restores the timeout, so that the limit does not apply to the body.
+    claim="""WITH claim AS (
           INSERT INTO {table} (scope, key, step, fingerprint, attempt, written_at)
-          SELECT CAST(? AS text), CAST(? AS text), CAST(? AS text), CAST(? AS text),
-            CAST(? AS text), statement_timestamp()
-          FROM previous WHERE set_config('lock_timeout', CAST(? AS text), true) IS NOT NULL
+          VALUES (CAST(? AS text), CAST(? AS text), CAST(? AS text), CAST(? AS text),
+            CAST(? AS text), statement_timestamp())
           ON CONFLICT (scope, key, step) DO NOTHING
           RETURNING set_config('tenure.claims',
             left(concat(attempt, current_setting('tenure.claims', true)), 3200), true))
         SELECT CAST(inserted AS text) AS claimed,
           (pg_identify_object(CAST('pg_class' AS regclass),
             CAST(CAST(? AS text) AS regclass), 0)).identity AS receipts,
-          set_config('lock_timeout', timeout, true) AS restored
-        FROM previous, (SELECT count(*) AS inserted FROM claim) AS counted""",
+          set_config('lock_timeout', CAST(? AS text), true) AS restored
+        FROM (SELECT count(*) AS inserted FROM claim) AS counted""",
     # An upsert takes no predicate lock, so SERIALIZABLE transactions of other keys do not abort.
     store="""WITH own AS (SELECT CAST(? AS text) AS scope, CAST(? AS text) AS key,
           CAST(? AS text) AS step, CAST(? AS text) AS attempt)
@@ -140,6 +154,7 @@ POSTGRESQL = Dialect(
         "23...": Fault.CONSTRAINT,
         "55P03": Fault.LOCK_TIMEOUT,
         "42P01": Fault.NO_TABLE,
+        "25006": Fault.READ_ONLY,
     },
 )
 
@@ -160,7 +175,8 @@ MYSQL = Dialect(
 ) ENGINE=InnoDB ROW_FORMAT=DYNAMIC""",
     ),
     # Only MariaDB runs the comment.
-    claim="""/*M! SET STATEMENT innodb_lock_wait_timeout = {wait:d} FOR */
+    claim="""/*M! SET STATEMENT innodb_lock_wait_timeout = {wait:d},
+          lock_wait_timeout = {wait:d} FOR */
         INSERT IGNORE INTO {table} (scope, `key`, step, fingerprint, attempt, written_at)
         VALUES (UNHEX(?), UNHEX(?), UNHEX(?), UNHEX(?), UNHEX(?), UTC_TIMESTAMP(6))""",
     store="""UPDATE {table}
@@ -180,6 +196,8 @@ MYSQL = Dialect(
         "1020|1213": Fault.CONFLICT,
         "1205": Fault.LOCK_TIMEOUT,
         "1146": Fault.NO_TABLE,
+        "1305": Fault.NO_SAVEPOINT,
+        "1290|1792|1836": Fault.READ_ONLY,
     },
 )
 
@@ -214,6 +232,8 @@ SQLITE = Dialect(
         "FOREIGN KEY constraint failed": Fault.CONSTRAINT,
         "database (table )?is locked.*": Fault.LOCK_TIMEOUT,
         "no such table.*": Fault.NO_TABLE,
+        "no such savepoint.*": Fault.NO_SAVEPOINT,
+        "attempt to write a readonly database": Fault.READ_ONLY,
     },
 )
 

@@ -37,7 +37,10 @@ def run(db: Any, work: Work[T]) -> T:
     if _is(db, "sqlalchemy", "Engine", "Connection") or _is(
         db, "sqlalchemy.orm", "Session", "scoped_session"
     ):
-        result: T = _adapter("sqlalchemy").run(db, work)
+        request = open_request()
+        # A blocking handler of an ASGI application may write through several of these.
+        is_nested = request is not None and db in getattr(request.adapter, "handles", ())
+        result: T = _adapter("sqlalchemy").run(db, work, is_nested=is_nested)
         return result
     if _is(db, "psycopg", "Connection"):
         db = _adapter("psycopg").Psycopg(db)
@@ -58,7 +61,7 @@ def run(db: Any, work: Work[T]) -> T:
 async def arun(db: Any, work: Work[T], *, is_owned: bool = False) -> T:
     """``is_owned`` means that Tenure has checked ``db`` out, so that it ends with the body."""
     request = open_request()
-    is_nested = request is not None and db is request.tx
+    is_nested = request is not None and db is request.tx and not _is_blocking(db)
     if request is not None and is_nested and isinstance(request.adapter, AsyncAdapter):
         return await work(Database(_Savepoint(db, request.adapter), is_savepoint=True))
     if _is(db, _ASYNC_ALCHEMY, "async_scoped_session"):
@@ -86,6 +89,10 @@ async def arun(db: Any, work: Work[T], *, is_owned: bool = False) -> T:
     return await work(Database(db))
 
 
+def _is_blocking(db: object) -> bool:
+    return _is(db, "sqlalchemy", "Connection") or _is(db, "sqlalchemy.orm", "Session")
+
+
 def _checks_out(db: object) -> bool:
     """Whether it is a known function that checks a connection out, such as ``pool.connection``."""
     owner = getattr(db, "__self__", None)
@@ -99,9 +106,17 @@ def _checks_out(db: object) -> bool:
 
 async def arun_from(source: Any, work: Work[T]) -> T:
     """As :func:`arun`. ``source`` may also be a function that checks a connection out."""
+    if _is(getattr(source, "__self__", None), "sqlalchemy", "Engine"):
+        source = source.__self__
+    elif _is(source, "sqlalchemy.orm", "scoped_session"):
+        source = source.session_factory
+    made = source() if callable(source) else source
+    is_new_session = callable(source) and _is(made, "sqlalchemy.orm", "Session")
+    if is_new_session or _is(made, "sqlalchemy", "Engine"):
+        return await work(Database(_adapter("threads").InThread(made, source)))
     if not callable(source):
         return await arun(source, work)
-    async with source() as db:
+    async with made as db:
         # A scoped session stays in its registry, for other users.
         return await arun(
             db, work, is_owned=not _is(source, _ASYNC_ALCHEMY, "async_scoped_session")
@@ -111,13 +126,15 @@ async def arun_from(source: Any, work: Work[T]) -> T:
 def pool_of(source: Any) -> tuple[object, int | None]:
     """The pool behind a source of connections, and its maximum size if that is known."""
     pool = getattr(source, "__self__", source)
-    if _is(pool, _ASYNC_ALCHEMY, "async_scoped_session"):
+    if _is(pool, _ASYNC_ALCHEMY, "async_scoped_session") or _is(
+        pool, "sqlalchemy.orm", "scoped_session"
+    ):
         pool = pool.session_factory
     if _is(pool, _ASYNC_ALCHEMY, "async_sessionmaker") or _is(
         pool, "sqlalchemy.orm", "sessionmaker"
     ):
         pool = pool.kw.get("bind") or pool
-    if _is(pool, _ASYNC_ALCHEMY, "AsyncEngine"):
+    if _is(pool, _ASYNC_ALCHEMY, "AsyncEngine") or _is(pool, "sqlalchemy", "Engine"):
         pool = pool.pool
     if _is(pool, "sqlalchemy", "QueuePool") and pool._max_overflow >= 0:
         return pool, pool.size() + pool._max_overflow

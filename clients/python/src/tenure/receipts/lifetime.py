@@ -16,8 +16,8 @@ from tenure.receipts.adapter import awaited
 
 log = logging.getLogger("tenure")
 
-after_response: ContextVar[bool] = ContextVar("tenure_after_response", default=False)
-"""True in a request's background tasks, which begin after its transaction has ended."""
+after_response: ContextVar[Callable[[], bool]] = ContextVar("tenure_after_response", default=bool)
+"""Returns True in a request's background tasks, which begin after its transaction has ended."""
 _nested: ContextVar[tuple[Lifetime, ...]] = ContextVar("tenure_nested_bodies", default=())
 """The bodies of the nested receipts that the running code has come from."""
 
@@ -103,6 +103,14 @@ class Lifetime:
         """Raises if a query has failed that the body can no longer know about."""
         if self._late_failure is not None:
             raise unawaited_failure() from self._late_failure
+
+
+def current_task() -> object:
+    """The running task, or None in a thread without an event loop."""
+    try:
+        return asyncio.current_task()
+    except RuntimeError:
+        return None
 
 
 def unawaited_failure() -> ReceiptError:

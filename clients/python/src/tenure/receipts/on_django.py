@@ -13,7 +13,7 @@ from django.core.signals import request_finished
 from django.db import connections, transaction
 
 from tenure.receipts.adapter import Adapter, CommitHook, Rows, T
-from tenure.receipts.database import already_in_transaction, warn_of_other_database
+from tenure.receipts.database import SavepointLost, already_in_transaction, warn_of_other_database
 
 _HOOKS = "_tenure_hooks"
 _IN_RECEIPT = "_tenure_in_receipt"
@@ -34,6 +34,11 @@ class Django(Adapter):
         try:
             with transaction.atomic(self._connection.alias):
                 return fn(self._connection)
+        except Exception as error:
+            # After a failed rollback to a savepoint, Django only marks the outer block.
+            if self._connection.in_atomic_block and self._connection.needs_rollback:
+                raise SavepointLost("the transaction around the receipt must roll back") from error
+            raise
         finally:
             state[_IN_RECEIPT] = outer
 

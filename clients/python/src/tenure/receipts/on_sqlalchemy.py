@@ -8,7 +8,7 @@ from collections.abc import Coroutine, Iterator, Sequence
 from typing import Any, Callable
 
 from sqlalchemy import Connection, Engine, event, text
-from sqlalchemy.exc import StatementError
+from sqlalchemy.exc import StatementError, UnboundExecutionError
 from sqlalchemy.orm import (
     ORMExecuteState,
     Session,
@@ -27,8 +27,9 @@ from tenure.receipts.database import (
     run_blocking,
     warn_of_other_database,
 )
+from tenure.receipts.dialects import Fault
 from tenure.receipts.isolation import is_higher
-from tenure.receipts.lifetime import Lifetime, after_response
+from tenure.receipts.lifetime import Lifetime, after_response, current_task
 from tenure.receipts.request import note_savepoint
 
 
@@ -49,7 +50,21 @@ def run(
         adapter = SQLAlchemyConnection(db, facade, is_nested, is_owned)
         return run_blocking(work(Database(adapter, is_savepoint=is_nested)))
     session = db() if isinstance(db, scoped_session) else db
-    return run_blocking(work(Database(SQLAlchemySession(session, facade, is_owned))))
+    # Only a blocking session of a request runs on savepoints by itself.
+    is_savepoint = is_nested and facade is None
+    in_session = SQLAlchemySession(session, facade, is_owned, is_savepoint)
+    return run_blocking(work(Database(in_session, is_savepoint=is_savepoint)))
+
+
+def bind_of(session: Session) -> Engine | Connection:
+    try:
+        return session.get_bind()
+    except UnboundExecutionError as error:
+        raise InvalidArgument(
+            "the session has no default bind, so the receipt has no database: also pass "
+            "bind=engine, with the engine that has the table of receipts",
+            "db",
+        ) from error
 
 
 class _SQLAlchemy(Adapter):
@@ -65,14 +80,7 @@ class _SQLAlchemy(Adapter):
         if isinstance(tx, Engine):
             with tx.connect() as connection:
                 return self.query(connection, sql, values)
-        connection = tx.connection() if isinstance(tx, Session) else tx
-        try:
-            result = connection.execute(text(sql), {f"p{n}": it for n, it in enumerate(values, 1)})
-        except StatementError as error:
-            # Its message would put the key and the result into logs.
-            error.hide_parameters = True
-            raise
-        return result.all() if result.returns_rows else result.rowcount
+        return query(tx.connection() if isinstance(tx, Session) else tx, sql, values)
 
     def run_body(self, tx: Any, body: Callable[[Any], Any]) -> Any:
         if self._facade is None:
@@ -84,7 +92,9 @@ class _SQLAlchemy(Adapter):
                 _guard(connection, method, lifetime)
             if isinstance(tx, Session):
                 # A closed session would check out another connection.
-                _guard(tx, "get_bind", lifetime)
+                _guard(tx, "_connection_for_bind", lifetime)
+                _guard(tx, "_flush", lifetime)
+                _guard(tx, "_bulk_save_mappings", lifetime)
         return await_only(lifetime.run(body, self._facade))
 
     def _call(self, fn: Callable[[Any], T], tx: Any) -> T:
@@ -94,23 +104,26 @@ class _SQLAlchemy(Adapter):
         return value
 
 
+def query(connection: Connection, sql: str, values: Sequence[Any]) -> Rows:
+    try:
+        result = connection.execute(text(sql), {f"p{n}": it for n, it in enumerate(values, 1)})
+    except StatementError as error:
+        # Its message would put the key and the result into logs.
+        error.hide_parameters = True
+        raise
+    return result.all() if result.returns_rows else result.rowcount
+
+
 def _guard(target: Any, name: str, lifetime: Lifetime) -> None:
     """Ties a method of one object to a lifetime, except for the task that commits."""
     method, owner = getattr(type(target), name), asyncio.current_task()
 
     def guarded(*args: Any, **kwargs: Any) -> Any:
-        is_exempt = after_response.get() or _current_task() is owner
+        is_exempt = after_response.get()() or current_task() is owner
         with contextlib.nullcontext() if is_exempt else lifetime:
             return method(target, *args, **kwargs)
 
     setattr(target, name, guarded)
-
-
-def _current_task() -> object:
-    try:
-        return asyncio.current_task()
-    except RuntimeError:
-        return None
 
 
 class SQLAlchemyConnection(_SQLAlchemy):
@@ -126,26 +139,26 @@ class SQLAlchemyConnection(_SQLAlchemy):
 
     def transaction(self, fn: Callable[[Any], T]) -> T:
         with self._begin():
-            _ensure_transaction(self._connection)
+            ensure_transaction(self._connection)
             return self._call(fn, self._connection)
 
     def run_body(self, tx: Any, body: Callable[[Any], Any]) -> Any:
         if self._is_owned:
-            _watch_savepoints(tx, self._facade)
+            watch_savepoints(tx, self._facade)
         if "commit" in vars(tx):
             return super().run_body(tx, body)
-        tx.commit = _refuse_commit
+        tx.commit = refuse_commit
         try:
             return super().run_body(tx, body)
         finally:
             del tx.commit
 
 
-def _refuse_commit() -> None:
+def refuse_commit() -> None:
     raise ReceiptError("a body must not commit: its receipt has no result yet")
 
 
-def _watch_savepoints(connection: Connection, facade: object) -> None:
+def watch_savepoints(connection: Connection, facade: object) -> None:
     rollbacks: list[Callable[[], None]] = []
     event.listen(connection, "savepoint", lambda *_: rollbacks.append(note_savepoint(facade)))
     event.listen(connection, "release_savepoint", lambda *_: rollbacks and rollbacks.pop())
@@ -153,10 +166,13 @@ def _watch_savepoints(connection: Connection, facade: object) -> None:
 
 
 class SQLAlchemySession(_SQLAlchemy):
-    def __init__(self, session: Session, facade: object, is_owned: bool) -> None:
-        bind = session.get_bind()
-        if isinstance(bind, Connection) and bind.in_transaction():
+    def __init__(
+        self, session: Session, facade: object, is_owned: bool, is_savepoint: bool
+    ) -> None:
+        bind = bind_of(session)
+        if isinstance(bind, Connection) and bind.in_transaction() and not is_savepoint:
             raise already_in_transaction()
+        self._is_savepoint = is_savepoint
         self._session, self._facade, self._engine = session, facade, bind.engine
         self.dialect, self._is_owned = bind.dialect.name, is_owned
         self._isolation: str | None = None
@@ -166,12 +182,30 @@ class SQLAlchemySession(_SQLAlchemy):
 
     def transaction(self, fn: Callable[[Any], T]) -> T:
         if self._session.in_transaction():
-            _ensure_transaction(self._session.connection())
-            with self._session.begin_nested():
-                return self._call(fn, self._session)
+            ensure_transaction(self._session.connection())
+            return self._in_savepoint(fn)
         with self._session.begin():
-            _ensure_transaction(self._session.connection())
+            ensure_transaction(self._session.connection())
             return self._call(fn, self._session)
+
+    def _in_savepoint(self, fn: Callable[[Any], T]) -> T:
+        session = self._session
+        try:
+            with session.begin_nested():
+                return self._call(fn, session)
+        except Exception as error:
+            # SQLAlchemy would go on in a new transaction, and commit only the later writes.
+            if Database(self).fault(error) is Fault.NO_SAVEPOINT:
+                self._events.lost = session.get_transaction()
+            raise
+
+    def _read_only_advice(self) -> str | None:
+        if type(self._session).get_bind is Session.get_bind:
+            return None
+        return (
+            "the session's get_bind() returns a read-only replica. Make it return the primary "
+            "when it gets no mapper, or use a session that is bound to the primary"
+        )
 
     def run_body(self, tx: Any, body: Callable[[Any], Any]) -> Any:
         events = self._events
@@ -223,7 +257,7 @@ class SQLAlchemySession(_SQLAlchemy):
             log.error("%s", message)
 
     def in_transaction(self) -> bool:
-        return self._session.in_transaction()
+        return self._session.in_transaction() and not self._is_savepoint
 
     def watch(self, hook: CommitHook) -> None:
         self._events.pending.setdefault(_innermost(self._session), []).append(hook)
@@ -237,6 +271,8 @@ class _Events:
         self.in_body: list[SessionTransaction | None] = []
         self.written: set[Engine] = set()
         """The databases that the running body has written to."""
+        self.lost: SessionTransaction | None = None
+        """A transaction that the database has rolled back without the session's knowledge."""
         self._has_committed = False
         for name in (
             "before_commit",
@@ -249,7 +285,12 @@ class _Events:
 
     def before_commit(self, session: Session) -> None:
         if _innermost(session) in self.in_body:
-            _refuse_commit()
+            refuse_commit()
+        if self.lost is not None and self.lost is session.get_transaction():
+            raise ReceiptError(
+                "the commit is refused, because the database has rolled this transaction back: "
+                "call rollback(), and run the transaction again"
+            )
 
     def after_commit(self, _: Session) -> None:
         self._has_committed = True
@@ -280,7 +321,7 @@ def _innermost(session: Session) -> SessionTransaction | None:
     return session.get_nested_transaction() or session.get_transaction()
 
 
-def _ensure_transaction(connection: Connection) -> None:
+def ensure_transaction(connection: Connection) -> None:
     """SQLAlchemy's ``begin`` sends nothing, and relies on the driver."""
     driver: Any = connection.connection.driver_connection
     autocommit = getattr(connection.connection.dbapi_connection, "autocommit", None)

@@ -27,7 +27,7 @@ from tenure.errors import (
 from tenure.operations import check_size
 from tenure.receipts.adapter import Adapter, CommitHook
 from tenure.receipts.database import Database, run_blocking
-from tenure.receipts.dialects import POSTGRESQL, Fault
+from tenure.receipts.dialects import MYSQL, POSTGRESQL, Fault
 from tenure.receipts.isolation import checked_level, set_level
 from tenure.receipts.ledger import Ledger
 from tenure.receipts.request import open_request
@@ -40,6 +40,10 @@ MAX_WAIT = 24 * 3600
 TRIES = 3
 REQUEST_STEP = "\x1frequest"
 """The step of a whole HTTP request. No program can choose it."""
+_OUTER_ENDED = (
+    "the database has rolled back the whole transaction that the receipt joined, as MySQL does "
+    "after a deadlock: all of its writes are lost, so run that transaction again"
+)
 _TEXT = re.compile(r"[^\x00-\x1f\x7f-\x9f\ud800-\udfff]*")
 
 
@@ -129,8 +133,8 @@ class Transaction:
     join: bool | None = None
     cluster: Cluster | None = None
     isolation: str | None = None
-    also_accepts: tuple[str, ...] = ()
-    """Other fingerprints that the same request may have had."""
+    also_accepts: Callable[[str], bool] = lambda _: False
+    """Whether the same request may have had this other fingerprint."""
 
     def __post_init__(self) -> None:
         self._wait = max(0.001, seconds(self.wait, "wait"))
@@ -239,6 +243,8 @@ class Transaction:
                 raise self._block(TransactionOpen()) from error
             if failure is None or is_interrupt(error):
                 raise
+            if _has_ended_outer(database, failure, fault):
+                raise self._block(ReceiptError(_OUTER_ENDED)) from failure.__cause__ or failure
         # A failed rollback must not hide the error, nor may an adapter swallow it.
         if failure is not None:
             raise failure
@@ -257,15 +263,17 @@ class Transaction:
                 raise _Retry from error
             if fault is Fault.LOCK_TIMEOUT:
                 raise self._block(TransactionOpen()) from error
+            if fault is Fault.READ_ONLY and (advice := database.adapter._read_only_advice()):
+                raise ReceiptError(f"the receipt was refused as a write: {advice}") from error
             raise
         if found is None:
             # It was swept meanwhile.
             raise _Retry
         if found.attempt == self._attempt and not found.is_finished:
             return None
-        accepted = (self.fingerprint, *self.also_accepts)
-        if found.fingerprint and self.fingerprint and found.fingerprint not in accepted:
-            raise self._block(FingerprintMismatch(found.fingerprint, self.fingerprint))
+        stored, own = found.fingerprint, self.fingerprint
+        if stored and own and stored != own and not self.also_accepts(stored):
+            raise self._block(FingerprintMismatch(stored, own))
         if not found.is_finished:
             advice = "a body committed by itself. Check its effect, then delete the receipt"
             raise self._block(ReceiptError(f"the receipt is unfinished: {advice}"))
@@ -276,8 +284,8 @@ class Transaction:
         claim, table = database.dialect.claim, self._table
         values = (*self.name, self.fingerprint, self._attempt)
         if database.dialect is POSTGRESQL:
-            wait = str(math.ceil(self._wait * 1000))
-            row, _ = await database.execute(tx, claim, table, *values, wait, table)
+            previous = await database.limit_wait(tx, self._wait)
+            row, _ = await database.execute(tx, claim, table, *values, table, previous)
             if row is None or row[1] is None:
                 raise ReceiptError("the adapter's query did not return the rows of a statement")
             # The body may change the search path.
@@ -368,6 +376,17 @@ class _ReadBack(CommitHook):
         self._dropped()
 
 
+def _has_ended_outer(database: Database, failure: BaseException, fault: Fault | None) -> bool:
+    """Whether a failure that callers take for a duplicate has ended the transaction around the
+    receipt. ``fault`` is that of the rollback to its savepoint."""
+    if not (database.is_joined or database.is_savepoint):
+        return False
+    if isinstance(failure, _Retry) and failure.__cause__ and database.dialect is MYSQL:
+        return True
+    is_skipped = isinstance(failure, (_Retry, AlreadyInProgress, FingerprintMismatch))
+    return is_skipped and fault is Fault.NO_SAVEPOINT
+
+
 def _is_own(found: Receipt | None, attempt: str) -> bool:
     return found is not None and found.is_finished and found.attempt == attempt
 
@@ -392,11 +411,20 @@ async def sweep(database: Database, age: float, batch: int, schema: str | None) 
     return total
 
 
-async def read(
-    database: Database, tx: Any, table: str, name: Name, *, locks: bool = True
-) -> Receipt | None:
-    statement = database.dialect.read if locks else database.dialect.peek
-    row, _ = await database.execute(tx, statement, table, *name)
+async def read(database: Database, tx: Any, table: str, name: Name) -> Receipt | None:
+    row, _ = await database.execute(tx, database.dialect.read, table, *name)
+    return _receipt_of(database, row)
+
+
+async def peek(database: Database, tx: Any, table: str, name: Name, wait: float) -> Receipt | None:
+    """Reads a receipt without locking it. A locked table is an error after ``wait`` seconds."""
+    if database.dialect is POSTGRESQL:
+        await database.limit_wait(tx, wait)
+    row, _ = await database.execute(tx, database.dialect.peek, table, *name, wait=math.ceil(wait))
+    return _receipt_of(database, row)
+
+
+def _receipt_of(database: Database, row: list[str | None] | None) -> Receipt | None:
     if row is None:
         return None
     body = row.pop(2)

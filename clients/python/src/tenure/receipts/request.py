@@ -24,6 +24,7 @@ class OpenRequest:
         """What the handler writes through. None unless the handler is running."""
         self.keeps_writes = False
         self.before_commit: list[Callable[[Any], Awaitable[None]]] = []
+        self.clean_ups: list[Callable[[], Awaitable[None]]] = []
         self._joined: list[tuple[Ledger, str]] = []
         self._has_committed: bool | None = None
 

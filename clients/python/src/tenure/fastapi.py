@@ -1,0 +1,71 @@
+"""A SQLAlchemy session for FastAPI handlers that run both with and without an idempotency key."""
+
+import inspect
+from collections.abc import Iterator
+from typing import Any, Callable, TypeVar
+
+from fastapi import Depends, Request
+from sqlalchemy.orm import Session
+
+from tenure.errors import InvalidArgument
+from tenure.receipts.on_threads import InThread
+from tenure.receipts.request import open_request
+
+__all__ = ["session_dependency"]
+
+AnySession = TypeVar("AnySession", bound=Session)
+
+# Before FastAPI 0.118, a dependency ended before the response anyway.
+_BEFORE_RESPONSE: dict[str, Any] = (
+    {"scope": "function"} if "scope" in inspect.signature(Depends).parameters else {}
+)
+
+
+def session_dependency(sessions: Callable[[], AnySession]) -> Callable[..., AnySession]:
+    """Makes a dependency that gives the request's transaction, or else an ordinary session.
+
+    ``sessions`` is a blocking ``sessionmaker``. Pass it as the middleware's ``receipt`` too::
+
+        get_db = session_dependency(Sessions)
+
+        @app.post("/orders")
+        def create_order(db: Annotated[Session, Depends(get_db)]): ...
+
+    The session commits when the handler returns, before the response is sent, and rolls back if
+    the handler raises. Under a lease, ``commit()`` and ``rollback()`` act on a savepoint, and the
+    work becomes durable together with the receipt.
+    """
+
+    def opened(request: Request) -> Iterator[AnySession]:
+        with _session_of(request, sessions) as session:
+            yield session
+
+    def committing(session: Any = Depends(opened)) -> Iterator[AnySession]:  # noqa: B008
+        try:
+            yield session
+            session.commit()
+        except BaseException:
+            session.rollback()
+            raise
+
+    # Without a scope of its own, this can be used wherever an ordinary dependency can.
+    def get_session(session: Any = Depends(committing, **_BEFORE_RESPONSE)) -> AnySession:  # noqa: B008
+        found: AnySession = session
+        return found
+
+    return get_session
+
+
+def _session_of(request: Request, sessions: Callable[[], AnySession]) -> AnySession:
+    running = open_request()
+    adapter = None if running is None else running.adapter
+    if isinstance(adapter, InThread) and adapter.source is sessions:
+        own: AnySession = request.state.transaction
+        return own
+    session = sessions()
+    if not isinstance(session, Session):
+        raise InvalidArgument("must make a blocking SQLAlchemy Session", "sessions")
+    if isinstance(adapter, InThread) and adapter.join(session):
+        # The middleware takes this as the use of its transaction.
+        _ = request.state.transaction
+    return session

@@ -1,0 +1,127 @@
+"""The transaction of an ASGI request through blocking SQLAlchemy, as in FastAPI's ``def`` handlers.
+
+The transaction belongs to a connection. Sessions join it on savepoints, so a handler's ``commit``
+and ``rollback`` work as usual, and nothing is durable before the receipt is.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import contextvars
+import functools
+from collections.abc import Awaitable, Sequence
+from concurrent.futures import ThreadPoolExecutor
+from typing import Any, Callable
+
+from sqlalchemy import Connection, Engine
+from sqlalchemy.orm import Session
+
+from tenure.errors import ReceiptError
+from tenure.receipts import on_sqlalchemy
+from tenure.receipts.adapter import AsyncAdapter, Rows, T, awaited
+from tenure.receipts.database import already_in_transaction, warn_of_other_database
+from tenure.receipts.lifetime import after_response
+from tenure.receipts.request import handling
+
+
+class InThread(AsyncAdapter):
+    """``db`` is an engine, or a new session that ``source`` has made."""
+
+    placeholder = ":p{}"
+
+    def __init__(self, db: Engine | Session, source: object) -> None:
+        bind = db if isinstance(db, Engine) else on_sqlalchemy.bind_of(db)
+        if not isinstance(bind, Engine):
+            raise already_in_transaction()
+        self._db, self._engine, self.source = db, bind, source
+        self.dialect = bind.dialect.name
+        self.handles: list[Session | Connection] = []
+        """What the handler may write through."""
+        self._sessions: list[Session] = []
+        self._has_ended = self._has_committed = False
+
+    def escape(self, name: str) -> str:
+        return name.replace(":", "\\:")
+
+    async def transaction(self, fn: Callable[[Any], Awaitable[T]]) -> T:
+        # In a shared executor, commits could queue behind threads that wait for their locks.
+        self._thread = ThreadPoolExecutor(1, "tenure-receipt")
+        self._opened = contextlib.ExitStack()
+        try:
+            await self._call(self._begin)
+            value = await fn(self._connection)
+            await self._call(self._commit)
+        finally:
+            closed = self._call(self._close)
+            self._thread.shutdown(wait=False)
+            await asyncio.shield(closed)
+        return value
+
+    def _call(self, fn: Callable[..., T], *args: Any) -> asyncio.Future[T]:
+        run = functools.partial(contextvars.copy_context().run, fn, *args)
+        return asyncio.get_running_loop().run_in_executor(self._thread, run)
+
+    def _begin(self) -> None:
+        self._connection = self._opened.enter_context(self._engine.connect())
+        self._transaction = self._connection.begin()
+        on_sqlalchemy.ensure_transaction(self._connection)
+
+    def _commit(self) -> None:
+        self._transaction.commit()
+        self._has_committed = True
+
+    def _close(self) -> None:
+        with self._opened:
+            self._has_ended = True
+            for session in self._sessions:
+                # The connection's rollback is what counts. A late handler may be using the session.
+                with contextlib.suppress(Exception):
+                    session.rollback()
+
+    async def query(self, tx: Any, sql: str, values: Sequence[Any]) -> Rows:
+        return await self._call(on_sqlalchemy.query, self._connection, sql, values)
+
+    async def run_body(self, tx: Any, body: Callable[[Any], Any]) -> Any:
+        handle = self._db if isinstance(self._db, Session) else tx
+        self.handles.append(tx)
+        if isinstance(handle, Session):
+            self.join(handle)
+            if (request := handling.get()) is not None:
+                request.clean_ups.append(functools.partial(_close, handle))
+        on_sqlalchemy.watch_savepoints(tx, handle)
+        tx.commit = on_sqlalchemy.refuse_commit
+        value = await awaited(body(handle))
+        for session in self._sessions:
+            await self._call(session.commit)
+        return value
+
+    def join(self, session: Session) -> bool:
+        """Makes a new session write through this transaction, if it is for the same engine."""
+        if on_sqlalchemy.bind_of(session) is not self._engine:
+            return False
+        get_bind = session.get_bind
+
+        def bound(*args: Any, **kwargs: Any) -> Engine | Connection:
+            bind = get_bind(*args, **kwargs)
+            if self._has_committed or (self._has_ended and after_response.get()()):
+                return bind
+            if self._has_ended:
+                raise ReceiptError("the request has ended, and its transaction was rolled back")
+            if bind is self._engine:
+                return self._connection
+            is_write = session._flushing or getattr(kwargs.get("clause"), "is_dml", False)
+            if is_write and bind is not self._connection:
+                warn_of_other_database(str(bind.engine.url.database))
+            return bind
+
+        vars(session).update(get_bind=bound, join_transaction_mode="create_savepoint")
+        self._sessions.append(session)
+        self.handles.append(session)
+        return True
+
+
+async def _close(session: Session) -> None:
+    """A background task may have used the session again."""
+    if session.in_transaction():
+        await asyncio.to_thread(session.close)

@@ -1,0 +1,238 @@
+"""Whole-request receipts in an ordinary FastAPI application with a blocking session."""
+
+import asyncio
+import contextlib
+import json
+import uuid
+from typing import Annotated, Any, Callable, Optional
+
+import fastapi
+import pytest
+import sqlalchemy
+from sqlalchemy.orm import DeclarativeBase, Mapped, Session, mapped_column, sessionmaker
+
+from cluster import PATIENCE
+from scripted import Node
+from tenure import ReceiptError, asgi, receipts
+from tenure.fastapi import session_dependency
+from test_receipts import engine, lease, on_postgresql  # noqa: F401 - a fixture
+
+pytestmark = pytest.mark.anyio
+
+
+class Base(DeclarativeBase):
+    pass
+
+
+class Order(Base):
+    __tablename__ = "orders"
+    name: Mapped[str] = mapped_column(primary_key=True)
+    value: Mapped[int] = mapped_column(primary_key=True)
+
+
+class Service:
+    """The scripted node grants every acquire, so only the receipt suppresses a duplicate."""
+
+    def __init__(self, engine: Any, receipt: str = "sessionmaker", **options: Any) -> None:
+        self.engine, self.name, self.node = engine, uuid.uuid4().hex, Node()
+        sessions = sessionmaker(engine)
+        get_db = session_dependency(sessions)
+        self.app = app = fastapi.FastAPI()
+        self.handler: Callable[[Session], Any] = self.add
+        self.rows_at_response: list[int] = []
+
+        @app.post("/orders/{shop}/")
+        def order(db: Annotated[Session, fastapi.Depends(get_db)]) -> Any:
+            return self.handler(db)
+
+        @app.post("/state")
+        def through_state(request: fastapi.Request) -> Any:
+            return self.handler(request.state.transaction)
+
+        @app.post("/elsewhere/{shop}")
+        def elsewhere() -> None:
+            with sessions.begin() as db:
+                self.add(db, uuid.uuid4().int % 1000)
+
+        source = {"sessionmaker": sessions, "engine": engine, "function": lambda: Session(engine)}
+        self.client = self.node.async_client()
+        given = self.client, self.name, lambda _: "ada", asgi.Options(optional=True, **options)
+        app.add_middleware(asgi.Idempotency, *given, receipt=source[receipt])
+
+    def add(self, db: Session, value: int = 1) -> int:
+        db.add(Order(name=self.name, value=value))
+        return value
+
+    def rows(self) -> list[int]:
+        with Session(self.engine) as db:
+            return sorted(db.scalars(sqlalchemy.select(Order.value).filter_by(name=self.name)))
+
+    async def post(self, key: Optional[str] = "k", path: str = "/orders/1/") -> tuple[int, Any]:
+        async def send(message: asgi.Message) -> None:
+            sent.append(message)
+            self.rows_at_response = self.rows()
+
+        sent: list[asgi.Message] = []
+        received: asyncio.Queue[asgi.Message] = asyncio.Queue()
+        received.put_nowait({"type": "http.request"})
+        scope: asgi.Scope = {"type": "http", "method": "POST", "path": path, "query_string": b""}
+        scope["headers"] = [] if key is None else [(b"idempotency-key", key.encode())]
+        with contextlib.suppress(ZeroDivisionError):
+            await asyncio.wait_for(self.app(scope, received.get, send), PATIENCE)
+        body = sent[1]["body"]
+        return sent[0]["status"], json.loads(body) if sent[0]["status"] == 200 else None
+
+
+@pytest.mark.parametrize("key", ["k", None])
+@pytest.mark.parametrize("ending", ["commit", "flush"])
+async def test_a_handler_needs_no_branch(engine: Any, key: Optional[str], ending: str) -> None:
+    def handler(db: Session) -> int:
+        service.add(db, 2)
+        db.flush()
+        db.rollback()
+        service.add(db)
+        getattr(db, ending)()
+        seen.append(service.rows())
+        return 1
+
+    service = Service(engine)
+    seen: list[list[int]] = []
+    service.handler = handler
+    assert (await service.post(key), service.rows_at_response) == ((200, 1), [1])
+    assert seen == [[1] if ending == "commit" and key is None else []]
+    if key is not None:
+        assert (await service.post(key), len(seen)) == ((200, 1), 1)
+    assert engine.pool.checkedout() == 0
+
+
+@on_postgresql
+@pytest.mark.parametrize("receipt", ["sessionmaker", "engine", "function"])
+async def test_a_failure_undoes_a_commit_only_under_a_lease(engine: Any, receipt: str) -> None:
+    def handler(db: Session) -> Any:
+        service.add(db)
+        db.commit()
+        service.add(db, 2)
+        db.flush()
+        return 1 / 0
+
+    service = Service(engine, receipt)
+    service.handler = handler
+    assert (await service.post(), service.rows()) == ((500, None), [])
+    assert (await service.post(None), service.rows()) == ((500, None), [1])
+    service.handler = lambda db: service.add(db, 3)
+    assert (await service.post(), service.rows()) == ((200, 3), [1, 3])
+    assert engine.pool.checkedout() == 0
+
+
+@on_postgresql
+async def test_keep_writes_keeps_what_a_handler_has_committed(engine: Any) -> None:
+    def handler(db: Session) -> Any:
+        receipts.keep_writes()
+        service.add(db)
+        db.commit()
+        service.add(db, 2)
+        raise fastapi.HTTPException(402)
+
+    service = Service(engine)
+    service.handler = handler
+    assert (await service.post(), service.rows()) == ((402, None), [1])
+
+
+@on_postgresql
+async def test_the_session_in_the_state_commits_on_a_savepoint(engine: Any) -> None:
+    def body(db: Session) -> None:
+        service.add(db, 2)
+        with pytest.raises(ReceiptError, match="must not commit"):
+            db.commit()
+
+    def handler(db: Session) -> int:
+        with db.begin():
+            service.add(db)
+        lease().transaction(db, body)
+        db.commit()
+        return lease().transaction(db, lambda tx: service.add(tx, 3), step="next")
+
+    service = Service(engine, "function")
+    service.handler = handler
+    assert (await service.post(path="/state"), service.rows()) == ((200, 3), [1, 2, 3])
+
+
+@on_postgresql
+async def test_a_joined_once_is_undone_by_a_rollback(engine: Any) -> None:
+    def handler(db: Session) -> None:
+        for value, end in ((1, db.rollback), (2, db.commit)):
+            client.once("items", value, lambda: write(db, value), join=True)  # noqa: B023
+            end()
+
+    def write(db: Session, value: int) -> None:
+        service.add(db, value)
+        db.flush()
+
+    service, node = Service(engine), Node()
+    service.handler = handler
+    with node.client(record_within=PATIENCE) as client:
+        assert (await service.post(), service.rows()) == ((200, None), [2])
+    endings = {(it.path, json.loads(it.body or "")["key"]) for it in node.sends if it.body}
+    assert endings - {("/v1/acquire", "1"), ("/v1/acquire", "2")} == {
+        ("/v1/abandon", "1"),
+        ("/v1/complete", "2"),
+    }
+
+
+@on_postgresql
+@pytest.mark.parametrize("key", ["k", None])
+async def test_a_background_task_follows_the_commit(engine: Any, key: Optional[str]) -> None:
+    def later(db: Session, order: Order) -> None:
+        service.add(db, order.value + len(service.rows()))
+        db.commit()
+
+    def handler(db: Session) -> Any:
+        db.add(order := Order(name=service.name, value=1))
+        tasks = fastapi.BackgroundTasks()
+        tasks.add_task(later, db, order)
+        return fastapi.Response("1", background=tasks)
+
+    service = Service(engine)
+    service.handler = handler
+    assert (await service.post(key), service.rows()) == ((200, 1), [1, 2])
+    assert engine.pool.checkedout() == 0
+
+
+@on_postgresql
+async def test_more_requests_than_connections(engine: Any) -> None:
+    small = sqlalchemy.create_engine(engine.url, pool_size=3, max_overflow=0)
+    service, values = Service(small), iter(range(20))
+    service.engine, service.handler = engine, lambda db: service.add(db, next(values))
+    responses = await asyncio.gather(*(service.post(str(key)) for key in range(20)))
+    assert sorted(value for _, value in responses) == service.rows() == list(range(20))
+    small.dispose()
+
+
+@on_postgresql
+@pytest.mark.parametrize("warns", [True, False])
+async def test_an_unused_transaction_is_reported_once_per_route(
+    engine: Any, caplog: pytest.LogCaptureFixture, warns: bool
+) -> None:
+    service = Service(engine, warn_unused_receipt=warns)
+    for key, path in enumerate(
+        ["/orders/1/", "/orders/1", "/none", "/elsewhere/1", "/elsewhere/2"]
+    ):
+        await service.post(str(key), path)
+    assert len(caplog.messages) == caplog.text.count("'POST /elsewhere/{shop}' succeeded") == warns
+
+
+@on_postgresql
+async def test_a_handler_that_redirects_with_307_is_reported(
+    engine: Any, caplog: pytest.LogCaptureFixture
+) -> None:
+    service = Service(engine)
+    service.handler = lambda db: service.add(db) and fastapi.responses.RedirectResponse("/")
+    assert (await service.post(), service.rows()) == ((307, None), [])
+    assert "Redirect with 303" in caplog.text
+
+
+@on_postgresql
+async def test_a_receipt_is_found_with_or_without_its_trailing_slash(engine: Any) -> None:
+    service = Service(engine)
+    assert await service.post() == await service.post(path="/orders/1") == (200, 1)
+    assert (await service.post(path="/orders/2"), service.rows()) == ((422, None), [1])
