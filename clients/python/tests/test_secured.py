@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import itertools
 import ssl
 import subprocess
 from pathlib import Path
@@ -10,7 +11,7 @@ from typing import TYPE_CHECKING, Any
 
 import pytest
 
-from cluster import wait_for
+from cluster import Cluster, find_binary, wait_for
 from served import HttpPort, served
 from tenure import (
     Acquired,
@@ -265,3 +266,13 @@ def test_changed_files_reach_calls_and_heartbeats(
                 assert {sent for _, sent in listening.seen} == {f"Bearer {old}"}
             mount("3", own, new)
             heartbeat_with(new)
+
+
+@pytest.mark.usefixtures("few_tries")
+def test_a_client_without_a_ca_learns_that_the_node_needs_tls(tmp_path: Path) -> None:
+    with Cluster(find_binary(), tmp_path, "--secure", "--nodes=1") as cluster:
+        kinds: list[type[Client | AsyncClient]] = [Client, AsyncClient]
+        for kind, name in itertools.product(kinds, ("http", "rpc")):
+            with pytest.raises(Unavailable, match=r"the node needs TLS: .* ca\b") as unavailable:
+                acquire(kind, cluster.nodes[1][name].removeprefix("https://"))
+            assert "not a Tenure node" not in str(unavailable.value)

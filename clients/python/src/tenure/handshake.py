@@ -14,6 +14,9 @@ FRAME_BYTES = 4096
 TLS_ALERT = b"\x15\x03"
 """The first bytes of a server that expected TLS."""
 ADVICE = "give the address of a node, such as 127.0.0.1:7601"
+NEEDS_TLS = "the node needs TLS: pass the CA of its cluster as ca, or set TENURE_CA"
+TLS_ONLY = "speaks only TLS"
+"""What a secured node says to a client that speaks plain text, on either port."""
 
 
 class NoNode(Exception):
@@ -60,7 +63,9 @@ def http_address(answer: bytes) -> str:
     try:
         ((kind, welcome),) = json.loads(answer[4:]).items()
         if kind != "accepted":
-            raise NoNode(f"the node refused the handshake: {welcome.get('reason', kind)}")
+            reason = welcome.get("reason", kind)
+            refusal = f"the node refused the handshake: {reason}"
+            raise NoNode(NEEDS_TLS if TLS_ONLY in str(reason) else refusal)
         http = welcome.get("http")
     except (ValueError, AttributeError, RecursionError):
         raise NoNode(f"it is not a Tenure node: {ADVICE}") from None

@@ -17,7 +17,7 @@ from typing import Generic, Protocol, TypeVar
 
 from tenure import native
 from tenure.cluster import Cluster, log
-from tenure.handshake import ADVICE
+from tenure.handshake import ADVICE, NEEDS_TLS, TLS_ONLY
 from tenure.http1 import Response, request
 from tenure.route import Address
 from tenure.steps import Call, Kind, NoAnswer, Send
@@ -27,8 +27,8 @@ IDLE_SECONDS = 15.0
 IDLE_CONNECTIONS = 48
 """Most idle connections that are kept. Further ones are closed."""
 SILENCE_SECONDS = 10.0
-"""If a node is silent for this long, for example during a wait, the client checks whether it is
-alive. It leaves the node if this gets no answer either."""
+"""If a node is silent for this long and fails a probe, the client leaves it. A wait leaves sooner
+if another node can take its place: see :mod:`tenure.liveness`."""
 HELLO = "/v1/cluster"
 """The path of the first request on a connection."""
 DIAL_TIMED_OUT = "unreachable: the connection attempt timed out"
@@ -71,6 +71,8 @@ def check(response: Response, cluster: Cluster) -> Response | NoAnswer | None:
             return NoAnswer(
                 False, f"a gateway responded with {response.status}: it cannot reach a node"
             )
+        if response.status == 400 and TLS_ONLY.encode() in response.body:
+            return NoAnswer(False, NEEDS_TLS)
         what = f"it answered {response.status}, and is not a Tenure node: {ADVICE}"
         return NoAnswer(False, what)
     return None if is_right else NoAnswer(False, ANOTHER_CLUSTER)
