@@ -27,7 +27,9 @@ from tenure.errors import (
     Unavailable,
 )
 from tenure.http1 import Response
+from tenure.liveness import Liveness
 from tenure.near import LEASE_PART, PROBE
+from tenure.rotation import Rotation
 from tenure.route import Address, Route
 from tenure.steps import Call, Event, Kind, NoAnswer, Pause, Returned, Send
 from tenure.trace import traceparent
@@ -82,6 +84,10 @@ class Request:
     lease: float | None = None
     """The shortest lease that it extends, in seconds."""
     unwanted: Callable[[Send], None] | None = None
+    liveness: Liveness | None = None
+    """Keeps a wait that has left one node from choosing a frozen one."""
+    rotation: Rotation | None = None
+    """For a wait that keeps its position at the node. The caller of :func:`deliver` leaves it."""
 
     def __init__(
         self,
@@ -159,7 +165,7 @@ def deliver(
     began = time.monotonic() if sent is None else sent.queued_at
     waits_until = began + limits.wait
     deadline = waits_until + limits.timeout
-    unsettled = is_alone = False
+    unsettled = is_alone = is_crowded = has_left = False
     # A command first tries without a wait, so that it can share a batch. Most find no other holder.
     parks = request.op is None
     pause = poll = PAUSE_MIN
@@ -178,16 +184,22 @@ def deliver(
     may_look_up = near is not None and request.op == "acquire"
     near_kind = Kind.SINGLE if may_look_up and not request.is_bulk else request.kind
     while True:
+        longest = REQUEST_WAIT_MAX
+        if is_crowded and request.rotation is not None:
+            longest = yield from request.rotation.wait(max(0.0, waits_until - time.monotonic()))
         address, rest = route.pick() if first is None else (first, 0.0)
         if sent is not None:
             address, rest = sent.address, 0.0
         was_near, first = first is not None, None
         if rest > 0:
             obstacles.setdefault(address, "it has refused an earlier call, with Retry-After")
+        elif has_left and parks and (yield from _should_avoid(request, address, waits_until)):
+            obstacles.setdefault(address, "the node is silent")
+            route.leave(address)
         else:
             now = time.monotonic() if sent is None else began
             whole_wait = waits_until - now if waits_until > now else 0.0
-            wait = min(whole_wait, REQUEST_WAIT_MAX) if parks else 0.0
+            wait = min(whole_wait, longest) if parks else 0.0
             is_hurried = was_near and near_until < deadline
             until = near_until if is_hurried else deadline
             budget = min(wait + limits.send_timeout, until - now)
@@ -206,7 +218,7 @@ def deliver(
                 body = request.encoded(wait)
                 kind = near_kind if was_near else request.kind
                 if wait > 0:
-                    kind = request.wait_kind
+                    kind = Kind.LOCK_TURN if is_crowded else request.wait_kind
                 elif body is not None and len(body) > LARGE_BYTES and request.lease is None:
                     kind = Kind.LARGE
                 send = Send(kind, address, request.method, request.path, body, budget, until)
@@ -215,6 +227,12 @@ def deliver(
                 send.trace, send.unwanted, send.is_near = trace, request.unwanted, was_near
                 send.queues = limits.queues and not is_hurried
                 event = yield send
+            if request.rotation is not None:
+                request.rotation.leave()
+                is_crowded = event is Returned.FULL and send.kind is Kind.LOCK_WAIT
+                if is_crowded:
+                    continue
+            has_left = has_left or not isinstance(event, Returned)
             # A busy client may get to an answer late.
             lag = max(0.0, time.monotonic() - send.ended_at) if limits.queues else 0.0
             deadline += send.deadline - until + lag
@@ -243,6 +261,7 @@ def deliver(
                 asked_pause = _retry_hint(event)
                 if is_answer:
                     pause, first = PAUSE_MIN, near if near == address else None
+                    has_left = False
                     if not parks and code != "too_late":
                         parks = True
                         continue
@@ -305,6 +324,12 @@ def deliver(
     error = OutcomeUnknown(causes) if unsettled else Unavailable(refused)
     error._throttled = throttled
     raise error
+
+
+def _should_avoid(request: Request, address: Address, waits_until: float) -> Call[bool]:
+    if request.liveness is None or waits_until <= time.monotonic():
+        return False
+    return (yield from request.liveness.should_avoid(address, waits_until))
 
 
 def _throttle_in(overloaded: dict[str, Any]) -> str | None:

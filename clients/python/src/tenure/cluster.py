@@ -15,6 +15,7 @@ from tenure.clock import ClusterClock
 from tenure.commands import Duration, seconds
 from tenure.defaults import DIAL_TIMEOUT, RECORD_WITHIN, SEND_TIMEOUT, TIMEOUT, WAIT_MAX
 from tenure.errors import InvalidArgument
+from tenure.liveness import Liveness
 from tenure.route import Route
 from tenure.security import Watched
 
@@ -75,6 +76,9 @@ class Cluster:
     _warned: set[str] = field(default_factory=set, repr=False)
     fallbacks: int = 0
     close_timeout: float = CLOSE_TIMEOUT
+
+    def __post_init__(self) -> None:
+        self.liveness = Liveness(self)
 
     @property
     def holder(self) -> str:

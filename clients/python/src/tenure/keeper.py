@@ -71,9 +71,13 @@ class Keeper:
 
     def probe(self, leader: Address) -> None:
         """Finds out in the background whether calls can go straight to the leader."""
-        # A process that is ending can start no thread, and needs no shorter way.
+        self.run(probe_leader(leader, self.cluster))
+
+    def run(self, probe: Call[None]) -> None:
+        """Runs a probe in the background. Closing the client does not wait for it."""
+        # A process that is ending can start no thread, and can do without the probe.
         with contextlib.suppress(RuntimeError):
-            self._shift().probe(leader)
+            self._shift().probe(probe)
 
     def withdraw(self, withdrawal: Withdrawal) -> None:
         """Runs a withdrawal in the background."""
@@ -252,7 +256,7 @@ class _Shift:
         self._connections: Connections | None = None
         self._tasks: set[asyncio.Task[None]] = set()
         self._beating: set[Holding] = set()
-        self._unprobed: deque[Address] = deque()
+        self._probes: deque[Call[None]] = deque()
         self._unstarted: deque[Withdrawal] = deque()
         self._ready: deque[Holding] = deque()
         """Leases whose last commands have become due since the thread last looked."""
@@ -278,9 +282,9 @@ class _Shift:
             self._is_notified = True
             self._call(self._finish_ready)
 
-    def probe(self, leader: Address) -> None:
+    def probe(self, call: Call[None]) -> None:
         with self._lock:
-            self._unprobed.append(leader)
+            self._probes.append(call)
             self._use()
         self._call(self._start_jobs)
 
@@ -402,9 +406,8 @@ class _Shift:
             self._wake()
 
     def _start_jobs(self) -> None:
-        while self._unprobed and self._connections is not None:
-            call = probe_leader(self._unprobed.popleft(), self._keeper.cluster)
-            self._start(self._connections.drive(call))
+        while self._probes and self._connections is not None:
+            self._start(self._connections.drive(self._probes.popleft()))
         while self._unstarted and self._connections is not None:
             self._start(self._withdraw(self._unstarted.popleft(), self._connections))
 

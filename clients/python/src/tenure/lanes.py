@@ -21,7 +21,8 @@ ROOM = {
     Kind.HOLDER: 4,
     Kind.LARGE: 4,
     Kind.WAIT: 32,
-    Kind.LOCK_WAIT: 1024,
+    Kind.LOCK_WAIT: 768,
+    Kind.LOCK_TURN: 256,
     Kind.PROBE: 1,
     Kind.HANDSHAKE: 1,
     Kind.OTHER: 16,
@@ -114,10 +115,12 @@ def _part(whole: Response, status: int, body: dict[str, object]) -> Event:
     return Response(status, whole.headers, b"", True, body)
 
 
-def lock_wait_room() -> int:
-    """Waits for locks use at most a quarter of the files that the process may open."""
-    files, most = os.sysconf("SC_OPEN_MAX") if hasattr(os, "sysconf") else -1, ROOM[Kind.LOCK_WAIT]
-    return most if files < 0 else max(2, min(most, files // 4))
+def lock_wait_room(kind: Kind = Kind.LOCK_WAIT) -> int:
+    """Long and short waits for locks together use at most a quarter of the files that the process
+    may open."""
+    files = os.sysconf("SC_OPEN_MAX") if hasattr(os, "sysconf") else -1
+    share = ROOM[kind] * (files // 4) // (ROOM[Kind.LOCK_WAIT] + ROOM[Kind.LOCK_TURN])
+    return ROOM[kind] if files < 0 else max(1, min(ROOM[kind], share))
 
 
 class Lane:
@@ -127,8 +130,8 @@ class Lane:
         self.kind = kind
         self.flying: set[Bundle] = set()
         self._most = (NEAR_ROOM if is_near else ROOM)[kind]
-        if kind is Kind.LOCK_WAIT:
-            self._most = lock_wait_room()
+        if kind in (Kind.LOCK_WAIT, Kind.LOCK_TURN):
+            self._most = lock_wait_room(kind)
         self.queue: dict[Send, None] = {}
         self.answered_at = 0.0
         self.moved_at = 0.0

@@ -112,7 +112,7 @@ class LockCall:
         limits = cluster.limits(None, min(locking.timeout, REQUEST_WAIT_MAX))
         self._attempt = Attempt(self._keeper, self._command, limits)
         # One crowded lock leaves sockets for the others.
-        self._turn = Turn((id(cluster), scope, key), min(QUEUED_MAX, lock_wait_room() * 3 // 4))
+        self._turn = Turn((id(cluster), scope, key), min(QUEUED_MAX, lock_wait_room()))
         self._step: Step | None = None
         self._is_refused = False
         self._warn_at: float | None = None

@@ -68,6 +68,7 @@ from tenure.commands import (
     key_text,
     seconds,
 )
+from tenure.cut_off import refuse_if_cut_off
 from tenure.errors import (
     FingerprintMismatch,
     InvalidArgument,
@@ -81,6 +82,8 @@ from tenure.errors import (
     Unavailable,
 )
 from tenure.http1 import Response
+from tenure.lanes import lock_wait_room
+from tenure.rotation import Rotation
 from tenure.steps import Call, Kind, Send
 
 T = TypeVar("T")
@@ -107,8 +110,10 @@ class _Acquiring(Request):
         super().__init__("POST", path, body, Repeat.NAMED)
         self._clock = cluster.clock
         self._is_estimated = command.not_after_ms is None
+        self.liveness = cluster.liveness
         if type(command) is AcquireLock:
             self.wait_kind = Kind.LOCK_WAIT
+            self.rotation = Rotation(id(cluster), lock_wait_room(Kind.LOCK_TURN))
 
     def body(self, wait: float) -> dict[str, Any]:
         return {**self.members, "wait_ms": int(wait * 1000)} if wait > 0 else self.members
@@ -166,6 +171,8 @@ def acquire(
     is_bulk: bool = False,
 ) -> Call[AcquireOutcome]:
     """Acquires a record. ``unwanted`` gets a send that is answered after its caller has left."""
+    if type(command) is not AcquireLock:
+        refuse_if_cut_off(cluster, limits)
     return _command(cluster, command, limits, unwanted, is_bulk)
 
 
@@ -230,7 +237,11 @@ def _command(
         request.kind, request.unwanted, request.is_bulk = kind, unwanted, is_bulk
         if isinstance(command, Extend):
             request.lease = seconds(command.lease, "lease")
-        return settle(cluster, command, (yield from deliver(request, route, limits, send)))
+        try:
+            return settle(cluster, command, (yield from deliver(request, route, limits, send)))
+        finally:
+            if request.rotation is not None:
+                request.rotation.leave()
     except OutcomeUnknown as unknown:
         if isinstance(command, Acquire):
             unknown.attempt = command.attempt
@@ -315,6 +326,7 @@ def get(cluster: Cluster, scope: str, key: Key, stale: bool, limits: Limits) -> 
 def wait(cluster: Cluster, scope: str, key: Key, limits: Limits) -> Call[Waited]:
     """Waits until a record is COMPLETE, absent, or its lease has expired."""
     request = _Waiting("POST", "/v1/wait", {"scope": scope, "key": key_text(key)}, Repeat.READ)
+    request.liveness = cluster.liveness
     reply = yield from deliver(request, cluster.route, limits)
     return _read(reply, _waited)
 
@@ -332,6 +344,7 @@ def holder(
     """Waits until the valid lease has another token than this one. Returns its holder."""
     body = {"scope": scope, "key": key, **({} if token is None else {"token": token})}
     request = _Watching("POST", "/v1/holder", body, Repeat.READ)
+    request.liveness = cluster.liveness
     return _read((yield from deliver(request, cluster.route, limits)), _holder)
 
 

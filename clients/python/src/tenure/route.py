@@ -140,11 +140,19 @@ class Route:
         """Whether this is one of the endpoints."""
         return parse(endpoint) in self._endpoints
 
+    def overlaps(self, other: Route) -> bool:
+        """Whether both have an endpoint in common, and so lead to one cluster."""
+        return not set(self._endpoints).isdisjoint(other._endpoints)
+
     def maybe_near(self) -> list[Address]:
         """The endpoints that may be in the client's region. A search may have no time for all, so
         those that were asked last come last."""
         maybe = [known for known in self._endpoints if known not in self.near.elsewhere]
         return sorted(maybe, key=lambda known: self.near.asked.get(known, 0.0))
+
+    def other_than(self, address: Address) -> list[Address]:
+        """The addresses of the other endpoints."""
+        return [other for other in map(self.http_of, self._endpoints) if other != address]
 
     def http_of(self, endpoint: Address) -> Address:
         """The HTTP address of an endpoint, as far as it is known."""

@@ -91,6 +91,7 @@ class Settings:
         )
         self._keeper = Keeper(self._cluster)
         route.probe = self._keeper.probe
+        self._cluster.liveness.start = self._keeper.run
         self._latest: tuple[object, Options | None] = None, None
         self._places: dict[tuple[Any, ...], Any] = {}
 

@@ -29,6 +29,8 @@ class Kind(enum.IntEnum):
     WAIT = enum.auto()
     LOCK_WAIT = enum.auto()
     """A wait for a lock or its holder. A lock that polled would starve behind those that queue."""
+    LOCK_TURN = enum.auto()
+    """A short wait for a lock that has found no room among the long ones."""
     PROBE = enum.auto()
     """A question for a node's health."""
     HANDSHAKE = enum.auto()
@@ -41,7 +43,7 @@ class Kind(enum.IntEnum):
     """An acquire that the region's node answers only if it needs no leader. It changes nothing."""
 
 
-WAITS = frozenset([Kind.WAIT, Kind.LOCK_WAIT])
+WAITS = frozenset([Kind.WAIT, Kind.LOCK_WAIT, Kind.LOCK_TURN])
 
 
 @dataclass(frozen=True)

@@ -40,6 +40,10 @@ class Turn:
             yield self._pause
         return self._has_come
 
+    def crowd(self) -> int:
+        """How many are in the queue."""
+        return max(1, len(self._queues.by_name.get(self._name, ())))
+
     def leave(self) -> None:
         """Gives up the place. It is safe to call this again."""
         admitted = []

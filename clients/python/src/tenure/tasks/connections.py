@@ -30,6 +30,7 @@ from tenure.hello import (
 )
 from tenure.http1 import NotHttp, Reader, Response
 from tenure.lanes import BATCH_COMMANDS, GIVEN_UP, Bundle, Lane, Lanes, wake
+from tenure.liveness import INTERVAL, Vigil
 from tenure.route import Address
 from tenure.steps import WAITS, Call, Event, Kind, NoAnswer, Pause, Send
 
@@ -39,6 +40,7 @@ SWEEP = 0.005
 """Fewest seconds between two looks at all deadlines."""
 STALL = 0.1
 """The event loop has stalled if it is this many seconds late."""
+SILENT = NoAnswer(True, "the node is silent")
 
 
 class _Connection(asyncio.BufferedProtocol):
@@ -122,6 +124,8 @@ class _Request:
         """Its dial, or the question whether its node is alive."""
         self.until = bundle.until
         self.look_at = min(bundle.until, time.monotonic() + SILENCE_SECONDS)
+        self.vigil: Vigil | None = None
+        """Watches the node of a wait that has been sent."""
         self.excuses = 3
         """How often a stall may delay it. On a loop that always lags, it must end, too."""
 
@@ -330,6 +334,10 @@ class Connections:
         request.connection = connection
         if request.bundle.lane.kind in WAITS:
             request.bundle.sends[0].on_end(hang_up)
+            request.vigil = Vigil(self._cluster.liveness, connection.address, SILENCE_SECONDS)
+            request.look_at = min(request.until, time.monotonic() + INTERVAL)
+            if request.look_at < self._sweep_at:
+                self._watch(request.look_at)
         if data := request.bundle.request(self._cluster.current_credential()):
             connection.ask(data, Reader(), done)
         else:
@@ -372,6 +380,11 @@ class Connections:
             if request.until <= now:
                 is_sent = request.connection is not None
                 self._land(request, NoAnswer(is_sent, "timed out" if is_sent else DIAL_TIMED_OUT))
+            elif request.look_at <= now and request.vigil is not None:
+                if (pause := request.vigil.next_look()) is None:
+                    self._land(request, SILENT)
+                else:
+                    request.look_at = min(request.until, now + pause)
             elif request.look_at <= now:
                 request.look_at = min(request.until, now + SILENCE_SECONDS)
                 if request.connection is not None and request.bundle.lane.kind is not Kind.PROBE:
@@ -388,7 +401,7 @@ class Connections:
 
     async def _check_silent(self, request: _Request) -> None:
         if not await self.drive(probe(request.bundle.address, self._cluster)):
-            self._land(request, NoAnswer(True, "the node is silent"))
+            self._land(request, SILENT)
 
     async def _dial(self, request: _Request) -> None:
         """Opens a connection, checks its node, and makes the request."""

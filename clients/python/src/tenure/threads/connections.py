@@ -30,6 +30,7 @@ from tenure.hello import (
 )
 from tenure.http1 import NotHttp, Reader, Response
 from tenure.lanes import GIVEN_UP, Bundle, Lane, Lanes, wake
+from tenure.liveness import INTERVAL, Vigil
 from tenure.route import Address
 from tenure.steps import WAITS, Call, Event, Kind, NoAnswer, Pause, Send
 
@@ -69,9 +70,15 @@ class _Connection:
         self._until_done(self._tls.do_handshake)
 
     def exchange(
-        self, data: bytes, reader: Reads[Read], until: float, lives: Callable[[], bool]
+        self,
+        data: bytes,
+        reader: Reads[Read],
+        until: float,
+        silence: float = math.inf,
+        next_look: Callable[[], float | None] = lambda: None,
     ) -> Read:
-        """Raises OSError or NotHttp. After that, the connection must not be used."""
+        """Raises OSError or NotHttp. After that, the connection must not be used. After so many
+        seconds of ``silence``, ``next_look`` says for how much longer to wait."""
         self._limit(until)
         if self._tls is not None:
             self._tls.write(data)
@@ -80,12 +87,13 @@ class _Connection:
         with contextlib.suppress(ConnectionError):
             self._socket.sendall(data)
         while True:
-            self._limit(until, SILENCE_SECONDS)
+            self._limit(until, silence)
             try:
                 received = self._receive()
             except socket.timeout:
-                if until <= time.monotonic() or not lives():
+                if until <= time.monotonic() or (pause := next_look()) is None:
                     raise
+                silence = pause
                 continue
             answer = reader.feed(received)
             if answer is not None:
@@ -255,9 +263,11 @@ class Connections:
                 return GIVEN_UP
             if first.kind in WAITS:
                 first.on_end(connection.hang_up)
-            response = connection.exchange(
-                data, Reader(), bundle.until, lambda: self._lives(bundle)
-            )
+                vigil = Vigil(self._cluster.liveness, address, SILENCE_SECONDS)
+                watch = INTERVAL, vigil.next_look
+            else:
+                watch = SILENCE_SECONDS, lambda: self._next_look(bundle)
+            response = connection.exchange(data, Reader(), bundle.until, *watch)
         except (OSError, NotHttp) as error:
             return NoAnswer(True, explain(error))
         finally:
@@ -266,9 +276,10 @@ class Connections:
             pool.give(connection, keeps=bool(response and response.keeps and not first.is_over))
         return response
 
-    def _lives(self, bundle: Bundle) -> bool:
-        """Whether a node that has been silent for long is alive."""
-        return bundle.lane.kind is Kind.PROBE or self.drive(probe(bundle.address, self._cluster))
+    def _next_look(self, bundle: Bundle) -> float | None:
+        """None unless a node that has been silent for long is alive."""
+        lives = bundle.lane.kind is Kind.PROBE or self.drive(probe(bundle.address, self._cluster))
+        return SILENCE_SECONDS if lives else None
 
     def _dial(self, address: Address, until: float) -> _Connection | Response | NoAnswer:
         """Opens a connection and checks its node. Returns the connection, or the result of the
@@ -278,7 +289,7 @@ class Connections:
         if isinstance(connection, NoAnswer):
             return connection
         try:
-            response = connection.exchange(hello(address, self._cluster), Reader(), limit, bool)
+            response = connection.exchange(hello(address, self._cluster), Reader(), limit)
             obstacle = check(response, self._cluster)
             connection.is_checked = obstacle is None and response.keeps
         except (OSError, NotHttp) as error:
@@ -304,7 +315,7 @@ class Connections:
         try:
             with contextlib.closing(self._open(address, until)) as connection:
                 with contextlib.suppress(ConnectionError):
-                    return connection.exchange(data, handshake.Reader(), until, bool)
+                    return connection.exchange(data, handshake.Reader(), until)
                 return b""
         except OSError as error:
             return NoAnswer(False, explain(error))

@@ -1,0 +1,133 @@
+"""Tests of waiters that outnumber their sockets, and of waiters whose node is slow.
+tests/clients has the frozen leader."""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import threading
+import time
+from concurrent.futures import ThreadPoolExecutor
+from typing import TYPE_CHECKING, Any
+from urllib.request import urlopen
+
+import pytest
+
+from cluster import PATIENCE, wait_for
+from tenure import AsyncClient, Client, liveness, testing
+
+if TYPE_CHECKING:
+    from collections.abc import Iterator
+
+    from cluster import Cluster
+    from proxy import Proxy
+
+KINDS = pytest.mark.parametrize("kind", [Client, AsyncClient])
+
+
+@contextlib.contextmanager
+def waiting(kind: Any, endpoints: list[str], **settings: Any) -> Iterator[Any]:
+    """Yields a function that makes one client wait for a lock. It returns a future."""
+
+    def take(key: str) -> bool:
+        with client.lock("s", key) as lock:
+            return bool(lock.may_have_run)
+
+    async def take_in_task(key: str) -> bool:
+        async with client.lock("s", key) as lock:
+            return bool(lock.may_have_run)
+
+    client = kind(endpoints, **settings)
+    with ThreadPoolExecutor(64) as pool:
+        if kind is Client:
+            with contextlib.closing(client):
+                yield lambda key: pool.submit(take, key)
+            return
+        with contextlib.closing(asyncio.new_event_loop()) as loop:
+            running = pool.submit(loop.run_forever)
+            try:
+                yield lambda key: asyncio.run_coroutine_threadsafe(take_in_task(key), loop)
+            finally:
+                asyncio.run_coroutine_threadsafe(client.aclose(), loop).result()
+                loop.call_soon_threadsafe(loop.stop)
+                running.result()
+
+
+def hold(client: Client, key: str) -> int:
+    return client.lease("s", key, lease=600).token
+
+
+@KINDS
+def test_a_lock_gets_its_turn_although_other_locks_have_all_sockets(
+    kind: Any, key: str, monkeypatch: pytest.MonkeyPatch, tenure_cluster: testing.Cluster
+) -> None:
+    def contend() -> None:
+        while not done.is_set():
+            with rivals.lock("s", key):
+                done.wait(0.02)
+
+    def waiters() -> int:
+        with urlopen(f"http://{tenure_cluster.endpoints[0]}/metrics") as response:
+            return int(response.read().split(b"\ntenure_waiters ")[1].split()[0])
+
+    done = threading.Event()
+    with tenure_cluster.client() as rivals, ThreadPoolExecutor(5) as pool:
+        # With 32 files, a client has 8 sockets for locks.
+        monkeypatch.setattr("os.sysconf", lambda _: 32)
+        with waiting(kind, tenure_cluster.endpoints) as wait:
+            for number in range(12):
+                hold(rivals, f"idle {number}")
+                wait(f"idle {number}")
+            wait_for(lambda: waiters() == 8, "all sockets are in use")
+            # The lock passes from rival to rival, so a caller that polls never finds it free.
+            contending = [pool.submit(contend) for _ in range(5)]
+            try:
+                wait_for(lambda: waiters() >= 11, "the rivals queue")
+                assert wait(key).result(PATIENCE) is False
+                assert waiters() <= 8 + 5
+            finally:
+                done.set()
+        for one in contending:
+            one.result()
+
+
+@KINDS
+def test_waiters_share_one_probe_and_stay_with_a_slow_leader(
+    kind: Any, cluster: Cluster, client: Client, key: str, proxies: list[Proxy], monkeypatch: Any
+) -> None:
+    """The other nodes would only forward to this one."""
+    leader = proxies.pop(cluster.leader() - 1)
+    proxies.insert(0, leader)
+    # The nodes name the leader by its own address, and not by that of its proxy.
+    named = liveness._leader
+    monkeypatch.setattr(
+        liveness, "_leader", lambda event: named(event).replace(leader.target, leader.endpoint)
+    )
+    token, began = hold(client, key), time.monotonic()
+    with waiting(kind, [proxy.endpoint for proxy in proxies], follow_leader=False) as wait:
+        calls = [wait(key) for _ in range(10)]
+        wait_for(lambda: leader.bodies("/livez") and cluster.waiters() == 10, "a probe")
+        leader.fault("hold", "/livez", times=1)
+        wait_for(lambda: proxies[1].bodies("/livez"), "the probe has failed")
+        probes = len(leader.bodies("/livez"))
+        wait_for(lambda: len(leader.bodies("/livez")) > probes, "another probe")
+        assert len(leader.bodies("/livez")) <= time.monotonic() - began
+        assert len(leader.bodies("/v1/acquire")) == 10
+        client.release("s", key, token)
+        assert [call.result(PATIENCE) for call in calls] == [False] * 10
+
+
+@KINDS
+def test_a_waiter_that_leaves_a_node_passes_over_a_frozen_one(
+    kind: Any, client: Client, key: str, proxies: list[Proxy]
+) -> None:
+    first, frozen, _ = proxies
+    token = hold(client, key)
+    frozen.fault("hold", "/livez", times=1000)
+    with waiting(kind, [proxy.endpoint for proxy in proxies], follow_leader=False) as wait:
+        call = wait(key)
+        wait_for(lambda: first.bodies("/v1/acquire"), "the wait")
+        first.go_down()
+        client.release("s", key, token)
+        call.result(PATIENCE)
+    assert not frozen.bodies("/v1/acquire")
