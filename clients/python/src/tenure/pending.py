@@ -8,6 +8,7 @@ from typing import TYPE_CHECKING, NamedTuple
 
 from tenure import blocks, native
 from tenure.ending import NEVER_MS
+from tenure.exits import skips_exit_hooks
 
 if TYPE_CHECKING:
     from tenure.holding import Holding
@@ -48,6 +49,12 @@ class Pending:
         lease, name, now = holding.time, (holding.scope, holding.key), time.monotonic()
         has_margin = lease.lost is None and lease.left() >= max(lease.lease / 2, MIN_LEASE_LEFT)
         if not (has_margin and self.is_healthy) or holding.grant.ttl_until_ms >= NEVER_MS:
+            return False
+        if skips_exit_hooks(lease.process):
+            holding.cluster.warn_once(
+                "return_early has no effect in this process: a forked worker or the worker of a "
+                "pool can end without recording its pending results"
+            )
             return False
         enclosing = [outer for outer in blocks.running() if outer is not holding]
         result = _Result(holding, now, size, enclosing)
