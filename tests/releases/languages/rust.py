@@ -73,7 +73,12 @@ def document(checkout: Path, folder: Path) -> None:
         for name, package in packages.items()
     }
     built = dict(libraries())
-    order = TopologicalSorter({name: uses[name] for name in CRATES if name in packages})
+    order: TopologicalSorter[str] = TopologicalSorter()
+    # An internal crate between two of CRATES must also be compiled from this checkout.
+    needed = [name for name in CRATES if name in packages]
+    for name in needed:
+        order.add(name, *uses[name])
+        needed += [it for it in uses[name] if it in packages and it not in needed]
     for name in filter(packages.__contains__, order.static_order()):
         package = packages[name]
         [source] = [it["src_path"] for it in package["targets"] if it["kind"] == ["lib"]]
