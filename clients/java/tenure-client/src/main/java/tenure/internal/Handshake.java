@@ -24,6 +24,9 @@ final class Handshake {
   static final String EXPECTS_TLS =
       "the node needs TLS: set ca or TENURE_CA, or use https:// in the endpoint";
 
+  /** What a secured node tells a client that connects without TLS. */
+  static final String ONLY_TLS = "speaks only TLS";
+
   private static final byte[] MAGIC = "tenure\r\n".getBytes(UTF_8);
   private static final int FRAME_BYTES = 4096;
   private static final short TLS_ALERT = 0x0315;
@@ -97,6 +100,9 @@ final class Handshake {
     if (!answer.has("accepted")) {
       String refusal = answer.propertyNames().iterator().next();
       String reason = Json.textOrEmpty(answer.get(refusal), "reason");
+      if (reason.contains(ONLY_TLS)) {
+        throw new IOException(EXPECTS_TLS);
+      }
       throw new IOException(
           "the node refused the handshake: " + (reason.isEmpty() ? refusal : reason));
     }

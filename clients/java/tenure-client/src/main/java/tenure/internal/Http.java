@@ -133,7 +133,7 @@ final class Http {
       return answer.code().equals("permission_denied") ? null : answer;
     }
     String cluster = Json.textOrEmpty(answer.body(), "cluster_id");
-    if (Json.textOrEmpty(answer.body(), "detail").contains("speaks only TLS")) {
+    if (Json.textOrEmpty(answer.body(), "detail").contains(Handshake.ONLY_TLS)) {
       return new Failed(false, Handshake.EXPECTS_TLS, false);
     }
     if (cluster.isEmpty()) {

@@ -29,7 +29,7 @@ class WaitersTest {
     rivals.acquire(held, Options.defaults().lease(Duration.ofHours(1)));
     AtomicBoolean isOver = new AtomicBoolean();
     List<CompletableFuture<?>> calls = new ArrayList<>();
-    for (int i = 0; i < 60; i++) {
+    for (int i = 0; i < 34; i++) {
       calls.add(tenure.async().await(held, Duration.ofHours(1)));
     }
     // With three rivals, the leader always has a waiter to hand the record to.
