@@ -77,12 +77,16 @@ queued: list[int] = []
 
 def save(request: Any) -> dict[str, Any]:
     group = Group.objects.create(name=str(Group.objects.count()))
-    sizes = [file.size for file in request.FILES.values()]
+    sizes = [len(file.read()) for file in request.FILES.values()]
     return {"name": group.name, "sizes": sizes, "protected": current_lease() is not None}
 
 
 def form(request: Any) -> Any:
     return JsonResponse(save(request), status=int(request.GET.get("status", 201)))
+
+
+def read_form(get_response: Any) -> Any:
+    return lambda request: request.POST.get("_method") or get_response(request)
 
 
 @csrf_exempt
@@ -158,6 +162,15 @@ class Site(ClusterTestCase, TestCase):
         assert upload("/body", 3 << 20).status_code == 400
         self.client.logout()
         assert upload("/form", 5 << 20).json()["sizes"] == [5 << 20]
+
+    def test_an_earlier_middleware_may_parse_an_upload(self) -> None:
+        def upload(content: bytes) -> Any:
+            return self.client.post("/form", {"a": SimpleUploadedFile("a", content)}, headers=KEY)
+
+        with self.modify_settings(MIDDLEWARE={"prepend": f"{__name__}.read_form"}):
+            first, replay, other = upload(b"1"), upload(b"1"), upload(b"2")
+        assert (first.json()["sizes"], first.json()) == ([1], replay.json())
+        assert other.status_code == 422
 
     def retry_after_csrf(self, route: str) -> None:
         browser = Client(enforce_csrf_checks=True)

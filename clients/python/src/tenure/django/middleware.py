@@ -11,13 +11,14 @@ from typing import Any, Callable
 
 from asgiref.sync import SyncToAsync
 from django.conf import settings
-from django.core.exceptions import ImproperlyConfigured, RequestDataTooBig
+from django.core.exceptions import ImproperlyConfigured
 from django.db import DEFAULT_DB_ALIAS, connections
 from django.http import HttpResponse, HttpResponseBase
 from django.utils.module_loading import import_string
 
 from tenure import asgi, wsgi
 from tenure.django import principals
+from tenure.django.body import read_body
 from tenure.ending import Cause
 from tenure.held import current
 from tenure.holding import Holding
@@ -85,7 +86,7 @@ class Idempotency:
         try:
             gate.check_key_early(field)
             # An authenticator may consume the body.
-            body = self._read(request)
+            body = read_body(request, gate)
         except Problem as problem:
             if not gate.options.allow_anonymous:
                 return _response_of(gate.refusal(problem))
@@ -125,36 +126,6 @@ class Idempotency:
     def process_exception(self, request: Any, _: Exception) -> None:
         if (running := getattr(request, "_tenure_view", None)) is not None:
             running.has_raised = True
-
-    def _read(self, request: Any) -> bytes:
-        length = request.META.get("CONTENT_LENGTH") or ""
-        declared = int(length) if length.isascii() and length.isdigit() else 0
-        self._gate.check_size(declared)
-        try:
-            body = self._body_of(request)
-        except OSError:
-            raise Problem("body_broken") from None
-        self._gate.check_size(len(body))
-        if len(body) < declared:
-            raise Problem("body_broken")
-        return body
-
-    def _body_of(self, request: Any) -> bytes:
-        body: bytes
-        try:
-            body = request.body
-        except RequestDataTooBig:
-            if request._read_started:
-                raise
-            # DATA_UPLOAD_MAX_MEMORY_SIZE does not count files, so the view's own reads decide.
-            if request._stream.seekable():
-                request._stream.seek(0)
-            body = request._stream.read(self._gate.options.request_limit + 1)
-            if len(body) <= self._gate.options.request_limit:
-                request._stream = io.BytesIO(body)
-            elif request._stream.seekable():
-                request._stream.seek(0)
-        return body
 
     def _run(self, request: Any, holding: Holding, whole: WholeRequest) -> Any:
         connection = connections[self._alias]
