@@ -199,6 +199,22 @@ async def test_a_background_task_follows_the_commit(engine: Any, key: Optional[s
 
 
 @on_postgresql
+@pytest.mark.parametrize("isolation", [None, "serializable"])
+async def test_a_level_is_never_lowered_silently(
+    engine: Any, caplog: pytest.LogCaptureFixture, isolation: Optional[str]
+) -> None:
+    def handler(db: Session) -> Any:
+        db.connection(execution_options={"isolation_level": "SERIALIZABLE"})
+        return db.scalar(sqlalchemy.text("SHOW transaction_isolation"))
+
+    service = Service(engine, isolation=isolation)
+    service.handler = handler
+    assert await service.post(None) == (200, "serializable")
+    assert await service.post() == (200, isolation or "read committed")
+    assert ("asks for SERIALIZABLE" in caplog.text) == (isolation is None)
+
+
+@on_postgresql
 async def test_more_requests_than_connections(engine: Any) -> None:
     small = sqlalchemy.create_engine(engine.url, pool_size=3, max_overflow=0)
     service, values = Service(small), iter(range(20))

@@ -211,7 +211,7 @@ class SQLAlchemySession(_SQLAlchemy):
         events = self._events
         events.in_body.append(_innermost(tx))
         try:
-            with self._checking_isolation():
+            with checking_isolation(self._session, self._isolation):
                 value = super().run_body(tx, body)
             # The result may hold an entity whose id the database assigns.
             tx.flush()
@@ -226,41 +226,43 @@ class SQLAlchemySession(_SQLAlchemy):
         self._isolation = level
         return True
 
-    @contextlib.contextmanager
-    def _checking_isolation(self) -> Iterator[None]:
-        """A session that has begun ignores the level that ``connection()`` is asked for."""
-        session, connect = self._session, self._session.connection
-
-        def connection(bind_arguments: Any = None, execution_options: Any = None) -> Connection:
-            options = dict(execution_options or {})
-            arguments = dict(bind_arguments or {})
-            if "isolation_level" in options and session.get_bind(**arguments) is session.get_bind():
-                actual = self._isolation or connect().get_isolation_level()
-                self._require_level(options.pop("isolation_level"), actual)
-            return connect(bind_arguments, options or None)
-
-        is_outermost = vars(session).setdefault("connection", connection) is connection
-        try:
-            yield
-        finally:
-            if is_outermost:
-                del vars(session)["connection"]
-
-    def _require_level(self, wanted: str, actual: str) -> None:
-        if is_higher(wanted, actual):
-            message = (
-                f"a body asks for {wanted}, but its receipt's transaction runs at {actual}: "
-                f'set the option isolation="{wanted.lower()}"'
-            )
-            if self._isolation is not None:
-                raise InvalidArgument(message, "isolation")
-            log.error("%s", message)
-
     def in_transaction(self) -> bool:
         return self._session.in_transaction() and not self._is_savepoint
 
     def watch(self, hook: CommitHook) -> None:
         self._events.pending.setdefault(_innermost(self._session), []).append(hook)
+
+
+@contextlib.contextmanager
+def checking_isolation(session: Session, isolation: str | None) -> Iterator[None]:
+    """A session that has begun ignores the level that ``connection()`` is asked for."""
+    connect = session.connection
+
+    def connection(bind_arguments: Any = None, execution_options: Any = None) -> Connection:
+        options = dict(execution_options or {})
+        arguments = dict(bind_arguments or {})
+        if "isolation_level" in options and session.get_bind(**arguments) is session.get_bind():
+            actual = isolation or connect().get_isolation_level()
+            _require_level(options.pop("isolation_level"), actual, is_chosen=isolation is not None)
+        return connect(bind_arguments, options or None)
+
+    is_outermost = vars(session).setdefault("connection", connection) is connection
+    try:
+        yield
+    finally:
+        if is_outermost:
+            del vars(session)["connection"]
+
+
+def _require_level(wanted: str, actual: str, *, is_chosen: bool) -> None:
+    if is_higher(wanted, actual):
+        message = (
+            f"a body asks for {wanted}, but its receipt's transaction runs at {actual}: "
+            f'set the option isolation="{wanted.lower()}"'
+        )
+        if is_chosen:
+            raise InvalidArgument(message, "isolation")
+        log.error("%s", message)
 
 
 class _Events:

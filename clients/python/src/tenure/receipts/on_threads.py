@@ -40,6 +40,11 @@ class InThread(AsyncAdapter):
         """What the handler may write through."""
         self._sessions: list[Session] = []
         self._has_ended = self._has_committed = False
+        self._isolation: str | None = None
+
+    def _takes_isolation(self, level: str) -> bool:
+        self._isolation = level
+        return True
 
     def escape(self, name: str) -> str:
         return name.replace(":", "\\:")
@@ -116,6 +121,7 @@ class InThread(AsyncAdapter):
             return bind
 
         vars(session).update(get_bind=bound, join_transaction_mode="create_savepoint")
+        self._opened.enter_context(on_sqlalchemy.checking_isolation(session, self._isolation))
         self._sessions.append(session)
         self.handles.append(session)
         return True
