@@ -3,6 +3,8 @@ package tenure;
 import static java.util.Objects.requireNonNull;
 
 import java.sql.SQLException;
+import java.util.ArrayList;
+import java.util.List;
 import java.util.stream.Stream;
 import tenure.internal.sql.Session;
 
@@ -13,6 +15,7 @@ final class AdapterCall<Tx, R> {
   private boolean hasReturned;
   private R result;
   private Throwable failure;
+  private final List<Throwable> errors = new ArrayList<>();
 
   interface Work<Tx, R> {
     R run(Session<Tx> session) throws Throwable;
@@ -36,11 +39,19 @@ final class AdapterCall<Tx, R> {
     return hasReturned;
   }
 
+  /** The database's errors in the work, and in the commit or rollback after it. */
+  Stream<SQLException> sqlErrors() {
+    return Stream.concat(Stream.ofNullable(failure), errors.stream())
+        .flatMap(error -> adapter.sqlError(error).stream());
+  }
+
   /** Throws what the work throws, unchanged, also a checked exception. */
   R run(Work<Tx, R> work) throws SQLException {
     try {
       adapter.transaction(transaction -> perform(work, transaction));
     } catch (Throwable error) {
+      errors.add(error);
+      errors.addAll(List.of(error.getSuppressed()));
       if (failure == null) {
         throw error;
       }

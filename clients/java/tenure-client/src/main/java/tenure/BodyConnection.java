@@ -19,6 +19,18 @@ import java.util.stream.Stream;
  * transaction.
  */
 final class BodyConnection {
+  /** These methods send no query. {@code cancel} must reach a query that {@link #end} waits for. */
+  private static final Set<String> NO_QUERIES =
+      Set.of(
+          "abort",
+          "cancel",
+          "clearWarnings",
+          "getAutoCommit",
+          "getLargeUpdateCount",
+          "getUpdateCount",
+          "isReadOnly",
+          "isWrapperFor");
+
   private final Connection real;
   private final Connection view;
 
@@ -68,7 +80,11 @@ final class BodyConnection {
               case "hashCode", "toString" -> invoke(target, method, arguments);
               case "isClosed" -> hasEnded || (boolean) invoke(target, method, arguments);
               case "close" -> hasEnded && target == real ? null : invoke(target, method, arguments);
-              default -> call(target, method, arguments);
+              case "isValid" -> !hasEnded && (boolean) call(target, method, arguments);
+              default ->
+                  NO_QUERIES.contains(method.getName())
+                      ? invoke(target, method, arguments)
+                      : call(target, method, arguments);
             });
   }
 

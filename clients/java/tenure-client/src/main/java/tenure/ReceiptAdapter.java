@@ -74,6 +74,13 @@ public interface ReceiptAdapter<Tx> {
      * {@code check} has passed in another transaction after that.
      */
     void whenEnded(Check<Tx> check, Consumer<Boolean> report);
+
+    /**
+     * Prevents the transaction from committing. The database has rolled it back, as MySQL does
+     * after a deadlock, so the caller's later writes must not commit alone. Override this method
+     * unless your library already refuses that commit.
+     */
+    default void setRollbackOnly() {}
   }
 
   /** Reads a receipt back, because PostgreSQL can turn a commit into a rollback. */

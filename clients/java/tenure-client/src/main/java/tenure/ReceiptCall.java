@@ -81,6 +81,9 @@ final class ReceiptCall<Tx, T> {
       try {
         found = transaction.run(this::work);
       } catch (Throwable error) {
+        if (outer != null && transaction.sqlErrors().anyMatch(table::showsEndedTransaction)) {
+          callerRolledBack(error);
+        }
         if (!isClaimed && isRetryable(error)) {
           continue;
         }
@@ -129,6 +132,20 @@ final class ReceiptCall<Tx, T> {
               null));
     }
     return Optional.empty();
+  }
+
+  /** Replaces an error on which the caller would skip a duplicate, and then commit the rest. */
+  private void callerRolledBack(Throwable error) {
+    outer.setRollbackOnly();
+    if (!isClaimed
+        || error instanceof InProgressException
+        || error instanceof FingerprintMismatchException) {
+      throw block(
+          new ReceiptException(
+              "the database has rolled back the whole transaction that the receipt joined, as MySQL"
+                  + " does after a deadlock: retry that transaction from its start",
+              error));
+    }
   }
 
   private Failure classify(Throwable error) {

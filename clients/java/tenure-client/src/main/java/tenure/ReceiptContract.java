@@ -8,9 +8,11 @@ import java.util.List;
 import java.util.Map;
 import java.util.UUID;
 import java.util.concurrent.Callable;
+import java.util.concurrent.CyclicBarrier;
 import java.util.concurrent.FutureTask;
 import java.util.concurrent.TimeUnit;
 import java.util.concurrent.atomic.AtomicBoolean;
+import java.util.concurrent.atomic.AtomicReference;
 import tenure.internal.sql.ReceiptTable;
 import tenure.internal.sql.Session;
 
@@ -60,6 +62,8 @@ public final class ReceiptContract<Tx> {
     cases.put("nesting", this::nesting);
     if (isPostgresql) {
       cases.put("refused commit", this::refusedCommit);
+    } else {
+      cases.put("ended transaction", this::endedTransaction);
     }
     cases.put("sweep", this::sweep);
     try {
@@ -202,6 +206,60 @@ public final class ReceiptContract<Tx> {
         !claimsCommit.get() || exists("effect of nested"),
         "a transaction reported its commit, and was rolled back with its caller's: refuse to nest,"
             + " or implement join");
+  }
+
+  /** MySQL rolls back the whole transaction of a deadlock's victim, beyond any savepoint. */
+  private void endedTransaction() throws Exception {
+    if (!joins()) {
+      return;
+    }
+    CyclicBarrier bothHoldARow = new CyclicBarrier(2);
+    long patienceMs = TimeUnit.SECONDS.toMillis(PATIENCE_SECONDS);
+    AdapterCall.Work<Tx, Void> rivalWork =
+        db -> {
+          // InnoDB chooses the smaller transaction as the victim.
+          for (int row = 0; row < 20; row++) {
+            effect(db.transaction(), "weight " + row);
+          }
+          table().claim(db, keyOf("deadlocked"), null, "rival", patienceMs);
+          bothHoldARow.await(PATIENCE_SECONDS, TimeUnit.SECONDS);
+          table().claim(db, keyOf("effect of before"), null, "rival", patienceMs);
+          throw new Exception("the rival rolls back");
+        };
+    FutureTask<Throwable> rival = new FutureTask<>(() -> errorOf(() -> inTransaction(rivalWork)));
+    daemon(rival).start();
+    AtomicReference<Throwable> seen = new AtomicReference<>();
+    ReceiptOptions patient = options.waitUpTo(Duration.ofMillis(patienceMs));
+    AdapterCall.Work<Tx, Payload> batch =
+        db -> {
+          effect(db.transaction(), "before");
+          bothHoldARow.await(PATIENCE_SECONDS, TimeUnit.SECONDS);
+          seen.set(errorOf(() -> call("deadlocked", patient, transaction -> RESULT)));
+          return effect(db.transaction(), "after");
+        };
+    var unused = errorOf(() -> inTransaction(batch));
+    rival.get(2 * PATIENCE_SECONDS, TimeUnit.SECONDS);
+    if (!exists("effect of before")) {
+      expect(
+          seen.get() != null && !(seen.get() instanceof InProgressException),
+          "the caller was not told that the database had rolled back its transaction");
+      expect(
+          !exists("effect of after"),
+          "the rest of a transaction committed after the database had rolled it back: implement"
+              + " Outer.setRollbackOnly");
+    }
+  }
+
+  /** Whether a transaction inside another becomes its savepoint. */
+  private boolean joins() {
+    AtomicBoolean joins = new AtomicBoolean();
+    AdapterCall.Work<Tx, Boolean> outer =
+        db -> {
+          db.query("SELECT 1");
+          return inTransaction(
+              inner -> joins.getAndSet(adapter.join(inner.transaction()).isPresent()));
+        };
+    return errorOf(() -> inTransaction(outer)) == null && joins.get();
   }
 
   private void refusedCommit() throws SQLException {

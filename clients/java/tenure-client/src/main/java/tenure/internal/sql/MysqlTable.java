@@ -29,7 +29,7 @@ final class MysqlTable extends ReceiptTable {
 
   private static final String CLAIM =
       """
-      /*M! SET STATEMENT innodb_lock_wait_timeout = %s FOR */
+      /*M! SET STATEMENT innodb_lock_wait_timeout = %1$s, lock_wait_timeout = %1$s FOR */
       INSERT IGNORE INTO tenure_receipts (scope, `key`, step, fingerprint, attempt, written_at)
       VALUES (UNHEX(?), UNHEX(?), UNHEX(?), UNHEX(?), UNHEX(?), UTC_TIMESTAMP(6))
       """;
@@ -140,6 +140,13 @@ final class MysqlTable extends ReceiptTable {
       default ->
           String.valueOf(error.getSQLState()).startsWith("23") ? Failure.CONSTRAINT : Failure.OTHER;
     };
+  }
+
+  @Override
+  public boolean showsEndedTransaction(SQLException error) {
+    return classify(error) == Failure.CONFLICT
+        || error.getErrorCode() == 1305
+        || super.showsEndedTransaction(error);
   }
 
   private static String hex(String text) {

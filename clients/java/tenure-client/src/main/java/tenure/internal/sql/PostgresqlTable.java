@@ -26,14 +26,19 @@ final class PostgresqlTable extends ReceiptTable {
       CREATE INDEX IF NOT EXISTS tenure_receipts_written_at ON tenure_receipts (written_at);
       """;
 
+  /** A statement waits for its table while it is parsed, so the claim cannot set its own limit. */
+  private static final String LIMIT_WAIT =
+      """
+      WITH previous AS MATERIALIZED (SELECT current_setting('lock_timeout') AS timeout)
+      SELECT timeout, set_config('lock_timeout', CAST(? AS text), true) AS limited FROM previous
+      """;
+
   private static final String CLAIM =
       """
-      WITH previous AS MATERIALIZED (SELECT current_setting('lock_timeout') AS timeout),
-      claim AS (
+      WITH claim AS (
         INSERT INTO tenure_receipts (scope, key, step, fingerprint, attempt, written_at)
-        SELECT CAST(? AS text), CAST(? AS text), CAST(? AS text), CAST(? AS text),
-          CAST(? AS text), statement_timestamp()
-        FROM previous WHERE set_config('lock_timeout', CAST(? AS text), true) IS NOT NULL
+        VALUES (CAST(? AS text), CAST(? AS text), CAST(? AS text), CAST(? AS text),
+          CAST(? AS text), statement_timestamp())
         ON CONFLICT (scope, key, step) DO NOTHING
         RETURNING set_config('tenure.claims', left(concat(attempt,
           current_setting('tenure.claims', true)), 3200), true)
@@ -41,8 +46,8 @@ final class PostgresqlTable extends ReceiptTable {
       SELECT CAST(inserted AS text) AS claimed,
         (pg_identify_object(CAST('pg_class' AS regclass), CAST(CAST(? AS text) AS regclass),
           0)).identity AS receipts,
-        set_config('lock_timeout', timeout, true) AS restored
-      FROM previous, (SELECT count(*) AS inserted FROM claim) AS counted
+        set_config('lock_timeout', CAST(? AS text), true) AS restored
+      FROM (SELECT count(*) AS inserted FROM claim) AS counted
       """;
 
   private static final String STORE =
@@ -96,16 +101,10 @@ final class PostgresqlTable extends ReceiptTable {
   @Override
   public boolean claim(Session<?> db, Key key, String fingerprint, String attempt, long waitMs)
       throws SQLException {
+    String previous = db.row(LIMIT_WAIT, Long.toString(waitMs))[0];
     String[] row =
         db.row(
-            named(CLAIM),
-            key.scope(),
-            key.key(),
-            key.step(),
-            fingerprint,
-            attempt,
-            Long.toString(waitMs),
-            name);
+            named(CLAIM), key.scope(), key.key(), key.step(), fingerprint, attempt, name, previous);
     // The qualified name stays right if the body changes the search path.
     name = row[1];
     return row[0].equals("1");

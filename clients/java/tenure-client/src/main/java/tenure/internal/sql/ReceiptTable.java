@@ -11,6 +11,9 @@ import tenure.InvalidArgumentException;
 
 /** The statements of docs/internals/receipts.md, in one dialect. Each call has its own instance. */
 public abstract sealed class ReceiptTable permits PostgresqlTable, MysqlTable {
+  /** The SQLSTATE of a rollback to a savepoint that no longer exists. */
+  public static final String NO_SAVEPOINT = "3B001";
+
   static final String BARE_NAME = "tenure_receipts";
   static final HexFormat HEX = HexFormat.of();
 
@@ -80,6 +83,11 @@ public abstract sealed class ReceiptTable permits PostgresqlTable, MysqlTable {
   public abstract int sweep(Session<?> db, long olderThanMs, int batch) throws SQLException;
 
   public abstract Failure classify(SQLException error);
+
+  /** Whether the error shows that the whole transaction is rolled back, with all savepoints. */
+  public boolean showsEndedTransaction(SQLException error) {
+    return NO_SAVEPOINT.equals(error.getSQLState());
+  }
 
   /**
    * The statement with this table in place of {@code tenure_receipts}. The index keeps its name.
