@@ -10,6 +10,7 @@ import java.util.concurrent.atomic.AtomicBoolean;
 import java.util.function.BiFunction;
 import java.util.function.Function;
 import tenure.internal.Cancellation;
+import tenure.internal.Enclosing;
 import tenure.internal.Limits;
 import tenure.internal.Sends;
 import tenure.internal.Time;
@@ -19,6 +20,9 @@ import tenure.internal.Time;
  * it, the leader is asked to end whatever it was granted.
  */
 final class Attempt {
+  private static final String LONG_OUTAGE =
+      "the cluster has been unreachable for longer than the client's timeout, so an acquire inside"
+          + " a fallback does not wait unless it sets a timeout or a wait";
 
   final String id;
   final Target target;
@@ -51,6 +55,43 @@ final class Attempt {
 
   /** An error of the response names the attempt only if it can be resumed. */
   <T> CompletableFuture<T> start(
+      String trace, BiFunction<Attempt, Limits, CompletableFuture<T>> command) {
+    Outage outage = enclosingOutage();
+    if (outage == null) {
+      return acquire(trace, command);
+    }
+    if (outage.isLong()) {
+      return CompletableFuture.failedFuture(new UnavailableException(LONG_OUTAGE));
+    }
+    CompletableFuture<T> response = acquire(trace, command);
+    CompletableFuture<T> bounded = response.copy();
+    outage.whenLong(
+        response,
+        () -> {
+          // A send may be in flight.
+          if (bounded.completeExceptionally(
+              new OutcomeUnknownException(LONG_OUTAGE, options.attempt, null))) {
+            leave(response);
+          }
+        });
+    return bounded;
+  }
+
+  /**
+   * An acquire inside a fallback holds that fallback's transaction open, so a long outage ends it.
+   * Null outside a fallback, and for a caller that has chosen how long to wait.
+   */
+  private Outage enclosingOutage() {
+    if (options.timeout != null || !options.wait.isZero() || options.lock != null) {
+      return null;
+    }
+    return Enclosing.leases()
+        .flatMap(lease -> lease.outageOf(cluster).stream())
+        .findFirst()
+        .orElse(null);
+  }
+
+  private <T> CompletableFuture<T> acquire(
       String trace, BiFunction<Attempt, Limits, CompletableFuture<T>> command) {
     CompletableFuture<Void> recorded =
         target.isSeveral()

@@ -44,9 +44,12 @@ final class CircuitBreaker {
     }
   }
 
-  synchronized void endProbe(boolean hasResponse) {
+  synchronized void endProbe() {
     isProbing = false;
-    if (hasResponse) {
+  }
+
+  synchronized void close() {
+    if (isOpen) {
       Cluster.LOG.log(
           Level.INFO, "the cluster is available again, after " + fallbacks + " fallbacks");
       isOpen = false;

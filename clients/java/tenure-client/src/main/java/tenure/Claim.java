@@ -67,7 +67,7 @@ final class Claim {
       cluster.tell(Event.Kind.WAITED, name.scope(), Time.now() - began);
     }
     if (outcome instanceof Acquired) {
-      return hold(timed.answer(), timed.sentAt(), Time.now() + cluster.timeout(options));
+      return hold(timed.answer(), timed.sentAt(), Time.now() + cluster.acquireTimeout(options));
     }
     if (outcome instanceof Replay) {
       cluster.tell(Event.Kind.REPLAYED, name.scope(), 0);

@@ -68,11 +68,16 @@ final class Cluster {
   }
 
   Limits waiting(Options options, String trace, Cancellation cancellation) {
-    return new Limits(timeout(options), sendTimeout, Time.nanos(options.wait), trace, cancellation);
+    return new Limits(
+        acquireTimeout(options), sendTimeout, Time.nanos(options.wait), trace, cancellation);
   }
 
   long timeout(Options options) {
     return options.timeout == null ? timeout : Time.nanos(options.timeout);
+  }
+
+  long acquireTimeout(Options options) {
+    return options.acquireTimeout == null ? timeout(options) : Time.nanos(options.acquireTimeout);
   }
 
   /** While closing waits, an action that is already running may still use the client. */
@@ -101,6 +106,7 @@ final class Cluster {
           isClosing = false;
           locks.forEach(LockCall::cancel);
         });
+    fallback.outage.end();
     wire.disconnect();
   }
 

@@ -378,6 +378,13 @@ public final class Lease implements Leased, AutoCloseable {
     return settled;
   }
 
+  /** The outage that this fallback runs in, if it also concerns the other client's cluster. */
+  Optional<Outage> outageOf(Cluster other) {
+    return isFallback() && cluster.wire.hasEndpointsOf(other.wire)
+        ? Optional.of(cluster.fallback.outage)
+        : Optional.empty();
+  }
+
   int slot() {
     return slot;
   }
@@ -502,7 +509,7 @@ public final class Lease implements Leased, AutoCloseable {
           .whenComplete(
               (completed, error) -> {
                 if (!next.sends.wasDenied()) {
-                  cluster.fallback.notRecorded(Futures.unwrap(error));
+                  cluster.fallback.notRecorded(name, Futures.unwrap(error));
                 }
               });
     }

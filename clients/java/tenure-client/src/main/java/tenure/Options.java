@@ -31,6 +31,9 @@ public final class Options {
   /** Whether a {@link ReceiptFallback} acquires the lease. */
   boolean hasFallback;
 
+  /** Replaces {@link #timeout} for the acquire, or is null. */
+  Duration acquireTimeout;
+
   /** Null unless this is the acquire of a lock. */
   LockOptions lock;
 
@@ -171,6 +174,7 @@ public final class Options {
     copy.join = join;
     copy.returnsEarly = returnsEarly;
     copy.hasFallback = hasFallback;
+    copy.acquireTimeout = acquireTimeout;
     change.accept(copy);
     return copy;
   }

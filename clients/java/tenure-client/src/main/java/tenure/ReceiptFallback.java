@@ -26,6 +26,8 @@ public final class ReceiptFallback {
   private static final Set<String> OUTAGES =
       Set.of("unavailable", "outcome_unknown", "internal", "restoring", "storage_full");
 
+  final Outage outage;
+
   private final Cluster cluster;
   private final Duration timeout;
   private final CircuitBreaker breaker;
@@ -34,6 +36,7 @@ public final class ReceiptFallback {
 
   ReceiptFallback(Cluster cluster, TenureBuilder settings) {
     this.cluster = cluster;
+    outage = new Outage(cluster);
     timeout = settings.fallbackTimeout;
     breaker = new CircuitBreaker(Time.nanos(settings.fallbackCooldown));
     slots = new FallbackSlots(settings.fallbackLimit);
@@ -46,8 +49,11 @@ public final class ReceiptFallback {
    * Replay} has only a payload. Run the action in the lease's {@code transaction}, with the same
    * {@code database} and {@code receipt}.
    *
-   * @throws RefusedException {@code too_many_running}, if the key is in fallback already, or the
-   *     limit is reached
+   * <p>Beyond the limit, the call waits for the cluster or for a free slot, whichever comes first.
+   *
+   * @throws RefusedException {@code too_many_running}, if neither came within the client's timeout,
+   *     or the cluster has been unreachable for longer than that; or if the key is in fallback
+   *     already, and the options have no wait
    */
   public Leased tryLease(Name name, Options options, DataSource database, ReceiptOptions receipt) {
     requireNonNull(database, "database");
@@ -56,19 +62,28 @@ public final class ReceiptFallback {
     cluster.checkOpen();
     Futures.checkInterrupt();
     Options waiting =
-        options.timeout(timeout).resumable(false).with(copy -> copy.hasFallback = true);
+        options
+            .timeout(timeout)
+            .resumable(false)
+            .with(
+                copy -> {
+                  copy.hasFallback = true;
+                  copy.acquireTimeout =
+                      Duration.ofNanos(Math.max(Time.nanos(timeout), cluster.timeout(options)));
+                });
     Supplier<Optional<Replay>> finished = () -> find(name, options.fingerprint, database, receipt);
+    boolean hasWait = !options.wait.isZero();
     // A wait would hide both an outage and a finished receipt.
-    Leased leased = decide(name, waiting.waitUpTo(Duration.ZERO), finished);
-    return leased instanceof InProgress && !options.wait.isZero()
-        ? decide(name, waiting, finished)
+    Leased leased = decide(new Admission(name, waiting.waitUpTo(Duration.ZERO), hasWait), finished);
+    return leased instanceof InProgress && hasWait
+        ? decide(new Admission(name, waiting, true), finished)
         : leased;
   }
 
-  private Leased decide(Name name, Options options, Supplier<Optional<Replay>> finished) {
+  private Leased decide(Admission admission, Supplier<Optional<Replay>> finished) {
     Leased leased;
     try {
-      leased = acquire(name, options).orElseGet(() -> fallBack(name, options));
+      leased = admission.run();
     } catch (FingerprintMismatchException mismatch) {
       return finished.get().orElseThrow(() -> mismatch);
     }
@@ -80,35 +95,122 @@ public final class ReceiptFallback {
     return lacksResult ? finished.get().map(Leased.class::cast).orElse(leased) : leased;
   }
 
-  /** Empty in an outage. */
-  private Optional<Leased> acquire(Name name, Options options) {
-    CircuitBreaker.Pass pass = breaker.pass();
-    if (pass == CircuitBreaker.Pass.OPEN) {
-      return Optional.empty();
+  /**
+   * One call's way to a lease: from the cluster, or as a fallback. Its acquire stays in flight
+   * while it waits for a slot, because a second attempt could meet the late grant of the first.
+   */
+  private final class Admission {
+    private final Name name;
+    private final Options options;
+    private final boolean waitsForDuplicate;
+    private final long began = Time.now();
+    private CircuitBreaker.Pass pass;
+
+    /** Null until the call needs a slot, and again once its lease owns the slot. */
+    private FallbackSlots.Slot slot;
+
+    Admission(Name name, Options options, boolean waitsForDuplicate) {
+      this.name = name;
+      this.options = options;
+      this.waitsForDuplicate = waitsForDuplicate;
     }
-    boolean hasResponse = false;
-    Claim claim = new Claim(cluster, name, options, cluster.trace());
-    try {
-      Leased leased =
-          Futures.await(
-              within(options.wait.plus(timeout), claim.answer, claim::leave), true, claim::leave);
-      hasResponse = true;
-      return Optional.of(leased);
-    } catch (TenureException error) {
-      var seen = (TenureException) Futures.seen(error);
-      if ((isOutage(seen) || seen instanceof LeaseLostException) && !claim.wasDenied()) {
-        breaker.failed(pass, error);
-        return Optional.empty();
+
+    Leased run() {
+      pass = breaker.pass();
+      try {
+        if (pass == CircuitBreaker.Pass.OPEN && (hasSlot() || !mayQueue())) {
+          return fallBack();
+        }
+        return race(new Claim(cluster, name, options, cluster.trace()));
+      } finally {
+        if (slot != null) {
+          slot.leave();
+        }
+        if (pass == CircuitBreaker.Pass.PROBE) {
+          breaker.endProbe();
+        }
       }
-      hasResponse = !(seen instanceof CallInterruptedException);
-      if (seen instanceof InProgressException held) {
-        return Optional.of(held.inProgress());
+    }
+
+    private Leased race(Claim claim) {
+      if (pass != CircuitBreaker.Pass.OPEN) {
+        await(claim, within(options.wait.plus(timeout), claim.answer));
       }
-      throw seen;
-    } finally {
-      if (pass == CircuitBreaker.Pass.PROBE) {
-        breaker.endProbe(hasResponse);
+      // Without the option, a call that meets a rate limit would keep trying too.
+      if (!claim.answer.isDone() && !claim.wasDenied()) {
+        if (pass != CircuitBreaker.Pass.OPEN) {
+          failed(noResponse(options.wait.plus(timeout)));
+        }
+        if (!hasSlot() && mayQueue()) {
+          CompletableFuture<Object> first = CompletableFuture.anyOf(claim.answer, slot.admitted);
+          outage.whenLong(first, () -> first.complete(null));
+          await(claim, first);
+        }
+        if (!claim.answer.isDone()) {
+          claim.leave();
+          return fallBack();
+        }
       }
+      try {
+        Leased leased = claim.await();
+        responded();
+        return leased;
+      } catch (CallInterruptedException interrupt) {
+        throw interrupt;
+      } catch (TenureException error) {
+        var seen = (TenureException) Futures.seen(error);
+        if ((isOutage(seen) || seen instanceof LeaseLostException) && !claim.wasDenied()) {
+          failed(error);
+          return fallBack();
+        }
+        responded();
+        if (seen instanceof InProgressException held) {
+          return held.inProgress();
+        }
+        throw seen;
+      }
+    }
+
+    private void await(Claim claim, CompletableFuture<?> event) {
+      Futures.await(event.handle((value, error) -> null), true, claim::leave);
+    }
+
+    private boolean hasSlot() {
+      if (slot == null) {
+        slot = slots.enter(name);
+      }
+      return slot.admitted.isDone();
+    }
+
+    private boolean mayQueue() {
+      return !outage.isLong() && (waitsForDuplicate || !slots.isRunning(name));
+    }
+
+    private void failed(Throwable cause) {
+      breaker.failed(pass, cause);
+      outage.begin(name, Math.max(began, Time.now() - Time.nanos(timeout)));
+    }
+
+    private void responded() {
+      outage.end();
+      if (pass == CircuitBreaker.Pass.PROBE || slot != null) {
+        breaker.close();
+      }
+    }
+
+    private Lease fallBack() {
+      if (!hasSlot()) {
+        throw new RefusedException(
+            "too_many_running",
+            "the cluster is unavailable, and this key or too many others are running on their"
+                + " receipts");
+      }
+      Lease lease = new Lease(cluster, name, options);
+      lease.whenSettled().thenRun(slot::leave);
+      slot = null;
+      breaker.countFallback();
+      Cluster.tell(listeners, name.scope());
+      return lease;
     }
   }
 
@@ -116,33 +218,21 @@ public final class ReceiptFallback {
     return Futures.seen(error) instanceof TenureException known && OUTAGES.contains(known.code());
   }
 
-  private Lease fallBack(Name name, Options options) {
-    if (!slots.take(name)) {
-      throw new RefusedException(
-          "too_many_running",
-          "the cluster is unavailable, and this key or too many others are running on their"
-              + " receipts");
-    }
-    Lease lease = new Lease(cluster, name, options);
-    lease.whenSettled().thenRun(() -> slots.free(name));
-    breaker.countFallback();
-    Cluster.tell(listeners, name.scope());
-    return lease;
-  }
-
   /**
-   * Reads a finished receipt without a lock. Empty if there is none, the read fails, or the limit
-   * is reached.
+   * Reads a finished receipt without a lock. Empty if there is none, the read fails or exceeds the
+   * fallback's timeout, or the limit is reached.
    *
    * @throws FingerprintMismatchException if the receipt belongs to another request
    */
   public Optional<Replay> find(
       Name name, String fingerprint, DataSource database, ReceiptOptions receipt) {
-    if (!slots.take(name)) {
+    FallbackSlots.Slot slot = slots.enter(null);
+    if (!slot.admitted.isDone()) {
+      slot.leave();
       return Optional.empty();
     }
     // On this thread, because a data source may route by a thread local. The interrupt ends a wait
-    // for the pool.
+    // for the pool, and the query has its own timeout.
     Interrupter read = new Interrupter(Thread.currentThread());
     Threads.Timer timer =
         cluster
@@ -153,7 +243,7 @@ public final class ReceiptFallback {
     Payload payload;
     try {
       var key = new ReceiptTable.Key(name.scope(), name.key(), receipt.step);
-      row = JdbcAdapter.peek(database, receipt.schema, key).orElse(null);
+      row = JdbcAdapter.peek(database, receipt.schema, key, timeout).orElse(null);
       if (row == null || row.result().body() == null) {
         return Optional.empty();
       }
@@ -164,7 +254,7 @@ public final class ReceiptFallback {
     } finally {
       timer.cancel();
       read.end();
-      slots.free(name);
+      slot.leave();
     }
     if (!receipt.accepts(fingerprint, row.fingerprint())) {
       throw new FingerprintMismatchException(row.fingerprint(), fingerprint);
@@ -174,29 +264,31 @@ public final class ReceiptFallback {
 
   /** Limits the wait for a lease's ending, which continues in the background. */
   <T> CompletableFuture<T> bounded(CompletableFuture<T> ending) {
-    return within(timeout, ending, () -> {});
+    return within(timeout, ending);
   }
 
   /** The first try to complete a record has failed. */
-  void notRecorded(Throwable error) {
+  void notRecorded(Name name, Throwable error) {
     if (isOutage(error)) {
       breaker.failed(CircuitBreaker.Pass.CLOSED, error);
+      outage.begin(name, Time.now());
     }
   }
 
   /** A call's own deadline does not count the time in the client's queue. */
-  private <T> CompletableFuture<T> within(
-      Duration limit, CompletableFuture<T> call, Runnable leave) {
+  private <T> CompletableFuture<T> within(Duration limit, CompletableFuture<T> call) {
     CompletableFuture<T> result = call.copy();
-    Runnable expire =
-        () -> {
-          String why = "no response within " + limit.toMillis() + " ms";
-          if (result.completeExceptionally(new OutcomeUnknownException(why, null, null))) {
-            leave.run();
-          }
-        };
-    Threads.Timer timer = cluster.wire.threads().after(Time.nanos(limit), expire);
+    Threads.Timer timer =
+        cluster
+            .wire
+            .threads()
+            .after(Time.nanos(limit), () -> result.completeExceptionally(noResponse(limit)));
     result.whenComplete((value, error) -> timer.cancel());
     return result;
+  }
+
+  private static TenureException noResponse(Duration limit) {
+    return new OutcomeUnknownException(
+        "no response within " + limit.toMillis() + " ms", null, null);
   }
 }

@@ -4,6 +4,7 @@ import java.io.IOException;
 import java.nio.file.Files;
 import java.nio.file.Path;
 import java.util.List;
+import java.util.Set;
 import java.util.concurrent.CompletableFuture;
 import java.util.concurrent.CopyOnWriteArrayList;
 import java.util.function.Predicate;
@@ -92,6 +93,10 @@ public final class Wire {
                 found.node() == null
                     ? new Health(false, found.obstacles())
                     : new Health(true, found.node() + " is ready"));
+  }
+
+  public boolean hasEndpointsOf(Wire other) {
+    return Set.copyOf(route.endpoints()).equals(Set.copyOf(other.route.endpoints()));
   }
 
   public void disconnect() {

@@ -126,7 +126,7 @@ final class FallbackTest extends InStore {
   }
 
   @Test
-  void anOpenBreakerSkipsTheClusterAndFallbacksAreBounded() throws Exception {
+  void anOpenBreakerSkipsTheClusterUpToTheLimit() throws Exception {
     var filter =
         filter(settings -> settings.fallbackTimeout(LONG).fallbackCooldown(LONG).fallbackLimit(2));
     long fault = outage();
@@ -141,7 +141,8 @@ final class FallbackTest extends InStore {
           return "";
         });
     assertThat(buy(filter, key + 3)).startsWith("200");
-    assertThat(CLUSTER.fired(fault)).isOne();
+    // The first request, and the request beyond the limit.
+    assertThat(CLUSTER.fired(fault)).isEqualTo(2);
   }
 
   @Test

@@ -6,16 +6,23 @@ import java.sql.Connection;
 import java.sql.PreparedStatement;
 import java.sql.ResultSet;
 import java.sql.SQLException;
+import java.time.Duration;
 import java.util.ArrayList;
 import java.util.List;
 import java.util.Optional;
 import java.util.function.Consumer;
 import javax.sql.DataSource;
 import tenure.ReceiptAdapter;
+import tenure.internal.Time;
 
 /** Receipts on a JDBC connection, whose transaction is plain JDBC's or Spring's. */
 public final class JdbcAdapter implements ReceiptAdapter<JdbcAdapter.Handle> {
+  private static final int MAX_QUERY_SECONDS = 86_400;
+
   private final Transaction.Source database;
+
+  /** In seconds. With 0, the driver's own setting applies. */
+  private int queryTimeout;
 
   /** {@code transaction} is null for a read outside a transaction. */
   public record Handle(Connection connection, Transaction transaction) {}
@@ -29,10 +36,15 @@ public final class JdbcAdapter implements ReceiptAdapter<JdbcAdapter.Handle> {
     return new JdbcAdapter(() -> TransactionProvider.INSTALLED.begin(database, isolation));
   }
 
-  /** Reads a committed receipt on a connection of its own, without waiting for a writer. */
+  /**
+   * Reads a committed receipt on a connection of its own, without waiting for a writer. A locked
+   * table ends the read after {@code timeout}, rounded up to whole seconds.
+   */
   public static Optional<ReceiptTable.Row> peek(
-      DataSource database, String schema, ReceiptTable.Key key) throws SQLException {
+      DataSource database, String schema, ReceiptTable.Key key, Duration timeout)
+      throws SQLException {
     JdbcAdapter adapter = of(database, Transaction.DEFAULT_ISOLATION);
+    adapter.queryTimeout = (int) Math.min(MAX_QUERY_SECONDS, (Time.millis(timeout) + 999) / 1000);
     try (Connection connection = database.getConnection()) {
       if (Drivers.isInTransaction(connection).orElse(false)) {
         // The data source shares the caller's connection, which sees uncommitted receipts.
@@ -66,6 +78,9 @@ public final class JdbcAdapter implements ReceiptAdapter<JdbcAdapter.Handle> {
   @Override
   public List<Object[]> query(Handle handle, String sql, String... values) throws SQLException {
     try (PreparedStatement statement = handle.connection.prepareStatement(sql)) {
+      if (queryTimeout > 0) {
+        statement.setQueryTimeout(queryTimeout);
+      }
       List<Object[]> rows = new ArrayList<>();
       ResultSet result = bind(statement, values).execute() ? statement.getResultSet() : null;
       while (result != null && result.next()) {
@@ -107,12 +122,18 @@ public final class JdbcAdapter implements ReceiptAdapter<JdbcAdapter.Handle> {
 
   @Override
   public Optional<Outer<Handle>> join(Handle handle) {
-    return handle
-        .transaction
-        .outer()
-        .map(
-            outer ->
-                (check, report) ->
-                    outer.whenEnded(reader -> check.passes(new Handle(reader, null)), report));
+    return handle.transaction.outer().map(Joined::new);
+  }
+
+  private record Joined(Outer<Connection> outer) implements Outer<Handle> {
+    @Override
+    public void whenEnded(Check<Handle> check, Consumer<Boolean> report) {
+      outer.whenEnded(reader -> check.passes(new Handle(reader, null)), report);
+    }
+
+    @Override
+    public void setRollbackOnly() {
+      outer.setRollbackOnly();
+    }
   }
 }
