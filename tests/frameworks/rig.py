@@ -101,7 +101,7 @@ class App:
         # A credential or a region in the environment is for another cluster.
         inherited = {n: v for n, v in os.environ.items() if not n.startswith("TENURE_")}
         process = subprocess.Popen(command, cwd=FOLDER, env=inherited | variables)
-        self._stack.callback(_stop, process)
+        self._stack.callback(stop, process)
         self._processes.append(process)
         wait_until(lambda: not self.is_alive() or listens(self.address), "it listens", START_UP)
         assert self.is_alive(), f"{command} has exited"
@@ -121,7 +121,7 @@ class App:
         return caller.post(address, target, key, **headers)
 
 
-def _stop(process: subprocess.Popen[bytes]) -> None:
+def stop(process: subprocess.Popen[bytes]) -> None:
     # gunicorn's master must stop its worker, so it is not killed at once.
     process.terminate()
     try:
