@@ -56,8 +56,14 @@ class Service:
 
         source = {"sessionmaker": sessions, "engine": engine, "function": lambda: Session(engine)}
         self.client = self.node.async_client()
-        given = self.client, self.name, lambda _: "ada", asgi.Options(optional=True, **options)
-        app.add_middleware(asgi.Idempotency, *given, receipt=source[receipt])
+        app.add_middleware(
+            asgi.Idempotency,
+            client=self.client,
+            service=self.name,
+            principal=lambda _: "ada",
+            options=asgi.Options(optional=True, **options),
+            receipt=source[receipt],
+        )
 
     def add(self, db: Session, value: int = 1) -> int:
         db.add(Order(name=self.name, value=value))
