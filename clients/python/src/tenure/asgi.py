@@ -11,6 +11,7 @@ from functools import partial
 from typing import Any, Callable
 from urllib.parse import quote
 
+from tenure import joining
 from tenure.commands import seconds
 from tenure.ending import Cause
 from tenure.errors import InvalidArgument
@@ -325,7 +326,7 @@ class _Running:
         if self._deciding is not None:
             await asyncio.wait([self._deciding])
             # Starlette raises an error again after it has rendered it.
-            return self._is_replaced and error is self._holding.blocker()
+            return self._is_replaced and error is joining.blocker(self._holding)
         is_open = self._opened.is_set()
         if is_open and (self._send_failed or (error is None and _has_gone(self._gone))):
             # The client has stopped a large response. That must not make its request run again.

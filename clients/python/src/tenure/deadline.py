@@ -57,11 +57,6 @@ class LeaseDeadline:
         self.lost: LeaseLost | None = None
         self.completes: set[object] = set()
         """The completes that have committed, or may still commit."""
-        self.concluded = False
-        """Whether there is nothing left to release, because the record is released, COMPLETE or
-        lost."""
-        self.kept = False
-        """Whether the lease must run out unless it is completed: the action may have run."""
         self.process = os.getpid()
         """The id of the process that entered the block. Only this process sends heartbeats, and
         ends the lease at the end of the block."""
@@ -106,11 +101,6 @@ class LeaseDeadline:
         lost = self.lost
         return lost is not None and lost.reason == "completed" and lost.current_token == self.token
 
-    def was_lost(self) -> bool:
-        """Whether the holder lost its lease before it ended the lease itself."""
-        lost = self.lost if self.concluded else self.look()
-        return not (lost is None or lost.reason in ("released", "abandoned") or self.is_completed())
-
     def give_up(self) -> None:
         """Marks the lease as lost, because no more heartbeats can be sent."""
         if self.lost is None:
@@ -119,7 +109,6 @@ class LeaseDeadline:
     def lose(self, lost: LeaseLost) -> None:
         """Marks the lease as lost after a definite ``lease_lost``, or after the holder's own
         release."""
-        self.concluded = True
         if self.lost is None or self.lost.reason == "expired":
             self.lost = lost
 

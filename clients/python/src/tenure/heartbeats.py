@@ -8,7 +8,7 @@ from collections.abc import Iterator
 from typing import Any
 
 from tenure import operations
-from tenure.call import Repeat, Request, deliver, encode
+from tenure.call import Repeat, Request, deliver
 from tenure.commands import Extend
 from tenure.deadline import definite_loss
 from tenure.errors import LeaseLost, OutcomeUnknown, TenureError, Unavailable
@@ -62,10 +62,7 @@ class _Batch(Request):
 
     def encoded(self, wait: float) -> bytes:
         self.holdings = [holding for holding in self.holdings if holding.beats]
-        for holding in self.holdings:
-            if not holding.heartbeat:
-                holding.heartbeat = b'{"extend":%s}' % encode(_command(holding).body())
-        return b'{"commands":[%s]}' % b",".join([one.heartbeat for one in self.holdings])
+        return b'{"commands":[%s]}' % b",".join([one.heartbeat() for one in self.holdings])
 
 
 def _command(holding: Holding) -> Extend:

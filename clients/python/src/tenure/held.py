@@ -7,7 +7,7 @@ from collections.abc import Awaitable
 from contextvars import ContextVar
 from typing import Any, Callable
 
-from tenure import blocks
+from tenure import blocks, joining
 from tenure.answers import Acquired, Completed, Payload, TookOver
 from tenure.cluster import Cluster
 from tenure.codec import Codec
@@ -47,7 +47,7 @@ class Held:
         flag: Flag = vars(self).get("_flag") or vars(self).setdefault(
             "_flag", self._new_flag(self._holding.time)
         )
-        self._holding.flag = flag
+        self._holding.signal_with(flag)
         return flag
 
     def _new_flag(self, time: LeaseDeadline) -> Flag:
@@ -89,13 +89,13 @@ class Held:
     def keep(self) -> None:
         """From now on, the end of the block does not end the lease, however it ends. The lease runs
         out, unless the record is completed."""
-        self._holding.time.kept = True
+        self._holding.keep()
 
     def response_failed(self) -> None:
         """Tells the ``Idempotency-Key`` middleware that the response is incomplete, for a stream
         whose error it cannot see. The response is not stored, and a retry runs the handler again
         with :attr:`may_have_run`. Call this before the stream ends."""
-        self._holding.is_response_broken = True
+        self._holding.break_response()
 
     def close(self) -> None:
         """Stops the heartbeats, so that the lease runs out."""
@@ -175,7 +175,7 @@ class Held:
         holding = self._holding
         codec = codec_of(body, codec, returns, holding.codec)
         check_step(step)
-        ledger, name = holding.open_ledger(), Name(self.scope, self.key, step)
+        ledger, name = joining.open_ledger(holding), Name(self.scope, self.key, step)
         return Transaction(
             ledger,
             name,
@@ -201,7 +201,7 @@ class Held:
         if self._holding.ledger is not None and self._holding.ledger.is_pending():
             advice = "complete after its commit, or use once()"
             raise ReceiptError(f"the receipt's transaction is still open: {advice}")
-        if (blocker := self._holding.blocker()) is not None:
+        if (blocker := joining.blocker(self._holding)) is not None:
             if not self._is_entered:
                 self._holding.leave(Cause.CUT_OFF)
             raise blocker

@@ -1,4 +1,4 @@
-"""The life of a lease, without I/O: its grant, its heartbeats, and its last command.
+"""The life of a lease, without I/O: its heartbeats, and its last command.
 
 A caller's thread or task sends the last command itself. What it cannot finish, because the cluster
 does not answer or the caller is interrupted, is *owed*, and the keeper goes on with it.
@@ -11,30 +11,18 @@ import math
 import os
 import time
 from collections.abc import MutableMapping
-from dataclasses import replace
-from functools import partial
-from typing import Callable, Protocol, Union
+from typing import TYPE_CHECKING, Callable, Protocol
 
-from tenure import clock, operations
-from tenure.answers import (
-    Abandoned,
-    Acquired,
-    Completed,
-    InProgress,
-    Payload,
-    Released,
-    Replay,
-    SlotAcquired,
-)
-from tenure.call import Limits
+from tenure import clock, native, operations
+from tenure.answers import Abandoned, Acquired, Completed, Payload, Released, SlotAcquired
+from tenure.call import Limits, encode
 from tenure.cluster import Cluster
 from tenure.codec import Codec, Json, is_mark, mark
 from tenure.commands import Abandon, Acquire, Complete, Duration, Extend, Release, key_text
 from tenure.deadline import Flag, LeaseDeadline, definite_loss
-from tenure.defaults import HEARTBEATS, PAUSE_MAX
-from tenure.ending import Cause, Ending, decide
+from tenure.defaults import PAUSE_MAX
+from tenure.ending import Cause, Ending
 from tenure.errors import (
-    AlreadyInProgress,
     InvalidArgument,
     LeaseLost,
     OutcomeUnknown,
@@ -42,14 +30,18 @@ from tenure.errors import (
     TenureError,
     Unavailable,
 )
-from tenure.pending import Pending
-from tenure.receipts.ledger import Ledger
-from tenure.steps import Call, Pause, Send, T, as_long_as
-from tenure.withdrawal import Withdrawal, or_withdraw
+from tenure.phases import Event, HandOver, Hurry, Last, Phase, Sender, State, Step, Stop, transition
+from tenure.steps import Call, Pause, T, as_long_as
+from tenure.withdrawal import Withdrawal
+
+if TYPE_CHECKING:
+    import asyncio
+
+    from tenure.joining import Receipts
+    from tenure.pending import Pending
 
 log = logging.getLogger("tenure")
 
-Last = Union[Complete, Release, Abandon]
 CLOSING = -math.inf
 """When the last command of a lease is due if its client is being closed."""
 _JSON = Json()
@@ -77,90 +69,8 @@ class Keeper(Protocol):
     def is_closing(self) -> bool: ...
 
 
-def in_progress(answer: InProgress) -> AlreadyInProgress:
-    """The error for a record that another holder has."""
-    details = answer.fingerprint_differs, answer.expired
-    return AlreadyInProgress(answer.retry_after_ms, answer.holder, answer.token, *details)
-
-
-def hold(
-    keeper: Keeper,
-    command: Acquire,
-    lease: float,
-    limits: Limits,
-    *,
-    on_error: Ending | None = None,
-    is_resumable: bool = False,
-    hides_attempt: bool = False,
-    is_bulk: bool = False,
-    codec: Codec | None = None,
-) -> Call[Holding | Replay]:
-    """As :func:`acquire_lease`, with the cleanup of :func:`or_withdraw`. ``is_resumable`` means
-    that the program has chosen the attempt."""
-    call = acquire_lease(keeper, command, lease, limits, on_error, is_resumable, is_bulk, codec)
-    if is_resumable:
-        return call
-    return or_withdraw(keeper, command, limits, call, hides_attempt=hides_attempt)
-
-
-def acquire_lease(
-    keeper: Keeper,
-    command: Acquire,
-    lease: float,
-    limits: Limits,
-    on_error: Ending | None = None,
-    is_resumable: bool = False,
-    is_bulk: bool = False,
-    codec: Codec | None = None,
-) -> Call[Holding | Replay]:
-    """Acquires a record for a holder that will act under the lease, which is counted from the send.
-
-    If the caller leaves before it has the grant, the grant is given back, unless the program knows
-    the attempt and so may resume it.
-    """
-    if keeper.is_shut_down:
-        raise Unavailable("the client was shut down")
-    unwanted = None if is_resumable else partial(_give_back_late, keeper, command, lease)
-    ends = time.monotonic() + limits.wait + limits.timeout
-    name = command.scope, key_text(command.key)
-    if earlier := keeper.pending().get(*name) or (keeper.deferred and keeper.deferred.get(name)):
-        limits = yield from earlier.wait_for_ending(limits)
-    answer = yield from operations.acquire(keeper.cluster, command, limits, unwanted, is_bulk)
-    if isinstance(answer, Replay):
-        return answer
-    if isinstance(answer, InProgress):
-        raise in_progress(answer)
-    if limits.queues:
-        ends = time.monotonic() + limits.timeout
-    # After a long wait, much of the lease may be over on this count.
-    while clock.now() >= answer.sent_at + lease / HEARTBEATS:
-        beat = Extend(command.scope, _key_of(command, answer), answer.token, lease)
-        timeout = min(limits.timeout, ends - time.monotonic())
-        left = Limits(timeout, min(limits.send_timeout, lease / HEARTBEATS), 0.0, limits.queues)
-        try:
-            extended = yield from operations.extend(keeper.cluster, beat, left)
-        except (Unavailable, OutcomeUnknown) as error:
-            detail = "it was acquired, and no heartbeat has succeeded since"
-            raise OutcomeUnknown(detail, seen=error, attempt=command.attempt) from error
-        except GeneratorExit:
-            if not is_resumable:
-                Holding(keeper, command, answer, lease).leave(Cause.NOT_BEGUN)
-            raise
-        answer = replace(answer, lease_until_ms=extended.lease_until_ms, sent_at=extended.sent_at)
-    holding = Holding(keeper, command, answer, lease, on_error)
-    holding.is_resumable = is_resumable
-    if codec is not None:
-        holding.codec = codec
-    return holding
-
-
-def _give_back_late(keeper: Keeper, command: Acquire, lease: float, send: Send) -> None:
-    grant = operations.grant_in(send, keeper.cluster, command)
-    if grant is not None:
-        Holding(keeper, command, grant, lease).leave(Cause.NOT_BEGUN)
-
-
-def _key_of(command: Acquire, grant: Acquired) -> str:
+def key_of(command: Acquire, grant: Acquired) -> str:
+    """The key of the record that was granted. Each slot of a semaphore has its own."""
     return grant.key if isinstance(grant, SlotAcquired) else key_text(command.key)
 
 
@@ -174,30 +84,33 @@ def _wait_while(condition: Callable[[], bool], seconds: float) -> Call[float]:
 
 
 class Holding:
-    """A granted lease. Its caller and the keeper's thread share it."""
+    """A granted lease. Its caller and the keeper's thread share it.
 
-    ledger: Ledger | None = None
-    is_lock = False
-    patience = math.inf
-    """The maximum time of one try to release or abandon it, in seconds."""
-    is_backed = False
-    """Whether retries find its result in a receipt, so that recording it is only a cleanup."""
-    after_ending: Callable[[], None] | None = None
-    """Called once the cluster has confirmed its release or abandon."""
-    is_awaited = True
-    """Whether closing the client waits for its last command."""
-    _cause: Cause | None = None
-    commit_due = math.inf
-    """When a caller that has not committed its receipt gets a warning."""
-    _is_handed_over = False
+    Only its own methods assign its fields, and only :func:`tenure.phases.transition` makes its next
+    state. :mod:`tenure.joining` adds receipts, and :mod:`tenure.pending` adds the early return.
+    """
+
+    state = State()
+    beats = False
+    """Whether the keeper sends heartbeats."""
     loss: LeaseLost | None = None
     """Why the lease was lost before the end of its block, if it was."""
+    refusal: TenureError | None = None
+    """Why a result was refused, so that a mark took its place."""
+    ledger: Receipts | None = None
+    is_backed = False
+    """Whether retries find its result in a receipt, so that recording it is only a cleanup."""
     is_response_broken = False
     """Whether the handler of a request has reported that its response is incomplete."""
-    is_pending = False
-    """Whether its call has returned early, and the keeper is still recording the result."""
-    too_large: Payload | None = None
-    """What is stored in place of a result that is too large, if not the usual mark."""
+    _is_lock = False
+    _patience = math.inf
+    """The maximum time of one try to release or abandon it, in seconds."""
+    _flag: Flag | None = None
+    """The event that tells the action to stop, once the action has asked for it."""
+    _too_large: Payload | None = None
+    _after_ending: Callable[[], None] | None = None
+    _is_deserted: Callable[[], bool] | None = None
+    _heartbeat = b""
 
     def __init__(
         self,
@@ -206,140 +119,209 @@ class Holding:
         grant: Acquired,
         lease: float,
         on_error: Ending | None = None,
+        is_resumable: bool = False,
+        codec: Codec | None = None,
     ) -> None:
+        """``is_resumable`` means that the program knows the attempt, and so may get the same token
+        again. ``codec`` is that of the call, which receipts use by default."""
         self.keeper = keeper
         self.cluster = keeper.cluster
         self.scope = command.scope
-        self.key = _key_of(command, grant)
+        self.key = key_of(command, grant)
         self.fingerprint = command.fingerprint
         self.grant = grant
         self.time = LeaseDeadline(grant, lease)
+        self.codec: Codec = _JSON if codec is None else codec
         self._on_error = on_error
-        self.flag: Flag | None = None
-        """The event that tells the action to stop, once the action has asked for it."""
-        self.owed: Last | None = None
-        """The last command, until it is settled."""
-        self.due = math.inf
-        """When the keeper begins to send ``owed``, on :func:`tenure.clock.now`."""
-        self.beats = False
-        """Whether the keeper sends heartbeats."""
-        self.heartbeat = b""
-        """Its heartbeat as a command of a batch, once it has been encoded."""
-        self.is_finishing = False
-        """Whether the keeper is sending ``owed``."""
-        self.is_resumable = False
-        """Whether the program knows the attempt, and so may get the same token again."""
-        self.refusal: TenureError | None = None
-        """Why a result was refused, so that a mark took its place."""
-        self.is_recorded = False
-        self._has_ended = False
-        self.is_deserted: Callable[[], bool] | None = None
-        """Whether the action can never end, because its event loop is closed."""
-        self.codec: Codec = _JSON
-        """That of the call. Receipts use it by default."""
-        self.is_deferred = False
-        """Whether ``owed`` waits for the commit of the caller's transaction."""
-        self.inner: dict[Holding, None] = {}
+        self._is_resumable = is_resumable
+        self._lock = native.RLock()
+        self._inner: dict[Holding, None] = {}
         """The pending results of calls in its block. Its last command waits for them."""
         if grant.took_over is not None:
             self.cluster.happened("took_over", self.scope)
 
-    def start(self) -> None:
-        """Starts the heartbeats. The lease then belongs to this process."""
-        self.time.process, self.beats, self._has_ended = os.getpid(), True, False
-        self._cause = None
-        self.keeper.watch(self)
+    def _apply(self, event: Event) -> bool:
+        """Returns whether the event has changed who sends the last command."""
+        while True:
+            # Another thread, a signal handler or a finalizer may apply an event in between.
+            before = self.state
+            after = transition(before, event)
+            with self._lock:
+                if self.state is before:
+                    self.state = after
+                    return after.sender is not before.sender
+
+    # What others may know.
+
+    @property
+    def owed(self) -> Last | None:
+        """The last command, until it is settled."""
+        return self.state.owed
+
+    @property
+    def due(self) -> float:
+        """When the keeper begins to send the last command. It is infinite unless the keeper has
+        to."""
+        return self.state.due
+
+    @property
+    def is_recorded(self) -> bool:
+        """Whether the cluster has confirmed its complete."""
+        return self.state.phase is Phase.COMPLETED
+
+    @property
+    def is_deferred(self) -> bool:
+        """Whether its result waits for the commit of the caller's transaction."""
+        return self.state.sender is Sender.TRANSACTION
+
+    @property
+    def is_finishing(self) -> bool:
+        """Whether the keeper is sending the last command."""
+        return self.state.sender is Sender.KEEPER
+
+    @property
+    def was_handed_over(self) -> bool:
+        """Whether the keeper has or had the job of sending the last command."""
+        return self.state.sender not in (Sender.CALLER, Sender.TRANSACTION)
 
     def has_ended(self) -> bool:
         """Whether its block or action is over."""
-        return self._has_ended or self.is_recorded
+        state = self.state
+        return state.has_ended or state.phase is Phase.COMPLETED
+
+    def was_lost(self) -> bool:
+        """Whether the holder lost its lease before it ended the lease itself."""
+        lost = self.time.lost if self.state.is_concluded else self.time.look()
+        is_own = lost is None or lost.reason in ("released", "abandoned")
+        return not (is_own or self.time.is_completed())
+
+    def is_deserted(self) -> bool:
+        """Whether the action can never end, because its event loop is closed."""
+        return self._is_deserted is not None and self._is_deserted()
+
+    def has_inner(self) -> bool:
+        """Whether its last command waits for the results of calls in its block."""
+        return bool(self._inner)
+
+    def heartbeat(self) -> bytes:
+        """Its heartbeat as a command of a batch."""
+        if not self._heartbeat:
+            command = Extend(self.scope, self.key, self.time.token, self.time.lease)
+            self._heartbeat = b'{"extend":%s}' % encode(command.body())
+        return self._heartbeat
+
+    # What its wrappers add.
+
+    def use_as_lock(self, max_hold: float) -> None:
+        """Makes it end like a lock, which an error releases."""
+        self._is_lock = True
+        self.time.limit_hold(max_hold)
+
+    def back_with_receipt(self, patience: float) -> None:
+        """Notes that retries find its result in a receipt. So one try to end it takes at most
+        ``patience`` seconds."""
+        self.is_backed, self._patience = True, patience
+
+    def after_ending(self, callback: Callable[[], None]) -> None:
+        """Calls back once the cluster has confirmed its release or abandon."""
+        self._after_ending = callback
+
+    def run_on(self, loop: asyncio.AbstractEventLoop) -> None:
+        """Stops the heartbeats once this event loop is closed."""
+        self._is_deserted = loop.is_closed
+
+    def signal_with(self, flag: Flag) -> None:
+        """Sets this event when the action must stop."""
+        self._flag = flag
+
+    def break_response(self) -> None:
+        """Notes that the response of its request is incomplete."""
+        self.is_response_broken = True
+
+    def attach(self, ledger: Receipts) -> Receipts:
+        """Returns its ledger, which is this one unless another thread was first."""
+        found: Receipts = vars(self).setdefault("ledger", ledger)
+        return found
+
+    def defer(self, is_deferred: bool) -> None:
+        """Says whether its result must wait for the commit of the caller's transaction."""
+        self._apply(Step.DEFER if is_deferred else Step.RESUME)
+
+    def set_pending(self, is_pending: bool, enclosing: list[Holding]) -> None:
+        """Says whether its call has returned early without a recorded result. Meanwhile, the last
+        commands of the enclosing leases wait."""
+        self._apply(Step.RETURN_EARLY if is_pending else Step.PENDING_ENDS)
+        for outer in enclosing:
+            if is_pending:
+                outer._inner[self] = None
+            else:
+                outer._inner.pop(self, None)
+
+    def replace_if_too_large(self, payload: Payload) -> None:
+        """Stores this instead of the usual mark if the cluster refuses the result for its size."""
+        self._too_large = payload
+
+    # The block.
+
+    def start(self) -> None:
+        """Starts the heartbeats. The lease then belongs to this process."""
+        self.time.process, self.beats = os.getpid(), True
+        if self.state.cause is not None:
+            self._apply(Step.BEGIN)
+        self.keeper.watch(self)
+
+    def keep(self) -> None:
+        """From now on, the lease expires unless it is completed."""
+        self._apply(Step.KEEP)
 
     def stop(self) -> None:
         """Stops the heartbeats, unless the keeper is to record a result."""
-        if (self.owed is None or self.due == math.inf) and not self.is_pending:
-            self.beats = False
+        state = self.state
+        if (state.owed is None or state.due == math.inf) and not state.is_pending:
             self.keeper.forget(self)
+            self.beats = False
 
-    def open_ledger(self) -> Ledger:
-        """The ledger, for a new receipt."""
-        if self._has_ended or self.is_recorded or self.owed is not None or self.time.is_inherited():
-            raise InvalidArgument("a receipt must be written in the action, and by its process")
-        # Threads that ask at the same time get the same one.
-        ledger: Ledger = vars(self).setdefault("ledger", Ledger())
-        return ledger
-
-    def blocker(self) -> Exception | None:
-        """The error of a receipt that forbids completing the record."""
-        return None if self.ledger is None else self.ledger.blocker()
-
-    def defer_or_block(self) -> Exception | None:
-        """For an action that has returned. If a receipt is in the caller's transaction, the result
-        will wait for its commit. Returns :meth:`blocker`."""
-        if self.ledger is None:
-            return None
-        # In this order, because a pending receipt can become blocked at any time.
-        is_pending, blocker = self.ledger.is_pending(), self.ledger.blocker()
-        self.is_deferred = is_pending and blocker is None
-        return blocker
-
-    def _resume(self, has_committed: bool) -> None:
-        """Ends a deferred lease. A commit hook or a finalizer calls this, so it must not block."""
-        if not has_committed:
-            self.warn_uncommitted("has ended without a commit, so its writes are lost")
-            self.give_back("abandon", self._last_limits())
-        self.is_deferred = False
-        self.hand_over()
-
-    def warn_uncommitted(self, state: str) -> None:
-        """Warns of a caller that has a result, although its receipt has not committed."""
-        self.commit_due = math.inf
-        log.warning("an action in %s returned, but its receipt's transaction %s", self.scope, state)
+    def tell_action_to_stop(self) -> None:
+        """Sets the action's event ``lost``, because another caller may soon hold the record."""
+        if self._flag is not None:
+            self._flag.set()
 
     def wait_for_ending(self, limits: Limits) -> Call[Limits]:
         """Waits while the keeper ends this lease, so that a call right after a transaction or an
         early return does not find it in progress. Returns what is left of the limits."""
         waited = yield from _wait_while(
-            lambda: (self.is_pending or self.due < math.inf) and not self.time.is_inherited(),
+            lambda: (self.state.is_pending or self.due < math.inf) and not self.time.is_inherited(),
             limits.timeout / 2,
         )
         return limits._replace(timeout=max(limits.timeout - waited, limits.timeout / 2))
 
-    def _wait_for_inner(self, limits: Limits) -> Call[Limits]:
-        """Returns what is left of the limits, or raises :class:`Unavailable` at their end."""
+    def wait_for_inner(self, limits: Limits) -> Call[Limits]:
+        """Waits for the pending results of calls in its block. Returns what is left of the limits,
+        or raises :class:`Unavailable` at their end."""
         # A task that outlives the block may keep adding results.
-        inner = [one for one in self.inner.copy() if not one.time.is_inherited()]
-        waited = yield from _wait_while(lambda: any(it.is_pending for it in inner), limits.timeout)
+        inner = [one for one in self._inner.copy() if not one.time.is_inherited()]
+        waited = yield from _wait_while(
+            lambda: any(it.state.is_pending for it in inner), limits.timeout
+        )
         if inner and waited >= limits.timeout:
             raise Unavailable("the result of an inner call is not recorded yet")
         return limits._replace(timeout=limits.timeout - waited)
 
-    def complete_early(self, payload: Payload | None, limits: Limits) -> Call[None]:
-        """As :meth:`complete`, but leaves the result to the keeper if the call may return now."""
-        if payload is not None:
-            # The caller may reuse its buffers.
-            payload = Payload(bytes(payload.body), payload.type, dict(payload.attributes))
-        self.owe(payload)
-        if self.inner:
-            limits = yield from self._wait_for_inner(limits)
-        size = 0 if payload is None else len(payload.body)
-        may_leave = not (self._has_ended or self._is_handed_over or self.keeper.is_closing())
-        if not (may_leave and self.keeper.pending().admit(self, size)):
-            yield from self.complete(payload, limits)
-            return
-        if self.flag is not None:
-            self.flag.set()
-        self.leave(Cause.UNSURE)
+    # The last command.
 
     def owe(self, payload: Payload | None, ttl: Duration | None = None) -> Complete:
         """Notes that the action has returned. Raises :class:`PayloadTooLarge` for a result that no
         node takes, and then owes a mark."""
-        self.time.kept, self.time.hold_until = True, math.inf
+        self.time.hold_until = math.inf
+        if self.state.phase is Phase.HELD:
+            self.keep()
         try:
             operations.check_size(payload)
         except PayloadTooLarge as error:
             self.owe(mark(error), ttl)
             raise
-        self.owed = command = Complete(self.scope, self.key, self.time.token, payload, ttl)
+        command = Complete(self.scope, self.key, self.time.token, payload, ttl)
+        self._apply(command)
         return command
 
     def complete(
@@ -351,7 +333,7 @@ class Holding:
             isinstance(command, Complete) and command.payload is payload and command.ttl is ttl
         ):
             command = self.owe(payload, ttl)
-        return self._complete(command, limits, self.flag)
+        return self._complete(command, limits, self._flag)
 
     def or_hand_over(self, call: Call[T]) -> Call[T]:
         """Runs a call, and then leaves to the keeper what is still owed."""
@@ -367,8 +349,8 @@ class Holding:
         if flag is not None:
             flag.set()
         try:
-            if self.inner:
-                limits = yield from self._wait_for_inner(limits)
+            if self._inner:
+                limits = yield from self.wait_for_inner(limits)
             completed = yield from operations.complete(self.cluster, command, limits)
         except TenureError as error:
             self.keeper.pending().is_healthy = False
@@ -379,10 +361,10 @@ class Holding:
                     flag.clear()
             raise
         self.keeper.pending().is_healthy = True
-        self.time.concluded, self.owed = True, None
+        is_news = not self.is_recorded
+        self._apply(Step.RECORDED)
         self.stop()
-        if not self.is_recorded:
-            self.is_recorded = True
+        if is_news:
             self.cluster.happened("ran", self.scope)
         return completed
 
@@ -391,23 +373,29 @@ class Holding:
         lost = definite_loss(error)
         seen = error.seen if isinstance(error, OutcomeUnknown) else error
         if lost is not None:
-            self.time.lose(lost)
-            self.owed = None
+            self._lose(lost)
+            self._apply(Step.SETTLE)
             self.stop()
         elif isinstance(seen, (PayloadTooLarge, InvalidArgument)) and self.owed is command:
             is_first = self.refusal is None and isinstance(seen, PayloadTooLarge)
-            instead = self.too_large if is_first and self.too_large else mark(seen)
+            instead = self._too_large if is_first and self._too_large else mark(seen)
             self.refusal = seen
             is_last = is_mark(command.payload) and command.ttl is None
-            self.owed = None if is_last else Complete(self.scope, self.key, command.token, instead)
+            marked = Complete(self.scope, self.key, command.token, instead)
+            self._apply(Step.SETTLE if is_last else marked)
 
     def give_back(self, ending: Ending, limits: Limits) -> Call[Released | Abandoned]:
         """Releases or abandons the record. From this call on, the lease counts as lost."""
         kind = Release if ending == "release" else Abandon
-        self.owed = command = kind(self.scope, self.key, self.time.token)
-        self.time.lose(LeaseLost("released" if ending == "release" else "abandoned"))
-        if self.flag is not None:
-            self.flag.set()
+        command = kind(self.scope, self.key, self.time.token)
+        self._apply(command)
+        return self._begin_giving_back(command, limits)
+
+    def _begin_giving_back(
+        self, command: Release | Abandon, limits: Limits
+    ) -> Call[Released | Abandoned]:
+        self.time.lose(LeaseLost("released" if isinstance(command, Release) else "abandoned"))
+        self.tell_action_to_stop()
         self.beats = False
         self.keeper.forget(self)
         return self._give_back(command, limits)
@@ -419,26 +407,26 @@ class Holding:
             if self._may_retry(error):
                 self.hand_over()
             else:
-                self.owed = None
+                self._apply(Step.SETTLE)
             raise
         except GeneratorExit:
             self.hand_over()
             raise
-        self.owed = None
+        self._apply(Step.SETTLE)
         return ended
 
     def _send_ending(
         self, command: Release | Abandon, limits: Limits
     ) -> Call[Released | Abandoned]:
-        if self.inner:
-            limits = yield from self._wait_for_inner(limits)
+        if self._inner:
+            limits = yield from self.wait_for_inner(limits)
         ended: Released | Abandoned
         if isinstance(command, Release):
             ended = yield from operations.release(self.cluster, command, limits)
         else:
             ended = yield from operations.abandon(self.cluster, command, limits)
-        if self.after_ending is not None:
-            self.after_ending()
+        if self._after_ending is not None:
+            self._after_ending()
         return ended
 
     def _may_retry(self, error: TenureError) -> bool:
@@ -448,12 +436,12 @@ class Holding:
             isinstance(error, OutcomeUnknown) and error.seen is None
         )
         has_time = min(self.time.left(), self.cluster.record_within) > 0
-        return is_outage and has_time and not self.is_resumable
+        return is_outage and has_time and not self._is_resumable
 
     def _retry_ending(self, command: Release | Abandon, until: float) -> Call[None]:
         while True:
             try:
-                yield from self._send_ending(command, self._last_limits())
+                yield from self._send_ending(command, self.last_limits())
             except TenureError as error:
                 # Closing the client waits for one try only: no result is at stake.
                 if self.due == CLOSING or time.monotonic() > until or not self._may_retry(error):
@@ -464,13 +452,13 @@ class Holding:
 
     def end(self, cause: Cause) -> Call[None]:
         """Ends the block of an action. It raises nothing: if it fails, the keeper goes on."""
-        if self.inner and self.owed is None:
+        if self._inner and self.owed is None:
             yield from self._hold_for_inner(cause)
         call = self._end(cause)
         if call is None:
             return
         endings = self.keeper.endings()
-        if not self.is_resumable:
+        if not self._is_resumable:
             endings.add(self)
         try:
             yield from self._quietly(call)
@@ -482,10 +470,10 @@ class Holding:
         if self.time.look() is None:
             self.time.hold_until = math.inf
         try:
-            yield from self._wait_for_inner(self._last_limits())
+            yield from self.wait_for_inner(self.last_limits())
         except Unavailable:
             # A late ending could end the lease of the program's next try.
-            self.leave(Cause.UNSURE if self.is_resumable else cause)
+            self.leave(Cause.UNSURE if self._is_resumable else cause)
         except GeneratorExit:
             self.leave(cause)
             raise
@@ -497,43 +485,50 @@ class Holding:
             self.hand_over()
 
     def _end(self, cause: Cause) -> Call[object] | None:
-        is_settled = self.is_recorded and self.owed is None
-        if is_settled or self._has_ended or self.time.is_inherited():
+        state = self.state
+        if state.phase is Phase.COMPLETED and state.owed is None:
+            # A signal handler may have interrupted its caller right after the complete.
+            if self.beats:
+                self.stop()
+            return None
+        if state.has_ended or self.time.is_inherited():
             return None
         # If a signal handler interrupts the decision, the next call makes it again.
-        self._cause = self._cause or cause
-        call = self._decide(self._cause)
-        self._has_ended = True
+        self._apply(cause)
+        call = self._decide(self.state.cause or cause)
+        self._apply(Step.END)
         return call
 
     def _decide(self, cause: Cause) -> Call[object] | None:
-        if self.time.was_lost():
+        if self.was_lost():
             self._note_loss(self.time.lost)
         if self.owed is not None:
             if self.is_deferred and self.ledger is not None:
-                self.keeper.deferred[self.scope, self.key] = self
-                self.commit_due = clock.now() + self.time.lease
-                self.ledger.when_settled(self._resume)
+                self.ledger.await_commit(self)
             else:
                 self.hand_over()
             return None
-        self.is_deferred = False
         self.stop()
-        if self.time.concluded:
-            return None
-        # A late heartbeat may extend a lost lease, whose action has stopped halfway.
-        is_lost = self.time.look() is not None
-        is_overheld = self.time.is_overheld and self.time.left() > 0 and self._on_error != "keep"
-        cause = Cause.UNSURE if self.time.kept or (is_lost and not is_overheld) else cause
-        has_receipt = self.ledger is not None and self.ledger.may_have_effect()
-        ending = decide(
+        self._apply(self._facts(cause))
+        command = self.owed
+        if isinstance(command, (Release, Abandon)):
+            return self._begin_giving_back(command, self.last_limits())
+        return None
+
+    def _facts(self, cause: Cause) -> Stop:
+        is_lost = not self.state.is_concluded and self.time.look() is not None
+        is_overheld = self.time.is_overheld and self.time.left() > 0
+        return Stop(
             cause,
+            self.scope,
+            self.key,
             self.grant,
             self._on_error,
-            may_have_effect=has_receipt or is_overheld,
-            is_lock=self.is_lock,
+            is_lock=self._is_lock,
+            has_receipt=self.ledger is not None and self.ledger.may_have_effect(),
+            is_lost=is_lost and not is_overheld,
+            is_overheld=is_overheld,
         )
-        return None if ending == "keep" else self.give_back(ending, self._last_limits())
 
     def _note_loss(self, loss: LeaseLost | None) -> None:
         self.loss = loss
@@ -541,10 +536,10 @@ class Holding:
         if self.owed is None:
             log.warning("a lease in %s was lost before its block ended: %s", self.scope, loss)
 
-    def _last_limits(self) -> Limits:
-        """After the lease, a release or an abandon is of no use."""
+    def last_limits(self) -> Limits:
+        """The limits of a release or an abandon, which is of no use after the lease."""
         return self.cluster.limits(
-            max(0.0, min(self.time.left(), self.cluster.timeout, self.patience))
+            max(0.0, min(self.time.left(), self.cluster.timeout, self._patience))
         )
 
     def _quietly(self, call: Call[object]) -> Call[None]:
@@ -553,18 +548,19 @@ class Holding:
         except TenureError as error:
             if isinstance(error, LeaseLost):
                 # After a hand-over, the other sender may have ended the lease.
-                if not self._is_handed_over and self.loss is None:
+                if not self.was_handed_over and self.loss is None:
                     self._note_loss(error)
             # On a cluster that has no abandon, the lease is kept instead.
             elif not operations.is_unsupported(error):
                 log.warning("a lease in %s could not be ended yet: %s", self.scope, error)
 
+    # The keeper.
+
     def hand_over(self, after: float = 0.0) -> None:
         """Leaves what is owed to the keeper, which begins after this many seconds."""
-        if self.is_deferred:
+        if self.owed is None or self.time.is_inherited():
             return
-        if self.owed is not None and self.due == math.inf and not self.time.is_inherited():
-            self.due, self._is_handed_over = clock.now() + after, True
+        if self._apply(HandOver(clock.now() + after)):
             self.beats = isinstance(self.owed, Complete)
             if after:
                 self.keeper.watch(self)
@@ -572,15 +568,36 @@ class Holding:
                 self.keeper.finish_now(self)
 
     def take_back(self) -> None:
-        """Undoes :meth:`hand_over`, unless the keeper has begun. In a race both send, which does
-        no harm."""
-        if not self.is_finishing:
-            self.due = math.inf
+        """Undoes :meth:`hand_over`, unless the keeper has begun."""
+        self._apply(Step.TAKE_BACK)
+
+    def hurry(self, due: float) -> None:
+        """Makes what the keeper has to send due by this time."""
+        self._apply(Hurry(due))
+
+    def begin_finishing(self) -> bool:
+        """Whether the keeper must now run :meth:`finish`, and then :meth:`end_finishing`."""
+        return self._apply(Step.KEEPER_BEGINS)
+
+    def end_finishing(self) -> None:
+        """Notes that the keeper is done, with or without success."""
+        self._apply(Step.KEEPER_ENDS)
+        self.stop()
+
+    def give_up(self) -> None:
+        """Sends nothing more, because its cluster is gone for good."""
+        self._apply(Step.SETTLE)
+        self.stop()
+
+    def fail_heartbeats(self) -> None:
+        """Counts the lease as lost, because no more heartbeats can be sent."""
+        self.beats = False
+        self.time.give_up()
 
     def finish(self) -> Call[None]:
         """The keeper sends what is owed."""
         # After an early return, no caller has tried before.
-        first_try = self.cluster.timeout if self.is_pending else 0.0
+        first_try = self.cluster.timeout if self.state.is_pending else 0.0
         until = time.monotonic() + first_try + self.cluster.record_within
         failure: TenureError | None = None
         if isinstance(ending := self.owed, (Release, Abandon)):
@@ -600,8 +617,11 @@ class Holding:
 
     def lose(self, lost: LeaseLost) -> None:
         """Notes that the cluster has refused a heartbeat."""
-        self.time.lose(lost)
+        self._lose(lost)
         self.beats = False
-        if self.due < math.inf:
-            # No smaller result can come any more, so the mark need not wait.
-            self.due = min(self.due, 0.0)
+        # No smaller result can come any more, so the mark need not wait.
+        self.hurry(0.0)
+
+    def _lose(self, lost: LeaseLost) -> None:
+        self._apply(Step.LOSE)
+        self.time.lose(lost)

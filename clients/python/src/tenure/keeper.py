@@ -20,7 +20,7 @@ import threading
 import time
 import weakref
 from collections import deque
-from collections.abc import Coroutine, Iterator, MutableMapping
+from collections.abc import Coroutine, Iterator, MutableMapping, Sized
 from typing import Any, Callable
 
 from tenure import blocks, clock, heartbeats, native
@@ -152,22 +152,23 @@ class Keeper:
         shift, pause = self._shift(), 0.0005
         for holding in shift.holdings.copy():
             # Its caller has begun to complete it, and may not get to the end.
-            if holding.time.completes or (holding.inner and holding.owed):
+            if holding.time.completes or (holding.has_inner() and holding.owed):
                 holding.hand_over()
-            if holding.is_deferred and holding.commit_due < math.inf:
-                holding.warn_uncommitted("is still open as the client closes: commit it")
+            _remind(holding, math.inf, "is still open as the client closes: commit it")
         for holding in shift.endings.copy():
             holding.hand_over()
         while True:
             owing = self.owing()
             for holding in owing:
-                holding.due = CLOSING
+                holding.hurry(CLOSING)
             results = {it for it in owing if isinstance(it.owed, Complete) and not it.is_backed}
-            results.update(it for it in owing if it.is_pending)
-            pending: list[Holding | Withdrawal] = [*owing, *shift.withdrawals.copy()]
-            cleanups = [it for it in pending if it.is_awaited and it not in results]
+            results.update(it for it in owing if it.state.is_pending)
+            jobs = [it for it in shift.withdrawals.copy() if it.is_awaited]
+            awaited = (it for it in (*owing, *jobs) if it not in shift.left_behind)
+            cleanups = [it for it in awaited if it not in results]
             if not results and time.monotonic() >= until:
-                _leave_behind(cleanups)
+                shift.left_behind.update(cleanups)
+                _warn_of(cleanups)
                 return
             if not (results or cleanups) and (
                 shift.holdings or shift.withdrawals or not shift.runs
@@ -182,24 +183,27 @@ class Keeper:
         """Forgets all leases, because their cluster is gone for good."""
         shift = self._shift()
         for holding in shift.holdings.copy():
-            if holding.is_pending:
+            if holding.state.is_pending:
                 shift.pending.settle(holding)
-            holding.owed = None
-            holding.stop()
+            holding.give_up()
         shift.withdrawals.clear()
         shift.is_used = False
         shift.wake()
 
 
-def _leave_behind(cleanups: list[Holding | Withdrawal]) -> None:
+def _warn_of(cleanups: Sized) -> None:
     """They continue in the background, but the end of the process does not wait for them again."""
-    for cleanup in cleanups:
-        cleanup.is_awaited = False
     if cleanups:
         what = (
             "%d withdrawals or lease endings remain after close_timeout: their leases will expire"
         )
         log.warning(what, len(cleanups))
+
+
+def _remind(holding: Holding, now: float, state: str) -> None:
+    """Warns once if the commit that a lease waits for was due before ``now``."""
+    if (ledger := holding.ledger) is not None and holding.is_deferred and ledger.commit_due < now:
+        ledger.warn_uncommitted(holding, state)
 
 
 KEEPERS: weakref.WeakSet[Keeper] = weakref.WeakSet()
@@ -243,6 +247,8 @@ class _Shift:
         self.endings: set[Holding] = set()
         self.locks: dict[object, Holding] = {}
         self.closers: set[object] = set()
+        self.left_behind: weakref.WeakSet[object] = weakref.WeakSet()
+        """The cleanups for which closing the client does not wait again."""
         self.pending = Pending()
         self.runs = False
         self.is_used = False
@@ -371,13 +377,12 @@ class _Shift:
             if at - now > holding.time.early:
                 soonest = at if at < soonest else soonest
             elif holding.due == math.inf and (
-                holding.time.hold_until <= now or (holding.is_deserted and holding.is_deserted())
+                holding.time.hold_until <= now or holding.is_deserted()
             ):
                 holding.stop()
             else:
                 due.append(holding)
-                if holding.is_deferred and holding.commit_due <= now:
-                    holding.warn_uncommitted("is still open after a whole lease: commit it")
+                _remind(holding, now, "is still open after a whole lease: commit it")
         self._beating.update(due)
         for batch in heartbeats.batches(due):
             self._start(self._beat(batch, connections))
@@ -391,8 +396,7 @@ class _Shift:
         except Exception:
             log.exception("heartbeats in %s failed", batch[0].scope)
             for holding in batch:
-                holding.beats = False
-                holding.time.give_up()
+                holding.fail_heartbeats()
         finally:
             self._beating.difference_update(batch)
         self._beating.update(unsettled)
@@ -423,8 +427,7 @@ class _Shift:
         self._is_notified = False
         while self._ready and self._connections is not None:
             holding = self._ready.popleft()
-            if holding.due < math.inf and not holding.is_finishing:
-                holding.is_finishing = True
+            if holding.begin_finishing():
                 self._start(self._finish(holding, self._connections))
 
     async def _finish(self, holding: Holding, connections: Connections) -> None:
@@ -433,11 +436,9 @@ class _Shift:
         except Exception:
             log.exception("a lease in %s was not ended", holding.scope)
         finally:
-            if holding.is_pending:
+            if holding.state.is_pending:
                 self.pending.settle(holding)
-            holding.owed, holding.due = None, math.inf
-            holding.stop()
-            holding.is_finishing = False
+            holding.end_finishing()
 
 
 class _Selector(selectors.SelectSelector):

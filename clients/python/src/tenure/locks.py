@@ -8,6 +8,7 @@ import time
 from typing import Any
 
 from tenure import operations
+from tenure.acquiring import acquire_lease, in_progress
 from tenure.answers import Holder, InProgress, Replay, SlotAcquired, TookOver
 from tenure.call import is_outage, root_of
 from tenure.cluster import Cluster
@@ -25,7 +26,7 @@ from tenure.errors import (
     Unavailable,
 )
 from tenure.held import Held
-from tenure.holding import Holding, acquire_lease, in_progress
+from tenure.holding import Holding
 from tenure.keeper import Keeper
 from tenure.lanes import lock_wait_room
 from tenure.settings import hold_limit
@@ -137,8 +138,7 @@ class LockCall:
                 raise _explained(error, "a lock with a limit") from None
             raise
         self._turn.leave()
-        holding.is_lock = True
-        holding.time.limit_hold(self._locking.max_hold)
+        holding.use_as_lock(self._locking.max_hold)
         return holding
 
     def close(self) -> None:
@@ -179,7 +179,7 @@ class LockCall:
                     raise AlreadyComplete(answer)
                 if self._attempt.is_in_doubt:
                     # A late copy of the acquire must not take the lock again.
-                    answer.after_ending = self._attempt.withdraw
+                    answer.after_ending(self._attempt.withdraw)
                 return answer
             yield Pause(min(pause, left()))
 

@@ -7,7 +7,8 @@ from collections.abc import Callable, Iterator, Sequence
 from dataclasses import dataclass
 from typing import Any, Generic, Optional, TypeVar, Union, overload
 
-from tenure import native
+from tenure import joining, native
+from tenure.acquiring import hold, in_progress
 from tenure.answers import InProgress, Payload, Replay
 from tenure.codec import decode
 from tenure.commands import Acquire, Key, key_text
@@ -23,7 +24,7 @@ from tenure.errors import (
     ResultTooLarge,
     TenureError,
 )
-from tenure.holding import Holding, hold, in_progress
+from tenure.holding import Holding
 from tenure.keeper import Keeper
 from tenure.once import Options, Ran, Replayed, Result, join_or_block, why
 from tenure.receipts.request import open_request
@@ -227,14 +228,15 @@ class Many:
         if not isinstance(error, Exception) or original is Cause.CUT_OFF:
             raise error
         for entry in group:
-            entry.outcome = _undone(error) if error is entry.holding.blocker() else Failed(error)
+            is_blocker = error is joining.blocker(entry.holding)
+            entry.outcome = _undone(error) if is_blocker else Failed(error)
 
     def returned(self, group: list[Entry], value: Any) -> None:
         """Notes the result of an action."""
         values = _spread(value, len(group)) if self._as_one else [value]
         for entry in group:
             if (blocker := join_or_block(entry.holding, self._options.join, self._request)) is None:
-                entry.holding.time.kept = True
+                entry.holding.keep()
             else:
                 entry.outcome = _undone(blocker)
         for entry, one in zip(group, values):

@@ -10,7 +10,8 @@ from dataclasses import dataclass
 from types import AsyncGeneratorType, CoroutineType, GeneratorType
 from typing import Any, Callable, Generic, Optional, TypeVar, Union
 
-from tenure import clock
+from tenure import clock, joining
+from tenure.acquiring import hold
 from tenure.answers import Payload, Replay
 from tenure.call import Limits
 from tenure.codec import Codec, ReadBackError, decode, encode, mark
@@ -26,8 +27,9 @@ from tenure.errors import (
     ResultTooLarge,
     TenureError,
 )
-from tenure.holding import Holding, hold
+from tenure.holding import Holding
 from tenure.keeper import Keeper
+from tenure.pending import complete_early
 from tenure.receipts.drivers import warn_in_django_transaction
 from tenure.receipts.request import JOIN_STEP, OpenRequest, open_request
 from tenure.steps import Call, Pause
@@ -110,9 +112,9 @@ def why(error: BaseException, holding: Holding) -> Cause:
 def join_or_block(
     holding: Holding, join: bool | None, request: OpenRequest | None
 ) -> Exception | None:
-    """As :meth:`Holding.defer_or_block`, for an action that may have begun in a request."""
+    """As :func:`tenure.joining.defer_or_block`, for an action that may have begun in a request."""
     if join and request is not None:
-        request.join(holding.open_ledger(), JOIN_STEP)
+        request.join(joining.open_ledger(holding), JOIN_STEP)
     elif join is not False and holding.ledger is None:
         if request is None:
             warn_in_django_transaction(holding.scope)
@@ -122,7 +124,7 @@ def join_or_block(
                 "action's writes are lost and it does not run again. Pass join=True if it writes "
                 "through that transaction, and join=False if its effect is elsewhere"
             )
-    return holding.defer_or_block()
+    return joining.defer_or_block(holding)
 
 
 class Result:
@@ -150,7 +152,7 @@ class Result:
             and options.shrink is None
             and clock.now() < holding.time.hold_until
         )
-        holding.time.kept = True
+        holding.keep()
         self._owe()
 
     @property
@@ -213,9 +215,10 @@ class Result:
             return
         limits = self._options.limits
         is_early = self._returns_early and self._failure is None
-        complete = self.holding.complete_early if is_early else self.holding.complete
+        complete = complete_early if is_early else Holding.complete
+        limits = limits._replace(wait=0.0) if limits.wait else limits
         try:
-            yield from complete(self.payload, limits._replace(wait=0.0) if limits.wait else limits)
+            yield from complete(self.holding, self.payload, limits)
         except TenureError as error:
             if self._failure is not None or not isinstance(
                 error, (PayloadTooLarge, InvalidArgument)

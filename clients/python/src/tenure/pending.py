@@ -4,14 +4,15 @@ from __future__ import annotations
 
 import logging
 import time
-from typing import TYPE_CHECKING, NamedTuple
+from typing import NamedTuple
 
 from tenure import blocks, native
-from tenure.ending import NEVER_MS
+from tenure.answers import Payload
+from tenure.call import Limits
+from tenure.ending import NEVER_MS, Cause
 from tenure.exits import skips_exit_hooks
-
-if TYPE_CHECKING:
-    from tenure.holding import Holding
+from tenure.holding import Holding
+from tenure.steps import Call
 
 log = logging.getLogger("tenure")
 
@@ -63,10 +64,9 @@ class Pending:
             oldest = next(iter(self._results.values()), result)
             if is_full or now - oldest.since > MAX_AGE or name in self._results:
                 return False
-            self._results[name], holding.is_pending = result, True
+            self._results[name] = result
             self._bytes += size
-            for outer in enclosing:
-                outer.inner[holding] = None
+            holding.set_pending(True, enclosing)
         return True
 
     def settle(self, holding: Holding) -> None:
@@ -75,13 +75,33 @@ class Pending:
         if holding.refusal is not None:
             what = "a call in %s returned early, but its result was refused: %s"
             log.warning(what, holding.scope, holding.refusal)
-        if not is_complete and holding.loss is None and holding.time.was_lost():
+        if not is_complete and holding.loss is None and holding.was_lost():
             holding.cluster.happened("lost", holding.scope)
         with self._lock:
-            if holding.is_pending:
+            if holding.state.is_pending:
                 self.failures += holding.refusal is not None or not is_complete
                 result = self._results.pop((holding.scope, holding.key))
                 self._bytes -= result.size
-                for outer in result.enclosing:
-                    outer.inner.pop(holding, None)
-            holding.is_pending = False
+                holding.set_pending(False, result.enclosing)
+
+
+def complete_early(
+    holding: Holding, payload: Payload | None, limits: Limits, *, too_large: Payload | None = None
+) -> Call[None]:
+    """As :meth:`Holding.complete`, but leaves the result to the keeper if the call may return now.
+    ``too_large`` is stored if the cluster refuses the result for its size."""
+    if too_large is not None:
+        holding.replace_if_too_large(too_large)
+    if payload is not None:
+        # The caller may reuse its buffers.
+        payload = Payload(bytes(payload.body), payload.type, dict(payload.attributes))
+    holding.owe(payload)
+    if holding.has_inner():
+        limits = yield from holding.wait_for_inner(limits)
+    keeper, size = holding.keeper, 0 if payload is None else len(payload.body)
+    may_leave = not (holding.state.has_ended or holding.was_handed_over or keeper.is_closing())
+    if may_leave and keeper.pending().admit(holding, size):
+        holding.tell_action_to_stop()
+        holding.leave(Cause.UNSURE)
+    else:
+        yield from holding.complete(payload, limits)

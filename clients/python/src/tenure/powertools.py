@@ -172,7 +172,7 @@ class TenurePersistenceLayer(BasePersistenceLayer):
 
     def _conclude(self, holding: Holding, error: BaseException) -> None:
         """Sees to it that a function whose response is not recorded does not run again."""
-        if holding.is_recorded or holding.time.concluded:
+        if holding.state.is_concluded:
             return
         if holding.owed is None or isinstance(error, PayloadTooLarge):
             with contextlib.suppress(TenureError):

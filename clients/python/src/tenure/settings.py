@@ -6,14 +6,14 @@ import math
 import os
 import ssl
 from collections.abc import Sequence
-from typing import Any, Callable, Union
+from typing import Any, Callable, TypedDict, Union
 
 from tenure import inputs
 from tenure.clock import ClusterClock
 from tenure.cluster import CLOSE_TIMEOUT, Cluster, Observer
 from tenure.codec import Codec, Json, annotated
 from tenure.commands import Duration, Key, seconds
-from tenure.defaults import DIAL_TIMEOUT, RECORD_WITHIN, SEND_TIMEOUT, TIMEOUT
+from tenure.defaults import DIAL_TIMEOUT, LEASE, RECORD_WITHIN, SEND_TIMEOUT, TIMEOUT, WAIT
 from tenure.ending import Ending
 from tenure.errors import InvalidArgument
 from tenure.keeper import Keeper
@@ -26,6 +26,22 @@ Text = Union[str, Callable[..., str]]
 
 Keyed = Union[Key, Callable[..., Key]]
 """A key, or such a function for it."""
+
+
+class Given(TypedDict, total=False):
+    """The options of a call, as the program gave them. The whole object is the key under which the
+    checked options are cached, so no option can be missing from the key."""
+
+    lease: Duration
+    ttl: Duration | None
+    wait: Duration
+    timeout: Duration | None
+    on_error: Ending | None
+    codec: Codec | None
+    shrink: Callable[[Any], Any] | None
+    max_hold: Duration | None
+    join: bool | None
+    return_early: bool
 
 
 class Settings:
@@ -92,7 +108,7 @@ class Settings:
         self._keeper = Keeper(self._cluster)
         route.probe = self._keeper.probe
         self._cluster.liveness.start = self._keeper.run
-        self._latest: tuple[object, Options | None] = None, None
+        self._latest: tuple[Given | None, Options | None] = None, None
         self._places: dict[tuple[Any, ...], Any] = {}
 
     @property
@@ -119,40 +135,28 @@ class Settings:
         """The number of results so far that were not stored after their calls returned early."""
         return self._keeper.pending().failures
 
-    def _options(
-        self,
-        lease: Duration,
-        ttl: Duration | None,
-        wait: Duration,
-        timeout: Duration | None,
-        on_error: Ending | None,
-        codec: Codec | None = None,
-        shrink: Callable[[Any], Any] | None = None,
-        max_hold: Duration | None = None,
-        join: bool | None = None,
-        return_early: bool = False,
-    ) -> Options:
+    def _options(self, given: Given) -> Options:
         """Checks the options of a call. Most calls have those of the one before."""
+        codec, shrink = given.get("codec"), given.get("shrink")
         codec = self.codec if codec is None else codec
-        given = lease, ttl, wait, timeout, on_error, max_hold, join, return_early
         before, options = self._latest
-        if options and given == before and options.codec is codec and options.shrink is shrink:
+        if options and options.codec is codec and options.shrink is shrink and given == before:
             return options
+        on_error, return_early = given.get("on_error"), given.get("return_early", False)
         if on_error not in (None, "release", "abandon", "keep"):
             raise InvalidArgument('must be "release", "abandon" or "keep"', "on_error")
         if return_early not in (True, False):
             raise InvalidArgument("must be True or False", "return_early")
-        limits = self._cluster.limits(timeout, wait)
-        held, kept = seconds(lease, "lease"), None if ttl is None else seconds(ttl, "ttl")
+        ttl = given.get("ttl")
         options = Options(
-            held,
-            kept,
-            limits,
-            codec,
-            shrink,
-            on_error,
-            hold_limit(max_hold),
-            join=join,
+            limits=self._cluster.limits(given.get("timeout"), given.get("wait", WAIT)),
+            lease=seconds(given.get("lease", LEASE), "lease"),
+            ttl=None if ttl is None else seconds(ttl, "ttl"),
+            codec=codec,
+            shrink=shrink,
+            on_error=on_error,
+            max_hold=hold_limit(given.get("max_hold")),
+            join=given.get("join"),
             return_early=return_early,
         )
         self._latest = given, options

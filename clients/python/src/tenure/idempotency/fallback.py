@@ -8,6 +8,7 @@ from collections.abc import Mapping
 from typing import Any, Callable, NoReturn, Union, cast
 
 from tenure import clock, native
+from tenure.acquiring import acquire_lease, in_progress
 from tenure.answers import Acquired, At, InProgress, Replay
 from tenure.call import Limits, is_outage, root_of
 from tenure.cluster import Cluster
@@ -22,13 +23,14 @@ from tenure.errors import (
     TenureError,
     Unavailable,
 )
-from tenure.holding import Holding, acquire_lease, in_progress
+from tenure.holding import Holding
 from tenure.idempotency.options import Fallback
 from tenure.idempotency.outage import PROBE_EVERY, Outage
 from tenure.idempotency.places import Name, Places, Waiter
 from tenure.idempotency.problem import Problem
 from tenure.keeper import Keeper
 from tenure.once import Options as CallOptions
+from tenure.phases import Step
 from tenure.steps import Call, Pause
 from tenure.withdrawal import Attempt
 
@@ -151,7 +153,7 @@ class Breaker:
                 keeper.cluster.happened("waited", command.scope, time.monotonic() - began)
         self._answered()
         if isinstance(answer, Holding):
-            answer.patience, answer.is_backed = self.timeout, True
+            answer.back_with_receipt(self.timeout)
         return answer
 
     def _may_try(self) -> bool:
@@ -242,6 +244,6 @@ class Unleased(Holding):
         _refuse()
 
     def _end(self, cause: Cause) -> None:
-        if not self._has_ended:
-            self._has_ended = True
+        if not self.has_ended():
+            self._apply(Step.END)
             self._on_end()

@@ -13,7 +13,7 @@ from collections.abc import Iterator
 from dataclasses import replace
 from typing import Any, Union
 
-from tenure import operations
+from tenure import joining, operations
 from tenure.answers import Absent, Payload, RecordComplete, Replay
 from tenure.call import is_outage, root_of
 from tenure.codec import is_mark
@@ -41,8 +41,9 @@ from tenure.idempotency.problem import Problem
 from tenure.idempotency.stored import Fields, Reply
 from tenure.once import Run
 from tenure.operations import PAYLOAD_BYTES
+from tenure.pending import complete_early
 from tenure.receipts.isolation import checked_level
-from tenure.settings import Settings
+from tenure.settings import Given, Settings
 from tenure.steps import Call, Pause
 
 __all__ = ["Gate", "Options", "Principal", "fingerprint_of", "is_last_word", "log", "scope_of"]
@@ -99,12 +100,13 @@ class Gate:
         self._keeper = client._keeper
         self._timeout = None if self.breaker is None else self.breaker.timeout
         calls = client._options(
-            options.lease,
-            options.ttl,
-            options.wait,
-            self._timeout,
-            None,
-            return_early=options.return_early,
+            Given(
+                lease=options.lease,
+                ttl=options.ttl,
+                wait=options.wait,
+                timeout=self._timeout,
+                return_early=options.return_early,
+            )
         )
         self._calls = replace(calls, hides_attempt=True)
         self._tries = replace(self._calls, limits=calls.limits._replace(wait=0.0))
@@ -297,7 +299,7 @@ class Gate:
         """
         if holding.is_response_broken:
             return (yield from self.fail(holding, None, has_head=True)) or []
-        if (blocker := holding.defer_or_block()) is not None:
+        if (blocker := joining.defer_or_block(holding)) is not None:
             yield from self.end(holding, Cause.CUT_OFF)
             problem = _receipt_problem(blocker)
             if problem is None and reply.status < 400:
@@ -320,7 +322,7 @@ class Gate:
         was_lost = yield from self.end(holding, cause)
         if error is not None and is_interrupt(error):
             return None
-        if (problem := _receipt_problem(holding.blocker())) is not None:
+        if (problem := _receipt_problem(joining.blocker(holding))) is not None:
             return self.refusal(problem)
         if not (was_lost or has_head):
             return None
@@ -329,7 +331,7 @@ class Gate:
 
     def end(self, holding: Holding, cause: Cause) -> Call[bool]:
         """Ends the lease without a result. Returns whether it was lost before."""
-        was_lost = holding.time.was_lost() and self.breaker is None
+        was_lost = holding.was_lost() and self.breaker is None
         if not self._skips_cluster():
             yield from holding.end(cause)
         self.leave(holding, cause)
@@ -377,8 +379,8 @@ class Gate:
                 return [NOT_RECORDED]
             try:
                 if self.options.return_early and (status := _status_of(payload)):
-                    holding.too_large = stored.mark(status, "body-too-large")
-                    yield from holding.complete_early(payload, limits)
+                    mark = stored.mark(status, "body-too-large")
+                    yield from complete_early(holding, payload, limits, too_large=mark)
                 else:
                     yield from holding.complete(payload, limits)
             except PayloadTooLarge as error:

@@ -7,6 +7,7 @@ from collections.abc import Awaitable
 from dataclasses import dataclass
 from typing import Any, Callable, NoReturn
 
+from tenure import joining
 from tenure.answers import Payload
 from tenure.cluster import Cluster
 from tenure.commands import seconds
@@ -180,7 +181,7 @@ class WholeRequest:
 
         ``handle`` gets the transaction, runs the handler, and returns :meth:`result_of`.
         """
-        self._holding, self._ledger = holding, holding.open_ledger()
+        self._holding, self._ledger = holding, joining.open_ledger(holding)
         self._request = OpenRequest(self._ledger)
         self._clean_ups = self._request.clean_ups
         drive, outer = self._backend.drive, is_cut_off.get()

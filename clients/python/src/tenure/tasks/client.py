@@ -50,7 +50,7 @@ from tenure.errors import AlreadyComplete, TenureError
 from tenure.locks import HolderWatch, Locking
 from tenure.many import Entry, Many, Outcomes, Results
 from tenure.once import Name, Options, Outcome, Ran, Replayed, Run, refuse_unstarted, why
-from tenure.settings import Keyed, Settings, Text, of_call, only_for_decorator
+from tenure.settings import Given, Keyed, Settings, Text, of_call, only_for_decorator
 from tenure.tasks.connections import Connections
 from tenure.tasks.lease import AsyncLease, Entering, act
 from tenure.tasks.lock import AsyncLock, locked
@@ -320,7 +320,8 @@ class AsyncClient(Settings):
         Raises :class:`AlreadyComplete` or :class:`AlreadyInProgress` if the record cannot be
         acquired, and :class:`LeaseLost` if it was acquired but lost again at once.
         """
-        options = self._options(lease, ttl, wait, timeout, on_error)
+        given = Given(lease=lease, ttl=ttl, wait=wait, timeout=timeout, on_error=on_error)
+        options = self._options(given)
         return Entering(self._lease((scope, key_text(key), fingerprint), attempt, options))
 
     async def _lease(self, name: Name, attempt: str | None, options: Options) -> AsyncLease:
@@ -471,17 +472,23 @@ class AsyncClient(Settings):
         :attr:`early_return_failures`. The call still waits in a manual scope, with ``shrink``, if
         little of its lease is left, and while completes fail or are backed up.
         """
+        given = Given(
+            lease=lease,
+            ttl=ttl,
+            wait=wait,
+            timeout=timeout,
+            on_error=on_error,
+            codec=codec if fn is None else self._codec(codec, returns, fn),
+            shrink=shrink,
+            max_hold=max_hold,
+            join=join,
+            return_early=return_early,
+        )
+        checked = self._options(given)
         if fn is not None:
-            chosen = self._codec(codec, returns, fn)
-            options = self._options(
-                lease, ttl, wait, timeout, on_error, chosen, shrink, max_hold, join, return_early
-            )
             if callable(key) or callable(fingerprint) or callable(attempt):
                 raise only_for_decorator(key=key, fingerprint=fingerprint, attempt=attempt)
-            return self._once((scope, key_text(key), fingerprint), attempt, fn, options)
-        checked = self._options(
-            lease, ttl, wait, timeout, on_error, codec, shrink, max_hold, join, return_early
-        )
+            return self._once((scope, key_text(key), fingerprint), attempt, fn, checked)
 
         def decorate(action: Callable[..., Awaitable[Any]]) -> Callable[..., Any]:
             # An annotation may name a class that is defined after the function.
@@ -590,7 +597,9 @@ class AsyncClient(Settings):
         The other options are those of :meth:`once`.
         """
         chosen = self._codec(codec, returns, action, together)
-        options = self._options(lease, ttl, 0, timeout, on_error, chosen, join=join)
+        options = self._options(
+            Given(lease=lease, ttl=ttl, timeout=timeout, on_error=on_error, codec=chosen, join=join)
+        )
         entries = [Entry(item, key, fingerprint) for item in items]
         many, connections = (
             Many(self._keeper, scope, entries, options, together),

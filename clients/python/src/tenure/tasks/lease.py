@@ -116,7 +116,7 @@ class AsyncLease(Held):
         lease._adopt(holding)
         lease._connections = connections
         loop = asyncio.get_running_loop()
-        holding.is_deserted = loop.is_closed
+        holding.run_on(loop)
         blocks.watch_thread_jobs(loop)
         return lease
 

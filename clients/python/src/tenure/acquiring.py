@@ -1,0 +1,98 @@
+"""Acquires a record for a holder that will act under its lease, without I/O."""
+
+from __future__ import annotations
+
+import time
+from dataclasses import replace
+from functools import partial
+
+from tenure import clock, operations
+from tenure.answers import InProgress, Replay
+from tenure.call import Limits
+from tenure.codec import Codec
+from tenure.commands import Acquire, Extend, key_text
+from tenure.defaults import HEARTBEATS
+from tenure.ending import Cause, Ending
+from tenure.errors import AlreadyInProgress, OutcomeUnknown, Unavailable
+from tenure.holding import Holding, Keeper, key_of
+from tenure.steps import Call, Send
+from tenure.withdrawal import or_withdraw
+
+
+def in_progress(answer: InProgress) -> AlreadyInProgress:
+    """The error for a record that another holder has."""
+    details = answer.fingerprint_differs, answer.expired
+    return AlreadyInProgress(answer.retry_after_ms, answer.holder, answer.token, *details)
+
+
+def hold(
+    keeper: Keeper,
+    command: Acquire,
+    lease: float,
+    limits: Limits,
+    *,
+    on_error: Ending | None = None,
+    is_resumable: bool = False,
+    hides_attempt: bool = False,
+    is_bulk: bool = False,
+    codec: Codec | None = None,
+) -> Call[Holding | Replay]:
+    """As :func:`acquire_lease`, with the cleanup of :func:`or_withdraw`. ``is_resumable`` means
+    that the program has chosen the attempt."""
+    call = acquire_lease(keeper, command, lease, limits, on_error, is_resumable, is_bulk, codec)
+    if is_resumable:
+        return call
+    return or_withdraw(keeper, command, limits, call, hides_attempt=hides_attempt)
+
+
+def acquire_lease(
+    keeper: Keeper,
+    command: Acquire,
+    lease: float,
+    limits: Limits,
+    on_error: Ending | None = None,
+    is_resumable: bool = False,
+    is_bulk: bool = False,
+    codec: Codec | None = None,
+) -> Call[Holding | Replay]:
+    """Acquires a record for a holder that will act under the lease, which is counted from the send.
+
+    If the caller leaves before it has the grant, the grant is given back, unless the program knows
+    the attempt and so may resume it.
+    """
+    if keeper.is_shut_down:
+        raise Unavailable("the client was shut down")
+    unwanted = None if is_resumable else partial(_give_back_late, keeper, command, lease)
+    ends = time.monotonic() + limits.wait + limits.timeout
+    name = command.scope, key_text(command.key)
+    if earlier := keeper.pending().get(*name) or (keeper.deferred and keeper.deferred.get(name)):
+        limits = yield from earlier.wait_for_ending(limits)
+    answer = yield from operations.acquire(keeper.cluster, command, limits, unwanted, is_bulk)
+    if isinstance(answer, Replay):
+        return answer
+    if isinstance(answer, InProgress):
+        raise in_progress(answer)
+    if limits.queues:
+        ends = time.monotonic() + limits.timeout
+    # After a long wait, much of the lease may be over on this count.
+    while clock.now() >= answer.sent_at + lease / HEARTBEATS:
+        beat = Extend(command.scope, key_of(command, answer), answer.token, lease)
+        timeout = min(limits.timeout, ends - time.monotonic())
+        left = Limits(timeout, min(limits.send_timeout, lease / HEARTBEATS), 0.0, limits.queues)
+        try:
+            extended = yield from operations.extend(keeper.cluster, beat, left)
+        except (Unavailable, OutcomeUnknown) as error:
+            detail = "it was acquired, and no heartbeat has succeeded since"
+            raise OutcomeUnknown(detail, seen=error, attempt=command.attempt) from error
+        except GeneratorExit:
+            if not is_resumable:
+                Holding(keeper, command, answer, lease).leave(Cause.NOT_BEGUN)
+            raise
+        answer = replace(answer, lease_until_ms=extended.lease_until_ms, sent_at=extended.sent_at)
+    return Holding(keeper, command, answer, lease, on_error, is_resumable, codec)
+
+
+def _give_back_late(keeper: Keeper, command: Acquire, lease: float, send: Send) -> None:
+    grant = operations.grant_in(send, keeper.cluster, command)
+    if grant is not None:
+        Holding(keeper, command, grant, lease).leave(Cause.NOT_BEGUN)

@@ -1,0 +1,193 @@
+"""The state of a lease, and the one pure function that changes it.
+
+The names are those of docs/use/lease-endings.md. :class:`tenure.holding.Holding` applies the events
+and does the I/O.
+"""
+
+from __future__ import annotations
+
+import enum
+import math
+from typing import NamedTuple, Union
+
+from tenure.answers import Acquired
+from tenure.commands import Abandon, Complete, Release
+from tenure.ending import Cause, Ending, decide
+
+Last = Union[Complete, Release, Abandon]
+"""The command that ends a lease."""
+
+
+class Phase(enum.Enum):
+    """How a lease ends, as far as that is decided."""
+
+    HELD = enum.auto()
+    """No ending is chosen. Without heartbeats, the lease expires."""
+    KEPT = enum.auto()
+    """The action has or may have had its effect. Unless a result comes, the lease expires."""
+    COMPLETED = enum.auto()
+    """The cluster has stored the result. No event leaves this phase."""
+    RELEASED = enum.auto()
+    """The record is deleted, or the release is owed."""
+    ABANDONED = enum.auto()
+    """The lease has ended and the record stays, or the abandon is owed."""
+    LOST = enum.auto()
+    """The cluster has said that the token no longer holds the record."""
+
+
+class Sender(enum.Enum):
+    """Who is to send the command that is owed."""
+
+    CALLER = enum.auto()
+    TRANSACTION = enum.auto()
+    """Nobody, until the caller's transaction has committed."""
+    QUEUE = enum.auto()
+    """The keeper, when the command is due."""
+    KEEPER = enum.auto()
+    """The keeper, which has begun."""
+    CALLER_AGAIN = enum.auto()
+    """The caller, although the keeper may have ended the lease already."""
+
+
+class State(NamedTuple):
+    """Everything that decides what a lease still sends."""
+
+    phase: Phase = Phase.HELD
+    owed: Last | None = None
+    """The last command, until it is settled."""
+    sender: Sender = Sender.CALLER
+    due: float = math.inf
+    """When the keeper begins to send ``owed``, on :func:`tenure.clock.now`."""
+    cause: Cause | None = None
+    """Why the block is ending. The first cause counts."""
+    has_ended: bool = False
+    """Whether the block is over, and its ending is under way."""
+    is_pending: bool = False
+    """Whether the call has returned early, and the keeper is still recording the result."""
+
+    @property
+    def is_concluded(self) -> bool:
+        """Whether there is nothing left to release."""
+        return self.phase is not Phase.HELD and self.phase is not Phase.KEPT
+
+
+class Step(enum.Enum):
+    """The events that carry no data."""
+
+    BEGIN = enum.auto()
+    """A block begins."""
+    KEEP = enum.auto()
+    """The action has returned, or has called ``keep()``."""
+    END = enum.auto()
+    """The ending of the block is under way."""
+    RECORDED = enum.auto()
+    """The cluster has confirmed the complete."""
+    LOSE = enum.auto()
+    """The cluster has refused the token."""
+    SETTLE = enum.auto()
+    """What is owed is done or given up."""
+    DEFER = enum.auto()
+    """The result must wait for the commit of the caller's transaction."""
+    RESUME = enum.auto()
+    """The result need not wait for a transaction any more."""
+    TAKE_BACK = enum.auto()
+    """The caller sends what is owed after all, unless the keeper has begun."""
+    KEEPER_BEGINS = enum.auto()
+    KEEPER_ENDS = enum.auto()
+    RETURN_EARLY = enum.auto()
+    PENDING_ENDS = enum.auto()
+
+
+class HandOver(NamedTuple):
+    """The caller leaves what is owed to the keeper, which begins at the time ``due``."""
+
+    due: float
+
+
+class Hurry(NamedTuple):
+    """What the keeper has to send is due by this time."""
+
+    due: float
+
+
+class Stop(NamedTuple):
+    """The action has stopped. The other fields are the facts on which its ending depends."""
+
+    cause: Cause
+    scope: str
+    key: str
+    grant: Acquired
+    on_error: Ending | None = None
+    is_lock: bool = False
+    has_receipt: bool = False
+    """Whether a receipt may have committed."""
+    is_lost: bool = False
+    """Whether the lease may have expired. A late heartbeat may still have extended it."""
+    is_overheld: bool = False
+    """Whether ``max_hold`` is over."""
+
+
+Event = Union[Step, Last, Cause, HandOver, Hurry, Stop]
+"""A command means that it is owed from now on. A cause means that the block begins to end."""
+
+_CALLERS = Sender.CALLER, Sender.CALLER_AGAIN
+_KEEPERS = Sender.QUEUE, Sender.KEEPER
+
+
+def transition(state: State, event: Event) -> State:
+    """The state after an event. An event that does not apply changes nothing."""
+    phase, owed, sender, due, cause, has_ended, is_pending = state
+    if isinstance(event, Stop):
+        if owed is not None:
+            return state
+        sender = Sender.CALLER if sender is Sender.TRANSACTION else sender
+        ending = "keep" if phase is not Phase.HELD else _ending(event)
+        if ending != "keep":
+            kind = Release if ending == "release" else Abandon
+            event = kind(event.scope, event.key, event.grant.token)
+
+    if event is Step.BEGIN:
+        cause, has_ended = None, False
+    elif event is Step.KEEP:
+        phase = Phase.KEPT if phase is Phase.HELD else phase
+    elif isinstance(event, Complete):
+        phase, owed = Phase.KEPT if phase is Phase.HELD else phase, event
+    elif event is Step.RECORDED:
+        phase, owed = Phase.COMPLETED, None
+    elif isinstance(event, (Release, Abandon)):
+        chosen = Phase.RELEASED if isinstance(event, Release) else Phase.ABANDONED
+        phase, owed = phase if state.is_concluded else chosen, event
+    elif isinstance(event, Cause):
+        cause = cause or event
+    elif event is Step.END:
+        has_ended = True
+    elif event is Step.LOSE:
+        phase = phase if state.is_concluded else Phase.LOST
+    elif event is Step.SETTLE:
+        owed = None
+    elif event is Step.DEFER and sender in _CALLERS:
+        sender = Sender.TRANSACTION
+    elif event is Step.RESUME and sender is Sender.TRANSACTION:
+        sender = Sender.CALLER
+    elif isinstance(event, HandOver) and sender in _CALLERS and owed is not None:
+        sender, due = Sender.QUEUE, event.due
+    elif isinstance(event, Hurry) and sender in _KEEPERS:
+        due = min(due, event.due)
+    elif event is Step.TAKE_BACK and sender is Sender.QUEUE:
+        sender, due = Sender.CALLER_AGAIN, math.inf
+    elif event is Step.KEEPER_BEGINS and sender is Sender.QUEUE:
+        sender = Sender.KEEPER
+    elif event is Step.KEEPER_ENDS and sender is Sender.KEEPER:
+        owed, sender, due = None, Sender.CALLER_AGAIN, math.inf
+    elif event is Step.RETURN_EARLY or event is Step.PENDING_ENDS:
+        is_pending = event is Step.RETURN_EARLY
+    return State(phase, owed, sender, due, cause, has_ended, is_pending)
+
+
+def _ending(stop: Stop) -> Ending:
+    if stop.is_lost or (stop.is_overheld and stop.on_error == "keep"):
+        return "keep"
+    may_have_effect = stop.has_receipt or stop.is_overheld
+    return decide(
+        stop.cause, stop.grant, stop.on_error, may_have_effect=may_have_effect, is_lock=stop.is_lock
+    )
