@@ -16,7 +16,14 @@ import pydantic
 import pytest
 
 from scripted import Node
-from tenure import InvalidArgument, Json, Payload, fingerprint, portable_fingerprint
+from tenure import (
+    InvalidArgument,
+    Json,
+    Payload,
+    ResultNotSerializable,
+    fingerprint,
+    portable_fingerprint,
+)
 from tenure.codec import annotated
 
 T = TypeVar("T")
@@ -169,3 +176,15 @@ def test_an_integer_key_counts_as_its_text_except_in_a_portable_fingerprint() ->
     assert fingerprint({"items": {17: 2, 9: 1}}) == hashlib.sha256(text).hexdigest()
     with pytest.raises(TypeError, match="must be a text"):
         portable_fingerprint([{"a": {1: 2}}])
+
+
+def test_the_error_for_a_dataclass_without_its_type_suggests_an_annotation() -> None:
+    @dataclass
+    class Invoice:
+        number: int
+
+    with Node().client() as client:
+        with pytest.raises(ResultNotSerializable, match="return annotation, or with returns="):
+            client.once("s", "k", lambda: [Invoice(1)])
+        with pytest.raises(ResultNotSerializable, match=r"serialized$"):
+            client.once("s", "k", object)

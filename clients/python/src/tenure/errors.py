@@ -237,8 +237,9 @@ class ResultNotSerializable(NotRecorded):
     :class:`NoResult`.
     """
 
-    def __init__(self, *, value: object, token: int) -> None:
-        super().__init__("it cannot be serialized", value=value, token=token, can_commit=False)
+    def __init__(self, *, value: object, token: int, advice: str = "") -> None:
+        detail = "it cannot be serialized" + (f": {advice}" if advice else "")
+        super().__init__(detail, value=value, token=token, can_commit=False)
 
 
 class NoResult(TenureError):

@@ -32,6 +32,7 @@ from tenure.keeper import Keeper
 from tenure.pending import complete_early
 from tenure.receipts.drivers import warn_in_django_transaction
 from tenure.receipts.request import JOIN_STEP, OpenRequest, open_request
+from tenure.shape import NAME_THE_TYPE
 from tenure.steps import Call, Pause
 
 T = TypeVar("T")
@@ -208,7 +209,9 @@ class Result:
                 value=self.value, token=token, limit=limit, size=size, detail=str(failure)
             ) from failure
         if failure is not None:
-            raise ResultNotSerializable(value=self.value, token=token) from failure
+            lacks_type = type(failure) is TypeError and NAME_THE_TYPE in str(failure)
+            advice = NAME_THE_TYPE if lacks_type else ""
+            raise ResultNotSerializable(value=self.value, token=token, advice=advice) from failure
 
     def _send(self) -> Call[None]:
         if self._waits_for_less or self.holding.is_recorded or self.holding.is_deferred:

@@ -17,8 +17,9 @@ from decimal import Decimal
 from typing import Any
 from uuid import UUID
 
-from tenure import typed
+from tenure import models, typed
 
+NAME_THE_TYPE = "name the result's type in the action's return annotation, or with returns="
 _SCALARS = (UUID, Decimal, datetime, date, time, timedelta, bytes)
 _BY_NAME = {kind.__name__: kind for kind in _SCALARS}
 _SHAPED = (list, tuple, dict, *_SCALARS)
@@ -27,7 +28,9 @@ _SHAPED = (list, tuple, dict, *_SCALARS)
 def _scalar(value: object) -> Any:
     # A subclass may have more state than its text.
     if type(value) not in _SCALARS:
-        raise TypeError(f"Object of type {type(value).__name__} is not JSON serializable")
+        kind = type(value)
+        advice = f": {NAME_THE_TYPE}" if models.is_record(kind) or models.is_model(kind) else ""
+        raise TypeError(f"Object of type {kind.__name__} is not JSON serializable{advice}")
     return typed.dump(value)
 
 
