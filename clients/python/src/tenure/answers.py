@@ -146,7 +146,7 @@ class Extended:
     lease_until_ms: int
     at: At
     sent_at: float = field(default=0.0, compare=False)
-    """As :attr:`Acquired.sent_at`."""
+    """:func:`tenure.clock.now` before the heartbeat was sent. The extension began after that."""
 
 
 @dataclass(frozen=True)

@@ -23,14 +23,15 @@ from tenure.steps import Call, T
 
 
 class Held:
-    """A held record: the common part of :class:`tenure.Lease` and :class:`tenure.AsyncLease`."""
+    """The lease on a record, as its action sees it: the fencing token, the signal of a loss, and
+    receipts. The base class of :class:`tenure.Lease` and :class:`tenure.AsyncLease`."""
 
     _is_entered = False
 
     def __init__(
         self, cluster: Cluster, command: Acquire, acquired: Acquired, lease: float
     ) -> None:
-        """Deprecated: a client makes leases."""
+        """Deprecated: get a lease from the client's ``lease`` method instead."""
         self._adopt(Holding(Keeper(cluster), command, acquired, lease))
 
     def _adopt(self, holding: Holding) -> None:
@@ -55,8 +56,8 @@ class Held:
 
     @property
     def token(self) -> int:
-        """The fencing token. Pass it to a sink that refuses a token smaller than one it has
-        seen, and do so before you read what you will write."""
+        """The fencing token, which is larger than that of every earlier holder. Commit it to your
+        database before you read, and let the database reject writes with a smaller token."""
         return self.acquired.token
 
     @property
@@ -67,17 +68,17 @@ class Held:
 
     @property
     def may_have_run(self) -> bool:
-        """Whether the action may have had its effect before. Then look first.
+        """Whether an earlier run of the action may have had its effect. If so, check for that
+        effect before you repeat it.
 
-        This is so after the record was taken over from another holder. It is also so if this
-        attempt held the record already: either the caller has come back after a crash, or an answer
-        was lost. That answer may have reported another holder.
+        True after a takeover from another holder. Also true if this attempt already held the
+        record, because the caller came back after a crash or a response was lost.
         """
         return self.took_over is not None or self.acquired.resumed
 
     @property
     def deadline(self) -> float:
-        """Until when the lease is certainly held, on :func:`tenure.clock.now`."""
+        """The time until which the lease is certainly held, on :func:`tenure.clock.now`."""
         return self._holding.time.deadline
 
     def check(self) -> None:
@@ -87,8 +88,8 @@ class Held:
             raise copy.copy(lost)
 
     def keep(self) -> None:
-        """From now on, the end of the block does not end the lease, however it ends. The lease runs
-        out, unless the record is completed."""
+        """Lets the lease expire when its block or action ends, instead of releasing or abandoning
+        it. Call this if work may continue afterwards. A result is still stored."""
         self._holding.keep()
 
     def response_failed(self) -> None:
@@ -154,8 +155,13 @@ class Held:
         join: bool | None = None,
         isolation: str | None = None,
     ) -> T:
-        """As :meth:`transaction`, for a Pool or Connection of asyncpg, an AsyncConnection of
-        psycopg 3, SQLAlchemy's asyncio classes, or a :class:`tenure.receipts.AsyncAdapter`."""
+        """Awaits ``body`` in a SQL transaction that also stores its result, as a *receipt*. If the
+        record has a receipt already, this returns the stored result, and ``body`` does not run.
+
+        ``db`` is a Pool or Connection of asyncpg, an AsyncConnection of psycopg 3, one of
+        SQLAlchemy's asyncio classes, or a :class:`tenure.receipts.AsyncAdapter`.
+        :meth:`transaction` describes the options and the errors.
+        """
         work: drivers.Work[T] = self._transaction(
             body, step, wait, codec, returns, schema, join, isolation
         ).run

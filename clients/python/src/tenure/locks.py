@@ -47,7 +47,8 @@ WATCH_WAIT = 10.0
 
 
 class HeldLock:
-    """The common part of :class:`tenure.Lock` and :class:`tenure.AsyncLock`."""
+    """A held lock or slot of a semaphore, with its fencing token. The base class of
+    :class:`tenure.Lock` and :class:`tenure.AsyncLock`."""
 
     def __init__(self, lease: Held, key: str) -> None:
         grant = lease.acquired

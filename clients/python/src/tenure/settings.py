@@ -45,7 +45,7 @@ class Given(TypedDict, total=False):
 
 
 class Settings:
-    """The common part of both clients."""
+    """The settings and counters of a client. The base class of both clients."""
 
     def __init__(
         self,
@@ -113,7 +113,7 @@ class Settings:
 
     @property
     def holder(self) -> str:
-        """The name of the holder, for people. By default it names the host and this process."""
+        """The display name of this client's leases: by default the host name and process ID."""
         return self._cluster.holder
 
     @holder.setter

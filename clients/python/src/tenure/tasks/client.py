@@ -70,8 +70,8 @@ class AsyncClient(Settings):
 
     ``endpoints`` are addresses (``host:port``) of some nodes, either their HTTP or their RPC ports,
     or of a gateway (``https://…``). The default is the environment variable TENURE_ENDPOINTS.
-    ``timeout`` limits a call with all its retries, not counting a ``wait``. ``holder`` is the name
-    of the holder, for people. ``send_timeout`` limits the wait for the answer to one send, and
+    ``timeout`` limits a call with all its retries, not counting a ``wait``. ``holder`` is the
+    leases' display name. ``send_timeout`` limits the wait for the answer to one send, and
     ``dial_timeout`` the time to open a connection. ``cluster_id`` is the id of the cluster. The
     default is the cluster of the first node that is reached. The client sends its requests directly
     to the leader when it knows the leader's address, unless ``follow_leader`` is false. ``codec``
@@ -116,8 +116,8 @@ class AsyncClient(Settings):
             await connections.drive(self._keeper.drain(until))
 
     async def shutdown(self) -> None:
-        """As :meth:`aclose`, but final: a later ``lock``, ``lease`` or ``once`` raises
-        :class:`Unavailable`."""
+        """Closes the client for good: a later ``lock``, ``lease`` or ``once`` raises
+        :class:`Unavailable`. Cancels lock waiters, and waits for results that are not recorded."""
         with self._keeper.closing():
             try:
                 await self.aclose()
@@ -291,7 +291,7 @@ class AsyncClient(Settings):
     async def batch(
         self, commands: Sequence[Command], *, timeout: Duration | None = None
     ) -> builtins.list[Answer | TenureError]:
-        """Runs independent commands in one request. Returns an answer or an error for each, in
+        """Runs independent commands in one request. Returns a result or an error for each, in
         order."""
         call = operations.batch(self._cluster, commands, self._cluster.limits(timeout))
         return await self._connections().drive(call)

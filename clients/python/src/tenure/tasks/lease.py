@@ -23,7 +23,8 @@ from tenure.tasks.connections import Connections
 
 
 class AsyncLost(asyncio.Event):
-    """As ``lost`` of :class:`tenure.Lease`, for tasks."""
+    """An asyncio event that is set when the lease is lost, and before a complete or a release is
+    sent."""
 
     def __init__(self, lease: LeaseDeadline) -> None:
         # Python 3.9 looks for an event loop here, and the action may ask from another thread.
@@ -38,7 +39,7 @@ class AsyncLost(asyncio.Event):
         return self._value or self._lease.over() is not None
 
     def set(self) -> None:
-        """Sets it, and wakes all that wait for it."""
+        """Sets the event, and wakes the tasks that wait for it."""
         self._value = True
         for waiting in list(self._waiting):
             with contextlib.suppress(RuntimeError):
@@ -90,8 +91,12 @@ class CancelOnLoss:
 
 
 class AsyncLease(Held):
-    """As :class:`tenure.Lease`, for ``async with``. Heartbeats go on if the event loop is
-    blocked."""
+    """A held record. Use it in an ``async with`` statement.
+
+    Heartbeats are sent only during the block, even if the event loop is blocked. A normal exit
+    releases the record, unless it was completed or :meth:`keep` was called. After an exception, the
+    lease ends as it does in :meth:`AsyncClient.once`.
+    """
 
     if TYPE_CHECKING:
 
@@ -106,7 +111,7 @@ class AsyncLease(Held):
         acquired: Acquired,
         lease: float,
     ) -> None:
-        """Deprecated: a client makes leases."""
+        """Deprecated: get a lease from the client's ``lease`` method instead."""
         super().__init__(cluster, command, acquired, lease)
         self._connections: Callable[[], Connections] = lambda: connections
 
@@ -130,16 +135,19 @@ class AsyncLease(Held):
         ttl: Duration | None = None,
         timeout: Duration | None = None,
     ) -> Coroutine[Any, Any, Completed]:
-        """As :meth:`tenure.Lease.complete`. If the caller is cancelled, the complete goes on, with
-        heartbeats, because the action ran."""
+        """Stores the action's result in the record, and ends the lease. If the caller is cancelled,
+        the client continues to record the result in the background. After
+        :class:`PayloadTooLarge`, complete again with a smaller payload."""
         return _result(self._start(self._complete(payload, ttl, timeout)))
 
     def release(self, *, timeout: Duration | None = None) -> Awaitable[Released]:
-        """As :meth:`tenure.Lease.release`. If the caller is cancelled, the release goes on."""
+        """Deletes the record, so that the next caller runs the action as if it were the first. The
+        release continues if the caller is cancelled."""
         return cast("Awaitable[Released]", self._give_back("release", timeout))
 
     def abandon(self, *, timeout: Duration | None = None) -> Awaitable[Abandoned]:
-        """As :meth:`tenure.Lease.abandon`. If the caller is cancelled, the abandon goes on."""
+        """Ends the lease at once and leaves the record, so that the next holder sees
+        ``may_have_run``. The abandon continues if the caller is cancelled."""
         return cast("Awaitable[Abandoned]", self._give_back("abandon", timeout))
 
     def _give_back(self, ending: Ending, timeout: Duration | None) -> Awaitable[object]:

@@ -73,7 +73,7 @@ class Lease(Held, SignalSafe):
         acquired: Acquired,
         lease: float,
     ) -> None:
-        """Deprecated: a client makes leases."""
+        """Deprecated: get a lease from the client's ``lease`` method instead."""
         super().__init__(cluster, command, acquired, lease)
         self._connections: Callable[[], Connections] = lambda: connections
 
@@ -109,7 +109,9 @@ class Lease(Held, SignalSafe):
         return cast("Released", self._connections().drive(call))
 
     def abandon(self, *, timeout: Duration | None = None) -> Abandoned:
-        """As :meth:`release`, but the record stays, so that the next holder sees ``took_over``."""
+        """Ends the lease at once and leaves the record, so that the next holder sees
+        ``may_have_run``. If no node responds in time, this raises, and is retried in the
+        background."""
         call = self._holding.give_back("abandon", self._holding.cluster.limits(timeout))
         return cast("Abandoned", self._connections().drive(call))
 
