@@ -2,6 +2,7 @@ package tenure.spring;
 
 import java.lang.reflect.Method;
 import java.util.Map;
+import java.util.Set;
 import java.util.concurrent.ConcurrentHashMap;
 import org.aopalliance.intercept.MethodInterceptor;
 import org.aopalliance.intercept.MethodInvocation;
@@ -24,6 +25,7 @@ import org.springframework.util.function.SingletonSupplier;
 import tenure.Tenure;
 import tenure.internal.spring.Libraries;
 import tenure.internal.spring.TransactionGuard;
+import tenure.internal.spring.WatchedManagers;
 
 /**
  * Intercepts {@link Idempotent} methods, inside all other advice. So a duplicate passes the same
@@ -34,6 +36,7 @@ import tenure.internal.spring.TransactionGuard;
 public final class IdempotentPostProcessor extends AbstractBeanFactoryAwareAdvisingPostProcessor
     implements ApplicationListener<ContextClosedEvent>, SmartInitializingSingleton {
   private final Map<MethodClassKey, IdempotentMethod> methods = new ConcurrentHashMap<>();
+  private final Set<String> injectedEarly = ConcurrentHashMap.newKeySet();
   private final ConfigurableBeanFactory beans;
   private final SingletonSupplier<Tenure> client;
 
@@ -59,8 +62,17 @@ public final class IdempotentPostProcessor extends AbstractBeanFactoryAwareAdvis
     }
     if (Libraries.HAS_JDBC) {
       TransactionGuard.install(bean);
+      // Spring refuses to replace a bean that a circular reference has injected already.
+      Object watched = injectedEarly.remove(beanName) ? bean : WatchedManagers.watch(bean);
+      return super.postProcessAfterInitialization(watched, beanName);
     }
     return super.postProcessAfterInitialization(bean, beanName);
+  }
+
+  @Override
+  public Object getEarlyBeanReference(Object bean, String beanName) {
+    injectedEarly.add(beanName);
+    return super.getEarlyBeanReference(bean, beanName);
   }
 
   private IdempotentMethod describe(Method method, Class<?> type) {

@@ -31,7 +31,7 @@ final class JoinedTransaction implements Transaction, ReceiptAdapter.Outer<Conne
   JoinedTransaction(DataSource database, ConnectionHolder holder) throws SQLException {
     this.database = database;
     this.holder = holder;
-    TransactionGuard.beforeSavepoint();
+    TransactionGuard.beforeSavepoint(this);
     // The caller's changes belong before the savepoint.
     PersistenceContexts.flush();
     connection = holder.getConnection();
@@ -60,6 +60,7 @@ final class JoinedTransaction implements Transaction, ReceiptAdapter.Outer<Conne
 
   @Override
   public void close() throws SQLException {
+    TransactionGuard.afterSavepoint(this);
     if (isReleased) {
       return;
     }

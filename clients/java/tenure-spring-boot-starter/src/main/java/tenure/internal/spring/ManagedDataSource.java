@@ -47,6 +47,21 @@ public final class ManagedDataSource extends DelegatingDataSource {
             + manager.getClass().getName());
   }
 
+  static boolean isJpa(PlatformTransactionManager manager) {
+    return Libraries.HAS_JPA && manager instanceof JpaTransactionManager;
+  }
+
+  public boolean isJpa() {
+    return isJpa(manager);
+  }
+
+  /** Throws if a request's transaction could not discard its unsaved changes to entities. */
+  public void checkCanDiscard() {
+    if (isJpa()) {
+      UnsavedChanges.checkWatched(manager);
+    }
+  }
+
   public Transaction begin(int isolation) throws SQLException {
     // A transaction of another resource also binds this one's connection, in auto-commit mode.
     boolean canJoin =

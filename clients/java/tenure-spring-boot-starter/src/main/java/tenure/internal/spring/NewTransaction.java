@@ -48,8 +48,7 @@ final class NewTransaction implements Transaction {
 
   @Override
   public void runBody(Runnable body) {
-    ReadOnlyChanges readOnly = Libraries.HAS_HIBERNATE ? ReadOnlyChanges.of(manager) : null;
-    new TransactionGuard(this::connection, status, hasStatedLevel, readOnly, hadEntityManager)
+    new TransactionGuard(this::connection, manager, status, hasStatedLevel, hadEntityManager)
         .run(body);
     if (manager instanceof DataSourceTransactionManager) {
       PersistenceContexts.checkUnused();

@@ -1,5 +1,6 @@
 package tenure.internal.spring;
 
+import jakarta.persistence.EntityManager;
 import java.util.ArrayList;
 import java.util.Collection;
 import java.util.HashMap;
@@ -34,6 +35,12 @@ final class SessionSnapshot {
     for (var entry : context.reentrantSafeEntityEntries()) {
       add(entry.getKey(), entry.getValue());
     }
+  }
+
+  /** True also for an entity manager that is not Hibernate's. */
+  static boolean mayHaveChanges(EntityManager entities) {
+    return !(entities.getDelegate() instanceof SessionImplementor session)
+        || !new SessionSnapshot(session).isEmpty();
   }
 
   private void add(Object entity, EntityEntry entry) {

@@ -22,6 +22,7 @@ import org.springframework.aop.support.DefaultPointcutAdvisor;
 import org.springframework.data.repository.Repository;
 import org.springframework.jdbc.UncategorizedSQLException;
 import org.springframework.transaction.IllegalTransactionStateException;
+import org.springframework.transaction.PlatformTransactionManager;
 import org.springframework.transaction.TransactionDefinition;
 import org.springframework.transaction.TransactionStatus;
 import org.springframework.transaction.annotation.Isolation;
@@ -33,21 +34,25 @@ import org.springframework.transaction.support.TransactionSynchronizationManager
 import org.springframework.util.ClassUtils;
 
 /**
- * Watches the {@code @Transactional} methods that run in the body of a receipt's own transaction.
- * Without the receipt, they would have begun their own, with their own isolation level and
- * persistence context.
+ * Watches the {@code @Transactional} methods and templates that run in the body of a receipt's own
+ * transaction. Without the receipt, they would have begun their own, with their own isolation level
+ * and persistence context.
  */
 public final class TransactionGuard implements TransactionSynchronization {
   private static final Log LOG = LogFactory.getLog("tenure.spring.Idempotent");
   private static final ThreadLocal<TransactionGuard> CURRENT = new ThreadLocal<>();
-  private static final Set<Method> WARNED = ConcurrentHashMap.newKeySet();
+  private static final Set<Object> WARNED = ConcurrentHashMap.newKeySet();
 
   private final Supplier<Connection> connection;
+  private final PlatformTransactionManager manager;
   private final TransactionStatus status;
   private final boolean hasStatedLevel;
 
-  /** Null without Hibernate. */
-  private final ReadOnlyChanges readOnly;
+  /** Null without Hibernate, and if {@link #unsaved} decides what is written. */
+  private ReadOnlyChanges readOnly;
+
+  /** Null unless a request discards its unsaved changes to entities. */
+  private UnsavedChanges unsaved;
 
   /** Whether the methods would share a persistence context also without the receipt. */
   private BooleanSupplier isOpenInView;
@@ -58,6 +63,7 @@ public final class TransactionGuard implements TransactionSynchronization {
   private boolean isSuspended;
   private boolean isWholeRequest;
   private boolean hasRolledBack;
+  private boolean hasWriter;
 
   /** How many transactional methods are running. */
   private int depth;
@@ -70,14 +76,15 @@ public final class TransactionGuard implements TransactionSynchronization {
 
   TransactionGuard(
       Supplier<Connection> connection,
+      PlatformTransactionManager manager,
       TransactionStatus status,
       boolean hasStatedLevel,
-      ReadOnlyChanges readOnly,
       boolean hadEntityManager) {
     this.connection = connection;
     this.status = status;
     this.hasStatedLevel = hasStatedLevel;
-    this.readOnly = readOnly;
+    this.manager = manager;
+    readOnly = Libraries.HAS_HIBERNATE ? ReadOnlyChanges.of(manager) : null;
     isOpenInView = () -> hadEntityManager;
   }
 
@@ -92,6 +99,9 @@ public final class TransactionGuard implements TransactionSynchronization {
       if (readOnly != null) {
         readOnly.discard();
       }
+      if (unsaved != null) {
+        unsaved.discard();
+      }
     } finally {
       if (outer == null) {
         CURRENT.remove();
@@ -101,11 +111,15 @@ public final class TransactionGuard implements TransactionSynchronization {
       if (readOnly != null) {
         readOnly.keep();
       }
+      if (unsaved != null) {
+        unsaved.close();
+      }
     }
   }
 
   /** The body is a request's handler. The result tells later whether its work was rolled back. */
-  public static BooleanSupplier watchRequest(BooleanSupplier isOpenInView) {
+  public static BooleanSupplier watchRequest(
+      BooleanSupplier isOpenInView, boolean discardsUnsaved) {
     TransactionGuard guard = CURRENT.get();
     if (guard == null) {
       // The receipt has joined a transaction of an outer filter, which reports its own rollback.
@@ -114,6 +128,10 @@ public final class TransactionGuard implements TransactionSynchronization {
     guard.isWholeRequest = true;
     if (!guard.isOpenInView.getAsBoolean()) {
       guard.isOpenInView = isOpenInView;
+    }
+    if (discardsUnsaved && ManagedDataSource.isJpa(guard.manager)) {
+      guard.readOnly = null;
+      guard.unsaved = UnsavedChanges.of(guard.manager, guard.isOpenInView);
     }
     return () -> guard.hasRolledBack || guard.status.isRollbackOnly();
   }
@@ -124,10 +142,73 @@ public final class TransactionGuard implements TransactionSynchronization {
   }
 
   /** A handler's own receipt counts as a transaction that writes. */
-  static void beforeSavepoint() {
+  static void beforeSavepoint(Object receipt) {
     if (isInRequest()) {
-      CURRENT.get().beforeTransaction(false);
+      TransactionGuard guard = CURRENT.get();
+      guard.beforeTransaction(false);
+      if (guard.unsaved != null) {
+        guard.unsaved.begin(receipt, false);
+      }
     }
+  }
+
+  static void afterSavepoint(Object receipt) {
+    if (isInRequest() && CURRENT.get().unsaved != null) {
+      CURRENT.get().unsaved.end(receipt);
+    }
+  }
+
+  /** Whether a transaction that may write has joined the current request's transaction. */
+  public static boolean hasWriter() {
+    return isInRequest() && CURRENT.get().hasWriter;
+  }
+
+  /** A {@linkplain WatchedManagers watched manager} has begun or joined a transaction. */
+  static void began(TransactionStatus transaction, TransactionDefinition wanted) {
+    TransactionGuard guard = joinedBy(transaction);
+    if (guard == null) {
+      return;
+    }
+    guard.hasWriter |= !wanted.isReadOnly();
+    // The definition of an annotated method is checked by its advice.
+    if (!(wanted instanceof TransactionAttribute) && !guard.hasLevel(wanted.getIsolationLevel())) {
+      String caller = applicationFrame();
+      if (WARNED.add(caller)) {
+        LOG.warn(
+            guard.describeLevels(
+                "the TransactionTemplate in " + caller, wanted.getIsolationLevel()));
+      }
+    }
+  }
+
+  /** Null unless the transaction has joined a request that discards its unsaved changes. */
+  static UnsavedChanges unsavedChanges(TransactionStatus transaction) {
+    TransactionGuard guard = joinedBy(transaction);
+    return guard == null ? null : guard.unsaved;
+  }
+
+  private static TransactionGuard joinedBy(TransactionStatus transaction) {
+    TransactionGuard guard = CURRENT.get();
+    return guard != null
+            && !guard.isSuspended
+            && transaction.hasTransaction()
+            && !transaction.isNewTransaction()
+        ? guard
+        : null;
+  }
+
+  private static String applicationFrame() {
+    return StackWalker.getInstance()
+        .walk(
+            frames ->
+                frames
+                    .filter(
+                        frame ->
+                            !frame.getClassName().startsWith("org.springframework.transaction.")
+                                && !frame.getClassName().startsWith("tenure.internal."))
+                    .findFirst())
+        .map(frame -> frame.getClassName() + "." + frame.getMethodName())
+        .orElse("an unknown method");
   }
 
   static void runJoined(Runnable body) {
@@ -196,7 +277,11 @@ public final class TransactionGuard implements TransactionSynchronization {
     try {
       Object result =
           isWatched ? readOnly.run(call, isWholeRequest && openReceipts == 0) : call.proceed();
-      if (isWholeRequest && depth == 1 && !wanted.isReadOnly() && !status.isRollbackOnly()) {
+      if (isWholeRequest
+          && unsaved == null
+          && depth == 1
+          && !wanted.isReadOnly()
+          && !status.isRollbackOnly()) {
         // Its commit would have flushed, and the handler expects the ids and errors of that.
         PersistenceContexts.flush();
       }
@@ -231,9 +316,9 @@ public final class TransactionGuard implements TransactionSynchronization {
     }
   }
 
-  private void checkIsolation(Method method, int wanted) {
+  private boolean hasLevel(int wanted) {
     if (wanted == TransactionDefinition.ISOLATION_DEFAULT) {
-      return;
+      return true;
     }
     try {
       if (isolation == null) {
@@ -242,13 +327,19 @@ public final class TransactionGuard implements TransactionSynchronization {
     } catch (SQLException error) {
       throw new UncategorizedSQLException("isolation level of a receipt", null, error);
     }
-    if (isolation >= wanted) {
+    return isolation >= wanted;
+  }
+
+  private String describeLevels(String who, int wanted) {
+    return "%s needs the isolation level %s, but joins a receipt's transaction with %s: set isolation on @Idempotent, @IdempotentEndpoint or ReceiptOptions"
+        .formatted(who, nameOf(wanted), nameOf(isolation));
+  }
+
+  private void checkIsolation(Method method, int wanted) {
+    if (hasLevel(wanted)) {
       return;
     }
-    String problem =
-        "%s needs the isolation level %s, but joins a receipt's transaction with %s: set isolation on @Idempotent, @IdempotentEndpoint or ReceiptOptions"
-            .formatted(
-                ClassUtils.getQualifiedMethodName(method), nameOf(wanted), nameOf(isolation));
+    String problem = describeLevels(ClassUtils.getQualifiedMethodName(method), wanted);
     if (hasStatedLevel || isWholeRequest) {
       throw new IllegalTransactionStateException(problem);
     }

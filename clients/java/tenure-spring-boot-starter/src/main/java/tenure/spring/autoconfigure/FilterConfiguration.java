@@ -2,6 +2,7 @@ package tenure.spring.autoconfigure;
 
 import jakarta.servlet.DispatcherType;
 import jakarta.servlet.MultipartConfigElement;
+import java.util.List;
 import org.springframework.beans.factory.ObjectProvider;
 import org.springframework.boot.autoconfigure.condition.ConditionalOnMissingBean;
 import org.springframework.boot.autoconfigure.condition.ConditionalOnProperty;
@@ -39,6 +40,18 @@ final class FilterConfiguration {
         IdempotencyFilter.builder(client, settings.service())
             .optional(settings.optional())
             .strict(settings.strict());
+    LaterSettings.apply(
+        environment, LaterSettings.ALLOW_ANONYMOUS, Boolean.class, filter::allowAnonymous);
+    LaterSettings.apply(
+        environment,
+        LaterSettings.EXCLUDE,
+        String[].class,
+        paths -> filter.exclude(List.of(paths)));
+    LaterSettings.apply(
+        environment,
+        LaterSettings.DISCARD_UNSAVED_CHANGES,
+        Boolean.class,
+        filter::discardUnsavedChanges);
     LaterSettings.apply(environment, LaterSettings.HEADER, filter::header);
     LaterSettings.applyDuration(
         environment, LaterSettings.DISCONNECT_TIMEOUT, filter::disconnectTimeout);

@@ -14,6 +14,9 @@ import tenure.spring.Durations;
  */
 final class LaterSettings {
   static final String HEADER = "idempotency.header";
+  static final String ALLOW_ANONYMOUS = "idempotency.allow-anonymous";
+  static final String EXCLUDE = "idempotency.exclude";
+  static final String DISCARD_UNSAVED_CHANGES = "idempotency.discard-unsaved-changes";
   static final String DISCONNECT_TIMEOUT = "idempotency.disconnect-timeout";
   static final String RETURN_EARLY = "idempotency.return-early";
   static final String RECEIPT = "idempotency.receipt";
@@ -30,6 +33,9 @@ final class LaterSettings {
   private static final Set<String> ALL =
       Set.of(
           HEADER,
+          ALLOW_ANONYMOUS,
+          EXCLUDE,
+          DISCARD_UNSAVED_CHANGES,
           DISCONNECT_TIMEOUT,
           RETURN_EARLY,
           RECEIPT,
@@ -47,8 +53,10 @@ final class LaterSettings {
   private LaterSettings() {}
 
   static boolean contains(ConfigurationPropertyName name) {
+    // The elements of a YAML list have an index.
+    var setting = name.isLastElementIndexed() ? name.getParent() : name;
     return ALL.stream()
-        .anyMatch(known -> ConfigurationPropertyName.of("tenure." + known).equals(name));
+        .anyMatch(known -> ConfigurationPropertyName.of("tenure." + known).equals(setting));
   }
 
   static void apply(Environment environment, String name, Consumer<String> to) {

@@ -20,6 +20,7 @@ import org.apache.commons.logging.Log;
 import org.apache.commons.logging.LogFactory;
 import org.springframework.http.converter.HttpMessageNotWritableException;
 import tenure.Cause;
+import tenure.InvalidArgumentException;
 import tenure.Lease;
 import tenure.LeaseLostException;
 import tenure.NotRecordedException;
@@ -56,6 +57,7 @@ final class Exchange implements AsyncListener {
   private final Settings settings;
   private final Answers answers;
   private final Places places;
+  private final Warnings warnings;
   private final HeldResponse held;
   private final AsyncRequest request;
   private final Disconnect disconnect = new Disconnect();
@@ -87,12 +89,14 @@ final class Exchange implements AsyncListener {
       ReceiptOptions receiptOptions,
       Answers answers,
       Places places,
+      Warnings warnings,
       HttpServletRequest request,
       HttpServletResponse response) {
     this.lease = lease;
     this.settings = settings;
     this.answers = answers;
     this.places = places;
+    this.warnings = warnings;
     hasFallback = Endpoint.of(request).hasFallback(settings);
     receipt =
         receiptOptions == null
@@ -155,6 +159,7 @@ final class Exchange implements AsyncListener {
     if (request.getAttribute(HANDLED) instanceof Throwable thrown) {
       noteFailure(thrown, held.hasDiscardedBody());
     }
+    receipt.warnOfRedirect(response.status(), warnings);
     if (!RequestReceipt.isSuccess(response.status())
         || held.awaitsErrorPage()
         || held.isOverLimit()
@@ -200,7 +205,13 @@ final class Exchange implements AsyncListener {
 
   /** The receipt could not be claimed or committed. */
   private void refuseAfter(Exception error, boolean hasRun) throws IOException {
-    if (!(error instanceof TenureException || error instanceof Refusal)) {
+    if (error instanceof InvalidArgumentException) {
+      LOG.error(
+          lease.name().scope()
+              + ": a request cannot have a receipt, and is refused: "
+              + error.getMessage()
+              + ". Fix that, or set tenure.idempotency.receipt=false");
+    } else if (!(error instanceof TenureException || error instanceof Refusal)) {
       LOG.error(lease.name().scope() + ": the receipt of a request has failed", error);
     }
     refuse(Refusal.ofTransaction(error, hasRun), hasRun ? Cause.CUT_OFF : Cause.NOT_BEGUN);

@@ -16,6 +16,7 @@ import java.util.function.Supplier;
 import javax.sql.DataSource;
 import org.apache.commons.logging.Log;
 import org.apache.commons.logging.LogFactory;
+import org.springframework.util.PatternMatchUtils;
 import tenure.FingerprintMismatchException;
 import tenure.Fingerprints;
 import tenure.InProgress;
@@ -37,16 +38,25 @@ final class Gate {
   private final Settings settings;
   private final Places places;
   private final Answers answers;
+  private final Warnings warnings;
 
-  Gate(Tenure client, Settings settings, Places places) {
+  Gate(Tenure client, Settings settings, Places places, Warnings warnings) {
     this.client = client;
     this.settings = settings;
     this.places = places;
+    this.warnings = warnings;
     this.answers = new Answers(settings);
   }
 
   boolean covers(HttpServletRequest request) {
-    return Endpoint.of(request).covers(request, settings);
+    return Endpoint.of(request).covers(request, settings)
+        && settings.exclude().stream()
+            .noneMatch(path -> PatternMatchUtils.simpleMatch(path, request.getRequestURI()));
+  }
+
+  static boolean isNobody(Object given) {
+    Object principal = given instanceof Principal named ? named.getName() : given;
+    return principal == null || "".equals(principal);
   }
 
   Name nameOf(String principal, String key) {
@@ -57,29 +67,31 @@ final class Gate {
    * The exchange in which the handler is to run, or none if the request has been answered. What a
    * callback throws, this throws, and nothing is held then.
    */
-  Optional<Exchange> admit(HttpServletRequest request, HttpServletResponse response)
+  Optional<Exchange> admit(
+      HttpServletRequest request, HttpServletResponse response, Supplier<Object> user)
       throws IOException {
     try {
       String key = key(request);
-      Name name = nameOf(principal(request), key);
+      Name name = nameOf(principal(request, user.get()), key);
       RequestBody body = body(request);
       RequestIdentity identity = identify(request, body);
       String fingerprint = fingerprint(request, body, identity);
       Endpoint endpoint = Endpoint.of(request);
-      Options options = endpoint.options(settings.options()).fingerprint(fingerprint);
+      Options options = endpoint.options(settings.options());
+      var match = new RequestMatch(identity, fingerprint, settings.fingerprint() != null);
       ReceiptOptions receipt =
           endpoint.hasReceipt(settings)
-              ? endpoint.receiptOptions(settings).accepting(fingerprint, identity.ofBytes())
+              ? endpoint.receiptOptions(settings).accepting(match.all())
               : null;
       Function<Options, Leased> source =
           endpoint.hasFallback(settings)
               ? given -> withFallback(name, given, fingerprint, receipt)
               : given -> client.tryLease(name, given);
-      Leased leased = acquire(name, () -> tryLease(source, options, identity));
+      Leased leased = acquire(name, () -> match.acquire(source, options));
       if (leased instanceof Lease lease) {
         var buffered = new BufferedRequest(request, body, settings.multipart());
         return Optional.of(
-            new Exchange(lease, settings, receipt, answers, places, buffered, response));
+            new Exchange(lease, settings, receipt, answers, places, warnings, buffered, response));
       }
       if (leased instanceof InProgress held) {
         // The holder of a multipart request may have hashed its bytes, with another boundary.
@@ -101,8 +113,8 @@ final class Gate {
     return KeyField.read(fields, settings.strict());
   }
 
-  private String principal(HttpServletRequest request) throws Refusal {
-    String user = textOf(settings.principal().apply(request));
+  private String principal(HttpServletRequest request, Object given) throws Refusal {
+    String user = textOf(given);
     Object tenant = settings.tenant().apply(request);
     JsonMapper json = JsonMapper.shared();
     return tenant == null
@@ -112,10 +124,10 @@ final class Gate {
   }
 
   private static String textOf(Object given) throws Refusal {
-    Object principal = given instanceof Principal named ? named.getName() : given;
-    if (principal == null || "".equals(principal)) {
+    if (isNobody(given)) {
       throw new Refusal(Code.NO_PRINCIPAL);
     }
+    Object principal = given instanceof Principal named ? named.getName() : given;
     // The text of any other value may be that of another principal, too.
     if ((principal instanceof String text && UTF_8.newEncoder().canEncode(text))
         || principal instanceof Integer
@@ -191,17 +203,5 @@ final class Gate {
             && (replay.payload() == null || !StoredResponse.isKept(replay.payload()))
         ? client.fallback().find(name, fingerprint, database, receipt).orElse(replay)
         : leased;
-  }
-
-  private static Leased tryLease(
-      Function<Options, Leased> source, Options options, RequestIdentity identity) {
-    try {
-      return source.apply(options);
-    } catch (FingerprintMismatchException e) {
-      if (!identity.ofBytes().equals(e.stored())) {
-        throw e;
-      }
-      return source.apply(options.fingerprint(e.stored()));
-    }
   }
 }

@@ -17,6 +17,7 @@ import jakarta.servlet.http.HttpServletResponse;
 import java.io.IOException;
 import java.time.Duration;
 import java.util.Collection;
+import java.util.List;
 import java.util.Locale;
 import java.util.Optional;
 import java.util.Set;
@@ -55,12 +56,14 @@ public final class IdempotencyFilter implements Filter, ServletRequestListener, 
 
   private final Places places;
   private final Gate gate;
+  private final Warnings warnings;
   private final Settings settings;
 
   private IdempotencyFilter(Tenure client, Settings settings) {
     this.settings = settings;
     places = new Places(settings.runningLimit());
-    gate = new Gate(client, settings, places);
+    warnings = new Warnings(settings.service());
+    gate = new Gate(client, settings, places, warnings);
   }
 
   /** Instances with the same {@code service} share their keys, in whatever language. */
@@ -93,13 +96,39 @@ public final class IdempotencyFilter implements Filter, ServletRequestListener, 
     if (request.getAttribute(EXCHANGE) instanceof Exchange exchange) {
       exchange.resume(request, response, chain);
     } else if (request.getDispatcherType() == DispatcherType.REQUEST && gate.covers(request)) {
-      Optional<Exchange> admitted = gate.admit(request, response);
-      if (admitted.isPresent()) {
-        request.setAttribute(EXCHANGE, admitted.get());
-        admitted.get().begin(chain);
-      }
+      deduplicate(request, response, chain);
     } else {
       chain.doFilter(request, response);
+    }
+  }
+
+  private void deduplicate(
+      HttpServletRequest request, HttpServletResponse response, FilterChain chain)
+      throws IOException, ServletException {
+    Supplier<Object> principal = () -> settings.principal().apply(request);
+    if (settings.allowAnonymous()) {
+      Object known = principal.get();
+      if (Gate.isNobody(known)) {
+        warnOfAnonymous(request);
+        chain.doFilter(request, response);
+        return;
+      }
+      principal = () -> known;
+    }
+    Optional<Exchange> admitted = gate.admit(request, response, principal);
+    if (admitted.isPresent()) {
+      request.setAttribute(EXCHANGE, admitted.get());
+      admitted.get().begin(chain);
+    }
+  }
+
+  /** A filter that runs before the authentication looks the same as a public route. */
+  private void warnOfAnonymous(HttpServletRequest request) {
+    if (request.getHeader(settings.header()) != null) {
+      warnings.once(
+          "anonymous",
+          "%s %s has a key but no principal, so allow-anonymous lets it pass unprotected. If its caller is signed in, run the filter after the authentication. Further such requests are not logged"
+              .formatted(request.getMethod(), request.getRequestURI()));
     }
   }
 
@@ -123,7 +152,7 @@ public final class IdempotencyFilter implements Filter, ServletRequestListener, 
   /** Throws if the endpoint's receipts cannot work, so that the application does not start. */
   void check(Endpoint endpoint) {
     if (endpoint.hasReceipt(settings)) {
-      var unused = settings.database().get();
+      RequestReceipt.check(settings, warnings);
     } else if (endpoint.isolation() != Isolation.DEFAULT) {
       throw new InvalidArgumentException("isolation", "needs a receipt");
     } else if (Boolean.TRUE.equals(endpoint.fallback())) {
@@ -175,6 +204,8 @@ public final class IdempotencyFilter implements Filter, ServletRequestListener, 
     private Set<String> methods = Set.of("POST", "PATCH");
     private String header = KeyField.DEFAULT_NAME;
     private boolean optional;
+    private boolean allowAnonymous;
+    private List<String> exclude = List.of();
     private boolean strict;
     private Options options = Options.defaults().resumable(false);
     private Duration retryAfter = Duration.ofSeconds(1);
@@ -195,6 +226,7 @@ public final class IdempotencyFilter implements Filter, ServletRequestListener, 
     private boolean receipt;
     private boolean fallback;
     private boolean rollbackOnError;
+    private Boolean discardUnsavedChanges;
     private Integer transactionLimit;
     private Duration queueTimeout = Duration.ofSeconds(30);
     private ReceiptOptions receiptOptions = ReceiptOptions.defaults();
@@ -233,6 +265,33 @@ public final class IdempotencyFilter implements Filter, ServletRequestListener, 
     /** Lets requests without a key pass. By default they are refused. */
     public Builder optional(boolean isOptional) {
       optional = isOptional;
+      return this;
+    }
+
+    /**
+     * Lets a request without a {@linkplain #principal principal} pass through unprotected, with or
+     * without a key. By default such a request is refused. The first one with a key is logged as a
+     * warning.
+     */
+    public Builder allowAnonymous(boolean isAllowed) {
+      allowAnonymous = isAllowed;
+      return this;
+    }
+
+    /**
+     * Sets the paths whose requests pass through unprotected, such as {@code /login}. Each is
+     * matched against the whole path as the client sent it, with the context path and without the
+     * query. A {@code *} matches any characters, including a slash. An exclusion also overrides
+     * {@link IdempotentEndpoint}.
+     */
+    public Builder exclude(Collection<String> paths) {
+      for (String path : paths) {
+        if (!path.startsWith("/") && !path.startsWith("*")) {
+          throw new InvalidArgumentException(
+              "exclude", "takes paths, such as /login or /auth/*, not " + path);
+        }
+      }
+      exclude = List.copyOf(paths);
       return this;
     }
 
@@ -423,6 +482,17 @@ public final class IdempotencyFilter implements Filter, ServletRequestListener, 
     }
 
     /**
+     * Whether a request with a {@linkplain #receipt receipt} writes only those changes to JPA
+     * entities that the application's own transactions would have written. With false, the
+     * request's commit also writes what a handler changes outside them, such as a form that failed
+     * validation. The default is false, with a warning at startup.
+     */
+    public Builder discardUnsavedChanges(boolean discards) {
+      discardUnsavedChanges = discards;
+      return this;
+    }
+
+    /**
      * The maximum number of open request transactions: one less than the pool's size, if that is
      * known. Further requests queue.
      */
@@ -469,6 +539,8 @@ public final class IdempotencyFilter implements Filter, ServletRequestListener, 
               header,
               methods,
               optional,
+              allowAnonymous,
+              exclude,
               strict,
               options,
               retryAfter,
@@ -490,6 +562,7 @@ public final class IdempotencyFilter implements Filter, ServletRequestListener, 
               receiptOptions,
               fallback,
               rollbackOnError,
+              discardUnsavedChanges,
               transactionLimit,
               queueTimeout,
               SingletonSupplier.of(() -> RequestReceipt.database(manager))));

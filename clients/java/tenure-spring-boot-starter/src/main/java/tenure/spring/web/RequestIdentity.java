@@ -38,6 +38,16 @@ record RequestIdentity(String method, String target, String boundary, byte[] bod
     return Fingerprints.sha256(frame(List.of(utf8(method), utf8(target), body)));
   }
 
+  /**
+   * The request with the trailing slash of its path added or removed, as after a router's redirect.
+   */
+  RequestIdentity withOtherSlash() {
+    int query = target.indexOf('?');
+    String path = query < 0 ? target : target.substring(0, query);
+    String other = path.endsWith("/") ? path.substring(0, path.length() - 1) : path + "/";
+    return new RequestIdentity(method, other + target.substring(path.length()), boundary, body);
+  }
+
   private static byte[] utf8(String text) {
     return text.getBytes(UTF_8);
   }

@@ -10,6 +10,7 @@ import java.util.function.Supplier;
 import javax.sql.DataSource;
 import org.springframework.orm.jpa.support.OpenEntityManagerInViewInterceptor;
 import org.springframework.transaction.PlatformTransactionManager;
+import org.springframework.web.method.HandlerMethod;
 import tenure.Codec;
 import tenure.InvalidArgumentException;
 import tenure.Lease;
@@ -23,6 +24,9 @@ import tenure.internal.spring.TransactionGuard;
  * The receipt of a whole request. A response is stored only if it has committed as this receipt.
  */
 final class RequestReceipt {
+  /** The prefix of the attributes that Spring MVC's routing sets. */
+  private static final String MAPPING = "org.springframework.web.servlet.HandlerMapping.";
+
   private final Lease lease;
   private final Settings settings;
   private final ReceiptOptions options;
@@ -62,6 +66,39 @@ final class RequestReceipt {
     return ManagedDataSource.forManager(manager.get());
   }
 
+  /** Throws if receipts cannot work with these settings. */
+  static void check(Settings settings, Warnings warnings) {
+    ManagedDataSource database = ManagedDataSource.of(settings.database().get());
+    if (Boolean.TRUE.equals(settings.discardUnsavedChanges())) {
+      database.checkCanDiscard();
+    } else if (settings.discardUnsavedChanges() == null && database.isJpa()) {
+      warnings.once(
+          "unsaved changes",
+          "JPA entities stay managed during a request with a receipt, so its commit also writes"
+              + " changes that the application never saved, such as a form that failed validation."
+              + " Set tenure.idempotency.discard-unsaved-changes to true to prevent that, or to"
+              + " false to disable this warning");
+    }
+  }
+
+  /**
+   * Warns if the handler's redirect is about to roll back its writes. A router's redirect has none.
+   */
+  void warnOfRedirect(int status, Warnings warnings) {
+    if (status != 307 && status != 308) {
+      return;
+    }
+    Object handler = request.getAttribute(MAPPING + "bestMatchingHandler");
+    if (handler instanceof HandlerMethod || TransactionGuard.hasWriter()) {
+      Object route = request.getAttribute(MAPPING + "bestMatchingPattern");
+      String where = route == null ? "a handler" : "the handler of " + route;
+      warnings.once(
+          "redirect of " + where,
+          "%s responded with %d, which asks for the request again, so its writes are rolled back. To keep them, respond with 303, or exclude the route"
+              .formatted(where, status));
+    }
+  }
+
   /** Whether the handler has succeeded. 307 and 308 ask for the request again. */
   static boolean isSuccess(int status) {
     return status < 400 && status != 307 && status != 308;
@@ -99,7 +136,11 @@ final class RequestReceipt {
                 isOpen = true;
                 Payload response;
                 try {
-                  response = handler.run(TransactionGuard.watchRequest(this::isOpenInView));
+                  response =
+                      handler.run(
+                          TransactionGuard.watchRequest(
+                              this::isOpenInView,
+                              Boolean.TRUE.equals(settings.discardUnsavedChanges())));
                 } finally {
                   isOpen = false;
                 }

@@ -3,6 +3,7 @@ package tenure.spring.web;
 import jakarta.servlet.MultipartConfigElement;
 import jakarta.servlet.http.HttpServletRequest;
 import java.time.Duration;
+import java.util.List;
 import java.util.Set;
 import java.util.function.BiFunction;
 import java.util.function.Consumer;
@@ -16,13 +17,15 @@ import tenure.ReceiptOptions;
 
 /**
  * What {@link IdempotencyFilter.Builder} has gathered. Only {@code disconnectTimeout}, {@code
- * fingerprint} and {@code transactionLimit} can be null.
+ * fingerprint}, {@code discardUnsavedChanges} and {@code transactionLimit} can be null.
  */
 record Settings(
     String service,
     String header,
     Set<String> methods,
     boolean optional,
+    boolean allowAnonymous,
+    List<String> exclude,
     boolean strict,
     Options options,
     Duration retryAfter,
@@ -44,6 +47,7 @@ record Settings(
     ReceiptOptions receiptOptions,
     boolean fallback,
     boolean rollbackOnError,
+    Boolean discardUnsavedChanges,
     Integer transactionLimit,
     Duration queueTimeout,
     Supplier<DataSource> database) {}

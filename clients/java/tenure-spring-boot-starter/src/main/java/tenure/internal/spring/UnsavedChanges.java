@@ -1,0 +1,121 @@
+package tenure.internal.spring;
+
+import jakarta.persistence.EntityManager;
+import jakarta.persistence.EntityManagerFactory;
+import jakarta.persistence.FlushModeType;
+import java.util.function.BooleanSupplier;
+import org.springframework.orm.jpa.EntityManagerHolder;
+import org.springframework.orm.jpa.JpaTransactionManager;
+import org.springframework.transaction.PlatformTransactionManager;
+import org.springframework.transaction.support.DefaultTransactionStatus;
+import org.springframework.transaction.support.TransactionSynchronizationManager;
+import tenure.InvalidArgumentException;
+
+/**
+ * Makes a request's persistence context write only what the application's own transactions would
+ * have written. The context is flushed within and after each outermost writing transaction, and
+ * never between them. Whatever is left at the end of the request is discarded.
+ */
+final class UnsavedChanges {
+  private final EntityManagerFactory factory;
+  private final EntityManager entities;
+  private final FlushModeType flushMode;
+  private final BooleanSupplier isOpenInView;
+
+  /** What would have been a whole transaction without the receipt, or null. */
+  private Object outermost;
+
+  private UnsavedChanges(EntityManagerFactory factory, BooleanSupplier isOpenInView) {
+    this.factory = factory;
+    this.isOpenInView = isOpenInView;
+    entities =
+        ((EntityManagerHolder) TransactionSynchronizationManager.getResource(factory))
+            .getEntityManager();
+    flushMode = entities.getFlushMode();
+    entities.setFlushMode(FlushModeType.COMMIT);
+  }
+
+  /** Begins in the manager's open transaction. */
+  static UnsavedChanges of(PlatformTransactionManager manager, BooleanSupplier isOpenInView) {
+    checkWatched(manager);
+    return new UnsavedChanges(
+        ((JpaTransactionManager) manager).getEntityManagerFactory(), isOpenInView);
+  }
+
+  /** Unless the manager reports its transactions, their writes would be discarded too. */
+  static void checkWatched(PlatformTransactionManager manager) {
+    if (!(manager instanceof WatchedManagers.Jpa)) {
+      throw new InvalidArgumentException(
+          "discardUnsavedChanges",
+          "needs a bean of Spring's own class JpaTransactionManager, and cannot watch this "
+              + manager.getClass().getName());
+    }
+  }
+
+  boolean isOf(EntityManagerFactory other) {
+    return factory == other;
+  }
+
+  void begin(Object transaction, boolean isReadOnly) {
+    if (outermost != null) {
+      return;
+    }
+    outermost = transaction;
+    separateContexts();
+    if (!isReadOnly) {
+      entities.setFlushMode(flushMode);
+    }
+  }
+
+  void commit(DefaultTransactionStatus status) {
+    // Spring does not report the beginning of a nested transaction.
+    boolean isOutermost = outermost == status || (outermost == null && status.hasSavepoint());
+    if (isOutermost && !status.isReadOnly()) {
+      PersistenceContexts.flush();
+    }
+    end(status);
+  }
+
+  void end(Object transaction) {
+    if (outermost == transaction) {
+      outermost = null;
+      entities.setFlushMode(FlushModeType.COMMIT);
+      separateContexts();
+    }
+  }
+
+  /**
+   * Without open-in-view, each transaction would have had a persistence context of its own. But a
+   * listener that now waits for the request's commit may still load or change its entities.
+   */
+  private void separateContexts() {
+    if (!isOpenInView.getAsBoolean() && (!hasListeners() || mayHaveChanges())) {
+      entities.clear();
+    }
+  }
+
+  private static boolean hasListeners() {
+    return TransactionSynchronizationManager.isSynchronizationActive()
+        && TransactionSynchronizationManager.getSynchronizations().stream()
+            .anyMatch(
+                hook -> !(hook instanceof TransactionGuard || hook instanceof TransactionEnd));
+  }
+
+  private boolean mayHaveChanges() {
+    // After a SQL error, a snapshot could fail and hide that error.
+    return !Libraries.HAS_HIBERNATE
+        || entities.getTransaction().getRollbackOnly()
+        || SessionSnapshot.mayHaveChanges(entities);
+  }
+
+  /** The handler has returned. */
+  void discard() {
+    if (mayHaveChanges()) {
+      entities.clear();
+    }
+  }
+
+  void close() {
+    entities.setFlushMode(flushMode);
+  }
+}

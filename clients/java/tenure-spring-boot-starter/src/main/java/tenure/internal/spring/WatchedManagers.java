@@ -1,0 +1,97 @@
+package tenure.internal.spring;
+
+import java.lang.reflect.Modifier;
+import org.springframework.jdbc.datasource.DataSourceTransactionManager;
+import org.springframework.jdbc.support.JdbcTransactionManager;
+import org.springframework.orm.jpa.JpaTransactionManager;
+import org.springframework.transaction.TransactionDefinition;
+import org.springframework.transaction.support.DefaultTransactionStatus;
+import org.springframework.util.ReflectionUtils;
+
+/**
+ * Subclasses of Spring's transaction managers that tell the {@link TransactionGuard} when a
+ * transaction joins a receipt's. Nothing else shows a {@code TransactionTemplate}: Spring calls no
+ * listener for a joining transaction, and a proxy cannot intercept the managers' final methods.
+ */
+@SuppressWarnings("serial") // Spring's managers are serializable, and these add no state.
+public final class WatchedManagers {
+  private WatchedManagers() {}
+
+  /** Returns a watched copy of one of Spring's own managers, and any other bean unchanged. */
+  public static Object watch(Object bean) {
+    // By name, because JPA is optional.
+    Object copy =
+        switch (bean.getClass().getName()) {
+          case "org.springframework.jdbc.datasource.DataSourceTransactionManager" -> new Plain();
+          case "org.springframework.jdbc.support.JdbcTransactionManager" -> new Jdbc();
+          case "org.springframework.orm.jpa.JpaTransactionManager" -> new Jpa();
+          default -> bean;
+        };
+    if (copy != bean) {
+      ReflectionUtils.doWithFields(
+          bean.getClass(),
+          field -> {
+            ReflectionUtils.makeAccessible(field);
+            field.set(copy, field.get(bean));
+          },
+          field -> !Modifier.isStatic(field.getModifiers()));
+    }
+    return copy;
+  }
+
+  private static final class Plain extends DataSourceTransactionManager {
+    @Override
+    protected void prepareSynchronization(
+        DefaultTransactionStatus status, TransactionDefinition definition) {
+      super.prepareSynchronization(status, definition);
+      TransactionGuard.began(status, definition);
+    }
+  }
+
+  private static final class Jdbc extends JdbcTransactionManager {
+    @Override
+    protected void prepareSynchronization(
+        DefaultTransactionStatus status, TransactionDefinition definition) {
+      super.prepareSynchronization(status, definition);
+      TransactionGuard.began(status, definition);
+    }
+  }
+
+  static final class Jpa extends JpaTransactionManager {
+    @Override
+    protected void prepareSynchronization(
+        DefaultTransactionStatus status, TransactionDefinition definition) {
+      super.prepareSynchronization(status, definition);
+      TransactionGuard.began(status, definition);
+      UnsavedChanges changes = changes(status);
+      // Without the receipt, SUPPORTS would not have begun a transaction.
+      if (changes != null
+          && definition.getPropagationBehavior() != TransactionDefinition.PROPAGATION_SUPPORTS) {
+        changes.begin(status, status.isReadOnly());
+      }
+    }
+
+    @Override
+    protected void prepareForCommit(DefaultTransactionStatus status) {
+      super.prepareForCommit(status);
+      UnsavedChanges changes = changes(status);
+      if (changes != null) {
+        changes.commit(status);
+      }
+    }
+
+    @Override
+    protected void doSetRollbackOnly(DefaultTransactionStatus status) {
+      super.doSetRollbackOnly(status);
+      UnsavedChanges changes = changes(status);
+      if (changes != null) {
+        changes.end(status);
+      }
+    }
+
+    private UnsavedChanges changes(DefaultTransactionStatus status) {
+      UnsavedChanges changes = TransactionGuard.unsavedChanges(status);
+      return changes != null && changes.isOf(getEntityManagerFactory()) ? changes : null;
+    }
+  }
+}
