@@ -86,7 +86,7 @@ final class Claim {
       if (grant.tookOver().isPresent()) {
         cluster.tell(Event.Kind.TOOK_OVER, name.scope(), 0);
       }
-      return completedFuture(new Lease(cluster, name, claimed, sentAt, attempt, trace));
+      return completedFuture(Lease.granted(cluster, name, claimed, sentAt, attempt, trace));
     }
     Limits limits =
         new Limits(

@@ -37,7 +37,7 @@ final class EarlyResults {
   /** When a call began, and within which actions. */
   record Origin(long calledAt, List<Inner> enclosing) {
     static Origin here() {
-      return new Origin(Time.now(), Enclosing.leases().map(lease -> lease.inner).toList());
+      return new Origin(Time.now(), Enclosing.leases().map(Lease::inner).toList());
     }
   }
 

@@ -205,7 +205,7 @@ public final class ReceiptFallback {
             "the cluster is unavailable, and this key or too many others are running on their"
                 + " receipts");
       }
-      Lease lease = new Lease(cluster, name, options);
+      Lease lease = Lease.fallback(cluster, name, options);
       lease.whenSettled().thenRun(slot::leave);
       slot = null;
       breaker.countFallback();

@@ -28,18 +28,16 @@ final class Recording {
   private final Cancellation cancellation = new Cancellation();
   private final Cluster cluster;
   private final Name name;
-  private final long token;
-  private final Heartbeats beats;
+  private final Holding holding;
   private final Payload payload;
   private final Options options;
   private volatile long until;
+  private volatile Payload markIfTooLarge;
 
-  Recording(
-      Cluster cluster, Name name, long token, Heartbeats beats, Payload payload, Options options) {
-    this.cluster = cluster;
-    this.name = name;
-    this.token = token;
-    this.beats = beats;
+  Recording(Holding holding, Payload payload, Options options) {
+    cluster = holding.cluster;
+    name = holding.name;
+    this.holding = holding;
     this.payload = payload;
     this.options = options;
   }
@@ -61,6 +59,11 @@ final class Recording {
         });
   }
 
+  /** Replaces the usual mark. With null, the usual mark stays. */
+  void markIfTooLarge(Payload mark) {
+    markIfTooLarge = mark;
+  }
+
   void stop() {
     cancellation.cancel();
   }
@@ -76,12 +79,12 @@ final class Recording {
             first.isDone() ? new Sends() : sends);
     cluster
         .commands
-        .complete(Target.one(name), token, payload, options, limits)
+        .complete(Target.one(name), holding.token(), payload, options, limits)
         .whenComplete(
             (completed, error) -> {
               failure = Futures.unwrap(error);
               if (error == null) {
-                beats.completed();
+                holding.completed();
                 cluster.tell(Event.Kind.RAN, name.scope(), 0);
                 over.complete(null);
                 first.complete(completed);
@@ -98,20 +101,21 @@ final class Recording {
   private void failed(Throwable error) {
     Throwable seen = Futures.seen(error);
     if (seen instanceof LeaseLostException refusal) {
-      beats.refused(refusal);
+      holding.refused(refusal);
     }
     if (cancellation.isCancelled()) {
       over.complete(null);
     } else if (isUnfit(seen)) {
-      over.complete(Payload.mark(seen));
-    } else if (beats.isConcluded() || Time.now() >= until) {
-      if (first.isDone() && (!beats.isConcluded() || beats.isLost())) {
+      boolean isReplaced = markIfTooLarge != null && seen instanceof PayloadTooLargeException;
+      over.complete(isReplaced ? markIfTooLarge : Payload.mark(seen));
+    } else if (holding.state().isConcluded() || Time.now() >= until) {
+      if (first.isDone() && (!holding.state().isConcluded() || holding.isLost())) {
         Losses.warn(
             name.scope()
                 + ": an action ran, is not recorded, and may run again: "
                 + error.getMessage());
       }
-      beats.stop();
+      holding.stopHeartbeats();
       over.complete(null);
     } else {
       cluster.pending.outlastCalls();

@@ -5,16 +5,18 @@ import tenure.internal.Time;
 
 /** Cancels an action that exceeds {@link Options#maxHold}, and the block of a lock that is lost. */
 final class Watchdog {
-  private final Heartbeats beats;
+  private final Holding holding;
   private final Interrupter action;
   private Threads.Timer timer = Threads.Timer.NONE;
   private boolean hasEnded;
 
-  Watchdog(Cluster cluster, Heartbeats beats, Options options, Thread thread) {
-    this.beats = beats;
+  Watchdog(Holding holding, Thread thread) {
+    this.holding = holding;
+    Cluster cluster = holding.cluster;
+    Options options = holding.options;
     action = new Interrupter(thread);
     if (options.lock != null && thread != null) {
-      beats.onLoss(action::interrupt);
+      holding.onLoss(action::interrupt);
     }
     if (options.maxHold != null) {
       // An interrupt closes the thread's channel, which must not hold up the timer.
@@ -28,8 +30,9 @@ final class Watchdog {
 
   private synchronized void overrun() {
     // An action may have completed its record itself, and then holds nothing.
-    if (!hasEnded && (!beats.isConcluded() || beats.isLost())) {
-      beats.overrun();
+    LeaseState state = holding.state();
+    if (!hasEnded && (!state.isConcluded() || state.isLost())) {
+      holding.conclude(LeaseState.Step.MAX_HOLD);
       action.interrupt();
     }
   }

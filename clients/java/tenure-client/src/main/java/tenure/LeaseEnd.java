@@ -1,0 +1,257 @@
+package tenure;
+
+import static java.util.Objects.requireNonNull;
+import static java.util.concurrent.CompletableFuture.completedFuture;
+
+import java.lang.System.Logger.Level;
+import java.util.OptionalLong;
+import java.util.Set;
+import java.util.concurrent.CompletableFuture;
+import java.util.concurrent.atomic.AtomicReference;
+import tenure.LeaseState.Step;
+import tenure.internal.Cancellation;
+import tenure.internal.Limits;
+import tenure.internal.Threads;
+import tenure.internal.Time;
+
+/** Sends the command that ends a lease: a complete, a release or an abandon. */
+final class LeaseEnd {
+  private final Holding holding;
+  private final Cluster cluster;
+  private final Options options;
+  private final Runnable afterRelease;
+
+  /** The latest result on its way into the record, or null. */
+  private final AtomicReference<Recording> recording = new AtomicReference<>();
+
+  /** Done when the first end has sent what it must. */
+  private final CompletableFuture<Void> ended = new CompletableFuture<>();
+
+  private volatile LeaseLostException lossAtEnd;
+
+  LeaseEnd(Holding holding, Runnable afterRelease) {
+    this.holding = holding;
+    cluster = holding.cluster;
+    options = holding.options;
+    this.afterRelease = afterRelease;
+  }
+
+  /** Why the lease was lost, as far as its end could tell, or null. */
+  LeaseLostException lossAtEnd() {
+    return lossAtEnd;
+  }
+
+  /** Sends a result, after the pending results of the action's own calls. */
+  Recording store(Payload payload, Options ofComplete) {
+    Recording next = prepare(payload, ofComplete);
+    holding.afterInner(() -> next.ready.complete(null), next.first::completeExceptionally);
+    return next;
+  }
+
+  /** Replaces any earlier result. Nothing is sent until the new recording is ready. */
+  Recording prepare(Payload payload, Options ofComplete) {
+    Recording next = new Recording(holding, payload, ofComplete);
+    Recording before;
+    synchronized (holding) {
+      holding.apply(Step.KEEP);
+      before = recording.getAndSet(next);
+    }
+    if (before != null) {
+      before.stop();
+    }
+    if (options.hasFallback) {
+      holding
+          .bounded(next.first)
+          .whenComplete(
+              (completed, error) -> {
+                if (!next.sends.wasDenied()) {
+                  cluster.fallback.notRecorded(holding.name, Futures.unwrap(error));
+                }
+              });
+    }
+    next.start(holding.timeout(), holding.trace, options.hasFallback);
+    return next;
+  }
+
+  /** The program's own release, which overrides every rule. */
+  CompletableFuture<Void> release() {
+    holding.steps.close();
+    Recording before = recording.getAndSet(null);
+    if (before != null) {
+      before.stop();
+    }
+    CompletableFuture<Void> sent = new CompletableFuture<>();
+    holding.afterInner(
+        () -> {
+          holding.conclude(Step.RELEASE);
+          cluster.pending.add(
+              send(Ending.RELEASE, holding.timeout())
+                  .whenComplete((done, error) -> Futures.pass(sent, done, error)));
+        },
+        sent::completeExceptionally);
+    return sent;
+  }
+
+  /** Every wrapper ends its lease here. The future never fails. */
+  CompletableFuture<Void> finish(Cause cause) {
+    requireNonNull(cause, "cause");
+    holding.steps.close();
+    if (holding.steps.isDeferred()) {
+      // The end of the caller's transaction will end the lease.
+      return completedFuture(null);
+    }
+    if (holding.isFallback()) {
+      holding.conclude(Step.RELEASE);
+      settle();
+      return ended;
+    }
+    var end =
+        new LeaseState.End(
+            cause, holding.grant, options, holding.steps.isUsed(), holding.left() > 0);
+    LeaseState state;
+    Recording open;
+    synchronized (holding) {
+      if (holding.state().ending() != null) {
+        return ended;
+      }
+      holding.now();
+      state = holding.apply(end);
+      open = recording.get();
+    }
+    if (state.isLost()) {
+      reportLoss(state.loss().reason(), open != null);
+    }
+    if (open != null && !state.isConcluded()) {
+      cluster.pending.add(holding.settled);
+    }
+    if (open != null) {
+      finishRecording(open);
+    } else {
+      holding.afterInner(() -> finishWithoutResult(state.ending()), late -> ended.complete(null));
+    }
+    return ended;
+  }
+
+  /** Gives the caller one more lease to replace a result that is too large. */
+  void finishLater() {
+    Runnable now = () -> finish(Cause.LEFT);
+    Threads.Timer timer = cluster.wire.threads().after(Time.nanos(options.lease), now);
+    holding.settled.thenRun(timer::cancel);
+    cluster.pending.add(holding.settled, now, now);
+    cluster.pending.outlastCalls();
+  }
+
+  private void finishWithoutResult(Ending ending) {
+    if (ending == Ending.KEEP || holding.state().isConcluded()) {
+      settle();
+      return;
+    }
+    String how = ending == Ending.RELEASE ? "released" : "abandoned";
+    long timeout = Math.max(Time.MS, Math.min(holding.left(), holding.timeout()));
+    cluster.pending.addCleanup(holding.settled, () -> {});
+    holding.conclude(ending == Ending.RELEASE ? Step.RELEASE : Step.ABANDON);
+    send(ending, timeout)
+        .whenComplete(
+            (sent, error) -> {
+              if (Futures.unwrap(error) instanceof LeaseLostException refusal) {
+                // A program may have completed the record itself, with the plain command.
+                if (options.lock != null
+                    || !refusal.currentToken().equals(OptionalLong.of(holding.token()))) {
+                  reportLoss(refusal, false);
+                }
+              } else if (error != null && !isExpected(Futures.seen(error))) {
+                Cluster.LOG.log(
+                    Level.WARNING,
+                    holding.name.scope()
+                        + " is not "
+                        + how
+                        + " yet: "
+                        + Futures.unwrap(error).getMessage());
+              }
+              if (ending == Ending.RELEASE) {
+                afterRelease.run();
+              }
+              settle();
+            });
+  }
+
+  void reportLoss(LeaseLostException loss, boolean hasResult) {
+    if (lossAtEnd != null) {
+      return;
+    }
+    lossAtEnd = loss;
+    cluster.tell(Event.Kind.LOST, holding.name.scope(), 0);
+    // A lock and a recording report the loss to their callers.
+    if (options.lock == null && !hasResult) {
+      Cluster.LOG.log(
+          Level.WARNING,
+          holding.name.scope()
+              + ": the lease with token "
+              + holding.token()
+              + " was lost before its block ended, so another holder may have run at the same"
+              + " time");
+    }
+  }
+
+  /** The end does not wait for a recording that goes on, but for the first call of a mark. */
+  private void finishRecording(Recording open) {
+    boolean goesOn = !open.over.isDone();
+    open.over.thenAccept(
+        mark -> {
+          Recording latest = recording.get();
+          if (latest != open && latest != null) {
+            finishRecording(latest);
+          } else if (mark == null || latest == null) {
+            settle();
+          } else {
+            Recording marking = store(mark, Options.defaults());
+            marking.first.whenComplete((completed, error) -> ended.complete(null));
+            marking.over.thenRun(this::settle);
+          }
+        });
+    if (goesOn) {
+      ended.complete(null);
+    }
+  }
+
+  private void settle() {
+    holding.stopHeartbeats();
+    holding.settled.complete(null);
+    ended.complete(null);
+  }
+
+  /** Gives the outcome of the first call. If that has no answer, the retries go on behind it. */
+  private CompletableFuture<Void> send(Ending ending, long timeout) {
+    return send(ending, timeout, new Cancellation())
+        .whenComplete(
+            (sent, error) -> {
+              Throwable seen = Futures.seen(error);
+              boolean isUnanswered =
+                  seen instanceof UnavailableException || seen instanceof OutcomeUnknownException;
+              // A caller that chose the attempt may resume this lease, and a late retry would end
+              // it.
+              if (isUnanswered && options.attempt == null) {
+                retryInBackground(ending);
+              }
+            });
+  }
+
+  private void retryInBackground(Ending ending) {
+    Cancellation retries = new Cancellation();
+    cluster.pending.addCleanup(
+        send(ending, Math.max(holding.left(), cluster.timeout), retries), retries::cancel);
+    cluster.pending.outlastCalls();
+  }
+
+  private CompletableFuture<Void> send(Ending ending, long timeout, Cancellation cancellation) {
+    Limits limits = new Limits(timeout, cluster.sendTimeout, 0, holding.trace, cancellation);
+    return cluster.commands.end(
+        ending, Target.one(holding.record), holding.token(), Options.defaults(), limits);
+  }
+
+  /** The record is another's; or the cluster is too old for an abandon, so the lease is kept. */
+  private static boolean isExpected(Throwable error) {
+    return error instanceof TenureException refusal
+        && Set.of("lease_lost", "not_found", "version_not_finalized").contains(refusal.code());
+  }
+}
