@@ -1,6 +1,7 @@
 package tenuregocron_test
 
 import (
+	"context"
 	"fmt"
 	"log"
 	"os"
@@ -30,7 +31,7 @@ var client *tenure.Client
 
 func ExampleNewLocker() {
 	sent := make(chan bool)
-	sendReport := func() { sent <- true }
+	sendReport := func(context.Context) error { sent <- true; return nil }
 
 	locker, err := tenuregocron.NewLocker(client, "cron", 50*time.Minute, tenuregocron.WithPeriod(time.Hour),
 		tenuregocron.OnOutage(func(job string, err error) { log.Printf("%s was skipped: %v", job, err) }))
@@ -42,7 +43,7 @@ func ExampleNewLocker() {
 		log.Fatal(err)
 	}
 	defer scheduler.Shutdown()
-	job, err := scheduler.NewJob(gocron.CronJob("0 * * * *", false), gocron.NewTask(sendReport), gocron.WithName("report"))
+	job, err := scheduler.NewJob(gocron.CronJob("0 * * * *", false), locker.Task("report", sendReport), gocron.WithName("report"))
 	if err != nil {
 		log.Fatal(err)
 	}

@@ -6,10 +6,11 @@ import (
 )
 
 // Interrupted is for a running job that stops before it has finished. The run is then not recorded, and
-// the next run has MayHaveRun. Without this call, only a shutdown counts as an interruption.
+// the next run has MayHaveRun. Without this call or [Locker.Task], only a shutdown counts as an
+// interruption.
 func (l *Locker) Interrupted(job string) {
 	if lease := l.Lease(job); lease != nil {
-		l.interrupted.Store(lease, true)
+		l.finished.Store(lease, false)
 	}
 }
 

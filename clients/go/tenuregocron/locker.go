@@ -50,7 +50,7 @@ func OnOutage(report func(key string, err error)) Option {
 
 // CompleteOnShutdown is for a [Locker] whose jobs ignore their context, and so always finish. By
 // default, a run that a shutdown has cancelled counts as interrupted, because gocron does not tell
-// a locker how a job ended.
+// a locker how a job ended. A job of [Locker.Task] does not need this option.
 func CompleteOnShutdown() Option {
 	return func(o *options) { o.alwaysFinishes = true }
 }
@@ -80,14 +80,14 @@ func (o *options) skip(ctx context.Context, key string, err error) error {
 // A Locker is a [gocron.Locker]. Its keys are the names of the jobs, so give each job one with
 // [gocron.WithName].
 type Locker struct {
-	client      *tenure.Client
-	scope       string
-	gap         time.Duration
-	options     options
-	held        sync.Map // the *tenure.Lease of each job that runs here
-	ended       sync.Map // the *lock of each job's last run here
-	seen        sync.Map // the *sighting of each job's last tick here
-	interrupted sync.Map // has the leases of the runs that have called Interrupted
+	client   *tenure.Client
+	scope    string
+	gap      time.Duration
+	options  options
+	held     sync.Map // the *tenure.Lease of each job that runs here
+	ended    sync.Map // the *lock of each job's last run here
+	seen     sync.Map // the *sighting of each job's last tick here
+	finished sync.Map // by lease: whether a run has finished, if Task or Interrupted has told
 }
 
 // NewLocker returns a locker under which two runs of a job never overlap, and begin at least gap
@@ -219,8 +219,10 @@ type lock struct {
 
 // Unlock completes the record, for what is left of the gap. A release would let in the next instance.
 func (l *lock) Unlock(ctx context.Context) error {
-	_, isInterrupted := l.locker.interrupted.LoadAndDelete(l.lease)
-	isInterrupted = isInterrupted || isShutDown(l.job) && !l.locker.options.alwaysFinishes
+	isInterrupted := isShutDown(l.job) && !l.locker.options.alwaysFinishes
+	if isFinished, isKnown := l.locker.finished.LoadAndDelete(l.lease); isKnown {
+		isInterrupted = !isFinished.(bool)
+	}
 	l.locker.ended.Store(l.lease.Name().Key, l)
 	context.AfterFunc(l.lease.Context(), func() { l.locker.ended.CompareAndDelete(l.lease.Name().Key, l) })
 	l.locker.held.CompareAndDelete(l.lease.Name().Key, l.lease)
