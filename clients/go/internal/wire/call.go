@@ -103,8 +103,10 @@ func (c *Cluster) Do(ctx context.Context, call *Call) (Reply, *Failure) {
 		defer d.freeSlot()
 	}
 	for ctx.Err() == nil {
+		d.awaitTurn(ctx)
 		t, r, ok := d.send(ctx)
 		d.freeSlot()
+		d.endTurn()
 		if !ok {
 			break
 		}
@@ -135,6 +137,10 @@ func (c *Cluster) Do(ctx context.Context, call *Call) (Reply, *Failure) {
 		if pause > 0 {
 			clock.Sleep(ctx, pause)
 		}
+		if d.hasLeft && d.mustWait && len(c.Endpoints) > 1 && time.Until(d.waitsUntil) > 0 {
+			c.avoidSilent(ctx)
+		}
+		d.hasLeft = false
 	}
 	return Reply{}, &Failure{Unsettled: d.unsettled, Obstacle: d.obstacle(), Interrupted: true}
 }
@@ -153,6 +159,9 @@ type delivery struct {
 	waitLeft   time.Duration // at the present send
 	waited     time.Duration // how long the present send may wait at its node
 	mustWait   bool          // the record was found held
+	turn       time.Duration // the length of its turn, if the present send has one
+	wasHeld    bool          // a node has said so
+	hasLeft    bool          // the last send made it leave its node
 	mayShare   bool
 	expires    bool
 	isRetry    bool
@@ -177,10 +186,34 @@ func (c *Call) IsRead() bool { return c.Op == OpGet || c.Op == OpWait || c.Op ==
 
 // waitLane keeps locks and duplicates from taking each other's connections.
 func (d *delivery) waitLane() *lane {
+	if d.turn > 0 {
+		return &d.turns.lane
+	}
 	if d.call.Queues {
 		return &d.queues
 	}
 	return &d.waits
+}
+
+// takesTurns reports whether the call has a position in a lock's queue to keep.
+func (d *delivery) takesTurns() bool { return d.call.Queues && d.call.Op == OpAcquire }
+
+// awaitTurn finds a connection for a lock's waiter, if all those for long waits are in use. The lock
+// may be free, so the waiter queues for a connection only after a try without a wait.
+func (d *delivery) awaitTurn(ctx context.Context) {
+	if left := time.Until(d.waitsUntil); d.takesTurns() && left > 0 && d.queues.isFull() {
+		if !d.wasHeld {
+			left = 0
+		}
+		d.turn = d.turns.take(ctx, left)
+	}
+}
+
+func (d *delivery) endTurn() {
+	if d.turn > 0 {
+		d.turn = 0
+		d.turns.leave()
+	}
 }
 
 // send sends the command once. It returns false if ctx has ended first.
@@ -212,7 +245,9 @@ func (d *delivery) prepare() (*ticket, *lane) {
 	if call.Wait > 0 {
 		d.waitLeft = max(0, time.Until(d.waitsUntil)).Truncate(time.Millisecond)
 	}
-	if d.mustWait && d.waitLeft > 0 && !d.waitLane().isFull() {
+	if d.turn > 0 {
+		d.waited = min(d.waitLeft, d.turn)
+	} else if d.mustWait && d.waitLeft > 0 && !d.waitLane().isFull() {
 		d.waited = min(d.waitLeft, defaults.RequestWaitMax)
 	}
 	t := &ticket{
@@ -222,6 +257,7 @@ func (d *delivery) prepare() (*ticket, *lane) {
 		traceParent: call.TraceParent,
 		expires:     d.expires,
 		isBrief:     call.ExpiresEarly,
+		waits:       d.waited > 0,
 		patience:    d.waited + call.SendTimeout,
 		deadline:    d.deadline,
 	}
@@ -389,7 +425,7 @@ func (d *delivery) obstacle() string {
 }
 
 func (d *delivery) retryElsewhere(node Address) time.Duration {
-	d.isRetry = true
+	d.isRetry, d.hasLeft = true, true
 	d.route.leave(node, shunFailed)
 	return d.backOff(defaults.PauseMax)
 }
@@ -397,8 +433,9 @@ func (d *delivery) retryElsewhere(node Address) time.Duration {
 // poll returns the pause before the next look at a held record: none if a node can do the waiting.
 func (d *delivery) poll() time.Duration {
 	isFirst := !d.mustWait
-	d.mustWait = true
-	if d.waited > 0 || isFirst && !d.waitLane().isFull() {
+	startsTurns := d.takesTurns() && !d.wasHeld
+	d.mustWait, d.wasHeld = true, true
+	if d.waited > 0 || startsTurns || isFirst && !d.waitLane().isFull() {
 		d.pause = defaults.PauseMin
 		return 0
 	}

@@ -23,15 +23,13 @@ import (
 const (
 	// The most connections of each lane.
 	batchConnections, otherConnections, waitConnections = 8, 16, 32
-	// queueConnections is for the waiters of locks. Only a waiter that is at the node gets its turn.
-	queueConnections = 1024
+	// The waiters of locks have connections for long waits, and share the others in turns.
+	queueConnections, turnConnections = 768, 256
 	// wanConnections lets 200 commands a second each wait 150 ms for a far leader, without queueing.
 	wanConnections = 32
 	// answerBytes is the most that is read of a response.
 	answerBytes = 32 << 20
-	// silence is how long a request may have no answer before its node must show that it is alive.
-	silence = 10 * time.Second
-	bearer  = "Bearer "
+	bearer      = "Bearer "
 )
 
 // Settings say how to reach a cluster. They are checked, and have their defaults.
@@ -56,6 +54,8 @@ type Cluster struct {
 	// The region's node has its own lanes, so that neither it nor the leader holds up the other.
 	nearby, far   lanes
 	waits, queues lane
+	turns         turns
+	probes        probes
 	// For acquires at the region's node: see duplicates.go.
 	singles, lookups lane
 	// ahead is cluster time less [clock.Now], in milliseconds, or nil if it is not known.
@@ -71,13 +71,16 @@ type lanes struct {
 // New makes a Cluster. It connects at the first call.
 func New(settings Settings) *Cluster {
 	c := &Cluster{Settings: settings}
+	c.turns.places = make(chan struct{}, turnConnections)
+	c.probes.latest, c.probes.heardAt = map[Address]*probe{}, map[Address]time.Duration{}
 	c.route = &route{
 		followsLeader: settings.FollowsLeader,
 		clusterID:     settings.ClusterID,
 		shunned:       map[Address]time.Time{},
 		backoff:       map[Address]time.Duration{},
 		isReachable: func(node Address) bool {
-			return c.probe(context.Background(), node, 2*c.DialTimeout).status == http.StatusOK
+			p := c.sharedProbe(node)
+			return p.await(context.Background()) && p.result.status == http.StatusOK
 		},
 	}
 	for _, address := range settings.Endpoints {
@@ -86,7 +89,7 @@ func New(settings Settings) *Cluster {
 	if settings.Region != "" {
 		c.near = &near{cluster: c, searched: make(chan struct{}), slots: make(chan struct{}, singleConnections)}
 	}
-	limits, connections := map[*lane]int{&c.waits: waitConnections, &c.queues: queueConnections}, 0
+	limits, connections := map[*lane]int{&c.waits: waitConnections, &c.queues: queueConnections, &c.turns.lane: turnConnections}, 0
 	for _, to := range []*lanes{&c.nearby, &c.far} {
 		limits[&to.acquires], limits[&to.endings] = batchConnections, batchConnections
 		limits[&to.heartbeats], limits[&to.others] = batchConnections, otherConnections
@@ -131,6 +134,7 @@ type result struct {
 	answer     *Answer // set by parse
 	retryAfter time.Duration
 	region     string
+	leader     string
 	// isOutdated means that the credential was refused, and its file has another one by now.
 	isOutdated bool
 
@@ -207,7 +211,8 @@ func (c *Cluster) read(node Address, response *http.Response) (result, error) {
 	if r.status == http.StatusUnauthorized && c.Credential != nil {
 		r.isOutdated = response.Request.Header.Get("Authorization") != bearer+c.Credential.Reload()
 	}
-	c.route.heard(node, response.Header.Get("X-Tenure-Leader"))
+	r.leader = response.Header.Get("X-Tenure-Leader")
+	c.route.heard(node, r.leader)
 	return r, nil
 }
 
@@ -216,15 +221,6 @@ func (c *Cluster) probe(ctx context.Context, node Address, limit time.Duration) 
 	ctx, cancel := context.WithTimeout(ctx, limit)
 	defer cancel()
 	return c.exchange(node, c.newRequest(ctx, node, "/livez", nil))
-}
-
-// watch gives a long request up if its node stops answering others.
-func (c *Cluster) watch(ctx context.Context, node Address, giveUp context.CancelCauseFunc) {
-	for clock.Sleep(ctx, silence) {
-		if c.probe(ctx, node, 2*c.DialTimeout).err != nil {
-			giveUp(errors.New("the node is silent"))
-		}
-	}
 }
 
 // clusterTime estimates the cluster's time after d, in milliseconds, or returns 0. The cluster is

@@ -14,10 +14,13 @@ import (
 	"net"
 	"net/http"
 	"os"
+	"strings"
 	"time"
 )
 
 const advice = "give the address of a node, such as 127.0.0.1:7601"
+
+const needsTLS = "the node needs TLS (it expects TLS: set Config.CA or TENURE_CA, or https:// in the endpoint)"
 
 var errOtherCluster = errors.New("the node belongs to another cluster than this client: if that " +
 	"is intended, as after a restart of `tenure dev`, make a new client or restart this program; " +
@@ -54,6 +57,8 @@ func (c *Cluster) dial(ctx context.Context, node Address) (conn net.Conn, err er
 	case hello.answer.Outcome == "refused":
 		conn.Close()
 		return nil, &dialError{errors.New(hello.answer.Detail), &hello}
+	case bytes.HasPrefix(hello.body, []byte("this port speaks only TLS")):
+		err = errors.New(needsTLS)
 	case hello.status == http.StatusBadRequest && !node.TLS:
 		err = fmt.Errorf("it answered 400: if it expects TLS, give a CA, or https:// in the endpoint; else %s", advice)
 	case hello.answer.ClusterID == "":
@@ -146,17 +151,19 @@ func (c *Cluster) handshake(ctx context.Context, node Address) error {
 
 	length := make([]byte, 4)
 	if _, err := io.ReadFull(conn, length); err != nil {
-		return fmt.Errorf("it closes connections without responding: if it is not a Tenure node, %s; "+
-			"if it expects TLS, give a CA", advice)
+		return fmt.Errorf("it closes connections without responding: either %s, or it is not a Tenure node: %s", needsTLS, advice)
 	}
 	if bytes.HasPrefix(length, []byte{0x15, 0x03}) {
-		return errors.New("it expects TLS: give a CA, or https:// in the endpoint")
+		return errors.New(needsTLS)
 	}
 	var answer map[string]struct{ HTTP, Reason string }
 	if json.NewDecoder(io.LimitReader(conn, 4096)).Decode(&answer) != nil {
 		return errors.New("it is not a Tenure node: " + advice)
 	}
 	for verdict, body := range answer {
+		if strings.Contains(body.Reason, "speaks only TLS") {
+			return errors.New(needsTLS)
+		}
 		if verdict != "accepted" {
 			return errors.New("the node refused the handshake: " + cmp.Or(body.Reason, verdict))
 		}

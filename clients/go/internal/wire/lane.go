@@ -40,6 +40,7 @@ type ticket struct {
 	shares      bool    // whether it may be part of a batch
 	expires     bool    // whether it gets a not_after_ms
 	isBrief     bool    // whether that counts from answerBy, and not from the deadline
+	waits       bool    // whether its node may hold it until the record changes
 	patience    time.Duration
 	done        chan result
 
@@ -266,7 +267,7 @@ func (l *lane) send(ctx context.Context, batch []*ticket) result {
 	if traceParent != "" {
 		request.Header.Set("Traceparent", traceParent)
 	}
-	if first.patience > silence {
+	if first.waits || first.patience > silence {
 		go l.cluster.watch(ctx, node, first.trip.cancel)
 	}
 	sentAt := clock.Now()

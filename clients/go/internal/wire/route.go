@@ -118,6 +118,18 @@ func (r *route) leave(node Address, shun time.Duration) {
 	}
 }
 
+// prefer leaves a silent node for an endpoint that has answered.
+func (r *route) prefer(endpoint, silent Address) {
+	r.leave(silent, shunFailed)
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	for i, e := range r.endpoints {
+		if e.http == endpoint {
+			r.turn = i
+		}
+	}
+}
+
 func (r *route) isEndpoint(node Address) bool {
 	r.mu.Lock()
 	defer r.mu.Unlock()
