@@ -79,17 +79,6 @@ func (e *earlyResults) await(ctx context.Context, name Name, timeout time.Durati
 	}
 }
 
-// enclosingKey has the leases, of any client, of the innermost action that a context comes from.
-type enclosingKey struct{}
-
-func enclosingLeases(ctx context.Context) []*Lease {
-	leases, ok := ctx.Value(enclosingKey{}).([]*Lease)
-	if !ok {
-		return nil
-	}
-	return append(enclosingLeases(leases[0].parent), leases...)
-}
-
 // awaitInner waits for the pending results of the action. All waits of a lease share one timeout.
 func (l *Lease) awaitInner(ctx context.Context) error {
 	if l.inner.Count() == 0 {
@@ -137,7 +126,7 @@ func (l *Lease) recordEarly(payload, ifTooLarge *Payload) <-chan struct{} {
 	if result == nil {
 		return nil
 	}
-	enclosing := enclosingLeases(l.parent)
+	enclosing := enclosureOf(l.ctx).outer.all()
 	for _, outer := range enclosing {
 		outer.inner.Add()
 	}

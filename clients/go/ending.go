@@ -75,6 +75,8 @@ func endingByError(f facts) Ending {
 	switch {
 	case f.isKept || errors.Is(f.err, ErrUnsure):
 		return Keep
+	case f.isOverdue && f.onError == Keep && f.err != nil && !errors.Is(f.err, ErrNotBegun):
+		return Keep
 	case f.isOverdue:
 		return Abandon
 	case f.err == nil:

@@ -142,22 +142,13 @@ func (c *Client) lease(ctx context.Context, records wire.Command, o *options) (*
 
 func (c *Client) newLease(ctx context.Context, records wire.Command, grant *Grant, sentAt time.Duration, o *options) *Lease {
 	l := &Lease{client: c, records: records, grant: grant, options: o, parent: ctx, endings: &c.pending}
-	ctx = context.WithValue(ctx, enclosingKey{}, []*Lease{l})
-	l.ctx, l.cancel = context.WithCancelCause(context.WithValue(ctx, leaseKey{c}, l))
+	l.ctx, l.cancel = context.WithCancelCause(enclose(ctx, l))
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	l.renew(sentAt)
 	// Most actions end before their first heartbeat, and need no goroutine.
 	l.firstBeat = time.AfterFunc(l.nextBeat-clock.Now(), l.sendHeartbeats)
 	return l
-}
-
-type leaseKey struct{ *Client }
-
-// isInAction reports whether ctx comes from a lease that this client still holds.
-func (c *Client) isInAction(ctx context.Context) bool {
-	lease, ok := ctx.Value(leaseKey{c}).(*Lease)
-	return ok && lease.Err() == nil
 }
 
 func firstName(records *wire.Command) Name {
@@ -258,7 +249,7 @@ func (l *Lease) Close() error {
 // End ends the lease by the error with which its action has stopped. The first row that fits counts:
 //
 //	[ErrUnsure], Keep was called, or the lease is lost     Keep
-//	any, after the time of [WithMaxHold]                   Abandon
+//	any, after the time of [WithMaxHold]                   Abandon; Keep for an error with WithOnError(Keep)
 //	nil                                                    Release
 //	[ErrNotBegun]                                          Release; Abandon if MayHaveRun
 //	a cancellation or timeout, or the context has ended    Abandon

@@ -179,7 +179,7 @@ func OnceTogether[Item, T any, K Key](ctx context.Context, c *Client, scope stri
 				each(held, func(_ int, e *entry[T]) { m.fail(e, err, cause) })
 			}
 		}()
-		return action(context.WithValue(shared, enclosingKey{}, slices.Clone(leases)), fresh, leases)
+		return action(enclose(shared, leases...), fresh, leases)
 	}()
 	if err != nil {
 		return m.conclude()

@@ -6,6 +6,7 @@ import (
 	"encoding/json"
 	"errors"
 	"net/http"
+	"reflect"
 )
 
 type contextKey struct{}
@@ -63,3 +64,22 @@ type discard struct{ http.ResponseWriter }
 func (discard) WriteHeader(int)             {}
 func (discard) Write(p []byte) (int, error) { return len(p), nil }
 func (discard) Flush()                      {}
+
+// ginKey is gin.ContextKey, under which a *gin.Context returns itself.
+const ginKey = "_gin-gonic/gin/contextkey"
+
+// Value is ctx.Value, also for a context that comes from a *gin.Context. That type is a context, but by
+// default hides the values of its request. Reflection spares all other programs the import of gin.
+func Value(ctx context.Context, key any) any {
+	if value := ctx.Value(key); value != nil {
+		return value
+	}
+	if gin := reflect.Indirect(reflect.ValueOf(ctx.Value(ginKey))); gin.Kind() == reflect.Struct {
+		if field := gin.FieldByName("Request"); field.IsValid() {
+			if request, _ := field.Interface().(*http.Request); request != nil {
+				return request.Context().Value(key)
+			}
+		}
+	}
+	return nil
+}

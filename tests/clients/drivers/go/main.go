@@ -21,22 +21,22 @@ import (
 
 // A line is a step, an open or a cancel.
 type line struct {
-	ID, Call, Gate             int64
-	Token                      uint64
-	Do, Client, Scope, Key     string
-	HTTP, Keys                 []string
-	Fingerprint, Attempt, Type string
-	Value, Less, Then, Region  string
-	KeyType                    string `json:"key_type"`
-	OnError                    string `json:"on_error"`
-	Stubborn, Together, Keep   bool
-	UntilLost                  bool `json:"until_lost"`
-	Strict                     bool
-	ReturnEarly                bool `json:"return_early"`
-	First                      *line
-	Holder                     string
-	Limit                      *int
-	Count                      int
+	ID, Call, Gate                 int64
+	Token                          uint64
+	Do, Client, Scope, Key         string
+	HTTP, Keys                     []string
+	Fingerprint, Attempt, Type     string
+	Value, Less, Then, Region      string
+	KeyType                        string `json:"key_type"`
+	OnError                        string `json:"on_error"`
+	Stubborn, Together, Keep, Stop bool
+	UntilLost                      bool `json:"until_lost"`
+	Strict                         bool
+	ReturnEarly                    bool `json:"return_early"`
+	First                          *line
+	Holder                         string
+	Limit                          *int
+	Count                          int
 
 	TimeoutMs     *millis `json:"timeout_ms"`
 	MaxHoldMs     millis  `json:"max_hold_ms"`
@@ -221,6 +221,9 @@ func (l *line) await(ctx context.Context, began report, leases ...*tenure.Lease)
 		case "transaction":
 			return l.transact(ctx, open, leases)
 		case "throw":
+			if open.Stop && l.inAction != nil {
+				return nil, l.inAction.Err()
+			}
 			return nil, errThrown
 		case "unsure":
 			return nil, tenure.Unsure(errThrown)
