@@ -32,7 +32,7 @@ const (
 ) ENGINE=InnoDB ROW_FORMAT=DYNAMIC;`
 
 	// Only MariaDB runs the comment. On MySQL, the connection's timeout bounds the wait.
-	myClaim = `/*M! SET STATEMENT innodb_lock_wait_timeout = %d FOR */
+	myClaim = `/*M! SET STATEMENT innodb_lock_wait_timeout = %[1]d, lock_wait_timeout = %[1]d FOR */
 INSERT IGNORE INTO tenure_receipts (scope, ` + key + `, step, fingerprint, attempt, written_at)
 VALUES (UNHEX(?), UNHEX(?), UNHEX(?), UNHEX(?), UNHEX(?), UTC_TIMESTAMP(6))`
 

@@ -1,6 +1,7 @@
 package receipts
 
 import (
+	"cmp"
 	"context"
 	"encoding/hex"
 	"errors"
@@ -24,19 +25,21 @@ const (
 );
 CREATE INDEX IF NOT EXISTS tenure_receipts_written_at ON tenure_receipts (written_at);`
 
-	// The claim restores lock_timeout in the same statement, so that the wait does not apply to the body.
-	pgClaim = `WITH previous AS MATERIALIZED (SELECT current_setting('lock_timeout') AS timeout),
-claim AS (
+	// A statement waits for its table while it is parsed, so the claim cannot set its own limit.
+	pgLimitWait = `WITH previous AS MATERIALIZED (SELECT current_setting('lock_timeout') AS timeout)
+SELECT timeout, set_config('lock_timeout', CAST($1 AS text), true) AS limited FROM previous`
+
+	// The claim restores lock_timeout, so that the wait does not apply to the body.
+	pgClaim = `WITH claim AS (
   INSERT INTO tenure_receipts (scope, key, step, fingerprint, attempt, written_at)
-  SELECT CAST($1 AS text), CAST($2 AS text), CAST($3 AS text), CAST($4 AS text), CAST($5 AS text), statement_timestamp()
-  FROM previous WHERE set_config('lock_timeout', CAST($6 AS text), true) IS NOT NULL
+  VALUES (CAST($1 AS text), CAST($2 AS text), CAST($3 AS text), CAST($4 AS text), CAST($5 AS text), statement_timestamp())
   ON CONFLICT (scope, key, step) DO NOTHING
   RETURNING set_config('tenure.claims', left(concat(attempt, current_setting('tenure.claims', true)), 3200), true)
 )
 SELECT CAST(inserted AS text) AS claimed,
-  (pg_identify_object(CAST('pg_class' AS regclass), CAST(CAST($7 AS text) AS regclass), 0)).identity AS receipts,
-  set_config('lock_timeout', timeout, true) AS restored
-FROM previous, (SELECT count(*) AS inserted FROM claim) AS counted`
+  (pg_identify_object(CAST('pg_class' AS regclass), CAST(CAST($6 AS text) AS regclass), 0)).identity AS receipts,
+  set_config('lock_timeout', CAST($7 AS text), true) AS restored
+FROM (SELECT count(*) AS inserted FROM claim) AS counted`
 
 	// An upsert takes no predicate lock, so under SERIALIZABLE other keys do not abort it.
 	pgStore = `WITH own AS (SELECT CAST($1 AS text) AS scope, CAST($2 AS text) AS key, CAST($3 AS text) AS step, CAST($4 AS text) AS attempt)
@@ -74,13 +77,13 @@ func PostgreSQL(schema string) Table {
 func (p postgreSQL) Create() string { return on(p.name, pgCreate) }
 
 func (p postgreSQL) Claim(ctx context.Context, tx Tx, c *Claim) (*Row, error) {
-	wait := strconv.FormatInt(roundUp(c.Wait, time.Millisecond), 10)
-	claimed, err := tx.row(ctx, 3, on(p.name, pgClaim), c.Scope, c.Key, c.Step, orNull(c.Fingerprint), c.Attempt, wait, p.name)
-	if err != nil {
-		return nil, err
+	previous, err := tx.row(ctx, 2, pgLimitWait, strconv.FormatInt(roundUp(c.Wait, time.Millisecond), 10))
+	if previous == nil || err != nil {
+		return nil, cmp.Or(err, errNoRow)
 	}
-	if claimed == nil {
-		return nil, errNoRow
+	claimed, err := tx.row(ctx, 3, on(p.name, pgClaim), c.Scope, c.Key, c.Step, orNull(c.Fingerprint), c.Attempt, p.name, previous[0].String)
+	if claimed == nil || err != nil {
+		return nil, cmp.Or(err, errNoRow)
 	}
 	if c.table = claimed[1].String; claimed[0].String == "1" {
 		return nil, nil
