@@ -275,15 +275,18 @@ func Example_middleware() {
 	accountOf := func(*http.Request) string { return "ada" }
 	authenticate := func(next http.Handler) http.Handler { return next }
 
-	once, err := idempotency.New(client, "shop", accountOf, idempotency.Options{})
+	once, err := idempotency.New(client, "shop", accountOf, idempotency.Options{
+		Optional:       true,                // requests without a key pass through
+		AllowAnonymous: true,                // so do requests without a user
+		Exclude:        []string{"/auth/*"}, // routes that issue credentials
+	})
 	if err != nil {
 		log.Fatal(err)
 	}
 	mux := http.NewServeMux()
 	mux.HandleFunc("POST /payments", func(w http.ResponseWriter, r *http.Request) {
-		lease := idempotency.LeaseFrom(r.Context())
 		w.WriteHeader(http.StatusCreated)
-		fmt.Fprint(w, "paid ", lease.Name().Key)
+		fmt.Fprint(w, "paid ", r.Header.Get("Idempotency-Key"))
 	})
 	handler := authenticate(once.Wrap(mux))
 

@@ -1,6 +1,7 @@
 package tenure
 
 import (
+	"cmp"
 	"context"
 	"crypto/rand"
 	"database/sql"
@@ -27,6 +28,9 @@ const (
 	scopeCharacters = 128
 	keyCharacters   = 255
 )
+
+// withoutLease has the options of a transaction that inherits none from a client.
+var withoutLease = options{wait: claimWait, timeout: defaults.Timeout, concurrency: 1, limit: 1}
 
 var fingerprintForm = regexp.MustCompile(`^[0-9A-Fa-f]{16,128}$`)
 
@@ -69,7 +73,7 @@ func Transact[T, Tx any](ctx context.Context, lease *Lease, db Adapter[Tx], body
 // on this scope and key, and also takes [WithFingerprint]. After any error, it is safe to call it again.
 func TransactWithoutLease[T, Tx any, K Key](ctx context.Context, db Adapter[Tx], scope string, key K, body func(ctx context.Context, tx Tx) (T, error), opts ...Option) (T, error) {
 	var none T
-	o, err := options{wait: claimWait, timeout: defaults.Timeout, concurrency: 1, limit: 1}.with(opts)
+	o, err := withoutLease.with(opts)
 	if err != nil {
 		return none, err
 	}
@@ -88,6 +92,26 @@ func TransactWithoutLease[T, Tx any, K Key](ctx context.Context, db Adapter[Tx],
 		return none, err
 	}
 	return commitOnce(ctx, t, db, body)
+}
+
+// TransactWithoutReceipt runs body in an ordinary transaction, which needs no table and suppresses no
+// duplicate. It takes [WithIsolation], and ignores the other options of [Transact].
+func TransactWithoutReceipt[T, Tx any](ctx context.Context, db Adapter[Tx], body func(ctx context.Context, tx Tx) (T, error), opts ...Option) (T, error) {
+	var none, value T
+	o, err := withoutLease.with(opts)
+	if err == nil {
+		_, err = db.open()
+	}
+	if err != nil {
+		return none, err
+	}
+	if err := cmp.Or(db.run(ctx, o.isolation, func(tx Tx, _ receipts.Tx) (err error) {
+		value, err = body(ctx, tx)
+		return err
+	})); err != nil {
+		return none, err
+	}
+	return value, nil
 }
 
 func commitOnce[T, Tx any](ctx context.Context, t *transaction, db Adapter[Tx], body func(context.Context, Tx) (T, error)) (none T, err error) {

@@ -16,28 +16,49 @@ type identity struct {
 	isMultipart bool
 	// ofBytes hashes method, target and body as they came, which a record may hold instead.
 	ofBytes func() string
+	// withOtherSlash returns both hashes for the path with its trailing slash added or removed. It is nil
+	// with [Options.Fingerprint].
+	withOtherSlash func() []string
 }
 
 func identify(r *http.Request, body []byte, own func(*http.Request, []byte) []byte) identity {
-	// RequestURI is the target as it came, also behind http.StripPrefix.
-	target := r.RequestURI
-	if !strings.HasPrefix(target, "/") {
-		target = r.URL.RequestURI()
-	}
-	hash := func(parts ...[]byte) string {
+	target, boundary := targetOf(r), boundaryOf(r.Header.Get("Content-Type"))
+	hash := func(target string, parts ...[]byte) string {
 		return fmt.Sprintf("%x", sha256.Sum256(frame(append([][]byte{[]byte(r.Method), []byte(target)}, parts...))))
 	}
-	boundary := boundaryOf(r.Header.Get("Content-Type"))
-	id := identity{isMultipart: boundary != "", ofBytes: func() string { return hash(body) }}
-	switch {
-	case own != nil:
+	ofMeaning := func(target string) string {
+		if boundary == "" {
+			return hash(target, body)
+		}
+		return hash(target, frame(bytes.Split(body, []byte("--"+boundary))), []byte("multipart"))
+	}
+	id := identity{isMultipart: boundary != "", ofBytes: func() string { return hash(target, body) }}
+	if own != nil {
 		id.fingerprint = fmt.Sprintf("%x", sha256.Sum256(own(r, body)))
-	case id.isMultipart:
-		id.fingerprint = hash(frame(bytes.Split(body, []byte("--"+boundary))), []byte("multipart"))
-	default:
-		id.fingerprint = id.ofBytes()
+		return id
+	}
+	id.fingerprint = ofMeaning(target)
+	id.withOtherSlash = func() []string {
+		other := toggleSlash(target)
+		return []string{ofMeaning(other), hash(other, body)}
 	}
 	return id
+}
+
+// targetOf returns path and query as the client sent them, also behind http.StripPrefix.
+func targetOf(r *http.Request) string {
+	if strings.HasPrefix(r.RequestURI, "/") {
+		return r.RequestURI
+	}
+	return r.URL.RequestURI()
+}
+
+func toggleSlash(target string) string {
+	path, _, _ := strings.Cut(target, "?")
+	if bare, hasSlash := strings.CutSuffix(path, "/"); hasSlash {
+		return bare + target[len(path):]
+	}
+	return path + "/" + target[len(path):]
 }
 
 // frame puts each part behind its length, so that different requests never give the same bytes.

@@ -15,13 +15,14 @@ import (
 	"io"
 	"log/slog"
 	"net/http"
-	"slices"
+	"regexp"
 	"strings"
 	"sync"
 	"sync/atomic"
 	"time"
 
 	"tenure"
+	"tenure/internal/adapter"
 	"tenure/internal/clock"
 	"tenure/internal/defaults"
 	"tenure/internal/input"
@@ -86,6 +87,14 @@ type Options struct {
 
 	// ReturnEarly sends a response before it is recorded. See [tenure.WithReturnEarly] for the risk.
 	ReturnEarly bool
+
+	// AllowAnonymous lets a request whose principal is "" pass through unprotected, with or without a
+	// key. The first one with a key is logged. By default such a request is refused.
+	AllowAnonymous bool
+	// Exclude lists the paths that pass through before the principal or the body is read, such as
+	// "/login" or "/auth/*". A pattern matches the whole path as the client sent it, without the query.
+	// A * matches any characters, including /. Exclude every route that issues credentials.
+	Exclude []string
 }
 
 // A Response is what a handler has written, without the header fields of outer middleware.
@@ -106,12 +115,16 @@ type Middleware struct {
 	hasWarned  atomic.Bool // of Wrap inside a framework
 	watching   tally.Tally // leases that outlive their requests: see silent.go and ReturnEarly
 	watched    sync.Map
+
+	excluded         []*regexp.Regexp
+	hasSeenAnonymous atomic.Bool
 }
 
 // New makes the middleware of a service, whose scopes are "service.<hash of the principal>".
 //
 // Each principal has its own keys, so principal must return who has sent a request, as your
-// authentication has found. A request for which it returns "" gets 403.
+// authentication has found. A request for which it returns "" gets 403, except with
+// [Options.AllowAnonymous].
 func New(client *tenure.Client, service string, principal func(*http.Request) string, o Options) (*Middleware, error) {
 	o.Lease, o.TTL = cmp.Or(o.Lease, defaults.Lease), cmp.Or(o.TTL, 24*time.Hour)
 	o.RetryAfter, o.RunningLimit = cmp.Or(o.RetryAfter, time.Second), cmp.Or(o.RunningLimit, 1024)
@@ -126,6 +139,7 @@ func New(client *tenure.Client, service string, principal func(*http.Request) st
 	if o.Store == nil {
 		o.Store = (*Response).IsFinal
 	}
+	excluded, arePaths := compilePaths(o.Exclude)
 	for _, rule := range []struct {
 		field  string
 		holds  bool
@@ -135,6 +149,7 @@ func New(client *tenure.Client, service string, principal func(*http.Request) st
 		{"service", input.IsScope(service, 63), "must have 1 to 63 characters and no ':'"},
 		{"principal", principal != nil, "must not be nil"},
 		{"Header", fieldName.MatchString(o.Header), "must be the name of an HTTP header field"},
+		{"Exclude", arePaths, "each pattern must be UTF-8, and begin with / or *"},
 		{"Lease", o.Lease >= defaults.LeaseMin && o.Lease <= defaults.LeaseMax, "must be 2ms to 24h"},
 		{"TTL", o.TTL >= time.Millisecond && o.TTL <= defaults.TTLMax, "must be 1ms to 3650 days"},
 		{"Wait", o.Wait >= 0 && o.Wait <= defaults.WaitMax, "must be 0 to 24h"},
@@ -148,7 +163,7 @@ func New(client *tenure.Client, service string, principal func(*http.Request) st
 			return nil, &tenure.RefusedError{Code: "invalid_argument", Field: rule.field, Detail: rule.detail}
 		}
 	}
-	return &Middleware{client: client, service: service, principal: principal, options: o}, nil
+	return &Middleware{client: client, service: service, principal: principal, options: o, excluded: excluded}, nil
 }
 
 // Name returns the name of the record of a principal's key.
@@ -174,9 +189,9 @@ type wrapperKey struct{ *Middleware }
 
 // LeaseFrom returns the lease of the handler whose request has this context, or nil if the request
 // is not covered. The middleware ends it; a handler uses MayHaveRun, Keep, Token and
-// [tenure.Transaction].
+// [tenure.Transaction]. ctx may also be a *gin.Context, or derive from one.
 func LeaseFrom(ctx context.Context) *tenure.Lease {
-	lease, _ := ctx.Value(leaseKey{}).(*tenure.Lease)
+	lease, _ := adapter.Value(ctx, leaseKey{}).(*tenure.Lease)
 	return lease
 }
 
@@ -210,12 +225,6 @@ func (m *Middleware) Wrap(next http.Handler) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) { m.Serve(w, r, serve) })
 }
 
-// Covers reports whether the middleware handles a request. Others pass through.
-func (m *Middleware) Covers(r *http.Request) bool {
-	return slices.ContainsFunc(m.options.Methods, func(method string) bool { return strings.ToUpper(method) == r.Method }) &&
-		(!m.options.Optional || len(r.Header.Values(m.options.Header)) > 0)
-}
-
 // Serve is [Middleware.Wrap] for one request, in a framework whose handlers return errors. If next
 // returns one, nothing is stored, and the lease ends as [tenure.Lease.End] says. The caller can then
 // render the error, through either writer.
@@ -229,6 +238,12 @@ func (m *Middleware) Serve(w http.ResponseWriter, r *http.Request, next func(htt
 
 // serve answers a covered request, or returns the problem to answer with.
 func (m *Middleware) serve(w http.ResponseWriter, r *http.Request, next handler) *Problem {
+	principalOf := sync.OnceValue(func() string { return m.principal(r) })
+	if m.options.AllowAnonymous && principalOf() == "" {
+		m.warnOfAnonymous(r)
+		next(w, r)
+		return nil
+	}
 	keyFields := r.Header.Values(m.options.Header)
 	if len(keyFields) == 0 {
 		return problem("key_missing")
@@ -237,7 +252,7 @@ func (m *Middleware) serve(w http.ResponseWriter, r *http.Request, next handler)
 	if err != nil {
 		return problem("key_malformed").with(err.Error())
 	}
-	principal := m.principal(r)
+	principal := principalOf()
 	if principal == "" {
 		return problem("no_principal")
 	}
@@ -331,19 +346,6 @@ func (m *Middleware) readBody(w http.ResponseWriter, r *http.Request) ([]byte, *
 		return nil, problem("internal")
 	}
 	return body, nil
-}
-
-func (m *Middleware) acquire(ctx context.Context, name tenure.Name, id identity) (*tenure.Lease, error) {
-	try := func(fingerprint string) (*tenure.Lease, error) {
-		return m.client.Lease(ctx, name.Scope, name.Key, tenure.WithFingerprint(fingerprint), tenure.WithoutResume(),
-			tenure.WithLease(m.options.Lease), tenure.WithTTL(m.options.TTL), tenure.WithWait(m.options.Wait))
-	}
-	lease, err := try(id.fingerprint)
-	var mismatch *tenure.FingerprintMismatchError
-	if errors.As(err, &mismatch) && mismatch.Stored == id.ofBytes() {
-		return try(mismatch.Stored)
-	}
-	return lease, err
 }
 
 // answerWithout answers a request that has got no lease.

@@ -146,3 +146,34 @@ func Example_gin() {
 	// paying
 	// paid paid
 }
+
+func Example_optionalKey() {
+	db := tenure.Database{Pool: testPool(), Dialect: tenure.PostgreSQL}
+	must(db.Pool.Exec("CREATE TABLE orders (id serial, cents int)"))
+	authenticate := func(c *gin.Context) { c.Set("account", "ada") }
+
+	accountOf := tenuregin.Principal(func(c *gin.Context) string { return c.GetString("account") })
+	once, err := idempotency.New(client, "orders", accountOf, idempotency.Options{
+		Optional: true, AllowAnonymous: true, Exclude: []string{"/auth/*"},
+	})
+	if err != nil {
+		log.Fatal(err)
+	}
+	router := gin.New()
+	router.Use(authenticate, tenuregin.Middleware(once))
+
+	router.POST("/payments", func(c *gin.Context) {
+		id, err := idempotency.Transaction(c, db, func(ctx context.Context, tx *idempotency.Tx) (id int64, err error) {
+			err = tx.QueryRowContext(ctx, "INSERT INTO orders (cents) VALUES ($1) RETURNING id", 990).Scan(&id)
+			return id, err
+		})
+		if err != nil {
+			c.AbortWithError(http.StatusInternalServerError, err)
+			return
+		}
+		c.JSON(http.StatusCreated, id)
+	})
+
+	fmt.Println(post(router, "k").Body, post(router, "k").Body, postWithoutKey(router).Body)
+	// Output: 1 1 2
+}

@@ -30,7 +30,11 @@ func Middleware(once *idempotency.Middleware) echo.MiddlewareFunc {
 			}
 			defer func() { c.SetRequest(adapter.Restore(request, c.Request())) }()
 			isErrorPending := false
+			isAnonymous := false
 			once.Serve(outer, adapter.Attach(request, c), func(w http.ResponseWriter, r *http.Request) error {
+				if isAnonymous = idempotency.LeaseFrom(r.Context()) == nil; isAnonymous {
+					return nil
+				}
 				inner := echo.NewResponse(w, c.Echo())
 				inner.Status = outer.Status
 				c.SetRequest(r)
@@ -42,6 +46,8 @@ func Middleware(once *idempotency.Middleware) echo.MiddlewareFunc {
 				return render(c, inner, err)
 			})
 			switch {
+			case isAnonymous:
+				return next(c)
 			case outer.Committed && isErrorPending:
 				// echo calls its error handler again, and not every one looks at Committed.
 				sent := echo.NewResponse(adapter.Discard(outer), c.Echo())

@@ -31,7 +31,11 @@ func Middleware(once *idempotency.Middleware) echo.MiddlewareFunc {
 			defer func() { c.SetRequest(adapter.Restore(request, c.Request())) }()
 			// The writer may be that of outer middleware, which does not tell what it has sent.
 			outer, isErrorPending := echo.NewResponse(writer, c.Logger()), false
+			isAnonymous := false
 			once.Serve(outer, adapter.Attach(request, c), func(w http.ResponseWriter, r *http.Request) error {
+				if isAnonymous = idempotency.LeaseFrom(r.Context()) == nil; isAnonymous {
+					return nil
+				}
 				inner := echo.NewResponse(w, c.Logger())
 				inner.Status = http.StatusOK
 				c.SetRequest(r)
@@ -43,6 +47,8 @@ func Middleware(once *idempotency.Middleware) echo.MiddlewareFunc {
 				return render(c, inner, err)
 			})
 			switch {
+			case isAnonymous:
+				return next(c)
 			case outer.Committed && isErrorPending:
 				// echo calls its error handler again, and not every one looks at Committed.
 				sent := echo.NewResponse(adapter.Discard(outer), c.Logger())

@@ -39,7 +39,11 @@ func Middleware(once *idempotency.Middleware) gin.HandlerFunc {
 			attached.Body = io.NopCloser(bytes.NewReader(body))
 		}
 		var inner *writer
+		isAnonymous := false
 		defer func() {
+			if isAnonymous {
+				return
+			}
 			c.Request, c.Writer = adapter.Restore(request, c.Request), outer
 			if inner == nil {
 				c.Abort()
@@ -51,6 +55,9 @@ func Middleware(once *idempotency.Middleware) gin.HandlerFunc {
 			}
 		}()
 		once.Serve(outer, attached, func(w http.ResponseWriter, r *http.Request) error {
+			if isAnonymous = idempotency.LeaseFrom(r.Context()) == nil; isAnonymous {
+				return nil
+			}
 			inner = newWriter(r.Context(), w, outer, unwritten)
 			c.Request, c.Writer = r, inner
 			earlier := len(c.Errors)

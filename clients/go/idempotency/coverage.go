@@ -1,0 +1,42 @@
+package idempotency
+
+import (
+	"net/http"
+	"regexp"
+	"slices"
+	"strings"
+)
+
+// Covers reports whether the middleware handles a request, by its method, path and key. Other requests
+// pass through. Covers does not call the principal function, so it ignores [Options.AllowAnonymous].
+func (m *Middleware) Covers(r *http.Request) bool {
+	return slices.ContainsFunc(m.options.Methods, func(method string) bool { return strings.ToUpper(method) == r.Method }) &&
+		(!m.options.Optional || len(r.Header.Values(m.options.Header)) > 0) && !m.excludes(r)
+}
+
+func (m *Middleware) excludes(r *http.Request) bool {
+	path, _, _ := strings.Cut(targetOf(r), "?")
+	return slices.ContainsFunc(m.excluded, func(pattern *regexp.Regexp) bool { return pattern.MatchString(path) })
+}
+
+// compilePaths returns false if a pattern could match no path.
+func compilePaths(patterns []string) (compiled []*regexp.Regexp, ok bool) {
+	for _, pattern := range patterns {
+		one, err := regexp.Compile(`(?s)^` + strings.ReplaceAll(regexp.QuoteMeta(pattern), `\*`, ".*") + `$`)
+		if err != nil || strings.IndexAny(pattern, "/*") != 0 {
+			return nil, false
+		}
+		compiled = append(compiled, one)
+	}
+	return compiled, true
+}
+
+// warnOfAnonymous logs the first such request with a key: a misplaced authentication looks the same.
+func (m *Middleware) warnOfAnonymous(r *http.Request) {
+	if len(r.Header.Values(m.options.Header)) > 0 && !m.hasSeenAnonymous.Swap(true) {
+		path, _, _ := strings.Cut(targetOf(r), "?")
+		m.log().Warn("tenure: a request with a key has no principal, and runs unprotected under AllowAnonymous. "+
+			"If its route has a user, authenticate before the middleware. This is logged once",
+			"service", m.service, "method", r.Method, "path", path)
+	}
+}

@@ -1,0 +1,80 @@
+package idempotency
+
+import (
+	"context"
+	"database/sql"
+	"strconv"
+
+	"tenure"
+)
+
+// Transact runs body in a transaction of any database library. If ctx belongs to a request with a
+// lease, the transaction has a receipt, as in [tenure.Transact]. Otherwise it is an ordinary
+// transaction. So one handler serves requests with and without a key, and runs in unit tests.
+//
+// The body must not end tx. Name each further transaction of a request with [tenure.WithStep].
+func Transact[T, Tx any](ctx context.Context, db tenure.Adapter[Tx], body func(ctx context.Context, tx Tx) (T, error), opts ...tenure.Option) (T, error) {
+	if lease := LeaseFrom(ctx); lease != nil {
+		return tenure.Transact(ctx, lease, db, body, opts...)
+	}
+	return tenure.TransactWithoutReceipt(ctx, db, body, opts...)
+}
+
+// Transaction is [Transact] for database/sql. The transaction commits when body returns nil, and rolls
+// back after an error or a panic. The body may also call [Tx.Commit] and [Tx.Rollback].
+//
+// A call on the same pool with the body's context becomes a savepoint, and ignores its options.
+func Transaction[T any](ctx context.Context, db tenure.Database, body func(ctx context.Context, tx *Tx) (T, error), opts ...tenure.Option) (T, error) {
+	if outer, ok := ctx.Value(txKey{db.Pool}).(*Tx); ok {
+		return inSavepoint(ctx, db, &Tx{Tx: outer.Tx, depth: outer.depth + 1}, body)
+	}
+	return Transact(ctx, db.Adapter(), func(ctx context.Context, tx *sql.Tx) (T, error) {
+		return inSavepoint(ctx, db, &Tx{Tx: tx}, body)
+	}, opts...)
+}
+
+type txKey struct{ pool *sql.DB }
+
+func inSavepoint[T any](ctx context.Context, db tenure.Database, tx *Tx, body func(context.Context, *Tx) (T, error)) (value T, err error) {
+	if err := tx.send("SAVEPOINT"); err != nil {
+		return value, err
+	}
+	if tx.depth == 0 {
+		return body(context.WithValue(ctx, txKey{db.Pool}, tx), tx)
+	}
+	isDone := false
+	defer func() {
+		// The outer body may ignore the error, and must not commit half of this one.
+		if !isDone && (tx.Rollback() != nil || tx.send("RELEASE SAVEPOINT") != nil) {
+			tx.Tx.Rollback()
+		}
+	}()
+	if value, err = body(context.WithValue(ctx, txKey{db.Pool}, tx), tx); err == nil {
+		err = tx.send("RELEASE SAVEPOINT")
+	}
+	isDone = err == nil
+	return value, err
+}
+
+// A Tx is the transaction of [Transaction]. Its Commit and Rollback act on a savepoint, so code that
+// ends its own transaction cannot separate its writes from the receipt.
+type Tx struct {
+	*sql.Tx
+	depth int
+}
+
+// Commit protects the writes so far from [Tx.Rollback]. They become durable when the body returns nil.
+func (tx *Tx) Commit() error {
+	if err := tx.send("RELEASE SAVEPOINT"); err != nil {
+		return err
+	}
+	return tx.send("SAVEPOINT")
+}
+
+// Rollback undoes the writes since the start of the body, or since the last [Tx.Commit].
+func (tx *Tx) Rollback() error { return tx.send("ROLLBACK TO SAVEPOINT") }
+
+func (tx *Tx) send(verb string) error {
+	_, err := tx.Exec(verb + " tenure_" + strconv.Itoa(tx.depth))
+	return err
+}
