@@ -30,7 +30,11 @@ public final class AsyncTenure {
     this.cluster = cluster;
   }
 
-  /** See {@link Tenure#once(Name, Codec, Options, Action)}. */
+  /**
+   * Runs an action once for a name, and stores the value of its stage. Duplicates get that value,
+   * or an {@link InProgressException} while the action runs. See {@link Tenure#once(Name, Codec,
+   * Options, Action)}.
+   */
   public <T> CompletableFuture<Outcome<T>> once(
       Name name,
       Codec<T> codec,
@@ -56,13 +60,19 @@ public final class AsyncTenure {
         });
   }
 
-  /** With the result as JSON, and the default options. */
+  /**
+   * Runs an action once for a name with the default options, and stores the value of its stage as
+   * JSON. Duplicates get that value.
+   */
   public <T> CompletableFuture<Outcome<T>> once(
       Name name, Class<T> type, Action<? extends CompletionStage<T>, Exception> action) {
     return once(name, Codec.json(type), Options.defaults(), action);
   }
 
-  /** See {@link Tenure#onceMany}. Each action begins when the stage of the last one has ended. */
+  /**
+   * Runs an action once for each new item, and gives an outcome for each item. Each action begins
+   * when the stage of the previous action has ended. See {@link Tenure#onceMany}.
+   */
   public <I, T> CompletableFuture<Outcomes<T>> onceMany(
       Items<I> items,
       Codec<T> codec,
@@ -72,7 +82,10 @@ public final class AsyncTenure {
     return Futures.attempt(() -> new Many<>(cluster, items, codec, options).eachAsync(action));
   }
 
-  /** See {@link Tenure#onceTogether}. */
+  /**
+   * Runs one action, such as a bulk insert, for all items that are new, and returns an outcome for
+   * each item. If the action throws, all its records are abandoned.
+   */
   public <I, T> CompletableFuture<Outcomes<T>> onceTogether(
       Items<I> items,
       Codec<T> codec,
@@ -82,17 +95,26 @@ public final class AsyncTenure {
     return Futures.attempt(() -> new Many<>(cluster, items, codec, options).togetherAsync(action));
   }
 
-  /** See {@link Tenure#tryLease}. */
+  /**
+   * Acquires a record and holds it with heartbeats, or gives the {@link Replay} or {@link
+   * InProgress} that prevents that.
+   */
   public CompletableFuture<Leased> tryLease(Name name, Options options) {
     return claim(name, options, (leased, call) -> offer(leased, call));
   }
 
-  /** See {@link Tenure#lease(Name, Options)}. */
+  /**
+   * Acquires a record, and holds it with heartbeats until the lease ends. The future fails with
+   * {@link InProgressException} or {@link AlreadyCompleteException} if the record is taken.
+   */
   public CompletableFuture<Lease> lease(Name name, Options options) {
     return claim(name, options, (leased, call) -> offer(Claim.leaseOf(leased), call));
   }
 
-  /** See {@link Tenure#withLease}. */
+  /**
+   * Holds a record until the action's stage ends. If the stage succeeds without a complete, the
+   * record is released.
+   */
   public <T> CompletableFuture<T> withLease(
       Name name, Options options, Action<? extends CompletionStage<T>, Exception> action) {
     requireNonNull(action, "action");
@@ -108,8 +130,8 @@ public final class AsyncTenure {
   }
 
   /**
-   * See {@link Tenure#withLock}. The lock is held until the block's stage ends. A lost lock does
-   * not stop that stage, so react to {@link HeldLock#lost}.
+   * Waits for a lock in FIFO order, and holds it until the block's stage ends. A lost lock does not
+   * stop that stage, so react to {@link HeldLock#lost}.
    */
   public <T> CompletableFuture<T> lock(
       Name name,
@@ -120,19 +142,22 @@ public final class AsyncTenure {
   }
 
   /**
-   * See {@link Tenure#holders}. The listener gets one value at a time. The future only ever fails;
-   * cancel it to stop.
+   * Tells the listener the current holder of a lock, or none, and then each change, one value at a
+   * time. The future never succeeds: it fails if the cluster is unreachable. Cancel it to stop.
    */
   public CompletableFuture<Void> holders(Name name, Consumer<Optional<LockHolder>> listener) {
     return new HolderWatch(cluster, name).forEach(requireNonNull(listener, "listener"));
   }
 
-  /** See {@link Tenure#acquire(Name, Options)}. */
+  /** Acquires a record, or tells that it is in progress or complete. No heartbeats are sent. */
   public CompletableFuture<AcquireOutcome> acquire(Name name, Options options) {
     return acquiring(() -> Target.one(name), options, cluster.commands::acquireOne);
   }
 
-  /** See {@link Tenure#complete(Name, long, Payload, Options)}. */
+  /**
+   * Completes the record that {@code token} holds with its action's result. {@code payload} may be
+   * null.
+   */
   public CompletableFuture<Completed> complete(
       Name name, long token, Payload payload, Options options) {
     return send(
@@ -140,7 +165,7 @@ public final class AsyncTenure {
         limits -> cluster.commands.complete(Target.one(name), token, payload, options, limits));
   }
 
-  /** See {@link Tenure#extend(Name, long, Duration, Options)}. */
+  /** Extends the lease that {@code token} holds to at least {@code lease} from now. */
   public CompletableFuture<Extended> extend(
       Name name, long token, Duration lease, Options options) {
     return send(
@@ -152,31 +177,40 @@ public final class AsyncTenure {
                 .thenApply(Commands.Timed::answer));
   }
 
-  /** See {@link Tenure#release(Name, long, Options)}. */
+  /**
+   * Deletes the record that {@code token} holds, so that the next caller runs the action as the
+   * first.
+   */
   public CompletableFuture<Void> release(Name name, long token, Options options) {
     return send(
         options,
         limits -> cluster.commands.end(Ending.RELEASE, Target.one(name), token, options, limits));
   }
 
-  /** See {@link Tenure#abandon(Name, long, Options)}. */
+  /**
+   * Ends the lease that {@code token} holds, and leaves the record, so that the next holder sees
+   * {@code mayHaveRun}.
+   */
   public CompletableFuture<Void> abandon(Name name, long token, Options options) {
     return send(
         options,
         limits -> cluster.commands.end(Ending.ABANDON, Target.one(name), token, options, limits));
   }
 
-  /** See {@link Tenure#get(Name, Options)}. */
+  /** Reads a record. The result is empty if the record does not exist. */
   public CompletableFuture<Optional<StoredRecord>> get(Name name, Options options) {
     return send(options, limits -> cluster.commands.get(name, options, limits));
   }
 
-  /** See {@link Tenure#acquireAll(List, Options)}. */
+  /**
+   * Acquires up to 16 records with one token, or none. The call never waits, and sends no
+   * heartbeats.
+   */
   public CompletableFuture<AcquireAllOutcome> acquireAll(List<Name> names, Options options) {
     return acquiring(() -> Target.all(names), options, cluster.commands::acquireAll);
   }
 
-  /** See {@link Tenure#completeAll(List, long, Payload, Options)}. */
+  /** Completes all records that {@code token} holds with one result. */
   public CompletableFuture<Completed> completeAll(
       List<Name> names, long token, Payload payload, Options options) {
     return send(
@@ -184,7 +218,9 @@ public final class AsyncTenure {
         limits -> cluster.commands.complete(Target.all(names), token, payload, options, limits));
   }
 
-  /** See {@link Tenure#extendAll(List, long, Duration, Options)}. */
+  /**
+   * Extends the leases of all records that {@code token} holds to at least {@code lease} from now.
+   */
   public CompletableFuture<Extended> extendAll(
       List<Name> names, long token, Duration lease, Options options) {
     return send(
@@ -196,28 +232,37 @@ public final class AsyncTenure {
                 .thenApply(Commands.Timed::answer));
   }
 
-  /** See {@link Tenure#releaseAll(List, long, Options)}. */
+  /**
+   * Deletes all records that {@code token} holds, so that the next caller runs their action as the
+   * first.
+   */
   public CompletableFuture<Void> releaseAll(List<Name> names, long token, Options options) {
     return send(
         options,
         limits -> cluster.commands.end(Ending.RELEASE, Target.all(names), token, options, limits));
   }
 
-  /** See {@link Tenure#abandonAll(List, long, Options)}. */
+  /**
+   * Ends the leases of all records that {@code token} holds, and leaves the records, so that the
+   * next holder sees {@code mayHaveRun}.
+   */
   public CompletableFuture<Void> abandonAll(List<Name> names, long token, Options options) {
     return send(
         options,
         limits -> cluster.commands.end(Ending.ABANDON, Target.all(names), token, options, limits));
   }
 
-  /** See {@link Tenure#await}. */
+  /**
+   * Waits until a record is complete or absent, or its lease has expired, but no longer than {@code
+   * atMost}.
+   */
   public CompletableFuture<Waited> await(Name name, Duration atMost) {
     return send(
         cluster.waiting(Options.defaults().waitUpTo(atMost), cluster.trace(), new Cancellation()),
         limits -> cluster.commands.await(name, limits));
   }
 
-  /** See {@link Tenure#health}. */
+  /** Asks all endpoints whether they are ready. An outage does not fail the future. */
   public CompletableFuture<Health> health() {
     return cluster.handOut(cluster.wire.health());
   }

@@ -12,7 +12,10 @@ import tools.jackson.databind.ObjectMapper;
 public interface Codec<T> {
   Payload encode(T value);
 
-  /** Is not called for a record without a payload, whose result is null. */
+  /**
+   * Reads a result from its payload. A record without a payload has the result null, and does not
+   * reach this method.
+   */
   T decode(Payload payload);
 
   /**
@@ -40,12 +43,12 @@ public interface Codec<T> {
     return new JsonCodec<>(type, JsonCodec.RESULTS);
   }
 
-  /** As {@link #json(Class)}, for a generic type. */
+  /** Returns a codec that stores a value of a generic type, such as a list of records, as JSON. */
   static <T> Codec<T> json(TypeReference<T> type) {
     return new JsonCodec<>(type.getType(), JsonCodec.RESULTS);
   }
 
-  /** As {@link #json(Class)}, for a type that was found by reflection. */
+  /** Returns a codec that stores a value as JSON, for a type that was found by reflection. */
   static Codec<Object> json(Type type) {
     return new JsonCodec<>(type, JsonCodec.RESULTS);
   }
@@ -55,7 +58,7 @@ public interface Codec<T> {
     return new JsonCodec<>(type, mapper);
   }
 
-  /** As {@link #json(Class, ObjectMapper)}, for any type. */
+  /** Returns a codec that stores a value of any type as JSON, with your own mapper. */
   static Codec<Object> json(Type type, ObjectMapper mapper) {
     return new JsonCodec<>(type, mapper);
   }
@@ -75,7 +78,10 @@ public interface Codec<T> {
     };
   }
 
-  /** For an action without a result. It stores none, and ignores one that is stored. */
+  /**
+   * Returns the codec for an action without a result. The codec stores no payload, and ignores a
+   * stored payload.
+   */
   static Codec<Void> none() {
     return new Codec<>() {
       @Override

@@ -50,8 +50,9 @@ public final class Fingerprints {
   }
 
   /**
-   * As {@link #portable}, with the same result, but this also takes integers beyond ±(2^53 - 1),
-   * with all their digits. The clients of other languages refuse those.
+   * Hashes a value for {@link Options#fingerprint}. The hash equals that of {@link #portable}, but
+   * this method also takes integers beyond ±(2^53 - 1), with all their digits. The clients of other
+   * languages refuse those.
    */
   public static String of(Object value) {
     return new Fingerprints(false).hash(value);

@@ -51,12 +51,18 @@ public final class HeldLock {
     lease.check();
   }
 
-  /** Is completed when the lock counts as lost. An asynchronous block should then stop. */
+  /**
+   * Returns a stage that completes when the lock counts as lost. An asynchronous block should then
+   * stop.
+   */
   public CompletionStage<LeaseLostException> lost() {
     return lease.lost();
   }
 
-  /** Says that work may go on after the block. The lock is then not released, and expires. */
+  /**
+   * Prevents the lock's release, because work may continue after the block. The lock expires
+   * instead.
+   */
   public void keep() {
     lease.keep();
   }

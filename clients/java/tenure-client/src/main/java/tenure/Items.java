@@ -26,7 +26,7 @@ public final class Items<I> {
     return new Items<>(list, requireNonNull(name, "name"), null);
   }
 
-  /** The same items, each with its own fingerprint. */
+  /** Returns a copy in which each item has the fingerprint that the function computes for it. */
   public Items<I> fingerprints(Function<? super I, String> fingerprint) {
     return new Items<>(list, name, requireNonNull(fingerprint, "fingerprint"));
   }

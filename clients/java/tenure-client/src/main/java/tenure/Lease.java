@@ -114,12 +114,18 @@ public final class Lease implements Leased, AutoCloseable {
     holding.now().check(holding.token());
   }
 
-  /** Is completed when the lease counts as lost, for example to interrupt the action's thread. */
+  /**
+   * Returns a stage that completes when the lease counts as lost, for example to interrupt the
+   * action's thread.
+   */
   public CompletionStage<LeaseLostException> lost() {
     return holding.loss();
   }
 
-  /** Says "perhaps": if the lease ends without a result, nothing is sent, and it runs out. */
+  /**
+   * Marks the action as one that may have had its effect. If the lease ends without a result, it is
+   * left to expire, and the next holder sees {@link #mayHaveRun}.
+   */
   public void keep() {
     holding.apply(LeaseState.Step.KEEP);
   }
@@ -142,26 +148,42 @@ public final class Lease implements Leased, AutoCloseable {
     return receipts().transaction(database, codec, receipt, body);
   }
 
-  /** The same, with a JSON result and the default options. */
+  /**
+   * Runs {@code body} in a SQL transaction that also stores its result as a {@linkplain Receipts
+   * receipt}, or returns the result of an existing receipt. The result is stored as JSON, with the
+   * default options.
+   */
   public <T, X extends Throwable> T transaction(
       DataSource database, Class<T> type, TransactionBody<T, X> body) throws SQLException, X {
     return transaction(database, Codec.json(type), ReceiptOptions.defaults(), body);
   }
 
-  /** The same on a connection, which must be in auto-commit mode and stays open. */
+  /**
+   * Runs {@code body} in a SQL transaction that also stores its result as a {@linkplain Receipts
+   * receipt}, or returns the result of an existing receipt. The connection must be in auto-commit
+   * mode, and stays open.
+   */
   public <T, X extends Throwable> T transaction(
       Connection connection, Codec<T> codec, ReceiptOptions receipt, TransactionBody<T, X> body)
       throws SQLException, X {
     return receipts().transaction(connection, codec, receipt, body);
   }
 
-  /** The same, with a JSON result and the default options. */
+  /**
+   * Runs {@code body} in a SQL transaction that also stores its result as a {@linkplain Receipts
+   * receipt}, or returns the result of an existing receipt. The connection must be in auto-commit
+   * mode, and stays open. The result is stored as JSON, with the default options.
+   */
   public <T, X extends Throwable> T transaction(
       Connection connection, Class<T> type, TransactionBody<T, X> body) throws SQLException, X {
     return transaction(connection, Codec.json(type), ReceiptOptions.defaults(), body);
   }
 
-  /** The same in a transaction of your own database library, whose object the body receives. */
+  /**
+   * Runs {@code body} in a SQL transaction that also stores its result as a {@linkplain Receipts
+   * receipt}, or returns the result of an existing receipt. The adapter's database library owns the
+   * transaction, and the body receives its transaction object.
+   */
   public <Tx, T, X extends Throwable> T transaction(
       ReceiptAdapter<Tx> database,
       Codec<T> codec,
@@ -171,7 +193,12 @@ public final class Lease implements Leased, AutoCloseable {
     return receipts().transaction(database, codec, receipt, body);
   }
 
-  /** The same, with a JSON result and the default options. */
+  /**
+   * Runs {@code body} in a SQL transaction that also stores its result as a {@linkplain Receipts
+   * receipt}, or returns the result of an existing receipt. The adapter's database library owns the
+   * transaction, and the body receives its transaction object. The result is stored as JSON, with
+   * the default options.
+   */
   public <Tx, T, X extends Throwable> T transaction(
       ReceiptAdapter<Tx> database, Class<T> type, ReceiptAdapter.Body<Tx, T, X> body)
       throws SQLException, X {
@@ -200,24 +227,33 @@ public final class Lease implements Leased, AutoCloseable {
     return await(result.completeWith(payload, Options.defaults()));
   }
 
-  /** As {@link #complete(Payload)}, and keeps the record for {@code ttl} from now. */
+  /**
+   * Completes the record with a result, which may be null, and keeps the record for {@code ttl}
+   * from now.
+   */
   public Completed complete(Payload payload, Duration ttl) {
     return await(result.completeWith(payload, Options.defaults().ttl(ttl)));
   }
 
-  /** As {@link #complete(Payload)}. Cancelling the future does not stop the recording. */
+  /**
+   * Completes the record with a result, which may be null. Cancelling the future does not stop the
+   * recording.
+   */
   public CompletableFuture<Completed> completeAsync(Payload payload) {
     return cluster.handOut(result.completeWith(payload, Options.defaults()));
   }
 
-  /** As {@link #complete(Payload, Duration)}. */
+  /**
+   * Completes the record with a result, which may be null, and keeps the record for {@code ttl}
+   * from now. Cancelling the future does not stop the recording.
+   */
   public CompletableFuture<Completed> completeAsync(Payload payload, Duration ttl) {
     return cluster.handOut(result.completeWith(payload, Options.defaults().ttl(ttl)));
   }
 
   /**
-   * For middleware: as {@link #complete(Payload)}, but {@linkplain Options#returnEarly returns
-   * early} if the lease's options allow it. If the cluster then refuses the payload's size, {@code
+   * Completes the record for a middleware, and {@linkplain Options#returnEarly returns early} if
+   * the lease's options allow it. If the cluster then refuses the payload's size, {@code
    * ifTooLarge} is stored.
    *
    * @return whether it has returned early, which ends the lease
@@ -227,9 +263,9 @@ public final class Lease implements Leased, AutoCloseable {
   }
 
   /**
-   * Does what {@code once} does with a result: encodes it, completes the record with it or with a
-   * mark, and ends the lease. Under a {@link ReceiptFallback}, the receipt has the result, so a
-   * failure to complete the record is no error.
+   * Encodes a result, completes the record with it or with a mark that says why it was not kept,
+   * and ends the lease. Under a {@link ReceiptFallback}, the receipt has the result, so a failure
+   * to complete the record is no error.
    *
    * @throws NotRecordedException if duplicates will not get this value, or not yet
    * @throws InvalidArgumentException if a future, a stream or a publisher is to be stored as JSON
@@ -238,7 +274,10 @@ public final class Lease implements Leased, AutoCloseable {
     awaitRecorded(result.saveOrKeepReceipt(codec, value), value);
   }
 
-  /** As {@link #record}. Cancelling the future does not stop the recording. */
+  /**
+   * Encodes a result, completes the record with it, and ends the lease. Cancelling the future does
+   * not stop the recording.
+   */
   public <T> CompletableFuture<Void> recordAsync(Codec<T> codec, T value) {
     return cluster.handOut(result.saveOrKeepReceipt(codec, value).thenApply(payload -> null));
   }
@@ -256,7 +295,7 @@ public final class Lease implements Leased, AutoCloseable {
     await(delete());
   }
 
-  /** As {@link #release()}. */
+  /** Deletes the record, whatever has happened. The next caller runs the action as the first. */
   public CompletableFuture<Void> releaseAsync() {
     return cluster.handOut(delete());
   }
@@ -270,23 +309,36 @@ public final class Lease implements Leased, AutoCloseable {
     holding.bounded(finish(cause)).exceptionally(timeout -> null).join();
   }
 
-  /** As {@link #end(Cause)}, after this error of the action, on the action's thread. */
+  /**
+   * Ends a lease that was neither completed nor released, with the {@link Ending} that is right for
+   * this error of the action. Call this method on the action's thread, whose interrupt status
+   * counts.
+   */
   public void end(Throwable error) {
     end(Cause.of(error, Thread.currentThread().isInterrupted()));
   }
 
-  /** As {@link #end(Cause)}. */
+  /**
+   * Ends a lease that was neither completed nor released, with the {@link Ending} that is right for
+   * this cause. Only the first end counts.
+   */
   public CompletableFuture<Void> endAsync(Cause cause) {
     return cluster.handOut(finish(cause));
   }
 
-  /** As {@link #end(Cause)} after an error, or after an interrupt if the thread has one. */
+  /**
+   * Ends a lease that was neither completed nor released, as after an error of the action, or as
+   * after an interrupt if the thread is interrupted.
+   */
   @Override
   public void close() {
     end(Thread.currentThread().isInterrupted() ? Cause.CUT_OFF : Cause.FAILED);
   }
 
-  /** Is completed when the lease has ended, and no recording goes on behind a call. */
+  /**
+   * Returns a future that completes when the lease has ended, and no result is being recorded in
+   * the background.
+   */
   public CompletableFuture<Void> settled() {
     // Not on the program's executor: the filter admits requests by this.
     return holding.settled.thenRunAsync(() -> {}, cluster.pool);

@@ -40,7 +40,10 @@ public final class Payload {
     return new Payload(body, "text/plain; charset=utf-8", Map.of());
   }
 
-  /** Says that the action ran, and why its result was not kept. It has no part of the result. */
+  /**
+   * Returns a payload that says that the action ran, and why its result was not kept. The payload
+   * has no part of the result.
+   */
   public static Payload mark(Throwable why) {
     boolean isLarge = why instanceof PayloadTooLargeException;
     String error = isLarge ? "too_large" : why.getClass().getSimpleName();

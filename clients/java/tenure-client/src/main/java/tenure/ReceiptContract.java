@@ -47,7 +47,10 @@ public final class ReceiptContract<Tx> {
     verify(adapter, ReceiptOptions.defaults());
   }
 
-  /** The same, in the {@linkplain ReceiptOptions#schema schema} that the options name. */
+  /**
+   * Checks an adapter with the receipt table in the {@linkplain ReceiptOptions#schema schema} that
+   * the options name. Throws an {@link AssertionError} that names the first case that fails.
+   */
   public static void verify(ReceiptAdapter<?> adapter, ReceiptOptions options) throws SQLException {
     new ReceiptContract<>(adapter, options).runAll();
   }

@@ -18,8 +18,9 @@ import tenure.internal.sql.JdbcAdapter;
 import tenure.internal.sql.ReceiptTable;
 
 /**
- * For middleware whose whole action commits with a {@linkplain Receipts receipt}: acquires leases
- * that do not depend on the cluster's availability. A client has one, from {@link Tenure#fallback}.
+ * Acquires leases that do not depend on the cluster's availability, for middleware whose whole
+ * action commits with a {@linkplain Receipts receipt}. A client has one, from {@link
+ * Tenure#fallback}.
  */
 public final class ReceiptFallback {
   /** Refusals for a quota, a rate limit or a permission are decisions, and not outages. */
@@ -44,10 +45,10 @@ public final class ReceiptFallback {
   }
 
   /**
-   * As {@link Tenure#tryLease}, but in an outage the lease {@linkplain Lease#isFallback is a
-   * fallback}. A finished receipt overrides the cluster's "in progress" or mismatch; its {@link
-   * Replay} has only a payload. Run the action in the lease's {@code transaction}, with the same
-   * {@code database} and {@code receipt}.
+   * Acquires a record and holds it, or tells why it cannot be held. In an outage, the lease
+   * {@linkplain Lease#isFallback is a fallback}. A finished receipt overrides the cluster's "in
+   * progress" or mismatch; its {@link Replay} has only a payload. Run the action in the lease's
+   * {@code transaction}, with the same {@code database} and {@code receipt}.
    *
    * <p>Beyond the limit, the call waits for the cluster or for a free slot, whichever comes first.
    *

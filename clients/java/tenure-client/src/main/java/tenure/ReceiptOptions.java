@@ -44,12 +44,18 @@ public final class ReceiptOptions {
     return DEFAULTS;
   }
 
-  /** For middleware: the reserved step whose result is the response to a whole request. */
+  /**
+   * Returns a copy with the reserved step under which a middleware stores the response to a whole
+   * request.
+   */
   public ReceiptOptions wholeRequest() {
     return new ReceiptOptions(REQUEST_STEP, wait, schema, isolation, equivalents, guardsConnection);
   }
 
-  /** For middleware: other fingerprints of the same request, with which a receipt also replays. */
+  /**
+   * Returns a copy with which a receipt also replays if it has one of these fingerprints. A
+   * middleware passes the other fingerprints that one request can have.
+   */
   public ReceiptOptions accepting(String... fingerprints) {
     return new ReceiptOptions(
         step, wait, schema, isolation, Set.copyOf(List.of(fingerprints)), guardsConnection);

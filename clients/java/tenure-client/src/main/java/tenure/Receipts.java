@@ -20,9 +20,10 @@ public final class Receipts {
   private Receipts() {}
 
   /**
-   * As {@link Lease#transaction(DataSource, Codec, ReceiptOptions, TransactionBody)}, without a
-   * lease or a cluster. Both use the same row, so each replays the other's receipt. {@code
-   * fingerprint} may be null.
+   * Runs {@code body} in a SQL transaction that also stores its result as a {@linkplain Receipts
+   * receipt}, or returns the result of an existing receipt. No lease or cluster is involved, and
+   * {@code fingerprint} may be null. {@link Lease#transaction} uses the same row, so each replays
+   * the other's receipt.
    */
   public static <T, X extends Throwable> T transaction(
       DataSource database,
@@ -35,7 +36,11 @@ public final class Receipts {
     return ReceiptOwner.withoutLease(name, fingerprint).transaction(database, codec, receipt, body);
   }
 
-  /** The same, with a JSON result and the default options. */
+  /**
+   * Runs {@code body} in a SQL transaction that also stores its result as a {@linkplain Receipts
+   * receipt}, or returns the result of an existing receipt. No lease or cluster is involved, and
+   * {@code fingerprint} may be null. The result is stored as JSON, with the default options.
+   */
   public static <T, X extends Throwable> T transaction(
       DataSource database, Name name, String fingerprint, Class<T> type, TransactionBody<T, X> body)
       throws SQLException, X {
@@ -43,7 +48,11 @@ public final class Receipts {
         database, name, fingerprint, Codec.json(type), ReceiptOptions.defaults(), body);
   }
 
-  /** The same on a connection, which must be in auto-commit mode and stays open. */
+  /**
+   * Runs {@code body} in a SQL transaction that also stores its result as a {@linkplain Receipts
+   * receipt}, or returns the result of an existing receipt. No lease or cluster is involved, and
+   * {@code fingerprint} may be null. The connection must be in auto-commit mode, and stays open.
+   */
   public static <T, X extends Throwable> T transaction(
       Connection database,
       Name name,
@@ -55,7 +64,12 @@ public final class Receipts {
     return ReceiptOwner.withoutLease(name, fingerprint).transaction(database, codec, receipt, body);
   }
 
-  /** The same in a transaction of your own database library, whose object the body receives. */
+  /**
+   * Runs {@code body} in a SQL transaction that also stores its result as a {@linkplain Receipts
+   * receipt}, or returns the result of an existing receipt. No lease or cluster is involved, and
+   * {@code fingerprint} may be null. The adapter's database library owns the transaction, and the
+   * body receives its transaction object.
+   */
   public static <Tx, T, X extends Throwable> T transaction(
       ReceiptAdapter<Tx> database,
       Name name,
@@ -74,12 +88,18 @@ public final class Receipts {
     return schema(dialect, ReceiptOptions.defaults());
   }
 
-  /** The same, in the {@linkplain ReceiptOptions#schema schema} that the options name. */
+  /**
+   * Returns the statements that create the receipt table for {@code postgresql}, {@code mysql} or
+   * {@code mariadb}, in the {@linkplain ReceiptOptions#schema schema} that the options name.
+   */
   public static String schema(String dialect, ReceiptOptions options) {
     return ReceiptTable.of("dialect", dialect, options.schema).schema();
   }
 
-  /** As {@link #sweep(DataSource, Duration, int)}, in batches of 1000. */
+  /**
+   * Deletes the receipts that are older than {@code olderThan}, and returns their number. Each
+   * batch of 1000 has its own transaction.
+   */
   public static long sweep(DataSource database, Duration olderThan) throws SQLException {
     return sweep(database, olderThan, 1000);
   }
@@ -89,7 +109,11 @@ public final class Receipts {
     return sweep(database, olderThan, batch, ReceiptOptions.defaults());
   }
 
-  /** The same, in the {@linkplain ReceiptOptions#schema schema} that the options name. */
+  /**
+   * Deletes the receipts that are older than {@code olderThan}, and returns their number. Each
+   * batch has its own transaction. The table is in the {@linkplain ReceiptOptions#schema schema}
+   * that the options name.
+   */
   public static long sweep(
       DataSource database, Duration olderThan, int batch, ReceiptOptions options)
       throws SQLException {
@@ -97,7 +121,10 @@ public final class Receipts {
         JdbcAdapter.of(database, Transaction.DEFAULT_ISOLATION), olderThan, batch, options);
   }
 
-  /** The same, through an adapter. */
+  /**
+   * Deletes the receipts that are older than {@code olderThan}, and returns their number. Each
+   * batch has its own transaction, which the adapter begins.
+   */
   public static <Tx> long sweep(
       ReceiptAdapter<Tx> database, Duration olderThan, int batch, ReceiptOptions options)
       throws SQLException {

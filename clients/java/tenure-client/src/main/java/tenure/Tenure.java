@@ -44,12 +44,15 @@ public final class Tenure implements AutoCloseable {
     return new TenureBuilder();
   }
 
-  /** The same client, with futures. */
+  /** Returns a view of this client whose methods return futures. */
   public AsyncTenure async() {
     return async;
   }
 
-  /** For middleware that keeps serving from its receipts while the cluster is unavailable. */
+  /**
+   * Returns the source of leases for middleware that keeps serving from its receipts while the
+   * cluster is unavailable.
+   */
   public ReceiptFallback fallback() {
     return cluster.fallback;
   }
@@ -78,21 +81,27 @@ public final class Tenure implements AutoCloseable {
     return new Outcome<>(value, false);
   }
 
-  /** With the result as JSON. */
+  /**
+   * Runs an action once for a name, and stores its result as JSON. Duplicates get that result, or
+   * an {@link InProgressException} while the action runs.
+   */
   public <T, X extends Throwable> Outcome<T> once(
       Name name, Class<T> type, Options options, Action<T, X> action) throws X {
     return once(name, Codec.json(type), options, action);
   }
 
-  /** With the result as JSON, and the default options. */
+  /**
+   * Runs an action once for a name with the default options, and stores its result as JSON.
+   * Duplicates get that result, or an {@link InProgressException} while the action runs.
+   */
   public <T, X extends Throwable> Outcome<T> once(Name name, Class<T> type, Action<T, X> action)
       throws X {
     return once(name, type, Options.defaults(), action);
   }
 
   /**
-   * For an action without a result. Java discards the value of the lambda, so the action itself
-   * must wait for a future or a publisher that it makes.
+   * Runs an action without a result once for a name. Java discards the value of the lambda, so the
+   * action itself must wait for a future or a publisher that it makes.
    */
   public <X extends Throwable> Outcome<Void> once(
       Name name, Options options, Action.Plain<X> action) throws X {
@@ -107,13 +116,17 @@ public final class Tenure implements AutoCloseable {
         });
   }
 
-  /** For an action without a result, with the default options. */
+  /**
+   * Runs an action without a result once for a name, with the default options. Duplicates are
+   * skipped, or get an {@link InProgressException} while the action runs.
+   */
   public <X extends Throwable> Outcome<Void> once(Name name, Action.Plain<X> action) throws X {
     return once(name, Options.defaults(), action);
   }
 
   /**
-   * As {@code once} for each of any number of items. Items with one name run once.
+   * Runs an action once for each of any number of items, and returns an outcome for each item.
+   * Items with one name run once.
    *
    * <p>The records are acquired in batches, and the action runs for each new one, in order. An
    * exception concerns only its item. An interrupt or an {@link Error} ends the whole call.
@@ -124,8 +137,8 @@ public final class Tenure implements AutoCloseable {
   }
 
   /**
-   * As {@link #onceMany}, with one action for all new items, such as a bulk insert. If it throws,
-   * all their records are abandoned.
+   * Runs one action, such as a bulk insert, for all items that are new, and returns an outcome for
+   * each item. If the action throws, all its records are abandoned.
    */
   public <I, T> Outcomes<T> onceTogether(
       Items<I> items, Codec<T> codec, Options options, Action.ForAll<I, List<T>> action) {
@@ -148,7 +161,10 @@ public final class Tenure implements AutoCloseable {
     return Claim.leaseOf(tryLease(name, options));
   }
 
-  /** With the default options. */
+  /**
+   * Acquires a record, and holds it with heartbeats until the lease ends. Throws {@link
+   * InProgressException} or {@link AlreadyCompleteException} if the record is taken.
+   */
   public Lease lease(Name name) {
     return lease(name, Options.defaults());
   }
@@ -192,7 +208,10 @@ public final class Tenure implements AutoCloseable {
     lock(name, LockOptions.defaults(), block);
   }
 
-  /** As {@link #lock(Name, LockOptions, HeldLock.Block)}, for a block with a result. */
+  /**
+   * Waits for a lock, runs a block under it on the calling thread, and returns the block's result.
+   * See {@link #lock(Name, LockOptions, HeldLock.Block)} for a lost lock and the exceptions.
+   */
   public <T, X extends Throwable> T withLock(
       Name name, LockOptions options, HeldLock.Call<T, X> block) throws X {
     requireNonNull(block, "block");
@@ -214,7 +233,7 @@ public final class Tenure implements AutoCloseable {
     return acquiring(Target.one(name), options, cluster.commands::acquireOne);
   }
 
-  /** With the default options. */
+  /** Acquires a record, or tells that it is in progress or complete. No heartbeats are sent. */
   public AcquireOutcome acquire(Name name) {
     return acquire(name, Options.defaults());
   }
@@ -226,7 +245,10 @@ public final class Tenure implements AutoCloseable {
         limits -> cluster.commands.complete(Target.one(name), token, payload, options, limits));
   }
 
-  /** With the default options. */
+  /**
+   * Completes the record that {@code token} holds with its action's result. {@code payload} may be
+   * null.
+   */
   public Completed complete(Name name, long token, Payload payload) {
     return complete(name, token, payload, Options.defaults());
   }
@@ -242,7 +264,7 @@ public final class Tenure implements AutoCloseable {
                 .thenApply(Commands.Timed::answer));
   }
 
-  /** With the default options. */
+  /** Extends the lease that {@code token} holds to at least {@code lease} from now. */
   public Extended extend(Name name, long token, Duration lease) {
     return extend(name, token, lease, Options.defaults());
   }
@@ -254,7 +276,10 @@ public final class Tenure implements AutoCloseable {
         limits -> cluster.commands.end(Ending.RELEASE, Target.one(name), token, options, limits));
   }
 
-  /** With the default options. */
+  /**
+   * Deletes the record that {@code token} holds, so that the next caller runs the action as the
+   * first.
+   */
   public void release(Name name, long token) {
     release(name, token, Options.defaults());
   }
@@ -266,7 +291,10 @@ public final class Tenure implements AutoCloseable {
         limits -> cluster.commands.end(Ending.ABANDON, Target.one(name), token, options, limits));
   }
 
-  /** With the default options. */
+  /**
+   * Ends the lease that {@code token} holds, and leaves the record, so that the next holder sees
+   * {@code mayHaveRun}.
+   */
   public void abandon(Name name, long token) {
     abandon(name, token, Options.defaults());
   }
@@ -276,7 +304,7 @@ public final class Tenure implements AutoCloseable {
     return read(options, limits -> cluster.commands.get(name, options, limits));
   }
 
-  /** With the default options. */
+  /** Reads a record. The result is empty if the record does not exist. */
   public Optional<StoredRecord> get(Name name) {
     return get(name, Options.defaults());
   }
@@ -286,7 +314,10 @@ public final class Tenure implements AutoCloseable {
     return acquiring(Target.all(names), options, cluster.commands::acquireAll);
   }
 
-  /** With the default options. */
+  /**
+   * Acquires up to 16 records with one token, or none. The call never waits, and sends no
+   * heartbeats.
+   */
   public AcquireAllOutcome acquireAll(List<Name> names) {
     return acquireAll(names, Options.defaults());
   }
@@ -298,7 +329,7 @@ public final class Tenure implements AutoCloseable {
         limits -> cluster.commands.complete(Target.all(names), token, payload, options, limits));
   }
 
-  /** With the default options. */
+  /** Completes all records that {@code token} holds with one result. */
   public Completed completeAll(List<Name> names, long token, Payload payload) {
     return completeAll(names, token, payload, Options.defaults());
   }
@@ -314,7 +345,9 @@ public final class Tenure implements AutoCloseable {
                 .thenApply(Commands.Timed::answer));
   }
 
-  /** With the default options. */
+  /**
+   * Extends the leases of all records that {@code token} holds to at least {@code lease} from now.
+   */
   public Extended extendAll(List<Name> names, long token, Duration lease) {
     return extendAll(names, token, lease, Options.defaults());
   }
@@ -326,7 +359,10 @@ public final class Tenure implements AutoCloseable {
         limits -> cluster.commands.end(Ending.RELEASE, Target.all(names), token, options, limits));
   }
 
-  /** With the default options. */
+  /**
+   * Deletes all records that {@code token} holds, so that the next caller runs their action as the
+   * first.
+   */
   public void releaseAll(List<Name> names, long token) {
     releaseAll(names, token, Options.defaults());
   }
@@ -338,7 +374,10 @@ public final class Tenure implements AutoCloseable {
         limits -> cluster.commands.end(Ending.ABANDON, Target.all(names), token, options, limits));
   }
 
-  /** With the default options. */
+  /**
+   * Ends the leases of all records that {@code token} holds, and leaves the records, so that the
+   * next holder sees {@code mayHaveRun}.
+   */
   public void abandonAll(List<Name> names, long token) {
     abandonAll(names, token, Options.defaults());
   }
@@ -369,7 +408,10 @@ public final class Tenure implements AutoCloseable {
     close(Duration.ofSeconds(Long.MAX_VALUE));
   }
 
-  /** As {@link #close()}, and gives up the recordings that are left after {@code atMost}. */
+  /**
+   * Closes the client, and waits up to {@code atMost} for the results that are still being
+   * recorded. The rest are given up, so their actions may run again. See {@link #close()}.
+   */
   public void close(Duration atMost) {
     cluster.close(Time.nanos(Time.checked("atMost", atMost)));
   }

@@ -57,7 +57,7 @@ public final class TenureBuilder {
     return endpoints(List.of(endpoints));
   }
 
-  /** As {@link #endpoints(String...)}. */
+  /** Sets the addresses of some nodes of the cluster, each as {@code host:port} or a URL. */
   public TenureBuilder endpoints(List<String> endpoints) {
     this.endpoints = List.copyOf(endpoints);
     return this;
@@ -170,8 +170,8 @@ public final class TenureBuilder {
   }
 
   /**
-   * As {@link #credential}, from a file that is read again when it changes. By default {@code
-   * TENURE_CREDENTIAL_FILE}.
+   * Reads the credential for a secured cluster from a file, which is read again when it changes. By
+   * default {@code TENURE_CREDENTIAL_FILE}.
    */
   public TenureBuilder credentialFile(Path file) {
     credential = Secrets.credential(file);

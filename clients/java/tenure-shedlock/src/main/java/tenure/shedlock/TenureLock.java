@@ -22,8 +22,8 @@ public final class TenureLock extends AbstractSimpleLock {
   }
 
   /**
-   * It is larger for each later holder. Pass it to a sink that refuses a smaller one than it has
-   * seen.
+   * Returns the fencing token, which is larger for each later holder. Pass it to a sink that
+   * refuses a token smaller than one it has seen.
    */
   public long token() {
     return holding.acquired.token();

@@ -17,7 +17,7 @@ import tenure.internal.sql.TransactionProvider;
  * connection. It is public only for the service loader.
  */
 public final class SpringTransactionProvider implements TransactionProvider {
-  /** With the database's own isolation level. */
+  /** Begins or joins a Spring transaction with the database's own isolation level. */
   public Transaction begin(DataSource database) throws SQLException {
     return begin(database, Transaction.DEFAULT_ISOLATION);
   }

@@ -51,27 +51,27 @@ public final class Fault {
     return of("steal");
   }
 
-  /** Only requests of this kind. */
+  /** Limits the fault to requests of this kind. */
   public Fault on(Operation operation) {
     return matching("op", operation.name().toLowerCase(Locale.ROOT));
   }
 
-  /** Only requests for this record. */
+  /** Limits the fault to requests for this record. */
   public Fault on(Name name) {
     return inScope(name.scope()).matching("key", name.key());
   }
 
-  /** Only requests in this scope. */
+  /** Limits the fault to requests in this scope. */
   public Fault inScope(String scope) {
     return matching("scope", scope);
   }
 
-  /** So many matching requests pass unharmed first. */
+  /** Lets this many matching requests pass before the fault applies. */
   public Fault skip(int requests) {
     return new Fault(with(body, "skip", requests), on);
   }
 
-  /** So many matching requests meet the fault: one by default. */
+  /** Applies the fault to this many matching requests: one by default. */
   public Fault times(int requests) {
     return new Fault(with(body, "times", requests), on);
   }

@@ -134,7 +134,10 @@ public final class TestCluster implements AutoCloseable {
     return client(UnaryOperator.identity());
   }
 
-  /** As {@link #client()}, with further settings. */
+  /**
+   * Returns a new client of this cluster, after {@code settings} has changed its builder. The
+   * client is closed with the cluster.
+   */
   public Tenure client(UnaryOperator<TenureBuilder> settings) {
     Tenure client = settings.apply(clientBuilder()).build();
     clients.add(client);

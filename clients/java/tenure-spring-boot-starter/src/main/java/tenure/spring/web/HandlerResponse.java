@@ -66,20 +66,22 @@ public record HandlerResponse(int status, List<Header> headers, byte[] body) {
     return headers.stream().filter(h -> h.name.equalsIgnoreCase(name)).map(Header::value).toList();
   }
 
-  /** This response with one more field. */
+  /** Returns a copy of the response with one more header. */
   public HandlerResponse withHeader(String name, String value) {
     Stream<Header> all = Stream.concat(headers.stream(), Stream.of(new Header(name, value)));
     return new HandlerResponse(status, all.toList(), body);
   }
 
-  /** This response without the fields that have one of these names, in any case. */
+  /**
+   * Returns a copy of the response without the headers that have one of these names, ignoring case.
+   */
   public HandlerResponse withoutHeaders(String... names) {
     Stream<Header> kept =
         headers.stream().filter(h -> Stream.of(names).noneMatch(h.name::equalsIgnoreCase));
     return new HandlerResponse(status, kept.toList(), body);
   }
 
-  /** This response with another body. */
+  /** Returns a copy of the response with another body. */
   public HandlerResponse withBody(byte[] other) {
     return new HandlerResponse(status, headers, other);
   }

@@ -18,7 +18,10 @@ import org.springframework.transaction.annotation.Isolation;
 @Retention(RetentionPolicy.RUNTIME)
 @Target({ElementType.METHOD, ElementType.TYPE})
 public @interface IdempotentEndpoint {
-  /** With false, requests pass, even with a key. */
+  /**
+   * Whether the handler's requests are deduplicated. With false, they pass through, even with a
+   * key.
+   */
   boolean enabled() default true;
 
   /** Whether a request without a key is refused: {@code "true"} or {@code "false"}. */
