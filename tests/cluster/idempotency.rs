@@ -665,3 +665,53 @@ async fn only_a_sendfile_header_excuses_a_missing_body() {
         assert_eq!(sent.headers["x-accel-redirect"], "/a.pdf");
     }
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn anonymous_requests_and_excluded_paths_pass_through() {
+    let cluster = Cluster::start(1).await;
+    let handler = Handler::default();
+    let router = handler.pays().nest("/auth", handler.pays());
+    let set = |builder: IdempotencyBuilder| builder.allow_anonymous().exclude(["/auth/*"]);
+    let service = Service::start_with(cluster.client(), router, set).await;
+    let post = async |target, headers: &[(&str, &str)]| {
+        service.http.ask(Method::POST, target, headers, String::new()).await.unwrap()
+    };
+    for (target, headers) in [
+        ("/payments", &[][..]),
+        ("/payments", &[KEY]),
+        ("/payments", &[KEY, ("x-account", "")]),
+        ("/payments", &[("idempotency-key", "not a key")]),
+        ("/auth/payments?a=1", &[KEY, ADA]),
+        ("/auth/payments?a=1", &[KEY, ADA]),
+        ("/auth/payments", &[ADA]),
+    ] {
+        let answered = post(target, headers).await;
+        assert_eq!((answered.status, is_replayed(&answered)), (201, false), "{target} {headers:?}");
+    }
+    assert_eq!(handler.begun(), 7);
+
+    problem(&post("/payments", &[ADA]).await, 400, "key_missing", "refused");
+    assert!(!is_replayed(&service.post("").await));
+    assert!(is_replayed(&service.post("").await));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_request_with_the_other_trailing_slash_is_a_duplicate() {
+    let cluster = Cluster::start(1).await;
+    let handler = Handler::gated();
+    let service = Service::start(cluster.client(), handler.pays()).await;
+    let slashed = async |body: &str| {
+        service.http.ask(Method::POST, "/payments/", &[KEY, ADA], body.to_owned()).await.unwrap()
+    };
+    let first = service.posts("500");
+    handler.until_begun(1).await;
+    problem(&slashed("500").await, 409, "in_progress", "refused");
+    problem(&slashed("600").await, 422, "key_reused", "refused");
+
+    handler.open();
+    assert_eq!(first.await.unwrap().unwrap().status, 201);
+    let replay = slashed("500").await;
+    assert_eq!((replay.status, is_replayed(&replay)), (201, true));
+    problem(&slashed("600").await, 422, "key_reused", "refused");
+    assert_eq!(handler.begun(), 1);
+}

@@ -12,7 +12,22 @@ use tenure_state_machine::Invalid;
 
 /// The hash of a request's meaning: the boundary of a multipart body is no part of it.
 pub(crate) fn of(parts: &Parts, body: &[u8]) -> Result<Fingerprint, Invalid> {
-    let Some(boundary) = boundary(parts) else { return of_bytes(parts, body) };
+    with_target(parts, target(parts), body)
+}
+
+/// The hash that a request has once the trailing slash of its path is added or removed.
+pub(crate) fn with_other_slash(parts: &Parts, body: &[u8]) -> Result<Fingerprint, Invalid> {
+    let path = parts.uri.path();
+    let query = target(parts).strip_prefix(path).unwrap_or_default();
+    let target = match path.strip_suffix('/') {
+        Some(bare) => format!("{bare}{query}"),
+        None => format!("{path}/{query}"),
+    };
+    with_target(parts, &target, body)
+}
+
+fn with_target(parts: &Parts, target: &str, body: &[u8]) -> Result<Fingerprint, Invalid> {
+    let Some(boundary) = boundary(parts) else { return of_request(parts, target, &[body]) };
     let delimiter = [b"--", boundary].concat();
     let (mut pieces, mut start) = (Vec::with_capacity(body.len()), 0);
     for end in memmem::find_iter(body, &delimiter).chain([body.len()]) {
@@ -21,16 +36,19 @@ pub(crate) fn of(parts: &Parts, body: &[u8]) -> Result<Fingerprint, Invalid> {
         pieces.extend_from_slice(piece);
         start = end + delimiter.len();
     }
-    of_request(parts, &[&pieces, b"multipart"])
+    of_request(parts, target, &[&pieces, b"multipart"])
 }
 
 /// The hash of a request as it was received. Earlier versions stored it for every request.
 pub(crate) fn of_bytes(parts: &Parts, body: &[u8]) -> Result<Fingerprint, Invalid> {
-    of_request(parts, &[body])
+    of_request(parts, target(parts), &[body])
 }
 
-fn of_request(parts: &Parts, rest: &[&[u8]]) -> Result<Fingerprint, Invalid> {
-    let target = parts.uri.path_and_query().map_or("", |target| target.as_str());
+fn target(parts: &Parts) -> &str {
+    parts.uri.path_and_query().map_or("", |target| target.as_str())
+}
+
+fn of_request(parts: &Parts, target: &str, rest: &[&[u8]]) -> Result<Fingerprint, Invalid> {
     let mut hash = Sha256::new();
     for part in [parts.method.as_str().as_bytes(), target.as_bytes()].iter().chain(rest) {
         hash.update(length(part));

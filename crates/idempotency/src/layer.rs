@@ -26,7 +26,7 @@ impl IdempotencyLayer {
     /// different names. `principal` gives the sender of a request. It must use what an earlier
     /// authentication has left in the request, usually an extension, and not what every client can
     /// write. Each principal has its own keys. A request without a principal, or with an
-    /// empty one, is refused.
+    /// empty one, is refused, unless you call [`IdempotencyBuilder::allow_anonymous`].
     pub fn builder(
         client: Client,
         service: impl Into<String>,

@@ -39,7 +39,9 @@
 //!
 //! The layer covers POST and PATCH, or the methods that [`IdempotencyBuilder::methods`] names.
 //! Requests of other methods pass through unchanged, and so do their responses. The same is true of
-//! requests without a key, if keys are [`IdempotencyBuilder::optional`].
+//! requests without a key, if keys are [`IdempotencyBuilder::optional`]; of requests without a
+//! principal, with [`IdempotencyBuilder::allow_anonymous`]; and of the paths in
+//! [`IdempotencyBuilder::exclude`].
 //!
 //! The header field is `Idempotency-Key: 8e03978e-40d5`, as most clients send it, or
 //! `"8e03978e-40d5"` in double quotes, as the draft has it. Both are the same key.
@@ -50,7 +52,8 @@
 //! keeps the names of people out of scopes, which are logged. It also allows long names, and names
 //! with colons. The fingerprint is the SHA-256 of the method, the path with its query, and the
 //! body. The boundary of a multipart body is no part of it. [`IdempotencyBuilder::fingerprint`]
-//! replaces it.
+//! replaces it. A request that differs from the stored one only by its path's trailing slash is
+//! replayed, because routers redirect from one spelling to the other.
 //!
 //! # Invariants
 //!
@@ -148,6 +151,7 @@
 
 mod body;
 mod coding;
+mod exclude;
 mod fingerprint;
 mod key;
 mod layer;

@@ -179,7 +179,7 @@ fn stopped<R>(settings: &Settings) -> Response<ReplyBody<R>> {
     Problem::LeaseLost { retry_after_s: settings.retry_after_s(Duration::MAX) }.response(settings)
 }
 
-async fn end(lease: Lease, cause: Cause) {
+pub(crate) async fn end(lease: Lease, cause: Cause) {
     let (name, token) = (lease.name().clone(), lease.token());
     if let Err(error) = lease.end(cause).await {
         debug!(record = %name, %token, %error, "could not end the lease; it will expire");

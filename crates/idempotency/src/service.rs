@@ -11,7 +11,9 @@ use http::header::{HeaderName, HeaderValue};
 use http::request::Parts;
 use http::{HeaderMap, Request, Response};
 use http_body::Body;
-use tenure_client::{Cause, LeaseError, Leased, Name, Payload, Refusal, RefusalCause, TraceParent};
+use tenure_client::{
+    Cause, Fingerprint, LeaseError, Leased, Name, Payload, Refusal, RefusalCause, TraceParent,
+};
 use tokio::sync::{OwnedSemaphorePermit, TryAcquireError};
 use tower_service::Service;
 use tracing::{debug, error, warn};
@@ -21,7 +23,7 @@ use crate::coding::Coding;
 use crate::fingerprint;
 use crate::key;
 use crate::problem::Problem;
-use crate::run::run;
+use crate::run::{end, run};
 use crate::settings::Settings;
 use crate::stored::{self, Stored};
 
@@ -89,21 +91,41 @@ where
 
 /// The name of a request's record. `None` if the layer does not cover the request.
 fn covered(settings: &Settings, parts: &Parts) -> Result<Option<Name>, Problem> {
-    if !settings.methods.contains(&parts.method) {
+    let is_excluded = settings.excluded.iter().any(|pattern| pattern.matches(parts.uri.path()));
+    if is_excluded || !settings.methods.contains(&parts.method) {
         return Ok(None);
     }
     let key = match &settings.key {
-        Some(key) => key(parts),
-        None => key::read(&parts.headers, &settings.header, settings.is_strict)
-            .map_err(Problem::KeyMalformed)?,
+        Some(key) => Ok(key(parts)),
+        None => key::read(&parts.headers, &settings.header, settings.is_strict),
     };
-    let Some(key) = key else {
-        return if settings.is_required { Err(Problem::KeyMissing) } else { Ok(None) };
-    };
-    let principal = (settings.principal)(parts).filter(|principal| !principal.is_empty());
+    let has_key = !matches!(key, Ok(None));
+    if !has_key && !settings.is_required {
+        return Ok(None);
+    }
+    let key = key.map_err(Problem::KeyMalformed).and_then(|key| key.ok_or(Problem::KeyMissing));
+    // Without `allow_anonymous`, the key's errors come first, and the principal is not asked for.
+    let principal = (key.is_ok() || settings.allows_anonymous).then(|| (settings.principal)(parts));
+    let principal = principal.flatten().filter(|principal| !principal.is_empty());
+    if principal.is_none() && settings.allows_anonymous {
+        if has_key {
+            settings.first_anonymous.call_once(|| warn_anonymous(parts));
+        }
+        return Ok(None);
+    }
+    let key = key?;
     let principal = principal.ok_or(Problem::NoPrincipal)?;
     let name = settings.name(&principal, &key).map_err(|invalid| internal(&invalid))?;
     Ok(Some(name))
+}
+
+fn warn_anonymous(parts: &Parts) {
+    warn!(
+        method = %parts.method,
+        path = parts.uri.path(),
+        "a request has a key but no principal, so it is not deduplicated. If it is from a user, \
+         put the authentication outside the layer. This is logged once"
+    );
 }
 
 /// What happens to a covered request.
@@ -142,12 +164,23 @@ where
         settings.client.in_trace(parent.and_then(|value| TraceParent::read(value.as_bytes())));
     let asked = client.lease(name.scope(), name.key());
     let asked = asked.lease(settings.lease).ttl(settings.ttl).wait(settings.wait);
-    let mut leased = Box::pin(asked.clone().fingerprint(fingerprint).acquire()).await;
+    let acquire = |fingerprint| Box::pin(asked.clone().fingerprint(fingerprint).acquire());
+    let mut leased = acquire(fingerprint.clone()).await;
     // An instance of an earlier version, or with other settings, has hashed the same bytes.
     if let Err(LeaseError::FingerprintMismatch { stored, .. }) = &leased
         && fingerprint::of_bytes(parts, &body).is_ok_and(|of_bytes| of_bytes == *stored)
     {
-        leased = Box::pin(asked.fingerprint(stored.clone()).acquire()).await;
+        leased = acquire(stored.clone()).await;
+    }
+    if let Err(refusal) = &leased
+        && let Some(redirected) = redirected(settings, parts, &body, refusal)
+    {
+        leased = acquire(redirected).await;
+        // The record has gone meanwhile. A handler runs only under its own request's fingerprint.
+        if let Ok(Leased::Held(lease)) = leased {
+            end(lease, Cause::NotBegun).await;
+            leased = acquire(fingerprint).await;
+        }
     }
     match leased {
         Ok(Leased::Held(mut lease)) => {
@@ -158,6 +191,24 @@ where
             replayed(&name, replay.payload.as_deref(), &parts.headers).await.map(Admitted::Replay)
         }
         Err(error) => Err(refused(settings, &name, parts, error)),
+    }
+}
+
+/// The fingerprint of the request after a router's redirect that adds or removes the trailing slash,
+/// if the refused record may have it.
+fn redirected(
+    settings: &Settings,
+    parts: &Parts,
+    body: &[u8],
+    refusal: &LeaseError,
+) -> Option<Fingerprint> {
+    let other = || fingerprint::with_other_slash(parts, body).ok();
+    match refusal {
+        _ if settings.identity.is_some() => None,
+        LeaseError::FingerprintMismatch { stored, .. } => other().filter(|other| other == stored),
+        // This refusal does not name the record's fingerprint.
+        LeaseError::InProgress { fingerprint_differs: true, .. } => other(),
+        _ => None,
     }
 }
 

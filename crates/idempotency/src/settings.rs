@@ -2,7 +2,7 @@
 
 use std::fmt;
 use std::panic::{AssertUnwindSafe, catch_unwind};
-use std::sync::Arc;
+use std::sync::{Arc, Once};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -17,6 +17,7 @@ use tokio::sync::Semaphore;
 use tokio::time::Instant;
 use tracing::error;
 
+use crate::exclude::Pattern;
 use crate::fingerprint;
 use crate::key::IDEMPOTENCY_KEY;
 use crate::problem::Refusal;
@@ -65,6 +66,10 @@ pub(crate) struct Settings {
     pub(crate) identity: Option<Box<Identity>>,
     pub(crate) refusal: Option<Box<Shape>>,
     pub(crate) methods: Vec<Method>,
+    pub(crate) excluded: Vec<Pattern>,
+    pub(crate) allows_anonymous: bool,
+    /// Logs the first anonymous request that has a key.
+    pub(crate) first_anonymous: Once,
     pub(crate) is_required: bool,
     pub(crate) is_strict: bool,
     pub(crate) returns_early: bool,
@@ -129,6 +134,9 @@ impl IdempotencyBuilder {
             identity: None,
             refusal: None,
             methods: vec![Method::POST, Method::PATCH],
+            excluded: Vec::new(),
+            allows_anonymous: false,
+            first_anonymous: Once::new(),
             is_required: true,
             is_strict: false,
             returns_early: false,
@@ -157,6 +165,21 @@ impl IdempotencyBuilder {
     /// there. By default they are refused.
     pub fn optional(mut self) -> Self {
         self.0.is_required = false;
+        self
+    }
+
+    /// Lets a request without a principal pass through unprotected, so that the service can respond
+    /// to a login, or with its own 401. By default, such a request gets 403. The first one that has a
+    /// key is logged, because authentication inside the layer has the same effect.
+    pub fn allow_anonymous(mut self) -> Self {
+        self.0.allows_anonymous = true;
+        self
+    }
+
+    /// Lets requests to these paths pass through. A pattern matches the whole path, without the query,
+    /// and `*` matches any characters, including `/`. Exclude every route that issues credentials.
+    pub fn exclude(mut self, paths: impl IntoIterator<Item = impl Into<String>>) -> Self {
+        self.0.excluded.extend(paths.into_iter().map(|path| Pattern(path.into())));
         self
     }
 
@@ -340,6 +363,7 @@ impl IdempotencyBuilder {
                 format!("is not a valid scope once a hash is appended: {invalid}"),
             )
         })?;
+        settings.excluded.iter().try_for_each(Pattern::check)?;
         command::lease_ms(Some(whole_millis("lease", settings.lease)?))?;
         command::ttl_ms(Some(whole_millis("ttl", settings.ttl)?))?;
         if settings.wait > Duration::from_millis(WAIT_MAX_MS) {

@@ -1,5 +1,6 @@
 //! A request of a covered route: its sender, and the layer.
 
+use std::sync::Once;
 use std::time::Duration;
 
 use http::header::HOST;
@@ -10,12 +11,14 @@ use tenure_idempotency::{IDEMPOTENT_REPLAYED, IdempotencyLayer, Idempotent, Refu
 use tokio::time::Instant;
 use tower_layer::Layer as _;
 use tower_service::Service as _;
+use tracing::warn;
 
 use crate::body::Body;
 use crate::delivery::{Receiver, acknowledge};
 use crate::forward::{Forward, Ran, redirects_to};
 use crate::metrics::Metrics;
-use crate::principal::Authenticator;
+use crate::principal::{Authenticator, Identity};
+use crate::problem::Problem;
 use crate::routes::Pattern;
 use crate::settings::{Mode, Route};
 use crate::upstream::Upstream;
@@ -30,6 +33,10 @@ const TIMEOUT_MAX: Duration = Duration::from_secs(24 * 60 * 60);
 struct Sender(String);
 #[derive(Debug, Clone)]
 struct DeliveryId(String);
+
+/// Marks the upstream's response to a request that has passed through without a principal.
+#[derive(Debug, Clone)]
+struct Anonymous;
 
 #[derive(Debug)]
 enum Gate {
@@ -47,6 +54,10 @@ pub(crate) struct Covered {
     pub(crate) key_header: HeaderName,
     separate_by: Vec<HeaderName>,
     is_optional: bool,
+    /// Where requests without a principal go, if they may pass through.
+    anonymous: Option<Upstream>,
+    /// Logs the first anonymous request that has a key.
+    first_anonymous: Once,
     pub(crate) layer: IdempotencyLayer,
     service: Idempotent<Forward>,
 }
@@ -102,6 +113,7 @@ impl Covered {
         };
         let layer = builder.build().map_err(as_setting)?;
         let seconds = metrics.upstream_seconds(&path);
+        let anonymous = route.allows_anonymous.then(|| upstream.clone());
         let service = layer.layer(Forward { upstream, timeout: route.timeout, seconds });
         Ok(Some(Self {
             path,
@@ -110,6 +122,8 @@ impl Covered {
             key_header,
             separate_by,
             is_optional,
+            anonymous,
+            first_anonymous: Once::new(),
             layer,
             service,
         }))
@@ -129,7 +143,6 @@ impl Covered {
         others: &[&Self],
         metrics: &Metrics,
     ) -> Response<Body> {
-        let request = request.map(|body| body.until(Instant::now() + BODY));
         let response = match &self.gate {
             Gate::Key(authenticator) => self.keyed(authenticator, request).await,
             Gate::Webhook(receiver) => self.delivery(receiver, others, request).await,
@@ -138,6 +151,7 @@ impl Covered {
         let outcome = match response.extensions().get::<Refusal>() {
             Some(refusal) => refusal.code,
             None if response.extensions().get::<Ran>().is_some() => "ran",
+            None if response.extensions().get::<Anonymous>().is_some() => "anonymous",
             None if response.headers().contains_key(IDEMPOTENT_REPLAYED) => "replayed",
             None => "auth_refused",
         };
@@ -151,14 +165,44 @@ impl Covered {
         request: Request<Body>,
     ) -> Result<Response<Body>, Response<Body>> {
         let (mut parts, body) = request.into_parts();
-        if let Some(principal) = authenticator.identify(&parts).await?.filter(|it| !it.is_empty()) {
-            parts.extensions.insert(self.sender(principal, &parts.headers));
+        let deadline = Instant::now() + BODY;
+        let identity = authenticator.identify(&parts).await.map_err(Problem::response)?;
+        if let Some(upstream) = self.anonymous.as_ref().filter(|_| identity.is_anonymous()) {
+            drop(identity);
+            return self.pass_anonymous(upstream, Request::from_parts(parts, body)).await;
         }
-        let response = self.run_once(Request::from_parts(parts, body)).await;
+        match identity {
+            Identity::Known(principal) => {
+                parts.extensions.insert(self.sender(principal, &parts.headers));
+            }
+            Identity::Refused(response) => return Err(*response),
+            // The layer refuses the request.
+            Identity::Anonymous | Identity::Unreadable => {}
+        }
+        let response = self.run_once(Request::from_parts(parts, body.until(deadline))).await;
         // What is left is too large to be stored, so nobody could have it if it were cut off.
         if let Some(Ran(deadline)) = response.extensions().get() {
             deadline.lift();
         }
+        Ok(response)
+    }
+
+    async fn pass_anonymous(
+        &self,
+        upstream: &Upstream,
+        request: Request<Body>,
+    ) -> Result<Response<Body>, Response<Body>> {
+        if request.headers().contains_key(&self.key_header) {
+            self.first_anonymous.call_once(|| {
+                warn!(
+                    route = self.path,
+                    "a request has a key but no principal, so it is not deduplicated. If it is \
+                     from a user, check how the route identifies callers. This is logged once"
+                );
+            });
+        }
+        let mut response = upstream.send(request).await.map_err(Problem::response)?;
+        response.extensions_mut().insert(Anonymous);
         Ok(response)
     }
 
@@ -169,6 +213,7 @@ impl Covered {
         request: Request<Body>,
     ) -> Result<Response<Body>, Response<Body>> {
         let (mut parts, body) = request.into_parts();
+        let body = body.until(Instant::now() + BODY);
         let (id, body) = receiver.receive(&self.layer, &parts.headers, body).await?;
         for other in others {
             if let Gate::Webhook(other) = &other.gate {

@@ -34,6 +34,7 @@ mod fields;
 mod forward;
 mod listen;
 mod metrics;
+mod pointer;
 mod principal;
 mod problem;
 mod proxy;

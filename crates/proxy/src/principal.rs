@@ -3,20 +3,27 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use http::header::{EXPECT, HOST, TRANSFER_ENCODING};
+use http::header::{
+    ACCEPT, ACCEPT_ENCODING, EXPECT, HOST, IF_MATCH, IF_MODIFIED_SINCE, IF_NONE_MATCH,
+    IF_UNMODIFIED_SINCE, RANGE, TRANSFER_ENCODING,
+};
 use http::request::Parts;
 use http::{HeaderMap, HeaderName, HeaderValue, Request, Response, StatusCode};
+use http_body_util::{BodyExt as _, Limited};
 use tenure_client::{ClientTls, Invalid};
 use tokio::time::{Instant, timeout_at};
 use tracing::warn;
 
 use crate::body::Body;
 use crate::fields;
+use crate::pointer::{NotAnId, id_at};
 use crate::problem::Problem;
 use crate::upstream::{Upstream, Url};
 
 /// Time for the authentication service to answer.
 const AUTH: Duration = Duration::from_secs(10);
+/// Maximum size of the authentication service's JSON.
+const AUTH_BYTES: usize = 1024 * 1024;
 /// The principal of all callers of a single tenant. Records hold its hash.
 const EVERYBODY: &str = "single-tenant";
 
@@ -30,6 +37,54 @@ pub enum Principal {
     Auth(Url, HeaderName),
     /// All callers are one.
     SingleTenant,
+    /// From this JSON pointer in the response body of an authentication service.
+    AuthJson(Url, String),
+}
+
+/// Who has sent a request.
+#[derive(Debug)]
+pub(crate) enum Identity {
+    Known(String),
+    /// Nobody is named.
+    Anonymous,
+    /// The principal's header is repeated, or is not UTF-8.
+    Unreadable,
+    /// The authentication service has refused the request with this response.
+    Refused(Box<Response<Body>>),
+}
+
+impl Identity {
+    fn named(name: Option<String>) -> Self {
+        name.filter(|name| !name.is_empty()).map_or(Self::Anonymous, Self::Known)
+    }
+
+    fn in_header(headers: &HeaderMap, name: &HeaderName) -> Self {
+        match fields::only(headers, name.as_str()) {
+            None if headers.contains_key(name) => Self::Unreadable,
+            value => Self::named(value.map(str::to_owned)),
+        }
+    }
+
+    async fn in_body(body: Body, pointer: &str) -> Result<Self, Problem> {
+        let body = Limited::new(body, AUTH_BYTES).collect().await;
+        let body = body.map_err(|error| failed(&error.to_string()))?.to_bytes();
+        let wrong = |NotAnId| failed("it is not JSON with a string or an integer at auth_json");
+        Ok(Self::named(id_at(&body, pointer).map_err(wrong)?))
+    }
+
+    /// Whether the request has no principal, as opposed to one that could not be determined.
+    pub(crate) fn is_anonymous(&self) -> bool {
+        match self {
+            Self::Anonymous => true,
+            Self::Refused(response) => response.status() != StatusCode::TOO_MANY_REQUESTS,
+            Self::Known(_) | Self::Unreadable => false,
+        }
+    }
+}
+
+fn failed(reason: &str) -> Problem {
+    warn!(reason, "the response of the authentication service names no principal");
+    Problem::AuthFailed
 }
 
 /// Marks the refusal of an authentication service.
@@ -45,7 +100,13 @@ pub(crate) struct Authenticator {
 impl Authenticator {
     pub(crate) fn new(principal: Principal, tls: Option<&ClientTls>) -> Result<Self, Invalid> {
         let service = match &principal {
-            Principal::Auth(url, _) => Some(Upstream::new(url.clone(), tls)?),
+            Principal::AuthJson(_, pointer) if !pointer.starts_with('/') => {
+                let reason = "must be a JSON pointer, such as /user/id";
+                return Err(Invalid::argument("auth_json", reason));
+            }
+            Principal::Auth(url, _) | Principal::AuthJson(url, _) => {
+                Some(Upstream::new(url.clone(), tls)?)
+            }
             Principal::Header(name) if ["authorization", "cookie"].contains(&name.as_str()) => {
                 let reason = format!(
                     "must not be {name}: after a new login, a retry would run again; use auth_url"
@@ -57,28 +118,50 @@ impl Authenticator {
         Ok(Self { principal, service })
     }
 
-    /// The principal of a request, if it has one. The error is the answer for its caller.
-    pub(crate) async fn identify(&self, request: &Parts) -> Result<Option<String>, Response<Body>> {
-        let named = |fields: &HeaderMap, name: &HeaderName| {
-            fields::only(fields, name.as_str()).map(str::to_owned)
-        };
+    /// Finds out who has sent a request. Fails if the authentication service does.
+    pub(crate) async fn identify(&self, request: &Parts) -> Result<Identity, Problem> {
         match (&self.principal, &self.service) {
-            (Principal::Header(name), _) => Ok(named(&request.headers, name)),
+            (Principal::Header(name), _) => Ok(Identity::in_header(&request.headers, name)),
             (Principal::Auth(url, name), Some(service)) => {
-                Ok(named(ask(service, subrequest(url, name, request)).await?.headers(), name))
+                let mut asked = subrequest(url, request);
+                asked.headers_mut().remove(name);
+                let response = ask(service, asked).await?;
+                Ok(match response.status().is_success() {
+                    true => Identity::in_header(response.headers(), name),
+                    false => Identity::Refused(Box::new(response)),
+                })
             }
-            (Principal::Auth(..), None) => Ok(None),
-            (Principal::SingleTenant, _) => Ok(Some(EVERYBODY.to_owned())),
+            (Principal::AuthJson(url, pointer), Some(service)) => {
+                let mut asked = subrequest(url, request);
+                accept_only_json(asked.headers_mut());
+                let response = ask(service, asked).await?;
+                match response.status().is_success() {
+                    true => Identity::in_body(response.into_body(), pointer).await,
+                    false => Ok(Identity::Refused(Box::new(response))),
+                }
+            }
+            (Principal::Auth(..) | Principal::AuthJson(..), None) => Ok(Identity::Unreadable),
+            (Principal::SingleTenant, _) => Ok(Identity::Known(EVERYBODY.to_owned())),
         }
     }
 }
 
+/// The caller's preferences and preconditions are about another resource. They could make the response
+/// compressed, partial or empty.
+fn accept_only_json(headers: &mut HeaderMap) {
+    for name in [IF_MATCH, IF_NONE_MATCH, IF_MODIFIED_SINCE, IF_UNMODIFIED_SINCE, RANGE] {
+        headers.remove(name);
+    }
+    headers.insert(ACCEPT, HeaderValue::from_static("application/json"));
+    headers.insert(ACCEPT_ENCODING, HeaderValue::from_static("identity"));
+}
+
 /// A GET with the caller's header fields, as Traefik and Caddy send it to such a service.
-fn subrequest(url: &Url, principal: &HeaderName, request: &Parts) -> Request<Body> {
+fn subrequest(url: &Url, request: &Parts) -> Request<Body> {
     let mut asked = Request::new(Body::from(Bytes::new()));
     *asked.uri_mut() = url.path.clone().into();
     let is_dropped = |name: &HeaderName| {
-        [&HOST, &TRANSFER_ENCODING, &EXPECT, principal].contains(&name)
+        [&HOST, &TRANSFER_ENCODING, &EXPECT].contains(&name)
             || name.as_str().starts_with("content-")
     };
     let kept = request.headers.iter().filter(|(name, _)| !is_dropped(name));
@@ -97,20 +180,21 @@ fn subrequest(url: &Url, principal: &HeaderName, request: &Parts) -> Request<Bod
     asked
 }
 
-async fn ask(service: &Upstream, request: Request<Body>) -> Result<Response<Body>, Response<Body>> {
+/// The service's response, if it accepts or refuses the request.
+async fn ask(service: &Upstream, request: Request<Body>) -> Result<Response<Body>, Problem> {
     let deadline = Instant::now() + AUTH;
     let Ok(Ok(mut answer)) = timeout_at(deadline, service.send(request)).await else {
-        return Err(Problem::AuthUnreachable.response());
+        return Err(Problem::AuthUnreachable);
     };
     match answer.status() {
-        status if status.is_success() => Ok(answer),
+        status if status.is_success() => {}
         StatusCode::UNAUTHORIZED | StatusCode::FORBIDDEN | StatusCode::TOO_MANY_REQUESTS => {
             answer.extensions_mut().insert(AuthRefusal);
-            Err(answer.map(|body| body.until(deadline)))
         }
         status => {
             warn!(%status, "the authentication service neither accepted nor refused a request");
-            Err(Problem::AuthFailed.response())
+            return Err(Problem::AuthFailed);
         }
     }
+    Ok(answer.map(|body| body.until(deadline)))
 }

@@ -70,6 +70,8 @@ pub struct Route {
     pub path: String,
     /// Whether a request without an `Idempotency-Key` passes through, instead of being refused.
     pub is_optional: bool,
+    /// Whether a request without a principal passes through unprotected, instead of being refused.
+    pub allows_anonymous: bool,
     /// How long a retry waits after this process has died, or after an unknown outcome.
     pub lease: Duration,
     /// How long a response is kept.
@@ -118,6 +120,7 @@ impl Route {
             methods,
             path: "/".to_owned(),
             is_optional: false,
+            allows_anonymous: false,
             lease: Duration::from_millis(LEASE_MS),
             ttl,
             wait,

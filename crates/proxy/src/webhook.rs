@@ -1,6 +1,5 @@
 //! Verifies the signature of a delivery, and finds its key (PX3).
 
-use std::collections::BTreeMap;
 use std::fmt;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
@@ -9,12 +8,11 @@ use aws_lc_rs::{digest, hmac};
 use base64::Engine as _;
 use base64::engine::general_purpose::{STANDARD_NO_PAD, URL_SAFE_NO_PAD};
 use http::{HeaderMap, HeaderName};
-use serde_json::Value;
-use serde_json::value::RawValue;
 use tenure_client::Invalid;
 use tenure_idempotency::REQUEST_BYTES;
 
 use crate::fields::only;
+use crate::pointer::id_at;
 use crate::problem::Problem;
 
 /// How far the time of a signature may be from the clock by default, as in the senders' libraries.
@@ -254,7 +252,9 @@ impl Webhook {
         match &self.scheme {
             Scheme::Standard => standard_fields(fields).map(|[id, ..]| id.to_owned()),
             // Commands, interactions and the check of a URL have no id, but a nonce in their body.
-            Scheme::Slack => in_json(body, "/event_id")
+            Scheme::Slack => id_at(body, "/event_id")
+                .ok()
+                .flatten()
                 .or_else(|| Some(URL_SAFE_NO_PAD.encode(digest::digest(&digest::SHA256, body)))),
             // One event can be delivered under several topics.
             Scheme::Shopify => {
@@ -264,9 +264,11 @@ impl Webhook {
                     .map(|name| only(fields, name).unwrap_or_default());
                 id.filter(|id| !id.is_empty()).map(|id| format!("{shop}/{topic}/{id}"))
             }
-            Scheme::Stripe => in_json(body, "/id"),
+            Scheme::Stripe => id_at(body, "/id").ok().flatten(),
             Scheme::Hmac { key: KeySource::Header(name), .. } => in_field(name.as_str()),
-            Scheme::Hmac { key: KeySource::Json(pointer), .. } => in_json(body, pointer),
+            Scheme::Hmac { key: KeySource::Json(pointer), .. } => {
+                id_at(body, pointer).ok().flatten()
+            }
         }
     }
 }
@@ -287,22 +289,4 @@ impl Claim<'_> {
         let right = context.sign();
         self.signatures.iter().any(|given| verify_slices_are_equal(given, right.as_ref()).is_ok())
     }
-}
-
-/// A text or an integer. Any other number may have lost digits, and two events would share it.
-fn in_json(body: &[u8], pointer: &str) -> Option<String> {
-    let body = body.strip_prefix("\u{feff}".as_bytes()).unwrap_or(body);
-    // The rest is skipped, not parsed: it may be nested deeply, or have half of a surrogate pair.
-    let mut raw: &RawValue = serde_json::from_slice(body).ok()?;
-    for token in pointer.split('/').skip(1) {
-        raw = if let Ok(items) = serde_json::from_str::<Vec<&RawValue>>(raw.get()) {
-            items.get(token.parse::<usize>().ok()?).copied()?
-        } else {
-            let mut members: BTreeMap<String, &RawValue> = serde_json::from_str(raw.get()).ok()?;
-            members.remove(&token.replace("~1", "/").replace("~0", "~"))?
-        };
-    }
-    let value: Value = serde_json::from_str(raw.get()).ok()?;
-    let integer = || value.as_number().filter(|number| !number.is_f64()).map(ToString::to_string);
-    value.as_str().map(str::to_owned).or_else(integer)
 }

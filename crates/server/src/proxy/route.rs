@@ -74,12 +74,19 @@ pub(super) struct RouteSettings {
     /// Header in the --auth-url response that identifies the caller [default: Tenure-Principal]
     #[arg(long, value_name = "NAME", help_heading = "Idempotency-Key")]
     auth_header: Option<String>,
+    /// JSON pointer to the caller's ID in the --auth-url response body, such as /user/id
+    #[arg(long, value_name = "POINTER", help_heading = "Idempotency-Key")]
+    auth_json: Option<String>,
     /// Treat all callers as one principal; they can read each other's responses
     #[arg(long, help_heading = "Idempotency-Key")]
     single_tenant: bool,
     /// Forward requests without a key instead of refusing them
     #[arg(long, help_heading = "Idempotency-Key")]
     optional: bool,
+    /// Forward requests without a principal unprotected, including those that --auth-url refuses
+    /// with 401 or 403; your service must authenticate them
+    #[arg(long, help_heading = "Idempotency-Key")]
+    allow_anonymous: bool,
 
     /// Verify and deduplicate signed webhooks from this sender: standard, stripe, github, shopify,
     /// slack or hmac
@@ -161,6 +168,7 @@ impl RouteSettings {
         }
         route.path = self.path.as_deref().map_or(route.path, |path| trim(path).to_owned());
         route.is_optional = self.optional;
+        route.allows_anonymous = self.allow_anonymous;
         route.lease = duration("lease", &self.lease)?.unwrap_or(route.lease);
         route.ttl = duration("ttl", &self.ttl)?.unwrap_or(route.ttl);
         route.wait = duration("wait", &self.wait)?.unwrap_or(route.wait);
@@ -228,9 +236,14 @@ impl RouteSettings {
         if let Some(second) = chosen.next() {
             return Err(Invalid::argument(second, format!("cannot be combined with {first}")));
         }
+        let of_auth =
+            [("auth_header", self.auth_header.is_some()), ("auth_json", self.auth_json.is_some())];
+        if self.auth_url.is_none() {
+            unused(&of_auth, "needs auth_url")?;
+        }
         unused(
-            &[("auth_header", self.auth_header.is_some() && self.auth_url.is_none())],
-            "needs auth_url",
+            &[("allow_anonymous", self.allow_anonymous && self.single_tenant)],
+            "needs principal_header or auth_url",
         )?;
         let Some(scheme) = self.scheme()? else {
             let of_webhooks = [
@@ -240,7 +253,8 @@ impl RouteSettings {
             unused(&of_webhooks, "needs webhook")?;
             return Ok(Mode::Key(self.principal()?));
         };
-        unused(&[("optional", self.optional)], "is not for webhooks")?;
+        let of_keys = [("optional", self.optional), ("allow_anonymous", self.allow_anonymous)];
+        unused(&of_keys, "is not for webhooks")?;
         unused(
             &[(
                 "tolerance",
@@ -255,6 +269,10 @@ impl RouteSettings {
     fn principal(&self) -> Result<Principal, Invalid> {
         if let Some(url) = parsed("auth_url", &self.auth_url)? {
             let named = parsed("auth_header", &self.auth_header)?;
+            if let Some(pointer) = &self.auth_json {
+                unused(&[("auth_header", named.is_some())], "cannot be combined with auth_json")?;
+                return Ok(Principal::AuthJson(url, trim(pointer).to_owned()));
+            }
             return Ok(Principal::Auth(
                 url,
                 named.unwrap_or(HeaderName::from_static("tenure-principal")),

@@ -31,6 +31,7 @@ impl RouteSettings {
             ("path", path(self.path())),
             ("pass_through", self.pointless_exception(all)),
             ("key_json", self.key_json.as_deref().and_then(|text| self.pointer(trim(text)))),
+            ("auth_json", self.auth_json.as_deref().and_then(|text| respelled(trim(text)))),
         ];
         let headers = [
             ("principal_header", &self.principal_header),
@@ -79,11 +80,15 @@ impl RouteSettings {
             let reason = "Shopify's body has no event ID, so later events of an object are dropped; use --webhook shopify";
             return Some(reason.to_owned());
         }
-        let names = pointer.split(['/', '.', '[', ']']).filter(|name| !["", "$"].contains(name));
-        let meant: String = names.flat_map(|name| ["/", name]).collect();
-        (meant != pointer)
-            .then(|| format!("{pointer:?} is read as a JSON pointer: write {meant:?}"))
+        respelled(pointer)
     }
+}
+
+/// The warning for a JSON pointer that is written as a JSONPath.
+fn respelled(pointer: &str) -> Option<String> {
+    let names = pointer.split(['/', '.', '[', ']']).filter(|name| !["", "$"].contains(name));
+    let meant: String = names.flat_map(|name| ["/", name]).collect();
+    (meant != pointer).then(|| format!("{pointer:?} is read as a JSON pointer: write {meant:?}"))
 }
 
 fn segments(path: &str) -> impl Iterator<Item = &str> {
@@ -101,14 +106,14 @@ fn path(path: &str) -> Option<String> {
     if path.contains(",/") {
         return Some(format!("{path:?} is one path, not a list: write a [[route]] for each path"));
     }
-    let respelled = |segment: &str| {
+    let placeholder = |segment: &str| {
         if !is_pattern(segment) {
             return format!("/{segment}");
         }
         let mut words = segment.rsplit(|c: char| !c.is_alphabetic() && c != '_');
         format!("/{{{}}}", words.find(|word| word.len() > 1).unwrap_or("id"))
     };
-    let meant = || segments(path.trim_end_matches('$')).map(respelled).collect::<String>();
+    let meant = || segments(path.trim_end_matches('$')).map(placeholder).collect::<String>();
     segments(path).any(is_pattern).then(|| {
         format!(
             "{path:?} is matched literally, so the route may match nothing: write {:?}",
