@@ -97,7 +97,11 @@ impl<'a> Attempt<'a> {
         match A::DIALECT {
             Dialect::Postgres => {
                 let millis = millis.to_string();
-                let values = [scope, key, step, fingerprint, id, Some(&millis), table];
+                let limited = A::query(tx, postgres::LIMIT_WAIT, &[Some(&millis)]).await?;
+                let Some([Some(previous), _]) = limited.first().map(Vec::as_slice) else {
+                    return Err(None);
+                };
+                let values = [scope, key, step, fingerprint, id, table, Some(previous)];
                 let rows = self.query::<A>(tx, postgres::CLAIM, &values).await?;
                 let Some([Some(claimed), Some(table), _]) = rows.first().map(Vec::as_slice) else {
                     return Err(None);
@@ -109,8 +113,10 @@ impl<'a> Attempt<'a> {
             }
             Dialect::MySql => {
                 let seconds = millis.div_ceil(1000);
-                let limit =
-                    format!("/*M! SET STATEMENT innodb_lock_wait_timeout = {seconds} FOR */");
+                let limit = format!(
+                    "/*M! SET STATEMENT innodb_lock_wait_timeout = {seconds}, \
+                     lock_wait_timeout = {seconds} FOR */"
+                );
                 let sql = format!("{limit}\n{}", mysql::CLAIM);
                 self.query::<A>(tx, &sql, &[scope, key, step, fingerprint, id]).await?;
             }

@@ -17,19 +17,22 @@ CREATE INDEX IF NOT EXISTS tenure_receipts_written_at ON tenure_receipts (writte
 "#;
 
 pub(super) mod postgres {
+    /// A statement waits for its table while it is parsed, so the claim cannot set its own limit.
+    pub(crate) const LIMIT_WAIT: &str = "\
+WITH previous AS MATERIALIZED (SELECT current_setting('lock_timeout') AS timeout)
+SELECT timeout, set_config('lock_timeout', CAST($1 AS text), true) AS limited FROM previous";
+    /// Restores the previous limit, so that the wait does not apply to the body.
     pub(crate) const CLAIM: &str = "\
-WITH previous AS MATERIALIZED (SELECT current_setting('lock_timeout') AS timeout),
-claim AS (
+WITH claim AS (
   INSERT INTO tenure_receipts (scope, key, step, fingerprint, attempt, written_at)
-  SELECT CAST($1 AS text), CAST($2 AS text), CAST($3 AS text), CAST($4 AS text), CAST($5 AS text), statement_timestamp()
-  FROM previous WHERE set_config('lock_timeout', CAST($6 AS text), true) IS NOT NULL
+  VALUES (CAST($1 AS text), CAST($2 AS text), CAST($3 AS text), CAST($4 AS text), CAST($5 AS text), statement_timestamp())
   ON CONFLICT (scope, key, step) DO NOTHING
   RETURNING set_config('tenure.claims', left(concat(attempt, current_setting('tenure.claims', true)), 3200), true)
 )
 SELECT CAST(inserted AS text) AS claimed,
-  (pg_identify_object(CAST('pg_class' AS regclass), CAST(CAST($7 AS text) AS regclass), 0)).identity AS receipts,
-  set_config('lock_timeout', timeout, true) AS restored
-FROM previous, (SELECT count(*) AS inserted FROM claim) AS counted";
+  (pg_identify_object(CAST('pg_class' AS regclass), CAST(CAST($6 AS text) AS regclass), 0)).identity AS receipts,
+  set_config('lock_timeout', CAST($7 AS text), true) AS restored
+FROM (SELECT count(*) AS inserted FROM claim) AS counted";
     pub(crate) const STORE: &str = "\
 WITH own AS (SELECT CAST($1 AS text) AS scope, CAST($2 AS text) AS key, CAST($3 AS text) AS step, CAST($4 AS text) AS attempt)
 INSERT INTO tenure_receipts AS r (scope, key, step, attempt, result, result_type, result_attributes, written_at)
