@@ -31,7 +31,7 @@ use serde_json::json;
 use tenure_storage::{Disk, OpenError, survey};
 
 use crate::cli::output::{self, Format};
-use crate::node::config::{self, Config, MIN_FREE_DISK_BYTES};
+use crate::node::config::{self, Config};
 use crate::node::identify::known_as;
 
 /// How good a finding is.
@@ -100,8 +100,8 @@ async fn examine(args: config::Args) -> Vec<Finding> {
     let mut findings = vec![settings, machine::clock_source()];
     findings.push(machine::open_files(config.as_ref()));
     let (dir, min_free) = match &config {
-        Some(config) => (&*config.data_dir, config.min_free_disk_bytes),
-        None => (Path::new("."), MIN_FREE_DISK_BYTES),
+        Some(config) => (&*config.data_dir, config.network.min_free_disk),
+        None => (Path::new("."), tenure_network::Config::default().min_free_disk),
     };
     findings.extend(disk::examine(dir, min_free));
     if let Some(config) = &config {

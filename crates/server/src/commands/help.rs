@@ -1,4 +1,4 @@
-//! Groups the commands in `tenure --help`, and the flags in `tenure server --help`.
+//! Groups the commands in `tenure --help`, and shortens `tenure server -h`.
 
 use std::fmt::Write as _;
 
@@ -25,73 +25,18 @@ const GROUPS: [(&str, &[&str]); 6] = [
     ("Commands for tests", &["test", "chaos", "bench", "replay"]),
 ];
 
-/// The headings of a node's flags, with the flags under each.
-pub(super) const NODE_FLAGS: [(&str, &[&str]); 6] = [
-    ("Node", &["config", "id", "data_dir", "http", "rpc", "bind_http", "bind_rpc", "region"]),
-    ("Membership", &["bootstrap", "join", "voters", "cluster_id", "token_floor", "peer"]),
-    (
-        "Security",
-        &[
-            "tls_cert",
-            "tls_key",
-            "tls_ca",
-            "http_client_ca",
-            "first_admin",
-            "admin_socket",
-            "hosts",
-            "metrics_open",
-            "insecure",
-        ],
-    ),
-    (
-        "Resource limits",
-        &[
-            "memory",
-            "worker_threads",
-            "min_free_disk_mb",
-            "max_connections",
-            "connections_per_address",
-            "max_waiters",
-            "credential_rate",
-            "max_result_size",
-        ],
-    ),
-    (
-        "Timing",
-        &[
-            "profile",
-            "heartbeat_ms",
-            "election_min_ms",
-            "election_max_ms",
-            "request_timeout_ms",
-            "local_replay_ms",
-            "purge_interval_ms",
-            "idle_tick_ms",
-            "snapshot_entries",
-        ],
-    ),
-    (
-        "Logs and traces",
-        &["log_level", "log_format", "audit_log", "slow_ms", "otlp_endpoint", "trace_one_in"],
-    ),
-];
-
 /// The flags of a node that `-h` shows. `--help` shows all.
 const ESSENTIAL: [&str; 7] = ["config", "id", "data_dir", "http", "rpc", "bootstrap", "join"];
 
-fn with_headings(mut command: Command) -> Command {
+fn with_short_help(command: Command) -> Command {
     if !["server", "doctor"].contains(&command.get_name()) {
         return command;
     }
-    for (heading, ids) in NODE_FLAGS {
-        for (order, id) in ids.iter().enumerate() {
-            let is_advanced = !ESSENTIAL.contains(id);
-            command = command.mut_arg(id, |flag| {
-                flag.help_heading(heading).display_order(order).hide_short_help(is_advanced)
-            });
-        }
-    }
-    command
+    command.mut_args(|flag| {
+        let is_setting = flag.get_help_heading().is_some();
+        let is_advanced = is_setting && !ESSENTIAL.contains(&flag.get_id().as_str());
+        flag.hide_short_help(is_advanced)
+    })
 }
 
 /// `tenure` with its commands in groups, for which clap has no headings. Those of no group come last.
@@ -118,7 +63,7 @@ pub(super) fn grouped(tenure: Command) -> Command {
         let _ = write!(template, "{style}{heading}:{style:#}\n{}\n\n", list.trim_end());
     }
     let _ = write!(template, "{style}Options:{style:#}\n{{options}}{{after-help}}");
-    tenure.help_template(template).mut_subcommands(with_headings)
+    tenure.help_template(template).mut_subcommands(with_short_help)
 }
 
 #[cfg(test)]
@@ -150,7 +95,7 @@ mod tests {
         let ungrouped =
             |flag: &&clap::Arg| flag.get_help_heading().is_none() && !flag.is_hide_set();
         let flag = server.get_arguments().find(ungrouped).map(clap::Arg::get_id);
-        assert_eq!(flag, None, "add this flag to NODE_FLAGS");
+        assert_eq!(flag, None, "declare this flag as a setting, under a heading");
         let (short, long) =
             (server.render_help().to_string(), server.render_long_help().to_string());
         assert!(short.contains("--bootstrap <") && !short.contains("--heartbeat-ms"), "{short}");

@@ -1,28 +1,30 @@
 //! The settings of a node. They come from flags, `TENURE_*` variables, a TOML file and defaults, in
 //! this order. The keys in the file are the names of the flags.
 
+mod declare;
 mod log_level;
 mod result_sizes;
 mod settings;
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::num::{NonZeroU32, NonZeroUsize};
 use std::path::PathBuf;
 use std::time::Duration;
-use tenure_state_machine::access::{CredentialId, Principal, ScopePattern};
+use tenure_state_machine::access::{CredentialId, Principal};
 use tenure_state_machine::restore::check_floor;
 use tenure_state_machine::{ClusterVersion, Versions};
 
 use anyhow::{Context as _, anyhow, bail, ensure};
 use tenure_api::input::list;
 use tenure_api::{NEXT_ID, NodeAddress};
-use tenure_network::Profile;
-use tenure_state_machine::placement::Region;
+use tenure_network::Policy;
 
 use crate::cli::input;
 use crate::node::memory::Memory;
 use crate::node::otlp::Collector;
 use crate::node::tls::TlsFiles;
+#[cfg(test)]
+pub(crate) use settings::HEADINGS;
 pub(crate) use settings::LogFormat;
 use settings::{GivenId, Settings, read};
 
@@ -35,7 +37,7 @@ use settings::{GivenId, Settings, read};
     --bootstrap 3=127.0.0.1:7603,127.0.0.1:7703")]
 pub(crate) struct Args {
     /// TOML file with any of these settings; flags and environment variables override it
-    #[arg(long, env = "TENURE_CONFIG", value_name = "FILE")]
+    #[arg(long, env = "TENURE_CONFIG", value_name = "FILE", help_heading = "Node")]
     pub(crate) config: Option<PathBuf>,
     #[command(flatten)]
     settings: Settings,
@@ -54,8 +56,6 @@ const RUN: &str = "/run/tenure";
 pub(crate) const SERVICE: &str = "/etc/tenure/tenure.toml";
 /// Most connections on each port, unless the settings say otherwise.
 pub(crate) const MAX_CONNECTIONS: usize = 11_600;
-/// Free disk space below which the state may not grow, unless the settings say otherwise.
-pub(crate) const MIN_FREE_DISK_BYTES: u64 = 256 * MIB;
 const MIB: u64 = 1024 * 1024;
 /// The file name of the socket for operators.
 pub(crate) const ADMIN_SOCKET: &str = "admin.sock";
@@ -74,7 +74,7 @@ pub(crate) enum JoinSetting {
 }
 
 /// All settings of a node, checked.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone)]
 pub(crate) struct Config {
     /// Id, and the addresses at which others reach the node. With [`NEXT_ID`] the node has the id of
     /// its data directory, or gets one from its cluster.
@@ -89,48 +89,19 @@ pub(crate) struct Config {
     pub(crate) data_dir: PathBuf,
     /// How it enters a cluster if it has no log.
     pub(crate) joining: JoinSetting,
-    /// All tokens of a cluster that this node begins are larger than this one.
-    pub(crate) token_floor: u64,
     /// The cluster's id, if one is given.
     pub(crate) cluster_id: Option<String>,
-    /// The node's region, if it has one.
-    pub(crate) region: Option<Region>,
-    /// Gives the defaults of the next three settings.
-    pub(crate) profile: Profile,
-    /// Interval of the leader's heartbeats.
-    pub(crate) heartbeat: Duration,
-    /// Shortest election timeout. It is longer than a heartbeat interval.
-    pub(crate) election_min: Duration,
-    /// Longest election timeout. It is longer than the shortest one.
-    pub(crate) election_max: Duration,
-    /// Number of log entries between two snapshots, at least 1.
-    pub(crate) snapshot_entries: u64,
-    /// How often the leader purges. Zero means never.
-    pub(crate) purge_interval: Duration,
-    /// How often an idle leader commits a tick. Zero means never.
-    pub(crate) idle_tick: Duration,
-    /// Time limit for a request, not counting its wait.
-    pub(crate) request_timeout: Duration,
-    /// How long this node answers duplicates by itself. Zero means never.
-    pub(crate) local_replay: Duration,
-    /// Most requests that wait for a record at the same time.
-    pub(crate) max_waiters: usize,
-    /// Most connections on each port, at least 64.
+    /// The settings that go to the node as they are. A start adds what depends on the machine.
+    pub(crate) network: tenure_network::Config,
+    /// What the node does to its cluster without an operator.
+    pub(crate) policy: Policy,
+    /// Maximum connections per port, at least 64.
     pub(crate) max_connections: usize,
-    /// Most connections of clients from one address.
+    /// Maximum client connections per address.
     pub(crate) connections_per_address: Option<NonZeroUsize>,
-    /// Most requests of one credential in a second.
-    pub(crate) credential_rate: Option<NonZeroU32>,
-    /// Maximum bytes of a result, by scope.
-    pub(crate) max_result_sizes: BTreeMap<ScopePattern, u64>,
-    /// Number of threads that serve requests, at most 1024. 0 means one for each processor.
+    /// Number of threads that serve requests, at most 1024. 0 means one per processor.
     pub(crate) worker_threads: usize,
-    /// Allowed host names for HTTP, besides IP addresses and localhost. The node's own is included.
-    pub(crate) hosts: Vec<String>,
-    /// Free disk space, in bytes, below which the state may not grow.
-    pub(crate) min_free_disk_bytes: u64,
     pub(super) memory: Option<Memory>,
-    pub(crate) voters: Option<NonZeroU32>,
     /// The node's certificate. None means that nothing is encrypted, and that clients need no
     /// credential.
     pub(crate) tls: Option<TlsFiles>,
@@ -144,8 +115,6 @@ pub(crate) struct Config {
     pub(crate) admin_socket: Option<PathBuf>,
     /// The file for the audit, if there is one.
     pub(crate) audit_log: Option<PathBuf>,
-    /// A request with this latency is logged. Zero means never.
-    pub(crate) slow: Duration,
     /// Where traces go, if there are any.
     pub(crate) collector: Option<Collector>,
     /// The sampling interval N: one in N requests without a trace begins one.
@@ -192,38 +161,74 @@ impl Settings {
     fn check(self, exit_with_parent: bool) -> anyhow::Result<Config> {
         let id = self.id.context("--id is required")?;
         ensure!(id != GivenId::Number(0), "--id must be 1 or more");
-        let http = address("--http", &self.http.context("--http is required")?)?;
-        let rpc = address("--rpc", &self.rpc.context("--rpc is required")?)?;
-        let hosts = self.hosts.iter().flat_map(|text| list(text)).map(input::host);
-        let mut hosts =
-            hosts.collect::<Result<Vec<_>, _>>().map_err(|why| anyhow!("--hosts: {why}"))?;
-        hosts.extend(http.rsplit_once(':').map(|(host, _)| host.to_owned()));
-        let bind = |flag, given: Option<String>, advertised: &String| {
-            given.map_or_else(|| Ok(advertised.clone()), |given| address(flag, &given))
+        let http = address("--http", self.http.as_ref().context("--http is required")?)?;
+        let rpc = address("--rpc", self.rpc.as_ref().context("--rpc is required")?)?;
+        let bind = |flag, given: &Option<String>, advertised: &String| {
+            given.as_ref().map_or_else(|| Ok(advertised.clone()), |given| address(flag, given))
         };
-        let bind_http = bind("--bind-http", self.bind_http, &http)?;
-        let bind_rpc = bind("--bind-rpc", self.bind_rpc, &rpc)?;
-        let data_dir = self.data_dir.context("--data-dir is required")?;
+        let bind_http = bind("--bind-http", &self.bind_http, &http)?;
+        let bind_rpc = bind("--bind-rpc", &self.bind_rpc, &rpc)?;
+        let data_dir = self.data_dir.clone().context("--data-dir is required")?;
         // A node that has begun in a folder with this name goes on.
         ensure!(
             data_dir.exists() || !data_dir.iter().any(|part| part == "~"),
             "data_dir {}: only a shell expands ~, so use the full path",
             data_dir.display()
         );
-        let joining = match (self.bootstrap.is_empty(), self.join) {
+        let joining = match (self.bootstrap.is_empty(), &self.join) {
             (false, Some(_)) => bail!("--bootstrap and --join cannot be combined"),
             (false, None) => JoinSetting::Bootstrap(nodes("--bootstrap", &self.bootstrap)?),
-            (true, Some(url)) => JoinSetting::Join(address("--join", &url)?),
+            (true, Some(url)) => JoinSetting::Join(address("--join", url)?),
             (true, None) => JoinSetting::None,
         };
         let id = match id {
             GivenId::Number(id) => id,
             GivenId::Auto => listed(&joining, &http, &rpc),
         };
-        let node = NodeAddress { id, http, rpc };
-        let peers = nodes("--peer", &self.peer)?;
-        let token_floor = self.token_floor.unwrap_or(0);
-        check_floor(token_floor).context("token_floor")?;
+        let network = self.network(&http)?;
+        ensure!(self.max_connections() >= 64, "max_connections must be 64 or more");
+        ensure!(self.worker_threads() <= 1024, "worker_threads must be 1024 or less");
+        let tls = self.tls()?;
+        let collector = self.otlp_endpoint.as_ref().map(|url| url.parse()).transpose()?;
+        let trace_one_in = NonZeroU32::new(self.trace_one_in());
+        ensure!(collector.is_some() || trace_one_in.is_none(), "trace_one_in needs otlp_endpoint");
+        let run = || Some(PathBuf::from(RUN)).filter(|run| run.is_dir());
+        let admin_socket = self.admin_socket.clone().or_else(|| Some(run()?.join(ADMIN_SOCKET)));
+        Ok(Config {
+            node: NodeAddress { id, http, rpc },
+            peers: nodes("--peer", &self.peer)?,
+            bind_http,
+            bind_rpc,
+            data_dir,
+            joining,
+            network,
+            policy: self.policy()?,
+            max_connections: self.max_connections(),
+            connections_per_address: NonZeroUsize::new(self.connections_per_address()),
+            worker_threads: self.worker_threads(),
+            memory: self.memory,
+            admin_socket: admin_socket.filter(|_| tls.is_some()),
+            tls,
+            first_admin: self.first_admin.as_deref().map(first_admin).transpose()?,
+            metrics_open: self.metrics_open(),
+            insecure: self.insecure(),
+            collector,
+            trace_one_in,
+            cluster_id: self.cluster_id,
+            audit_log: self.audit_log,
+            log_level: log_level::filter(&self.log_level.unwrap_or_default())?,
+            log_format: self.log_format.unwrap_or_default(),
+            exit_with_parent,
+            versions: Versions::CLUSTER,
+        })
+    }
+
+    /// `http` is the node's own HTTP address, whose host clients may always use.
+    fn network(&self, http: &str) -> anyhow::Result<tenure_network::Config> {
+        let hosts = self.hosts.iter().flat_map(|text| list(text)).map(input::host);
+        let mut hosts =
+            hosts.collect::<Result<Vec<_>, _>>().map_err(|why| anyhow!("--hosts: {why}"))?;
+        hosts.extend(http.rsplit_once(':').map(|(host, _)| host.to_owned()));
         let profile = self.profile.unwrap_or_default();
         let [heartbeat_ms, election_min_ms, election_max_ms] = profile.timing_ms();
         let heartbeat_ms = self.heartbeat_ms.unwrap_or(heartbeat_ms);
@@ -235,80 +240,55 @@ impl Settings {
             election_min_ms < election_max_ms,
             "election_min_ms must be less than election_max_ms"
         );
+        ensure!(self.snapshot_entries() > 0, "snapshot_entries must be 1 or more");
+        ensure!(self.request_timeout_ms() > 0, "request_timeout_ms must be 1 or more");
+        Ok(tenure_network::Config {
+            region: self.region.clone(),
+            profile,
+            heartbeat: Duration::from_millis(heartbeat_ms),
+            election_min: Duration::from_millis(election_min_ms),
+            election_max: Duration::from_millis(election_max_ms),
+            // Members without a leader call when they stand for election.
+            alone_after: Duration::from_millis(election_max_ms) * 2,
+            snapshot_entries: self.snapshot_entries(),
+            purge_interval: Duration::from_millis(self.purge_interval_ms()),
+            request_timeout: Duration::from_millis(self.request_timeout_ms()),
+            local_replay: Duration::from_millis(self.local_replay_ms()),
+            max_waiters: self.max_waiters(),
+            credential_rate: NonZeroU32::new(self.credential_rate()),
+            min_free_disk: self.min_free_disk_mb().saturating_mul(MIB),
+            hosts,
+            token_floor: check_floor(self.token_floor.unwrap_or(0)).context("token_floor")?,
+            slow: Duration::from_millis(self.slow_ms()),
+            history: true,
+            ..tenure_network::Config::default()
+        })
+    }
+
+    fn policy(&self) -> anyhow::Result<Policy> {
         ensure!(self.voters != Some(0), "voters must be 1 or more");
-        let snapshot_entries = self.snapshot_entries.unwrap_or(50_000);
-        ensure!(snapshot_entries > 0, "snapshot_entries must be 1 or more");
-        let request_timeout_ms = self.request_timeout_ms.unwrap_or(3000);
-        ensure!(request_timeout_ms > 0, "request_timeout_ms must be 1 or more");
-        let max_connections = self.max_connections.unwrap_or(MAX_CONNECTIONS);
-        ensure!(max_connections >= 64, "max_connections must be 64 or more");
-        let worker_threads = self.worker_threads.unwrap_or(0);
-        ensure!(worker_threads <= 1024, "worker_threads must be 1024 or less");
-        let purge_interval_ms = self.purge_interval_ms.unwrap_or(1000);
-        let tls = match (self.tls_cert, self.tls_key, self.tls_ca) {
+        let mut policy = Policy::default();
+        policy.voters = self.voters.and_then(NonZeroU32::new);
+        policy.idle_tick = Duration::from_millis(self.idle_tick_ms());
+        policy.max_result_sizes = result_sizes::read(&self.max_result_size)?;
+        Ok(policy)
+    }
+
+    fn tls(&self) -> anyhow::Result<Option<TlsFiles>> {
+        let http_client_ca = self.http_client_ca.clone();
+        let tls = match (self.tls_cert.clone(), self.tls_key.clone(), self.tls_ca.clone()) {
             (Some(certificate), Some(key), Some(ca)) => {
-                Some(TlsFiles { certificate, key, ca, http_client_ca: self.http_client_ca })
+                Some(TlsFiles { certificate, key, ca, http_client_ca })
             }
-            (None, None, None) if self.http_client_ca.is_some() => {
+            (None, None, None) if http_client_ca.is_some() => {
                 bail!("http_client_ca needs tls_cert")
             }
             (None, None, None) => None,
             _ => bail!("tls_cert, tls_key and tls_ca are required together, or none of them"),
         };
         ensure!(tls.is_some() || self.first_admin.is_none(), "first_admin needs tls_cert");
-        let insecure = self.insecure.unwrap_or(false);
-        ensure!(tls.is_none() || !insecure, "insecure and tls_cert cannot be combined");
-        let collector = self.otlp_endpoint.map(|url| url.parse()).transpose()?;
-        let trace_one_in = self.trace_one_in.and_then(NonZeroU32::new);
-        ensure!(collector.is_some() || trace_one_in.is_none(), "trace_one_in needs otlp_endpoint");
-        let run = || Some(PathBuf::from(RUN)).filter(|run| run.is_dir());
-        let admin_socket = self.admin_socket.or_else(|| Some(run()?.join(ADMIN_SOCKET)));
-        let admin_socket = admin_socket.filter(|_| tls.is_some());
-        Ok(Config {
-            node,
-            peers,
-            bind_http,
-            bind_rpc,
-            data_dir,
-            joining,
-            token_floor,
-            cluster_id: self.cluster_id,
-            region: self.region,
-            profile,
-            heartbeat: Duration::from_millis(heartbeat_ms),
-            election_min: Duration::from_millis(election_min_ms),
-            election_max: Duration::from_millis(election_max_ms),
-            snapshot_entries,
-            memory: self.memory,
-            voters: self.voters.and_then(NonZeroU32::new),
-            purge_interval: Duration::from_millis(purge_interval_ms),
-            idle_tick: Duration::from_millis(self.idle_tick_ms.unwrap_or(2000)),
-            request_timeout: Duration::from_millis(request_timeout_ms),
-            local_replay: Duration::from_millis(self.local_replay_ms.unwrap_or(10_000)),
-            max_waiters: self.max_waiters.unwrap_or(100_000),
-            max_connections,
-            connections_per_address: self.connections_per_address.and_then(NonZeroUsize::new),
-            credential_rate: self.credential_rate.and_then(NonZeroU32::new),
-            max_result_sizes: result_sizes::read(&self.max_result_size)?,
-            worker_threads,
-            hosts,
-            min_free_disk_bytes: self
-                .min_free_disk_mb
-                .map_or(MIN_FREE_DISK_BYTES, |least| least.saturating_mul(MIB)),
-            tls,
-            first_admin: self.first_admin.as_deref().map(first_admin).transpose()?,
-            metrics_open: self.metrics_open.unwrap_or(false),
-            insecure,
-            admin_socket,
-            audit_log: self.audit_log,
-            slow: Duration::from_millis(self.slow_ms.unwrap_or(500)),
-            collector,
-            trace_one_in,
-            log_level: log_level::filter(&self.log_level.unwrap_or_default())?,
-            log_format: self.log_format.unwrap_or_default(),
-            exit_with_parent,
-            versions: Versions::CLUSTER,
-        })
+        ensure!(tls.is_none() || !self.insecure(), "insecure and tls_cert cannot be combined");
+        Ok(tls)
     }
 }
 
@@ -389,12 +369,12 @@ mod tests {
         let file = settings(&format!("{LEAST}heartbeat_ms = 7\nelection-min-ms = 600\n"));
         let flags = Settings { heartbeat_ms: Some(50), ..Settings::default() };
         let config = flags.over(file).check(false).unwrap();
-        assert_eq!(config.heartbeat, Duration::from_millis(50));
-        assert_eq!(config.election_min, Duration::from_millis(600));
-        assert_eq!(config.election_max, Duration::from_millis(1000));
-        assert_eq!(config.purge_interval, Duration::from_millis(1000));
-        assert_eq!(config.hosts, ["127.0.0.1"]);
-        assert_eq!(config.min_free_disk_bytes, 256 * 1024 * 1024);
+        assert_eq!(config.network.heartbeat, Duration::from_millis(50));
+        assert_eq!(config.network.election_min, Duration::from_millis(600));
+        assert_eq!(config.network.election_max, Duration::from_millis(1000));
+        assert_eq!(config.network.purge_interval, Duration::from_millis(1000));
+        assert_eq!(config.network.hosts, ["127.0.0.1"]);
+        assert_eq!(config.network.min_free_disk, 256 * 1024 * 1024);
         assert_eq!(config.node, node(1));
         assert_eq!(config.joining, JoinSetting::None);
     }
@@ -464,7 +444,7 @@ mod tests {
     fn lists_are_read_with_any_usual_separator() {
         let read = |more: &str| settings(&format!("{LEAST}{more}")).check(false).unwrap();
         for hosts in ["'a, b'", "['a', 'https://b:443/']", "['a b,']"] {
-            assert_eq!(read(&format!("hosts = {hosts}")).hosts, ["a", "b", "127.0.0.1"]);
+            assert_eq!(read(&format!("hosts = {hosts}")).network.hosts, ["a", "b", "127.0.0.1"]);
         }
         for between in [" ", ",", "; ", "\\n"] {
             let list =

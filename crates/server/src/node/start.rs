@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use anyhow::Context as _;
 use tenure_network::clock::RealClock;
-use tenure_network::{AuditLog, Node, Policy, Security, Setup, Slots, Tracing};
+use tenure_network::{AuditLog, Node, Security, Setup, Slots, Tracing};
 use tenure_storage::Disk;
 use tenure_transport::Tcp;
 use tokio::net::TcpListener;
@@ -87,40 +87,18 @@ async fn start_as(
     // The ports are open. The node may wait for the other first ones from here on, which are perhaps
     // started after this one.
     notify(READY);
-    let mut policy = Policy::default();
-    policy.voters = config.voters;
-    policy.idle_tick = config.idle_tick;
-    policy.max_result_sizes.clone_from(&config.max_result_sizes);
-    Ok(Node::start_with(setup, policy).await?)
+    Ok(Node::start_with(setup, config.policy.clone()).await?)
 }
 
 fn network(config: &Config, descriptors: usize) -> tenure_network::Config {
     tenure_network::Config {
         address: member(&config.node),
         peers: config.peers.iter().map(|node| (node.id, member(node))).collect(),
-        region: config.region.clone(),
-        profile: config.profile,
-        heartbeat: config.heartbeat,
-        election_min: config.election_min,
-        election_max: config.election_max,
-        // Members without a leader call when they stand for election.
-        alone_after: config.election_max * 2,
-        snapshot_entries: config.snapshot_entries,
-        purge_interval: config.purge_interval,
-        request_timeout: config.request_timeout,
-        local_replay: config.local_replay,
-        max_waiters: config.max_waiters,
-        credential_rate: config.credential_rate,
         places: Slots {
             per_address: config.connections_per_address,
             ..Slots::within(connections(config.max_connections, descriptors))
         },
-        min_free_disk: config.min_free_disk_bytes,
-        hosts: config.hosts.clone(),
-        token_floor: config.token_floor,
-        slow: config.slow,
-        history: true,
-        ..tenure_network::Config::default()
+        ..config.network.clone()
     }
 }
 

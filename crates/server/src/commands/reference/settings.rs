@@ -4,6 +4,7 @@ use clap::{Arg, CommandFactory as _};
 
 use super::{check_page, table};
 use crate::commands::{Cli, help};
+use crate::node::config::HEADINGS;
 
 fn row(flag: &Arg) -> [String; 4] {
     let help = flag.get_help().unwrap().to_string();
@@ -43,11 +44,11 @@ fn flags(command: &str, wanted: impl Fn(&Arg) -> bool) -> String {
 #[test]
 fn the_page_of_settings_has_those_of_the_code() {
     let is_common = |flag: &Arg| ["help", "version", "output"].contains(&flag.get_id().as_str());
-    let node = help::NODE_FLAGS.map(|(heading, _)| {
+    let node = HEADINGS.iter().map(|&heading| {
         let table = flags("server", |flag| flag.get_help_heading() == Some(heading));
         format!("### {heading}\n\n{table}")
     });
-    let node = node.join("\n");
+    let node = node.collect::<Vec<_>>().join("\n");
     let client = flags("acquire", |flag| {
         flag.get_id() == "output" || matches!(flag.get_help_heading(), Some("Cluster" | "Access"))
     });

@@ -1,238 +1,225 @@
 //! The settings as flags, variables or a file give them. They are read and merged here, and not
-//! checked yet.
+//! checked yet. To add a setting, declare it here, and use it in `Settings::check`.
 //!
 //! clap puts flags over variables, and [`Settings::over`] puts both over the file. A library for layers
 //! would lose the line of a wrong key. It would also mix `join` of one source with `bootstrap` of another.
 
 use std::path::{Path, PathBuf};
+use std::time::Duration;
 
 use serde::{Deserialize, Deserializer};
 use tenure_network::Profile;
 use tenure_state_machine::placement::Region;
 
+use super::declare::settings;
+use super::{MAX_CONNECTIONS, MIB};
 use crate::cli::input;
 use crate::node::audit::is_stdout;
 use crate::node::memory::Memory;
 
-/// The settings from one source. None means that the source does not set it.
-#[derive(Debug, Default, PartialEq, clap::Args, Deserialize)]
-#[serde(deny_unknown_fields, default)]
-pub(super) struct Settings {
-    /// Node ID: a positive integer not used before in the cluster, or auto to get the next free ID
-    /// on joining
-    #[arg(long, env = "TENURE_ID", value_parser = given_id)]
-    #[serde(deserialize_with = "id_in_file")]
-    pub(super) id: Option<GivenId>,
-    /// HTTP address to listen on and advertise
-    #[arg(long, env = "TENURE_HTTP", value_name = "HOST:PORT")]
-    pub(super) http: Option<String>,
-    /// RPC address to listen on and advertise, for peers and native clients
-    #[arg(long, env = "TENURE_RPC", value_name = "HOST:PORT")]
-    pub(super) rpc: Option<String>,
-    /// HTTP listen address, if it differs from the advertised one [default: --http]
-    #[arg(long, env = "TENURE_BIND_HTTP", value_name = "HOST:PORT")]
-    #[serde(alias = "bind-http")]
-    pub(super) bind_http: Option<String>,
-    /// RPC listen address, if it differs from the advertised one [default: --rpc]
-    #[arg(long, env = "TENURE_BIND_RPC", value_name = "HOST:PORT")]
-    #[serde(alias = "bind-rpc")]
-    pub(super) bind_rpc: Option<String>,
-    /// Directory for the node's log and state
-    #[arg(long, env = "TENURE_DATA_DIR", value_name = "DIR")]
-    #[serde(alias = "data-dir")]
-    pub(super) data_dir: Option<PathBuf>,
-    /// An initial member; repeat for each, with the same list on every node. Ignored if the node
-    /// has a log
-    #[arg(long, env = "TENURE_BOOTSTRAP", value_name = "ID=HTTP,RPC", conflicts_with = "join")]
-    #[serde(deserialize_with = "input::texts")]
-    pub(super) bootstrap: Vec<String>,
-    /// With --bootstrap: issue only fencing tokens above N, the highest from an earlier cluster.
-    /// Use the same value on all initial members
-    #[arg(long, env = "TENURE_TOKEN_FLOOR", value_name = "N")]
-    #[serde(alias = "token-floor")]
-    pub(super) token_floor: Option<u64>,
-    /// Join this member's cluster as a learner. Ignored if the node has a log
-    #[arg(long, env = "TENURE_JOIN", value_name = "URL")]
-    pub(super) join: Option<String>,
-    /// Override a member's addresses after too many members moved at once; repeat for each. Remove
-    /// it once `cluster status` shows the new addresses
-    #[arg(long, env = "TENURE_PEER", value_name = "ID=HTTP,RPC")]
-    #[serde(deserialize_with = "input::texts")]
-    pub(super) peer: Vec<String>,
-    /// Cluster ID [default: a hash of the bootstrap list]
-    #[arg(long, env = "TENURE_CLUSTER_ID", value_name = "ID")]
-    #[serde(alias = "cluster-id")]
-    pub(super) cluster_id: Option<String>,
-    /// Region of the node, such as eu-west. Used by clients in that region and by `tenure cluster
-    /// prefer`
-    #[arg(long, env = "TENURE_REGION", value_name = "NAME")]
-    pub(super) region: Option<Region>,
-    /// Timing preset, the same on all nodes: lan for round trips up to 50 ms, wan for up to 300 ms
-    /// (the next three settings become 400, 1500 and 3000), or auto to measure [default: lan]
-    #[arg(long, env = "TENURE_PROFILE", value_name = "lan|wan|auto")]
-    pub(super) profile: Option<Profile>,
-    /// Interval between the leader's heartbeats [default: 100]
-    #[arg(long, env = "TENURE_HEARTBEAT_MS", value_name = "MS")]
-    #[serde(alias = "heartbeat-ms")]
-    pub(super) heartbeat_ms: Option<u64>,
-    /// Minimum election timeout [default: 500]
-    #[arg(long, env = "TENURE_ELECTION_MIN_MS", value_name = "MS")]
-    #[serde(alias = "election-min-ms")]
-    pub(super) election_min_ms: Option<u64>,
-    /// Maximum election timeout [default: 1000]
-    #[arg(long, env = "TENURE_ELECTION_MAX_MS", value_name = "MS")]
-    #[serde(alias = "election-max-ms")]
-    pub(super) election_max_ms: Option<u64>,
-    /// Log entries between snapshots [default: 50000]
-    #[arg(long, env = "TENURE_SNAPSHOT_ENTRIES", value_name = "N")]
-    #[serde(alias = "snapshot-entries")]
-    pub(super) snapshot_entries: Option<u64>,
-    /// Interval between purges of expired records; 0 disables them [default: 1000]
-    #[arg(long, env = "TENURE_PURGE_INTERVAL_MS", value_name = "MS")]
-    #[serde(alias = "purge-interval-ms")]
-    pub(super) purge_interval_ms: Option<u64>,
-    /// Interval at which an idle leader writes cluster time to the log; 0 disables it [default:
-    /// 2000]
-    #[arg(long, env = "TENURE_IDLE_TICK_MS", value_name = "MS")]
-    #[serde(alias = "idle-tick-ms")]
-    pub(super) idle_tick_ms: Option<u64>,
-    /// Request timeout, excluding any wait [default: 3000]
-    #[arg(long, env = "TENURE_REQUEST_TIMEOUT_MS", value_name = "MS")]
-    #[serde(alias = "request-timeout-ms")]
-    pub(super) request_timeout_ms: Option<u64>,
-    /// How long the node serves duplicates locally after it last received the leader's time; 0
-    /// disables it [default: 10000]
-    #[arg(long, env = "TENURE_LOCAL_REPLAY_MS", value_name = "MS")]
-    #[serde(alias = "local-replay-ms")]
-    pub(super) local_replay_ms: Option<u64>,
-    /// Maximum requests waiting for records [default: 100000]
-    #[arg(long, env = "TENURE_MAX_WAITERS", value_name = "N")]
-    #[serde(alias = "max-waiters")]
-    pub(super) max_waiters: Option<usize>,
-    /// Maximum connections per port; reduced if the open file limit is low [default: 11600]
-    #[arg(long, env = "TENURE_MAX_CONNECTIONS", value_name = "N")]
-    #[serde(alias = "max-connections")]
-    pub(super) max_connections: Option<usize>,
-    /// Maximum client connections per IP address and port; 0 means unlimited [default: 0]
-    #[arg(long, env = "TENURE_CONNECTIONS_PER_ADDRESS", value_name = "N")]
-    #[serde(alias = "connections-per-address")]
-    pub(super) connections_per_address: Option<usize>,
-    /// Maximum requests per second per credential on this node; 0 means unlimited. Heartbeats,
-    /// lease endings and operators are exempt [default: 0]
-    #[arg(long, env = "TENURE_CREDENTIAL_RATE", value_name = "N")]
-    #[serde(alias = "credential-rate")]
-    pub(super) credential_rate: Option<u32>,
-    /// Maximum result size in a scope, such as `team-a/*=64KiB`; at least 4KiB. A final `*` makes a
-    /// prefix, and the longest match applies. A larger result completes its record, but is not kept
-    #[arg(long, env = "TENURE_MAX_RESULT_SIZE", value_name = "SCOPE=SIZE,..")]
-    #[serde(alias = "max-result-size", deserialize_with = "input::texts")]
-    pub(super) max_result_size: Vec<String>,
-    /// Threads that serve requests; 0 means one per CPU [default: 0]
-    #[arg(long, env = "TENURE_WORKER_THREADS", value_name = "N")]
-    #[serde(alias = "worker-threads")]
-    pub(super) worker_threads: Option<usize>,
-    /// Additional host names that HTTP clients may use. IP addresses, localhost, the node's own
-    /// name and the names in its certificate are always allowed
-    #[arg(long, env = "TENURE_HOSTS", value_name = "NAME,..")]
-    #[serde(deserialize_with = "input::texts")]
-    pub(super) hosts: Vec<String>,
-    /// Minimum free disk space. Below it, a leader transfers leadership, or else refuses acquires,
-    /// heartbeats, completes and new credentials [default: 256]
-    #[arg(long, env = "TENURE_MIN_FREE_DISK_MB", value_name = "MB")]
-    #[serde(alias = "min-free-disk-mb")]
-    pub(super) min_free_disk_mb: Option<u64>,
-    /// Memory budget of the process, such as 8GiB; at least 256MiB [default: 2GiB, or 75% of the
-    /// container's or machine's memory if that is less]
-    #[arg(long, env = "TENURE_MEMORY", value_name = "SIZE")]
-    pub(super) memory: Option<Memory>,
-    /// Target number of voters. Until it is reached, the leader promotes healthy learners that also
-    /// have this setting
-    #[arg(long, env = "TENURE_VOTERS", value_name = "N")]
-    pub(super) voters: Option<u32>,
-    /// Node certificate, in PEM (see `tenure init`). Requires TLS on both ports, and a credential
-    /// from every client
-    #[arg(long, env = "TENURE_TLS_CERT", value_name = "FILE")]
-    #[serde(alias = "tls-cert")]
-    pub(super) tls_cert: Option<PathBuf>,
-    /// Private key of the certificate, in PEM; must be readable only by its owner
-    #[arg(long, env = "TENURE_TLS_KEY", value_name = "FILE")]
-    #[serde(alias = "tls-key")]
-    pub(super) tls_key: Option<PathBuf>,
-    /// CAs that sign node certificates, in PEM. All three TLS files are reloaded on change and on
-    /// SIGHUP
-    #[arg(long, env = "TENURE_TLS_CA", value_name = "FILE")]
-    #[serde(alias = "tls-ca")]
-    pub(super) tls_ca: Option<PathBuf>,
-    /// Require HTTP clients, including probes, to present a certificate from one of these CAs
-    /// (mTLS), in PEM. Commands such as `tenure cluster` then need a proxy, or a node without this
-    /// setting
-    #[arg(long, env = "TENURE_HTTP_CLIENT_CA", value_name = "FILE")]
-    #[serde(alias = "http-client-ca")]
-    pub(super) http_client_ca: Option<PathBuf>,
-    /// ID and secret hash of the first admin credential; used only while the cluster has no
-    /// credentials
-    #[arg(long, env = "TENURE_FIRST_ADMIN", value_name = "ID:SHA256")]
-    #[serde(alias = "first-admin")]
-    pub(super) first_admin: Option<String>,
-    /// Serve metrics without a credential on a TLS node. On a loopback address, they need none
-    /// anyway [default: false]
-    #[arg(
-        long,
-        env = "TENURE_METRICS_OPEN",
-        value_name = "BOOL",
-        num_args = 0..=1,
-        require_equals = true,
-        default_missing_value = "true",
-        value_parser = input::switch
-    )]
-    #[serde(alias = "metrics-open", deserialize_with = "switch_in_file")]
-    pub(super) metrics_open: Option<bool>,
-    /// Allow non-loopback addresses without TLS. Anyone who can connect can read and change every
-    /// record [default: false]
-    #[arg(
-        long,
-        env = "TENURE_INSECURE",
-        value_name = "BOOL",
-        num_args = 0..=1,
-        require_equals = true,
-        default_missing_value = "true",
-        value_parser = input::switch
-    )]
-    #[serde(deserialize_with = "switch_in_file")]
-    pub(super) insecure: Option<bool>,
-    /// Socket for `tenure admin-credential`, usable by root and the node's user; requires TLS
-    /// [default: /run/tenure/admin.sock, if its directory exists]
-    #[arg(long, env = "TENURE_ADMIN_SOCKET", value_name = "PATH")]
-    #[serde(alias = "admin-socket")]
-    pub(super) admin_socket: Option<PathBuf>,
-    /// Audit log file, or - for standard output, with one JSON line per refused caller and per
-    /// operator change [default: none]
-    #[arg(long, env = "TENURE_AUDIT_LOG", value_name = "FILE")]
-    #[serde(alias = "audit-log")]
-    pub(super) audit_log: Option<PathBuf>,
-    /// Log a timing breakdown of requests slower than this, excluding any wait; at most one per
-    /// second. 0 disables it [default: 500]
-    #[arg(long, env = "TENURE_SLOW_MS", value_name = "MS")]
-    #[serde(alias = "slow-ms")]
-    pub(super) slow_ms: Option<u64>,
-    /// OpenTelemetry collector (OTLP over HTTP), such as http://localhost:4318. Requests that the
-    /// caller sampled are traced [default: no traces]
-    #[arg(long, env = "TENURE_OTLP_ENDPOINT", value_name = "URL")]
-    #[serde(alias = "otlp-endpoint")]
-    pub(super) otlp_endpoint: Option<String>,
-    /// Also trace one in N requests that have no trace context; 0 means none [default: 0]
-    #[arg(long, env = "TENURE_TRACE_ONE_IN", value_name = "N")]
-    #[serde(alias = "trace-one-in")]
-    pub(super) trace_one_in: Option<u32>,
-    /// Log level (error, warn, info, debug, trace or off), or a filter such as
-    /// tenure_network=debug,warn [default: info]
-    #[arg(long, env = "TENURE_LOG_LEVEL", value_name = "LEVEL")]
-    #[serde(alias = "log-level")]
-    pub(super) log_level: Option<String>,
-    /// Log format [default: text]
-    #[arg(long, env = "TENURE_LOG_FORMAT", value_enum, hide_default_value = true)]
-    #[serde(alias = "log-format")]
-    pub(super) log_format: Option<LogFormat>,
+settings! {
+    "Node" {
+        /// Node ID: a positive integer not used before in the cluster, or auto to get the next free
+        /// ID on joining
+        #[arg(value_parser = given_id)]
+        #[serde(deserialize_with = "id_in_file")]
+        id: Option<GivenId>;
+        /// Directory for the node's log and state
+        #[arg(value_name = "DIR")]
+        data_dir: Option<PathBuf>;
+        /// HTTP address to listen on and advertise
+        #[arg(value_name = "HOST:PORT")]
+        http: Option<String>;
+        /// RPC address to listen on and advertise, for peers and native clients
+        #[arg(value_name = "HOST:PORT")]
+        rpc: Option<String>;
+        /// HTTP listen address, if it differs from the advertised one [default: --http]
+        #[arg(value_name = "HOST:PORT")]
+        bind_http: Option<String>;
+        /// RPC listen address, if it differs from the advertised one [default: --rpc]
+        #[arg(value_name = "HOST:PORT")]
+        bind_rpc: Option<String>;
+        /// Region of the node, such as eu-west. Used by clients in that region and by `tenure
+        /// cluster prefer`
+        #[arg(value_name = "NAME")]
+        region: Option<Region>;
+    }
+    "Membership" {
+        /// An initial member; repeat for each, with the same list on every node. Ignored if the
+        /// node has a log
+        #[arg(value_name = "ID=HTTP,RPC", conflicts_with = "join")]
+        #[serde(deserialize_with = "input::texts")]
+        bootstrap: Vec<String>;
+        /// Join this member's cluster as a learner. Ignored if the node has a log
+        #[arg(value_name = "URL")]
+        join: Option<String>;
+        /// Target number of voters. Until it is reached, the leader promotes healthy learners that
+        /// also have this setting
+        #[arg(value_name = "N")]
+        voters: Option<u32>;
+        /// Cluster ID [default: a hash of the bootstrap list]
+        #[arg(value_name = "ID")]
+        cluster_id: Option<String>;
+        /// With --bootstrap: issue only fencing tokens above N, the highest from an earlier
+        /// cluster. Use the same value on all initial members
+        #[arg(value_name = "N")]
+        token_floor: Option<u64>;
+        /// Override a member's addresses after too many members moved at once; repeat for each.
+        /// Remove it once `cluster status` shows the new addresses
+        #[arg(value_name = "ID=HTTP,RPC")]
+        #[serde(deserialize_with = "input::texts")]
+        peer: Vec<String>;
+    }
+    "Security" {
+        /// Node certificate, in PEM (see `tenure init`). Requires TLS on both ports, and a
+        /// credential from every client
+        #[arg(value_name = "FILE")]
+        tls_cert: Option<PathBuf>;
+        /// Private key of the certificate, in PEM; must be readable only by its owner
+        #[arg(value_name = "FILE")]
+        tls_key: Option<PathBuf>;
+        /// CAs that sign node certificates, in PEM. All three TLS files are reloaded on change and
+        /// on SIGHUP
+        #[arg(value_name = "FILE")]
+        tls_ca: Option<PathBuf>;
+        /// Require HTTP clients, including probes, to present a certificate from one of these CAs
+        /// (mTLS), in PEM. Commands such as `tenure cluster` then need a proxy, or a node without
+        /// this setting
+        #[arg(value_name = "FILE")]
+        http_client_ca: Option<PathBuf>;
+        /// ID and secret hash of the first admin credential; used only while the cluster has no
+        /// credentials
+        #[arg(value_name = "ID:SHA256")]
+        first_admin: Option<String>;
+        /// Socket for `tenure admin-credential`, usable by root and the node's user; requires TLS
+        /// [default: /run/tenure/admin.sock, if its directory exists]
+        #[arg(value_name = "PATH")]
+        admin_socket: Option<PathBuf>;
+        /// Additional host names that HTTP clients may use. IP addresses, localhost, the node's own
+        /// name and the names in its certificate are always allowed
+        #[arg(value_name = "NAME,..")]
+        #[serde(deserialize_with = "input::texts")]
+        hosts: Vec<String>;
+        /// Serve metrics without a credential on a TLS node. On a loopback address, they need none
+        /// anyway
+        #[arg(
+            value_name = "BOOL",
+            num_args = 0..=1,
+            require_equals = true,
+            default_missing_value = "true",
+            value_parser = input::switch
+        )]
+        #[serde(deserialize_with = "switch_in_file")]
+        metrics_open: Option<bool> = false;
+        /// Allow non-loopback addresses without TLS. Anyone who can connect can read and change
+        /// every record
+        #[arg(
+            value_name = "BOOL",
+            num_args = 0..=1,
+            require_equals = true,
+            default_missing_value = "true",
+            value_parser = input::switch
+        )]
+        #[serde(deserialize_with = "switch_in_file")]
+        insecure: Option<bool> = false;
+    }
+    "Resource limits" {
+        /// Memory budget of the process, such as 8GiB; at least 256MiB [default: 2GiB, or 75% of
+        /// the container's or machine's memory if that is less]
+        #[arg(value_name = "SIZE")]
+        memory: Option<Memory>;
+        /// Threads that serve requests; 0 means one per CPU
+        #[arg(value_name = "N")]
+        worker_threads: Option<usize> = 0;
+        /// Minimum free disk space. Below it, a leader transfers leadership, or else refuses
+        /// acquires, heartbeats, completes and new credentials
+        #[arg(value_name = "MB")]
+        min_free_disk_mb: Option<u64> = network().min_free_disk / MIB;
+        /// Maximum connections per port; reduced if the open file limit is low
+        #[arg(value_name = "N")]
+        max_connections: Option<usize> = MAX_CONNECTIONS;
+        /// Maximum client connections per IP address and port; 0 means unlimited
+        #[arg(value_name = "N")]
+        connections_per_address: Option<usize> = 0;
+        /// Maximum requests waiting for records
+        #[arg(value_name = "N")]
+        max_waiters: Option<usize> = network().max_waiters;
+        /// Maximum requests per second per credential on this node; 0 means unlimited. Heartbeats,
+        /// lease endings and operators are exempt
+        #[arg(value_name = "N")]
+        credential_rate: Option<u32> = 0;
+        /// Maximum result size in a scope, such as `team-a/*=64KiB`; at least 4KiB. A final `*`
+        /// makes a prefix, and the longest match applies. A larger result completes its record, but
+        /// is not kept
+        #[arg(value_name = "SCOPE=SIZE,..")]
+        #[serde(deserialize_with = "input::texts")]
+        max_result_size: Vec<String>;
+    }
+    "Timing" {
+        /// Timing preset, the same on all nodes: lan for round trips up to 50 ms, wan for up to 300
+        /// ms (the next three settings become 400, 1500 and 3000), or auto to measure [default:
+        /// lan]
+        #[arg(value_name = "lan|wan|auto")]
+        profile: Option<Profile>;
+        /// Interval between the leader's heartbeats [default: 100]
+        #[arg(value_name = "MS")]
+        heartbeat_ms: Option<u64>;
+        /// Minimum election timeout [default: 500]
+        #[arg(value_name = "MS")]
+        election_min_ms: Option<u64>;
+        /// Maximum election timeout [default: 1000]
+        #[arg(value_name = "MS")]
+        election_max_ms: Option<u64>;
+        /// Request timeout, excluding any wait
+        #[arg(value_name = "MS")]
+        request_timeout_ms: Option<u64> = millis(network().request_timeout);
+        /// How long the node serves duplicates locally after it last received the leader's time; 0
+        /// disables it
+        #[arg(value_name = "MS")]
+        local_replay_ms: Option<u64> = 10_000;
+        /// Interval between purges of expired records; 0 disables them
+        #[arg(value_name = "MS")]
+        purge_interval_ms: Option<u64> = millis(network().purge_interval);
+        /// Interval at which an idle leader writes cluster time to the log; 0 disables it
+        #[arg(value_name = "MS")]
+        idle_tick_ms: Option<u64> = 2000;
+        /// Log entries between snapshots
+        #[arg(value_name = "N")]
+        snapshot_entries: Option<u64> = network().snapshot_entries;
+    }
+    "Logs and traces" {
+        /// Log level (error, warn, info, debug, trace or off), or a filter such as
+        /// tenure_network=debug,warn [default: info]
+        #[arg(value_name = "LEVEL")]
+        log_level: Option<String>;
+        /// Log format [default: text]
+        #[arg(value_enum, hide_default_value = true)]
+        log_format: Option<LogFormat>;
+        /// Audit log file, or - for standard output, with one JSON line per refused caller and per
+        /// operator change [default: none]
+        #[arg(value_name = "FILE")]
+        audit_log: Option<PathBuf>;
+        /// Log a timing breakdown of requests slower than this, excluding any wait; at most one per
+        /// second. 0 disables it
+        #[arg(value_name = "MS")]
+        slow_ms: Option<u64> = 500;
+        /// OpenTelemetry collector (OTLP over HTTP), such as http://localhost:4318. Requests that
+        /// the caller sampled are traced [default: no traces]
+        #[arg(value_name = "URL")]
+        otlp_endpoint: Option<String>;
+        /// Also trace one in N requests that have no trace context; 0 means none
+        #[arg(value_name = "N")]
+        trace_one_in: Option<u32> = 0;
+    }
+}
+
+/// The defaults that a node has in a library, too.
+fn network() -> tenure_network::Config {
+    tenure_network::Config::default()
+}
+
+fn millis(duration: Duration) -> u64 {
+    u64::try_from(duration.as_millis()).unwrap_or(u64::MAX)
 }
 
 /// The id of a node in its settings.
@@ -330,61 +317,12 @@ impl Settings {
 
     /// Takes each setting from `self`, or else from `below`. `bootstrap` and `join` count as one
     /// setting.
-    pub(super) fn over(self, below: Self) -> Self {
-        let enters = !self.bootstrap.is_empty() || self.join.is_some();
-        let (bootstrap, join) =
-            if enters { (self.bootstrap, self.join) } else { (below.bootstrap, below.join) };
-        Self {
-            id: self.id.or(below.id),
-            http: self.http.or(below.http),
-            rpc: self.rpc.or(below.rpc),
-            bind_http: self.bind_http.or(below.bind_http),
-            bind_rpc: self.bind_rpc.or(below.bind_rpc),
-            data_dir: self.data_dir.or(below.data_dir),
-            bootstrap,
-            join,
-            peer: if self.peer.is_empty() { below.peer } else { self.peer },
-            token_floor: self.token_floor.or(below.token_floor),
-            cluster_id: self.cluster_id.or(below.cluster_id),
-            region: self.region.or(below.region),
-            profile: self.profile.or(below.profile),
-            heartbeat_ms: self.heartbeat_ms.or(below.heartbeat_ms),
-            election_min_ms: self.election_min_ms.or(below.election_min_ms),
-            election_max_ms: self.election_max_ms.or(below.election_max_ms),
-            snapshot_entries: self.snapshot_entries.or(below.snapshot_entries),
-            purge_interval_ms: self.purge_interval_ms.or(below.purge_interval_ms),
-            idle_tick_ms: self.idle_tick_ms.or(below.idle_tick_ms),
-            request_timeout_ms: self.request_timeout_ms.or(below.request_timeout_ms),
-            local_replay_ms: self.local_replay_ms.or(below.local_replay_ms),
-            max_waiters: self.max_waiters.or(below.max_waiters),
-            max_connections: self.max_connections.or(below.max_connections),
-            connections_per_address: self.connections_per_address.or(below.connections_per_address),
-            credential_rate: self.credential_rate.or(below.credential_rate),
-            max_result_size: if self.max_result_size.is_empty() {
-                below.max_result_size
-            } else {
-                self.max_result_size
-            },
-            worker_threads: self.worker_threads.or(below.worker_threads),
-            hosts: if self.hosts.is_empty() { below.hosts } else { self.hosts },
-            memory: self.memory.or(below.memory),
-            voters: self.voters.or(below.voters),
-            min_free_disk_mb: self.min_free_disk_mb.or(below.min_free_disk_mb),
-            tls_cert: self.tls_cert.or(below.tls_cert),
-            tls_key: self.tls_key.or(below.tls_key),
-            tls_ca: self.tls_ca.or(below.tls_ca),
-            http_client_ca: self.http_client_ca.or(below.http_client_ca),
-            first_admin: self.first_admin.or(below.first_admin),
-            metrics_open: self.metrics_open.or(below.metrics_open),
-            insecure: self.insecure.or(below.insecure),
-            admin_socket: self.admin_socket.or(below.admin_socket),
-            audit_log: self.audit_log.or(below.audit_log),
-            slow_ms: self.slow_ms.or(below.slow_ms),
-            otlp_endpoint: self.otlp_endpoint.or(below.otlp_endpoint),
-            trace_one_in: self.trace_one_in.or(below.trace_one_in),
-            log_level: self.log_level.or(below.log_level),
-            log_format: self.log_format.or(below.log_format),
+    pub(super) fn over(self, mut below: Self) -> Self {
+        if !self.bootstrap.is_empty() || self.join.is_some() {
+            below.bootstrap.clear();
+            below.join = None;
         }
+        self.each_over(below)
     }
 }
 
