@@ -20,6 +20,7 @@ import { attend, sleep } from "./timers.js";
 import { type Answered, type Failed, LATE, SILENT, isGatewayLimit } from "./wire/http.js";
 import type { Lane, Send, Sent } from "./wire/lane.js";
 import type { Address } from "./wire/route.js";
+import type { Turn } from "./wire/turns.js";
 
 /** Most bytes of a request's body. A node does not read more, and closes the connection. */
 const BODY_BYTES = 8 * 1024 * 1024;
@@ -119,6 +120,7 @@ class Delivery implements Send {
   budgetMs = 0;
   deadline: number;
   lingers = false;
+  waits = false;
   readonly #call: Call;
   readonly #cluster: Cluster;
   readonly #limits: Limits;
@@ -127,6 +129,10 @@ class Delivery implements Send {
   #waitMs = 0;
   /** Whether the record was found held, or the call is for nothing but the wait. */
   #mustWait: boolean;
+  /** Whether a node has said that the record is held. */
+  #wasHeld = false;
+  /** Whether it has left a node, and no other has decided since. */
+  #hasLeft = false;
   #mayShare = true;
   #unsettled = false;
   #pauseMs = PAUSE_MIN_MS;
@@ -197,10 +203,16 @@ class Delivery implements Send {
       this.to = this.#isRetry ? undefined : near;
       let restMs = this.to === undefined && first === undefined ? route.restMs(route.pick()) : 0;
       if (restMs === 0) {
-        const waitLeftMs = first ? waitMs : Math.max(0, this.#waitsUntil - performance.now());
+        const turn = first === undefined && this.#needsTurn ? await this.#takeTurn() : undefined;
+        const waitLeftMs = first ? waitMs : this.#waitLeftMs;
         const reserveMs = this.to === undefined ? 0 : Math.max(0, this.deadline - nearUntil);
         this.deadline -= reserveMs;
-        const sent = first ?? (await this.#prepare(waitLeftMs).send(this));
+        let sent: Sent;
+        try {
+          sent = first ?? (await this.#prepare(waitLeftMs, turn).send(this));
+        } finally {
+          turn?.end();
+        }
         if (first === undefined) {
           this.#call.onSent?.(sent.event);
         }
@@ -217,6 +229,7 @@ class Delivery implements Send {
         } else if (this.#call.goesOn?.(event.body, waitLeftMs > this.#waitMs) === true) {
           this.#note(address, describeAnswer(event));
           this.#warnAt = undefined;
+          this.#hasLeft = false;
           await this.#poll(waitLeftMs);
           continue;
         } else {
@@ -242,8 +255,27 @@ class Delivery implements Send {
         throw this.#failure();
       }
       this.#warnIfEndless();
+      this.#limits.onRetry?.(this.#failure.bind(this));
       await sleep(restMs, signal);
+      if (this.#hasLeft && this.#mustWait && this.#waitLeftMs > 0) {
+        await attend(this.#cluster.http.probes.avoidSilent(), signal);
+      }
     }
+  }
+
+  get #waitLeftMs(): number {
+    return Math.max(0, this.#waitsUntil - performance.now());
+  }
+
+  /** Whether the call has a position in a lock's queue to keep, and no connection for a long wait. */
+  get #needsTurn(): boolean {
+    const { isOfLock, repeat } = this.#call;
+    return isOfLock === true && repeat !== "read" && this.#waits.isFull && this.#waitLeftMs > 0;
+  }
+
+  /** The lock may be free, so a waiter queues for a connection only after a try without a wait. */
+  #takeTurn(): Promise<Turn | undefined> {
+    return this.#cluster.lockTurns.take(this.#wasHeld ? this.#waitLeftMs : 0, this.signal);
   }
 
   encode(): string | undefined {
@@ -264,19 +296,20 @@ class Delivery implements Send {
   }
 
   /** Sets up the next send, and returns its lane. */
-  #prepare(waitLeftMs: number): Lane {
+  #prepare(waitLeftMs: number, turn?: Turn): Lane {
     const { command, lane, lingers } = this.#call;
-    const { lanes, nearLanes, secrets } = this.#cluster;
+    const { lanes, lockTurns, nearLanes, secrets } = this.#cluster;
     this.#credential = secrets.current.credential;
     // The polls of a held record need the leader, as first attempts do.
     const chosen = this.#mustWait ? undefined : this.#singles;
     const usual = this.to === undefined ? lanes[lane] : (chosen ?? nearLanes[lane]);
-    const waits = this.#mustWait && waitLeftMs > 0 && !this.#waits.isFull;
-    this.#waitMs = waits ? Math.min(waitLeftMs, REQUEST_WAIT_MAX_MS) : 0;
+    const waits = this.#mustWait && waitLeftMs > 0 && (turn !== undefined || !this.#waits.isFull);
+    this.waits = waits;
+    this.#waitMs = waits ? Math.min(waitLeftMs, turn?.ms ?? REQUEST_WAIT_MAX_MS) : 0;
     this.budgetMs = this.#waitMs + this.#limits.sendTimeoutMs;
     this.command = this.#mayShare && !waits && usual !== this.#singles ? command : undefined;
     this.lingers = lingers === true && !waits;
-    return waits ? this.#waits : usual;
+    return waits ? (turn ? lockTurns.lane : this.#waits) : usual;
   }
 
   get #waits(): Lane {
@@ -286,8 +319,8 @@ class Delivery implements Send {
   /** Pauses before a further look at a held record, unless a node can do the waiting. */
   async #poll(waitLeftMs: number): Promise<void> {
     const isFirst = !this.#mustWait;
-    this.#mustWait = true;
-    if (this.#waitMs > 0) {
+    this.#mustWait = this.#wasHeld = true;
+    if (this.#waitMs > 0 || this.#needsTurn) {
       this.#pauseMs = PAUSE_MIN_MS;
     } else if (!isFirst || this.#waits.isFull) {
       await sleep(Math.min(this.#pause(POLL_MAX_MS), waitLeftMs), this.signal);
@@ -329,14 +362,13 @@ class Delivery implements Send {
   #refused(address: Address, answered: Answered): number {
     const { body, retryAfterMs } = answered;
     const { code, outcome } = body;
-    const { route } = this.#cluster;
     if (isGatewayLimit(answered)) {
       throw this.#tooLarge(address);
     }
     this.#note(address, describeAnswer(answered));
     this.#denial ??= denialIn(answered);
     if (UNPROPOSED.includes(code)) {
-      route.leave(address, retryAfterMs);
+      this.#leave(address, retryAfterMs);
       return 0;
     }
     if (code === "overloaded") {
@@ -354,7 +386,7 @@ class Delivery implements Send {
     }
     // An answer without an outcome does not come from a node, but from a gateway or proxy.
     this.#unsettled ||= this.#call.repeat !== "read";
-    route.leave(address);
+    this.#leave(address);
     return 0;
   }
 
@@ -391,11 +423,16 @@ class Delivery implements Send {
       }
       why = "why" in dialled ? dialled.why : `it names ${dialled.http} as its HTTP address`;
     }
-    route.leave(address);
+    this.#leave(address);
     // The last send may have had no time. Then an earlier obstacle says more.
     if (this.#obstacles?.has(address) !== true || performance.now() < this.deadline) {
       this.#note(address, why);
     }
+  }
+
+  #leave(address: Address, restMs?: number): void {
+    this.#hasLeft = true;
+    this.#cluster.route.leave(address, restMs);
   }
 
   #note(address: Address, obstacle: string): void {

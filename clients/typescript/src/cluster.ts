@@ -17,6 +17,7 @@ import { Lane } from "./wire/lane.js";
 import type { Near } from "./wire/near.js";
 import type { Route } from "./wire/route.js";
 import { Triage } from "./wire/triage.js";
+import { Turns } from "./wire/turns.js";
 
 /**
  * The lanes of a client, with the most connections of each. A node refuses the commands of holders
@@ -29,6 +30,8 @@ type Lanes = Readonly<Record<LaneName, Lane>>;
 const NEAR_LANES = { ...LANES, acquires: 32, endings: 32 };
 /** Most sends that wait at a node. */
 const WAITS = 32;
+/** This part of `lockConnections` is for the waiters that take turns. */
+const TURNS_PART = 4;
 
 /**
  * Something that a service may want to count: `what` has happened to a record of `scope`.
@@ -66,6 +69,8 @@ export interface Limits {
   readonly waitMs: number;
   /** Ends the call early. Then it throws the signal's reason. */
   readonly signal?: AbortSignal | undefined;
+  /** Is called before each retry. `failure` makes the error with which the call would end now. */
+  readonly onRetry?: ((failure: () => Error) => void) | undefined;
 }
 
 export interface ClusterSettings {
@@ -102,6 +107,7 @@ export class Cluster {
   readonly triage: Triage | undefined;
   readonly waits: Lane;
   readonly lockWaits: Lane;
+  readonly lockTurns: Turns;
   readonly lockConnections: number;
   readonly closeTimeoutMs: number;
   readonly heartbeatThread: HeartbeatThread | undefined;
@@ -129,7 +135,9 @@ export class Cluster {
     this.triage = this.near && new Triage(this.near, lane);
     this.waits = lane(WAITS);
     this.lockConnections = count(settings.lockConnections, "lockConnections");
-    this.lockWaits = lane(this.lockConnections);
+    const forTurns = Math.ceil(this.lockConnections / TURNS_PART);
+    this.lockWaits = lane(Math.floor(this.lockConnections * (1 - 1 / TURNS_PART)));
+    this.lockTurns = new Turns(lane(forTurns), forTurns);
     this.closeTimeoutMs = duration(settings.closeTimeoutMs, "closeTimeoutMs");
     this.heartbeatThread = settings.heartbeatThread;
     this.recordWithinMs = duration(settings.recordWithinMs, "recordWithinMs");

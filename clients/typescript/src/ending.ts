@@ -49,7 +49,9 @@ export function chooseEnding(cause: Cause, facts: Facts): Ending {
 function endingByCause(cause: Cause, facts: Facts): Ending {
   const { acquired, isKept, isLock, isLost, isOverdue, onError } = facts;
   if (isOverdue === true && !isKept && cause !== "unsure") {
-    return cause === "failed" && onError === "keep" ? "keep" : "abandon";
+    // An action that obeys the signal throws an AbortError, and its request may still be in flight.
+    const hasThrown = cause === "failed" || cause === "cut_off";
+    return hasThrown && onError === "keep" ? "keep" : "abandon";
   }
   // A late heartbeat may extend a lost lease, and its action may have stopped halfway.
   if (isKept || isLost) {

@@ -16,7 +16,7 @@ import { isOutage } from "./outage.js";
 import * as read from "./reading.js";
 import { Run, perform } from "./run.js";
 import { Semaphore } from "./semaphore.js";
-import { onAbort, sleep, within } from "./timers.js";
+import { anyOf, sleep, within } from "./timers.js";
 
 const LIMIT_MAX = 256;
 /** Stands for a wait without an end. Deadlines are subtracted, so it is finite. */
@@ -247,29 +247,4 @@ function readHolder(body: read.Body): Holder | null {
 function tooOld(feature: string): Refused {
   const remedy = "upgrade all nodes, and run `tenure cluster finalize`";
   return new Refused(`${feature} needs cluster version 8: ${remedy}`, "version_not_finalized");
-}
-
-/** As `AbortSignal.any`, which in Node.js 20 leaks an entry for each use of a long-lived signal. */
-function anyOf(...signals: (AbortSignal | undefined)[]): {
-  signal: AbortSignal;
-  dispose: () => void;
-} {
-  const any = new AbortController();
-  const listeners = signals
-    .filter((one) => one !== undefined)
-    .map((one) => {
-      const abort = () => {
-        any.abort(one.reason);
-      };
-      if (one.aborted) {
-        abort();
-      }
-      return onAbort(one, abort);
-    });
-  const dispose = () => {
-    listeners.forEach((listener) => {
-      listener.cancel();
-    });
-  };
-  return { signal: any.signal, dispose };
 }

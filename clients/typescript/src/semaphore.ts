@@ -11,8 +11,13 @@ export class Semaphore {
   readonly #waiting = new Set<Ticket>();
   readonly #admitted = new Set<Ticket>();
 
+  /** How many callers wait or are admitted. */
+  get size(): number {
+    return this.#waiting.size + this.#admitted.size;
+  }
+
   get isIdle(): boolean {
-    return this.#waiting.size + this.#admitted.size === 0;
+    return this.size === 0;
   }
 
   /**

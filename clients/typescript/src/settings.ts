@@ -34,7 +34,7 @@ export interface ClientOptions {
   readonly recordWithinMs?: number;
   /** How long `close` waits for withdrawals: 3 s. Running lock blocks get the first third of that. */
   readonly closeTimeoutMs?: number;
-  /** Maximum number of connections that wait for locks or their holders: 128. Further waiters poll. */
+  /** Maximum number of connections that wait for locks or their holders: 128. Further waiters take turns. */
   readonly lockConnections?: number;
   /**
    * Whether a thread sends the heartbeats that a blocked event loop cannot. By default it does on

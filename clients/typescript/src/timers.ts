@@ -195,3 +195,28 @@ export async function within<T>(
 export function sleep(ms: number, signal?: AbortSignal): Promise<void> {
   return within(new Promise<void>(() => undefined), ms, undefined, signal);
 }
+
+/** As `AbortSignal.any`, which in Node.js 20 leaks an entry for each use of a long-lived signal. */
+export function anyOf(...signals: (AbortSignal | undefined)[]): {
+  signal: AbortSignal;
+  dispose: () => void;
+} {
+  const any = new AbortController();
+  const listeners = signals
+    .filter((one) => one !== undefined)
+    .map((one) => {
+      const abort = () => {
+        any.abort(one.reason);
+      };
+      if (one.aborted) {
+        abort();
+      }
+      return onAbort(one, abort);
+    });
+  const dispose = () => {
+    listeners.forEach((listener) => {
+      listener.cancel();
+    });
+  };
+  return { signal: any.signal, dispose };
+}

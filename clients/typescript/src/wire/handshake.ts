@@ -17,6 +17,8 @@ const FRAME_BYTES = 4096;
 const TLS_ALERT = [0x15, 0x03];
 /** What to do about an endpoint that is no node. */
 export const ADVICE = "give the address of a node, such as 127.0.0.1:7601";
+export const NEEDS_TLS =
+  "the node needs TLS (it expects TLS: give a ca, or set TENURE_CA, or use https:// in the endpoint)";
 
 /** The bytes of a handshake. No other frame follows, so any version of the protocol will do. */
 function hello(credential: string | undefined): Uint8Array {
@@ -43,11 +45,11 @@ export function readHandshake(answer: Uint8Array): Handshake {
   if (answer.length === 0) {
     const why =
       "it closes connections without responding: if it is not a Tenure node, " +
-      `${ADVICE}; if it expects TLS, give a ca`;
+      `${ADVICE}; if the node needs TLS, give a ca`;
     return { why };
   }
   if (TLS_ALERT.every((byte, place) => answer[place] === byte)) {
-    return { why: "it expects TLS: give a ca, or https:// in the endpoint" };
+    return { why: NEEDS_TLS };
   }
   let body: unknown;
   try {
@@ -59,6 +61,9 @@ export function readHandshake(answer: Uint8Array): Handshake {
   if (accepted === undefined) {
     const [refusal] = Object.entries(other);
     const { reason } = asBody(refusal?.[1]);
+    if (String(reason).includes("speaks only TLS")) {
+      return { why: NEEDS_TLS };
+    }
     const why = typeof reason === "string" ? reason : refusal?.[0];
     return { why: `the node refused the handshake: ${why ?? "without a reason"}` };
   }

@@ -10,18 +10,16 @@
 import { isolatesRequests } from "../platform.js";
 import { type Body, asBody } from "../reading.js";
 import type { Secrets } from "../secrets.js";
-import { type Timer, inBackground, later, within } from "../timers.js";
+import { inBackground, within } from "../timers.js";
 import { explain, isNoHttp, isUnsent } from "./failures.js";
-import { ADVICE, type Handshake, shakeHands } from "./handshake.js";
+import { ADVICE, type Handshake, NEEDS_TLS, shakeHands } from "./handshake.js";
+import { Probes } from "./probes.js";
 import type { Address, Route } from "./route.js";
 import type { Flight, Request, Response, Transport } from "./transport.js";
 
 /** A node that has not answered for longer is asked for its cluster again. */
 const KNOWN_MS = 15_000;
-/**
- * If a node is silent for this long, for example during a wait, the client checks whether it is
- * alive. It leaves the node if this gets no answer either.
- */
+/** A request that may take longer than this has its node probed, as one that waits has. */
 const SILENCE_MS = 10_000;
 export const SILENT = "the node is silent";
 const OTHER_CLUSTER =
@@ -33,6 +31,10 @@ export interface Answered {
   readonly kind: "answered";
   readonly status: number;
   readonly region?: string | undefined;
+  /** The leader's address, as the node knows it. */
+  readonly leader?: string | undefined;
+  /** Whether a secured node has refused a request in plain text. */
+  readonly needsTls?: boolean;
   readonly retryAfterMs: number;
   readonly body: Body;
 }
@@ -63,6 +65,7 @@ export interface HttpSettings {
 
 /** The requests of a client to the nodes of its cluster. */
 export class Http {
+  readonly probes: Probes;
   readonly #route: Route;
   readonly #settings: HttpSettings;
   readonly #knownUntil = new Map<Address, number>();
@@ -72,6 +75,15 @@ export class Http {
   constructor(route: Route, settings: HttpSettings) {
     this.#route = route;
     this.#settings = settings;
+    this.probes = new Probes(route, {
+      dialTimeoutMs: settings.dialTimeoutMs,
+      silenceMs: settings.silenceMs ?? SILENCE_MS,
+      get: this.#get.bind(this),
+      introduce: async (endpoint) => {
+        const dialled = await this.shakeHands(endpoint, settings.dialTimeoutMs);
+        return "http" in dialled && route.introduce(endpoint, dialled.http);
+      },
+    });
   }
 
   /** Whether a node may be sent requests without {@link meet}. */
@@ -130,7 +142,12 @@ export class Http {
   }
 
   /** Sends a request to a node that is known. The caller cancels it after `budgetMs`. */
-  send(address: Address, request: Request, budgetMs: number): Flight<Answered | Failed> {
+  send(
+    address: Address,
+    request: Request,
+    budgetMs: number,
+    waits = false,
+  ): Flight<Answered | Failed> {
     const flight = this.#settings.transport(
       address,
       request,
@@ -140,8 +157,12 @@ export class Http {
     const cancel = (why: Error) => {
       flight.cancel((cancelled = why));
     };
-    const isLong = budgetMs > (this.#settings.silenceMs ?? SILENCE_MS);
-    const watch = isLong ? this.#watch(address, cancel) : undefined;
+    const isLong = waits || budgetMs > (this.#settings.silenceMs ?? SILENCE_MS);
+    const watch = isLong
+      ? this.probes.watch(address, () => {
+          cancel(new Error(SILENT));
+        })
+      : undefined;
     const answer = flight.answer.then(
       (response) => {
         watch?.cancel();
@@ -186,28 +207,6 @@ export class Http {
     }
     return asked;
   }
-
-  /** Asks now and then whether a node is alive that is silent for long. */
-  #watch(address: Address, giveUp: (why: Error) => void): Timer {
-    const { dialTimeoutMs, silenceMs = SILENCE_MS } = this.#settings;
-    let timer: Timer | undefined;
-    const look = async () => {
-      const ask = () => this.#get(address, "/livez", dialTimeoutMs);
-      const { kind } = await this.#shared(`look ${address}`, ask);
-      if (kind === "failed") {
-        giveUp(new Error(SILENT));
-      } else {
-        timer &&= later(() => void look(), silenceMs);
-      }
-    };
-    timer = later(() => void look(), silenceMs);
-    return {
-      cancel: () => {
-        timer?.cancel();
-        timer = undefined;
-      },
-    };
-  }
 }
 
 /** Undefined if a node may be sent requests, else the result of the send. */
@@ -217,6 +216,9 @@ function check(answer: Answered, route: Route): Answered | Failed | undefined {
     // The credential may not see the cluster's status. But the node knows it, and only the cluster
     // that made a credential does.
     return code === "permission_denied" ? undefined : answer;
+  }
+  if (answer.needsTls === true) {
+    return { kind: "failed", sent: false, why: NEEDS_TLS };
   }
   if (typeof clusterId !== "string") {
     const cause = [502, 503, 504].includes(answer.status)
@@ -236,6 +238,8 @@ function answered({ headers, status, text }: Response): Answered {
     kind: "answered",
     status,
     region: headers.get("x-tenure-region") ?? undefined,
+    leader: headers.get("x-tenure-leader") || undefined,
+    needsTls: status === 400 && text.startsWith("this port speaks only TLS"),
     retryAfterMs: /^\d{1,9}$/.test(retryAfter) ? Number(retryAfter) * 1000 : 0,
     body: parse(text),
   };

@@ -42,6 +42,8 @@ export interface Send {
   readonly signal: AbortSignal | undefined;
   /** Whether it waits for its answer in spite of an abort, once it is on its way. */
   readonly lingers: boolean;
+  /** Whether its node may hold it until the record changes. */
+  readonly waits?: boolean;
   /** Makes the body, just before it is sent. What it throws, the send throws. */
   encode(): string | undefined;
 }
@@ -352,7 +354,7 @@ export class Lane {
         }
       : { method: first.method, path: first.path, body };
     const sentAt = now();
-    const flight = this.#http.send(address, request, longestMs);
+    const flight = this.#http.send(address, request, longestMs, first.waits);
     const trip = { flight, address, sentAt, wanted: tickets.length };
     for (const ticket of tickets) {
       ticket.trip = trip;

@@ -201,6 +201,12 @@ export class Route {
     }
   }
 
+  /** Leaves a silent node for an endpoint that has answered. */
+  prefer(endpoint: Address, silent: Address, restMs: number): void {
+    this.leave(silent, restMs);
+    this.#next = this.#endpoints.indexOf(endpoint);
+  }
+
   /**
    * Whether a node is of the right cluster. If none is configured, the first one that is reached
    * is. A restore makes a new incarnation of a later generation, such as "2-9f2c04e1". The client

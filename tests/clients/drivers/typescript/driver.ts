@@ -76,6 +76,7 @@ const STEPS: Record<string, Perform | undefined> = {
         ...optionsOf(step, signal),
         codec,
         maxHoldMs: step.max_hold_ms,
+        join: step.join,
         returnEarly: step.return_early,
         strictResults: step.strict,
       });

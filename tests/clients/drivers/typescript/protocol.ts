@@ -1,6 +1,7 @@
 /** The lines of the protocol in `tests/clients/README.md`, and the gates at which actions wait. */
 
 import { once } from "node:events";
+import { setTimeout } from "node:timers/promises";
 
 import { Lease, type Lock, type PgClient, Unsure } from "tenure";
 
@@ -41,6 +42,7 @@ export interface Step {
   readonly framework: "express" | "fastify" | "hono";
   readonly service: string;
   readonly running_limit?: number;
+  readonly join?: boolean;
   readonly return_early?: boolean;
   readonly bare?: boolean;
   readonly compress?: boolean;
@@ -60,6 +62,7 @@ export interface Open {
   readonly gate: number;
   readonly keep?: boolean;
   readonly until_lost?: boolean;
+  readonly stop?: boolean;
   readonly block_ms?: number;
   readonly first?: Step;
   readonly then: "return" | "throw" | "unsure" | "release" | "leave" | "transaction";
@@ -122,6 +125,8 @@ export class Gates {
     for (const lease of open.until_lost === true ? leases : []) {
       const lost = lease instanceof Lease ? lease.lost : lease.signal;
       await (lost.aborted || once(lost, "abort"));
+      // Node's own functions wrap the signal's reason in an AbortError.
+      await (open.stop === true && setTimeout(0, undefined, { signal: lost }));
     }
     if (open.first !== undefined) {
       await this.perform(open.first);

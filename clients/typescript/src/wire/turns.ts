@@ -1,0 +1,34 @@
+/**
+ * Only a waiter that is at the node gets a lock, but the node keeps its position for 10 s between two
+ * requests. So the waiters that find no connection for a long wait take turns at a few more.
+ */
+
+import { Semaphore } from "../semaphore.js";
+import type { Lane } from "./lane.js";
+
+/** The time in which each of these waiters should get a turn. */
+const ROUND_MS = 3000;
+const TURN_MIN_MS = 50;
+const TURN_MAX_MS = 1000;
+
+export interface Turn {
+  /** How long its request may wait at the node. */
+  readonly ms: number;
+  end(): void;
+}
+
+export class Turns {
+  readonly #places = new Semaphore();
+
+  constructor(
+    readonly lane: Lane,
+    private readonly connections: number,
+  ) {}
+
+  /** Waits in order for a connection. Undefined after `patienceMs`. An abort throws its reason. */
+  async take(patienceMs: number, signal: AbortSignal | undefined): Promise<Turn | undefined> {
+    const end = await this.#places.enter(this.connections, patienceMs, signal);
+    const shareMs = (ROUND_MS * this.connections) / this.#places.size;
+    return end && { ms: Math.min(Math.max(shareMs, TURN_MIN_MS), TURN_MAX_MS), end };
+  }
+}

@@ -1,0 +1,144 @@
+/** Waiters and their connections: turns, probes of frozen nodes, and what an ended call leaves behind. */
+
+import assert from "node:assert/strict";
+import { test } from "node:test";
+import { setTimeout } from "node:timers/promises";
+import { setFlagsFromString } from "node:v8";
+import { runInNewContext } from "node:vm";
+
+import { Client, type Fetch, type Lease } from "../src/index.js";
+import { latch, until } from "./conditions.js";
+import { Dev } from "./dev.js";
+import { ACQUIRED, Node, endingAt, respond } from "./scripted.js";
+
+test("a contended lock gets its turn while 150 others wait, within the bound on connections", async () => {
+  await using dev = await Dev.start(1);
+  const endpoint = dev.ready.nodes[0]?.http ?? "";
+  const waiting = new Set<string>();
+  let [open, most] = [0, 0];
+  const counting: Fetch = async (url, init) => {
+    const { key = "", wait_ms } = JSON.parse(init.body ?? "{}") as {
+      key?: string;
+      wait_ms?: number;
+    };
+    const count = wait_ms === undefined ? 0 : (waiting.add(key), 1);
+    most = Math.max(most, (open += count));
+    return fetch(url, init).finally(() => (open -= count));
+  };
+  const patient = { dialTimeoutMs: 30_000 };
+  const client = new Client(endpoint, { fetch: counting, ...patient });
+  const rival = new Client(endpoint, patient);
+  const keys = Array.from({ length: 150 }, (_, key) => String(key));
+  await Promise.all(keys.map((key) => rival.acquire("s", key, { leaseMs: 600_000 })));
+  const ended = Promise.allSettled(keys.map((key) => client.lock("s", key, () => 0)));
+  await until(() => waiting.size === keys.length);
+
+  // The rivals hand the lock to each other, so that it is never free for a poll.
+  const begun = latch();
+  const contend = async (): Promise<unknown> =>
+    rival.lock("s", "hot", () => (begun.open(), setTimeout(20))).then(contend, () => 0);
+  const contending = [contend(), contend(), contend()];
+  await begun.opened;
+  assert.equal(await client.lock("s", "hot", () => "mine", { timeoutMs: 30_000 }), "mine");
+  assert.ok(most <= 128, String(most));
+  await Promise.all([client.close(), rival.close(), ended, ...contending]);
+});
+
+/** The nodes `a`, `b` and `c`. A node in `frozen` answers nothing, and the others name `leader`. */
+function cluster() {
+  const node = new Node();
+  const state = { frozen: "", leader: "a:1", isSlow: false };
+  const fetch: Fetch = async (url, init) => {
+    const { host, pathname } = new URL(url);
+    const hangs = host === state.frozen && (!state.isSlow || pathname === "/livez");
+    if (hangs) {
+      node.seen.push({ host, path: pathname, body: {}, authorization: undefined });
+      return new Node("never").fetch(`http://${host}/`, init);
+    }
+    const { body, status } = await node.fetch(url, init);
+    return { body, status, headers: new Headers({ "x-tenure-leader": state.leader }) };
+  };
+  const hostsOf = (wanted: string) =>
+    node.seen.filter(({ path }) => path === wanted).map(({ host }) => host);
+  return { client: node.client({ endpoints: "a:1,b:1,c:1", fetch }), hostsOf, node, state };
+}
+
+test("waiters share their probes, stay at a slow leader, and leave it once it is replaced", async () => {
+  const { client, hostsOf, node, state } = cluster();
+  const began = performance.now();
+  node.answers["/v1/acquire"] = () => (state.leader === "a:1" ? "never" : respond(200, ACQUIRED));
+  const locks = Promise.all([1, 2, 3].map((key) => client.lock("s", key, () => 0)));
+  await until(() => hostsOf("/v1/acquire").length === 3);
+  Object.assign(state, { frozen: "a:1", isSlow: true });
+  const probes = () => hostsOf("/livez").filter((host) => host === "a:1").length;
+  await until(() => probes() >= 3);
+  assert.ok(probes() * 1000 <= performance.now() - began);
+  assert.equal(hostsOf("/v1/acquire").length, 3);
+  state.leader = "b:1";
+  await locks;
+  assert.ok(probes() < 8, "the waiters have needed the rule of ten seconds");
+  assert.deepEqual(hostsOf("/v1/acquire").slice(3), ["b:1", "b:1", "b:1"]);
+});
+
+test("a waiter that leaves a follower does not choose the frozen node", async () => {
+  const { client, hostsOf, node, state } = cluster();
+  state.leader = "";
+  // The client has met b, which freezes afterwards.
+  node.steps.push("unsent");
+  await client.acquire("s", "k");
+  const unavailable = () => respond(503, { outcome: "refused", code: "no_leader" });
+  node.steps.push(unavailable(), unavailable());
+  await client.acquire("s", "k");
+  state.frozen = "b:1";
+  node.seen.length = 0;
+  node.steps.push(unavailable());
+  await client.lock("s", "k", () => 0);
+  assert.match(hostsOf("/v1/acquire").join(), /^a:1,[ac]:1$/);
+});
+
+test("keep also holds for an action that obeys the end of maxHoldMs", async () => {
+  for (const [onError, ending] of [
+    ["keep", "keep"],
+    ["release", "abandon"],
+  ] as const) {
+    const node = new Node();
+    const action = ({ lost }: Lease) => setTimeout(60_000, 0, { signal: lost });
+    const call = node.client().once("s", "k", action, { maxHoldMs: 5, onError });
+    await assert.rejects(call, { name: "AbortError" });
+    assert.equal(endingAt(node), ending);
+  }
+});
+
+test("actions that each start the next call keep no ended lease in memory", async () => {
+  setFlagsFromString("--expose-gc");
+  const collect = runInNewContext("gc") as () => void;
+  const [client, last, done] = [new Node().client(), latch(), latch()];
+  const leases: WeakRef<Lease>[] = [];
+  const call = (key: number): Promise<unknown> =>
+    client.once("s", key, async (lease) => {
+      leases.push(new WeakRef(lease));
+      lease.lost.throwIfAborted();
+      await (key < 100 ? void call(key + 1) : (last.open(), done.opened));
+    });
+  // A lock makes the client track actions.
+  await client.lock("s", "k", () => 0);
+  await call(0);
+  await last.opened;
+  await until(() => (collect(), leases.filter((lease) => lease.deref()).length < 10));
+  done.open();
+  await client.close();
+});
+
+test("a client without a CA says that a secured node needs TLS", async () => {
+  await using dev = await Dev.start(1, "--secure");
+  const { http = "", rpc = "" } = dev.ready.nodes[0] ?? {};
+  for (const endpoint of [http, rpc]) {
+    const failure = () => new Client(endpoint, { timeoutMs: 300 }).get("s", "k").catch(String);
+    const message = await until(async () => {
+      const text = (await failure()) as string;
+      return !text.includes("timed out") && text;
+    });
+    assert.match(message, /the node needs TLS.*\bca\b/);
+    assert.doesNotMatch(message, /not a Tenure node/);
+  }
+});
