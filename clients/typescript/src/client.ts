@@ -23,6 +23,7 @@ import { type HeldLock, type Holder, type LockOptions, Locks } from "./locks.js"
 import { Many, type ManyOptions, type ManyOutcome } from "./many.js";
 import * as operations from "./operations.js";
 import { Queue, Queues } from "./queue.js";
+import { Reachability } from "./reachability.js";
 import {
   type AcquireOptions,
   type LeaseOptions,
@@ -74,6 +75,11 @@ export class Client implements AsyncDisposable {
   ): Promise<Outcome<T>> {
     const run = new Run<T>(this.#cluster, this.#codec, scope, key, options);
     const returnEarly = this.#cluster.prepareEarlyReturn(options.returnEarly);
+    // Calls outside of a request must not share this refusal.
+    const refusal = run.refusal();
+    if (refusal !== undefined) {
+      throw refusal;
+    }
     const name = run.name();
     let leads = true;
     for (let queue = this.#queues.get(name); queue; queue = this.#queues.get(name)) {
@@ -224,6 +230,10 @@ export class Client implements AsyncDisposable {
     const { holder } = this.#cluster;
     const command = { scope, key: keyText(key), leaseMs, ttlMs, fingerprint, attempt, holder };
     const limits = this.#cluster.limits(options, waitMs);
+    const refusal = Reachability.refusal(this.#cluster, options);
+    if (refusal !== undefined) {
+      throw refusal;
+    }
     const knownTo = options.attempt === undefined ? "error" : "caller";
     return (await acquire(this.#cluster, { do: "acquire", ...command, knownTo }, limits)).answer;
   }

@@ -78,6 +78,11 @@ export function idempotency<R extends IncomingMessage>(
   const run = async (request: R, response: ServerResponse, next: () => void) => {
     const admitted = await admit(gate, request, request, response);
     if (admitted instanceof Running) {
+      admitted.route = () => {
+        // Two routers may have the same template.
+        const { route } = request as { route?: { path: unknown } };
+        return route && { id: route, path: String(route.path) };
+      };
       new HeldResponse(admitted, response);
       admitted.enter(next);
     } else if (admitted === "pass") {

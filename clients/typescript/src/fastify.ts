@@ -18,6 +18,7 @@ import type { Problem } from "./idempotency/problem.js";
 import { runningOf } from "./idempotency/requests.js";
 import { Running } from "./idempotency/running.js";
 import type { Field, Reply } from "./idempotency/stored.js";
+import { routeNamed } from "./idempotency/warnings.js";
 import type { Lease } from "./lease.js";
 
 export type { FallbackOptions } from "./idempotency/options.js";
@@ -80,6 +81,8 @@ export function idempotency<R extends FastifyRequest>(
   const run = async (request: R, reply: FastifyReply, next: () => void) => {
     const admitted = await admit(gate, request, request.raw, reply.raw);
     if (admitted instanceof Running) {
+      admitted.route = () =>
+        routeNamed((request as { routeOptions?: { url?: unknown } }).routeOptions?.url);
       hold(reply, admitted);
       admitted.enter(next);
     } else if (admitted === "pass") {

@@ -22,6 +22,16 @@ export type { FallbackOptions } from "./idempotency/options.js";
 export { transactionOf } from "./idempotency/requests.js";
 export type { HandlerResponse, IdempotencyOptions, MaybePrincipal, Problem };
 
+/** The options of {@link idempotency}. */
+export interface FetchOptions<R = unknown> extends IdempotencyOptions<R> {
+  /**
+   * Set this if the wrapped function is a whole application with a router. A 307 or 308 then counts as
+   * the router's, and releases the record. By default it counts as the handler's, which may have had
+   * its effect, so the redirected request sees `mayHaveRun`.
+   */
+  readonly hasRouter?: boolean;
+}
+
 /** Wraps handlers. Their further arguments are passed on. */
 export interface FetchIdempotency<R extends Request> {
   <Own extends R, Rest extends unknown[]>(
@@ -54,10 +64,10 @@ export function idempotency<R extends Request = Request>(
   client: Client,
   service: string,
   principal: (request: R) => MaybePrincipal | Promise<MaybePrincipal>,
-  options: IdempotencyOptions<R> = {},
+  options: FetchOptions<R> = {},
 ): FetchIdempotency<R> {
   const gate = new Gate(client, service, principal, options);
-  const run = async (request: R, handler: () => Response | Promise<Response>) => {
+  const run = async (request: R, route: object, handler: () => Response | Promise<Response>) => {
     const disconnect = new HiddenDisconnect(request.signal);
     const admitted = await admit(gate, request, request, (limit) =>
       readBody(request.clone(), limit),
@@ -68,11 +78,13 @@ export function idempotency<R extends Request = Request>(
     if (!(admitted instanceof Running)) {
       return toResponse(admitted, []);
     }
+    admitted.route = () => ({ id: route, path: new URL(request.url).pathname });
     disconnect.hide(request, admitted);
     const handle = async () => {
       try {
         const response = (await handler()) as Response | undefined;
-        admitted.hasRedirected = response?.status === 307 || response?.status === 308;
+        admitted.hasRedirected =
+          options.hasRouter !== true && [307, 308].includes(response?.status ?? 0);
         return response && { response };
       } catch (error) {
         admitted.hasRedirected = isRedirect(error);
@@ -90,7 +102,7 @@ export function idempotency<R extends Request = Request>(
       handler: (request: Own, ...rest: Rest) => Response | Promise<Response>,
     ) =>
     (request: Own, ...rest: Rest) =>
-      run(request, () => handler(request, ...rest));
+      run(request, handler, () => handler(request, ...rest));
   return Object.assign(wrap, {
     drain: () => gate.drain(),
     nameOf: (account: string, key: string) => gate.nameOf(account, key),

@@ -13,6 +13,7 @@ import type { HandlerResponse, IdempotencyOptions, MaybePrincipal } from "./idem
 import type { Problem } from "./idempotency/problem.js";
 import { runningOf } from "./idempotency/requests.js";
 import { Running } from "./idempotency/running.js";
+import { routeNamed } from "./idempotency/warnings.js";
 import { type RequestBody, admit, readBody, respond, toResponse } from "./idempotency/web.js";
 import type { Lease } from "./lease.js";
 
@@ -78,6 +79,7 @@ export function idempotency<C extends HonoContext>(
     if (!(admitted instanceof Running)) {
       return replace(context, toResponse(admitted, outer));
     }
+    admitted.route = () => routeNamed((req as { routePath?: unknown }).routePath);
     disconnect.hide(req.raw, admitted);
     const handle = async () => {
       await next();

@@ -18,6 +18,7 @@ export type {
   QueryGuard,
   ReceiptAdapter,
 } from "./receipts/adapter.js";
+export { type WithTransactionOptions, withTransaction } from "./receipts/ambient.js";
 export { pgAdapter } from "./receipts/pg.js";
 
 const SWEEP_BATCH = 1000;

@@ -2,7 +2,7 @@
 
 import { hold } from "./acquire.js";
 import type { Payload, Replay } from "./answers.js";
-import { type CallOptions, type Cluster, duration } from "./cluster.js";
+import { type CallOptions, type Cluster, type Limits, duration } from "./cluster.js";
 import { type Codec, decode, markOf } from "./codec.js";
 import { type Key, keyText, newAttempt } from "./commands.js";
 import { Context } from "./context.js";
@@ -17,6 +17,7 @@ import {
 } from "./errors.js";
 import { Lease, isUnfit } from "./lease.js";
 import { type Patience, waitLeftMs } from "./queue.js";
+import { Reachability } from "./reachability.js";
 import { type Join, Joinable } from "./receipts/joinable.js";
 import { attend, within } from "./timers.js";
 import { Withdrawal } from "./withdrawal.js";
@@ -92,6 +93,7 @@ export interface Role {
   readonly warnsOfLoss?: boolean;
   /** Whether the action may continue after a loss. */
   readonly hidesLoss?: boolean;
+  readonly onRetry?: Limits["onRetry"];
   readonly lock?: { readonly limit: number; readonly holder: string; readonly waitMs: number };
 }
 
@@ -164,9 +166,18 @@ export class Run<T> implements Patience {
     return `${this.#scope}\n${this.#key}\n${this.#options.fingerprint ?? "\n"}`;
   }
 
+  /** The error of a call that is not even tried. */
+  refusal(): Error | undefined {
+    return this.#role.lock ? undefined : Reachability.refusal(this.#cluster, this.#options);
+  }
+
   /** Acquires the record. After an abort, a lease that is granted all the same is ended. */
   hold(): Promise<Lease | Replay> {
     const { signal } = this;
+    const refusal = this.refusal();
+    if (refusal !== undefined) {
+      return Promise.reject(refusal);
+    }
     const starting = this.#cluster.heartbeatThread?.startFor(this.#leaseMs);
     const earlier = this.#cluster.pending.of({ scope: this.#scope, key: this.#key });
     const ready = earlier?.then(() => starting) ?? starting;
@@ -199,7 +210,7 @@ export class Run<T> implements Patience {
     const leaseMs = this.#leaseMs;
     const { sendTimeoutMs } = cluster;
     const { fingerprint, maxHoldMs, onError, ttlMs } = this.#options;
-    const { hidesAttempt = false, hidesLoss, lock, warnsOfLoss } = this.#role;
+    const { hidesAttempt = false, hidesLoss, lock, onRetry, warnsOfLoss } = this.#role;
     const { holder } = lock ?? cluster;
     const knownTo = hidesAttempt
       ? "nobody"
@@ -222,7 +233,7 @@ export class Run<T> implements Patience {
         knownTo,
         limit: lock?.limit,
       },
-      { timeoutMs, sendTimeoutMs, waitMs: waitLeftMs(this), signal },
+      { timeoutMs, sendTimeoutMs, waitMs: waitLeftMs(this), signal, onRetry },
       withdrawal,
     );
     const held = this.waitMs > 0 ? holding.finally(this.waited.bind(this)) : holding;

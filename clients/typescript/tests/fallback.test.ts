@@ -41,6 +41,7 @@ function shop(
     receipt: pool,
     log,
     fallback: limits,
+    warnUnusedReceipt: false,
     ...options,
   });
   const handler = wrap(async (request) => {

@@ -1,37 +1,40 @@
 /** Lets requests run on their receipts alone while the cluster is unavailable. */
 
 import type { Acquired } from "../answers.js";
-import { type Cluster, count, duration } from "../cluster.js";
+import { type Cluster, type Limits, count, duration } from "../cluster.js";
 import { InvalidArgument, Unavailable } from "../errors.js";
 import { definiteLoss } from "../heartbeats.js";
 import { type Grant, Lease } from "../lease.js";
 import type { Log } from "../log.js";
 import { isOutage } from "../outage.js";
+import type { Reachability } from "../reachability.js";
 import type { Database } from "../receipts/database.js";
 import type { Row } from "../receipts/dialect.js";
 import { within } from "../timers.js";
 import type { FallbackOptions } from "./options.js";
+import { Places } from "./places.js";
 import { REQUEST_STEP } from "./receipt.js";
-
-/** A call gets this long after its own timeout, because its error names the cause. */
-const GRACE_MS = 50;
 
 type Terms = Pick<Grant, "scope" | "key" | "fingerprint" | "codec">;
 
-/** The fallbacks and receipt reads that are running, by the names of their records. */
-interface Load {
-  readonly running: Set<string>;
-  readonly reads: Map<string, Promise<Row | undefined>>;
+/** Sends a request's acquire, which runs until `signal` or its own timeout ends it. */
+type Send = (
+  limits: Pick<Limits, "timeoutMs" | "onRetry"> & { signal: AbortSignal },
+) => Promise<Lease>;
+
+/** What a request brings. */
+interface Request extends Terms {
+  /** How long this acquire waits for another holder. */
+  readonly waitMs: number;
+  /** Whether the request may wait for a duplicate at all. */
+  readonly mayWait: boolean;
 }
 
-/** The middlewares of a client share one, because each route may have its own middleware. */
-const loads = new WeakMap<Cluster, Load>();
-
 export class Fallback {
-  readonly timeoutMs: number;
+  readonly #timeoutMs: number;
   readonly #limit: number;
   readonly #cooldownMs: number;
-  readonly #load: Load;
+  readonly #places: Places;
   /** When a request may probe the cluster. Undefined while the circuit breaker is closed. */
   #probeAt: number | undefined;
   #isProbing = false;
@@ -40,13 +43,13 @@ export class Fallback {
 
   constructor(
     private readonly cluster: Cluster,
+    service: string,
     private readonly database: Database,
     private readonly log: Pick<Log, "warn">,
     { cooldownMs = 5000, limit = 32, timeoutMs = 1000 }: FallbackOptions,
   ) {
-    this.#load = loads.get(cluster) ?? { running: new Set(), reads: new Map() };
-    loads.set(cluster, this.#load);
-    this.timeoutMs = duration(timeoutMs, "fallback.timeoutMs");
+    this.#places = Places.of(cluster, service);
+    this.#timeoutMs = duration(timeoutMs, "fallback.timeoutMs");
     this.#cooldownMs = duration(cooldownMs, "fallback.cooldownMs");
     this.#limit = count(limit, "fallback.limit");
     if (timeoutMs === 0) {
@@ -54,20 +57,51 @@ export class Fallback {
     }
   }
 
-  /** Returns undefined if the request must fall back. Throws any refusal of the cluster. */
-  async acquire(send: () => Promise<Lease>, waitMs: number): Promise<Lease | undefined> {
+  /**
+   * Returns the cluster's lease or a {@link FallbackLease}, or undefined if neither can be had. Throws
+   * any refusal of the cluster.
+   *
+   * A request sends at most one acquire, with the client's timeout, and cancels it when it falls back.
+   * A second acquire could find the late grant of the first.
+   */
+  async acquire(request: Request, send: Send): Promise<Lease | undefined> {
+    this.#places.reachability.noteRequest();
+    const stop = new AbortController();
+    const timeoutMs = Math.max(this.#timeoutMs, this.cluster.timeoutMs);
+    let failure = (): Error => this.#timedOut();
+    let sent = undefined as Promise<Lease> | undefined;
+    let lease: Lease | undefined;
+    const sendOnce = () =>
+      (sent ??= send({ timeoutMs, signal: stop.signal, onRetry: (latest) => (failure = latest) }));
+    try {
+      return (lease =
+        (await this.#tryCluster(sendOnce, request.waitMs, () => failure())) ??
+        this.#admit(request) ??
+        (await this.#queue(request, sendOnce)));
+    } finally {
+      if (sent !== undefined && (lease === undefined || lease instanceof FallbackLease)) {
+        stop.abort();
+        const done = sent.then((late) => late.endAfter("not_begun"));
+        this.cluster.recordings.add({ done, isCleanup: true });
+      }
+    }
+  }
+
+  /** Waits briefly for the cluster, unless the circuit breaker is open. */
+  async #tryCluster(
+    send: () => Promise<Lease>,
+    waitMs: number,
+    failure: () => Error,
+  ): Promise<Lease | undefined> {
     const isProbe = this.#probeAt !== undefined;
     if (isProbe && (this.#isProbing || performance.now() < (this.#probeAt ?? 0))) {
       return undefined;
     }
     this.#isProbing ||= isProbe;
     try {
-      const sent = send();
-      const lease = await within(sent, waitMs + this.timeoutMs + GRACE_MS, undefined);
+      const lease = await within(send(), waitMs + this.#timeoutMs, undefined);
       if (lease === undefined) {
-        const done = sent.then((late) => late.endAfter("not_begun"));
-        this.cluster.recordings.add({ done, isCleanup: true });
-        throw this.#timedOut();
+        throw failure();
       }
       this.#close();
       return lease;
@@ -89,6 +123,40 @@ export class Fallback {
     }
   }
 
+  /** Waits for the cluster or for a free place, for as long as the acquire would without a fallback. */
+  async #queue(request: Request, send: () => Promise<Lease>): Promise<Lease | undefined> {
+    const { reachability, running, waiters } = this.#places;
+    if (reachability.isLongOutage || (running.has(nameOf(request)) && !request.mayWait)) {
+      return undefined;
+    }
+    return new Promise((resolve, reject) => {
+      const end = (lease?: Lease) => {
+        waiters.delete(waiter);
+        resolve(lease);
+      };
+      const retry = () => {
+        const lease = this.#admit(request);
+        if (lease !== undefined) {
+          end(lease);
+        }
+      };
+      const waiter = { retry, giveUp: end };
+      waiters.add(waiter);
+      send().then(
+        (lease) => {
+          this.#close();
+          end(lease);
+        },
+        (error: unknown) => {
+          if (!isOutage(error) && definiteLoss(error) === undefined) {
+            reject(error);
+          }
+          end();
+        },
+      );
+    });
+  }
+
   /** Waits briefly for the end of a lease, which then continues in the background. */
   async attend(ending: Promise<unknown>): Promise<void> {
     const ended = ending.then(
@@ -96,7 +164,7 @@ export class Fallback {
       (error: unknown) => error,
     );
     if (this.#probeAt === undefined) {
-      const error = await within(ended, this.timeoutMs, "late");
+      const error = await within(ended, this.#timeoutMs, "late");
       if (error === "late" || isOutage(error)) {
         this.#open(error === "late" ? this.#timedOut() : error, false);
       }
@@ -104,40 +172,45 @@ export class Fallback {
   }
 
   /** Admits a request without the cluster. Undefined if its key is running, or the limit is reached. */
-  admit(terms: Terms): Lease | undefined {
+  #admit(terms: Terms): Lease | undefined {
     const name = nameOf(terms);
-    if (this.#isFull || this.#load.running.has(name)) {
+    if (this.#isFull || this.#places.running.has(name)) {
       return undefined;
     }
-    this.#load.running.add(name);
+    this.#places.running.add(name);
     this.#count += 1;
     this.cluster.fallbacks += 1;
-    return new FallbackLease(this.cluster, terms, () => this.#load.running.delete(name));
+    return new FallbackLease(this.cluster, terms, this.#places.reachability, () => {
+      this.#places.free("running", name);
+    });
   }
 
   /** Reads a request's finished receipt. Undefined if there is none, or it cannot be read now. */
   async read(terms: Terms): Promise<Row | undefined> {
     const name = nameOf(terms);
-    let reading = this.#load.reads.get(name);
+    let reading = this.#places.reads.get(name);
     if (reading === undefined && !this.#isFull) {
       reading = this.database
-        .finished({ ...terms, step: REQUEST_STEP })
+        .finished({ ...terms, step: REQUEST_STEP }, this.#timeoutMs)
         .catch(() => undefined)
-        .finally(() => this.#load.reads.delete(name));
-      this.#load.reads.set(name, reading);
+        .finally(() => {
+          this.#places.free("reads", name);
+        });
+      this.#places.reads.set(name, reading);
     }
-    return reading && within(reading, this.timeoutMs, undefined);
+    return reading && within(reading, this.#timeoutMs, undefined);
   }
 
   get #isFull(): boolean {
-    return this.#load.running.size + this.#load.reads.size >= this.#limit;
+    return this.#places.taken >= this.#limit;
   }
 
   #timedOut(): Unavailable {
-    return new Unavailable(`no response within ${String(this.timeoutMs)} ms`);
+    return new Unavailable(`no response within ${String(this.#timeoutMs)} ms`);
   }
 
   #open(cause: unknown, isProbe: boolean): void {
+    this.#places.reachability.noteFailure();
     if (isProbe || this.#probeAt === undefined) {
       this.#probeAt = performance.now() + this.#cooldownMs;
       this.log.warn(
@@ -147,6 +220,7 @@ export class Fallback {
   }
 
   #close(): void {
+    this.#places.reachability.reset();
     if (this.#probeAt !== undefined) {
       this.log.warn(`the cluster responds again; requests that fell back: ${String(this.#count)}`);
       this.#probeAt = undefined;
@@ -168,6 +242,7 @@ export class FallbackLease extends Lease {
   constructor(
     cluster: Cluster,
     terms: Terms,
+    private readonly reachability: Reachability,
     /** Frees the request's place among the fallbacks. */
     readonly leave: () => void,
   ) {
@@ -178,6 +253,10 @@ export class FallbackLease extends Lease {
 
   override get mayHaveRun(): boolean {
     return true;
+  }
+
+  override enter<T>(action: (lease: Lease) => T): T {
+    return this.reachability.enter(this, () => super.enter(action));
   }
 
   override async complete(): Promise<never> {

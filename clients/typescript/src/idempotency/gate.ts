@@ -4,7 +4,7 @@ import { busyBehind } from "../acquire.js";
 import type { Payload } from "../answers.js";
 import { sha256 } from "../bytes.js";
 import type { Client } from "../client.js";
-import { count, duration } from "../cluster.js";
+import { type Limits, count, duration } from "../cluster.js";
 import { isMark } from "../codec.js";
 import { LEASE_MS, WAIT_MS } from "../defaults.js";
 import {
@@ -22,7 +22,10 @@ import { checkIsolation } from "../receipts/adapter.js";
 import { Database } from "../receipts/database.js";
 import { isPoolBusy } from "../receipts/pool.js";
 import { payloadIn } from "../receipts/receipt.js";
+import { anyOf } from "../timers.js";
+import { acquireAs } from "./acquire.js";
 import { recode } from "./coding.js";
+import { pathMatcher } from "./exclude.js";
 import { Fallback } from "./fallback.js";
 import { type Identity, identify } from "./identity.js";
 import { readKey } from "./key.js";
@@ -32,6 +35,7 @@ import { RequestReceipt } from "./receipt.js";
 import { register } from "./requests.js";
 import { Running } from "./running.js";
 import { BODY_BYTES, type Reply, cookieCopies, read, whyNotKept } from "./stored.js";
+import { RouteWarnings } from "./warnings.js";
 
 /** Default for the number of handlers that may run at a time. */
 const RUNNING = 1024;
@@ -49,6 +53,9 @@ const OF_RECEIPTS = [
   "rollbackOnError",
   "fallback",
 ] as const;
+const ANONYMOUS =
+  "has a key but no principal, and runs unprotected under allowAnonymous. If the route has a user, " +
+  "authenticate before the middleware. This is logged once";
 const EXPIRED =
   "the request may have run, and is not run again until an operator of the service resolves it";
 
@@ -77,6 +84,9 @@ export class Gate<R> {
   readonly #database: Database | undefined;
   readonly #fallback: Fallback | undefined;
   readonly #idle = new Set<() => void>();
+  readonly #excludes: (path: string) => boolean;
+  readonly #warnings: RouteWarnings;
+  #hasWarnedOfAnonymous = false;
   #running = 0;
   #isClosed = false;
 
@@ -98,6 +108,9 @@ export class Gate<R> {
     this.#settings = {
       methods: ["POST", "PATCH"],
       optional: false,
+      allowAnonymous: false,
+      exclude: [],
+      warnUnusedReceipt: true,
       strict: false,
       header: KEY_HEADER,
       leaseMs: LEASE_MS,
@@ -116,6 +129,11 @@ export class Gate<R> {
     if (typeof header !== "string" || !/^[\w!#$%&'*+.^`|~-]+$/.test(header)) {
       throw new InvalidArgument("must be a valid HTTP header name", "header");
     }
+    if (typeof this.#settings.allowAnonymous !== "boolean") {
+      throw new InvalidArgument("must be a boolean", "allowAnonymous");
+    }
+    this.#excludes = pathMatcher(this.#settings.exclude);
+    this.#warnings = new RouteWarnings(this.#settings.log);
     duration(leaseMs, "leaseMs");
     duration(waitMs, "waitMs");
     client.cluster.prepareEarlyReturn(options.returnEarly);
@@ -151,6 +169,7 @@ export class Gate<R> {
     if (fallback !== false) {
       this.#fallback = new Fallback(
         client.cluster,
+        service,
         this.#database,
         log,
         fallback === true ? {} : fallback,
@@ -179,19 +198,36 @@ export class Gate<R> {
    * covered. What a hook throws, this throws, and nothing is held then.
    */
   async admit(incoming: Incoming<R>): Promise<"pass" | Reply | Running> {
-    const { fingerprint, header, log, methods, optional, requestLimit, strict } = this.#settings;
-    if (!methods.some((method) => method.toUpperCase() === incoming.method)) {
+    const { allowAnonymous, fingerprint, header, log, methods, optional, requestLimit, strict } =
+      this.#settings;
+    const [path = ""] = incoming.target.split("?", 1);
+    if (
+      !methods.some((method) => method.toUpperCase() === incoming.method) ||
+      this.#excludes(path)
+    ) {
       return "pass";
     }
     const found = readKey([incoming.field(header.toLowerCase()) ?? []].flat(), strict);
+    if (found === undefined && optional) {
+      return "pass";
+    }
+    const needsPrincipal = allowAnonymous || (found !== undefined && !("malformed" in found));
+    const given: unknown = needsPrincipal ? await this.#principal(incoming.request) : undefined;
+    const isAnonymous = given === undefined || given === null || given === "";
+    if (isAnonymous && allowAnonymous) {
+      if (found !== undefined && !this.#hasWarnedOfAnonymous) {
+        this.#hasWarnedOfAnonymous = true;
+        log.warn(`${incoming.method} ${JSON.stringify(path)} ${ANONYMOUS}`);
+      }
+      return "pass";
+    }
     if (found === undefined) {
-      return optional ? "pass" : this.#refuse("key_missing");
+      return this.#refuse("key_missing");
     }
     if ("malformed" in found) {
       return this.#refuse("key_malformed", { detail: found.malformed });
     }
-    const given: unknown = await this.#principal(incoming.request);
-    if (given === undefined || given === null || given === "") {
+    if (isAnonymous) {
       return this.#refuse("no_principal");
     }
     const principal = principalText(given);
@@ -220,10 +256,11 @@ export class Gate<R> {
       return this.#refuse(this.#isClosed ? "shutting_down" : "too_many_running", { retryAfterS });
     }
     this.#running += 1;
-    const { gone } = incoming;
+    const [{ gone }, { waitMs }] = [incoming, this.#settings];
     const acquiring = this.#fallback
       ? this.#acquireOrFallBack(this.#fallback, name, identity, incoming)
-      : this.#acquire(name, identity, gone, this.#settings.waitMs);
+      : // Without a wait the answer is near, and `drain` covers the end of its lease.
+        this.#acquire(name, identity, waitMs, { signal: waitMs > 0 ? gone : undefined });
     let lease: Lease | Reply | undefined;
     try {
       lease = await acquiring.catch((error: unknown) => this.#answer(error, identity, incoming));
@@ -240,6 +277,8 @@ export class Gate<R> {
         this.#database && new RequestReceipt(this.#database, lease, this.#settings, identity),
       fallback: this.#fallback,
       method,
+      path,
+      warnings: this.#warnings,
       leave: () => {
         this.#leave();
       },
@@ -262,16 +301,16 @@ export class Gate<R> {
     incoming: Incoming<R>,
     waitMs = 0,
   ): Promise<Lease | Reply> {
+    const { fingerprint } = identity;
+    const mayWait = this.#settings.waitMs > 0;
+    const request = { ...name, fingerprint, codec: this.#client.codec, waitMs, mayWait };
     let refusal: unknown;
     try {
-      return (
-        (await fallback.acquire(
-          () => this.#acquire(name, identity, incoming.gone, waitMs),
-          waitMs,
-        )) ??
-        fallback.admit({ ...name, fingerprint: identity.fingerprint, codec: this.#client.codec }) ??
-        this.#refuse("too_many_running", { retryAfterS: this.#retryAfterS() })
-      );
+      const lease = await fallback.acquire(request, (limits) => {
+        const { dispose, signal } = anyOf(limits.signal, waitMs > 0 ? incoming.gone : undefined);
+        return this.#acquire(name, identity, waitMs, { ...limits, signal }).finally(dispose);
+      });
+      return lease ?? this.#refuse("too_many_running", { retryAfterS: this.#retryAfterS() });
     } catch (error) {
       const seen = error instanceof OutcomeUnknown ? error.seen : undefined;
       refusal = seen instanceof FingerprintMismatch ? seen : (busyBehind(error) ?? error);
@@ -288,31 +327,24 @@ export class Gate<R> {
     throw refusal;
   }
 
-  async #acquire(
+  #acquire(
     { key, scope }: { scope: string; key: string },
     identity: Identity,
-    gone: AbortSignal,
-    waitMs: number,
+    longestWaitMs: number,
+    { onRetry, signal, timeoutMs }: Partial<Limits>,
   ): Promise<Lease> {
     const { leaseMs, ttlMs } = this.#settings;
-    const role = { hidesAttempt: true, hidesLoss: this.#fallback !== undefined };
-    // Without a wait the answer is near, and `drain` covers the end of its lease.
-    const signal = waitMs > 0 ? gone : undefined;
-    const acquire = (fingerprint: string) =>
+    const role = { hidesAttempt: true, hidesLoss: this.#fallback !== undefined, onRetry };
+    return acquireAs(identity, longestWaitMs, (fingerprint, waitMs) =>
       this.#client.leaseAs(role, scope, key, {
         leaseMs,
         ttlMs,
         waitMs,
         fingerprint,
         signal,
-        timeoutMs: this.#fallback?.timeoutMs,
-      });
-    return acquire(identity.fingerprint).catch(async (error: unknown) => {
-      if (error instanceof FingerprintMismatch && error.stored === (await identity.ofBytes())) {
-        return acquire(error.stored);
-      }
-      throw error;
-    });
+        timeoutMs,
+      }),
+    );
   }
 
   /** The answer for a request that has got no lease. */

@@ -10,7 +10,9 @@ export interface Identity {
   readonly isMultipart: boolean;
   /** The hash of method, target and body as received, which a record may hold instead. */
   ofBytes(): Promise<string>;
-  /** Whether a stored fingerprint is either of these two. */
+  /** Both hashes for the path with its trailing slash added or removed. None with a `fingerprint` hook. */
+  withOtherSlash(): Promise<string[]>;
+  /** Whether a stored fingerprint is any of these. */
   readonly accepts: (stored: string) => Promise<boolean>;
 }
 
@@ -20,9 +22,13 @@ export async function identify(
   body: Uint8Array,
   own?: () => string | Uint8Array | Promise<string | Uint8Array>,
 ): Promise<Identity> {
-  const hash = (...parts: Uint8Array[]) =>
-    sha256(frame([toUtf8(method), toUtf8(target), ...parts]));
+  const hash = (at: string, ...parts: Uint8Array[]) =>
+    sha256(frame([toUtf8(method), toUtf8(at), ...parts]));
   const boundary = boundaryOf(type ?? "");
+  const ofMeaning = (at: string) =>
+    boundary === ""
+      ? hash(at, body)
+      : hash(at, frame(split(body, `--${boundary}`)), toUtf8("multipart"));
   let fingerprint: string;
   if (own !== undefined) {
     const meaning: unknown = await own();
@@ -30,14 +36,22 @@ export async function identify(
       throw new TypeError("the hook fingerprint must give text or bytes");
     }
     fingerprint = await sha256(meaning);
-  } else if (boundary === "") {
-    fingerprint = await hash(body);
   } else {
-    fingerprint = await hash(frame(split(body, `--${boundary}`)), toUtf8("multipart"));
+    fingerprint = await ofMeaning(target);
   }
-  const ofBytes = () => hash(body);
-  const accepts = async (stored: string) => stored === fingerprint || stored === (await ofBytes());
-  return { fingerprint, isMultipart: boundary !== "", ofBytes, accepts };
+  const ofBytes = () => hash(target, body);
+  const withOtherSlash = async () => {
+    const other = toggleSlash(target);
+    return own === undefined ? Promise.all([ofMeaning(other), hash(other, body)]) : [];
+  };
+  const accepts = async (stored: string) =>
+    [fingerprint, await ofBytes(), ...(await withOtherSlash())].includes(stored);
+  return { fingerprint, isMultipart: boundary !== "", ofBytes, withOtherSlash, accepts };
+}
+
+function toggleSlash(target: string): string {
+  const [path = ""] = target.split("?", 1);
+  return (path.endsWith("/") ? path.slice(0, -1) : `${path}/`) + target.slice(path.length);
 }
 
 /** The boundary of a multipart body. Empty if there is none. */

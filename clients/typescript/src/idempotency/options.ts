@@ -20,7 +20,10 @@ export interface HandlerResponse {
 export interface FallbackOptions {
   /** How long to wait for the cluster, before the handler and again after it: 1 s. */
   readonly timeoutMs?: number | undefined;
-  /** Maximum number of fallbacks and receipt reads per client: 32. Further fallbacks get 503. */
+  /**
+   * Maximum number of fallbacks and receipt reads per client: 32. A further request waits for the
+   * cluster or for a free place. Once an outage has outlasted the client's timeout, it gets 503 at once.
+   */
   readonly limit?: number | undefined;
   /** How long requests skip the cluster after a failure: 5 s. */
   readonly cooldownMs?: number | undefined;
@@ -37,6 +40,17 @@ export interface IdempotencyOptions<R = unknown> {
   readonly header?: string;
   /** Lets requests without a key pass through. By default they are refused. */
   readonly optional?: boolean;
+  /**
+   * Lets a request without a principal pass through unprotected, with or without a key. The first one
+   * with a key is logged. By default such a request is refused.
+   */
+  readonly allowAnonymous?: boolean;
+  /**
+   * The paths that pass through before the principal or the body is read, such as `/login` or
+   * `/auth/*`. A pattern matches the whole path as the client sent it, without the query. A `*` matches
+   * any characters, including `/`. Exclude every route that issues credentials.
+   */
+  readonly exclude?: readonly string[];
   /**
    * Takes only keys in double quotes, as the IETF draft has them. By default a key without quotes is
    * taken, too. Both forms of a key are the same key.
@@ -64,7 +78,9 @@ export interface IdempotencyOptions<R = unknown> {
    * and its response commits with its writes. A status from 400 on rolls those back.
    */
   readonly receipt?: Db;
-  /** The isolation level of that transaction. By default that of the connection. */
+  /** Logs a warning, once per route, if a success has not used the request's transaction: true. */
+  readonly warnUnusedReceipt?: boolean;
+  /** The isolation level of the request's transaction. By default that of the connection. */
   readonly isolation?: Isolation;
   /**
    * Maximum number of open request transactions on the pool. By default one less than the pool's

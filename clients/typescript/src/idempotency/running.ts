@@ -16,6 +16,7 @@ import type { Code, More } from "./problem.js";
 import type { RequestReceipt } from "./receipt.js";
 import { type Result, payloadOf } from "./result.js";
 import { type Field, type Reply, mark, whyNotKept } from "./stored.js";
+import type { RouteName, RouteWarnings, Warning } from "./warnings.js";
 
 /**
  * How long a response may stand still when nobody waits for it. No framework tells when a handler
@@ -36,6 +37,8 @@ const UNSTORABLE = {
 /** What a request has from the gate. */
 interface Admission {
   readonly method: string;
+  readonly path: string;
+  readonly warnings: RouteWarnings;
   readonly receipt: RequestReceipt | undefined;
   readonly fallback: Fallback | undefined;
   /** Gives its place among the running handlers back. */
@@ -59,6 +62,8 @@ export class Running {
   hasRedirected = false;
   /** What the handler has thrown, if an error middleware has reported it. */
   thrown: unknown;
+  /** The request's route, once the framework has found it. */
+  route: () => RouteName | undefined = () => undefined;
 
   constructor(lease: Lease, settings: Settings<never>, admission: Admission) {
     this.lease = lease;
@@ -93,7 +98,7 @@ export class Running {
   }
 
   transactionOn(db: unknown): unknown {
-    return db === this.#settings.receipt ? this.#admission.receipt?.transaction?.handle : undefined;
+    return db === this.#settings.receipt ? this.#admission.receipt?.transaction?.take() : undefined;
   }
 
   /** Most bytes of a body that is stored. */
@@ -198,6 +203,9 @@ export class Running {
 
   /** The handler has thrown, and there is no response. */
   fail(error: unknown): Promise<void> {
+    if (this.hasRedirected && this.#admission.receipt?.transaction?.isUsed === true) {
+      this.#warn("redirected");
+    }
     return this.#end(causeOf(error));
   }
 
@@ -217,6 +225,10 @@ export class Running {
       return this.#rolledBack(why);
     }
     if (payload === undefined) {
+      // A router's redirect comes before any query.
+      if ([307, 308].includes(result.status) && receipt?.transaction?.isUsed === true) {
+        this.#warn("redirected");
+      }
       const cause = causeOf(error);
       await this.#end(cause === "failed" ? (retryCause(result) ?? cause) : cause);
       return [];
@@ -238,11 +250,19 @@ export class Running {
       await this.#end("cut_off");
       return this.#withoutReceipt(failure);
     }
+    if (isSuccess && receipt?.transaction?.isUsed === false && this.#settings.warnUnusedReceipt) {
+      this.#warn("unused");
+    }
     if (typeof outcome !== "object") {
       return this.#complete(payload);
     }
     await this.#complete(outcome.found);
     return this.#admission.replay(outcome.found);
+  }
+
+  #warn(warning: Warning): void {
+    const { method, path, warnings } = this.#admission;
+    warnings.warn(warning, method, this.route() ?? { id: "", path });
   }
 
   async #complete(payload: Payload | null): Promise<readonly Field[]> {

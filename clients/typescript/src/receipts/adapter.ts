@@ -34,7 +34,8 @@ export interface ReceiptAdapter<Tx = unknown> {
   errorCode?(error: unknown): string | number | undefined;
   /**
    * Returns the object that the body gets in place of `tx`, which sends each query through `guard`.
-   * By default that is a proxy, whose methods throw once the body has ended.
+   * By default that is a proxy, whose methods throw once the body has ended, except those that by
+   * their names send no query, such as `isCompleted`, `off` and `escape`.
    */
   guardQueries?(tx: Tx, guard: QueryGuard): Tx | undefined;
   /** Lets whole-request receipts keep one connection of the pool free. */

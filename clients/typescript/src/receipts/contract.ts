@@ -3,13 +3,15 @@
 import assert from "node:assert/strict";
 
 import type { Payload } from "../answers.js";
-import { FingerprintMismatch } from "../errors.js";
+import { AlreadyInProgress, FingerprintMismatch, ReceiptError } from "../errors.js";
 import { sweep } from "../receipts.js";
 import { within } from "../timers.js";
 import { randomUuid } from "../uuid.js";
 import type { ReceiptAdapter } from "./adapter.js";
 import { Database } from "./database.js";
 import type { Query } from "./dialect.js";
+import { Joinable } from "./joinable.js";
+import type { Lifetime } from "./lifetime.js";
 import { Receipt, type ReceiptTerms } from "./receipt.js";
 
 const CASE_MS = 30_000;
@@ -28,7 +30,10 @@ const PAYLOAD: Payload = {
  */
 export async function checkAdapter<Tx>(adapter: ReceiptAdapter<Tx>): Promise<void> {
   const scope = `contract-${randomUuid()}`;
-  const cases = { ...CASES, ...(adapter.dialect === "postgresql" && POSTGRESQL_CASES) };
+  const cases = {
+    ...CASES,
+    ...(adapter.dialect === "postgresql" ? POSTGRESQL_CASES : MYSQL_CASES),
+  };
   const cleaner = new Rig(adapter, scope, "");
   const clean = () =>
     cleaner.run((query) => query`DELETE FROM ${cleaner.table} WHERE scope = ${scope}`);
@@ -76,16 +81,30 @@ class Rig {
   }
 
   /** Writes the receipt. Its body has an effect, and then does `more`. */
-  write(more?: (query: Query) => unknown, terms: Partial<ReceiptTerms> = {}) {
+  write(
+    more?: (query: Query, tx: unknown, lifetime: Lifetime) => unknown,
+    terms: Partial<ReceiptTerms> = {},
+  ) {
     const { database, key, scope } = this;
     const receipt = new Receipt(database, { scope, key, step: "", fingerprint: "aa", ...terms });
-    return receipt.write(async (tx) => {
+    return receipt.write(async (tx, lifetime) => {
       const query = database.queryIn(tx);
-      await query`INSERT INTO ${this.table} (scope, ${this.#key}, step, attempt, written_at)
-VALUES (${scope}, ${key}, ${`effect-${randomUuid()}`}, '', now())`;
-      await more?.(query);
+      await this.haveEffect(query);
+      await more?.(query, tx, lifetime);
       return PAYLOAD;
     });
+  }
+
+  async haveEffect(query: Query): Promise<void> {
+    await query`INSERT INTO ${this.table} (scope, ${this.#key}, step, attempt, written_at)
+VALUES (${this.scope}, ${this.key}, ${`effect-${randomUuid()}`}, '', now())`;
+  }
+
+  /** Writes a further receipt as a savepoint of an open transaction. */
+  join(tx: unknown, outer: Lifetime, body: () => Promise<Payload>) {
+    const savepoints = new Joinable(outer, tx, this, Promise.resolve(false)).savepoints();
+    const { key, scope } = this;
+    return new Receipt(savepoints, { scope, key, step: "joined", outer }).write(body);
   }
 
   /** How many receipts and effects have committed. */
@@ -184,6 +203,22 @@ const CASES: Cases = {
     await rig.write(undefined, { step: "fresh" });
     assert.equal(await sweep(rig.adapter, { olderThanMs: 99 * YEAR_MS, batch: 3 }), 4);
     assert.equal(await rig.rows(), 2);
+  },
+};
+
+const MYSQL_CASES: Cases = {
+  // InnoDB ends the whole transaction after a deadlock.
+  "ended transaction": async (rig) => {
+    let error: unknown;
+    const skipDuplicate = async (query: Query, tx: unknown, lifetime: Lifetime) => {
+      const die = () =>
+        query`ROLLBACK`.then(() => Promise.reject(new AlreadyInProgress(0, "", null)));
+      error = await rig.join(tx, lifetime, die).catch((thrown: unknown) => thrown);
+      await rig.haveEffect(query);
+    };
+    await assert.rejects(rig.write(skipDuplicate), "a transaction that has ended commits");
+    assert.ok(error instanceof ReceiptError, `a joined receipt reports ${String(error)}`);
+    assert.equal(await rig.rows(), 0, `a query runs after the end of its transaction: ${GUARD}`);
   },
 };
 

@@ -32,8 +32,11 @@ export class Database<Tx = unknown> {
   readonly adapter: ReceiptAdapter<Tx>;
   readonly statements: Statements;
   readonly table: Verbatim;
+  /** What the program has passed. */
+  readonly given: Db<Tx>;
 
   constructor(db: Db<Tx>) {
+    this.given = db;
     const isAdapter = "dialect" in Object(db) && "transaction" in db && "query" in db;
     this.adapter = (isAdapter ? db : pgAdapter(db as PgClient)) as ReceiptAdapter<Tx>;
     if (typeof this.adapter.dialect !== "string") {
@@ -85,12 +88,12 @@ export class Database<Tx = unknown> {
     return seen.end.value;
   }
 
-  /** Reads a receipt that has its result, without waiting for an open transaction. */
-  async finished(name: Name): Promise<Row | undefined> {
+  /** Reads a receipt that has its result, without waiting for an open transaction. `waitMs` is for a locked table. */
+  async finished(name: Name, waitMs?: number): Promise<Row | undefined> {
     // Under SERIALIZABLE, MySQL locks what it reads.
     const level = "transactionAt" in this.adapter ? "read committed" : undefined;
     const row = await this.transaction(
-      (query) => this.statements.read(query, this.table, name),
+      (query) => this.statements.read(query, this.table, name, waitMs),
       level,
     );
     return row?.result === null ? undefined : row;

@@ -56,8 +56,8 @@ export interface Statements {
   classify(code: string): Failure | undefined;
   schema(table: string): string;
   claim(query: Query, table: Verbatim, claim: Claim): Promise<Claimed>;
-  /** Takes no lock. */
-  read(query: Query, table: Verbatim, name: Name): Promise<Row | undefined>;
+  /** Takes no row lock. `waitMs` limits the wait for the table, for the rest of the transaction. */
+  read(query: Query, table: Verbatim, name: Name, waitMs?: number): Promise<Row | undefined>;
   isolation(query: Query): Promise<string>;
   /** Only for a database in which an error can end the transaction, so that later statements commit. */
   hasRolledBack?(query: Query, failure: Failure): Promise<boolean>;

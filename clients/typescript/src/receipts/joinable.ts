@@ -5,6 +5,7 @@ import { InvalidArgument } from "../errors.js";
 import type { ReceiptAdapter } from "./adapter.js";
 import { Database } from "./database.js";
 import { type Lifetime, guardMethods } from "./lifetime.js";
+import { isPgTransaction } from "./pg.js";
 
 const running = new Context<Joinable>();
 const byHandle = new WeakMap<object, Joinable>();
@@ -20,9 +21,11 @@ export class Joinable {
   readonly handle: unknown;
   /** False once the outcome is known. */
   isOpen = true;
+  hasCommitted = false;
   /** The endings of the leases that have joined. */
   readonly endings: Promise<unknown>[] = [];
-  readonly #committed: Promise<boolean>;
+  readonly committed: Promise<boolean>;
+  #isTaken = false;
 
   constructor(
     readonly lifetime: Lifetime,
@@ -31,8 +34,13 @@ export class Joinable {
     readonly owner: object,
     committed: Promise<boolean>,
   ) {
-    this.handle = guardMethods(tx, lifetime);
-    this.#committed = committed.finally(() => (this.isOpen = false));
+    // A late query of pg throws at once. Other guards know their library's queries, and stop only those.
+    const needsGuard = tx === lifetime.tx || isPgTransaction(lifetime.tx);
+    this.handle = needsGuard ? guardMethods(tx, lifetime) : tx;
+    this.committed = committed.then((hasCommitted) => {
+      this.isOpen = false;
+      return (this.hasCommitted = hasCommitted);
+    });
     byHandle.set(Object(this.handle) as object, this);
   }
 
@@ -40,6 +48,23 @@ export class Joinable {
   static get current(): Joinable | undefined {
     const { current } = running;
     return current?.isOpen === true ? current : undefined;
+  }
+
+  /** The transaction of the handler that the running code comes from, even after its end. */
+  static get ofHandler(): Joinable | undefined {
+    return running.current;
+  }
+
+  /** Whether the handler has used the transaction. The default guard does not see every query. */
+  get isUsed(): boolean {
+    const { database, queries } = this.lifetime;
+    return queries > 0 || (this.#isTaken && database.adapter.guardQueries === undefined);
+  }
+
+  /** Hands {@link handle} to the handler. */
+  take(): unknown {
+    this.#isTaken = true;
+    return this.handle;
   }
 
   static of(handle: unknown): Joinable | undefined {
@@ -55,7 +80,7 @@ export class Joinable {
     const { joined, span } = this.lifetime;
     const call = { isUndone: false };
     joined.push(call);
-    const committed = this.#committed
+    const committed = this.committed
       .then((isCommitted) => isCommitted && !span.isUndone && (verify?.() ?? !call.isUndone))
       .catch(() => false);
     return { transaction: this, committed };

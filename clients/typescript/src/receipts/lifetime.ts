@@ -21,6 +21,8 @@ class Span {
   savepoints = 0;
   lastSavepoint: Promise<unknown> = Promise.resolve();
   isRolledBack = false;
+  /** Only in the body of `withTransaction`: undoes the joins since its last commit. */
+  session: (() => void) | undefined;
 
   constructor(
     readonly lifetime: object,
@@ -29,6 +31,15 @@ class Span {
 
   get hasEnded(): boolean {
     return this.phase === "ended" || this.parent?.hasEnded === true;
+  }
+
+  /** The name of its savepoint. */
+  get name(): string {
+    return `tenure_${String(this.depth)}`;
+  }
+
+  get depth(): number {
+    return this.parent === undefined ? 0 : this.parent.depth + 1;
   }
 
   get isUndone(): boolean {
@@ -88,6 +99,20 @@ export class Lifetime<Tx = unknown> implements QueryGuard {
   get span(): Span {
     const { current } = spans;
     return current?.lifetime === this ? current : this.#root;
+  }
+
+  get hasEnded(): boolean {
+    return this.#root.phase !== "running";
+  }
+
+  /** How many queries and savepoints the body itself has begun. */
+  get queries(): number {
+    return this.#root.queries;
+  }
+
+  /** The error for a transaction that is over in the database. */
+  get death(): ReceiptError | undefined {
+    return this.#closed && this.#root.failure;
   }
 
   /** Runs the body. When this settles, none of its queries is in flight, and none can follow. */
@@ -164,13 +189,51 @@ export class Lifetime<Tx = unknown> implements QueryGuard {
 
   async nested<T>(run: () => T | PromiseLike<T>): Promise<T> {
     this.check();
-    const before = this.joined.length;
+    const undo = this.markJoins();
     try {
       return await run();
     } catch (error) {
-      this.joined.slice(before).forEach((call) => (call.isUndone = true));
+      undo();
       throw error;
     }
+  }
+
+  /** Returns the function to call when the work from now on is rolled back. */
+  markJoins(): () => void {
+    const before = this.joined.length;
+    return () => {
+      this.joined.slice(before).forEach((call) => (call.isUndone = true));
+    };
+  }
+
+  /** From now on, a commit or rollback of the running code acts on its savepoint. */
+  beginSession(): void {
+    this.span.session = this.markJoins();
+  }
+
+  async commitSession(): Promise<void> {
+    await this.#endSession("RELEASE SAVEPOINT");
+    await this.#send("SAVEPOINT", this.span);
+    this.beginSession();
+  }
+
+  async rollBackSession(): Promise<void> {
+    this.span.session?.();
+    await this.#endSession("ROLLBACK TO SAVEPOINT");
+  }
+
+  async #endSession(verb: string): Promise<void> {
+    const { span } = this;
+    if (span.session === undefined) {
+      const why = "the body tried to end the receipt's transaction: do that inside withTransaction";
+      span.fail(why);
+      throw new ReceiptError(`refused, because ${why}`);
+    }
+    await this.#send(verb, span);
+  }
+
+  #send(verb: string, { name }: Span): Promise<unknown> {
+    return this.run(() => this.database.queryIn(this.tx)`${{ sql: `${verb} ${name}` }}`);
   }
 
   /** Runs `work` in a savepoint, which is rolled back if `work` throws. */
@@ -187,11 +250,9 @@ export class Lifetime<Tx = unknown> implements QueryGuard {
     for (let one: Span | undefined = parent; one !== undefined; one = one.parent) {
       outer.push(one);
     }
-    const query = this.database.queryIn(this.tx);
-    const send = (verb: string) =>
-      this.run(() => query`${{ sql: `${verb} tenure_${String(outer.length)}` }}`);
     const countOuter = () => outer.reduce((sum, { queries }) => sum + queries, 0);
     const span = new Span(this, parent);
+    const send = (verb: string) => this.#send(verb, span);
     // This counts the two statements that set the savepoint and roll it back.
     const expected = countOuter() + 2;
     await Promise.allSettled(parent.pending);
@@ -207,6 +268,10 @@ export class Lifetime<Tx = unknown> implements QueryGuard {
       if (!isUndone || countOuter() > expected) {
         this.#root.fail("a failed receipt could not be undone apart from the other queries", error);
       }
+      // The savepoint is gone with its transaction, and a later query would commit by itself.
+      if (!isUndone && !parent.hasEnded) {
+        this.close(error);
+      }
       throw error;
     }
     await send("RELEASE SAVEPOINT");
@@ -218,9 +283,19 @@ export class Lifetime<Tx = unknown> implements QueryGuard {
   }
 }
 
-/** The guard for any library: the methods of `tx` throw once the body has ended. */
+/** By convention, these methods send nothing: predicates, events, escaping, and those of any object. */
+const NO_QUERY =
+  /^(is[A-Z].*|getTransactionStatus|on|once|off|emit|\w*[lL]istener(s|Count)?|eventNames|escape.*|format|ref|inspect|toJSON)$/;
+
+function maySend(name: string | symbol): boolean {
+  return typeof name === "string"
+    ? !(name in Object.prototype || NO_QUERY.test(name))
+    : name !== Symbol.toPrimitive && name !== Symbol.for("nodejs.util.inspect.custom");
+}
+
+/** The guard for any library: the methods of `tx` that may send a query throw once the body has ended. */
 export function guardMethods<Tx>(tx: Tx, lifetime: Lifetime): Tx {
-  const guard = (target: object, owner?: object): object =>
+  const guard = (target: object, owner?: object, isChecked = true): object =>
     new Proxy(target, {
       get: (_, name) => {
         const value: unknown = Reflect.get(target, name);
@@ -229,10 +304,15 @@ export function guardMethods<Tx>(tx: Tx, lifetime: Lifetime): Tx {
         }
         // A proxy may not replace a frozen property.
         const { configurable, writable } = Reflect.getOwnPropertyDescriptor(target, name) ?? {};
-        return configurable === false && writable === false ? value : guard(value, target);
+        return configurable === false && writable === false
+          ? value
+          : guard(value, target, maySend(name));
       },
       set: (_, name, value) => Reflect.set(target, name, value),
       apply: (_, self, given: unknown[]) => {
+        if (!isChecked) {
+          return Reflect.apply(target as () => unknown, owner, given) as unknown;
+        }
         lifetime.check();
         const result: unknown = Reflect.apply(target as () => unknown, owner ?? self, given);
         // A callback is the program's own code, which a rollback must not wait for.

@@ -46,7 +46,7 @@ export const mysql: Statements = {
   async claim(query, table, claim) {
     const [scope, key, step] = [hex(claim.scope), hex(claim.key), hex(claim.step)];
     const attempt = hex(claim.attempt);
-    const read = () => select(query, table, claim, " LOCK IN SHARE MODE");
+    const read = () => select(query, table, claim, "SELECT", " LOCK IN SHARE MODE");
     const store = async ({ attributes, result, type }: Columns) => {
       await query`
 UPDATE ${table} SET result = UNHEX(${result}), result_type = UNHEX(${hex(type)}), result_attributes = UNHEX(${hex(attributes)})
@@ -55,14 +55,27 @@ WHERE scope = UNHEX(${scope}) AND \`key\` = UNHEX(${key}) AND step = UNHEX(${ste
       const stored = await read();
       return stored?.attempt === claim.attempt && stored.result !== null;
     };
-    await query`/*M! SET STATEMENT innodb_lock_wait_timeout = ${whole(claim.waitMs / 1000)} FOR */
+    const wait = whole(claim.waitMs / 1000);
+    await query`/*M! SET STATEMENT innodb_lock_wait_timeout = ${wait}, lock_wait_timeout = ${wait} FOR */
 INSERT IGNORE INTO ${table} (scope, \`key\`, step, fingerprint, attempt, written_at)
 VALUES (UNHEX(${scope}), UNHEX(${key}), UNHEX(${step}), UNHEX(${hex(claim.fingerprint)}), UNHEX(${attempt}), UTC_TIMESTAMP(6))`;
     const row = await read();
     return row?.attempt === claim.attempt && row.result === null ? { store } : row;
   },
 
-  read: select,
+  read(query, table, name, waitMs) {
+    if (waitMs === undefined) {
+      return select(query, table, name);
+    }
+    // Only MariaDB runs the first comment, and only MySQL knows the hint.
+    const limit = `lock_wait_timeout = ${whole(waitMs / 1000).sql}`;
+    return select(
+      query,
+      table,
+      name,
+      `/*M! SET STATEMENT ${limit} FOR */ SELECT /*+ SET_VAR(${limit}) */`,
+    );
+  },
 
   async isolation(query) {
     const [row] =
@@ -91,11 +104,12 @@ async function select(
   query: Query,
   table: Verbatim,
   name: Name,
+  verb = "SELECT",
   lock = "",
 ): Promise<Row | undefined> {
   const [scope, key, step] = [hex(name.scope), hex(name.key), hex(name.step)];
   const [row] = await query`
-SELECT HEX(fingerprint) AS fingerprint, HEX(attempt) AS attempt, HEX(result) AS result,
+${{ sql: verb }} HEX(fingerprint) AS fingerprint, HEX(attempt) AS attempt, HEX(result) AS result,
   HEX(result_type) AS type, HEX(result_attributes) AS attributes
 FROM ${table} WHERE scope = UNHEX(${scope}) AND \`key\` = UNHEX(${key}) AND step = UNHEX(${step})${{ sql: lock }}`;
   return (

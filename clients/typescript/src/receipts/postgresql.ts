@@ -1,6 +1,6 @@
 /** The statements for PostgreSQL. `docs/internals/receipts.md` explains them. */
 
-import type { Columns, Failure, Row, Statements } from "./dialect.js";
+import type { Columns, Failure, Query, Row, Statements } from "./dialect.js";
 
 const FAILURES: Record<string, Failure | undefined> = {
   "40001": "conflict",
@@ -30,20 +30,19 @@ export const postgresql: Statements = {
 CREATE INDEX IF NOT EXISTS tenure_receipts_written_at ON ${table} (written_at);`,
 
   async claim(query, named, { attempt, fingerprint, key, scope, step, waitMs }) {
+    const previous = await limitWait(query, waitMs);
     const [claim] = await query`
-WITH previous AS MATERIALIZED (SELECT current_setting('lock_timeout') AS timeout),
-claim AS (
+WITH claim AS (
   INSERT INTO ${named} (scope, key, step, fingerprint, attempt, written_at)
-  SELECT CAST(${scope} AS text), CAST(${key} AS text), CAST(${step} AS text),
-    CAST(${fingerprint} AS text), CAST(${attempt} AS text), statement_timestamp()
-  FROM previous WHERE set_config('lock_timeout', CAST(${String(waitMs)} AS text), true) IS NOT NULL
+  VALUES (CAST(${scope} AS text), CAST(${key} AS text), CAST(${step} AS text),
+    CAST(${fingerprint} AS text), CAST(${attempt} AS text), statement_timestamp())
   ON CONFLICT (scope, key, step) DO NOTHING
   RETURNING set_config('tenure.claims', left(concat(attempt, current_setting('tenure.claims', true)), 3200), true)
 )
 SELECT CAST(inserted AS text) AS claimed,
   (pg_identify_object(CAST('pg_class' AS regclass), CAST(CAST(${named.sql} AS text) AS regclass), 0)).identity AS receipts,
-  set_config('lock_timeout', timeout, true) AS restored
-FROM previous, (SELECT count(*) AS inserted FROM claim) AS counted`;
+  set_config('lock_timeout', CAST(${previous} AS text), true) AS restored
+FROM (SELECT count(*) AS inserted FROM claim) AS counted`;
     if (typeof claim?.["receipts"] !== "string") {
       throw new TypeError("the adapter's query must return the rows as an array of objects");
     }
@@ -76,7 +75,10 @@ RETURNING attempt,
     return String(row?.["level"]);
   },
 
-  async read(query, table, { key, scope, step }) {
+  async read(query, table, { key, scope, step }, waitMs) {
+    if (waitMs !== undefined) {
+      await limitWait(query, Math.ceil(waitMs));
+    }
     const [row] = await query`
 SELECT fingerprint, attempt, encode(result, 'hex') AS result, result_type AS type, result_attributes AS attributes
 FROM ${table}
@@ -96,3 +98,14 @@ SELECT CAST(count(*) AS text) AS deleted FROM gone`;
     return Number(swept?.["deleted"]);
   },
 };
+
+/**
+ * Sets `lock_timeout` for the transaction, and returns its previous value. A statement waits for its
+ * table while it is parsed, so it cannot set its own limit.
+ */
+async function limitWait(query: Query, waitMs: number): Promise<string | null> {
+  const [row] = await query`
+WITH previous AS MATERIALIZED (SELECT current_setting('lock_timeout') AS timeout)
+SELECT timeout, set_config('lock_timeout', CAST(${String(waitMs)} AS text), true) AS limited FROM previous`;
+  return row?.["timeout"] ?? null;
+}

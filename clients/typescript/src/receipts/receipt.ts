@@ -3,6 +3,7 @@
 import type { Payload } from "../answers.js";
 import { WAIT_MAX_MS } from "../defaults.js";
 import {
+  AlreadyComplete,
   AlreadyInProgress,
   FingerprintMismatch,
   InvalidArgument,
@@ -20,6 +21,7 @@ import type { StepState } from "./steps.js";
 const CLAIM_WAIT_MS = 5000;
 const CLAIM_TRIES = 3;
 const RETRY_AFTER_MS = 1000;
+const DUPLICATES = [AlreadyComplete, AlreadyInProgress, FingerprintMismatch];
 
 export interface ReceiptTerms {
   readonly scope: string;
@@ -31,6 +33,8 @@ export interface ReceiptTerms {
   readonly log?: Pick<Log, "warn">;
   readonly waitMs?: number | undefined;
   readonly isolation?: Isolation | undefined;
+  /** The transaction in which the receipt is a savepoint. */
+  readonly outer?: Lifetime | undefined;
 }
 
 type Body<Tx> = (tx: Tx, lifetime: Lifetime<Tx>) => Promise<Payload | null>;
@@ -63,6 +67,16 @@ export class Receipt<Tx> {
 
   /** Commits the payload of `body`. If a receipt exists, `body` does not run, and that is returned. */
   async write(body: Body<Tx>): Promise<"written" | { readonly found: Payload | null }> {
+    try {
+      return await this.#write(body);
+    } catch (error) {
+      // A caller skips a duplicate and goes on, but its earlier writes are gone.
+      const death = this.#terms.outer?.death;
+      throw death && DUPLICATES.some((kind) => error instanceof kind) ? this.#block(death) : error;
+    }
+  }
+
+  async #write(body: Body<Tx>): Promise<"written" | { readonly found: Payload | null }> {
     for (let tries = 0; tries < CLAIM_TRIES; tries += 1) {
       const outcome = await this.#try(body);
       if (outcome === "locked") {

@@ -47,7 +47,13 @@ export async function transact<T, Tx>(
   }
   const outer = Joinable.of(db);
   const database = (outer?.savepoints() as Database<Tx> | undefined) ?? new Database(db);
-  const receipt = new Receipt(database, { ...owner, isolation, step, waitMs });
+  const receipt = new Receipt(database, {
+    ...owner,
+    isolation,
+    step,
+    waitMs,
+    outer: outer?.lifetime,
+  });
   const before = steps.begin(step);
   try {
     let value: unknown;

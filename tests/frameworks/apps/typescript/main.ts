@@ -1,14 +1,17 @@
-/** `node build/main.js express|fastify` */
+/** `node build/main.js express|fastify|outage` */
 
 import { Client } from "tenure";
 
-const name = process.argv[2];
-if (name !== "express" && name !== "fastify") {
-  throw new Error("usage: main.js express|fastify");
+import type { Start } from "./shop.js";
+
+const name = process.argv[2] ?? "";
+if (!["express", "fastify", "outage"].includes(name)) {
+  throw new Error("usage: main.js express|fastify|outage");
 }
-const { start } = await (name === "express" ? import("./express.js") : import("./fastify.js"));
+const { start } = (await import(`./${name}.js`)) as { start: Start };
 const terminated = new Promise((resolve) => process.once("SIGTERM", resolve));
-const client = new Client();
+const behindRelay = { followLeader: false, timeoutMs: Number(process.env["CLIENT_TIMEOUT_MS"]) };
+const client = new Client(undefined, name === "outage" ? behindRelay : {});
 const stop = await start(client, Number(process.env["PORT"]));
 await terminated;
 await stop();

@@ -1,0 +1,47 @@
+/** Warnings about the code of a route. Each is logged once per route. */
+
+import type { Log } from "../log.js";
+
+/** A route of the application. */
+export interface RouteName {
+  /** The same for all requests of the route: its template, or an object of the framework. */
+  readonly id: object | string;
+  /** The template, or else the path of a request. */
+  readonly path: string;
+}
+
+const WARNINGS = {
+  unused:
+    "succeeded without using the request's transaction, so its receipt protects none of its writes. " +
+    "Write through transactionOf or withTransaction. If the route writes nothing, set warnUnusedReceipt: false",
+  redirected:
+    "used the request's transaction and then redirected with a status that asks for the request again, " +
+    "so its writes were rolled back. Return a 303 to commit them",
+};
+
+export type Warning = keyof typeof WARNINGS;
+
+export class RouteWarnings {
+  readonly #byObject = new WeakMap<object, Set<string>>();
+  readonly #byTemplate = new Set<string>();
+
+  constructor(private readonly log: Pick<Log, "warn">) {}
+
+  warn(warning: Warning, method: string, { id, path }: RouteName): void {
+    const isTemplate = typeof id === "string";
+    const logged = isTemplate ? this.#byTemplate : (this.#byObject.get(id) ?? new Set());
+    const entry = `${warning} ${method} ${isTemplate ? id : ""}`;
+    if (!isTemplate) {
+      this.#byObject.set(id, logged);
+    }
+    if (!logged.has(entry)) {
+      logged.add(entry);
+      this.log.warn(`${method} ${JSON.stringify(path)} ${WARNINGS[warning]}`);
+    }
+  }
+}
+
+/** The route with this template, if the framework has given one. */
+export function routeNamed(template: unknown): RouteName | undefined {
+  return typeof template === "string" ? { id: template, path: template } : undefined;
+}
