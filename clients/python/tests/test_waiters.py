@@ -5,6 +5,7 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import os
 import threading
 import time
 from concurrent.futures import ThreadPoolExecutor
@@ -23,6 +24,10 @@ if TYPE_CHECKING:
     from proxy import Proxy
 
 KINDS = pytest.mark.parametrize("kind", [Client, AsyncClient])
+SOME_KINDS = pytest.mark.parametrize(
+    "kind", [Client] if os.environ.get("TENURE_TEST_SHORT") else [Client, AsyncClient]
+)
+"""For slow tests of code that both clients share."""
 
 
 @contextlib.contextmanager
@@ -91,7 +96,7 @@ def test_a_lock_gets_its_turn_although_other_locks_have_all_sockets(
             one.result()
 
 
-@KINDS
+@SOME_KINDS
 def test_waiters_share_one_probe_and_stay_with_a_slow_leader(
     kind: Any, cluster: Cluster, client: Client, key: str, proxies: list[Proxy], monkeypatch: Any
 ) -> None:
@@ -117,7 +122,7 @@ def test_waiters_share_one_probe_and_stay_with_a_slow_leader(
         assert [call.result(PATIENCE) for call in calls] == [False] * 10
 
 
-@KINDS
+@SOME_KINDS
 def test_a_waiter_that_leaves_a_node_passes_over_a_frozen_one(
     kind: Any, client: Client, key: str, proxies: list[Proxy]
 ) -> None:
