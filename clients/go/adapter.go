@@ -64,7 +64,8 @@ type Adapter[Tx any] struct {
 	ErrorCode func(error) string
 }
 
-// CreateTable is [Dialect.Schema] for the adapter's Schema, which must exist.
+// CreateTable returns the statements that create the table tenure_receipts in the adapter's Schema, for a
+// migration. The schema must exist. It panics for an invalid Dialect or Schema.
 func (a Adapter[Tx]) CreateTable() string {
 	table, err := a.table()
 	if err != nil {

@@ -43,7 +43,9 @@ func NewClient(config Config) (*Client, error) {
 	return c, nil
 }
 
-// Close is [Client.Shutdown] without a deadline. It takes at most [Config.RecordWithin].
+// Close refuses further acquires, cancels waiting locks, and waits until pending results are recorded, for
+// at most [Config.RecordWithin]. Call it before the process exits. [Client.Shutdown] also takes a
+// deadline.
 func (c *Client) Close() error {
 	return c.Shutdown(context.Background())
 }

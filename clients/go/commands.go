@@ -87,36 +87,38 @@ func (c *Client) Release(ctx context.Context, scope, key string, token uint64, o
 	return err
 }
 
-// Abandon ends a lease at once, and leaves the record: the next holder is told that it took over.
+// Abandon ends a lease at once, and leaves the record. The next holder sees MayHaveRun.
 func (c *Client) Abandon(ctx context.Context, scope, key string, token uint64, opts ...Option) error {
 	_, err := c.byHolder(ctx, wire.OpAbandon, one(scope, key), token, opts)
 	return err
 }
 
-// AcquireAll is [Client.Acquire] for up to 16 records: it takes all with one token, or none. It
-// never waits, so there is no deadlock.
+// AcquireAll takes up to 16 records with one token, or none, and sends no heartbeats. It never waits, so
+// there is no deadlock.
 func (c *Client) AcquireAll(ctx context.Context, names []Name, opts ...Option) (*Grant, error) {
 	return c.acquireAlone(ctx, several(names), opts)
 }
 
-// ExtendAll is [Client.Extend] for several records. It returns the end that comes first.
+// ExtendAll makes the leases of several records last at least this long from now, and returns the earliest
+// end.
 func (c *Client) ExtendAll(ctx context.Context, names []Name, token uint64, lease time.Duration, opts ...Option) (ClusterTime, error) {
 	return c.byHolder(ctx, wire.OpExtend, several(names), token, append(slices.Clip(opts), WithLease(lease)))
 }
 
-// CompleteAll is [Client.Complete] for several records. Each gets the result.
+// CompleteAll stores one result in each of the records that the token holds.
 func (c *Client) CompleteAll(ctx context.Context, names []Name, token uint64, result *Payload, opts ...Option) error {
 	_, err := c.byHolder(ctx, wire.OpComplete, withPayload(several(names), result), token, opts)
 	return err
 }
 
-// ReleaseAll is [Client.Release] for several records.
+// ReleaseAll deletes the records that the token holds, so that their next callers run as first attempts.
 func (c *Client) ReleaseAll(ctx context.Context, names []Name, token uint64, opts ...Option) error {
 	_, err := c.byHolder(ctx, wire.OpRelease, several(names), token, opts)
 	return err
 }
 
-// AbandonAll is [Client.Abandon] for several records.
+// AbandonAll ends the leases of several records at once, and leaves the records. Their next holders see
+// MayHaveRun.
 func (c *Client) AbandonAll(ctx context.Context, names []Name, token uint64, opts ...Option) error {
 	_, err := c.byHolder(ctx, wire.OpAbandon, several(names), token, opts)
 	return err

@@ -15,17 +15,22 @@ type Database struct {
 	Dialect Dialect
 }
 
-// Transaction is [Transact] for database/sql.
+// Transaction runs body in a transaction of database/sql, and commits its result there as a receipt. If
+// the lease's record has a receipt already, body does not run, and that result is returned. [Transact]
+// describes the options and errors.
 func Transaction[T any](ctx context.Context, lease *Lease, db Database, body func(ctx context.Context, tx *sql.Tx) (T, error), opts ...Option) (T, error) {
 	return Transact(ctx, lease, db.Adapter(), body, opts...)
 }
 
-// TransactionWithoutLease is [TransactWithoutLease] for database/sql.
+// TransactionWithoutLease runs body in a transaction of database/sql, unless the scope and key have a
+// receipt, and returns the new or stored result. It needs no cluster. [TransactWithoutLease] describes the
+// options.
 func TransactionWithoutLease[T any, K Key](ctx context.Context, db Database, scope string, key K, body func(ctx context.Context, tx *sql.Tx) (T, error), opts ...Option) (T, error) {
 	return TransactWithoutLease(ctx, db.Adapter(), scope, key, body, opts...)
 }
 
-// Sweep is [Adapter.Sweep].
+// Sweep deletes the receipts that are older than olderThan, in transactions of up to batch rows (1000 if
+// 0), and returns their number. A key whose receipt is swept and whose record has expired runs again.
 func (db Database) Sweep(ctx context.Context, olderThan time.Duration, batch int) (deleted int64, err error) {
 	return db.Adapter().Sweep(ctx, olderThan, batch)
 }

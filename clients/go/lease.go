@@ -65,7 +65,8 @@ func (c *Client) Lease(ctx context.Context, scope, key string, opts ...Option) (
 	return withHoldLimit(c.lease(ctx, one(scope, key), o))
 }
 
-// LeaseAll is [Client.Lease] for up to 16 records, which it takes and ends together. It never waits.
+// LeaseAll acquires up to 16 records with one token, or none, and sends heartbeats for them. It never
+// waits. The caller must end the lease, which ends all records together.
 func (c *Client) LeaseAll(ctx context.Context, names []Name, opts ...Option) (*Lease, error) {
 	o, err := c.options(opts)
 	if err != nil {
@@ -171,7 +172,8 @@ func (l *Lease) Token() uint64 { return l.grant.Token }
 // Grant returns the answer that granted the lease, which names earlier holders.
 func (l *Lease) Grant() Grant { return *l.grant }
 
-// MayHaveRun reports whether the action may have had its effect before. If so, look first.
+// MayHaveRun reports whether an earlier attempt may have had the action's effect, for example before a
+// crash. If so, check for that effect before you repeat it.
 func (l *Lease) MayHaveRun() bool { return l.grant.MayHaveRun() }
 
 // Context returns a child of the context that acquired the lease. It is cancelled when the lease
@@ -190,8 +192,8 @@ func (l *Lease) Err() error {
 	return nil
 }
 
-// Keep says that the action may have had its effect. If the lease then ends without a result, it
-// runs out, and the next holder is told.
+// Keep marks the action's outcome as unknown. If the lease then ends without a result, it is not released
+// but expires, and the next holder sees MayHaveRun.
 func (l *Lease) Keep() {
 	l.mu.Lock()
 	defer l.mu.Unlock()

@@ -50,9 +50,9 @@ func (all Outcomes[T]) Committable() int {
 	return len(all)
 }
 
-// OnceMany is [Once] for any number of items, as a consumer of a queue has them. It acquires their
-// records in batches, and runs the action for each new one, in order. Items with the same key run
-// once. It always returns an outcome for each item, and the error of the first that is not done.
+// OnceMany runs an action once per key for any number of items, such as the messages of a poll. It
+// acquires their records in batches, and runs the action for each new one, in order. It always returns an
+// outcome for each item, and the error of the first that is not done.
 //
 // A failure does not stop the later items: where order matters, cancel ctx in the action that fails.
 // An item whose lease is lost, or whose turn comes after the end of ctx, fails without beginning.
@@ -137,10 +137,10 @@ func OnceMany[Item, T any, K Key](ctx context.Context, c *Client, scope string, 
 	return m.conclude()
 }
 
-// OnceTogether is [OnceMany] with one action for all new items, such as a bulk insert. The action
-// returns one result for each of them, or nil. Its context is cancelled when any of their leases is
-// lost. If it fails, all are abandoned, because nothing tells for which it has had its effect. It
-// never waits for another holder.
+// OnceTogether runs one action, such as a bulk insert, for all items whose keys have not run before. The
+// action returns one result for each of them, or nil. Its context is cancelled when any of their leases is
+// lost. If it fails, all are abandoned, because nothing tells for which it has had its effect.
+// OnceTogether never waits for another holder.
 func OnceTogether[Item, T any, K Key](ctx context.Context, c *Client, scope string, items []Item, key func(Item) K, action func(context.Context, []Item, []*Lease) ([]T, error), opts ...Option) (Outcomes[T], error) {
 	// Two callers that each hold a part of the items would wait for each other.
 	m := plan[T](c, scope, items, key, append(slices.Clip(opts), WithWait(0)))

@@ -69,8 +69,10 @@ func Transact[T, Tx any](ctx context.Context, lease *Lease, db Adapter[Tx], body
 	return commitOnce(ctx, t, db, body)
 }
 
-// TransactWithoutLease is [Transact] without a client or a cluster. It uses the same receipt as a lease
-// on this scope and key, and also takes [WithFingerprint]. After any error, it is safe to call it again.
+// TransactWithoutLease runs body in a SQL transaction, and commits its result there as a receipt, without
+// a client or a cluster. If the scope and key have a receipt already, also from a lease, body does not
+// run, and that result is returned. It takes [WithFingerprint] and the options of [Transact]. After any
+// error, it is safe to call it again.
 func TransactWithoutLease[T, Tx any, K Key](ctx context.Context, db Adapter[Tx], scope string, key K, body func(ctx context.Context, tx Tx) (T, error), opts ...Option) (T, error) {
 	var none T
 	o, err := withoutLease.with(opts)

@@ -37,8 +37,8 @@ func IsFinal(status int) bool {
 		!slices.Contains(notBegun, status)
 }
 
-// IsFinal is [IsFinal] of the status, except for a 4xx that has Retry-After or is a retryable refusal
-// of Tenure.
+// IsFinal reports whether the response is stored by default: its status passes [IsFinal], and it is no
+// 4xx that has Retry-After or is a retryable refusal of Tenure.
 func (r *Response) IsFinal() bool {
 	return IsFinal(r.Status) && !r.asksForRetry()
 }

@@ -225,9 +225,9 @@ func (m *Middleware) Wrap(next http.Handler) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) { m.Serve(w, r, serve) })
 }
 
-// Serve is [Middleware.Wrap] for one request, in a framework whose handlers return errors. If next
-// returns one, nothing is stored, and the lease ends as [tenure.Lease.End] says. The caller can then
-// render the error, through either writer.
+// Serve handles one request, for an adapter to a framework whose handlers return errors. It replays a
+// stored response, refuses the request, or calls next. If next returns an error, nothing is stored, and
+// the lease ends as [tenure.Lease.End] says. The caller can then render the error, through either writer.
 func (m *Middleware) Serve(w http.ResponseWriter, r *http.Request, next func(http.ResponseWriter, *http.Request) error) {
 	if !m.Covers(r) {
 		next(w, r)

@@ -20,8 +20,10 @@ func Transact[T, Tx any](ctx context.Context, db tenure.Adapter[Tx], body func(c
 	return tenure.TransactWithoutReceipt(ctx, db, body, opts...)
 }
 
-// Transaction is [Transact] for database/sql. The transaction commits when body returns nil, and rolls
-// back after an error or a panic. The body may also call [Tx.Commit] and [Tx.Rollback].
+// Transaction runs body in a transaction of database/sql: with a receipt if ctx belongs to a request with
+// a lease, and otherwise an ordinary one. The transaction commits when body returns nil, and rolls back
+// after an error or a panic. The body may also call [Tx.Commit] and [Tx.Rollback]. Name each further
+// transaction of a request with [tenure.WithStep].
 //
 // A call on the same pool with the body's context becomes a savepoint, and ignores its options.
 func Transaction[T any](ctx context.Context, db tenure.Database, body func(ctx context.Context, tx *Tx) (T, error), opts ...tenure.Option) (T, error) {

@@ -126,8 +126,8 @@ export class Client implements AsyncDisposable {
   }
 
   /**
-   * As {@link once} for each of any number of items, such as the messages of a poll. `key` gives the
-   * key of an item. Items with one key run once.
+   * Runs `fn` once per key for any number of items, such as the messages of a poll. `key` returns the
+   * key of an item. A duplicate gets the stored result.
    *
    * The records are acquired in batches, and `fn` runs for each new one, in order. An error concerns
    * only its item. The result has an outcome for each item, and says how many may be committed.
@@ -143,8 +143,8 @@ export class Client implements AsyncDisposable {
   }
 
   /**
-   * As {@link onceMany}, with one call of `fn` for all new items, such as one bulk insert. It returns
-   * a result for each, in order, or nothing. If it throws, all their records are abandoned.
+   * Calls `fn` one time with all items whose keys have not run before, such as for a bulk insert. `fn`
+   * returns a result for each item, in order, or nothing. If it throws, all their records are abandoned.
    */
   async onceTogether<Item, T = undefined>(
     scope: string,
@@ -179,9 +179,9 @@ export class Client implements AsyncDisposable {
   }
 
   /**
-   * As {@link lease}, for the time of `fn`. Unlike the end of an `await using` block, this learns how
-   * `fn` has ended: if it returns without a complete, the record is released. A lost lease is only
-   * logged: for mutual exclusion, use {@link lock}.
+   * Acquires a record, and holds it with heartbeats while `fn` runs. If `fn` returns without a complete,
+   * the record is released. If `fn` throws, the lease ends as {@link Lease.end} says. A lost lease is
+   * only logged: for mutual exclusion, use {@link lock}.
    */
   async withLease<T>(
     scope: string,

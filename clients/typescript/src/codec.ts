@@ -32,7 +32,7 @@ export interface Codec {
  */
 export const json: Codec = jsonWith({});
 
-/** As {@link json}. With `dates: "text"`, a `Date` is replayed as its ISO string, as `JSON.parse` gives it. */
+/** Makes a JSON codec. With `dates: "text"`, a `Date` is replayed as its ISO string instead of a `Date`. */
 export function jsonWith({ dates = "date" }: { readonly dates?: "date" | "text" }): Codec {
   if (!["date", "text"].includes(dates)) {
     throw new InvalidArgument('must be "date" or "text"', "dates");

@@ -150,7 +150,7 @@ export class OutcomeUnknown extends TenureError {
     this.attempt = more.attempt;
   }
 
-  /** The same error, for a caller that wants to come back with its attempt. */
+  /** Returns this error with the `attempt` that a caller can resend to resume its acquire. */
   of(attempt: string): OutcomeUnknown {
     return new OutcomeUnknown(this.detail, { seen: this.seen, attempt });
   }

@@ -388,7 +388,7 @@ export class Lease implements AsyncDisposable {
     return this.endAfter(causeOf(error, this.#grant.signal));
   }
 
-  /** As {@link end}, for a wrapper that knows why the lease ends. */
+  /** Ends the lease without a result. `cause` decides whether it is released, abandoned or left to expire. */
   async endAfter(cause: Cause): Promise<void> {
     if (this.#hasEnded) {
       return;
@@ -457,7 +457,7 @@ export class Lease implements AsyncDisposable {
     }
   }
 
-  /** @internal Ends the lease after one more, in which the program may complete with its token. */
+  /** @internal Keeps the lease for one more lease period, so that the program can complete with a smaller result. */
   endLater(): void {
     let hurry = (): void => undefined;
     const done = new Promise<void>((resolve) => (hurry = resolve)).then(() => {

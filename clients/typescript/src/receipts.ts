@@ -36,8 +36,9 @@ export interface ReceiptOptions extends TransactionOptions {
 }
 
 /**
- * As `lease.transaction`, without a cluster. Both use the same row, so each returns the other's result.
- * The default codec is `json`.
+ * Runs `body` in a database transaction, and commits its result there as a receipt, without a cluster.
+ * If the scope and key have a receipt already, also from `lease.transaction`, `body` does not run, and
+ * that result is returned. The default codec is `json`.
  */
 export function transaction<T, Tx>(
   db: ReceiptAdapter<Tx>,

@@ -23,8 +23,8 @@ export interface ReceiptAdapter<Tx = unknown> {
    */
   query(tx: Tx, sql: string, values: (string | null)[], parts: string[]): PromiseLike<unknown>;
   /**
-   * As `transaction`, at an isolation level. Without it, the level is set by a statement on
-   * PostgreSQL, and cannot be chosen on MySQL.
+   * Calls `fn` in a new transaction at an isolation level, by the rules of `transaction`. Without this
+   * method, the level is set by a statement on PostgreSQL, and cannot be chosen on MySQL.
    */
   transactionAt?(isolation: Isolation, fn: (tx: Tx) => Promise<void>): PromiseLike<unknown>;
   /**
