@@ -117,7 +117,8 @@ public final class ReceiptFallback {
     }
 
     Leased run() {
-      pass = breaker.pass();
+      // In a long outage the background probe suffices, and no call waits for the cluster.
+      pass = outage.isLong() ? CircuitBreaker.Pass.OPEN : breaker.pass();
       try {
         if (pass == CircuitBreaker.Pass.OPEN && (hasSlot() || !mayQueue())) {
           return fallBack();
