@@ -85,6 +85,23 @@ async def test_a_request_beyond_the_limit_waits_for_the_cluster(
     assert "/v1/withdraw" not in dict(own)
 
 
+async def test_an_outage_may_end_just_as_a_request_gives_up_on_it(
+    engine: Any, outage: Outage, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    def failed(*args: Any) -> None:
+        note_failure(*args)
+        outage.end()
+        breaker(orders)._outage.is_over = True
+
+    client = outage.node.async_client(timeout=3600)
+    async with serving(engine, client, fallback={**ONE_PLACE, "cooldown": 0}) as orders:
+        outage.begin(orders)
+        async with orders.running("a"):
+            note_failure = breaker(orders).failed
+            monkeypatch.setattr(breaker(orders), "failed", failed)
+            assert await orders.post(key="b") == (201, 1)
+
+
 async def test_a_full_cluster_makes_no_request_wait(engine: Any, outage: Outage) -> None:
     client = outage.node.async_client(timeout=3600)
     async with serving(engine, client, fallback=ONE_PLACE) as orders:

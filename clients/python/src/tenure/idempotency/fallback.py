@@ -89,11 +89,10 @@ class Breaker:
         while True:
             if tries:
                 answer = yield from self._try(attempt, command, options, limits)
-                if answer is not None:
+                if not isinstance(answer, TenureError):
                     return answer
                 # A cluster that is full has responded, and would only refuse again.
-                is_last = self._outage is None or self._outage.is_over
-                is_last |= time.monotonic() >= deadline
+                is_last = not _is_silence(answer) or time.monotonic() >= deadline
             if self.places.take(name):
                 return self._unleased(command, name)
             if is_last or (name in self.places and not may_wait):
@@ -128,8 +127,8 @@ class Breaker:
 
     def _try(
         self, attempt: Attempt, command: Acquire, options: CallOptions, limits: Limits
-    ) -> Call[Admitted | None]:
-        """The cluster's answer, or None if the request is to fall back."""
+    ) -> Call[Admitted | TenureError]:
+        """The cluster's answer, or the error after which the request is to fall back."""
         keeper, began = self._keeper, time.monotonic()
         try:
             answer = yield from acquire_lease(
@@ -140,11 +139,11 @@ class Breaker:
             if is_outage(error):
                 # A request that waits for another holder may have reached the cluster meanwhile.
                 self.failed(error, None if limits.wait else began)
-                return None
+                return error
             self._answered()
             root = root_of(error)
             if isinstance(root, LeaseLost):
-                return None
+                return error
             if isinstance(root, (InProgress, FingerprintMismatch)):
                 raise (in_progress(root) if isinstance(root, InProgress) else root) from None
             raise
@@ -170,12 +169,12 @@ class Breaker:
 
     def failed(self, error: TenureError, began: float | None = None) -> None:
         """Notes the outage error of a call that began at this time."""
-        now, is_silent = time.monotonic(), isinstance(root_of(error), (Unavailable, OutcomeUnknown))
+        now = time.monotonic()
         with self._lock:
             is_news = self._is_retrying or not self.is_open
             self.is_open, self._is_retrying = True, False
             self._retry_at = now + self._cooldown
-            if not is_silent:
+            if not _is_silence(error):
                 self._end_outage()
             elif self._outage is None or self._outage.is_over:
                 # Another call may have had an answer while this one was under way.
@@ -209,6 +208,10 @@ class Breaker:
             self._count += 1
             self._keeper.cluster.fallbacks += 1
         return Unleased(self._keeper, command, lambda: self.places.free(name))
+
+
+def _is_silence(error: TenureError) -> bool:
+    return isinstance(root_of(error), (Unavailable, OutcomeUnknown))
 
 
 def _refuse() -> NoReturn:

@@ -50,4 +50,5 @@ class Outage:
                 self._keeper.run(self._probe(began + PROBE_EVERY))
         finally:
             # Closing the client also ends up here.
-            self.is_over |= not goes_on
+            if not goes_on:
+                self.is_over = True
