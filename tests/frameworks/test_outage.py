@@ -8,6 +8,7 @@ from __future__ import annotations
 import json
 import os
 import random
+import socket
 import subprocess
 import sys
 import time
@@ -26,6 +27,7 @@ from runner.judge import START_UP
 from runner.ports import free_address, listens
 from runner.relay import Relay
 from runner.sql import Database
+from tenure.idempotency import scope_of
 
 COMMANDS = {
     "django": [*GUNICORN, "--threads=64", "outage_django:application"],
@@ -40,6 +42,8 @@ TIMEOUT = 10.0
 """The clients' timeout, in seconds."""
 NOTICE = 4.0
 """How long after that timeout an application may take to notice that the outage is long."""
+CATCH_UP = 1.0
+"""An outage that ends less than this before the timeout may look long to an application."""
 AT_ONCE = TIMEOUT / 2
 """A request that waits for the cluster takes twice as long, and a busy machine much less."""
 LIMIT = 4
@@ -73,6 +77,13 @@ def draw(number: int) -> Outage:
 class Link(Relay):
     is_cut = False
 
+    def _connect(self, caller: socket.socket) -> None:
+        # A relay keeps its sockets until its end, and clients reconnect thousands of times.
+        if self.is_cut:
+            caller.close()
+        else:
+            super()._connect(caller)
+
     def forwards(self, data: bytes, is_request: bool) -> bool:
         return not self.is_cut
 
@@ -99,8 +110,10 @@ class Exchange:
 
 class Stage:
     def __init__(self, stack: ExitStack, names: list[str]) -> None:
-        cluster = Cluster(os.environ["TENURE_BIN"])
+        self._cluster = cluster = Cluster(os.environ["TENURE_BIN"])
         stack.callback(cluster.stop)
+        # A grant whose response came too late must expire.
+        cluster.post("test/clock", {"mode": "real"})
         self.database = Database("postgresql")
         stack.callback(self.database.close)
         self.link = Link(cluster.http[0])
@@ -154,11 +167,15 @@ class Stage:
         return sent
 
     def await_health(self) -> None:
+        """During the cooldown of the last outage, an instance would not notice the next one."""
+
         def is_healthy(one: Instance) -> bool:
-            return self.post(one, "/mail?hold=0", caller.new_key()).result().answer.status == 201
+            key = caller.new_key()
+            status = self.post(one, "/mail?hold=0", key).result().answer.status
+            return status == 201 and bool(self._cluster.get(scope_of(one.service, "ada"), key))
 
         for one in self.instances:
-            wait_until(lambda one=one: is_healthy(one), f"{one.service} sends mail")  # type: ignore[misc]
+            wait_until(lambda one=one: is_healthy(one), f"{one.service} gets leases")  # type: ignore[misc]
 
 
 @pytest.fixture(scope="module")
@@ -192,7 +209,7 @@ def check_no_worse(exchanges: list[Exchange]) -> None:
         for one in exchanges
         if one.answer.status != 201 and (one.instance.name, one.key) in succeeded
     ]
-    assert not worse, "these requests succeed only without the fallback"
+    assert not worse, "only without the fallback:\n" + "\n".join(map(str, worse))
 
 
 def check_not_tied_up(stage: Stage) -> None:
@@ -253,8 +270,9 @@ def test_the_fallback_is_never_worse(stage: Stage, outage: Outage) -> None:
     finally:
         stage.link.is_cut = False
         stage.link.thaw()
-    # A busy machine can stretch an outage.
-    is_short = time.monotonic() - began < TIMEOUT
+    # On a busy machine, the relay and the applications take a while to catch up.
+    caller.post(stage.link.address, "/livez", "none")
+    is_short = time.monotonic() - began < TIMEOUT - CATCH_UP
     if is_short:
         stage.burst(stage.instances, targets)
     exchanges = results(stage.sent)
