@@ -157,6 +157,11 @@ class ReceiptPlay(Play):
         self.has_own_table = True
         self.database.replace_table(fields.get("partitioned", False))
 
+    def do_during_migration(self, steps: list[Any]) -> None:
+        """Takes the steps while the table is locked."""
+        with self.database.migration():
+            self.take(steps)
+
     def do_analyze(self, _: Fields) -> None:
         self.database.run("ANALYZE tenure_receipts")
 

@@ -5,6 +5,8 @@ from __future__ import annotations
 import os
 import re
 import secrets
+from collections.abc import Iterator
+from contextlib import closing, contextmanager
 from functools import cached_property
 from typing import Any
 
@@ -100,6 +102,18 @@ class Database:
         with self._connection.cursor() as cursor:
             cursor.execute(statement, parameters or None)
             return list(cursor.fetchall()) if cursor.description else []
+
+    @contextmanager
+    def migration(self) -> Iterator[None]:
+        """Holds the lock that a change of the table's definition takes."""
+        lock = {
+            "postgresql": "LOCK TABLE tenure_receipts",
+            "mysql": "LOCK TABLES tenure_receipts WRITE",
+        }
+        with closing(self._connect(self.name)) as connection, connection.cursor() as cursor:
+            cursor.execute("BEGIN")
+            cursor.execute(lock[self.dialect])
+            yield
 
     def has_waiter(self) -> bool:
         return bool(self.run(WAITING[self.dialect], self.name))

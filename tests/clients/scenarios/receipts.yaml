@@ -133,6 +133,16 @@
     - answer
     - effects: ["1"]
 
+- name: the wait for a locked table is bounded
+  wrappers: [once]
+  databases: dialects
+  steps:
+    - begin
+    - during_migration:
+        - transact: {wait_ms: 50}
+        - ended: {outcome: in_progress}
+    - lease: abandon
+
 - name: the record has expired
   wrappers: [once]
   databases: all
