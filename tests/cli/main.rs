@@ -17,6 +17,7 @@ mod command_line;
 mod dev;
 mod dev_test;
 mod doctor;
+mod failover;
 mod init;
 mod input;
 mod interrupts;

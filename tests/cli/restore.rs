@@ -34,37 +34,37 @@ fn post(node: &str, path: &str, body: &Value) -> Answer {
     http::post(node, path, body)
 }
 
-fn acquire(node: &str, key: &str) -> Answer {
+pub(crate) fn acquire(node: &str, key: &str) -> Answer {
     let body = json!({"scope": "mail", "key": key, "holder": "old", "lease_ms": 2000});
     post(node, "/v1/acquire", &body)
 }
 
-fn token(answer: &Answer) -> u64 {
+pub(crate) fn token(answer: &Answer) -> u64 {
     let body = answer.body();
     assert_eq!((answer.status, &body["outcome"]), (200, &json!("acquired")), "{body}");
     body["token"].as_u64().unwrap()
 }
 
-fn complete(node: &str, key: &str, token: u64) -> Answer {
+pub(crate) fn complete(node: &str, key: &str, token: u64) -> Answer {
     let payload = json!({"text": format!("result of {key}")});
     let body = json!({"scope": "mail", "key": key, "token": token, "payload": payload});
     post(node, "/v1/complete", &body)
 }
 
 /// Runs the binary, which must print one line of JSON. Returns its exit code, too.
-fn run(arguments: &[&str]) -> (i32, Value, String) {
+pub(crate) fn run(arguments: &[&str]) -> (i32, Value, String) {
     let ended = output(&[&["-o", "json"][..], arguments].concat());
     let (out, err) = (String::from_utf8(ended.stdout), String::from_utf8(ended.stderr).unwrap());
     let printed = serde_json::from_str(&out.unwrap()).unwrap_or_default();
     (ended.status.code().unwrap(), printed, err)
 }
 
-fn text(path: &Path) -> &str {
+pub(crate) fn text(path: &Path) -> &str {
     path.to_str().unwrap()
 }
 
 /// Starts a node, and waits until it is ready.
-fn serve(node: &Node, data_dir: &Path, more: &[&str]) -> Process {
+pub(crate) fn serve(node: &Node, data_dir: &Path, more: &[&str]) -> Process {
     let id = node.id.to_string();
     let flags = ["server", "--id", &id, "--http", &node.http, "--rpc", &node.rpc, "--data-dir"];
     let arguments = [&flags[..], &[text(data_dir)], more].concat();
@@ -264,7 +264,7 @@ fn a_survivor_that_has_lagged_is_recovered_only_with_the_flag() {
     assert!(again > first.max(6 << 50), "{again}");
 }
 
-fn restore_flags<'a>(node: &'a Node, dir: &'a Path) -> Vec<&'a str> {
+pub(crate) fn restore_flags<'a>(node: &'a Node, dir: &'a Path) -> Vec<&'a str> {
     let own = ["--data-dir", text(dir), "--id", "1", "--http", &node.http, "--rpc", &node.rpc];
     [&own[..], &["--old-cluster-stopped", "--hold", "0s"]].concat()
 }

@@ -42,13 +42,16 @@ pub struct Measurements {
     /// The leader's verdict. None without a leader, and under one of an earlier release.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub health: Option<Health>,
+    /// The node's setting `max_result_size`: bytes by scope. None from a node of an earlier release.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub max_result_size: Option<BTreeMap<String, u64>>,
 }
 
 impl Measurements {
     /// From the fields of the same names.
     #[must_use]
     pub fn new(round_trips_ms: BTreeMap<u64, u32>, storage_full: Vec<u64>) -> Self {
-        Self { round_trips_ms, storage_full, health: None }
+        Self { round_trips_ms, storage_full, health: None, max_result_size: None }
     }
 }
 

@@ -1,6 +1,9 @@
 //! The network layer of a node: it listens on the node's ports, dials other nodes, and turns
 //! requests into log entries and reads. The program that starts it opens the two ports.
 //!
+//! **This crate is internal to the `tenure` binary.** Its released exports stay, but they are not a
+//! library for applications: use `tenure-client` or `tenure-testing`.
+//!
 //! A node listens on two ports. The HTTP port takes JSON from people and from other languages. The
 //! RPC port takes binary frames from Rust clients and from other nodes. A client may ask any node.
 //! That node answers listings, and duplicates of completed records (`local_replay`), by itself. The
@@ -126,3 +129,4 @@ pub use raft::messages;
 pub use router::audit::{AuditEvent, AuditLog, AuditOutcome};
 pub use router::lost_admin::LostAdmin;
 pub use security::Security;
+pub use time::calendar::date_of;

@@ -191,6 +191,15 @@ pub(crate) fn decide(own: &Own<'_>, facts: Facts<'_>) -> Decision {
     }
 }
 
+/// The other node's incarnation, if it is of a later generation than this node's.
+pub(crate) fn successor(
+    mine: Option<Incarnation>,
+    theirs: Option<Founding>,
+) -> Option<Incarnation> {
+    let theirs = theirs?.incarnation;
+    (theirs.generation > mine?.generation).then_some(theirs)
+}
+
 impl Own<'_> {
     /// D2: the other node's log is of another incarnation.
     fn foreign(&self, id: u64, theirs: Option<Founding>) -> Option<Objection> {
@@ -221,15 +230,12 @@ impl Own<'_> {
 
     /// D8: the cluster was restored without this node.
     fn replaced(&self, id: u64, theirs: Option<Founding>) -> Option<StartError> {
-        let (mine, theirs) = (self.incarnation?, theirs?.incarnation);
+        let (mine, theirs) = (self.incarnation?, successor(self.incarnation, theirs)?);
         let (dir, cluster) = (self.dir.display(), self.cluster_id);
-        (theirs.generation > mine.generation).then(|| {
-            StartError::Disk(format!(
-                "cluster {cluster} was restored: node {id} is from incarnation {theirs}, and \
-                 {dir} is from the earlier {mine}. Join with an empty --data-dir, and keep this \
-                 directory"
-            ))
-        })
+        Some(StartError::Disk(format!(
+            "cluster {cluster} was restored: node {id} is from incarnation {theirs}, and {dir} is \
+             from the earlier {mine}. Join with an empty --data-dir, and keep this directory"
+        )))
     }
 
     /// D10: no test runs the two builds together.

@@ -25,6 +25,7 @@ pub(crate) mod log_name;
 mod members;
 pub(crate) mod nodes;
 pub(crate) mod output;
+pub(crate) mod owner;
 mod pages;
 mod partial;
 mod payload;

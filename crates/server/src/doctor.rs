@@ -31,6 +31,7 @@ use serde_json::json;
 use tenure_storage::{Disk, OpenError, survey};
 
 use crate::cli::output::{self, Format};
+use crate::cli::owner::KeepOwner;
 use crate::node::config::{self, Config};
 use crate::node::identify::known_as;
 
@@ -122,6 +123,7 @@ async fn examine_node(config: &Config) -> Vec<Finding> {
             return findings;
         }
     };
+    let _owner = KeepOwner::of_lock(&config.data_dir);
     let surveyed = survey(&Disk::real(), &config.data_dir);
     let (stored, is_in_use) =
         (surveyed.as_ref().ok(), matches!(surveyed, Err(OpenError::InUse { .. })));

@@ -1,6 +1,6 @@
 //! `tenure server`: runs one node until it stops.
 //!
-//! Exit codes: 0 after a signal, 2 if the configuration is wrong, and 1 if the node cannot start or
+//! Exit codes: 0 after a signal, 2 if a restart cannot help, as with a wrong configuration, and 1 if the node cannot start or
 //! has to stop. A node stops when it can no longer trust itself: after a disk error, a fatal Raft
 //! error, or any panic. It then logs one line with the reason.
 //!
@@ -23,6 +23,7 @@ pub(crate) mod process;
 mod security;
 pub(crate) mod signals;
 mod start;
+pub(crate) mod successors;
 pub(crate) mod tls;
 
 use std::io::Write as _;

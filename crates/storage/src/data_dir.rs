@@ -14,6 +14,8 @@ pub(crate) const LOCK: &str = "LOCK";
 pub(crate) const DAMAGED: &str = "DAMAGED";
 /// A file that lists the tables and blob files for which the system has returned an I/O error.
 pub(crate) const IO_ERRORS: &str = "IO_ERRORS";
+/// A directory with a file for each later incarnation that the node has met, named after it.
+pub(crate) const SUCCESSORS: &str = "successors";
 /// The directory of the state's LSM trees. Each has a number as its name.
 pub(crate) const STATE: &str = "state";
 pub(crate) const SNAPSHOTS: &str = "snapshots";

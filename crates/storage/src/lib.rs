@@ -1,5 +1,8 @@
 //! The storage of a node: its Raft log and its state on disk. No other crate calls RocksDB.
 //!
+//! **This crate is internal to the `tenure` binary.** Its released exports stay, but they are not a
+//! library for applications: use `tenure-client` or `tenure-testing`.
+//!
 //! A node has two databases. The *log* has a write-ahead log of its own and is synced: one sync
 //! covers many appends, and no entry is acknowledged before its sync. The *state* has no
 //! write-ahead log, because a node can apply lost entries again from the Raft log. Apply changes
@@ -170,6 +173,7 @@ mod open;
 mod rocks;
 mod simulated;
 mod state;
+mod successors;
 mod survivor;
 #[cfg(test)]
 #[cfg(feature = "rocksdb")]
@@ -188,7 +192,11 @@ pub use simulated::SimulatedDisk;
 pub use state::entries::{AppliedEntry, EntryObserver};
 pub use state::names::Names;
 pub use state::{Chunk, Page, Raft, Receiver, Snapshot, StateStats, StateStore};
-pub use survivor::{RecoverError, Survey, finish_recovery, recover, recover_checked, survey};
+pub use successors::Successors;
+pub use survivor::{
+    NewestStamp, RecoverError, Survey, finish_recovery, recover, recover_checked, survey,
+    survey_with_stamp,
+};
 pub use types::{
     Applied, AppliedAnswers, LogEntry, LogId, Member, SnapshotMeta, StoredMembership, TypeConfig,
     Vote,

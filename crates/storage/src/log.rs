@@ -79,6 +79,10 @@ pub(crate) struct Surveyed {
     pub(crate) vote: Option<encoded::Vote>,
     /// The last membership. None if all entries with one were purged.
     pub(crate) membership: Option<StoredMembership>,
+    /// The term and the stamp of the last entry that has one.
+    pub(crate) stamp: Option<(u64, u64)>,
+    /// See [`LogStore::calendar`].
+    pub(crate) calendar: Vec<u8>,
 }
 
 #[derive(Debug)]
@@ -134,12 +138,20 @@ impl LogStore {
         let memory = Memory::load(db)?;
         let Memory { last, vote, .. } = memory;
         let mut membership = None;
-        stored::decode_from(db, memory.first(), &mut |entry| {
-            if let EntryPayload::Membership(members) = &entry.payload {
+        let mut stamp = None;
+        stored::decode_from(db, memory.first(), &mut |entry| match &entry.payload {
+            EntryPayload::Membership(members) => {
                 membership = Some(StoredMembership::new(Some(entry.log_id()), members.clone()));
             }
+            EntryPayload::Normal(stamped) => {
+                stamp = Some((entry.log_id.committed_leader_id().term, stamped.stamp_ms));
+            }
+            EntryPayload::Blank => {}
         })?;
-        Ok(Surveyed { last: last.map(Into::into), vote: vote.map(Into::into), membership })
+        // The calendar is only for people, so its damage must not prevent a recovery.
+        let calendar = stored::read_meta(db, stored::CALENDAR).ok().flatten().unwrap_or_default();
+        let (last, vote) = (last.map(Into::into), vote.map(Into::into));
+        Ok(Surveyed { last, vote, membership, stamp, calendar })
     }
 
     /// Counters of this log since it was opened.

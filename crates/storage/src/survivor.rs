@@ -43,6 +43,18 @@ pub struct Survey {
     pub counters: Counters,
 }
 
+/// The cluster time of the newest entry in a data directory, and what relates it to a date.
+#[derive(Debug, Clone, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct NewestStamp {
+    /// The term of the entry. None if only the state is left of it.
+    pub term: Option<u64>,
+    /// Its cluster time, in milliseconds.
+    pub clock_ms: u64,
+    /// The bytes of [`LogStore::calendar`].
+    pub calendar: Vec<u8>,
+}
+
 /// Why no new cluster was made from a data directory.
 #[derive(Debug, thiserror::Error)]
 pub enum RecoverError {
@@ -68,6 +80,14 @@ pub enum RecoverError {
 /// # Errors
 /// [`OpenError`] if the directory is in use, empty or damaged.
 pub fn survey(disk: &Disk, dir: &Path) -> Result<Survey, OpenError> {
+    survey_with_stamp(disk, dir).map(|(survey, _)| survey)
+}
+
+/// Returns the [`survey`] of a data directory, and the time of its newest entry.
+///
+/// # Errors
+/// [`OpenError`] if the directory is in use, empty or damaged.
+pub fn survey_with_stamp(disk: &Disk, dir: &Path) -> Result<(Survey, NewestStamp), OpenError> {
     let files = disk.files();
     let unusable = |source| OpenError::Unusable { dir: dir.to_owned(), source };
     check_not_interrupted(&*files, dir)?;
@@ -79,11 +99,17 @@ pub fn survey(disk: &Disk, dir: &Path) -> Result<Survey, OpenError> {
     let _lock = disk.lock(dir)?;
     let log = files.open_checkpoint(&dir.join(LOG), Layout::Log).map_err(unusable)?;
     let identity = read_identity(&*log).map_err(unusable)?;
-    let Surveyed { last, vote, membership } = LogStore::survey(&*log).map_err(unusable)?;
+    let Surveyed { last, vote, membership, stamp, calendar } =
+        LogStore::survey(&*log).map_err(unusable)?;
     let state = dir.join(STATE).join(state.to_string());
     let state = files.open_checkpoint(&state, Layout::State).map_err(unusable)?;
     let meta = Meta::read(&*state).map_err(unusable)?;
-    Ok(Survey {
+    let newest = NewestStamp {
+        term: stamp.map(|(term, _)| term),
+        clock_ms: stamp.map_or(meta.counters.clock_ms, |(_, ms)| ms),
+        calendar,
+    };
+    let survey = Survey {
         identity,
         lost_id: read_lost_id(&*log).map_err(unusable)?,
         incarnation: meta.founding.map(|founding| founding.incarnation),
@@ -92,7 +118,8 @@ pub fn survey(disk: &Disk, dir: &Path) -> Result<Survey, OpenError> {
         vote,
         members: backup::members(membership.as_ref().unwrap_or(&meta.membership)),
         counters: meta.counters,
-    })
+    };
+    Ok((survey, newest))
 }
 
 /// Makes a new cluster of one node from the data directory `dir`. Applies its whole log first, also

@@ -101,7 +101,7 @@ impl Core {
         let (address, addresses) = (config.address.clone(), Addresses::new(config.peers.clone()));
         let site =
             Site { region: config.region.clone(), profile: Some(config.profile.name().to_owned()) };
-        let own = Arc::new(Identity::new(storage, disk.1.clone(), address, addresses, site));
+        let own = Arc::new(Identity::new(storage, disk.clone(), address, addresses, site));
         let (identity, log, state) =
             (&storage.identity, storage.log.clone(), storage.state.clone());
         let time = Arc::new(LeaderTime::new(Arc::clone(&clock)));

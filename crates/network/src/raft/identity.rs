@@ -42,7 +42,8 @@
 //!   meets a log conflict below what it has acknowledged.
 //! - **D8** A node stops if a member that it has called is of a later generation: the cluster was
 //!   restored from a backup, or recovered from one disk, and this node was left behind. Otherwise
-//!   the remaining nodes of the old cluster could be a majority, and go on beside the new one. For
+//!   the remaining nodes of the old cluster could be a majority, and go on beside the new one. The
+//!   node first records that in its data directory, and the server does not start it again. For
 //!   the same reason, empty nodes do not begin a cluster if one of the first nodes is of a later
 //!   generation than the first.
 //! - **D9** A node that was removed stops. It finds this in its own log, or another member says so in
@@ -108,7 +109,9 @@ use tenure_api::handshake::{Build, Hello, OTHER_CLUSTER, Role, Welcome};
 use tenure_state_machine::{
     ClusterVersion, Command, Founding, Incarnation, NameKey, Reached, Versions,
 };
-use tenure_storage::{FailStop, LogId, LogStore, Member, SeenVoters, StateStore, Storage};
+use tenure_storage::{
+    Disk, FailStop, LogId, LogStore, Member, SeenVoters, StateStore, Storage, Successors,
+};
 use tokio::sync::{Notify, watch};
 use tokio::time::{Instant, sleep};
 use tokio_util::sync::CancellationToken;
@@ -144,6 +147,7 @@ pub(crate) struct Identity {
     pub(crate) sites: Sites,
     /// The data directory, for error messages.
     dir: PathBuf,
+    successors: Successors,
     pub(crate) state: StateStore,
     log: LogStore,
     pub(crate) seen: Arc<SeenVoters>,
@@ -176,7 +180,7 @@ pub(crate) struct Identity {
 impl Identity {
     pub(crate) fn new(
         storage: &Storage,
-        dir: PathBuf,
+        (disk, dir): (Disk, PathBuf),
         address: Member,
         addresses: Addresses,
         site: Site,
@@ -190,6 +194,7 @@ impl Identity {
             address,
             addresses,
             sites: Sites::new(storage.identity.node_id, site),
+            successors: Successors::of(&disk, &dir),
             dir,
             state: storage.state.clone(),
             log: storage.log.clone(),
@@ -332,6 +337,7 @@ impl Identity {
                 if let Decision::Refuse(Objection::Foreign { theirs, .. }) = &decision {
                     self.foreign.lock().insert(called, *theirs);
                 }
+                self.note_successor(founding);
                 self.enforce(decision)?;
                 self.check_version(version)?;
                 self.check_called_build(node_id, &build)?;
@@ -367,6 +373,15 @@ impl Identity {
                 Err(io::Error::other(reason))
             }
             Welcome::Refused { reason } => Err(io::Error::other(reason)),
+        }
+    }
+
+    /// D8: records the incarnation of a called member, if it has replaced this node's.
+    fn note_successor(&self, theirs: Option<Founding>) {
+        let mine = self.state.founding().map(|founding| founding.incarnation);
+        let noted = participation::successor(mine, theirs).map(|it| self.successors.add(it));
+        if let Some(Err(error)) = noted {
+            tracing::error!(%error, "cannot record that the cluster was restored: disable this node");
         }
     }
 

@@ -546,7 +546,7 @@ mod tests {
         let dialler = PeerDialler {
             identity: Arc::new(Identity::new(
                 &storage,
-                "node".into(),
+                (disk, "node".into()),
                 Member::default(),
                 Addresses::default(),
                 Site::default(),

@@ -4,6 +4,7 @@
 //! The limit is a setting of the node, so apply never reads it.
 
 use std::cmp::Reverse;
+use std::collections::BTreeMap;
 
 use parking_lot::Mutex;
 use tenure_api::extension::Detail;
@@ -46,6 +47,11 @@ impl ResultLimits {
             metrics.count_oversized(pattern, 0);
         }
         Self { limits, lines: Mutex::default() }
+    }
+
+    /// The limits, with their scopes as an operator writes them.
+    pub(crate) fn by_scope(&self) -> BTreeMap<String, u64> {
+        self.limits.iter().map(|(pattern, bytes)| (pattern.to_string(), *bytes)).collect()
     }
 
     /// Whether a request has an oversized result.

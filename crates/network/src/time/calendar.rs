@@ -15,7 +15,7 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use tenure_state_machine::codec;
-use tenure_storage::{LogStore, StateStore};
+use tenure_storage::{LogStore, NewestStamp, StateStore};
 use tokio::time::sleep;
 
 use super::cluster_time::LeaderTime;
@@ -165,6 +165,17 @@ impl Calendar {
     fn boot_ms(&self) -> i64 {
         signed(self.time.unix_ms()) - millis(self.time.boot())
     }
+}
+
+/// When the newest entry of a stopped node was written, in milliseconds since 1970 by that node's wall
+/// clock. None if the node has stored no date for the entry's term.
+#[must_use]
+pub fn date_of(newest: &NewestStamp) -> Option<i64> {
+    let spans: Vec<Span> = codec::decode(&newest.calendar).ok()?;
+    let span = spans.iter().rfind(|span| span.from_ms <= newest.clock_ms)?;
+    // An outage of unknown length may lie between two terms.
+    let is_known = newest.term.is_none_or(|term| term == span.term);
+    is_known.then(|| signed(newest.clock_ms).saturating_add(span.offset_ms))
 }
 
 /// Leaves room for sums and differences.

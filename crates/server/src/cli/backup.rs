@@ -18,7 +18,7 @@ use serde_json::json;
 use tenure_state_machine::{Name, State};
 use tenure_storage::backup::{Reader, Summary};
 
-pub(crate) use self::directory::Directory;
+pub(crate) use self::directory::{Directory, parse_incarnation};
 pub(crate) use self::series::Series;
 use super::access::Access;
 use super::http;

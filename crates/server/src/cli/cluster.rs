@@ -3,6 +3,7 @@
 mod expected;
 mod health;
 mod leaders_view;
+mod result_sizes;
 mod status;
 
 use std::process::ExitCode;

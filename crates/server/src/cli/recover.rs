@@ -1,20 +1,26 @@
 //! `tenure recover`: makes a new cluster from the disk of one survivor, after a majority was lost.
 
+mod probe;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
 use std::process::ExitCode;
 use std::str::FromStr;
 
 use anyhow::{Context as _, bail, ensure};
+use jiff::Timestamp;
 use serde_json::json;
 use tenure_state_machine::Incarnation;
 use tenure_storage::backup::MemberSaved;
 use tenure_storage::encoded::LogId;
-use tenure_storage::{Disk, Member, Survey, finish_recovery, recover_checked, survey};
+use tenure_storage::{
+    Disk, Member, NewestStamp, Survey, finish_recovery, recover_checked, survey_with_stamp,
+};
 
 use super::input::{List, items, list};
 use super::interrupt;
 use super::output::{self, Format, say};
+use super::owner::KeepOwner;
 use super::restore::{Beginning, report};
 
 /// Exit code when the command needs another flag.
@@ -63,6 +69,10 @@ struct Recovery {
     /// Continue even though acknowledged writes may be lost
     #[arg(long)]
     accept_data_loss: bool,
+    /// Continue even though another voter's address responds to /readyz with 200, for example
+    /// because another cluster uses it now
+    #[arg(long)]
+    ignore_running_voters: bool,
     /// Perform the recovery. Without this flag, the command is a dry run
     #[arg(long)]
     yes: bool,
@@ -94,8 +104,9 @@ impl Args {
     pub(crate) async fn run(self, format: Format) -> anyhow::Result<ExitCode> {
         match (self.action, self.recovery.zip(self.beginning)) {
             (Some(Action::Inspect { data_dir }), _) => {
-                let survey = survey(&Disk::real(), &data_dir)?;
-                output::object(format, &describe(&survey))?;
+                let _owner = KeepOwner::of_lock(&data_dir);
+                let (survey, newest) = survey_with_stamp(&Disk::real(), &data_dir)?;
+                output::object(format, &describe(&survey, &newest))?;
                 if survey.applied != survey.last {
                     say(format_args!(
                         "The clock, the last token and the cluster version are as of `applied`. The log \
@@ -114,12 +125,15 @@ fn text_of(id: LogId) -> String {
     format!("{}-{}", id.term, id.index)
 }
 
-fn describe(survey: &Survey) -> String {
+fn describe(survey: &Survey, newest: &NewestStamp) -> String {
+    let date =
+        tenure_network::date_of(newest).and_then(|ms| Timestamp::from_second(ms / 1000).ok());
     let described = json!({
         "id": survey.identity.node_id,
         "cluster_id": survey.identity.cluster_id,
         "incarnation": survey.incarnation.map(|incarnation| incarnation.to_string()),
         "last_log_id": survey.last.map(text_of),
+        "last_entry_at": date.map(|date| date.to_string()),
         "applied": survey.applied.map(text_of),
         "vote": survey.vote.map(|vote| json!({"term": vote.term, "committed": vote.committed})),
         "members": survey.members,
@@ -132,7 +146,8 @@ fn describe(survey: &Survey) -> String {
 
 impl Recovery {
     async fn run(self, beginning: &Beginning, format: Format) -> anyhow::Result<ExitCode> {
-        let survey = survey(&Disk::real(), &self.data_dir)?;
+        let _lock_owner = KeepOwner::of_lock(&self.data_dir);
+        let (survey, newest) = survey_with_stamp(&Disk::real(), &self.data_dir)?;
         let dir = self.data_dir.canonicalize();
         let dir = dir.with_context(|| self.data_dir.display().to_string())?;
         let id = survey.identity.node_id;
@@ -148,13 +163,25 @@ impl Recovery {
                 "The recovery is already done: node {id} is the only member, as incarnation \
                  {incarnation}. Nothing was changed. Start the node."
             ));
-            output::object(format, &describe(&survey))?;
+            output::object(format, &describe(&survey, &newest))?;
             return Ok(ExitCode::SUCCESS);
         }
         let this = survey.members.iter().find(|member| member.id == id);
         let this = this.with_context(|| format!("node {id} is not a member of its cluster"))?;
         let last = survey.last.with_context(|| format!("node {id} has no log"))?;
         let risk = self.risk(&survey.members, id, last)?;
+        let others = survey.members.iter().filter(|member| member.votes && member.id != id);
+        if !self.ignore_running_voters
+            && let Some(MemberSaved { id, http, .. }) = probe::ready(others).await.first()
+        {
+            say(format_args!(
+                "tenure: nothing was done: the old cluster is still serving, because node {id} \
+                 responds to /readyz at {http}. A recovery would stop that cluster permanently. \
+                 Stop all of its nodes first, or rehearse with `tenure backup save --stale`. If \
+                 that address belongs to something else now, pass --ignore-running-voters"
+            ));
+            return Ok(output::exit(USAGE));
+        }
         say(format_args!(
             "Node {id} becomes the only member, with everything up to log id {}. {}",
             text_of(last),
@@ -171,6 +198,7 @@ impl Recovery {
         let member = Member { http: this.http.clone(), rpc: this.rpc.clone() };
         let begin = beginning.of(id, member);
         let _deferral = interrupt::defer()?;
+        let _owner = KeepOwner::of(&dir);
         let (begun, kept) = recover_checked(&Disk::real(), &dir, &begin, interrupt::check).await?;
         say(format_args!("The old data directory is kept as {}.", kept.display()));
         report(format, &dir, &begin, &begun, &survey.members, None)?;

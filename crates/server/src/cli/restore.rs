@@ -21,6 +21,7 @@ use super::durations::Millis;
 use super::input::{host_port, read_text};
 use super::interrupt;
 use super::output::{self, Format, say};
+use super::owner::KeepOwner;
 use crate::cli::shell::quoted;
 
 #[derive(Debug, clap::Args)]
@@ -50,9 +51,13 @@ pub(crate) struct Args {
     /// valid again
     #[arg(long, value_name = "ID", value_parser = CredentialId::new)]
     revoke: Vec<CredentialId>,
-    /// File with an admin credential to accept in the new cluster. Without it, a new one is printed
+    /// File with an admin credential to accept in the new cluster. Without it, a new one is printed.
+    /// A secret that was revoked, or rotated without an overlap, is skipped
     #[arg(long, value_name = "FILE")]
     admin_credential_file: Option<PathBuf>,
+    /// The Kubernetes Secret that is mounted as --admin-credential-file, for messages
+    #[arg(long, hide = true, value_name = "NAME")]
+    admin_secret: Option<String>,
     /// Refuse the backup unless it comes from this cluster
     #[arg(long, value_name = "ID")]
     cluster_id: Option<String>,
@@ -121,6 +126,7 @@ impl Args {
         let given = self.admin_credential_file.as_deref().map(read_principal).transpose()?;
         let input = backup::input(&file)?;
         let _deferral = interrupt::defer()?;
+        let _owner = KeepOwner::of(&data_dir);
         let mut created = Created::by_restoring_into(&data_dir);
         // Before the first byte is read: a pipe may be silent for long.
         let target = Target::new(&Disk::real(), &data_dir).inspect_err(|_| created.keep())?;
@@ -133,8 +139,18 @@ impl Args {
         let mut begin = beginning.of(id, Member { http, rpc });
         let mut credential = None;
         let (access, clock_ms) = (&backup.counters().access, backup.counters().clock_ms);
-        // The old admin credentials may be lost with the cluster. An open one has none.
-        if given.is_some() || !access.is_empty() {
+        let skipped = given.filter(|given| access.is_withdrawn(given, clock_ms));
+        let given = given.filter(|_| skipped.is_none());
+        let needs_admin = match skipped {
+            Some(_) => !access.credentials(clock_ms).any(|old| {
+                old.grants == Grants::admin()
+                    && old.expires_ms.is_none()
+                    && !revoke.contains(&old.id)
+            }),
+            // The old admin credentials may be lost with the cluster. An open one has none.
+            None => given.is_some() || !access.is_empty(),
+        };
+        if needs_admin {
             let admin = given.unwrap_or_else(|| {
                 let (admin, text) =
                     Principal::draw(CredentialId::draw(rand::random()), &rand::random());
@@ -159,9 +175,22 @@ impl Args {
         if begun.backup.is_stale {
             backup::warn_of_stale();
         }
+        if let Some(skipped) = skipped {
+            warn_of_skipped(skipped.id, self.admin_secret.as_deref());
+        }
         report(format, &data_dir, &begin, &begun, &old, credential.as_ref())?;
         Ok(ExitCode::SUCCESS)
     }
+}
+
+fn warn_of_skipped(id: CredentialId, secret: Option<&str>) {
+    let place =
+        secret.map_or("--admin-credential-file".into(), |name| format!("the Secret {name}"));
+    say(format_args!(
+        "tenure: the secret of credential {id} in {place} was revoked or rotated without an overlap, \
+         so it stays invalid. The backup's admin credentials are valid. Put one of them into {place}, \
+         or create one with `tenure admin-credential` on the running leader"
+    ));
 }
 
 fn read_principal(file: &Path) -> anyhow::Result<Principal> {

@@ -8,6 +8,7 @@ use tenure_storage::{Disk, OpenError, Survey};
 use super::Finding;
 use super::cluster::Cluster;
 use crate::node::config::{Config, JoinSetting};
+use crate::node::successors;
 
 const CHECK: &str = "data";
 
@@ -24,6 +25,10 @@ pub(super) fn examine(
         let replace = replace(config, id, cluster);
         let advice = format!("stop the node, and rename the directory. Then {replace}");
         return Finding::problem(CHECK, format!("{dir} is damaged: {damage}"), advice);
+    }
+    if let Err(replaced) = successors::check(config) {
+        let advice = format!("to join, rename the directory, and {}", join(config, cluster));
+        return Finding::problem(CHECK, replaced.to_string(), advice);
     }
     let (error, kind) = match surveyed {
         _ if runs => return Finding::ok(CHECK, format!("the node uses {dir}")),

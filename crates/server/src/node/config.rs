@@ -12,13 +12,14 @@ use std::path::PathBuf;
 use std::time::Duration;
 use tenure_state_machine::access::{CredentialId, Principal};
 use tenure_state_machine::restore::check_floor;
-use tenure_state_machine::{ClusterVersion, Versions};
+use tenure_state_machine::{ClusterVersion, Incarnation, Versions};
 
 use anyhow::{Context as _, anyhow, bail, ensure};
 use tenure_api::input::list;
 use tenure_api::{NEXT_ID, NodeAddress};
 use tenure_network::Policy;
 
+use crate::cli::backup::parse_incarnation;
 use crate::cli::input;
 use crate::node::memory::Memory;
 use crate::node::otlp::Collector;
@@ -91,6 +92,8 @@ pub(crate) struct Config {
     pub(crate) joining: JoinSetting,
     /// The cluster's id, if one is given.
     pub(crate) cluster_id: Option<String>,
+    /// The later incarnations that do not keep the node from starting.
+    pub(crate) ignored_successors: Vec<Incarnation>,
     /// The settings that go to the node as they are. A start adds what depends on the machine.
     pub(crate) network: tenure_network::Config,
     /// What the node does to its cluster without an operator.
@@ -201,6 +204,7 @@ impl Settings {
             bind_rpc,
             data_dir,
             joining,
+            ignored_successors: incarnations("--ignore-successor", &self.ignore_successor)?,
             network,
             policy: self.policy()?,
             max_connections: self.max_connections(),
@@ -309,6 +313,15 @@ fn listed(joining: &JoinSetting, http: &str, rpc: &str) -> u64 {
     let JoinSetting::Bootstrap(nodes) = joining else { return NEXT_ID };
     let this = nodes.iter().find(|node| node.http == http && node.rpc == rpc);
     this.map_or(NEXT_ID, |node| node.id)
+}
+
+fn incarnations(flag: &str, texts: &[String]) -> anyhow::Result<Vec<Incarnation>> {
+    let read = |text| {
+        let wrong =
+            || format!("{flag} {text:?} must be an incarnation, such as 1798700000-9f2c04e1");
+        parse_incarnation(text).with_context(wrong)
+    };
+    texts.iter().flat_map(|text| list(text)).map(read).collect()
 }
 
 /// The list of a flag, sorted by id.
@@ -485,6 +498,7 @@ mod tests {
             "election_min_ms = 1000",
             "snapshot_entries = 0",
             "voters = 0",
+            "ignore_successor = 'yes'",
             "request_timeout_ms = 0",
             "worker_threads = 2000",
             "max_connections = 10",

@@ -19,6 +19,7 @@ use crate::node::memory::Memory;
 use crate::node::notify::{READY, notify};
 use crate::node::process::ThisProcess;
 use crate::node::security::check_secured;
+use crate::node::successors;
 
 /// Starts the node. If it has lost its disk, and another id was set aside for it, it starts with that.
 pub(super) async fn start(
@@ -26,6 +27,7 @@ pub(super) async fn start(
     security: &Security,
     process: &Arc<ThisProcess>,
 ) -> anyhow::Result<Node> {
+    successors::check(config)?;
     let refused = match start_as(config, security, process).await {
         Err(error) if identify::may_be_replaced(&error) => error,
         started => return started,
@@ -64,6 +66,7 @@ async fn start_as(
     let disk = Disk::real_within(open_files(descriptors), memory.storage());
     let (storage, mode) = enter(&disk, config, security).await?;
     check_secured(config, &storage)?;
+    successors::forget(config)?;
     let exporter = config.collector.clone().map(|it| it.start(&storage.identity, process));
     let setup = Setup {
         storage,

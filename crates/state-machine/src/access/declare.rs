@@ -32,6 +32,12 @@ impl Access {
         Err(Invalid::argument("reinstate", format!("is required, because this secret was {how}")))
     }
 
+    /// Whether this secret was revoked, or rotated without an overlap, as after a leak.
+    #[must_use]
+    pub fn is_withdrawn(&self, principal: &Principal, clock_ms: u64) -> bool {
+        matches!(self.ended_by(principal, clock_ms), Some(Cause::Revoked | Cause::RotatedAtOnce))
+    }
+
     fn ended_by(&self, principal: &Principal, clock_ms: u64) -> Option<Cause> {
         let has_ended = self.grants(Some(principal), clock_ms).is_none();
         self.0.tombstones.cause(principal).filter(|_| has_ended)

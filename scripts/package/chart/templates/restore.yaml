@@ -35,6 +35,7 @@ containers:
       - --rpc={{ $host }}:7701
       - --cluster-id={{ include "tenure.clusterId" . }}
       - --admin-credential-file=/etc/tenure/credential
+      - --admin-secret={{ $name }}-admin
       - --old-cluster-stopped
       {{- range .Values.restore.args }}
       - {{ quote . }}

@@ -71,7 +71,7 @@ fn parse_name(name: &str) -> Option<(i64, Option<Origin>)> {
     Some((time, Some(Origin { cluster_id: None, generation, random })))
 }
 
-pub(super) fn parse_incarnation(text: &str) -> Option<Incarnation> {
+pub(crate) fn parse_incarnation(text: &str) -> Option<Incarnation> {
     let (generation, random) = text.split_once('-')?;
     let (generation, random) = (generation.parse().ok()?, u32::from_str_radix(random, 16).ok()?);
     Some(Incarnation { generation, random }).filter(|parsed| parsed.to_string() == text)
@@ -154,21 +154,25 @@ impl Directory {
         Ok(&newest.name)
     }
 
-    fn doubt(&self, newest: &Backup) -> Option<&'static str> {
-        let replaced = "the newest one may be of an empty cluster that replaced the real one";
-        let Ok(origin) = &newest.origin else { return Some(replaced) };
+    fn doubt(&self, newest: &Backup) -> Option<String> {
+        let damaged = self.newest_first.iter().find(|backup| backup.origin.is_err());
+        let (Ok(origin), None) = (&newest.origin, damaged) else {
+            let name = &damaged.unwrap_or(newest).name;
+            return Some(format!("{name} is damaged, so it is unknown which cluster wrote it"));
+        };
         let is_own = |backup: &&Backup| backup.origin.as_ref().is_ok_and(|it| it.is_same(origin));
         let (own, others): (Vec<_>, Vec<_>) = self.newest_first.iter().partition(is_own);
         let is_earlier = |other: &Origin| other.generation < origin.generation;
         if !others.iter().all(|other| other.origin.as_ref().is_ok_and(is_earlier)) {
-            return Some(replaced);
+            return Some(
+                "the newest one may be of an empty cluster that replaced the real one".into(),
+            );
         }
         // Its first backups may have been pruned, but its generation still says when it began.
         let restored = Some(origin.generation).filter(|it| *it >= FIRST_TIMED_GENERATION);
         let began = own.iter().map(|it| it.time).chain(restored.map(i64::from)).min()?;
-        others.iter().any(|other| other.time >= began).then_some(
-            "two incarnations were running during the same period, so the newest one may be a drill",
-        )
+        let overlap = "two incarnations were running during the same period, so the newest one may be a drill";
+        others.iter().any(|other| other.time >= began).then(|| overlap.into())
     }
 
     /// Deletes what the cluster `own` no longer needs. `new` is the backup that it has just saved.
@@ -276,6 +280,15 @@ mod tests {
         }
         let refusal = directory("1b 1a").latest().unwrap_err().to_string();
         assert!(refusal.ends_with("\n  1  cluster shop, incarnation 1-0000000a"), "{refusal}");
+    }
+
+    #[test]
+    fn a_refusal_for_a_damaged_backup_names_that_file() {
+        for (origins, name) in [("1a 1a ?", "2"), ("? 1a", "0")] {
+            let refusal = directory(origins).latest().unwrap_err().to_string();
+            assert!(refusal.contains(&format!(": {name} is damaged")), "{refusal}");
+            assert!(!refusal.contains("empty cluster"), "{refusal}");
+        }
     }
 
     #[test]

@@ -9,11 +9,11 @@ use hyper::Method;
 use serde_json::json;
 use tenure_api::{ClusterReport, Code};
 
-use super::{leaders_view, status};
+use super::{leaders_view, result_sizes, status};
 use crate::cli::http::{Answer, Client};
 use crate::cli::nodes::{self, Nodes};
 use crate::cli::output::{self, Format};
-use crate::cli::terminal::warning;
+use crate::cli::terminal::{harmless, warning};
 
 /// Time for a node to answer. One without a majority says so sooner.
 const LIMIT: Duration = Duration::from_secs(5);
@@ -26,13 +26,15 @@ pub(super) async fn run(nodes: &Nodes, format: Format, strict: bool) -> anyhow::
         nodes.find(CONFIRMED, LIMIT, |answer| has_majority(answer).then(|| answer.clone()));
     match confirmed.await.and_then(|found| Ok((found, nodes.client()?))) {
         Ok((Some((answer, address)), client)) => {
+            let note = result_sizes::note(&answer, &client, &address).await;
             let answer = leaders_view::add(answer, &client, &address, LIMIT).await;
-            return print(format, &answer, true, strict);
+            return print(format, &answer, true, strict, note);
         }
         Ok((None, _)) => {}
         Err(code) => return Ok(code),
     }
     let is_confirmed = Cell::new(false);
+    let note = Cell::new(None);
     let ask = async |client: &Client, address: &str, limit: Duration| {
         let answer = client.request(address, Method::GET, "/v1/cluster", None, limit).await?;
         // A load balancer may have picked a node that is cut off before, and a better one now.
@@ -43,13 +45,14 @@ pub(super) async fn run(nodes: &Nodes, format: Format, strict: bool) -> anyhow::
             && has_majority(&again)
         {
             is_confirmed.set(true);
+            note.set(result_sizes::note(&again, client, address).await);
             return Ok(leaders_view::add(again, client, address, LIMIT).await);
         }
         Ok(answer)
     };
     match nodes.ask(false, ask).await {
         Ok(answer) if answer.status >= 400 => nodes::print(format, &answer),
-        Ok(answer) => print(format, &answer, is_confirmed.get(), strict),
+        Ok(answer) => print(format, &answer, is_confirmed.get(), strict, note.take()),
         Err(code) => Ok(code),
     }
 }
@@ -71,6 +74,7 @@ fn print(
     answer: &Answer,
     is_confirmed: bool,
     strict: bool,
+    note: Option<String>,
 ) -> anyhow::Result<ExitCode> {
     let (status, measured) =
         (read(answer).context(NO_STATUS)?.status, status::measurements(answer));
@@ -91,7 +95,7 @@ fn print(
     };
     if format == Format::Json {
         let silent = status.members.iter().filter(status::is_silent).map(|member| member.id);
-        output::line(json!({
+        let mut health = json!({
             "healthy": fault.is_none(),
             "leader": leader,
             "voters": all,
@@ -99,7 +103,11 @@ fn print(
             "storage_full": full,
             "degraded": is_degraded,
             "warnings": warnings,
-        }))?;
+        });
+        if let (Some(note), Some(health)) = (note, health.as_object_mut()) {
+            health.insert("notes".to_owned(), json!([note]));
+        }
+        output::line(health)?;
     } else {
         let health = match fault {
             Some(_) => "unhealthy",
@@ -108,6 +116,7 @@ fn print(
         };
         output::line(format!("{health}: {verdict}"))?;
         warnings.into_iter().map(warning).try_for_each(output::line)?;
+        note.iter().try_for_each(|note| output::line(format!("note: {}", harmless(note))))?;
     }
     let serving = if strict && is_degraded { ExitCode::FAILURE } else { ExitCode::SUCCESS };
     Ok(fault.map_or(serving, |code| output::exit(code.row().exit)))

@@ -69,6 +69,11 @@ settings! {
         #[arg(value_name = "ID=HTTP,RPC")]
         #[serde(deserialize_with = "input::texts")]
         peer: Vec<String>;
+        /// Undo a failover: start although the node has met this later incarnation, which must be
+        /// stopped permanently. The node still exits if it reaches that incarnation
+        #[arg(value_name = "INCARNATION,..")]
+        #[serde(deserialize_with = "input::texts")]
+        ignore_successor: Vec<String>;
     }
     "Security" {
         /// Node certificate, in PEM (see `tenure init`). Requires TLS on both ports, and a
