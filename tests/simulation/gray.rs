@@ -9,6 +9,7 @@ mod host;
 pub(crate) mod locks;
 mod network;
 pub(crate) mod pairs;
+pub(crate) mod recovery;
 mod tap;
 
 use std::collections::BTreeMap;

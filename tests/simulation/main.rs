@@ -9,6 +9,7 @@
 //!     tests/simulate --gray                 # judges the service during a fault: see `gray`
 //!     tests/simulate --pairs                # the same for two faults and overload: see `gray::pairs`
 //!     tests/simulate --actions              # performs what the cluster approves: see `gray::actions`
+//!     tests/simulate --recovery             # times the return of service: see `gray::recovery`
 //!     tests/simulate --locks                # checks locks and semaphores: see `gray::locks`
 //!
 //! # How it works
@@ -130,6 +131,9 @@ struct Variant {
     /// Draws faults, performs the stops and changes that the cluster approves, and demands service.
     #[arg(long, conflicts_with_all = ["defect", "regions"], group = "service")]
     actions: bool,
+    /// Takes the majority from the leader, and demands a commit within a bound.
+    #[arg(long, conflicts_with_all = ["defect", "regions"], group = "service")]
+    recovery: bool,
     /// Runs locks and semaphores, with cancellations, late copies of requests and frozen holders.
     #[arg(long, conflicts_with_all = ["defect", "regions", "service"])]
     locks: bool,
@@ -150,6 +154,7 @@ impl Variant {
         args.extend(self.gray.then(|| "--gray".to_owned()));
         args.extend(self.pairs.then(|| "--pairs".to_owned()));
         args.extend(self.actions.then(|| "--actions".to_owned()));
+        args.extend(self.recovery.then(|| "--recovery".to_owned()));
         args.extend(self.locks.then(|| "--locks".to_owned()));
         args.extend((self.slack > 1).then(|| format!("--slack={}", self.slack)));
         args.extend(defect.map(|defect| format!("--defect={}", defect.get_name())));
@@ -194,6 +199,7 @@ fn main() -> ExitCode {
         Variant { gray: true, .. } => gray::run,
         Variant { pairs: true, .. } => gray::pairs::run,
         Variant { actions: true, .. } => gray::actions::run,
+        Variant { recovery: true, .. } => gray::recovery::run,
         Variant { locks: true, .. } => gray::locks::run,
         _ => run::run,
     };

@@ -56,6 +56,11 @@ fn an_overloaded_leader_that_applies_from_its_disk_loses_no_lease() {
 }
 
 #[test]
+fn service_returns_after_the_leader_has_lost_its_majority() {
+    are_right(&["--recovery", "--from", "0", "--seeds", "12"]);
+}
+
+#[test]
 fn locks_keep_their_invariants() {
     are_right(&["--locks", "--from", "0", "--seeds", "4"]);
 }

@@ -13,6 +13,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
+use openraft::Instant as _;
 use openraft::async_runtime::WatchReceiver as _;
 use openraft::raft::TransferLeaderRequest;
 use tenure_api::frame::Change;
@@ -112,10 +113,21 @@ impl Autopilot {
             let own = board.report();
             self.disk_full.store(own.is_full() || space.is_exhausted, Ordering::Relaxed);
             members.dialler.streams.pause(space.paused.clone());
+            self.judge_quorum();
             *board.space.lock() = space;
             members.dialler.elections.set_yielding(own.is_damaged || board.should_yield());
             late = longest_stall(board.round).await;
         }
+    }
+
+    /// Tells [`Quiet`](crate::raft::quiet::Quiet) how long this leader has been without a majority.
+    fn judge_quorum(&self) {
+        let metrics = self.members.raft.metrics();
+        let metrics = metrics.borrow_watched();
+        let voters = metrics.membership_config.membership().voter_ids();
+        let others = voters.filter(|id| metrics.state.is_leader() && *id != metrics.id);
+        let acknowledged = metrics.last_quorum_acked.map(|sent| Instant::now() - sent.elapsed());
+        self.members.dialler.quiet.judge(others.collect(), acknowledged);
     }
 
     /// How long entries wait for this leader's link.

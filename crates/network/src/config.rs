@@ -181,7 +181,7 @@ impl Config {
     }
 
     /// The longest election timeout, also if it follows the round trips.
-    fn longest_election(&self) -> Duration {
+    pub(crate) fn longest_election(&self) -> Duration {
         match self.profile {
             Profile::Lan | Profile::Wan => self.election_max,
             Profile::Auto => self.election_max.max(LONGEST_AUTO_ELECTION),
@@ -204,9 +204,8 @@ impl Config {
             // Until the node is admitted.
             enable_elect: false,
             enable_pre_vote: Some(true),
-            // A leader without a majority sends nothing for so long that the followers it
-            // still reaches can stand for election.
-            quorum_loss_probe_interval: Some(2 * ms(self.longest_election())),
+            // `raft::quiet` pauses a leader without a majority instead.
+            quorum_loss_probe_interval: None,
             // A single client then waits for one sync instead of two. The proposer already makes
             // the batches.
             broadcast_submitted_on_append: Some(true),

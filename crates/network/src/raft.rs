@@ -7,6 +7,7 @@ pub(crate) mod envelope;
 mod guards;
 pub(crate) mod identity;
 pub mod messages;
+pub(crate) mod quiet;
 pub(crate) mod receive;
 pub(crate) mod roles;
 pub(crate) mod send;

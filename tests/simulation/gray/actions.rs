@@ -147,7 +147,7 @@ impl Run {
         is_safe
     }
 
-    fn commits_within(&mut self, limit: Duration) -> bool {
+    pub(super) fn commits_within(&mut self, limit: Duration) -> bool {
         let end = self.now + limit;
         while self.now < end {
             let command = acquire("actions", format!("{:?}", self.now));

@@ -39,6 +39,7 @@ use crate::observe::spans::Tracing;
 use crate::raft::addresses::Addresses;
 use crate::raft::elections::Elections;
 use crate::raft::identity::Identity;
+use crate::raft::quiet::Quiet;
 use crate::raft::receive::PeerService;
 use crate::raft::roles::{Follow, HeardLeader, Roles};
 use crate::raft::send::{Network, PeerDialler};
@@ -132,6 +133,7 @@ impl Core {
             spares: Arc::default(),
             streams: Arc::default(),
             elections: Arc::new(Elections::new(log.clone(), config.election_max)),
+            quiet: Arc::new(Quiet::new(config.election_max, config.longest_election() * 2)),
             waiters: Arc::clone(&waiters),
         };
         let raft = start_raft(identity, &config, &dialler, &log, &state).await?;

@@ -40,6 +40,7 @@ use crate::raft::elections::Elections;
 use crate::raft::envelope;
 use crate::raft::identity::Identity;
 use crate::raft::messages::{self, PeerAnswer, PeerFrame, PeerMessage};
+use crate::raft::quiet::Quiet;
 use crate::raft::snapshot::send::Upload;
 use crate::raft::spares::Spares;
 use crate::raft::streams::Streams;
@@ -73,6 +74,7 @@ pub(crate) struct PeerDialler {
     pub(crate) spares: Arc<Spares<PeerConnection>>,
     pub(crate) streams: Arc<Streams>,
     pub(crate) elections: Arc<Elections>,
+    pub(crate) quiet: Arc<Quiet>,
 }
 
 impl PeerDialler {
@@ -439,6 +441,9 @@ impl<S: Stream<Item = Sent> + Unpin> Appends<'_, S> {
                         continue;
                     }
                     *unanswered -= 1;
+                    if frame.is_ok() {
+                        self.dialler.quiet.responded(self.target);
+                    }
                     if self.given_up > 0 {
                         self.given_up -= 1;
                         frame.map_err(|error| broken(io::Error::other(error)))?;
@@ -490,6 +495,7 @@ impl<S: Stream<Item = Sent> + Unpin> Appends<'_, S> {
         let Some(connection) = self.connection else {
             return Err(broken(io::ErrorKind::NotConnected.into()));
         };
+        self.dialler.quiet.check(self.target).map_err(unreachable)?;
         self.needs_after = self.needs_after.or(needs_after(&request));
         self.watched.take_if(|index| request.leader_commit.is_some_and(|id| id.index >= *index));
         if let Some(entry) = request.entries.iter().rfind(|entry| may_be_watched(entry)) {
@@ -560,6 +566,7 @@ mod tests {
             spares: Arc::default(),
             streams: Arc::default(),
             elections: Arc::new(Elections::new(storage.log.clone(), Duration::from_secs(1))),
+            quiet: Arc::new(Quiet::new(Duration::from_secs(1), Duration::from_secs(2))),
         };
         let (here, there) = tokio::io::duplex(1024);
         let (read, write) = tokio::io::split(here);
