@@ -26,7 +26,8 @@ pub const MAGIC: [u8; 8] = *b"tenure\r\n";
 /// Version 8 has health reports and resumable snapshots between nodes, and nothing new for clients.
 /// Version 9 relays HTTP requests between nodes.
 /// Version 10 has [extensions](crate::extension), and the names of slots.
-pub const PROTOCOLS: Versions = Versions { min: 3, max: 10 };
+/// Version 11 tells other nodes why a leader has resigned, and has nothing new for clients.
+pub const PROTOCOLS: Versions = Versions { min: 3, max: 11 };
 /// Largest handshake, in bytes.
 pub const HANDSHAKE_BYTES: usize = 4096;
 /// The name of [`HANDSHAKE_BYTES`] in earlier releases.
@@ -46,6 +47,7 @@ pub fn protocol_of(version: ClusterVersion) -> u16 {
         4 => 5,
         5 | 6 => 6,
         7 => 9,
+        8 | 9 => 10,
         _ => PROTOCOLS.max,
     }
 }

@@ -97,8 +97,12 @@ impl Autopilot {
                 space = decision.space;
                 *members.topology.lock() = decision.topology;
                 board.publish(decision.verdict);
+                let resigns = matches!(action, Some(Action::Resign(_)));
+                if resigns {
+                    board.resign();
+                }
                 // A resignation does not wait: the action before it may hang for the same reason.
-                let most = if matches!(action, Some(Action::Resign(_))) { 2 } else { 1 };
+                let most = if resigns { 2 } else { 1 };
                 if let Some(action) = action.filter(|_| acting.len() < most) {
                     acting.spawn(act(members.clone(), action));
                 }
@@ -178,6 +182,7 @@ impl Autopilot {
             reclaiming: space.reclaiming.clone(),
             tables_hang: self.board.tables_hang(),
             has_slow_reads: self.board.has_slow_reads(),
+            resigned_with_slow_reads: self.board.others_resigned_with_slow_reads(),
             is_overloaded,
             placement: Arc::unwrap_or_clone(self.members.state.placement()),
             now_ms: self.members.dialler.time.present().map(|present| present.ms),

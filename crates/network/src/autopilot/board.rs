@@ -1,8 +1,9 @@
 //! What a node knows of the health of all members: its own measurements, their reports, and the last
 //! verdict of a leader.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use parking_lot::Mutex;
@@ -42,6 +43,8 @@ pub(crate) struct Board {
     broken_links: Mutex<BrokenLinks>,
     /// When a read was last seen waiting for a slow disk.
     slow_read: Mutex<Option<Instant>>,
+    /// Whether this node's reads were slow when it last resigned.
+    resigned_with_slow_reads: AtomicBool,
     verdict: Mutex<(Verdict, Option<Instant>)>,
     /// The term of the last leader that has resigned for a delay, and when this node heard of it.
     resigned: Mutex<Option<(u64, Instant)>>,
@@ -83,6 +86,7 @@ impl Board {
             links: Mutex::default(),
             broken_links: Mutex::default(),
             slow_read: Mutex::default(),
+            resigned_with_slow_reads: AtomicBool::default(),
             verdict: Mutex::default(),
             resigned: Mutex::default(),
             space: Mutex::default(),
@@ -142,6 +146,21 @@ impl Board {
 
     pub(super) fn has_slow_reads(&self) -> bool {
         self.slow_read.lock().is_some_and(|seen| seen.elapsed() < self.fresh_for)
+    }
+
+    /// Notes that this node resigns as the leader.
+    pub(super) fn resign(&self) {
+        self.resigned_with_slow_reads.store(self.has_slow_reads(), Ordering::Relaxed);
+    }
+
+    pub(crate) fn resigned_with_slow_reads(&self) -> bool {
+        self.resigned_with_slow_reads.load(Ordering::Relaxed)
+    }
+
+    /// The other members whose reads were slow when they last resigned.
+    pub(super) fn others_resigned_with_slow_reads(&self) -> BTreeSet<u64> {
+        let links = self.links.lock();
+        links.iter().filter(|(_, link)| link.resigned_with_slow_reads).map(|(id, _)| *id).collect()
     }
 
     fn election(&self) -> Duration {

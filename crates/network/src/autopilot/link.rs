@@ -20,6 +20,8 @@ pub(super) struct Link {
     report: Option<(Report, Instant)>,
     /// Sent with that report.
     pub(super) details: Option<Details>,
+    /// Whether the member's reads were slow when it last resigned.
+    pub(super) resigned_with_slow_reads: bool,
     round_trip: Duration,
     usual: Option<(Duration, Instant)>,
     /// The excess and the end of the last two slow polls, the later one first.

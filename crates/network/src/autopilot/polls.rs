@@ -90,18 +90,25 @@ impl Poller {
             // A leader polls after each verdict, so that its last one arrives before a transfer.
             let pause = self.board.round * if verdict.is_some() { 2 } else { 1 };
             self.update(|link| link.asked = Some(Instant::now()));
-            let has_details = connection.protocol >= envelope::DETAILS_PROTOCOL;
-            let request =
-                if has_details { Request::Details(verdict) } else { Request::Health(verdict) };
+            let request = match connection.protocol {
+                envelope::RESIGNATION_PROTOCOL.. => Request::Resignation(verdict),
+                envelope::DETAILS_PROTOCOL.. => Request::Details(verdict),
+                _ => Request::Health(verdict),
+            };
             let answer = timeout(self.dialler.answer_within, connection.ask(&request)).await??;
-            let (report, details) = match answer {
-                Response::Health(report) => (report, None),
-                Response::Details(report, details) => (report, Some(details)),
+            // An older build does not say why it has resigned, so reads may have been the cause.
+            let (report, details, had_slow_reads) = match answer {
+                Response::Health(report) => (report, None, true),
+                Response::Details(report, details) => (report, Some(details), true),
+                Response::Resignation { report, details, had_slow_reads } => {
+                    (report, Some(details), had_slow_reads)
+                }
                 _ => return Err(io::ErrorKind::InvalidData.into()),
             };
             self.update(|link| {
                 link.answered(report);
                 link.details = details;
+                link.resigned_with_slow_reads = had_slow_reads;
             });
             self.backoff = 1;
             let pause = if self.board.suspects_network() { QUICK_PAUSE } else { pause };

@@ -89,6 +89,8 @@ pub(crate) struct Facts {
     pub(crate) tables_hang: bool,
     /// Whether the leader's reads have lately waited for its disk.
     pub(crate) has_slow_reads: bool,
+    /// The other members whose reads were slow when they last resigned.
+    pub(crate) resigned_with_slow_reads: BTreeSet<u64>,
     /// Whether the leader has lately had more proposals than it could send.
     pub(crate) is_overloaded: bool,
     pub(crate) placement: Placement,
@@ -244,15 +246,17 @@ fn assess(verdict: &Verdict, facts: &Facts, id: u64, observed: Observed) -> Asse
     Assessment { observed, condition, suspicion, healthy_for, probation, strikes, unsteady }
 }
 
-/// The member that has lately resigned, if this leader's disk is now slow under reads. Only a leader
-/// serves those reads, so they would slow down every successor too.
+/// The member that has lately resigned with slow reads, if this leader's disk is now slow under reads,
+/// too. Only a leader serves those reads, so they would slow down every successor.
 fn replaced_in_vain<'a>(verdict: &'a mut Verdict, facts: &Facts) -> Option<&'a mut Assessment> {
     let leader = verdict.members.get(&facts.leader)?;
     let hangs = leader.observed.report?.sync >= facts.election * DISK_HANGS;
     if leader.condition != Condition::SlowDisk || !facts.has_slow_reads || hangs {
         return None;
     }
-    let others = verdict.members.iter_mut().filter(|(id, _)| **id != facts.leader);
+    let had_slow_reads =
+        |id: &u64| *id != facts.leader && facts.resigned_with_slow_reads.contains(id);
+    let others = verdict.members.iter_mut().filter(|(id, _)| had_slow_reads(id));
     let mut resigned = others.map(|(_, other)| other).filter(|other| other.strikes > 0);
     resigned.find(|it| it.condition == Condition::SlowDisk || it.fitness() == Fitness::OnProbation)
 }

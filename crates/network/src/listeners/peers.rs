@@ -31,6 +31,10 @@ impl Host for PeerHost {
         self.board.details()
     }
 
+    fn resigned_with_slow_reads(&self) -> bool {
+        self.board.resigned_with_slow_reads()
+    }
+
     fn is_dismissed(&self, term: u64) -> bool {
         self.board.is_dismissed(term)
     }

@@ -22,6 +22,8 @@ pub(crate) const RELAY_PROTOCOL: u16 = 9;
 pub(crate) const DETAILS_PROTOCOL: u16 = 10;
 /// The oldest one that has [`Request::Calendar`].
 pub(crate) const CALENDAR_PROTOCOL: u16 = 10;
+/// The oldest one that has [`Request::Resignation`].
+pub(crate) const RESIGNATION_PROTOCOL: u16 = 11;
 const MARKER: u8 = 0xff;
 
 #[derive(Debug, Serialize, Deserialize)]
@@ -37,6 +39,8 @@ pub(crate) enum Request {
     /// Like [`Request::Health`], and also asks for the details.
     Details(Option<Verdict>),
     Calendar,
+    /// Like [`Request::Details`], and also asks why the member last resigned.
+    Resignation(Option<Verdict>),
 }
 
 /// Names and values of HTTP header fields.
@@ -71,6 +75,12 @@ pub(crate) enum Response {
     Details(Report, Details),
     /// The member's term and lags. None if it does not know the leader's time.
     Calendar(Option<(u64, Lags)>),
+    Resignation {
+        report: Report,
+        details: Details,
+        /// Whether the member's reads were slow when it last resigned.
+        had_slow_reads: bool,
+    },
 }
 
 pub(crate) fn push(bytes: &mut Vec<u8>, message: &impl Serialize) -> io::Result<()> {
@@ -128,6 +138,12 @@ mod tests {
             )),
             line(Request::Calendar),
             line(Response::Calendar(Some((3, Lags::default())))),
+            line(Request::Resignation(None)),
+            line(Response::Resignation {
+                report: Report::default(),
+                details: Details::default(),
+                had_slow_reads: true,
+            }),
         ];
         let mut mint = goldenfile::Mint::new("tests/golden");
         write!(mint.new_goldenfile("envelopes.txt").unwrap(), "{}", lines.concat()).unwrap();

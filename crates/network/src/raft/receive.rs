@@ -98,6 +98,8 @@ pub(crate) trait Host: Debug + Send + Sync {
     /// This node's health. A leader that asks for it sends its verdict along.
     fn report(&self, verdict: Option<Verdict>) -> Report;
     fn details(&self) -> Details;
+    /// Whether this node's reads were slow when it last resigned.
+    fn resigned_with_slow_reads(&self) -> bool;
     /// Whether the leader of this term has resigned.
     fn is_dismissed(&self, term: u64) -> bool;
     fn first_attempts(&self, node_id: u64) -> u64;
@@ -290,6 +292,11 @@ impl PeerService {
             Request::Details(verdict) => {
                 Ok(Response::Details(self.host.report(verdict), self.host.details()))
             }
+            Request::Resignation(verdict) => Ok(Response::Resignation {
+                report: self.host.report(verdict),
+                details: self.host.details(),
+                had_slow_reads: self.host.resigned_with_slow_reads(),
+            }),
             Request::Snapshot { transfer } => {
                 let resumable = Arc::clone(&self.resumable);
                 let resumed = self.state.blocking(move |state| {

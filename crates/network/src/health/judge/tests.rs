@@ -65,6 +65,7 @@ impl Cluster {
             reclaiming: BTreeSet::new(),
             tables_hang: false,
             has_slow_reads: false,
+            resigned_with_slow_reads: BTreeSet::new(),
             is_overloaded: false,
             placement,
             now_ms: Some(0),
@@ -85,6 +86,9 @@ impl Cluster {
         (1..=seconds * ROUNDS).find_map(|round| {
             let Decision { verdict, action, space, .. } = judge(&self.verdict, &self.facts);
             (self.verdict, self.facts.reclaiming) = (verdict, space.reclaiming);
+            if matches!(action, Some(Resign(_))) && self.facts.has_slow_reads {
+                self.facts.resigned_with_slow_reads.insert(self.facts.leader);
+            }
             if let Some(Resign(to) | Prefer(to)) = action {
                 (self.facts.leader, self.facts.term) = (to, self.facts.term + 1);
             }
@@ -207,6 +211,14 @@ fn reads_that_slow_down_each_leader_move_it_once_but_a_failed_disk_always_does()
         cluster.facts.has_slow_reads = has_slow_reads;
         assert_eq!(cluster.run(1, fault), Some((0, Resign(3))), "{fault}");
     }
+}
+
+#[test]
+fn a_hiccup_of_the_predecessor_does_not_keep_a_leader_with_slow_reads() {
+    let mut cluster = Cluster::preferring(&[]);
+    assert_eq!(cluster.run(10, "sync=1500, ok, ok"), Some((2, Resign(2))));
+    cluster.facts.has_slow_reads = true;
+    assert_eq!(cluster.run(100, "ok, sync=2500, ok"), Some((2, Resign(3))));
 }
 
 #[test]
