@@ -14,6 +14,7 @@ use std::process::{Child, Command, ExitStatus, Stdio};
 use std::time::Duration;
 
 use anyhow::{Context as _, bail, ensure};
+use futures_util::future::join_all;
 use hyper::Method;
 use serde::{Deserialize, Serialize};
 use tempfile::TempDir;
@@ -302,11 +303,13 @@ impl LocalCluster {
         mut on_end: impl FnMut(&LocalNode, ExitStatus),
     ) -> anyhow::Result<u64> {
         let deadline = Instant::now() + READY_WITHIN;
+        let mut failed = None;
         loop {
             for (id, status) in self.ended() {
                 on_end(self.node(id)?, status);
                 if status.code().is_some_and(|code| code != 0) {
                     self.node(id)?.show_error();
+                    failed = Some(id);
                 }
             }
             let running: Vec<_> =
@@ -317,6 +320,11 @@ impl LocalCluster {
                 running.len(),
                 self.nodes.len()
             );
+            if let Some(id) = failed {
+                let statuses = join_all(running.iter().map(|node| self.status(node))).await;
+                let is_new = statuses.iter().all(|it| it.as_ref().is_some_and(|it| it.term == 0));
+                ensure!(!is_new, "node {id} has failed, and a new cluster needs all of its nodes");
+            }
             let mut leader = None;
             let mut all_ready = true;
             for node in running {
