@@ -841,3 +841,10 @@ fn a_signal_drains_a_node_and_a_second_signal_ends_it_at_once() {
     assert_eq!(held["token"], token);
     cluster.assert_sound();
 }
+
+#[test]
+fn delete_suggests_forget() {
+    let said = |words: &[&str]| String::from_utf8(tenure_jepsen::process::output(words).stderr);
+    assert!(said(&["delete", "mail", "order-1"]).unwrap().contains("'forget'"));
+    assert!(!said(&["quota", "delete", "mail"]).unwrap().contains("forget"));
+}

@@ -109,7 +109,7 @@ pub enum Refusal {
         retry_after_ms: u64,
     },
     /// The acquire would add a record, and exceed a quota of its scope.
-    #[error("{exceeded}")]
+    #[error("{}", quota_exceeded(.exceeded, .at.is_none()))]
     QuotaExceeded {
         /// The quota.
         exceeded: QuotaExceeded,
@@ -117,6 +117,16 @@ pub enum Refusal {
         /// proposed.
         at: Option<At>,
     },
+}
+
+fn quota_exceeded(exceeded: &QuotaExceeded, is_rate: bool) -> String {
+    let QuotaExceeded { scope, limit, .. } = exceeded;
+    match is_rate {
+        true => {
+            format!("the quota of {scope} is {limit} new records per second, and it is used up")
+        }
+        false => exceeded.to_string(),
+    }
 }
 
 /// The role with the fewest rights that allows this verb.

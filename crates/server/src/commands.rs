@@ -11,6 +11,7 @@ use std::path::PathBuf;
 use std::process::ExitCode;
 
 use anyhow::Context as _;
+use clap::error::{ContextKind, ContextValue};
 use clap::{Arg, CommandFactory as _, FromArgMatches as _, Parser, Subcommand};
 use tenure_api::input::trim;
 
@@ -61,9 +62,9 @@ was not found, 126 if it is not executable, 124 after --timeout, 9 if its result
 
 Try it:
   tenure dev                                    # three nodes on this machine; Ctrl-C stops them
-  tenure acquire mail order-1 --lease 30s       # prints a token
-  tenure complete mail order-1 --token 1 --text sent
-  tenure acquire mail order-1                   # a duplicate: prints the result";
+  tenure run --scope hello --key first -- date  # runs date, and stores its output
+  tenure run --scope hello --key first -- date  # a duplicate: prints the stored output
+  tenure get hello first                        # shows the record";
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum Command {
@@ -244,7 +245,8 @@ impl Cli {
     /// Reads the arguments and the variables of this process.
     pub(crate) fn read() -> Result<Self, clap::Error> {
         let mut definition = Self::definition();
-        let mut given = definition.try_get_matches_from_mut(std::env::args_os())?;
+        let mut given =
+            definition.try_get_matches_from_mut(std::env::args_os()).map_err(with_synonym)?;
         Self::from_arg_matches_mut(&mut given).map_err(|error| error.format(&mut definition))
     }
 
@@ -314,6 +316,18 @@ impl Cli {
             Command::Completions(args) => args.run(Self::definition()),
         }
     }
+}
+
+/// Suggests `forget` for its synonyms, which clap cannot find by their spelling.
+fn with_synonym(mut error: clap::Error) -> clap::Error {
+    let typed = error.get(ContextKind::InvalidSubcommand).map(ToString::to_string);
+    let usage = error.get(ContextKind::Usage).map(ToString::to_string).unwrap_or_default();
+    if typed.is_some_and(|typed| ["delete", "del", "remove", "rm"].contains(&typed.as_str()))
+        && usage.contains("tenure [OPTIONS] <COMMAND>")
+    {
+        error.insert(ContextKind::SuggestedSubcommand, ContextValue::String("forget".to_owned()));
+    }
+    error
 }
 
 /// Gives every command that removes something both usual names, trims all variables, and takes each
