@@ -15,7 +15,7 @@ spec:
     spec:
       backoffLimit: 3
       # A job that hangs would keep all later ones from starting.
-      activeDeadlineSeconds: 3300
+      activeDeadlineSeconds: 3420
       template:
         metadata:
           labels:
@@ -23,6 +23,8 @@ spec:
             app.kubernetes.io/name: tenure-backup
         spec:
           restartPolicy: Never
+          # Kubernetes deletes a pod that is running at its job's deadline, and the log with it.
+          activeDeadlineSeconds: 3300
           automountServiceAccountToken: false
           enableServiceLinks: false
           securityContext:

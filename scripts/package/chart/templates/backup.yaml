@@ -2,7 +2,9 @@
 {{- /* Takes the root context, with `isFirst` for the job that precedes a bootstrap. */}}
 {{- define "tenure.backupPod" -}}
 {{- $hasBucket := (.Values.backup.rclone).remote -}}
-restartPolicy: OnFailure
+# Kubernetes deletes a pod that it restarts in place, or that is running at its job's deadline, and the log with it.
+restartPolicy: Never
+activeDeadlineSeconds: {{ int .Values.backup.timeoutSeconds }}
 containers:
 {{- if $hasBucket }}
   - {{ include "tenure.rclone" (list . "upload") | indent 4 | trim }}
@@ -38,7 +40,7 @@ volumes:
 {{- end }}
 
 {{- define "tenure.backupJob" -}}
-activeDeadlineSeconds: {{ int .Values.backup.timeoutSeconds }}
+activeDeadlineSeconds: {{ add (int .Values.backup.timeoutSeconds) 120 }}
 template:
   {{- include "tenure.pod" (list . "backup" (include "tenure.backupPod" .)) | nindent 2 }}
 {{- end }}
