@@ -3,7 +3,8 @@
 //!
 //! The commands run as they are written. Each machine that they name is a directory: `ssh` runs a
 //! command there, and `scp` copies to it. Only the addresses differ, because all nodes are on
-//! loopback.
+//! loopback, and the package's folders, which on machine N are both `node-N`. `tests/installed` runs the
+//! commands on real machines.
 
 mod standby;
 
@@ -27,13 +28,21 @@ const SOON: Duration = Duration::from_secs(60);
 
 /// `ssh HOST COMMAND`: runs the command in the directory of the host. The operator's credential is not
 /// there.
-const SSH: &str = r#"unset TENURE_CREDENTIAL_FILE; cd "$MACHINES/$1" && shift && exec sh -c "$*""#;
+const SSH: &str = r#"
+unset TENURE_CREDENTIAL_FILE; cd "$MACHINES/$1" && folder=node-${1##*.} && shift &&
+  exec sh -c "$(printf %s "$*" | sed -E "s,/(etc|var/lib)/tenure,$folder,g")""#;
 
 /// `scp [-r] FILE.. HOST:PATH`.
 const SCP: &str = r#"
 [ "$1" = -r ] && shift
 for to; do :; done
-while [ $# -gt 1 ]; do cp -r "$1" "$MACHINES/${to%%:*}/${to#*:}" || exit; shift; done"#;
+host=${to%%:*} path=${to#*:}
+home=$MACHINES/$host
+case $path in /etc/tenure*) path=node-${host##*.}${path#/etc/tenure} && mkdir -p "$home/node-${host##*.}" ;; esac
+while [ $# -gt 1 ]; do cp -r "$1" "$home/$path" || exit; shift; done"#;
+
+/// `dpkg -i` of a new version.
+const DPKG: &str = "exec systemctl restart tenure";
 
 /// A node ends with the test, notes its process id, and writes its log to a file. It may dump core.
 const TENURE: &str = r#"
@@ -42,15 +51,16 @@ echo $$ > pid
 ulimit -S -c "$(ulimit -H -c)"
 exec "$TENURE_REAL" "$@" --exit-with-parent < "$MACHINES/alive" >> log 2>&1"#;
 
-/// `systemctl start|stop|restart tenure`, with `Restart=on-failure` for as long as the test runs.
+/// `systemctl start|stop|restart|enable --now tenure`. Like the service, it restarts a node that fails,
+/// unless that exits with 2.
 const SYSTEMCTL: &str = r#"
 runs() { [ -s pid ] && [ -e "/proc/$(cat pid)/exe" ]; }
-if [ "$1" != start ] && runs; then
+if [ "$1" != start ] && [ "$1" != enable ] && runs; then
   kill "$(cat pid)"
   while runs; do sleep 0.05; done
 fi
 [ "$1" = stop ] || runs && exit 0
-until tenure server --config node-*/tenure.toml || [ ! -p "$MACHINES/alive" ]; do sleep 1; done &"#;
+until tenure server --config node-*/tenure.toml || [ $? = 2 ] || [ ! -p "$MACHINES/alive" ]; do sleep 1; done &"#;
 
 /// The machines that the documents speak of: 10.0.0.1 and so on, and the operator's own.
 struct Machines {
@@ -67,9 +77,8 @@ impl Machines {
         for name in ["bin", "own", "10.0.0.1", "10.0.0.2", "10.0.0.3", "10.0.0.4"] {
             fs::create_dir(path(name)).unwrap();
         }
-        for (name, script) in
-            [("ssh", SSH), ("scp", SCP), ("tenure", TENURE), ("systemctl", SYSTEMCTL)]
-        {
+        let services = [("tenure", TENURE), ("systemctl", SYSTEMCTL), ("dpkg", DPKG)];
+        for (name, script) in [("ssh", SSH), ("scp", SCP)].into_iter().chain(services) {
             let file = path("bin").join(name);
             fs::write(&file, format!("#!/bin/sh\n{script}\n")).unwrap();
             fs::set_permissions(&file, fs::Permissions::from_mode(0o755)).unwrap();
@@ -417,6 +426,38 @@ fn a_restore_revokes_a_credential_and_prints_a_new_admin() {
 }
 
 #[test]
+fn a_restore_does_not_revive_a_leaked_admin_secret() {
+    let machines = Machines::new();
+    machines.start();
+    eventually("the first admin is in the log", SOON, || {
+        let (_, listing) = machines.curl(1, "/v1/credentials", ADMIN)?;
+        (listing["credentials"][0]["id"] == "admin").then_some(())
+    });
+    let restore = "tenure restore backup --id 1 --http 10.0.0.1:7601 --rpc 10.0.0.1:7701 \
+        --old-cluster-stopped --admin-credential-file cluster/admin.credential";
+    let said = machines.run(&format!(
+        "{}tenure credential rotate admin --overlap 0s --out current
+        TENURE_CREDENTIAL_FILE=current tenure backup save backup
+        for n in 1 2 3; do ssh 10.0.0.$n systemctl stop tenure; done
+        ssh 10.0.0.1 rm -r node-1/data
+        {restore} --data-dir ../10.0.0.1/node-1/data
+        ssh 10.0.0.1 systemctl start tenure",
+        access()
+    ));
+    let status = |file: &str| {
+        let login = format!(r#"-H "Authorization: Bearer $(cat {file})""#);
+        eventually("the node serves", SOON, || {
+            Some(machines.curl(1, "/v1/credentials", &login)?.0).filter(|status| *status < 500)
+        })
+    };
+    assert_eq!(["current", "cluster/admin.credential"].map(status), [200, 401]);
+    assert!(said.contains("`tenure admin-credential`") && !said.contains("tnr_"), "{said}");
+
+    let said = machines.run(&format!("{restore} --data-dir other --revoke admin"));
+    assert!(said.contains("tnr_"), "without the backup's admin, there is a new one: {said}");
+}
+
+#[test]
 fn certificates_and_the_ca_are_replaced_without_a_failed_request() {
     let machines = Machines::new();
     machines.start();
@@ -660,7 +701,7 @@ const SYMPTOMS: [(&str, &str); 12] = [
     ("A node is damaged", ""),
     ("A certificate has expired", "expire"),
     ("A clock is wrong", ""),
-    ("Upgrade to a new release", ""),
+    ("Upgrade to a new release", "touch tenure.deb"),
     ("A user requests erasure", "tenure run --scope mail --key alice/1 -- true"),
     ("The last backup is old", ""),
     ("A node has lost its disk", "tenure cluster transfer 1; lose 3; missed 3"),

@@ -134,12 +134,20 @@ fn a_running_client_follows_a_failover_to_the_standby_and_the_move_back() {
     });
     assert_eq!(status(&machines, 4)["role"], "learner");
 
+    let failover = blocks(&page, "## Fail over")[0].replace("--yes", "--yes --hold 0s");
+    let until_recover: String = failover.split_inclusive('\n').take(4).collect();
+    let refused = machines.run(&format!("set +e\n{until_recover}test $? = 2"));
+    assert!(refused.contains("the old cluster is still serving"), "{refused}");
+    at_second_site("ssh 10.0.0.4 systemctl start tenure");
+    await_members(&machines, 4, 4);
+
+    // Without its settings, a node's service does not start it again.
+    machines.run("rm ../10.0.0.[123]/node-*/tenure.toml");
     for id in 1..=3 {
         kill_process(machines.pid(id), Signal::KILL).unwrap();
     }
     let disaster = Instant::now();
-    machines.run("rm -r ../10.0.0.[123]/node-*");
-    at_second_site(&blocks(&page, "## Fail over")[0].replace("--yes", "--yes --hold 0s"));
+    at_second_site(&failover);
     let recovered = Instant::now();
     let outage = first_grant_after(recovered) - disaster;
     let before: Vec<_> = results.lock().iter().filter(|it| it.1 < disaster).cloned().collect();
