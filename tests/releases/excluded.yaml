@@ -23,26 +23,6 @@
     - "go/once_many 8d081df-many: an item whose lease is lost never starts"
     - "go/once_many 8d081df-many: a consumer that is cut off releases the items that have not begun"
 
-- reason: an empty 200 was stored for a silent echo handler whose client had left, although it may have failed
-  tests:
-    - "frameworks_test.go: TestWrapInEchoObservesWhatIsRendered"
-
-- reason: the contract passed an adapter that nests as a savepoint and does not implement join
-  tests:
-    - "ReceiptTest.java: adaptersPassTheContractAlsoInAnotherSchema"
-
-- reason: a lock stayed idle until its lease expired, although its block had stopped after max_hold
-  tests:
-    - "test_locks.py: test_max_hold_cancels_a_task_and_a_late_result_is_still_stored"
-
-- reason: a result was discarded although its decoder only changed text
-  tests:
-    - "values.test.ts: a failed read-back is reported*"
-
-- reason: a lock stayed idle until its lease expired, although its block had stopped at maxHoldMs
-  tests:
-    - "locks.test.ts: maxHoldMs aborts the signal*"
-
 - reason: a lock stayed held after its block had stopped at max_hold; it is now abandoned at once
   tests:
     - "rust/lock cc40e75-locks: a hung holder loses its lock after max_hold, *"
@@ -50,6 +30,10 @@
     - "java-*/lock cc40e75-locks: a hung holder loses its lock after max_hold, *"
     - "* cc40e75-locks: a hung holder loses its lock after max_hold, it blocks its thread"
 
-- reason: it failed by chance, if the test's clock moved while a heartbeat was in flight
+- reason: a request beyond the fallback's limit got 503 without trying the cluster, which may have recovered
   tests:
-    - "lease.rs: what_decides_nothing_does_not_stop_heartbeats"
+    - "FallbackTest.java: anOpenBreakerSkipsTheClusterAndFallbacksAreBounded"
+
+- reason: a success that never used the request's transaction logged no warning
+  tests:
+    - "fallback.test.ts: after *, requests run on their receipts and skip the cluster"
