@@ -33,6 +33,7 @@
 - reason: a request beyond the fallback's limit got 503 without trying the cluster, which may have recovered
   tests:
     - "FallbackTest.java: anOpenBreakerSkipsTheClusterAndFallbacksAreBounded"
+    - "test_fallback.py: test_fallbacks_are_bounded_per_key_and_in_all"
 
 - reason: a success that never used the request's transaction logged no warning
   tests:
