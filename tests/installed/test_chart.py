@@ -1,0 +1,91 @@
+"""The manual's procedures with the Helm chart, on a real kubelet."""
+
+import subprocess
+
+from manual import NEW, OLD, blocks, kubernetes, version
+
+# One node of two cores, which would not hold the default requests.
+VALUES = "spread.hosts=preferred,resources.requests.cpu=100m,resources.requests.memory=256Mi"
+SEND = "tenure run --scope mail --key order-1 -- echo"
+
+
+def commands(heading):
+    return "".join(blocks("kubernetes.md", heading))
+
+
+def unpack(operator, packages):
+    """Builds the image of a release, and makes its chart the current one."""
+    folder = operator.folder / packages.name
+    folder.mkdir(mode=0o755)
+    operator.run(f"tar -xf {packages}/*.tar.gz -C {folder} --strip-components=1")
+    subprocess.run([operator.script, "image", operator.folder, folder], check=True)
+    operator.run(f"ln -sfn {folder}/chart chart")
+
+
+def connect(operator):
+    # The Service's name is resolved here, so it needs no port-forward.
+    connection = commands("Connect").replace("localhost", "tenure.default.svc")
+    operator.profile = ""
+    operator.until(f"{connection}declare -p ${{!TENURE_@}} > exports")
+    operator.profile = "source ./exports\n"
+
+
+def assert_replays(operator):
+    operator.until(f"{SEND} twice | grep -x sent")
+
+
+def store_admin(operator, file):
+    update = commands("Replace a skipped admin credential").split("\n", 1)[1]
+    operator.run(f"cp {file} credential\n{update}")
+
+
+def test_install_upgrade_and_restore():
+    with kubernetes() as operator:
+        unpack(operator, OLD)
+        install = commands("Install").replace("registry.example", "local").rstrip()
+        operator.run(f"{install} --set {VALUES}")
+        connect(operator)
+        operator.until(f"{SEND} sent")
+        operator.until("tenure cluster health --strict")
+
+        unpack(operator, NEW)
+        upgrade, finalize = commands("Upgrade").splitlines()
+        operator.run(upgrade)
+        operator.until(finalize)
+        assert operator.run("tenure cluster status").count(version(NEW)) == 3
+        assert_replays(operator)
+
+        a_failed_backup_keeps_its_log(operator)
+        a_leaked_secret_stays_invalid(operator)
+
+
+def a_failed_backup_keeps_its_log(operator):
+    """Leaves the admin's secret rotated, and the old one in the file `leaked`."""
+    operator.run(
+        'echo "$TENURE_CREDENTIAL" > leaked\n'
+        "tenure credential rotate $(cut -d _ -f 2 leaked) --overlap 0s --out current\n"
+        "kubectl create job failing --from=cronjob/tenure-backup\n"
+        """kubectl patch job failing --patch '{"spec": {"backoffLimit": 0}}'\n"""
+        "kubectl wait --for=condition=Failed job/failing --timeout=3m"
+    )
+    assert "credential" in operator.run("kubectl logs job/failing")
+    operator.run("kubectl delete job failing")
+
+
+def a_leaked_secret_stays_invalid(operator):
+    store_admin(operator, "current")
+    operator.run(commands("Backups"))
+    store_admin(operator, "leaked")
+    *restore, start = commands("Restore").splitlines()
+    operator.run("\n".join(restore))
+    warning = operator.run("kubectl logs -l app.kubernetes.io/component=restore --tail=-1")
+    assert "the Secret tenure-admin" in warning
+    assert "tenure admin-credential" in warning
+    operator.run(start)
+    operator.until("TENURE_CREDENTIAL=$(cat current) tenure cluster health")
+    assert operator.attempt("tenure cluster status")[0] == 12
+
+    operator.run(commands("Replace a skipped admin credential"))
+    connect(operator)
+    assert_replays(operator)
+    operator.run(commands("Backups"))
