@@ -21,7 +21,7 @@ func TestEveryWaiterReachesItsQueueThroughBoundedConnections(t *testing.T) {
 	held := start(t, &node{intercept: func(w http.ResponseWriter, r *http.Request) bool {
 		var acquire struct {
 			Key    string
-			WaitMs time.Duration `json:"wait_ms"`
+			WaitMs int `json:"wait_ms"`
 		}
 		if r.URL.Path == "/v1/batch" {
 			w.WriteHeader(http.StatusNotFound)
@@ -35,7 +35,7 @@ func TestEveryWaiterReachesItsQueueThroughBoundedConnections(t *testing.T) {
 			queued[acquire.Key], open, most = true, open+1, max(most, open+1)
 			mu.Unlock()
 			select {
-			case <-time.After(acquire.WaitMs * time.Millisecond):
+			case <-time.After(time.Duration(acquire.WaitMs) * time.Millisecond):
 			case <-r.Context().Done():
 			}
 			mu.Lock()
@@ -66,6 +66,10 @@ func waitingAt(t *testing.T, grant <-chan struct{}, onProbe func(*http.Request))
 	return start(t, &node{intercept: func(w http.ResponseWriter, r *http.Request) bool {
 		w.Header().Set("X-Tenure-Leader", r.Host)
 		switch r.URL.Path {
+		case "/v1/batch":
+			// The scripted node takes only batches of acquires. After this, each release is sent alone.
+			http.Error(w, `{"outcome":"refused","code":"not_found"}`, http.StatusNotFound)
+			return true
 		case "/livez":
 			onProbe(r)
 		case "/v1/acquire":

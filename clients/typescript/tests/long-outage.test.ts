@@ -7,7 +7,7 @@ import { idempotency } from "../src/fetch.js";
 import { newAttempt } from "../src/index.js";
 import { latch, until } from "./conditions.js";
 import { useDatabase } from "./database.js";
-import { ACQUIRED, AT, Node, respond } from "./scripted.js";
+import { ACQUIRED, AT, Node, REPLAY, respond } from "./scripted.js";
 
 const pool = await useDatabase();
 after(() => pool.end());
@@ -76,4 +76,17 @@ test("in a long outage, only what would wait in vain fails at once, until a prob
   node.answers[probe] = () => respond(404, { code: "absent", outcome: "refused", at: AT });
   back.open();
   assert.equal(await first, 200);
+});
+
+test("a request beyond the limit gets the cluster's replay", async () => {
+  const done = latch();
+  const { client, node, post } = shop(60_000, () => done.opened);
+  node.steps.push(respond(507, { code: "storage_full", outcome: "refused" }));
+  const first = post("a");
+  await until(() => client.fallbacks === 1);
+  // A record without a response gives 409, and no place gives 503.
+  node.steps.push(respond(200, REPLAY));
+  assert.equal(await post("b"), 409);
+  done.open();
+  await first;
 });

@@ -109,9 +109,15 @@ test("a deadlock that ends the request's transaction is not reported as a duplic
     post(db, newAttempt(), async (request) => {
       const tx = forFetch.transactionOf(request, db) as object;
       for (const [place, message] of batch.entries()) {
-        await transaction(tx, "messages", message, (own) => insert(own, message).then(() => 0), {
-          waitMs: 20_000,
-        }).catch((error: unknown) => errors.push(error));
+        await transaction(
+          tx,
+          "messages",
+          message,
+          async (own) => insert(own, message).then(() => 0),
+          {
+            waitMs: 20_000,
+          },
+        ).catch((error: unknown) => errors.push(error));
         if (place === 1) {
           if ((ready += 1) === 2) {
             both.open();

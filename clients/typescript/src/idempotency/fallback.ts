@@ -129,8 +129,8 @@ export class Fallback {
     if (reachability.isLongOutage || (running.has(nameOf(request)) && !request.mayWait)) {
       return undefined;
     }
-    return new Promise((resolve, reject) => {
-      const end = (lease?: Lease) => {
+    return new Promise((resolve) => {
+      const end = (lease?: Lease | Promise<Lease>) => {
         waiters.delete(waiter);
         resolve(lease);
       };
@@ -142,16 +142,15 @@ export class Fallback {
       };
       const waiter = { retry, giveUp: end };
       waiters.add(waiter);
-      send().then(
+      const sent = send();
+      sent.then(
         (lease) => {
           this.#close();
           end(lease);
         },
         (error: unknown) => {
-          if (!isOutage(error) && definiteLoss(error) === undefined) {
-            reject(error);
-          }
-          end();
+          const isRefusal = !isOutage(error) && definiteLoss(error) === undefined;
+          end(isRefusal ? sent : undefined);
         },
       );
     });
