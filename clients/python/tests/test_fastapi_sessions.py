@@ -258,3 +258,30 @@ async def test_a_receipt_is_found_with_or_without_its_trailing_slash(engine: Any
     service = Service(engine)
     assert await service.post() == await service.post(path="/orders/1") == (200, 1)
     assert (await service.post(path="/orders/2"), service.rows()) == ((422, None), [1])
+
+
+async def test_the_state_of_a_request_stays_a_shared_dict(
+    engine: Any, caplog: pytest.LogCaptureFixture
+) -> None:
+    """Litestar copies any other mapping at each access, and so would lose what a guard has set."""
+
+    async def app(scope: asgi.Scope, _: object, send: Any) -> None:
+        state = scope["state"]
+        state["tenant"] = "acme"
+        state.setdefault("locale", "en")
+        del state["stale"]
+        seen.append((isinstance(state, dict), (state | {})["user"], outer["tenant"]))
+        service.add(state.get("transaction"))
+        await send({"type": "http.response.start", "status": 200})
+        await send({"type": "http.response.body", "body": b"1"})
+
+    service = Service(engine)
+    seen: list[object] = []
+    outer: dict[str, Any] = {"user": "ada", "stale": True}
+    inner = asgi.Idempotency(
+        app, service.client, service.name, lambda _: "ada", receipt=sessionmaker(engine)
+    )
+    vars(service)["app"] = lambda scope, *more: inner({**scope, "state": outer}, *more)
+    assert (await service.post(), seen) == ((200, 1), [(True, "ada", "acme")])
+    assert (sorted(outer), service.rows()) == (["locale", "tenant", "transaction", "user"], [1])
+    assert "without using" not in caplog.text

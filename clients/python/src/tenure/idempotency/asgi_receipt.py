@@ -6,7 +6,7 @@ import asyncio
 import functools
 import sys
 from collections import UserDict
-from collections.abc import Awaitable, MutableMapping
+from collections.abc import Awaitable, Iterator, MutableMapping
 from typing import Any, Callable
 
 from tenure.errors import ReceiptError
@@ -155,19 +155,47 @@ class _WatchedScope(dict[str, Any]):
         super().__setitem__(name, value)
 
 
-class _WatchedState(UserDict[str, Any]):
-    """A view of the request's state, which outer middleware shares."""
+class _WatchedState(dict[str, Any]):
+    """The request's state, which writes through to the one that outer middleware has. It must be a
+    dict, because Litestar would write to a copy of any other mapping."""
 
-    def __init__(self, state: dict[str, Any], on_use: Callable[[], None]) -> None:
-        self.data, self._on_use = state, on_use
+    def __init__(self, shared: dict[str, Any], on_use: Callable[[], None]) -> None:
+        super().__init__(shared)
+        self._shared, self._on_use = shared, on_use
 
     def __getitem__(self, name: str) -> Any:
         if name == "transaction":
             self._on_use()
-        return self.data[name]
+        return self._shared[name]
 
-    def copy(self) -> Any:
-        return {name: self[name] for name in self.data}
+    def __contains__(self, name: object) -> bool:
+        return name in self._shared
+
+    def __setitem__(self, name: str, value: Any) -> None:
+        self._shared[name] = value
+        super().__setitem__(name, value)
+
+    def __delitem__(self, name: str) -> None:
+        del self._shared[name]
+        super().pop(name, None)
+
+    def __iter__(self) -> Iterator[str]:
+        return iter(self._shared)
+
+    def __reduce__(self) -> tuple[Any, ...]:
+        return dict, (self.copy(),)
+
+    def copy(self) -> dict[str, Any]:
+        return {name: self[name] for name in self._shared}
+
+    # Those of dict would bypass the methods above.
+    get: Any = MutableMapping.get
+    setdefault: Any = MutableMapping.setdefault
+    update: Any = MutableMapping.update
+
+    def pop(self, name: str, *default: Any) -> Any:
+        super().pop(name, None)
+        return self._shared.pop(name, *default)
 
 
 class _WatchedHandlers(UserDict[Any, Any]):
