@@ -6,6 +6,7 @@ from __future__ import annotations
 import contextlib
 import os
 import sys
+from types import SimpleNamespace
 from typing import Any
 
 import django
@@ -89,6 +90,28 @@ def read_form(get_response: Any) -> Any:
     return lambda request: request.POST.get("_method") or get_response(request)
 
 
+def only_read(get_response: Any) -> Any:
+    def middleware(request: Any) -> Any:
+        request._stream = SimpleNamespace(read=request._stream.read)
+        return get_response(request)
+
+    return middleware
+
+
+def deny_afterwards(get_response: Any) -> Any:
+    def middleware(request: Any) -> Any:
+        response = get_response(request)
+        if "afterwards" in request.GET:
+            raise PermissionDenied
+        return response
+
+    return middleware
+
+
+def handler403(request: Any, exception: Exception) -> Any:
+    return JsonResponse({}, status=403)
+
+
 @csrf_exempt
 def denied(request: Any) -> Any:
     if "raise" in request.GET:
@@ -163,6 +186,12 @@ class Site(ClusterTestCase, TestCase):
         self.client.logout()
         assert upload("/form", 5 << 20).json()["sizes"] == [5 << 20]
 
+    def test_an_upload_may_have_a_stream_without_seekable(self) -> None:
+        """Under ASGI, Python before 3.11 has such a stream."""
+        data = {"file": SimpleUploadedFile("a", bytes(3 << 20))}
+        with self.modify_settings(MIDDLEWARE={"prepend": f"{__name__}.only_read"}):
+            assert self.client.post("/form", data, headers=KEY).json()["sizes"] == [3 << 20]
+
     def test_an_earlier_middleware_may_parse_an_upload(self) -> None:
         def upload(content: bytes) -> Any:
             return self.client.post("/form", {"a": SimpleUploadedFile("a", content)}, headers=KEY)
@@ -187,9 +216,11 @@ class Site(ClusterTestCase, TestCase):
             self.retry_after_csrf("/private")
 
     def test_a_views_own_403_is_stored(self) -> None:
-        for route in ("/denied", "/denied?raise", "/form?status=403"):
-            for _ in range(2):
-                response = self.client.post(route, headers={"idempotency-key": route})
+        inner = self.modify_settings(MIDDLEWARE={"append": f"{__name__}.deny_afterwards"})
+        for route in ("/denied", "/denied?raise", "/denied?afterwards", "/form?status=403"):
+            with inner:
+                for _ in range(2):
+                    response = self.client.post(route, headers={"idempotency-key": route})
             assert (response.status_code, response["idempotent-replayed"]) == (403, "true")
 
     def test_a_307_after_a_write_is_reported(self) -> None:

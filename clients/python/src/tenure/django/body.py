@@ -39,10 +39,12 @@ def _read(request: Any, limit: int) -> bytes:
             raise
         # DATA_UPLOAD_MAX_MEMORY_SIZE does not count files, so the view's own reads decide.
         stream = request._stream
-        if stream.seekable():
+        # Before Python 3.11, the temporary file of an ASGI request lacks this method.
+        is_seekable = hasattr(stream, "seekable") and stream.seekable()
+        if is_seekable:
             stream.seek(0)
         body = stream.read(limit + 1)
-        if stream.seekable():
+        if is_seekable:
             stream.seek(0)
         else:
             request._stream = io.BytesIO(body)

@@ -4,6 +4,7 @@ its response commits in that transaction as the receipt. It works under WSGI and
 from __future__ import annotations
 
 import contextlib
+import functools
 import io
 import itertools
 from collections.abc import Iterator
@@ -14,6 +15,7 @@ from django.conf import settings
 from django.core.exceptions import ImproperlyConfigured
 from django.db import DEFAULT_DB_ALIAS, connections
 from django.http import HttpResponse, HttpResponseBase
+from django.middleware.csrf import CsrfViewMiddleware
 from django.utils.module_loading import import_string
 
 from tenure import asgi, wsgi
@@ -35,6 +37,7 @@ from tenure.threads.client import Client
 from tenure.threads.lease import Lease
 
 SETTING = "TENURE_IDEMPOTENCY"
+_REFUSED_BY_CSRF = "_tenure_refused_by_csrf"
 
 
 class Idempotency:
@@ -68,6 +71,7 @@ class Idempotency:
             raise ImproperlyConfigured(f"{SETTING} needs a tenure.Client and an alias of DATABASES")
         self._gate = Gate(self._client, service, options, has_receipt=True)
         self._backend = Backend(self._drive, self._transact, self._transact, self, schema)
+        _mark_csrf_refusals()
 
     async def _drive(self, call: Any) -> Any:
         return self._client._connections().drive(call)
@@ -183,12 +187,15 @@ class _View:
     def is_csrf_refusal(self, request: Any) -> bool:
         """Whether the CSRF check has responded, as a middleware, as a decorator or in DRF."""
         response = self.response
-        if response.status_code != 403 or getattr(request, "csrf_processing_done", False):
+        if response.status_code != 403:
             return False
-        if isinstance(data := getattr(response, "data", None), dict):
+        data, is_accepted = (
+            getattr(response, "data", None),
+            hasattr(request, "csrf_processing_done"),
+        )
+        if isinstance(data, dict) and not is_accepted:
             return str(data.get("detail")).startswith("CSRF Failed: ")
-        # The check logs its own response. Django logs a view's response only later.
-        return getattr(response, "_has_been_logged", False) and not self.has_raised
+        return hasattr(response, _REFUSED_BY_CSRF)
 
     def run(self, get_response: Callable[[Any], Any], request: Any) -> Reply:
         with self._connection.execute_wrapper(self._observe):
@@ -229,6 +236,21 @@ class _View:
         """Closes the files of a response that is not sent. Its ``close`` would end the request."""
         for close in getattr(self.response, "_resource_closers", ()):
             close()
+
+
+@functools.cache
+def _mark_csrf_refusals() -> None:
+    """Nothing else tells the CSRF check's response from a 403 that follows the view."""
+    reject = CsrfViewMiddleware._reject
+
+    @functools.wraps(reject)
+    def marking(*args: Any, **kwargs: Any) -> Any:
+        response = reject(*args, **kwargs)
+        if isinstance(response, HttpResponseBase):
+            setattr(response, _REFUSED_BY_CSRF, True)
+        return response
+
+    CsrfViewMiddleware._reject = marking
 
 
 @contextlib.contextmanager
