@@ -122,6 +122,23 @@ def test_waiters_share_one_probe_and_stay_with_a_slow_leader(
         assert [call.result(PATIENCE) for call in calls] == [False] * 10
 
 
+def test_a_wait_stays_with_a_slow_gateway_while_the_leader_is_unchanged(
+    client: Client, key: str, proxies: list[Proxy]
+) -> None:
+    """Leaving would put the acquire in doubt, so that "in progress" becomes "outcome unknown"."""
+    slow, other, _ = proxies
+    token = hold(client, key)
+    slow.fault("hold", "/livez", times=1)
+    with waiting(Client, [proxy.endpoint for proxy in proxies], follow_leader=False) as wait:
+        call = wait(key)
+        wait_for(lambda: other.bodies("/livez"), "the probe has failed")
+        probes = len(slow.bodies("/livez"))
+        wait_for(lambda: slow.bodies("/livez")[probes:] or other.bodies("/v1/acquire"), "probes")
+        assert not other.bodies("/v1/acquire")
+        client.release("s", key, token)
+        assert call.result(PATIENCE) is False
+
+
 @SOME_KINDS
 def test_a_waiter_that_leaves_a_node_passes_over_a_frozen_one(
     kind: Any, client: Client, key: str, proxies: list[Proxy]

@@ -249,6 +249,8 @@ def deliver(
             may_look_up = False
             if isinstance(event, Response):
                 route.heard(event.headers.get("x-tenure-leader"))
+                if limits.wait and request.liveness is not None:
+                    request.liveness.heard(address, event)
                 reply = event.document()
                 code = str(reply.get("code") or "")
                 is_answer = event.status == 200 or code in ANSWERS

@@ -35,8 +35,8 @@ class Verdict(NamedTuple):
     has_rival: bool = False
     """Whether the node has failed its probe, and another endpoint has responded."""
     is_replaced: bool = False
-    """Whether that endpoint does not name the silent node as the leader. If it did, it would only
-    forward the request to the silent node."""
+    """Whether that endpoint names neither the silent node nor that node's leader as the leader.
+    Without a failover, the silence may be a short stall, and leaving puts an acquire in doubt."""
 
 
 class _Node:
@@ -44,6 +44,8 @@ class _Node:
         self.verdict = Verdict()
         self.checked_at = self.checking_until = -math.inf
         self.probe: Send | None = None
+        self.leader = ""
+        """The leader that the node has last named."""
 
 
 class Liveness:
@@ -54,6 +56,11 @@ class Liveness:
         self.start: Callable[[Call[None]], None] | None = None
         """Runs a check in the background."""
         self._nodes: dict[tuple[int, Address], _Node] = {}
+
+    def heard(self, address: Address, event: object) -> None:
+        """Notes which leader a node's response names."""
+        if leader := _leader(event):
+            self._node(address).leader = leader
 
     def look(self, address: Address) -> tuple[Verdict, float]:
         """Starts a check of the node if one is due. Returns the latest verdict, and the number of
@@ -86,12 +93,15 @@ class Liveness:
 
     def _check(self, address: Address, node: _Node) -> Call[None]:
         try:
-            if _has_responded((yield from self._probe([address]))[0]):
+            (event,) = yield from self._probe([address])
+            if _has_responded(event):
+                self.heard(address, event)
                 node.verdict = Verdict(time.monotonic())
                 return
             others = yield from self._probe(self._cluster.route.other_than(address))
             rivals = list(filter(_has_responded, others))
-            is_replaced = any(_leader(it) != address.authority for it in rivals)
+            unchanged = address.authority, node.leader or None
+            is_replaced = any(_leader(it) not in unchanged for it in rivals)
             node.verdict = Verdict(time.monotonic(), True, bool(rivals), is_replaced)
         finally:
             node.checking_until = -math.inf

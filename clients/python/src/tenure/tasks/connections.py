@@ -447,6 +447,7 @@ class Connections:
         if bundle.lane.kind is not Kind.HANDSHAKE:
             response = await connection.exchange(hello(bundle.address, self._cluster), Reader())
             connection.is_checked = response.keeps
+            self._cluster.liveness.heard(bundle.address, response)
             return check(response, self._cluster)
         with contextlib.suppress(ConnectionError):
             data = bundle.request(self._cluster.current_credential())

@@ -290,6 +290,7 @@ class Connections:
             return connection
         try:
             response = connection.exchange(hello(address, self._cluster), Reader(), limit)
+            self._cluster.liveness.heard(address, response)
             obstacle = check(response, self._cluster)
             connection.is_checked = obstacle is None and response.keeps
         except (OSError, NotHttp) as error:
