@@ -61,10 +61,13 @@ func TestEveryWaiterReachesItsQueueThroughBoundedConnections(t *testing.T) {
 	}
 }
 
-// waitingAt returns a node that holds each acquire until grant is closed, and names itself as the leader.
+// leaderName is not the address that the client uses, as behind a gateway. No client follows it.
+const leaderName = "leader.invalid:1"
+
+// waitingAt returns a node that holds each acquire until grant is closed.
 func waitingAt(t *testing.T, grant <-chan struct{}, onProbe func(*http.Request)) *node {
 	return start(t, &node{intercept: func(w http.ResponseWriter, r *http.Request) bool {
-		w.Header().Set("X-Tenure-Leader", r.Host)
+		w.Header().Set("X-Tenure-Leader", leaderName)
 		switch r.URL.Path {
 		case "/v1/batch":
 			// The scripted node takes only batches of acquires. After this, each release is sent alone.
@@ -94,10 +97,10 @@ func TestWaitersStayAtASlowLeaderAndShareTheirProbes(t *testing.T) {
 		<-r.Context().Done()
 	})
 	follower := start(t, &node{intercept: func(w http.ResponseWriter, _ *http.Request) bool {
-		w.Header().Set("X-Tenure-Leader", leader.Listener.Addr().String())
+		w.Header().Set("X-Tenure-Leader", leaderName)
 		return false
 	}})
-	client, done := clientOf(tenure.Config{}, leader, follower), make(chan error)
+	client, done := clientOf(tenure.Config{OnlyEndpoints: true}, leader, follower), make(chan error)
 	for key := range 5 {
 		go func() { done <- client.Lock(ctx, "s", strconv.Itoa(key), nothing) }()
 	}

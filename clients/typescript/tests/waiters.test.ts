@@ -47,7 +47,7 @@ test("a contended lock gets its turn while 150 others wait, within the bound on 
 /** The nodes `a`, `b` and `c`. A node in `frozen` answers nothing, and the others name `leader`. */
 function cluster() {
   const node = new Node();
-  const state = { frozen: "", leader: "a:1", isSlow: false };
+  const state = { frozen: "", leader: "old:1", isSlow: false };
   const fetch: Fetch = async (url, init) => {
     const { host, pathname } = new URL(url);
     const hangs = host === state.frozen && (!state.isSlow || pathname === "/livez");
@@ -60,13 +60,18 @@ function cluster() {
   };
   const hostsOf = (wanted: string) =>
     node.seen.filter(({ path }) => path === wanted).map(({ host }) => host);
-  return { client: node.client({ endpoints: "a:1,b:1,c:1", fetch }), hostsOf, node, state };
+  return {
+    client: node.client({ endpoints: "a:1,b:1,c:1", fetch, followLeader: false }),
+    hostsOf,
+    node,
+    state,
+  };
 }
 
-test("waiters share their probes, stay at a slow leader, and leave it once it is replaced", async () => {
+test("waiters share their probes, stay at a slow node, and leave it once the leader has changed", async () => {
   const { client, hostsOf, node, state } = cluster();
   const began = performance.now();
-  node.answers["/v1/acquire"] = () => (state.leader === "a:1" ? "never" : respond(200, ACQUIRED));
+  node.answers["/v1/acquire"] = () => (state.leader === "old:1" ? "never" : respond(200, ACQUIRED));
   const locks = Promise.all([1, 2, 3].map((key) => client.lock("s", key, () => 0)));
   await until(() => hostsOf("/v1/acquire").length === 3);
   Object.assign(state, { frozen: "a:1", isSlow: true });

@@ -159,7 +159,8 @@ type delivery struct {
 	waitLeft   time.Duration // at the present send
 	waited     time.Duration // how long the present send may wait at its node
 	mustWait   bool          // the record was found held
-	turn       time.Duration // the length of its turn, if the present send has one
+	turn       time.Duration // how long the present send may use a reserved connection
+	hasPlace   bool          // that connection is one for long waits
 	wasHeld    bool          // a node has said so
 	hasLeft    bool          // the last send made it leave its node
 	mayShare   bool
@@ -186,7 +187,7 @@ func (c *Call) IsRead() bool { return c.Op == OpGet || c.Op == OpWait || c.Op ==
 
 // waitLane keeps locks and duplicates from taking each other's connections.
 func (d *delivery) waitLane() *lane {
-	if d.turn > 0 {
+	if d.turn > 0 && !d.hasPlace {
 		return &d.turns.lane
 	}
 	if d.call.Queues {
@@ -198,22 +199,34 @@ func (d *delivery) waitLane() *lane {
 // takesTurns reports whether the call has a position in a lock's queue to keep.
 func (d *delivery) takesTurns() bool { return d.call.Queues && d.call.Op == OpAcquire }
 
-// awaitTurn finds a connection for a lock's waiter, if all those for long waits are in use. The lock
-// may be free, so the waiter queues for a connection only after a try without a wait.
+// awaitTurn reserves a connection for the wait of a lock or of its observer: a request that queued
+// behind long waits would miss its turn. If those connections are all in use, a lock's waiter takes
+// turns. The lock may be free, so the waiter queues for a turn only after a try without a wait.
 func (d *delivery) awaitTurn(ctx context.Context) {
-	if left := time.Until(d.waitsUntil); d.takesTurns() && left > 0 && d.queues.isFull() {
+	left := time.Until(d.waitsUntil)
+	if !d.call.Queues || left <= 0 {
+		return
+	}
+	select {
+	case d.queuePlaces <- struct{}{}:
+		d.turn, d.hasPlace = defaults.RequestWaitMax, true
+	default:
 		if !d.wasHeld {
 			left = 0
 		}
-		d.turn = d.turns.take(ctx, left)
+		if d.takesTurns() {
+			d.turn = d.turns.take(ctx, left)
+		}
 	}
 }
 
 func (d *delivery) endTurn() {
-	if d.turn > 0 {
-		d.turn = 0
+	if d.hasPlace {
+		<-d.queuePlaces
+	} else if d.turn > 0 {
 		d.turns.leave()
 	}
+	d.turn, d.hasPlace = 0, false
 }
 
 // send sends the command once. It returns false if ctx has ended first.
@@ -247,7 +260,7 @@ func (d *delivery) prepare() (*ticket, *lane) {
 	}
 	if d.turn > 0 {
 		d.waited = min(d.waitLeft, d.turn)
-	} else if d.mustWait && d.waitLeft > 0 && !d.waitLane().isFull() {
+	} else if d.mustWait && !call.Queues && d.waitLeft > 0 && !d.waitLane().isFull() {
 		d.waited = min(d.waitLeft, defaults.RequestWaitMax)
 	}
 	t := &ticket{

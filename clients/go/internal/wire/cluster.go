@@ -54,6 +54,7 @@ type Cluster struct {
 	// The region's node has its own lanes, so that neither it nor the leader holds up the other.
 	nearby, far   lanes
 	waits, queues lane
+	queuePlaces   chan struct{} // one for each connection of queues that is in use
 	turns         turns
 	probes        probes
 	// For acquires at the region's node: see duplicates.go.
@@ -71,7 +72,8 @@ type lanes struct {
 // New makes a Cluster. It connects at the first call.
 func New(settings Settings) *Cluster {
 	c := &Cluster{Settings: settings}
-	c.turns.places = make(chan struct{}, turnConnections)
+	c.queuePlaces, c.turns.places = make(chan struct{}, queueConnections), make(chan struct{}, turnConnections)
+	c.probes.named = map[Address]string{}
 	c.probes.latest, c.probes.heardAt = map[Address]*probe{}, map[Address]time.Duration{}
 	c.route = &route{
 		followsLeader: settings.FollowsLeader,
@@ -212,6 +214,7 @@ func (c *Cluster) read(node Address, response *http.Response) (result, error) {
 		r.isOutdated = response.Request.Header.Get("Authorization") != bearer+c.Credential.Reload()
 	}
 	r.leader = response.Header.Get("X-Tenure-Leader")
+	c.probes.noteLeader(node, r.leader)
 	c.route.heard(node, r.leader)
 	return r, nil
 }

@@ -57,6 +57,22 @@ type probes struct {
 	mu      sync.Mutex
 	latest  map[Address]*probe
 	heardAt map[Address]time.Duration // when a probe was last answered
+	named   map[Address]string        // the leader that each node has last named
+}
+
+func (p *probes) noteLeader(node Address, leader string) {
+	if leader != "" {
+		p.mu.Lock()
+		defer p.mu.Unlock()
+		p.named[node] = leader
+	}
+}
+
+// isNewLeader reports whether the cluster has another leader than the silent node knew.
+func (p *probes) isNewLeader(leader string, silent Address) bool {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	return leader != "" && leader != silent.HostPort && leader != p.named[silent]
 }
 
 // sharedProbe returns the node's probe of this second.
@@ -90,8 +106,8 @@ func (c *Cluster) isSilent(node Address, p *probe) bool {
 	return c.probes.heardAt[node] < p.silentSince && clock.Now()-p.silentSince >= c.DialTimeout
 }
 
-// watch gives a request up if its node is silent, and another node has a different leader. A slow
-// client or link delays all probes alike, and a slow leader is still the only way to the record.
+// watch gives a request up if its node is silent, and the leader has changed. Leaving puts the request's
+// outcome in doubt, so a short stall of a node, a gateway or a link is no reason by itself.
 func (c *Cluster) watch(ctx context.Context, node Address, giveUp context.CancelCauseFunc) {
 	var decisive *probe
 	next, decidesAt := clock.Now()+probeInterval, clock.Now()+silence
@@ -106,7 +122,7 @@ func (c *Cluster) watch(ctx context.Context, node Address, giveUp context.Cancel
 		if !c.isSilent(node, p) {
 			continue
 		}
-		other := c.findOther(ctx, node, func(r result) bool { return r.leader != "" && r.leader != node.HostPort })
+		other := c.findOther(ctx, node, func(r result) bool { return c.probes.isNewLeader(r.leader, node) })
 		if other != (Address{}) && c.isSilent(node, p) {
 			c.route.prefer(other, node)
 			c.near.leave(node)

@@ -171,6 +171,7 @@ export class Http {
         }
         const leader = response.headers.get("x-tenure-leader");
         if (leader) {
+          this.probes.noteLeader(address, leader);
           this.#probeLeader(leader);
         }
         return answered(response);

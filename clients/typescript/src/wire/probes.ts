@@ -37,18 +37,25 @@ export interface Prober {
 export class Probes {
   readonly #latest = new Map<Address, Probe>();
   readonly #heardAt = new Map<Address, number>();
+  /** The leader that each node has last named. */
+  readonly #named = new Map<Address, string>();
   readonly #intervalMs: number;
 
   constructor(
     private readonly route: Route,
     private readonly prober: Prober,
   ) {
-    this.#intervalMs = Math.min(INTERVAL_MS, prober.silenceMs);
+    // Where requests cannot share a probe, each one also counts against a small quota.
+    this.#intervalMs = Math.min(isolatesRequests ? Infinity : INTERVAL_MS, prober.silenceMs);
+  }
+
+  noteLeader(address: Address, leader: string): void {
+    this.#named.set(address, leader);
   }
 
   /**
-   * Gives a request up if its node is silent, and another node has a different leader. A slow client
-   * or link delays all probes alike, and a slow leader is still the only way to the record.
+   * Gives a request up if its node is silent, and the leader has changed. Leaving puts the request's
+   * outcome in doubt, so a short stall of a node, a gateway or a link is no reason by itself.
    */
   watch(address: Address, giveUp: () => void): Timer {
     const { silenceMs } = this.prober;
@@ -67,7 +74,9 @@ export class Probes {
       }
       if (this.#isSilent(address, probe)) {
         const hasOtherLeader = ({ leader }: Answered) =>
-          leader !== undefined && !address.endsWith(`//${leader}`);
+          leader !== undefined &&
+          leader !== this.#named.get(address) &&
+          !address.endsWith(`//${leader}`);
         void this.#findOther(address, "/livez", hasOtherLeader).then((other) => {
           if (other !== undefined && timer !== undefined && this.#isSilent(address, probe)) {
             this.route.prefer(other, address, SILENT_REST_MS);
