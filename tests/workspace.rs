@@ -394,25 +394,6 @@ fn the_patch_with_the_seeded_bugs_applies() {
     assert!(checked.status.success(), "{errors}run `jepsen/bugs/patch refresh`");
 }
 
-/// A rule is a list item that begins with its label in bold. Comments and tests cite that label.
-#[test]
-fn a_label_names_one_rule() {
-    let found = Command::new("git")
-        .args(["grep", "--no-index", "--exclude-standard", "-IoE", r"[-] \*\*[A-Z]+[0-9]+\*\*"])
-        .args(["--", "crates", "clients", "docs", "jepsen", "tests"])
-        .current_dir(Path::new(env!("CARGO_MANIFEST_DIR")).join(".."))
-        .output()
-        .expect("git runs");
-    let found = String::from_utf8(found.stdout).unwrap();
-    let mut files = BTreeMap::<&str, Vec<&str>>::new();
-    for (file, label) in found.lines().filter_map(|line| line.split_once(":- ")) {
-        files.entry(label).or_default().push(file);
-    }
-    assert!(files.contains_key("**R1**"), "the search finds no rules");
-    files.retain(|_, files| files.len() > 1);
-    assert!(files.is_empty(), "{files:#?}");
-}
-
 #[test]
 fn cluster_time_comes_from_one_module() {
     let node = ["api", "network", "storage", "transport"];

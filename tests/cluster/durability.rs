@@ -90,7 +90,7 @@ impl Load {
     }
 }
 
-/// All acknowledged writes that the cluster has lost, and all violations of I2 and I3.
+/// All acknowledged writes that the cluster has lost, and all tokens and stamps that are out of order.
 async fn violations(cluster: &Cluster, history: &[Acknowledged]) -> Vec<String> {
     let caller = cluster.leader_caller().await;
     let mut violations = Vec::new();
@@ -117,7 +117,7 @@ async fn violations(cluster: &Cluster, history: &[Acknowledged]) -> Vec<String> 
         let grow =
             pair[0].token < pair[1].token && pair[0].granted.now_ms <= pair[1].granted.now_ms;
         if !grow {
-            violations.push(format!("I2, I3: {pair:?}"));
+            violations.push(format!("rising tokens, monotonic clock: {pair:?}"));
         }
     }
     let next = token_of(&caller.acquire(acquire("next"), 0).await.unwrap());

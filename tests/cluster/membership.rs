@@ -102,7 +102,7 @@ impl Load {
 async fn assert_equal_states(cluster: &Cluster) {
     let hashes = cluster.hashes().await;
     let different: BTreeSet<&String> = hashes.values().collect();
-    assert_eq!(different.len(), 1, "I7: {hashes:?}");
+    assert_eq!(different.len(), 1, "equal replicas: {hashes:?}");
 }
 
 /// Writes this many entries, one after the other.

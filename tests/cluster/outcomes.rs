@@ -519,9 +519,12 @@ async fn check(cluster: &mut Cluster, history: &[Tried], seed: u64) {
         }
     }
     let tokens: Vec<Token> = granted.into_values().collect();
-    assert!(tokens.windows(2).all(|pair| pair[0] < pair[1]), "seed {seed}: I2, in log order");
+    assert!(
+        tokens.windows(2).all(|pair| pair[0] < pair[1]),
+        "seed {seed}: tokens rise in log order"
+    );
     let hashes: BTreeSet<String> = cluster.hashes().await.into_values().collect();
-    assert_eq!(hashes.len(), 1, "seed {seed}: I7");
+    assert_eq!(hashes.len(), 1, "seed {seed}: equal replicas");
 
     let found = attempts_in_logs(cluster).await;
     for tried in history {

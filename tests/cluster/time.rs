@@ -218,7 +218,8 @@ async fn an_estimate_follows_the_leader_down_as_well_as_up() {
     assert_eq!(left_ms(&cluster.caller(next).await).await, 40_000, "the leader's time counts");
 }
 
-/// I2 and I3, over twenty leaders whose clocks run at half to double speed.
+/// Tokens rise and the clock never goes back, over twenty leaders whose clocks run at half to double
+/// speed.
 #[tokio::test(flavor = "multi_thread")]
 async fn the_clock_never_goes_back_over_twenty_changes_of_leader() {
     for seed in seeds("twenty leaders", 1, 1) {

@@ -1,7 +1,8 @@
 //! Workers that run actions once, through the client crate.
 //!
-//! - **SIM8** No two actions of one key hold its lease at the same time, by what each of them sees.
-//! - **SIM9** All callers of a key get the result of the same action.
+//! - **One action.** No two actions of one key hold its lease at the same time, by what each of them
+//!   sees.
+//! - **One result.** All callers of a key get the result of the same action.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -94,7 +95,7 @@ impl Holders {
             begun.retain(|other| !other.is_lost());
             if let Some(other) = begun.first().filter(|_| !lease.is_lost()) {
                 let other = other.token();
-                self.wrong(format!("SIM8: {other} and {token} hold {key} at the same time"));
+                self.wrong(format!("one action: {other} and {token} hold {key} at the same time"));
             }
             begun.push(lease);
         }
@@ -105,7 +106,7 @@ impl Holders {
     fn result(&self, key: &str, token: u64) {
         let first = *self.0.results.lock().entry(key.to_owned()).or_insert(token);
         if first != token {
-            self.wrong(format!("SIM9: {key} has the results of {first} and {token}"));
+            self.wrong(format!("one result: {key} has the results of {first} and {token}"));
         }
     }
 
@@ -113,7 +114,7 @@ impl Holders {
         self.0.wrong.lock().push(what);
     }
 
-    /// Violations of SIM8 and SIM9.
+    /// Violations of *one action* and *one result*.
     pub(crate) fn found(&self) -> Vec<String> {
         self.0.wrong.lock().clone()
     }

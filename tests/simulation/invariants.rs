@@ -1,31 +1,30 @@
 //! The invariants of the nodes, checked after each step.
 //!
-//! - **SIM1** A term has one leader (Raft, 5.2).
-//! - **SIM2** All nodes apply the same entry at the same index (Raft, 5.4).
-//! - **SIM3** A node's state is the result of its applied log: clock, term and every record. It is
-//!   compared with the pure state machine, which applies the same log.
-//! - **SIM4** Applied index and cluster clock of a running node never go back.
-//! - **SIM5** From any committed stamp on, cluster time moves no faster than the fastest clock. This
-//!   holds for the current time of every leader that can still commit, too.
-//! - **SIM6** The log id in every answer is that of a committed entry.
-//! - **SIM7** No lease is stolen before it has run out in real time, measured by the fastest clock,
-//!   unless it was abandoned.
+//! - **One leader.** A term has one leader (Raft, 5.2).
+//! - **Same log.** All nodes apply the same entry at the same index (Raft, 5.4).
+//! - **State follows log.** A node's state is the result of its applied log: clock, term and every
+//!   record. It is compared with the pure state machine, which applies the same log.
+//! - **Monotonic progress.** Applied index and cluster clock of a running node never go back.
+//! - **Clock speed.** From any committed stamp on, cluster time moves no faster than the fastest
+//!   clock. This holds for the current time of every leader that can still commit, too.
+//! - **Committed answer.** The log id in every answer is that of a committed entry.
+//! - **No early steal.** No lease is stolen before it has run out in real time, measured by the
+//!   fastest clock, unless it was abandoned.
 //!
-//! SIM8 and SIM9 are in `holders`.
+//! *One action* and *one result* are in `holders`.
 //!
-//! - **SIM10** No leader that can still commit is ahead of the bound of any node (L1 of the network
-//!   crate).
-//! - **SIM11** A node with a bound has applied everything that was committed longer ago than a tick
-//!   counts (L3, L4).
-//! - **SIM12** What any node has applied is committed: a quorum of the voters has synced it, or a later
-//!   entry, in that entry's term (Raft, 5.4.2).
+//! - **Bound holds.** No leader that can still commit is ahead of the bound of any node.
+//! - **Fresh replay.** A node with a bound has applied everything that was committed longer ago than
+//!   a tick counts.
+//! - **Applied is committed.** What any node has applied is committed: a quorum of the voters has
+//!   synced it, or a later entry, in that entry's term (Raft, 5.4.2).
 //!
 //! Two more are checked at the end, for each answer:
 //!
-//! - **SIM13** A read sees every entry that any node had applied when it was sent, and a command comes
-//!   after them. Listings and local replays may be older.
-//! - **SIM14** The slot that an answer names holds its command, and the pure state machine has given
-//!   the same answer there.
+//! - **Fresh read.** A read sees every entry that any node had applied when it was sent, and a
+//!   command comes after them. Listings and local replays may be older.
+//! - **Right slot.** The slot that an answer names holds its command, and the pure state machine has
+//!   given the same answer there.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -66,7 +65,7 @@ type Versions = Vec<(u64, Option<Arc<Record>>)>;
 pub(crate) struct Checker {
     /// Seconds that the fastest clock counts in one real second.
     fastest: f64,
-    /// SIM11: the longest time that a tick counts, measured by the slowest clock.
+    /// The longest time that a tick counts, measured by the slowest clock.
     fresh: Duration,
     /// The committed log.
     log: Vec<LogEntry>,
@@ -86,7 +85,7 @@ pub(crate) struct Checker {
     names: Vec<Name>,
     versions: BTreeMap<Name, Versions>,
     leaders: BTreeMap<u64, u64>,
-    /// SIM5: the upper bound of cluster time at the start of the run. Each stamp, moved back to the
+    /// The upper bound of cluster time at the start of the run. Each stamp, moved back to the
     /// start by the fastest clock, can lower it.
     start_ms: f64,
     /// Cluster time of each term's leader.
@@ -212,7 +211,7 @@ impl Checker {
         (is_early && is_last_term).then_some(EarlyCommit { leader, follower: self.first_to_apply })
     }
 
-    /// Checks SIM10 and SIM11.
+    /// Checks *bound holds* and *fresh replay*.
     fn check_bound(
         &mut self,
         bound: Bound,
@@ -224,7 +223,7 @@ impl Checker {
         for (status, time) in leaders {
             let present_ms = time.present_ms(bound.at);
             holds(present_ms <= (latest_ms + ROUNDING_MS) as f64, || {
-                format!("SIM10: {bound:?}, and node {} is at {present_ms:.1}", status.id)
+                format!("bound holds: {bound:?}, and node {} is at {present_ms:.1}", status.id)
             })?;
         }
         self.seen.count("bounds", 1);
@@ -232,7 +231,9 @@ impl Checker {
         let old = bound.at.saturating_sub(self.fresh + blackout);
         let known = self.seen_at.partition_point(|seen_at| *seen_at < old);
         holds(applied.index + 1 >= known as u64, || {
-            format!("SIM11: {bound:?} at {applied:?}, and {known} entries were known at {old:?}")
+            format!(
+                "fresh replay: {bound:?} at {applied:?}, and {known} entries were known at {old:?}"
+            )
         })
     }
 
@@ -250,7 +251,7 @@ impl Checker {
                 self.new_leaders.push(format!("node {id} leads in term {term}"));
                 id
             });
-            holds(leader == id, || format!("SIM1: {leader} leads in term {term} too"))?;
+            holds(leader == id, || format!("one leader: {leader} leads in term {term} too"))?;
         }
         if let Some((status, time)) = status.zip(running.leader_time) {
             self.check_present(status, time, elapsed)?;
@@ -259,7 +260,7 @@ impl Checker {
         let before = last.applied;
         last.applied = applied;
         holds(before.index <= applied.index && before.clock_ms <= applied.clock_ms, || {
-            format!("SIM4: {before:?} came before {applied:?}")
+            format!("monotonic progress: {before:?} came before {applied:?}")
         })?;
         self.check_applied(applied, elapsed)?;
         if before != applied {
@@ -281,7 +282,7 @@ impl Checker {
                 || 2 * voters().filter(is_later).count() < voters().count())
     }
 
-    /// Checks SIM5 for a leader's current time.
+    /// Checks *clock speed* for a leader's current time.
     fn check_present(
         &self,
         status: &Status,
@@ -290,16 +291,16 @@ impl Checker {
     ) -> Result<(), String> {
         let (present, most) = (time.present_ms(elapsed), self.most_ms(elapsed));
         holds(!self.may_commit(status, time) || present <= most, || {
-            format!("SIM5: its present is {present:.1} after {elapsed:?}, not {most:.1}")
+            format!("clock speed: its present is {present:.1} after {elapsed:?}, not {most:.1}")
         })
     }
 
-    /// SIM5: the upper bound of cluster time.
+    /// The upper bound of cluster time.
     fn most_ms(&self, elapsed: Duration) -> f64 {
         self.start_ms + elapsed.as_secs_f64() * 1000.0 * self.fastest + ROUNDING_MS as f64
     }
 
-    /// Checks SIM2 for the applied part of a node's log.
+    /// Checks *same log* for the applied part of a node's log.
     ///
     /// While a node installs a snapshot, its log may have uncommitted entries below the snapshot's
     /// index. So the log must contain the last applied entry: then all entries before it match too
@@ -326,7 +327,7 @@ impl Checker {
         if !matches {
             // Only entries that a snapshot covers can be applied without being in the log.
             let covers = running.state.current_snapshot().map_or(0, |snapshot| snapshot.index());
-            let missing = || format!("SIM2: {applied:?}, and its log does not have that entry");
+            let missing = || format!("same log: {applied:?}, and its log does not have that entry");
             return holds(applied.index <= covers, missing);
         }
         for entry in entries {
@@ -334,14 +335,16 @@ impl Checker {
             let at = usize::try_from(index).unwrap_or(usize::MAX);
             match self.log.get(at) {
                 Some(known) => holds(*known == entry, || {
-                    format!("SIM2: {known:?} was committed, and the node has {entry:?}")
+                    format!("same log: {known:?} was committed, and the node has {entry:?}")
                 })?,
                 None if at == self.log.len() => {
                     self.extend(entry);
                     self.seen_at.push(elapsed);
                     self.first_to_apply = id;
                 }
-                None => return Err(format!("SIM2: {index} is committed after an unseen entry")),
+                None => {
+                    return Err(format!("same log: {index} is committed after an unseen entry"));
+                }
             }
         }
         last.compared = applied.index + 1;
@@ -386,26 +389,31 @@ impl Checker {
         }
     }
 
-    /// Checks SIM3 and SIM5 for a node's applied log id and clock.
+    /// Checks *state follows log* and *clock speed* for a node's applied log id and clock.
     fn check_applied(&self, applied: Applied, elapsed: Duration) -> Result<(), String> {
         if applied == Applied::default() {
             return Ok(());
         }
         let at = usize::try_from(applied.index).unwrap_or(usize::MAX);
         let Some((entry, clock_ms)) = self.log.get(at).zip(self.clocks.get(at)) else {
-            return Err(format!("SIM3: {applied:?}, and that entry was not seen"));
+            return Err(format!("state follows log: {applied:?}, and that entry was not seen"));
         };
         let term = entry.log_id().committed_leader_id().term;
         holds((applied.term, applied.clock_ms) == (term, *clock_ms), || {
-            format!("SIM3: {applied:?}, and the log says term {term}, clock {clock_ms}")
+            format!(
+                "state follows log: {applied:?}, and the log says term {term}, clock {clock_ms}"
+            )
         })?;
         let most = self.most_ms(elapsed);
         holds(applied.clock_ms as f64 <= most, || {
-            format!("SIM5: its clock is {} after {elapsed:?}, not {most:.1}", applied.clock_ms)
+            format!(
+                "clock speed: its clock is {} after {elapsed:?}, not {most:.1}",
+                applied.clock_ms
+            )
         })
     }
 
-    /// Checks SIM3 for the next `count` records.
+    /// Checks *state follows log* for the next `count` records.
     fn check_records(
         &self,
         state: &StateStore,
@@ -420,13 +428,16 @@ impl Checker {
             let changed = versions.partition_point(|(index, _)| *index <= at.index);
             let expected = changed.checked_sub(1).and_then(|last| versions[last].1.clone());
             holds(record == expected, || {
-                format!("SIM3: at {at:?} {} is {record:?}, not {expected:?}", name.key())
+                format!(
+                    "state follows log: at {at:?} {} is {record:?}, not {expected:?}",
+                    name.key()
+                )
             })?;
         }
         Ok(())
     }
 
-    /// Checks SIM3 for all records of a node.
+    /// Checks *state follows log* for all records of a node.
     pub(crate) fn check_all(&mut self, id: u64, state: &StateStore) {
         let checked = self.check_records(state, self.names.len(), &mut LastSeen::default());
         if let Err(wrong) = checked {
@@ -446,7 +457,7 @@ impl Checker {
         (last.built, last.installed) = (built, installed);
     }
 
-    /// Checks SIM6 and SIM7 in the clients' history.
+    /// Checks *committed answer* and *no early steal* in the clients' history.
     pub(crate) fn check_history(&mut self, events: &[Event]) {
         for event in events {
             let Outcome::Answered(body) = &event.outcome else { continue };
@@ -455,7 +466,7 @@ impl Checker {
             let committed = index.and_then(|index| self.log.get(index));
             let term = committed.map(|entry| entry.log_id().committed_leader_id().term);
             if term != at["term"].as_u64() {
-                self.wrong.push(format!("SIM6: committed in {term:?}: {event:?}"));
+                self.wrong.push(format!("committed answer: committed in {term:?}: {event:?}"));
             }
         }
         let early = stolen_early(events, self.fastest);
@@ -464,7 +475,7 @@ impl Checker {
     }
 }
 
-/// SIM7: an acknowledged acquire or extend protects the lease from the moment of the request on.
+/// An acknowledged acquire or extend protects the lease from the moment of the request on.
 fn stolen_early(events: &[Event], fastest: f64) -> Vec<String> {
     let mut leases: BTreeMap<u64, Vec<(u64, u64)>> = BTreeMap::new();
     for event in events {
@@ -490,7 +501,9 @@ fn stolen_early(events: &[Event], fastest: f64) -> Vec<String> {
         };
         for (from, until) in leases.get(&stolen).into_iter().flatten() {
             if *until > event.ended && !events.iter().any(abandons) {
-                found.push(format!("SIM7: held from {from} to {until}, stolen by {event:?}"));
+                found.push(format!(
+                    "no early steal: held from {from} to {until}, stolen by {event:?}"
+                ));
             }
         }
     }

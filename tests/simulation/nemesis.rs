@@ -254,7 +254,7 @@ impl Nemesis {
         } else if self.active.len() < AT_ONCE {
             let is_for_regions = self.links.wan.is_some() && self.rng.random_ratio(2, 5);
             let fault = if is_for_regions { self.draw_for_regions(now) } else { self.draw() };
-            // Before its first commit a cluster has no incarnation, so no disk is foreign to it (D2).
+            // Before its first commit a cluster has no incarnation, so no disk is foreign to it.
             let fits =
                 |fault: &Fault| !matches!(fault, Fault::Foreign(_)) || checker.committed() > 0;
             if let Some(fault) = fault.filter(fits) {

@@ -94,10 +94,10 @@ fn is_found(defect: &str, word: &str) {
 
 #[test]
 fn disks_that_lie_are_found() {
-    is_found("lying-disks", "SIM12");
+    is_found("lying-disks", "applied is committed");
 }
 
 #[test]
 fn a_clock_that_runs_wild_is_found() {
-    is_found("wild-clock", "SIM5");
+    is_found("wild-clock", "clock speed");
 }

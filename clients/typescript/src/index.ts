@@ -12,28 +12,28 @@
  *
  * Invariants, as those of the Python client:
  *
- * - **JS1** Each logical call has one attempt. All its sends carry the same attempt or token.
- * - **JS2** After a send whose outcome is unknown, a call stays unknown until `acquired`, `replay`,
+ * - Each logical call has one attempt. All its sends carry the same attempt or token.
+ * - After a send whose outcome is unknown, a call stays unknown until `acquired`, `replay`,
  *   `completed`, `already_complete`, `extended`, `released` or `abandoned` settles it. If one of the
  *   last two is sent again, `absent` and `stolen` count as done. An answer that does not read as an
  *   outcome is none. All of this holds for each command of a shared batch.
- * - **JS3** One deadline covers all sends, handshakes and pauses of a call. It stands still while the
+ * - One deadline covers all sends, handshakes and pauses of a call. It stands still while the
  *   call waits for a connection behind others that are being answered.
- * - **JS4** A send counts as *not sent* only if its connection was never opened.
- * - **JS5** A client belongs to one cluster: the configured one, or else the first that it reaches. If
+ * - A send counts as *not sent* only if its connection was never opened.
+ * - A client belongs to one cluster: the configured one, or else the first that it reaches. If
  *   this cluster is restored from a backup, the client follows, and never goes back.
- * - **JS6** `Lease.lost` is aborted before another caller can hold the record: at the lease's deadline,
+ * - `Lease.lost` is aborted before another caller can hold the record: at the lease's deadline,
  *   and before a complete or a release is sent. The deadline is counted from before the send of the
  *   last heartbeat that was answered, on a clock that includes sleep, and a tenth of the lease is left
  *   as a margin.
- * - **JS7** No heartbeat is sent after a lease was closed, completed or released.
- * - **JS8** A record whose action ran, or may have run ({@link Unsure}), is never released. `ending.ts`
+ * - No heartbeat is sent after a lease was closed, completed or released.
+ * - A record whose action ran, or may have run ({@link Unsure}), is never released. `ending.ts`
  *   alone decides how a lease ends without a result.
- * - **JS10** A credential is sent over TLS only, and is in no error or log.
+ * - A credential is sent over TLS only, and is in no error or log.
  *
  * Caveats:
  *
- * - `fetch` does not tell which connection a request takes. So JS5 rests on asking each node for its
+ * - `fetch` does not tell which connection a request takes. So the choice of cluster rests on asking each node for its
  *   cluster now and then: see `wire/http.ts`.
  * - `lost` needs the event loop. While it is blocked, only a look at `lease.lost` or
  *   `lease.check()` tells of a loss.

@@ -5,14 +5,14 @@
 //! is an [`Interval`] of possible values, and answers narrow it. A wide interval may allow an
 //! impossible answer, but the model never rejects a possible one.
 //!
-//! Rules R1 to R15 are those of `tenure-state-machine`.
+//! The rules are those of `tenure-state-machine`.
 
 use serde_json::Value;
 
 use crate::history::Op;
 use crate::log::payload_text;
 
-/// An abandoned record is kept at least this long (R15).
+/// An abandoned record is kept at least this long.
 const DAY_MS: u64 = 24 * 60 * 60 * 1000;
 
 /// An unknown number between `lo` and `hi`, both inclusive.
@@ -49,7 +49,7 @@ impl Interval {
         self != Self::exactly(value)
     }
 
-    /// The deadlines that have passed at some moment of `now`: rule R1. `None` if there are none.
+    /// The deadlines that have passed at some moment of `now`. `None` if there are none.
     fn passed(self, now: Self) -> Option<Self> {
         (self.lo <= now.hi).then_some(Self { lo: self.lo, hi: self.hi.min(now.hi) })
     }
@@ -114,7 +114,7 @@ impl Model {
         Self { record, last_token: self.last_token }
     }
 
-    /// The states that a request may find at a moment, by rule R2.
+    /// The states that a request may find at a moment, because an expired record is absent.
     fn visible(&self, now: Interval) -> Vec<Self> {
         let mut seen = Vec::new();
         match &self.record {
@@ -198,7 +198,7 @@ impl Model {
         }
     }
 
-    /// A refusal by rule R3: the token does not hold the record.
+    /// The refusal if the token does not hold the record.
     fn lease_lost(&self, token: u64, completes: bool, body: &Value) -> Option<Self> {
         let reason = body["reason"].as_str()?;
         let current = &body["current_token"];
@@ -367,7 +367,7 @@ impl InProgress {
         self.attempt.is_empty()
     }
 
-    /// Rule R15.
+    /// Ends the lease at once, and keeps the record.
     fn abandon(&self, token: u64, now: Interval) -> Option<Self> {
         let token = self.token.narrowed_to(&token.into())?;
         let ttl = match self.is_abandoned() {
@@ -377,7 +377,7 @@ impl InProgress {
         Some(Self { token, attempt: String::new(), lease: self.acquired, ttl, ..self.clone() })
     }
 
-    /// The same attempt acquires again: rule R8.
+    /// The same attempt acquires again.
     fn resume(&self, op: &Op, now: Interval) -> Option<Self> {
         let Op::Acquire { attempt, lease_ms, .. } = op else { return None };
         let lease = self.lease.or_later(now.after(*lease_ms));

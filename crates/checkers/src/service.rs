@@ -1,14 +1,14 @@
 //! Judges the service *during* a gray fault: one member is slow or full, but not dead.
 //!
-//! - **GF1** After a grace period, 99.9 % of the calls succeed, and the member does not lead.
-//! - **GF2** No holder loses its lease.
-//! - **GF3** The cluster names the member.
-//! - **GF4** After the fault, the member is healthy and has caught up, without an operator.
+//! - **Available.** After a grace period, 99.9 % of the calls succeed, and the member does not lead.
+//! - **Leases kept.** No holder loses its lease.
+//! - **Detected.** The cluster names the member.
+//! - **Recovered.** After the fault, the member is healthy and has caught up, without an operator.
 //!
 //! A busy machine must not fail a run, so these hold only with [`Deadlines`], in simulated time:
 //!
-//! - **GF5** The p99 of those calls is at most twice that with the member dead.
-//! - **GF6** The member is named in time, and no other one after the grace period.
+//! - **Fast.** The p99 of those calls is at most twice that with the member dead.
+//! - **Precise.** The member is named in time, and no other one after the grace period.
 
 use std::ops::Range;
 use std::time::Duration;
@@ -121,27 +121,32 @@ impl Observations {
 
         let mut wrong = Vec::new();
         if calls < MIN_CALLS || failed * 1000 > calls {
-            wrong.push(format!("GF1: {} of {calls} calls succeeded", calls - failed));
+            wrong.push(format!("available: {} of {calls} calls succeeded", calls - failed));
         }
         if let Some(led) = led.filter(|led| *led > grace) {
-            wrong.push(format!("GF1: node {member} still leads after {led:.1?}"));
+            wrong.push(format!("available: node {member} still leads after {led:.1?}"));
         }
-        wrong.extend(self.lost_leases.iter().map(|why| format!("GF2: a lease was lost: {why}")));
+        wrong.extend(
+            self.lost_leases.iter().map(|why| format!("leases kept: a lease was lost: {why}")),
+        );
         if named.is_none() {
-            wrong.push(format!("GF3: node {member} is never named"));
+            wrong.push(format!("detected: node {member} is never named"));
         }
         if self.recovery().is_none() {
-            wrong.push(format!("GF4: node {member} is not reported healthy after the fault"));
+            wrong.push(format!("recovered: node {member} is not reported healthy after the fault"));
         }
         if let Some(deadlines) = deadlines {
             if p99.zip(dead_p99).is_none_or(|(p99, dead)| p99 > dead * 2) {
-                wrong.push(format!("GF5: the p99 is {p99:?}, and {dead_p99:?} with a dead member"));
+                wrong
+                    .push(format!("fast: the p99 is {p99:?}, and {dead_p99:?} with a dead member"));
             }
             if let Some((after, _)) = named.filter(|(after, _)| *after > deadlines.named) {
-                wrong.push(format!("GF6: node {member} is named only after {after:.1?}"));
+                wrong.push(format!("precise: node {member} is named only after {after:.1?}"));
             }
             let other = self.statuses(judged).flat_map(Status::named).find(|(id, _)| id != member);
-            wrong.extend(other.map(|(id, it)| format!("GF6: node {id} is called {}", it.name())));
+            wrong.extend(
+                other.map(|(id, it)| format!("precise: node {id} is called {}", it.name())),
+            );
         }
         let ms = |time: Option<Duration>| time.map(|time| time.as_millis());
         let figures = json!({
@@ -200,21 +205,24 @@ mod tests {
         type Change = fn(&mut Observations);
         let table: [(Change, &str, &str); 11] = [
             (|_| {}, "", ""),
-            (|run| set(&mut run.calls[2900..2903], None), "GF1", "GF1"),
-            (|run| set(&mut run.calls[600..603], None), "GF1", ""),
-            (|run| run.calls.clear(), "GF1GF5", "GF1"),
-            (|run| run.statuses[25].leader = Some(1), "GF1", "GF1"),
-            (|run| run.lost_leases.push("expired".into()), "GF2", "GF2"),
-            (|run| drop(run.statuses.drain(..30)), "GF3", "GF3"),
-            (|run| run.statuses.truncate(33), "GF4", "GF4"),
-            (|run| set(&mut run.calls[2900..2930], Some(SECOND / 40)), "GF5", ""),
-            (|run| drop(run.statuses.drain(..11)), "GF6", ""),
-            (|run| run.statuses[25].health.members[0].id = 3, "GF6", ""),
+            (|run| set(&mut run.calls[2900..2903], None), "available", "available"),
+            (|run| set(&mut run.calls[600..603], None), "available", ""),
+            (|run| run.calls.clear(), "available, fast", "available"),
+            (|run| run.statuses[25].leader = Some(1), "available", "available"),
+            (|run| run.lost_leases.push("expired".into()), "leases kept", "leases kept"),
+            (|run| drop(run.statuses.drain(..30)), "detected", "detected"),
+            (|run| run.statuses.truncate(33), "recovered", "recovered"),
+            (|run| set(&mut run.calls[2900..2930], Some(SECOND / 40)), "fast", ""),
+            (|run| drop(run.statuses.drain(..11)), "precise", ""),
+            (|run| run.statuses[25].health.members[0].id = 3, "precise", ""),
         ];
         for (row, (change, timed, untimed)) in table.into_iter().enumerate() {
             let mut run = good();
             change(&mut run);
-            let rules = |limits| run.judge(limits).0.iter().map(|it| &it[..3]).collect::<String>();
+            let rules = |limits| {
+                let wrong = run.judge(limits).0;
+                wrong.iter().flat_map(|it| it.split(':').next()).collect::<Vec<_>>().join(", ")
+            };
             let deadlines = Deadlines::new(SECOND * 5, SECOND * 10);
             assert_eq!([Some(deadlines), None].map(rules), [timed, untimed], "row {row}");
         }

@@ -102,64 +102,64 @@
 //!
 //! # Invariants
 //!
-//! - **CC1** The caller draws one attempt for each logical call ([`new_attempt`]). All sends of the
+//! - The caller draws one attempt for each logical call ([`new_attempt`]). All sends of the
 //!   call carry the same attempt or token.
-//! - **CC2** After a send whose outcome is unknown, the logical call stays unknown until `acquired`,
+//! - After a send whose outcome is unknown, the logical call stays unknown until `acquired`,
 //!   `replay`, `completed`, `already_complete`, `extended` or `released` settles it. Refusals do
 //!   not settle it. `too_late` and `in_progress` are refusals, too.
-//! - **CC3** If a release is sent again after an unknown outcome, `absent` and `stolen` both count
+//! - If a release is sent again after an unknown outcome, `absent` and `stolen` both count
 //!   as released, because the token does not hold the record any more.
-//! - **CC4** One deadline covers all sends, dials and pauses of a call.
-//! - **CC5** A send counts as *not sent* only if no byte of it was written to the socket, and none
+//! - One deadline covers all sends, dials and pauses of a call.
+//! - A send counts as *not sent* only if no byte of it was written to the socket, and none
 //!   will be.
-//! - **CC6** When the future of a call is dropped, the client frees what the call holds, and tells
+//! - When the future of a call is dropped, the client frees what the call holds, and tells
 //!   the node to cancel the request. A waiting acquire then leaves its queue. The command may still
 //!   commit.
-//! - **CC7** A client belongs to one cluster: the configured one, or else the first that it reaches.
+//! - A client belongs to one cluster: the configured one, or else the first that it reaches.
 //!   If this cluster is restored from a backup, the client follows, and never goes back.
 //!   It never sends a token to another cluster.
-//! - **CC8** A client leaves a silent node within 8 s, whether the deadlines of its calls are long
+//! - A client leaves a silent node within 8 s, whether the deadlines of its calls are long
 //!   or short. A node is not silent while the bytes of a large result still move. Such a call may
 //!   take until its deadline.
 //!
 //! For leases and actions:
 //!
-//! - **CL1** A holder may act until a deadline that is counted from *before* the send of the last
+//! - A holder may act until a deadline that is counted from *before* the send of the last
 //!   successful heartbeat. It is the lease minus a margin, on a clock that goes on while the
 //!   machine is suspended ([`BootTime`]). Until then, no other caller can steal the record. After
 //!   it, the lease stays lost, whatever a later answer says.
-//! - **CL2** Before this deadline, only a definite answer ends a lease: `lease_lost`, or `too_late`
+//! - Before this deadline, only a definite answer ends a lease: `lease_lost`, or `too_late`
 //!   for a heartbeat. Other refusals, lost connections and silence do not. After these, the next
 //!   heartbeat follows soon, to another node if necessary.
-//! - **CL3** A heartbeat never revives an expired lease, because it carries the last known deadline
+//! - A heartbeat never revives an expired lease, because it carries the last known deadline
 //!   as `not_after_ms`. An acquire of a [`LeaseRequest`] never takes a record after the deadline of
 //!   its call, if the client knows the cluster time.
-//! - **CL4** After a guard was dropped, it sends no new heartbeats, unless its result or an inner result
-//!   (CL13) is still being recorded. A release or an abandon waits until no heartbeat is in flight.
-//! - **CL5** Once an action has returned a value, or [`Lease::complete`] was called, no drop and no
+//! - After a guard was dropped, it sends no new heartbeats, unless its result or an inner result
+//!   is still being recorded. A release or an abandon waits until no heartbeat is in flight.
+//! - Once an action has returned a value, or [`Lease::complete`] was called, no drop and no
 //!   cancellation releases the record. The result, or a mark in its place ([`NotKept`]), is retried
 //!   under heartbeats until it is recorded or [`ClientBuilder::record_for`] is over.
-//! - **CL6** Concurrent [`Client::once`] calls of one client for the same record and fingerprint
+//! - Concurrent [`Client::once`] calls of one client for the same record and fingerprint
 //!   acquire it one after the other. A result is shared only with the calls that were waiting for
 //!   it.
-//! - **CL7** The heartbeats of all leases of a client share one task and one timer. Those that are
+//! - The heartbeats of all leases of a client share one task and one timer. Those that are
 //!   due together share a frame.
-//! - **CL8** Every [`LeaseHandle`] reports the lease as lost before its guard sends a complete, a
+//! - Every [`LeaseHandle`] reports the lease as lost before its guard sends a complete, a
 //!   release or an abandon. So no other caller can hold the record while an old thread still believes that it
 //!   does.
-//! - **CL9** Heartbeats have their own thread, one in the process. They also have their own
+//! - Heartbeats have their own thread, one in the process. They also have their own
 //!   connection, which is dialled for the first heartbeat. So an action keeps its lease even if it
 //!   blocks all threads of its runtime. [`LeaseHandle::lost`] checks the clock itself, so it
 //!   returns without heartbeats, too.
-//! - **CL10** One function decides how a lease without a result ends ([`Cause`]). Unless the program
+//! - One function decides how a lease without a result ends ([`Cause`]). Unless the program
 //!   asks for it, the trace of an earlier run is never deleted. A holder that takes over from it is
 //!   told so ([`LeaseHandle::may_have_run`]).
-//! - **CL11** No complete is sent while a receipt of the lease is [`Blocked`].
-//! - **CL12** An acquire that is given up with an unknown outcome is withdrawn in the background, and
+//! - No complete is sent while a receipt of the lease is [`Blocked`].
+//! - An acquire that is given up with an unknown outcome is withdrawn in the background, and
 //!   again when its last request has expired. An attempt that the program has supplied is never
 //!   withdrawn, because the program may resume it. A lock with a send in doubt is also withdrawn after
 //!   its release.
-//! - **CL13** No complete, release or abandon is sent for a lease while a call inside its action has
+//! - No complete, release or abandon is sent for a lease while a call inside its action has
 //!   [returned early](Once::return_early) and that call's result is pending.
 //!
 //! # What is guaranteed when

@@ -1,4 +1,4 @@
-// The dialog before each change (UI3).
+// The dialog before each change.
 
 import { byId } from "./dom.js";
 

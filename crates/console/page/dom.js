@@ -1,4 +1,4 @@
-// Makes elements. A string always becomes a text node, never markup (UI1).
+// Makes elements. A string always becomes a text node, never markup.
 
 export const byId = (id) => document.getElementById(id);
 

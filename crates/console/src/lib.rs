@@ -6,12 +6,12 @@
 //!
 //! # Invariants
 //!
-//! - **UI1** Text from the cluster never becomes markup. Only `page/dom.js` makes elements, and the
+//! - Text from the cluster never becomes markup. Only `page/dom.js` makes elements, and the
 //!   policy in [`HEADERS`] forbids every way to turn a string into HTML or script.
-//! - **UI2** The credential is in the tab's `sessionStorage`, and is sent only in a header to the node
+//! - The credential is in the tab's `sessionStorage`, and is sent only in a header to the node
 //!   that served the page. There is no cookie, so no other site can act with it.
-//! - **UI3** Each change is confirmed in a dialog that says what will happen. No link causes a change.
-//! - **UI4** All files together have less than 150 KiB, and load nothing from elsewhere.
+//! - Each change is confirmed in a dialog that says what will happen. No link causes a change.
+//! - All files together have less than 150 KiB, and load nothing from elsewhere.
 //!
 //! `tests/observability` checks these in a real browser.
 //!

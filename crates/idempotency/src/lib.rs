@@ -57,18 +57,18 @@
 //!
 //! # Invariants
 //!
-//! - **ID1** A handler runs for a covered request only while this request holds the record of its
+//! - A handler runs for a covered request only while this request holds the record of its
 //!   principal and key. Other requests with the key wait, or get 409 and may retry.
-//! - **ID2** If a request is refused before it holds the record, no handler has run for it. This
+//! - If a request is refused before it holds the record, no handler has run for it. This
 //!   includes the case that the store does not answer: the layer never runs a handler without a
 //!   record.
-//! - **ID3** Once a handler has answered with a status that is stored, its record is never released.
+//! - Once a handler has answered with a status that is stored, its record is never released.
 //!   The response is recorded before it is sent, except with [`IdempotencyBuilder::return_early`].
 //!   If this takes longer than the client's timeout,
 //!   the response is sent with `Idempotency-Recorded: false`. The client then keeps the lease and
 //!   goes on trying, for five minutes by default. If this fails, or if another request has
 //!   stolen the record, the request may run again, or already has.
-//! - **ID4** Some responses ask for the request again, and are not stored. After 307, 308, 401, 407,
+//! - Some responses ask for the request again, and are not stored. After 307, 308, 401, 407,
 //!   421 and 425 the lease ends as if the handler had never begun. After 408, 419, 499, 504, a 4xx with
 //!   `Retry-After`, a retryable refusal of Tenure, or a body that breaks off, it is abandoned. After
 //!   429, another 5xx, an error of
@@ -76,16 +76,16 @@
 //!   what that means (`tenure_client::Lease::ending`): no trace of an earlier holder is lost. Then
 //!   the response, error or panic is passed on. A response with a `tenure_client::Cause` among its
 //!   extensions is never stored, and its lease ends for that cause.
-//! - **ID5** A replay has the status, the stored header fields and the body of the first response,
+//! - A replay has the status, the stored header fields and the body of the first response,
 //!   byte for byte, but decoded if the retry does not accept its compression. When the ttl of the record has passed, the key counts as new.
-//! - **ID6** If the lease is lost, the handler's future is dropped before another request can steal
+//! - If the lease is lost, the handler's future is dropped before another request can steal
 //!   the record, and the answer is 503.
-//! - **ID7** A handler runs in its own task, within the span of its request. If the client
+//! - A handler runs in its own task, within the span of its request. If the client
 //!   disconnects, the handler goes on, and its response is recorded for the retry, unless
 //!   [`IdempotencyBuilder::disconnect_timeout`] passes first. If the client
 //!   disconnects before the handler has started, nothing runs, and a lease that it was granted
 //!   ends as one whose action never began.
-//! - **ID8** Each request holds at most [`IdempotencyBuilder::request_limit`] bytes of its body and
+//! - Each request holds at most [`IdempotencyBuilder::request_limit`] bytes of its body and
 //!   [`IdempotencyBuilder::response_limit`] bytes of its response in memory. The response is held
 //!   twice while it is recorded. At most [`IdempotencyBuilder::running_limit`] requests are past
 //!   the reading of their body.

@@ -212,7 +212,7 @@ async fn longest_stall(round: Duration) -> Duration {
     }
 }
 
-/// HE6: spares the election the wait for the leader's lease. No read relies on that lease. Raft ends it
+/// Spares the election the wait for the leader's lease. No read relies on that lease. Raft ends it
 /// on a transfer to any other node, and ignores the transfer of an earlier leader.
 async fn end_lease(raft: Raft, term: u64, leader: u64) {
     let transfer = TransferLeaderRequest::new(Vote::new_committed(term, leader), leader, None);
@@ -245,7 +245,7 @@ async fn act(members: Members, action: Action) {
                 Change::Transfer { to }
             }
             Action::Prefer(to) => {
-                // G4.
+                // The time of the move is committed first, so that later leaders also keep the interval.
                 members.place(PlacementChange::Moving, deadline).await?;
                 tracing::info!(to, "leadership moves to a preferred region");
                 Change::Transfer { to }

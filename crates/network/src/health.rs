@@ -1,18 +1,18 @@
 //! The health of members: facts in, decisions out. [`crate::autopilot`] gathers the facts and acts.
 //!
-//! - **HE1** Safety never rests on a report or a verdict. A wrong one costs time only.
-//! - **HE2** Leadership leaves a sick member only for a better one. For a delay, the better ones must
+//! - Safety never rests on a report or a verdict. A wrong one costs time only.
+//! - Leadership leaves a sick member only for a better one. For a delay, the better ones must
 //!   be a majority: if all are equally slow, it stays.
-//! - **HE3** Two automatic moves are a minute apart, unless the leader cannot serve. The leader sends
+//! - Two automatic moves are a minute apart, unless the leader cannot serve. The leader sends
 //!   its [`Verdict`] to all members, so its successor goes on from it.
-//! - **HE4** A member that was sick is on *probation* for a minute, twice as long after each further
+//! - A member that was sick is on *probation* for a minute, twice as long after each further
 //!   move away from it. Meanwhile it gets leadership only from a leader that cannot serve.
-//! - **HE5** A member that is down to its *reserve* of disk space gets no entries, unless the majority
+//! - A member that is down to its *reserve* of disk space gets no entries, unless the majority
 //!   needs it, or catching up frees space. When a needed member has used up its reserve, the leader
 //!   refuses what takes space instead, so that releases and purges still commit.
-//! - **HE6** The delay for which a leader resigns can also fail its transfer. So a round later its
+//! - The delay for which a leader resigns can also fail its transfer. So a round later its
 //!   followers *dismiss* it: for a few election timeouts they take no appends of it, as if it were dead.
-//! - **HE7** No automatic action lowers availability. A successor reaches all members that the leader
+//! - No automatic action lowers availability. A successor reaches all members that the leader
 //!   reaches, unless the leader cannot serve. An odd number of voters grows by two. [`topology`]
 //!   judges these actions, and those of operators.
 //!
@@ -90,11 +90,11 @@ pub(crate) struct Assessment {
     suspicion: u32,
     /// For how long it has been healthy.
     healthy_for: Duration,
-    /// What is left of its probation (HE4).
+    /// What is left of its probation.
     probation: Duration,
     /// How often leadership has had to leave it.
     strikes: u32,
-    /// For how much longer its region is not preferred, because it has failed or come back (G3).
+    /// For how much longer its region is not preferred, because it has failed or come back.
     unsteady: Duration,
 }
 
@@ -126,7 +126,7 @@ pub(crate) struct Verdict {
     pub(crate) term: u64,
     pub(crate) leader: u64,
     pub(crate) members: BTreeMap<u64, Assessment>,
-    /// What is left of the time between two moves (HE3).
+    /// What is left of the time between two moves.
     cooldown: Duration,
     /// The rounds of this term.
     rounds: u32,

@@ -4,12 +4,12 @@
 //! a log entry, and gives the result to its [`caller::Caller`]: a future for HTTP, and an entry in a
 //! table for a frame. `tests/workspace.rs` has the order in which these modules may use each other.
 //!
-//! - **Q1** Every answer is judged at the applied clock. If a deadline that decides the answer lies
+//! - Every answer is judged at the applied clock. If a deadline that decides the answer lies
 //!   between that clock and the leader's present, the leader first commits a tick, or proposes the
 //!   command.
-//! - **Q2** A read sees a state that covers a read index taken after the request arrived, or a log
+//! - A read sees a state that covers a read index taken after the request arrived, or a log
 //!   entry of its own (Raft thesis, section 6.4).
-//! - **Q3** [`LeaderService`] returns `NotProposed` only if it is certain that nothing
+//! - [`LeaderService`] returns `NotProposed` only if it is certain that nothing
 //!   was proposed. So it is safe to send the request to another node.
 
 mod answer;

@@ -9,7 +9,7 @@
 //! That node answers listings, and duplicates of completed records (`local_replay`), by itself. The
 //! leader decides the rest: commands through the log, reads through a read index. Every answer is
 //! judged at the cluster clock. That clock moves only by the stamps in log entries, and only a
-//! leader that is *anchored* (T1) can stamp an entry.
+//! leader that is *anchored* can stamp an entry.
 //!
 //! # The path of a request
 //!
@@ -36,38 +36,22 @@
 //!
 //! # Invariants
 //!
-//! Each is documented at the top of the module that keeps it. Comments quote it by its number.
-//! `tenure_scheduler` has those of priorities, the window, waiters and withdrawals.
+//! Each is documented at the top of the module that keeps it. `tenure_scheduler` has those of
+//! priorities, the window, waiters and withdrawals.
 //!
-//! - **P1..P3** (`leader::propose`): stamps, and the difference between *refused* and
-//!   *unknown*.
-//! - **Q1..Q4** (`leader`, `leader::batch`): the time at which answers are judged, and linearizable
-//!   reads.
-//! - **T1..T6** (`time::cluster_time`): what a leader and a follower know of the cluster's time.
-//! - **E1..E3** (`jobs::erase`): what an erase deletes, and how it goes on after an error.
-//! - **UL1..UL3** (`leader::rates`, `jobs::quotas`): rates of new records, and the counting of
-//!   existing ones.
-//! - **M1..M4** (`raft::addresses`): where members are reached when machines move.
-//! - **D1..D12** (`raft::identity`): which nodes may exchange Raft messages, and with which
-//!   disks.
-//! - **N1..N4** (`raft::send`): which votes and acknowledgements count, and when appends are sent.
-//! - **B1..B6** (`request::budget`): memory of requests and answers, and which are refused first.
-//! - **FS1, FS2** (`request::shares`): one credential cannot take all waiters or memory.
-//! - **O1, O2** (`listeners::outbox`): answers that a client does not read, and their order.
-//! - **V1..V4** (`raft::receive`): which messages of another node are accepted, and when.
-//! - **C1..C9** (`listeners::places`): which connections a port keeps when it has too many.
-//! - **K1..K10** (`security`, `leader::gate`, `jobs::first_admin`, `router::logins`,
-//!   `listeners::intake`, `router::lost_admin`): which connections are encrypted, and what their
-//!   callers may do.
-//! - **L1..L8** (`local_replay`): how late the present of any leader can be, as a follower knows it.
-//! - **Y1..Y5** (`leader::offers`, `router::early`): how a voter in another region
-//!   knows a commit before the leader.
-//! - **G1..G5** (`regions`): where the leader is, and timing from measured round trips.
-//! - **HE1..HE5** (`health`): which members are sick, and what the leader does about them.
-//! - **A1..A3** (`router::audit`): which requests the audit has, and what it never has.
-//! - **S1..S4** (`observe`): what metrics, traces and the history count, and what they never have.
-//! - **X1, X2** (`listeners::pending`): each request is answered once, and never proposed after
-//!   that.
+//! | subject | modules |
+//! |---|---|
+//! | stamps, and *refused* or *unknown* | `leader::propose`, `listeners::pending` |
+//! | linearizable reads | `leader`, `leader::batch` |
+//! | cluster time | `time::cluster_time`, `local_replay` |
+//! | which nodes and disks take part in Raft | `raft::identity`, `raft::addresses` |
+//! | which messages count | `raft::send`, `raft::receive` |
+//! | memory and connections | `request::budget`, `request::shares`, `listeners::places`, `listeners::outbox` |
+//! | authentication | `security`, `leader::gate`, `jobs::first_admin`, `router::logins`, `listeners::intake`, `router::lost_admin` |
+//! | erasure, rates and quotas | `jobs::erase`, `leader::rates`, `jobs::quotas` |
+//! | regions and early answers | `regions`, `leader::offers`, `router::early` |
+//! | sick members | `health` |
+//! | audit, metrics and traces | `router::audit`, `observe` |
 //!
 //! # Durability
 //!
@@ -80,7 +64,7 @@
 //!
 //! # Caveats
 //!
-//! - On an open node, neither port encrypts or authenticates (K2). Any process that reaches the RPC
+//! - On an open node, neither port encrypts or authenticates. Any process that reaches the RPC
 //!   port can act as a node of the cluster.
 //! - The queue of waiters is only in the leader's memory. After a leader change it forms again, in
 //!   the order in which clients retry.
@@ -88,8 +72,7 @@
 //! - A leader confirms its leadership by messages, never by a lease on its clock. So a read costs a
 //!   round trip to a majority. All reads that wait at the same time share it.
 //! - The purger is made to work off millions of expired records, not to delete each one at once.
-//!   Clients cannot see the delay: an expired record is absent for every request (R2 of the state
-//!   machine).
+//!   Clients cannot see the delay: an expired record is absent for every request.
 
 mod autopilot;
 mod build_name;

@@ -1,28 +1,28 @@
 //! Local replay: a node answers duplicates by itself.
 //!
-//! A COMPLETE record changes only when its ttl has passed (R2 of the state machine). So a node that
+//! A COMPLETE record changes only when its ttl has passed. So a node that
 //! has applied the completion knows what the leader would answer, as long as it also knows that
 //! cluster time has not reached `expires`. For this it keeps a *bound*: an upper bound of the present
 //! of every leader that can still commit.
 //!
-//! - **L1** A node asks its leader for a *tick*, and notes its own clock `s` before it asks. When it
+//! - A node asks its leader for a *tick*, and notes its own clock `s` before it asks. When it
 //!   has applied that tick, its cluster clock is at `c`. From then on, at the time `t` of its clock, no
 //!   leader's present is later than `c + 1.2 x (t - s)`, plus 1 ms for rounding.
-//! - **L2** `s` and `t` come from the clock that goes on while the machine is suspended.
-//! - **L3** A tick counts only after this node has applied it. Then this node has also applied
+//! - `s` and `t` come from the clock that goes on while the machine is suspended.
+//! - A tick counts only after this node has applied it. Then this node has also applied
 //!   everything that was committed before it asked.
-//! - **L4** A tick counts only for [`Config::local_replay`](crate::Config::local_replay), measured from
+//! - A tick counts only for [`Config::local_replay`](crate::Config::local_replay), measured from
 //!   `s`. So a node that has a bound knows of everything that was committed longer ago, for example
 //!   that a record was erased.
-//! - **L5** The leader has the same incarnation as this node. The handshake shows this (D2), so each
+//! - The leader has the same incarnation as this node. The handshake shows this, so each
 //!   tick is asked for on a connection of its own.
 //!
-//! - **L6** A node answers by itself only if the record is COMPLETE in its state and its `expires` is
+//! - A node answers by itself only if the record is COMPLETE in its state and its `expires` is
 //!   later than the bound. A `not_after_ms` must not be earlier than the bound. Every other request is
 //!   forwarded: what this node does not have may exist.
-//! - **L7** The caller must be allowed to have the answer, by the credentials that this node has applied.
-//!   They are as fresh as the bound. If they do not allow it, the leader decides (K3).
-//! - **L8** A leader whose quorum is in another region does the same, with ticks that it commits itself.
+//! - The caller must be allowed to have the answer, by the credentials that this node has applied.
+//!   They are as fresh as the bound. If they do not allow it, the leader decides.
+//! - A leader whose quorum is in another region does the same, with ticks that it commits itself.
 //!   A read index would cost it a round trip there. The bound does not rest on its leadership.
 //!
 //! So an erase, or a credential that was revoked, can go on at other nodes for

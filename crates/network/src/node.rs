@@ -208,7 +208,7 @@ impl Node {
         self.failure().boxed()
     }
 
-    /// Returns when this node has learned that it was removed from the cluster (D9).
+    /// Returns when this node has learned that it was removed from the cluster.
     pub fn removed(&self) -> BoxFuture<'_, ()> {
         self.shared.members.dialler.identity.removed.cancelled().boxed()
     }

@@ -4,12 +4,12 @@
 //! traced request it also finds the [`stages`] in which the time went. Each second,
 //! `listeners::history` adds up the tallies of all members.
 //!
-//! - **S1** Nothing here changes an answer or makes a request wait. All queues and rings are bounded.
-//! - **S2** No metric, span, sample or log line has a key, a holder or a payload. A log line names a
+//! - Nothing here changes an answer or makes a request wait. All queues and rings are bounded.
+//! - No metric, span, sample or log line has a key, a holder or a payload. A log line names a
 //!   record as the audit does. Metrics have only the scopes that an operator has set a limit for.
-//! - **S3** A request is counted once, by the node that the client has asked. A forwarded request
+//! - A request is counted once, by the node that the client has asked. A forwarded request
 //!   has spans on both nodes.
-//! - **S4** A latency does not include the wait for a record: the caller has asked for that.
+//! - A latency does not include the wait for a record: the caller has asked for that.
 
 mod event;
 pub(crate) mod exposition;

@@ -13,7 +13,7 @@ use crate::error::StartError;
 #[cfg(test)]
 mod tests;
 
-/// Most that the newest cluster versions of two builds may differ (D10).
+/// Most that the newest cluster versions of two builds may differ.
 const VERSIONS_APART: u16 = 2;
 
 /// What the node that decides knows of itself.
@@ -124,24 +124,24 @@ pub(crate) fn decide(own: &Own<'_>, facts: Facts<'_>) -> Decision {
     use Decision::{AskMembers, Proceed, Refuse, Stop};
     let lost_its_data = Stop(StartError::LostItsData { id: own.id });
     match facts {
-        // D11: nothing is committed without the only voter, so this disk is an older copy.
+        // Nothing is committed without the only voter, so this disk is an older copy.
         Facts::Restart { is_only_voter: true, is_known_behind: true } => lost_its_data,
         Facts::Restart { .. } => Proceed,
 
         Facts::Empty => Stop(StartError::NoEntrance { id: own.id }),
 
-        // D5: it could vote twice, or begin a second cluster.
+        // It could vote twice, or begin a second cluster.
         Facts::Bootstrap { was_member: true, is_alone: true, .. } => {
             Stop(StartError::NotAlone { id: own.id })
         }
         Facts::Bootstrap { was_member: true, .. } => lost_its_data,
-        // D8: it would begin a cluster beside the restored one.
+        // It would begin a cluster beside the restored one.
         Facts::Bootstrap { met_successor: true, .. } => Stop(StartError::BeganAgain { id: own.id }),
         Facts::Bootstrap { .. } => Proceed,
 
         Facts::Join(Joiner { is_elsewhere: true, .. }) => Refuse(Objection::IdTaken),
         Facts::Join(Joiner { is_member: false, .. }) => Proceed,
-        // D6: a member that comes without a log has lost it, if anybody has counted on it.
+        // A member that comes without a log has lost it, if anybody has counted on it.
         Facts::Join(
             Joiner { id, is_seen: true, .. } | Joiner { id, is_seen_by_others: Some(true), .. },
         ) => Refuse(Objection::LostItsData { id }),
@@ -157,7 +157,7 @@ pub(crate) fn decide(own: &Own<'_>, facts: Facts<'_>) -> Decision {
             .unwrap_or(Proceed),
 
         Facts::CalledBuild { id, build } => match own.builds_apart(id, build) {
-            // D10: the node that was there first goes on.
+            // The node that was there first goes on.
             Some(why) if !own.is_active && (own.build.max > build.max || !own.has_entries) => {
                 Stop(StartError::Disk(why.to_string()))
             }
@@ -179,7 +179,7 @@ pub(crate) fn decide(own: &Own<'_>, facts: Facts<'_>) -> Decision {
                 .map_or(Proceed, Refuse)
         }
 
-        // D12: the process with the newer log is kept out, but not stopped: it is the one to keep.
+        // The process with the newer log is kept out, but not stopped: it is the one to keep.
         Facts::Copies { id, rpc, newcomer, running } if running.is_some() && newcomer > running => {
             Refuse(Objection::OlderCopy { id, rpc: rpc.to_owned() })
         }
@@ -201,7 +201,7 @@ pub(crate) fn successor(
 }
 
 impl Own<'_> {
-    /// D2: the other node's log is of another incarnation.
+    /// The other node's log is of another incarnation.
     fn foreign(&self, id: u64, theirs: Option<Founding>) -> Option<Objection> {
         let Founding { incarnation: theirs, index } = theirs?;
         let is_foreign = match self.incarnation {
@@ -212,7 +212,7 @@ impl Own<'_> {
         is_foreign.then(|| Objection::Foreign { id, theirs, mine: mine() })
     }
 
-    /// D4: this node's disk is the foreign one.
+    /// This node's disk is the foreign one.
     fn outnumbered(&self, majority: Option<Incarnation>) -> Option<StartError> {
         let (mine, theirs) = (self.incarnation?, majority?);
         let (id, dir, cluster) = (self.id, self.dir.display(), self.cluster_id);
@@ -223,12 +223,12 @@ impl Own<'_> {
         )))
     }
 
-    /// D7: this node's log is behind what another node has seen of it. D5 judges an empty disk.
+    /// This node's log is behind what another node has seen of it. An empty disk is judged separately.
     fn is_behind(&self, seen: Option<Reached>) -> bool {
         self.reached.is_some_and(|reached| Some(reached) < seen)
     }
 
-    /// D8: the cluster was restored without this node.
+    /// The cluster was restored without this node.
     fn replaced(&self, id: u64, theirs: Option<Founding>) -> Option<StartError> {
         let (mine, theirs) = (self.incarnation?, successor(self.incarnation, theirs)?);
         let (dir, cluster) = (self.dir.display(), self.cluster_id);
@@ -238,7 +238,7 @@ impl Own<'_> {
         )))
     }
 
-    /// D10: no test runs the two builds together.
+    /// No test runs the two builds together.
     fn builds_apart(&self, id: u64, theirs: &Build) -> Option<Objection> {
         (self.build.max.abs_diff(theirs.max) > VERSIONS_APART).then(|| Objection::BuildsApart {
             id,

@@ -1,8 +1,8 @@
 //! How a node protects its ports.
 //!
-//! - **K1** On a secured node, both ports speak only TLS. Only a connection with a certificate of the
+//! - On a secured node, both ports speak only TLS. Only a connection with a certificate of the
 //!   cluster is a peer's: it may carry Raft messages, and requests that another node forwards.
-//! - **K2** On an open node, every process that reaches a port may do everything. So the server lets
+//! - On an open node, every process that reaches a port may do everything. So the server lets
 //!   an open node listen only on loopback, unless the operator insists.
 //!
 //! A connection that was upgraded on the HTTP port is never a peer's, on either kind of node.
@@ -45,7 +45,7 @@ pub(crate) type IsPeer = Result<(), String>;
 /// What the requests on a connection may do.
 #[derive(Debug, Clone, Copy)]
 pub(crate) enum Connected {
-    /// Everything: this node is open (K2).
+    /// Everything: this node is open.
     Openly,
     /// The same, except to forward requests: it came through the HTTP port.
     OpenClient,
@@ -74,7 +74,7 @@ impl Connected {
         }
     }
 
-    /// K1: only a node of this cluster may forward requests.
+    /// Only a node of this cluster may forward requests.
     ///
     /// # Errors
     /// [`Refusal::PermissionDenied`] if a client claims to forward a request.

@@ -80,7 +80,7 @@ fn remove_hop_by_hop(fields: &mut HeaderMap, is_unwanted: impl Fn(&HeaderName) -
 /// Makes the fields of a request those for the upstream. Returns the protocol to which it asks to
 /// upgrade. Its framing and its trace context stay.
 pub(crate) fn inbound(fields: &mut HeaderMap, caller: &Caller) -> Option<HeaderValue> {
-    // In a tunnel of HTTP/2, requests would pass unseen (PX2).
+    // In a tunnel of HTTP/2, requests would pass unseen.
     let is_http = |name: &[u8]| {
         let name = name.to_ascii_lowercase();
         [&b"h2"[..], b"http/", b"tls/"].iter().any(|start| name.starts_with(start))

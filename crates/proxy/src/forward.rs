@@ -60,7 +60,7 @@ impl Forward {
     }
 }
 
-/// Why the lease ends, where the proxy knows more than the status tells the layer (PX4).
+/// Why the lease ends, where the proxy knows more than the status tells the layer.
 fn cause(answer: Result<StatusCode, Problem>) -> Option<Cause> {
     match answer {
         // The upstream authorizes behind the proxy, so its 403 is like a 401.

@@ -17,11 +17,11 @@
 //!
 //! # Invariants
 //!
-//! - **PX1** A request goes only to the configured upstream, whatever its target and Host say.
-//! - **PX2** A path that an upstream may read as a covered route does not pass through.
-//! - **PX3** Nothing is acquired or replayed before the caller is authenticated, or the signature of
+//! - A request goes only to the configured upstream, whatever its target and Host say.
+//! - A path that an upstream may read as a covered route does not pass through.
+//! - Nothing is acquired or replayed before the caller is authenticated, or the signature of
 //!   a delivery is verified.
-//! - **PX4** Once a byte of a request may have reached the upstream, only the upstream's own answer
+//! - Once a byte of a request may have reached the upstream, only the upstream's own answer
 //!   can release the lease. After a timeout or a reset the lease is kept.
 
 mod admin;

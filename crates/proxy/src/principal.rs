@@ -1,4 +1,4 @@
-//! Who has sent a request with an `Idempotency-Key` (PX3).
+//! Who has sent a request with an `Idempotency-Key`.
 
 use std::time::Duration;
 

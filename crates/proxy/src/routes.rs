@@ -1,4 +1,4 @@
-//! Finds the route that covers a request (PX2).
+//! Finds the route that covers a request.
 //!
 //! Servers read paths in many ways. They decode escapes, once or twice, ignore case, empty segments
 //! and `;parameters`, take `\` for `/`, and route `/orders.json` like `/orders`. So a path is

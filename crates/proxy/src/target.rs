@@ -31,7 +31,7 @@ pub(crate) struct RawTargets(Arc<Mutex<VecDeque<Option<RawTarget>>>>);
 impl RawTargets {
     /// Must be called for each request of the connection, in order.
     pub(crate) fn attach<B>(&self, request: &mut Request<B>) {
-        // The upstream must get the very target that is routed (PX2).
+        // The upstream must get the very target that is routed.
         if let Some(raw) = self.0.lock().pop_front().flatten()
             && raw.0.starts_with(b"/")
             && request.uri().path_and_query().is_some_and(|own| own.as_str() == escape(&raw.0))

@@ -84,7 +84,7 @@ impl Upstream {
         Ok(Self { url, connector, client })
     }
 
-    /// Sends a request once. Of its target, only path and query count (PX1).
+    /// Sends a request once. Of its target, only path and query count.
     pub(crate) fn send(
         &self,
         mut request: Request<Body>,
@@ -160,7 +160,7 @@ impl Upstream {
         Ok(response)
     }
 
-    /// Only a failure to connect shows that no byte was sent (PX4).
+    /// Only a failure to connect shows that no byte was sent.
     fn failed(&self, error: &Error) -> Problem {
         let causes = std::iter::successors(error.source(), |cause| (*cause).source());
         let cause = causes.last().map_or_else(|| error.to_string(), ToString::to_string);

@@ -1,4 +1,4 @@
-//! Verifies the signature of a delivery, and finds its key (PX3).
+//! Verifies the signature of a delivery, and finds its key.
 
 use std::fmt;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};

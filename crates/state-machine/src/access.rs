@@ -8,16 +8,16 @@
 //! [`AccessChange`]s in the log change it. Whether a caller may do something is decided by
 //! [`Access::grants`] and [`Grants::allow`], from the applied table.
 //!
-//! - **AC1** Everything is denied that no grant allows.
-//! - **AC2** A credential whose deadline has passed on the cluster clock is absent, for logins and
+//! - Everything is denied that no grant allows.
+//! - A credential whose deadline has passed on the cluster clock is absent, for logins and
 //!   for every change. The next change removes it from the table.
-//! - **AC3** A rotation gives a credential a new secret. All earlier ones end after the overlap at
+//! - A rotation gives a credential a new secret. All earlier ones end after the overlap at
 //!   the latest.
-//! - **AC4** Once there is an admin credential that never expires, there always is one.
+//! - Once there is an admin credential that never expires, there always is one.
 //!   Some places of the table are for such credentials alone, so one can always be made.
-//! - **AC5** A refused change changes nothing.
-//! - **AC6** Sending the same creation or rotation again changes nothing and is no error.
-//! - **AC7** From cluster version 9, a revocation or a rotation leaves a tombstone for each secret that
+//! - A refused change changes nothing.
+//! - Sending the same creation or rotation again changes nothing and is no error.
+//! - From cluster version 9, a revocation or a rotation leaves a tombstone for each secret that
 //!   it ends, and [`Access::declare`] refuses such a secret. Tombstones are not credentials. Over their
 //!   limit, those of rotations with an overlap are evicted first, and then the oldest.
 
@@ -135,7 +135,7 @@ impl Credential {
         self.expires_ms.is_none_or(|expires_ms| !time::has_passed(expires_ms, clock_ms))
     }
 
-    /// Whether it is an admin credential that never expires (AC4).
+    /// Whether it is an admin credential that never expires.
     fn is_lasting_admin(&self) -> bool {
         self.expires_ms.is_none() && self.grants.cluster.contains(&ClusterVerb::Admin)
     }
@@ -166,7 +166,7 @@ impl Serialize for Access {
 impl TryFrom<Vec<Arc<Credential>>> for Access {
     type Error = Invalid;
 
-    /// Equal tables have equal bytes (I7), so only one order is valid.
+    /// Equal tables have equal bytes, so only one order is valid.
     fn try_from(credentials: Vec<Arc<Credential>>) -> Result<Self, Invalid> {
         if !credentials.is_sorted_by(|one, next| one.id < next.id) {
             return Err(Invalid::argument("credentials", "are repeated or out of order"));

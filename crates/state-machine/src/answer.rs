@@ -91,7 +91,7 @@ pub enum Answer {
         lease_until_ms: u64,
         /// The ttl's deadline, in milliseconds of cluster time.
         ttl_until_ms: u64,
-        /// Whether this attempt already held the record (rule R8).
+        /// Whether this attempt already held the record.
         resumed: bool,
         /// The previous holder, if its expired lease was stolen.
         took_over: Option<TookOver>,
@@ -101,16 +101,16 @@ pub enum Answer {
     /// Refused: another attempt holds the record.
     InProgress {
         /// The rest of the holder's lease, in milliseconds. 0 if it has expired, and only an operator
-        /// can end it (H1).
+        /// can end it.
         retry_after_ms: u64,
         /// The current holder.
         holder: Holder,
         /// The holder's token.
         token: Token,
-        /// Whether both requests have fingerprints, and they differ (rule R9).
+        /// Whether both requests have fingerprints, and they differ.
         fingerprint_differs: bool,
     },
-    /// Refused: the record was acquired with another fingerprint (rule R9).
+    /// Refused: the record was acquired with another fingerprint.
     FingerprintMismatch {
         /// The record's fingerprint.
         stored: Fingerprint,
@@ -119,7 +119,7 @@ pub enum Answer {
     },
     /// The record is COMPLETE now.
     Completed(Completion),
-    /// The same token has completed the record before. The first payload and times stay (rule R8).
+    /// The same token has completed the record before. The first payload and times stay.
     AlreadyComplete(Completion),
     /// The record was released and is now absent.
     Released,
@@ -130,7 +130,7 @@ pub enum Answer {
         /// The lease's deadline, in milliseconds of cluster time.
         lease_until_ms: u64,
     },
-    /// Refused: the token does not hold the record (rule R3).
+    /// Refused: the token does not hold the record.
     LeaseLost(LeaseLost),
     /// The result of a purge.
     Purged {
@@ -139,7 +139,7 @@ pub enum Answer {
         /// Whether more are purgeable.
         more: bool,
     },
-    /// Refused: the request's own deadline has passed (rule R10).
+    /// Refused: the request's own deadline has passed.
     TooLate,
     /// The result of an erase.
     Erased {
@@ -162,7 +162,7 @@ pub enum Answer {
         token: Token,
         /// The first deadline of their leases, in milliseconds of cluster time.
         lease_until_ms: u64,
-        /// Whether this attempt already held them (rule R8).
+        /// Whether this attempt already held them.
         resumed: bool,
         /// For each name, the previous holder if its expired lease was stolen.
         took_over: Vec<Option<TookOver>>,
@@ -181,16 +181,16 @@ pub enum Answer {
         /// False if it was refused: too many scopes have a policy.
         is_set: bool,
     },
-    /// The lease has ended, now or before, and the record stays (rule R15).
+    /// The lease has ended, now or before, and the record stays.
     Abandoned,
-    /// As [`Answer::AcquiredAll`], and some of the records are manual (H1). It is not a field of that
+    /// As [`Answer::AcquiredAll`], and some of the records are manual. It is not a field of that
     /// answer, which earlier builds could not read then.
     AcquiredAllManual {
         /// The fencing token.
         token: Token,
         /// The first deadline of their leases, in milliseconds of cluster time.
         lease_until_ms: u64,
-        /// Whether this attempt already held them (rule R8).
+        /// Whether this attempt already held them.
         resumed: bool,
         /// For each name, the previous holder if its expired lease was stolen.
         took_over: Vec<Option<TookOver>>,

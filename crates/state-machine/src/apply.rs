@@ -53,7 +53,7 @@ pub struct Counters {
 }
 
 impl Counters {
-    /// R4, I2: one more than every token before it.
+    /// One more than every token before it.
     pub(crate) fn next_token(&mut self) -> Token {
         let token = Token::after(self.last_token);
         self.last_token = token.get();
@@ -61,11 +61,11 @@ impl Counters {
     }
 }
 
-/// Applies one entry. Moves the clock to the stamp, but never back (I3), and then applies each
+/// Applies one entry. Moves the clock to the stamp, but never back, and then applies each
 /// command. Each command has one answer, in the same position. The proposer relies on that.
 ///
 /// # Errors
-/// The store's own I/O error, after which the node must stop: see I8.
+/// The store's own I/O error, after which the node must stop.
 pub fn apply<S: Store>(
     counters: &mut Counters,
     store: &mut S,
@@ -80,7 +80,7 @@ pub fn apply<S: Store>(
     Ok(Answers { now_ms, answers })
 }
 
-/// I3: a stamp moves the clock forward or not at all.
+/// A stamp moves the clock forward or not at all.
 fn clock_after(clock_ms: u64, stamp_ms: u64) -> u64 {
     clock_ms.max(stamp_ms)
 }
@@ -151,13 +151,13 @@ fn apply_access(counters: &mut Counters, change: &AccessChange) -> Answer {
 pub enum AcquireVerdict {
     /// The record is free, or its lease has expired. The acquire gets a new token.
     Grant(Option<TookOver>),
-    /// The attempt already holds the record. Its lease is renewed (rule R8).
+    /// The attempt already holds the record. Its lease is renewed.
     Resume,
     /// The acquire changes nothing. A linearizable read can give this answer without the log.
     Settled(Answer),
 }
 
-/// Judges an acquire against the stored record and the clock. Includes rule R10.
+/// Judges an acquire against the stored record and the clock. Includes `not_after_ms`.
 #[must_use]
 pub fn judge_acquire(record: Option<&Record>, clock_ms: u64, acquire: &Acquire) -> AcquireVerdict {
     if time::is_too_late(acquire.not_after_ms, clock_ms) {
@@ -227,7 +227,7 @@ fn apply_acquire<S: Store>(
     match judge_acquire(old, clock_ms, acquire) {
         AcquireVerdict::Settled(answer) => Ok(answer),
         AcquireVerdict::Grant(took_over) => {
-            // U3: only a new record can exceed a quota.
+            // Only a new record can exceed a quota.
             if old.is_none()
                 && let Some(exceeded) = counters.quotas.exceeded(acquire.name.scope())
             {
@@ -263,7 +263,7 @@ fn grant<S: Store>(
     token: Token,
 ) -> Result<(u64, u64), S::Error> {
     let clock_ms = counters.clock_ms;
-    assert!(old.is_none_or(|old| old.token < token), "I2: tokens strictly increase");
+    assert!(old.is_none_or(|old| old.token < token), "tokens strictly increase");
     let lease_until_ms = time::after(clock_ms, acquire.lease_ms);
     let ttl_until_ms = match counters.policies.is_manual(name.scope()) {
         true => NEVER_MS,
@@ -285,7 +285,7 @@ fn grant<S: Store>(
     Ok((lease_until_ms, ttl_until_ms))
 }
 
-/// Adds, removes or replaces a record, where quotas may count it (U1).
+/// Adds, removes or replaces a record, where quotas may count it.
 fn replace<S: Store>(
     quotas: &mut Quotas,
     store: &mut S,
@@ -298,7 +298,7 @@ fn replace<S: Store>(
     store.replace(name, old, new)
 }
 
-/// Rule R7: never shortens a lease. Returns the renewed record and its two deadlines.
+/// Never shortens a lease. Returns the renewed record and its two deadlines.
 fn renew(old: &Record, clock_ms: u64, lease_ms: u64) -> Option<(Record, u64, u64)> {
     let mut new = old.clone();
     let State::InProgress { lease_until_ms, ttl_until_ms, .. } = &mut new.state else {
@@ -309,7 +309,7 @@ fn renew(old: &Record, clock_ms: u64, lease_ms: u64) -> Option<(Record, u64, u64
     Some((new, lease_until_ms, ttl_until_ms))
 }
 
-/// The state of a record for a token (rule R3).
+/// The state of a record for a token.
 enum Held<'a> {
     /// The record is IN_PROGRESS with this token.
     Mine { record: &'a Record, ttl_ms: u64 },
@@ -404,7 +404,7 @@ fn apply_extend<S: Store>(
     }
 }
 
-/// Rule R15.
+/// Ends the lease at once, and keeps the record as if its holder had died.
 fn apply_abandon<S: Store>(
     clock_ms: u64,
     store: &mut S,
@@ -435,7 +435,7 @@ fn trace_until_ms(clock_ms: u64, ttl_ms: u64) -> u64 {
     time::after(clock_ms, ttl_ms.max(TTL_DEFAULT_MS))
 }
 
-/// H4: an operator lets the next acquire take a lease over.
+/// An operator lets the next acquire take a lease over.
 fn apply_hand_over<S: Store>(
     counters: &mut Counters,
     store: &mut S,
@@ -470,7 +470,7 @@ fn completed_before(current_token: Token) -> Answer {
     Answer::LeaseLost(LeaseLost::Completed { current_token })
 }
 
-/// Rule R11: oldest deadline first, and a bounded number of records. Whether a record is due
+/// Oldest deadline first, and a bounded number of records. Whether a record is due
 /// depends on the clock at this entry.
 fn apply_purge<S: Store>(
     counters: &mut Counters,
@@ -482,7 +482,7 @@ fn apply_purge<S: Store>(
     let due = store.first_due(clock_ms, limit.saturating_add(1))?;
     let mut deleted = 0;
     for (deadline_ms, name) in due.iter().take(limit) {
-        assert!(time::has_passed(*deadline_ms, clock_ms), "R11: {name} is not purgeable");
+        assert!(time::has_passed(*deadline_ms, clock_ms), "{name} is not purgeable");
         // The record is read only if its token matters.
         let token = match counters.quotas.is_counting(name.scope()) {
             true => store.get(name)?.map_or(0, |record| record.token.get()),
@@ -534,7 +534,7 @@ enum Erasure {
     Absent,
 }
 
-/// Rule R13. A purgeable record is already absent.
+/// Erases one record. A purgeable record is already absent.
 fn erase_record<S: Store>(
     counters: &mut Counters,
     store: &mut S,

@@ -75,11 +75,11 @@ pub enum Command {
     Place(PlacementChange),
     /// The same transition for several records: all of them or none.
     All(Box<All>),
-    /// Ends a lease for an operator, so that the next acquire takes the record over (H4).
+    /// Ends a lease for an operator, so that the next acquire takes the record over.
     HandOver(Release),
     /// Sets the steal policy of a scope. Changes no record.
     Policy(SetPolicy),
-    /// Ends a lease at once, and keeps the record as if its holder had died (rule R15).
+    /// Ends a lease at once, and keeps the record as if its holder had died.
     Abandon(Release),
     /// Sets the steal policy of all scopes that begin with [`SetPolicy::scope`]. Changes no record.
     PrefixPolicy(SetPolicy),
@@ -100,7 +100,7 @@ pub struct Acquire {
     pub ttl_ms: u64,
     /// A hash of the request.
     pub fingerprint: Option<Fingerprint>,
-    /// After this moment of cluster time the command changes nothing (rule R10).
+    /// After this moment of cluster time the command changes nothing.
     pub not_after_ms: Option<u64>,
 }
 
@@ -115,7 +115,7 @@ pub struct Complete {
     pub ttl_ms: Option<u64>,
     /// The result to store.
     pub payload: Option<Arc<Payload>>,
-    /// After this moment of cluster time the command changes nothing (rule R10).
+    /// After this moment of cluster time the command changes nothing.
     pub not_after_ms: Option<u64>,
 }
 
@@ -126,7 +126,7 @@ pub struct Release {
     pub name: Name,
     /// The token from the acquire.
     pub token: Token,
-    /// After this moment of cluster time the command changes nothing (rule R10).
+    /// After this moment of cluster time the command changes nothing.
     pub not_after_ms: Option<u64>,
 }
 
@@ -139,11 +139,11 @@ pub struct Extend {
     pub token: Token,
     /// A lease as checked by [`lease_ms`], counted from now.
     pub lease_ms: u64,
-    /// After this moment of cluster time the command changes nothing (rule R10).
+    /// After this moment of cluster time the command changes nothing.
     pub not_after_ms: Option<u64>,
 }
 
-/// The same transition for several records (rule R14).
+/// The same transition for several records.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct All {
     /// 1 to [`ALL_NAMES`] different names.
@@ -206,12 +206,12 @@ impl All {
     }
 }
 
-/// Deletes purgeable records, oldest deadline first (rule R11).
+/// Deletes purgeable records, oldest deadline first.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Purge {
     /// Most records to delete, as checked by [`purge_limit`].
     pub limit: u32,
-    /// After this moment of cluster time the command changes nothing (rule R10).
+    /// After this moment of cluster time the command changes nothing.
     pub not_after_ms: Option<u64>,
 }
 
@@ -222,7 +222,7 @@ pub struct Erase {
     pub name: Name,
     /// Whether to delete it even if it is IN_PROGRESS. Its holder then loses its lease.
     pub in_progress: bool,
-    /// After this moment of cluster time the command changes nothing (rule R10).
+    /// After this moment of cluster time the command changes nothing.
     pub not_after_ms: Option<u64>,
 }
 
@@ -238,7 +238,7 @@ pub struct EraseMany {
     pub through: u64,
     /// Whether to delete IN_PROGRESS records, too. Their holders then lose their leases.
     pub in_progress: bool,
-    /// After this moment of cluster time the command changes nothing (rule R10).
+    /// After this moment of cluster time the command changes nothing.
     pub not_after_ms: Option<u64>,
 }
 

@@ -43,29 +43,29 @@
 //!
 //! # Rules
 //!
-//! - **R1** A deadline d has passed iff clock >= d: [`time::has_passed`].
-//! - **R2** COMPLETE past its ttl, or IN_PROGRESS past ttl *and* lease, is absent: [`visible`].
-//! - **R3** complete, release, abandon and extend need the record IN_PROGRESS with their token. An
+//! - A deadline d has passed iff clock >= d: [`time::has_passed`].
+//! - COMPLETE past its ttl, or IN_PROGRESS past ttl *and* lease, is absent: [`visible`].
+//! - complete, release, abandon and extend need the record IN_PROGRESS with their token. An
 //!   expired lease alone never refuses its holder.
-//! - **R4** Each acquisition takes a token larger than every earlier one in the cluster.
-//! - **R5** Refusals change no record. One that went through the log still moves the clock.
-//! - **R6** The ttl counts from the acquire, and again from the completion. extend never touches
+//! - Each acquisition takes a token larger than every earlier one in the cluster.
+//! - Refusals change no record. One that went through the log still moves the clock.
+//! - The ttl counts from the acquire, and again from the completion. extend never touches
 //!   it.
-//! - **R7** extend never shortens a lease. It revives an expired lease that was not stolen.
-//! - **R8** The same attempt, or the token of a completion, gets the same answer again.
-//! - **R9** Fingerprints are compared only when both sides carry one.
-//! - **R10** After `not_after_ms` a command changes nothing.
-//! - **R11** A purge deletes a bounded number of purgeable records, oldest deadline first.
-//! - **R12** apply is total and deterministic. It depends on the cluster's version, which is part
+//! - extend never shortens a lease. It revives an expired lease that was not stolen.
+//! - The same attempt, or the token of a completion, gets the same answer again.
+//! - Fingerprints are compared only when both sides carry one.
+//! - After `not_after_ms` a command changes nothing.
+//! - A purge deletes a bounded number of purgeable records, oldest deadline first.
+//! - apply is total and deterministic. It depends on the cluster's version, which is part
 //!   of the state, but not on the node's build.
-//! - **R13** An erase deletes COMPLETE records. It deletes IN_PROGRESS records only if
+//! - An erase deletes COMPLETE records. It deletes IN_PROGRESS records only if
 //!   `in_progress` is set. If it concerns many records, it keeps those that were acquired after it
 //!   began. So it may be repeated, or go on under another leader, and never deletes the result of a
 //!   later run.
-//! - **R14** A command on several records changes all of them or none. An acquire gives them one
+//! - A command on several records changes all of them or none. An acquire gives them one
 //!   token, and never waits while it holds some of them, so there is no deadlock. It replays only if
 //!   one token has completed all of them with the same payload.
-//! - **R15** An abandon ends the lease at once and keeps the record, as if its holder had died. The
+//! - An abandon ends the lease at once and keeps the record, as if its holder had died. The
 //!   first one keeps it for at least its ttl and at least a day. Its token can still complete or
 //!   release it, but not extend it, and its attempt counts as another caller's.
 //!
@@ -77,19 +77,20 @@
 //! They are asserted where they can break, and checked after every step of the random walk. Other
 //! places quote them by number.
 //!
-//! - **I1** At most one holder per name at any index.
-//! - **I2** Tokens strictly increase over the whole log.
-//! - **I3** The clock never goes back.
-//! - **I4** A lease ends only by release, abandon, completion, steal, purge, erase or hand-over.
-//! - **I5** No answer depends on whether a purge has run, except that a quota is exceeded.
-//! - **I6** A refusal changes no record and takes no token.
-//! - **I7** The same entries give byte-equal logical snapshots: [`snapshot`].
-//! - **I8** apply is total: its only error is the store's own I/O, and that stops the node.
-//! - **I9** Restoring the snapshot of index i, and applying the entries after i, gives the same
-//!   state as applying all entries.
-//! - **I10** The deadline index and the records agree exactly.
+//! - **One holder.** At most one holder per name at any index.
+//! - **Rising tokens.** Tokens strictly increase over the whole log.
+//! - **Monotonic clock.** The clock never goes back.
+//! - **Lease endings.** A lease ends only by release, abandon, completion, steal, purge, erase or
+//!   hand-over.
+//! - **Invisible purge.** No answer depends on whether a purge has run, except that a quota is exceeded.
+//! - **Pure refusal.** A refusal changes no record and takes no token.
+//! - **Equal replicas.** The same entries give byte-equal logical snapshots: [`snapshot`].
+//! - **Total apply.** apply is total: its only error is the store's own I/O, and that stops the node.
+//! - **Complete snapshot.** Restoring the snapshot of index i, and applying the entries after i,
+//!   gives the same state as applying all entries.
+//! - **Exact index.** The deadline index and the records agree exactly.
 //!
-//! What holds between a cluster and its successor, after a restore: F1..F4 in [`restore`].
+//! What holds between a cluster and its successor, after a restore, is in [`restore`].
 //!
 //! # What is durable when
 //!

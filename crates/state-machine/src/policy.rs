@@ -1,15 +1,15 @@
 //! The steal policy of a scope: whether a caller may take over an expired lease.
 //!
-//! - **H1** A record that is acquired in a *manual* scope gets the ttl [`NEVER_MS`]. So it is not
+//! - A record that is acquired in a *manual* scope gets the ttl [`NEVER_MS`]. So it is not
 //!   purged while it is IN_PROGRESS, and the record itself says that no acquire may steal it.
-//! - **H2** A change of the policy concerns later acquisitions only.
-//! - **H3** Its holder can complete, release, abandon and extend it as always, however late.
-//! - **H4** An operator can *hand over* any record that is IN_PROGRESS. It gets a token that no caller
+//! - A change of the policy concerns later acquisitions only.
+//! - Its holder can complete, release, abandon and extend it as always, however late.
+//! - An operator can *hand over* any record that is IN_PROGRESS. It gets a token that no caller
 //!   was given, and a lease that has expired. So its holder is refused, and the next acquire takes it
-//!   over and is told so. It cannot be resumed or extended, because that would hold it without H1.
-//!   In a manual scope it gets the ttl [`UNTIL_TAKEN_MS`], so that the next acquire is told however
-//!   late it comes.
-//! - **H5** A policy is that of one scope, or of all scopes with a prefix. The scope's own counts
+//!   over and is told so. It cannot be resumed or extended, because that would hold it without the
+//!   manual ttl. In a manual scope it gets the ttl [`UNTIL_TAKEN_MS`], so that the next acquire is
+//!   told however late it comes.
+//! - A policy is that of one scope, or of all scopes with a prefix. The scope's own counts
 //!   first, and then that of the longest prefix. `auto` is kept only while it is an exception to a
 //!   manual prefix.
 
@@ -24,7 +24,7 @@ use crate::limits::POLICIES;
 
 /// A deadline that never comes. It is the largest number that every reader of JSON keeps exact.
 pub const NEVER_MS: u64 = (1 << 53) - 1;
-/// The ttl of a record that is handed over in a manual scope (H4). It never comes either, but an
+/// The ttl of a record that is handed over in a manual scope. It never comes either, but an
 /// acquire may take the record over.
 pub const UNTIL_TAKEN_MS: u64 = NEVER_MS - 1;
 
@@ -50,7 +50,7 @@ pub struct SetPolicy {
 #[deprecated(note = "use `Policies`, which also has prefixes")]
 pub type ManualScopes = Arc<BTreeSet<String>>;
 
-/// All policies (H5). This is a stored form: a change of its fields is a format change.
+/// All policies. This is a stored form: a change of its fields is a format change.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct Policies {
     scopes: BTreeMap<String, Steal>,

@@ -3,13 +3,13 @@
 //! [`Quotas`] is part of the replicated state. Only [`QuotaChange`]s in the log change its limits. Rates
 //! are only stored here: the leader enforces them, before the log.
 //!
-//! - **U1** A quota's `used` is the number of stored records in its scopes, as far as it has counted.
-//!   A purgeable record counts until it is purged. This is the one exception to rule R2.
-//! - **U2** A quota that is set on existing records counts them in steps, because there may be
+//! - A quota's `used` is the number of stored records in its scopes, as far as it has counted.
+//!   A purgeable record counts until it is purged. Everywhere else it is absent.
+//! - A quota that is set on existing records counts them in steps, because there may be
 //!   millions. Until then it has counted a record if it was acquired after the quota was set, or if
 //!   its name is not after [`Counting::after`].
-//! - **U3** Only an acquire that adds a record is refused. Whatever runs is never refused.
-//! - **U4** A record counts in every quota whose scopes include its own.
+//! - Only an acquire that adds a record is refused. Whatever runs is never refused.
+//! - A record counts in every quota whose scopes include its own.
 
 mod table;
 
@@ -48,7 +48,7 @@ pub enum QuotaChange {
     Remove(ScopePattern),
 }
 
-/// A step in which a new quota counts existing records (U2). Only a leader proposes it.
+/// A step in which a new quota counts existing records. Only a leader proposes it.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct CountRecords {
     /// The scopes of the quota.
@@ -62,7 +62,7 @@ pub struct CountRecords {
     pub to: Option<Name>,
 }
 
-/// How far a quota has counted (U2).
+/// How far a quota has counted.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Counting {
     /// The last token that was issued when the quota was set.
@@ -156,7 +156,7 @@ impl QuotaChange {
 }
 
 impl Quota {
-    /// U2: whether it has counted the record with this token, if there is one.
+    /// Whether it has counted the record with this token, if there is one.
     fn counts(&self, name: &Name, token: u64) -> bool {
         self.counting.as_ref().is_none_or(|counting| {
             token > counting.since || counting.after.as_ref().is_some_and(|after| name <= after)

@@ -11,7 +11,7 @@ use crate::time;
 use crate::token::Token;
 
 /// A record: IN_PROGRESS or COMPLETE. The third state, absent, means that there is no record, or
-/// only a purgeable one (rule R2: see [`visible`]). All times are absolute milliseconds of the
+/// only a purgeable one (see [`visible`]). All times are absolute milliseconds of the
 /// cluster clock.
 ///
 /// This is the stored form: a change of its fields is a format change.
@@ -56,7 +56,7 @@ pub enum State {
 }
 
 impl Record {
-    /// The time from which the record is purgeable (rule R2). The deadline index is sorted by it.
+    /// The time from which the record is purgeable. The deadline index is sorted by it.
     /// It is `expires` for COMPLETE, and the later of ttl and lease for IN_PROGRESS.
     #[must_use]
     pub fn deadline_ms(&self) -> u64 {
@@ -68,24 +68,24 @@ impl Record {
         }
     }
 
-    /// Whether it is IN_PROGRESS, and no acquire may steal it (H1).
+    /// Whether it is IN_PROGRESS, and no acquire may steal it.
     #[must_use]
     pub fn is_manual(&self) -> bool {
         matches!(self.state, State::InProgress { ttl_until_ms: NEVER_MS, .. })
     }
 
-    /// Whether it is IN_PROGRESS, and is never purged (H1, H4).
+    /// Whether it is IN_PROGRESS, and is never purged.
     pub(crate) fn is_kept(&self) -> bool {
         matches!(self.state, State::InProgress { ttl_until_ms: UNTIL_TAKEN_MS.., .. })
     }
 
-    /// Whether its lease was ended early, by an abandon (R15) or a hand-over (H4). Only then does a
+    /// Whether its lease was ended early, by an abandon or a hand-over. Only then does a
     /// lease end where it began.
     pub(crate) fn is_lease_ended(&self) -> bool {
         matches!(self.state, State::InProgress { lease_until_ms, .. } if lease_until_ms == self.acquired_ms)
     }
 
-    /// Whether an acquire with this attempt comes from the holder (rule R8).
+    /// Whether an acquire with this attempt comes from the holder.
     #[must_use]
     pub fn is_held_by(&self, caller: &Attempt) -> bool {
         matches!(&self.state, State::InProgress { attempt, .. } if attempt == caller)
@@ -118,7 +118,7 @@ impl Record {
     }
 }
 
-/// Rule R2: a purgeable record is absent for every operation, whether or not a purge has run.
+/// A purgeable record is absent for every operation, whether or not a purge has run.
 #[must_use]
 pub fn visible<R: std::ops::Deref<Target = Record>>(record: Option<R>, clock_ms: u64) -> Option<R> {
     record.filter(|record| !time::has_passed(record.deadline_ms(), clock_ms))

@@ -4,14 +4,14 @@
 //! backup and the loss, the old cluster gave tokens that the backup does not know, and its last
 //! holders may still be running. The new cluster must not be confused with the old one:
 //!
-//! - **F1** The new cluster has a later generation and larger tokens than every cluster before it,
+//! - The new cluster has a later generation and larger tokens than every cluster before it,
 //!   whichever state it begins with: see [`Epoch`]. So a sink that compares tokens stays right.
-//! - **F2** No token and no attempt from before holds a record. Each record that was IN_PROGRESS
+//! - No token and no attempt from before holds a record. Each record that was IN_PROGRESS
 //!   gets a fresh token, and an attempt that no caller has. So nothing completes, releases or
 //!   extends it. Records that shared a token share the fresh one.
-//! - **F3** Such a record is kept for the rest of its lease, and at least for the *hold*. Then the
+//! - Such a record is kept for the rest of its lease, and at least for the *hold*. Then the
 //!   next acquire takes it over, and is told so.
-//! - **F4** The clock goes on from the old one. COMPLETE records do not change.
+//! - The clock goes on from the old one. COMPLETE records do not change.
 //!
 //! During the hold, a leader also grants no acquires of other records. This is not decided here: no
 //! log entry depends on it, so apply need not know it.

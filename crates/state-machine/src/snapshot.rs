@@ -1,4 +1,4 @@
-//! The logical snapshot: an encoding of the state that is the same for equal states (I7).
+//! The logical snapshot: an encoding of the state that is the same for equal states.
 //!
 //! It is a sequence of sealed chunks. The first has the counters and the credentials. Then there is
 //! one for each record, in the order of names. At the end are an empty chunk, and one with the

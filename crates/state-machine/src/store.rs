@@ -20,7 +20,7 @@ pub trait Store {
 
     /// Replaces a record by `new`, or removes it if `new` is none. All changes except purges use
     /// this method. `old` must be the result of [`Store::get`]. The entry in the deadline index
-    /// moves from the old deadline to the new one (I10).
+    /// moves from the old deadline to the new one.
     ///
     /// # Errors
     /// I/O errors of the store.
@@ -40,7 +40,7 @@ pub trait Store {
     fn first_due(&self, clock_ms: u64, limit: usize) -> Result<Vec<(u64, Name)>, Self::Error>;
 
     /// Removes a record. [`Store::first_due`] must have just returned it with this deadline. The
-    /// record itself, which may be large, need not be read, because the index agrees with it (I10).
+    /// record itself, which may be large, need not be read, because the index agrees with it.
     ///
     /// # Errors
     /// I/O errors of the store.
@@ -103,7 +103,7 @@ impl Store for MemoryStore {
         let record = self.records.remove(name);
         let indexed = self.deadlines.remove(&(deadline_ms, name.clone()));
         let agree = indexed && record.is_some_and(|record| record.deadline_ms() == deadline_ms);
-        assert!(agree, "I10: {name} is not due at {deadline_ms}");
+        assert!(agree, "exact index: {name} is not due at {deadline_ms}");
         Ok(())
     }
 }

@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize, Serializer};
 use crate::invalid::{Invalid, in_length};
 use crate::limits::{ATTEMPT_CHARS, FINGERPRINT_MAX, FINGERPRINT_MIN, HOLDER_CHARS};
 
-/// The caller's id for one logical try, usually a UUID. It is safe to send it again (rule R8).
+/// The caller's id for one logical try, usually a UUID. It is safe to send it again.
 ///
 /// A caller that knows the attempt of a record counts as its holder. So `Debug` hides the attempt,
 /// and no answer contains it.
@@ -20,7 +20,7 @@ pub struct Attempt(Box<str>);
 #[serde(try_from = "Box<str>")]
 pub struct Holder(Box<str>);
 
-/// A hash of the request, in lower-case hex digits (rule R9).
+/// A hash of the request, in lower-case hex digits.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Deserialize)]
 #[serde(try_from = "Box<str>")]
 pub struct Fingerprint(Box<str>);

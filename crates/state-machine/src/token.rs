@@ -11,7 +11,7 @@ use crate::limits::TOKEN_MAX;
 pub const TOKEN_FLOOR_MAX: u64 = (1 << 53) - (1 << 50);
 
 /// The fencing token of one acquisition: 1 to 2^53 - 1. Tokens strictly increase over the whole
-/// cluster and are never reused (rule R4). A sink that remembers the highest token for each key can
+/// cluster and are never reused. A sink that remembers the highest token for each key can
 /// refuse late writers.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(try_from = "u64", into = "u64")]
@@ -28,7 +28,7 @@ impl Token {
 
     /// The token after `last`, which is 0 before the first token.
     pub(crate) fn after(last: u64) -> Self {
-        assert!(last < TOKEN_MAX, "I2: the tokens are used up");
+        assert!(last < TOKEN_MAX, "the tokens are used up");
         Self(last + 1)
     }
 

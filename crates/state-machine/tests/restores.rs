@@ -1,4 +1,4 @@
-//! Random sequences of backups and restores: each new cluster comes after all earlier ones (F1).
+//! Random sequences of backups and restores: each new cluster comes after all earlier ones.
 
 #![allow(clippy::unwrap_used, clippy::indexing_slicing, reason = "a test fails by a panic")]
 

@@ -30,12 +30,12 @@
 //!
 //! # Invariants
 //!
-//! - **SB1** A backup is the state at one log position. Its logical snapshot has the same bytes, and
+//! - A backup is the state at one log position. Its logical snapshot has the same bytes, and
 //!   so the same hash, as that of every node at this position.
-//! - **SB2** Any changed, missing or additional byte is an error. The error names an offset in the
+//! - Any changed, missing or additional byte is an error. The error names an offset in the
 //!   file: the damage is at or after the beginning of this block.
-//! - **SB3** No length in a file makes a reader take more than some MiB of memory.
-//! - **SB4** This build reads all backups since format 1. It refuses a newer format, or the backup
+//! - No length in a file makes a reader take more than some MiB of memory.
+//! - This build reads all backups since format 1. It refuses a newer format, or the backup
 //!   of a cluster whose version it does not know, before it reads any record.
 
 use std::io;

@@ -56,42 +56,8 @@
 //! # Invariants
 //!
 //! They are checked in the code where they could break, and by tests that kill a node at every
-//! write.
-//!
-//! The log ([`LogStore`]):
-//!
-//! - SL1: Entries are contiguous: from the purged index, exclusive, to the last.
-//! - SL2: An append is reported as complete only after the sync that covers it.
-//! - SL3: A vote is durable when `save_vote` returns.
-//! - SL4: An entry that is not durable yet is in memory.
-//! - SL5: After a failed write no part of the node writes any more.
-//! - SL6: The log has no entry, and the node installs no state, that needs a newer build.
-//!
-//! The state ([`StateStore`]):
-//!
-//! - SA1: The state is flushed one memtable at a time, each as one batch. The batch holds all
-//!   changes since the batch before it, and `applied`. So the state on disk is always that of an
-//!   exact prefix of the log.
-//! - SA2: The state on disk is never ahead of the log on disk.
-//! - SA3: Record, log id and clock of one read come from one version.
-//! - SA4: The observer is notified of a step after the step can be read, and before its answers
-//!   are sent.
-//! - SA5: An installed snapshot replaces records, log id and clock together.
-//! - SA6: The directory of a replaced tree is removed when its last reader is dropped.
-//!
-//! Snapshots ([`Snapshot`], [`Receiver`]):
-//!
-//! - SS1: The log id and the membership of a snapshot are read from the checkpoint itself.
-//! - SS2: A snapshot gets its final name only when all of it is durable. A received snapshot gets
-//!   it only when it is being installed.
-//! - SS3: A replaced snapshot stays on disk until its last handle is dropped, so that it can be
-//!   streamed to the end.
-//! - SS4: The sender reads every record of a snapshot before the receiver installs it. The checksum
-//!   of a chunk covers only its way, so damage on one disk would spread to all others.
-//!
-//! Backups and new clusters ([`backup`]):
-//!
-//! - **SB1..SB4** What a backup contains, and which damage is found.
+//! write. Each is documented at the top of the module that keeps it: `log`, `state`,
+//! `state::snapshots` and [`backup`].
 //!
 //! # What is durable when
 //!

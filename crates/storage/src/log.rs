@@ -5,12 +5,13 @@
 //! reports them as complete. All writes go through it, so their order on disk is the order of
 //! calls.
 //!
-//! - **SL1** Entries are contiguous: from the purged index, exclusive, to the last.
-//! - **SL2** An append is reported as complete only after the sync that covers it.
-//! - **SL3** A vote is durable when `save_vote` returns.
-//! - **SL4** An entry that is not durable yet is in memory.
-//! - **SL5** After a failed write nothing more is written.
-//! - **SL6** The log has no entry, and the node installs no state, that needs a newer build.
+//! - **Contiguous log** (`SL1` in errors). Entries are contiguous: from the purged index, exclusive,
+//!   to the last.
+//! - **Sync first.** An append is reported as complete only after the sync that covers it.
+//! - **Durable vote.** A vote is durable when `save_vote` returns.
+//! - **Unsynced in memory.** An entry that is not durable yet is in memory.
+//! - **Stop after failure.** After a failed write nothing more is written.
+//! - The log has no entry, and the node installs no state, that needs a newer build.
 
 use std::fmt::Debug;
 use std::io;
@@ -106,7 +107,7 @@ struct Shared {
 }
 
 impl LogStore {
-    /// Opens the log and checks that every entry is in its place and has the right checksum (SL1).
+    /// Opens the log and checks that every entry is in its place and has the right checksum.
     pub(crate) fn open(
         db: Arc<dyn Database>,
         workers: &Workers,
@@ -315,7 +316,7 @@ impl LogStore {
         }
     }
 
-    /// Stops this node if its build does not know this cluster version (SL6).
+    /// Stops this node if its build does not know this cluster version.
     ///
     /// # Errors
     /// If the build does not know it.
@@ -331,7 +332,7 @@ impl LogStore {
         Err(io::Error::other(reason))
     }
 
-    /// Stops this node if its build does not know the commands of an entry (SL6).
+    /// Stops this node if its build does not know the commands of an entry.
     fn check_version(&self, entry: &LogEntry) -> io::Result<()> {
         let EntryPayload::Normal(normal) = &entry.payload else { return Ok(()) };
         normal.commands.iter().try_for_each(|command| self.must_know(command.needs()))

@@ -1,16 +1,16 @@
 //! The state of a node: records, deadline index and clock.
 //!
-//! - **SA1** The state is flushed one memtable at a time, each as one batch. The batch holds all
-//!   changes since the batch before it, and `applied`. So the state on disk is always that of an
-//!   exact prefix of the log.
-//! - **SA2** The state on disk is never ahead of the log on disk: before a step is applied, the log
-//!   is durable through the step's last entry.
-//! - **SA3** Record, log id and clock of one read come from one version.
-//! - **SA4** The observer is notified of a step after the step can be read, and before its answers
-//!   are sent.
-//! - **SA5** An installed snapshot replaces records, log id and clock together. One that is older
+//! - **Exact prefix** (`SA1` in errors). The state is flushed one memtable at a time, each as one
+//!   batch. The batch holds all changes since the batch before it, and `applied`. So the state on
+//!   disk is always that of an exact prefix of the log.
+//! - **Log before state.** The state on disk is never ahead of the log on disk: before a step is
+//!   applied, the log is durable through the step's last entry.
+//! - **Consistent read.** Record, log id and clock of one read come from one version.
+//! - **Readable first.** The observer is notified of a step after the step can be read, and before
+//!   its answers are sent.
+//! - An installed snapshot replaces records, log id and clock together. One that is older
 //!   than the state is an error.
-//! - **SA6** The directory of a replaced tree is removed when its last reader is dropped.
+//! - The directory of a replaced tree is removed when its last reader is dropped.
 
 use std::collections::{BTreeSet, VecDeque};
 use std::io;
@@ -263,7 +263,7 @@ impl StateStore {
         Arc::clone(&self.shared.live.read().meta.placement)
     }
 
-    /// The quotas, and the position at which they were read (SA3).
+    /// The quotas, and the position at which they were read.
     #[must_use]
     pub fn quotas_at(&self) -> (Quotas, Applied) {
         let live = self.shared.live.read();
@@ -284,7 +284,7 @@ impl StateStore {
         Arc::new(self.policies().scopes(Steal::Manual).into_iter().map(str::to_owned).collect())
     }
 
-    /// The credentials, and the position at which they were read (SA3).
+    /// The credentials, and the position at which they were read.
     #[must_use]
     pub fn access_at(&self) -> (Arc<Access>, Applied) {
         let live = self.shared.live.read();
@@ -381,7 +381,7 @@ impl StateStore {
         })
     }
 
-    /// Reads all of a snapshot, so that the database compares its checksums (SS4). Blocks.
+    /// Reads all of a snapshot, so that the database compares its checksums. Blocks.
     ///
     /// # Errors
     /// If the disk fails. If the snapshot is damaged; then the node stops.
@@ -456,7 +456,7 @@ impl StateStore {
         let version = snapshot.version();
         self.log.must_know(version)?;
         self.log.set_installed_version(version)?;
-        // SA2: the truncation that openraft made for this snapshot must be durable first, and so
+        // The truncation that openraft made for this snapshot must be durable first, and so
         // must the version that a build needs to read it.
         self.log.sync().await?;
         let snapshot_lock = Arc::clone(&self.shared.snapshot_lock).lock_owned().await;
@@ -470,7 +470,7 @@ impl StateStore {
     }
 }
 
-/// Checks SA2 at the start: an applied entry that is not in the log was lost.
+/// Checks *log before state* at the start: an applied entry that is not in the log was lost.
 fn check_not_ahead(meta: &Meta, log: &LogStore, current: Option<&Snapshot>) -> io::Result<()> {
     let Some(applied) = meta.applied else { return Ok(()) };
     let reached = log.last().is_some_and(|last| last >= applied && last.index >= applied.index);

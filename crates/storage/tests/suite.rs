@@ -18,7 +18,7 @@ use tenure_storage::{
     StoredMembership, TypeConfig, Vote, open,
 };
 
-/// The suite leaves gaps before some entries, and this storage refuses gaps (SL1, SA1). Returns blank
+/// The suite leaves gaps before some entries, and this storage refuses gaps. Returns blank
 /// entries of the same leader that fill the gap.
 fn filled(mut next: u64, entry: &LogEntry) -> Vec<LogEntry> {
     let mut blanks = Vec::new();

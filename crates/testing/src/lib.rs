@@ -38,14 +38,14 @@
 //!
 //! # Invariants
 //!
-//! - **Z1** No rule exists twice. Nodes run the code of the product, and know nothing of tests.
+//! - No rule exists twice. Nodes run the code of the product, and know nothing of tests.
 //!   What a test does happens outside of them: to their clocks, their disks, their links, and to
 //!   requests before they arrive.
-//! - **Z2** The cluster clock moves through the log, and never back. When `advance` returns, every
+//! - The cluster clock moves through the log, and never back. When `advance` returns, every
 //!   request is answered whose turn has come.
-//! - **Z3** A request meets its fault before any node has it. Each request meets one fault at most,
+//! - A request meets its fault before any node has it. Each request meets one fault at most,
 //!   and JSON and frames meet the same ones.
-//! - **Z4** No other node can join such a cluster. Its id begins with `test-`.
+//! - No other node can join such a cluster. Its id begins with `test-`.
 //!
 //! # What is durable when
 //!

@@ -7,18 +7,18 @@
 //!
 //! # Invariants
 //!
-//! - **TF1** The buffers of a connection grow with the bytes that arrive, not with the length that a
+//! - The buffers of a connection grow with the bytes that arrive, not with the length that a
 //!   frame announces. This is why `tokio_util`'s length-delimited codec is not used here: it
 //!   reserves the whole length at once. An idle connection keeps no buffer over 256 KiB.
-//! - **TF2** Before the handshake, no frame may be larger than
+//! - Before the handshake, no frame may be larger than
 //!   [`HANDSHAKE_BYTES`](tenure_api::handshake::HANDSHAKE_BYTES).
-//! - **TF3** An error tells whether any byte of the request may have been sent
+//! - An error tells whether any byte of the request may have been sent
 //!   ([`ConnectionError::is_sent`]).
-//! - **TF4** The requests in flight on a connection hold at most 16 MiB, even if the node does not
+//! - The requests in flight on a connection hold at most 16 MiB, even if the node does not
 //!   read.
-//! - **TF5** The connection to a silent node is given up within 8 s, whether its requests have long
+//! - The connection to a silent node is given up within 8 s, whether its requests have long
 //!   or short deadlines.
-//! - **TF6** A large request or answer may take until its caller's deadline. While its bytes move,
+//! - A large request or answer may take until its caller's deadline. While its bytes move,
 //!   the node does not count as silent ([`Budget`]).
 //!
 //! # What is durable when
@@ -29,7 +29,7 @@
 //!
 //! - Connections are encrypted only if they are made by a dialler of [`tls`].
 //! - Only Linux has a timeout for sent data that is not acknowledged (`TCP_USER_TIMEOUT`). On other
-//!   systems, TF5 does the same for requests.
+//!   systems, the limit for a silent node does the same for requests.
 
 mod calls;
 mod connection;

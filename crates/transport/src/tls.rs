@@ -5,10 +5,10 @@
 //! dialled ([`ClientTls`]). Nodes check the URI of each other ([`NodeTls`]), so the address of a node
 //! may change.
 //!
-//! - **TT1** A connection is a peer's only if the other side has proved a certificate that the
+//! - A connection is a peer's only if the other side has proved a certificate that the
 //!   cluster's CA has signed, and that has the URI of this cluster. Between nodes, only TLS 1.3 is
 //!   spoken.
-//! - **TT2** A new certificate or CA counts for all connections that are made after
+//! - A new certificate or CA counts for all connections that are made after
 //!   [`NodeTls::replace`]. Open connections go on. If the new files do not fit together, or are not
 //!   valid at the present time, the old ones stay.
 //!
@@ -207,7 +207,7 @@ impl NodeTls {
         Ok(Self(Arc::new(Shared { uri, hosts, live, failures: Failures::default() })))
     }
 
-    /// Uses other files from now on (TT2).
+    /// Uses other files from now on.
     ///
     /// # Errors
     /// [`TlsError`]. Then the old files are still used.
@@ -254,13 +254,13 @@ impl NodeTls {
         Arc::clone(&self.0.live.read())
     }
 
-    /// Connects to other nodes, over the connections of `net` (TT1).
+    /// Connects to other nodes, over the connections of `net`.
     #[must_use]
     pub fn dialler(&self, net: Arc<dyn Dialler>) -> Arc<dyn Dialler> {
         Arc::new(PeerDialler { tls: self.clone(), net })
     }
 
-    /// Accepts a connection to the RPC port. The second value says whether it is a peer's (TT1), or
+    /// Accepts a connection to the RPC port. The second value says whether it is a peer's, or
     /// why it is not.
     ///
     /// # Errors
@@ -280,7 +280,8 @@ impl NodeTls {
         accept(&self.live().http, socket, |_| ()).await.map(|(socket, ())| socket)
     }
 
-    /// TT1. The handshake has already checked that the CA has signed the certificate.
+    /// Checks that the certificate is that of a node of this cluster. The handshake has already checked
+    /// that the CA has signed the certificate.
     fn check_peer(&self, connection: &rustls::ServerConnection) -> Result<(), String> {
         let certificates = connection.peer_certificates().unwrap_or_default();
         let certificate = certificates.first().ok_or("it presented no certificate")?;
@@ -477,7 +478,7 @@ impl Dialler for PeerDialler {
     }
 }
 
-/// Checks the certificate of another node: by its URI, and not by its address (TT1).
+/// Checks the certificate of another node: by its URI, and not by its address.
 #[derive(Debug)]
 struct ClusterVerifier {
     uri: String,

@@ -52,15 +52,15 @@ pub(crate) fn record(bytes: &[u8]) -> bool {
     let Some((name, record)) = decoded::<(Name, Record)>(bytes) else { return false };
     assert_eq!(Name::from_stored(name.as_stored()).unwrap(), name);
     let deadline_ms = record.deadline_ms();
-    assert_eq!(visible(Some(&record), deadline_ms), None, "R2");
+    assert_eq!(visible(Some(&record), deadline_ms), None);
     let before = deadline_ms.checked_sub(1);
-    assert!(before.is_none_or(|before| visible(Some(&record), before).is_some()), "R2");
+    assert!(before.is_none_or(|before| visible(Some(&record), before).is_some()));
     true
 }
 
 /// The bodies of a snapshot's chunks, each after its length (two bytes, little-endian). If the
 /// snapshot can be restored, writing it again must give the same bytes. Only the digits of
-/// fingerprints may change, from upper to lower case (R9).
+/// fingerprints may change, from upper to lower case.
 pub(crate) fn logical_snapshot(bytes: &[u8]) -> bool {
     let _damaged = snapshot::restore(bytes);
     let mut rest = bytes;
@@ -81,12 +81,12 @@ pub(crate) fn logical_snapshot(bytes: &[u8]) -> bool {
     };
     let first = written(&counters, &store);
     let (was, is) = (bodies(&whole), bodies(&first));
-    assert_eq!(was.len(), is.len(), "I7, I9");
+    assert_eq!(was.len(), is.len(), "equal replicas, complete snapshot");
     for (was, is) in was.iter().zip(is) {
-        assert!(was.eq_ignore_ascii_case(is), "I7, I9: {was:?}, {is:?}");
+        assert!(was.eq_ignore_ascii_case(is), "equal replicas, complete snapshot: {was:?}, {is:?}");
     }
     let (counters, store) = snapshot::restore(&first).unwrap();
-    assert_eq!(written(&counters, &store), first, "I7, I9");
+    assert_eq!(written(&counters, &store), first, "equal replicas, complete snapshot");
     true
 }
 
@@ -125,7 +125,11 @@ pub(crate) fn received_snapshot(bytes: &[u8]) -> bool {
         let finished = state.finish_received(receiver, &meta);
         assert_eq!(fail.reason(), None, "a bad snapshot stops the node");
         let Ok(snapshot) = finished else { return false };
-        assert_eq!(snapshot.index(), meta.last_log_id.map_or(0, |id| id.index), "SS1");
+        assert_eq!(
+            snapshot.index(),
+            meta.last_log_id.map_or(0, |id| id.index),
+            "self-describing snapshot"
+        );
         // Computing the hash reads the whole snapshot.
         let _hash = state.hash(&snapshot);
         is_whole

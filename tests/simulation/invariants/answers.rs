@@ -1,4 +1,4 @@
-//! SIM13 and SIM14: the answers that clients got, compared with the committed log.
+//! The answers that clients got, compared with the committed log.
 
 use std::time::Duration;
 
@@ -43,12 +43,12 @@ impl Checker {
         }
     }
 
-    /// Checks SIM13.
+    /// Checks *fresh read*.
     fn check_recent(&self, sent: Duration, at: &At) -> Result<(), String> {
         let known = self.seen_at.partition_point(|seen_at| *seen_at <= sent) as u64;
         let covers = at.index + u64::from(at.slot.is_none());
         holds(covers >= known || at.via == Some(Via::Local), || {
-            format!("SIM13: answered at {at:?}, and entry {} was applied before", known - 1)
+            format!("fresh read: answered at {at:?}, and entry {} was applied before", known - 1)
         })
     }
 
@@ -67,7 +67,7 @@ impl Checker {
             Some((term, answers.now_ms, normal.commands.get(slot)?, answers.answers.get(slot)?))
         });
         holds(logged == Some((at.term, at.now_ms, command, answer)), || {
-            format!("SIM14: answered at {at:?}, where the log has {logged:?}")
+            format!("right slot: answered at {at:?}, where the log has {logged:?}")
         })
     }
 }

@@ -1,4 +1,4 @@
-//! SIM12: what any node has applied is committed by Raft's own rule (Raft, 5.4.2), judged by what the
+//! What any node has applied is committed by Raft's own rule (Raft, 5.4.2), judged by what the
 //! disks have synced. It trusts nothing that a node believes.
 //!
 //! Only the last applied entry is checked. A disk that has it has all entries before it (Raft, 5.3).
@@ -82,12 +82,14 @@ impl Disks {
         // A foreign disk is there for a while, and then the node's own one comes back.
         for (id, machine) in machines.iter().filter(|(_, machine)| !machine.is_foreign()) {
             let read = self.logs.entry(*id).or_default().read(machine, from);
-            read.map_err(|error| format!("SIM12: the log of node {id}: {error}"))?;
+            read.map_err(|error| format!("applied is committed: the log of node {id}: {error}"))?;
         }
         let Some(applied) = self.applied else { return Ok(()) };
         super::holds(self.is_committed(applied), || {
             let Self { voters, logs, .. } = self;
-            format!("SIM12: {applied:?} is applied, and the disks of {voters:?} have {logs:?}")
+            format!(
+                "applied is committed: {applied:?} is applied, and the disks of {voters:?} have {logs:?}"
+            )
         })
     }
 

@@ -14,29 +14,29 @@ services the header field ``Idempotency-Key``.
 Invariants
 ----------
 
-- **PY1** Each logical call has one attempt. All its sends carry the same attempt or token.
-- **PY2** After a send whose outcome is unknown, a call stays unknown until ``acquired``,
+- Each logical call has one attempt. All its sends carry the same attempt or token.
+- After a send whose outcome is unknown, a call stays unknown until ``acquired``,
   ``replay``, ``completed``, ``already_complete``, ``extended``, ``released`` or ``abandoned``
   settles it. If a release or an abandon is sent again, ``absent`` and ``stolen`` count as done.
-- **PY3** One deadline covers all sends, dials and pauses of a call. Unless the call has its own
+- One deadline covers all sends, dials and pauses of a call. Unless the call has its own
   ``timeout``, the time that it queues behind other calls of its client comes on top.
-- **PY4** A send counts as *not sent* only if no byte of it was written to a socket.
-- **PY5** A client belongs to one cluster: the configured one, or else the first that it reaches. If
+- A send counts as *not sent* only if no byte of it was written to a socket.
+- A client belongs to one cluster: the configured one, or else the first that it reaches. If
   this cluster is restored from a backup, the client follows, and never goes back. It never sends a
   token to another cluster.
-- **PY6** ``Lease.lost`` is set before another caller can hold the record: at the lease's deadline,
+- ``Lease.lost`` is set before another caller can hold the record: at the lease's deadline,
   and before a complete or a release is sent. The deadline is counted from before the send of the
   last heartbeat that was answered, on a clock that includes sleep, and a tenth of the lease is left
   as a margin. While the process sleeps, the event cannot be set, but ``lost.is_set()`` is
   right as soon as it wakes.
-- **PY7** No heartbeat is begun or retried after a lease was closed, completed or given back.
-- **PY8** A record whose action has returned is never released. Its result is recorded with
+- No heartbeat is begun or retried after a lease was closed, completed or given back.
+- A record whose action has returned is never released. Its result is recorded with
   heartbeats, also when the caller has left, and closing the client waits for that.
   :func:`tenure.ending.decide` says how every other lease ends.
-- **PY9** A lease belongs to the process that entered its block. If a forked child leaves the block,
+- A lease belongs to the process that entered its block. If a forked child leaves the block,
   or returns from the action, the record is neither released nor completed.
-- **PY10** A credential is sent over TLS only, and is in no error, log or ``repr``.
-- **PY11** A lease never completes its record before all its receipts have committed.
+- A credential is sent over TLS only, and is in no error, log or ``repr``.
+- A lease never completes its record before all its receipts have committed.
 
 Caveats
 -------
@@ -46,14 +46,14 @@ Caveats
 - If the answer to an acquire was lost, the next one says ``resumed``, and no longer ``took_over``.
   So check :attr:`Held.may_have_run`, which covers both.
 - A credential that may not see the cluster's status (``observe``) cannot learn the cluster's id.
-  Then PY5 rests on the credential: only the cluster that made it knows it, and, after a restore,
+  Then the choice of cluster rests on the credential: only the cluster that made it knows it, and, after a restore,
   the lost one.
 - A changed credential file is used within a second, and a changed CA file for the next connection.
 - The resolution of a host name may take longer than any deadline. Use IP addresses if that matters.
 - An acquire that raises ``OutcomeUnknown``, or whose attempt the program has chosen, is never
   withdrawn, because the program may resume it. Its record may stay held for one lease.
 - Native code that holds the global interpreter lock stops the heartbeats.
-- PY6 does not hold in a forked child. Its copy of a lease learns nothing of the parent's
+- ``Lease.lost`` is not reliable in a forked child. Its copy of a lease learns nothing of the parent's
   heartbeats, complete or release, and reads as held until the deadline that it had at the fork. So
   wait for children, or end them, before the block ends.
 

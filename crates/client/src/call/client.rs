@@ -1,5 +1,5 @@
 //! The client and its logical calls. Each call has one deadline, is retried until then, and is
-//! settled by the rules CC2 and CC3.
+//! settled as `settle` decides.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -301,7 +301,7 @@ impl Client {
     /// [`CallError`], which tells whether the command may have committed.
     ///
     /// # Dropping
-    /// The request is cancelled on the node. The command may still commit (CC6).
+    /// The request is cancelled on the node. The command may still commit.
     pub async fn command(&self, command: Command, wait: Duration) -> Result<Decided, CallError> {
         let Decided { answer, at } = self.decide(command, wait).await?;
         Ok(Decided { answer: answer.without_policy(), at })
@@ -385,7 +385,7 @@ impl Client {
     /// [`CallError`], never `Unknown`.
     ///
     /// # Dropping
-    /// The request is cancelled on the node (CC6).
+    /// The request is cancelled on the node.
     pub async fn get(
         &self,
         name: &Name,
@@ -406,7 +406,7 @@ impl Client {
     /// [`CallError`], never `Unknown`.
     ///
     /// # Dropping
-    /// The request is cancelled on the node (CC6).
+    /// The request is cancelled on the node.
     pub async fn wait(&self, name: &Name, wait: Duration) -> Result<(Waited, At), CallError> {
         let ask = |left| Ask::Wait { name: name.clone(), timeout_ms: millis(left) };
         let Reply::Waited { waited, at } = self.deliver(ask, Repeat::Read, wait).await?.reply
@@ -423,7 +423,7 @@ impl Client {
     /// [`CallError`], never `Unknown`.
     ///
     /// # Dropping
-    /// The request is cancelled on the node (CC6).
+    /// The request is cancelled on the node.
     pub async fn list(&self, page: List) -> Result<(Vec<Listed>, Option<String>, At), CallError> {
         let ask = |_| Ask::List(page.clone());
         let Reply::List { records, next, at } =
@@ -441,7 +441,7 @@ impl Client {
     /// [`CallError`], never `Unknown`. Nodes of an older build refuse this.
     ///
     /// # Dropping
-    /// The request is cancelled on the node (CC6).
+    /// The request is cancelled on the node.
     pub async fn records(
         &self,
         page: Records,
@@ -461,7 +461,7 @@ impl Client {
     /// [`CallError`], never `Unknown`.
     ///
     /// # Dropping
-    /// The request is cancelled on the node (CC6).
+    /// The request is cancelled on the node.
     pub async fn grants(&self) -> Result<Option<Grants>, CallError> {
         match self.deliver(|_| Ask::Grants, Repeat::Read, Duration::ZERO).await?.reply {
             Reply::Grants(grants) => Ok(grants),
@@ -501,7 +501,7 @@ impl Client {
         }
     }
 
-    /// Sends a request, with retries, until a reply settles the call or its deadline passes (CC4).
+    /// Sends a request, with retries, until a reply settles the call or its deadline passes.
     /// For each send, `ask` makes the request from the wait that is left.
     async fn deliver(
         &self,

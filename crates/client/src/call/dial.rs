@@ -32,10 +32,9 @@ pub(super) struct Connector {
     pub(super) config: Config,
     pub(super) credential: Credential,
     net: Arc<dyn Dialler>,
-    /// The configured cluster, or that of the first node reached. Other clusters are refused (CC7).
+    /// The configured cluster, or that of the first node reached. Other clusters are refused.
     cluster_id: OnceLock<String>,
-    /// The latest incarnation of the cluster that was seen. Earlier and other ones are refused
-    /// (CC7).
+    /// The latest incarnation of the cluster that was seen. Earlier and other ones are refused.
     incarnation: Mutex<Option<Incarnation>>,
     /// The endpoints that have upgraded a connection.
     upgrading: Mutex<BTreeSet<String>>,

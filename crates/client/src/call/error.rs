@@ -20,7 +20,7 @@ pub enum CallError {
     /// same attempt or token.
     #[error("the outcome is unknown")]
     Unknown {
-        /// The answer to a later send. It does not tell whether an earlier send committed (CC2).
+        /// The answer to a later send. It does not tell whether an earlier send committed.
         seen: Option<Box<Decided>>,
         /// The last obstacle, if there was one.
         #[source]

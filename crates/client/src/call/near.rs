@@ -98,7 +98,7 @@ impl Near {
 
     fn search_if_due(self: &Arc<Self>, now: Instant) {
         let mut state = self.state.lock();
-        // CC7: the other route may have met a later incarnation.
+        // The other route may have met a later incarnation.
         if state
             .current
             .take_if(|old| {

@@ -204,7 +204,7 @@ pub enum PurgeOutcome {
     TooLate,
 }
 
-/// Makes an attempt: a random UUID. Use one for each logical call, with all its retries (CC1).
+/// Makes an attempt: a random UUID. Use one for each logical call, with all its retries.
 #[must_use]
 pub fn new_attempt() -> Attempt {
     // This asks the kernel. A fork copies the generator of `rand`, and two processes with the same

@@ -1,4 +1,4 @@
-//! Decides which answers settle a call. It implements the rules CC2 and CC3, and nothing else.
+//! Decides which answers settle a call.
 
 use std::time::Duration;
 
@@ -73,7 +73,7 @@ enum Meaning {
     Settles,
     /// This send changed nothing, but an earlier one may have.
     Refuses,
-    /// As `Refuses`. But if there was an earlier send, the lease counts as ended with this answer (CC3).
+    /// As `Refuses`. But if there was an earlier send, the lease counts as ended with this answer.
     EndedBefore(Answer),
     /// The answer belongs to another command.
     Foreign,

@@ -1,4 +1,4 @@
-//! Cleans up after an acquire that was given up with an unknown outcome (CL12).
+//! Cleans up after an acquire that was given up with an unknown outcome.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};

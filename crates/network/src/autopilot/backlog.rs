@@ -54,13 +54,13 @@ impl Backlog {
         let delay = followers.iter().map(unexplained).min().filter(|_| followers.len() > 1);
         let delay = delay.unwrap_or_default();
         // Followers send too little to compare with. If the next leader has a backlog, too, all links
-        // are equally thin (HE2).
+        // are equally thin.
         if !delay.is_zero() && (has_moved || self.overloaded.is_some_and(|at| at.elapsed() < CALM))
         {
             self.overloaded = Some(Instant::now());
             return Duration::ZERO;
         }
-        // Less than an election timeout, so that cooldown and probation always hold (HE3).
+        // Less than an election timeout, so that cooldown and probation always hold.
         delay.min(round * (ROUNDS - 1))
     }
 

@@ -216,7 +216,7 @@ impl Board {
         }
     }
 
-    /// HE6: whether this node takes no appends from the leader of this term.
+    /// Whether this node takes no appends from the leader of this term.
     pub(crate) fn is_dismissed(&self, term: u64) -> bool {
         let resigned = self.resigned.lock().filter(|(of, _)| *of == term);
         resigned.is_some_and(|(_, heard)| (self.round..self.fresh_for).contains(&heard.elapsed()))

@@ -35,7 +35,7 @@ pub(crate) const SLOW_ROUND_TRIP: Duration = Duration::from_millis(100);
 pub(crate) const SLOW_DISK: Duration = Duration::from_millis(50);
 /// No load explains a disk that is stuck for this many election timeouts.
 const DISK_HANGS: u32 = 8;
-/// HE3 and HE4.
+/// The minimum time between automatic moves, and the length of a first probation.
 const MINUTE: Duration = Duration::from_secs(60);
 /// With this many, the probation takes 16 minutes.
 const MAX_STRIKES: u32 = 5;
@@ -160,7 +160,7 @@ impl Assessment {
 }
 
 impl Verdict {
-    /// HE6: whether the leader has resigned in its term, for a delay.
+    /// Whether the leader has resigned in its term, for a delay.
     pub(crate) fn has_resigned(&self, round: Duration) -> bool {
         let delay = self.members.get(&self.leader).and_then(|leader| delay_of(leader.condition));
         // A cooldown of an earlier term has lost a round in each round of this one.
@@ -261,7 +261,7 @@ fn replaced_in_vain<'a>(verdict: &'a mut Verdict, facts: &Facts) -> Option<&'a m
     resigned.find(|it| it.condition == Condition::SlowDisk || it.fitness() == Fitness::OnProbation)
 }
 
-/// HE2 to HE4: who takes over from a sick leader.
+/// Who takes over from a sick leader.
 fn successor(verdict: &Verdict, topology: &Topology, facts: &Facts) -> Option<u64> {
     let leader = verdict.members.get(&facts.leader).filter(|it| is_sick(it.condition))?;
     let (own, delay) = (leader.observed.report?, delay_of(leader.condition));
@@ -309,7 +309,7 @@ fn promotion(verdict: &Verdict, topology: &Topology, facts: &Facts) -> Option<Ac
         let ids = Vec::from_iter([first].into_iter().chain(second));
         Some((topology.after(Step::Promote(&ids)).ok()?, is_new, first, second))
     };
-    // HE7: an even number of voters needs a larger majority, and survives no more failures.
+    // An even number of voters needs a larger majority, and survives no more failures.
     let needs_two = voters % 2 == 1 && voters + 1 < wanted;
     let best_with = |(first, is_new): (u64, bool)| {
         if !needs_two {
@@ -323,7 +323,7 @@ fn promotion(verdict: &Verdict, topology: &Topology, facts: &Facts) -> Option<Ac
     (!is_new).then_some(Action::Promote(first, second))
 }
 
-/// G3: a voter in a better region.
+/// A voter in a better region.
 fn preferred(verdict: &Verdict, topology: &Topology, facts: &Facts) -> Option<u64> {
     if verdict.rounds <= PATIENCE || !verdict.cooldown.is_zero() {
         return None;

@@ -2,7 +2,7 @@
 
 use tenure_state_machine::placement::{Placement, Preference};
 
-/// G4, in milliseconds of cluster time.
+/// The minimum time between moves to a preferred region, in milliseconds of cluster time.
 const BETWEEN_MOVES_MS: u64 = 60_000;
 /// With `auto`, another region must have half again as many first attempts as the leader's, and this
 /// many more. Each of them saves a round trip, and a move stops all writes for a few.

@@ -36,7 +36,7 @@ pub(crate) struct Facts {
     /// Free space beyond the minimum.
     pub(crate) spare_bytes: u64,
     pub(crate) followers: Vec<Follower>,
-    /// Whether a paused member must get a snapshot, because it has no room for the log (HE5).
+    /// Whether a paused member must get a snapshot, because it has no room for the log.
     pub(crate) wants_snapshot: bool,
 }
 

@@ -1,4 +1,4 @@
-//! HE5: what happens to members whose disks are about to overflow.
+//! What happens to members whose disks are about to overflow.
 
 use std::collections::BTreeSet;
 

@@ -1,14 +1,14 @@
-//! Erases records for an operator (rule R13), a few at a time.
+//! Erases records for an operator, a few at a time.
 //!
 //! The leader reads names from its state, and proposes entries that delete them. Apply decides what
 //! becomes of each record, so the names may be out of date.
 //!
-//! - **E1** When an erase is complete, every record is gone that was COMPLETE when it began. No
+//! - When an erase is complete, every record is gone that was COMPLETE when it began. No
 //!   record is deleted that was acquired later. Nor is one that was IN_PROGRESS then, even if it is
 //!   completed meanwhile, unless the request says so.
-//! - **E2** One entry is on its way at a time, with a pause before the next. The pause grows with the
+//! - One entry is on its way at a time, with a pause before the next. The pause grows with the
 //!   time that the entry took, so the erase gives way when the cluster is busy.
-//! - **E3** A request that has come some way never ends with an error. It says how far it has come,
+//! - A request that has come some way never ends with an error. It says how far it has come,
 //!   and the next one goes on from there, under any leader. If the outcome of an entry is unknown, its
 //!   records may be missing in the counts.
 
@@ -86,7 +86,7 @@ pub(crate) async fn run(
     request: &EraseRequest,
     deadline: Instant,
 ) -> Outcome<Reply> {
-    // E1: the entry for one record cannot say when the erase began.
+    // The entry for one record cannot say when the erase began.
     let began_earlier = request.from.is_some() && leader.state.version() >= EraseMany::SINCE;
     let done = match &request.what {
         EraseWhat::Record(name) if !began_earlier => {
@@ -152,7 +152,7 @@ impl LeaderService {
         let Progress { after, mut erased, .. } = progress;
         match ended {
             Ok(true) => Ok(Ok(erased)),
-            // E3: the caller goes on from what was erased so far.
+            // The caller goes on from what was erased so far.
             Ok(false) | Err(_) if after != before => {
                 erased.next = after.map(|after| match self.state.version() >= TIMED_SINCE {
                     true => EraseFrom::timed(began.clock_ms, after),
@@ -226,7 +226,7 @@ impl LeaderService {
         Ok(found.await?)
     }
 
-    /// E2: deletes some records with one entry.
+    /// Deletes some records with one entry.
     async fn erase_part(
         &self,
         request: &EraseRequest,

@@ -1,6 +1,6 @@
 //! The operator's first credential.
 //!
-//! - **K6** A new cluster has no credentials, so no client could create one. So each node has the hash
+//! - A new cluster has no credentials, so no client could create one. So each node has the hash
 //!   of the operator's first credential in its settings. It counts while the cluster has none. The
 //!   leader puts it into the log at once, and before any other change of credentials. So it goes on
 //!   counting when others are created.

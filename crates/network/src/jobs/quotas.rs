@@ -1,6 +1,6 @@
 //! The leader lets a new quota count the records that were there before it.
 //!
-//! - **UL3** Existing records are counted with small entries and pauses. Another leader goes on where
+//! - Existing records are counted with small entries and pauses. Another leader goes on where
 //!   the last one has ended, because that stands in the state.
 
 use std::io;
@@ -27,7 +27,7 @@ const LOOKED_AT: usize = 10_000;
 /// Most quotas that share an entry. So one with few records does not wait for one with many.
 const TOGETHER: usize = 64;
 
-/// Lets new quotas count the records that there are, while this node leads (UL3).
+/// Lets new quotas count the records that there are, while this node leads.
 pub(crate) async fn count(leader: Arc<LeaderService>) {
     loop {
         let _ = timeout(EVERY, leader.quota_set.notified()).await;

@@ -1,10 +1,10 @@
 //! Decides the commands of a batch: duplicates by a read, like single ones, and the others in one log
 //! entry.
 //!
-//! - **Q4** The commands on one record take effect in their order. So only the first one may be read,
+//! - The commands on one record take effect in their order. So only the first one may be read,
 //!   and it is read before the others are proposed.
 //!
-//! Otherwise the entry goes first and stands for the read index (Q2), so a batch takes one round trip.
+//! Otherwise the entry goes first and stands for the read index, so a batch takes one round trip.
 //! If a record changes meanwhile and its acquire is no duplicate after all, that takes another entry.
 
 use std::collections::HashSet;
@@ -143,7 +143,7 @@ impl LeaderService {
             return Ok(false);
         }
         self.gate.check_may_propose(&proposed)?;
-        // Y4: a position stands for all commands of a request.
+        // A position stands for all commands of a request.
         let offeree = offeree.filter(|_| proposed.len() == commands.len());
         let decided = self.proposer.propose_for(offeree, authority, proposed, deadline).await?;
         for (result, decided) in open.into_iter().zip(decided) {
@@ -152,8 +152,8 @@ impl LeaderService {
         Ok(true)
     }
 
-    /// Answers the duplicates, after a read index or an entry (Q2). Those that have ceased to be
-    /// duplicates stay open. One tick at most makes the clock recent enough for all of them (Q1).
+    /// Answers the duplicates, after a read index or an entry. Those that have ceased to be
+    /// duplicates stay open. One tick at most makes the clock recent enough for all of them.
     async fn read_open(
         &self,
         commands: &[Command],

@@ -15,7 +15,7 @@ use crate::request::undecided::{Outcome, Undecided};
 /// Gets the result of one request.
 pub(crate) trait Caller: Send + Sync {
     fn is_waiting(&self) -> bool;
-    /// P3: whether the caller still waits, just before its commands go into an entry. After `true` they
+    /// Whether the caller still waits, just before its commands go into an entry. After `true` they
     /// may commit, so a caller that times out must report an unknown outcome.
     fn claim(&self) -> bool;
     /// Takes one decision for each command, or the reason why there are none. Called once, except
@@ -34,7 +34,7 @@ impl fmt::Debug for dyn Caller {
 }
 
 /// How far a proposal has come. If its caller times out, this decides between *refused* and
-/// *unknown* (P2).
+/// *unknown*.
 #[derive(Debug, Default)]
 pub(crate) struct ProposalState(AtomicU8);
 

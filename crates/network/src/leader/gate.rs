@@ -1,14 +1,14 @@
 //! What may pass to the log: by the caller's credential, the cluster version, free space and a restore.
 //!
-//! - **K3** The leader decides, by its applied credentials, when it takes a request and each time
+//! - The leader decides, by its applied credentials, when it takes a request and each time
 //!   that a waiting request may be answered. A node that forwards a request judges nothing: it could
 //!   still know a revoked credential, or not know a new one yet. It sends the caller's credential, as
 //!   a hash, with the request.
-//! - **K4** A caller is refused before any record is read. So neither the refusal nor its timing tells
+//! - A caller is refused before any record is read. So neither the refusal nor its timing tells
 //!   whether a record exists.
-//! - **K5** The status and the metrics of a node work without a leader. Any node decides those by
+//! - The status and the metrics of a node work without a leader. Any node decides those by
 //!   what it has applied itself.
-//! - **K10** An open cluster has no credentials. It asks no client for one, so any client could add
+//! - An open cluster has no credentials. It asks no client for one, so any client could add
 //!   one that would count once the cluster is secured. So clients of an open node cannot change
 //!   credentials.
 
@@ -37,7 +37,7 @@ pub(crate) struct Gate {
     pub(crate) state: StateStore,
     pub(crate) time: Arc<LeaderTime>,
     pub(crate) disk_full: Arc<AtomicBool>,
-    /// The operator's first credential, from the settings of this node (K6).
+    /// The operator's first credential, from the settings of this node.
     pub(crate) first_admin: Option<Principal>,
 }
 
@@ -47,7 +47,7 @@ impl Gate {
     ///
     /// # Errors
     /// [`Refusal::Unauthenticated`], [`Refusal::PermissionDenied`]. [`Refusal::InvalidArgument`] for a
-    /// change of credentials on an open node (K10).
+    /// change of credentials on an open node.
     pub(crate) fn authorize(
         &self,
         operation: Operation<'_>,
@@ -117,7 +117,7 @@ impl Gate {
     ) -> Result<Option<&'a Grants>, Refusal> {
         let Authority::Client(principal) = authority else { return Ok(None) };
         let principal = principal.as_ref();
-        // The applied clock stands still in an idle cluster. So a follower needs its estimate (K5).
+        // The applied clock stands still in an idle cluster. So a follower needs its estimate.
         let clock_ms = self.time.estimate_ms().unwrap_or(0);
         let clock_ms = clock_ms.max(self.state.applied().clock_ms);
         // The operator's configured credential counts while the cluster has none.
@@ -180,7 +180,7 @@ impl Gate {
         check_version(needed, self.state.version())
     }
 
-    /// K6: changes of credentials wait until the operator's first one is in the log.
+    /// Changes of credentials wait until the operator's first one is in the log.
     fn check_has_admin(&self, commands: &[Command]) -> Outcome<()> {
         let changes = commands.iter().any(|command| matches!(command, Command::Access(_)));
         if changes && self.first_admin.is_some() && self.state.access().is_empty() {
@@ -207,7 +207,7 @@ impl Gate {
     }
 }
 
-/// K10: clients of an open node cannot change credentials.
+/// Clients of an open node cannot change credentials.
 pub(crate) fn check_open(command: &Command, authority: Authority) -> Result<(), Refusal> {
     if let (Command::Access(_), Authority::Open) = (command, authority) {
         let reason = "this cluster is open: it asks nobody for a credential, and has none. \

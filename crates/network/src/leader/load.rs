@@ -97,7 +97,7 @@ impl LeaderService {
 
     /// Loads the records whose payloads the answer may have, and estimates their memory in bytes. What
     /// the disk has not delivered by `deadline` is left out. Reads no record that the caller may not
-    /// read, as far as this node knows (K4).
+    /// read, as far as this node knows.
     pub(crate) async fn load_for(
         &self,
         ask: &Ask,

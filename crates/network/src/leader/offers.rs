@@ -1,10 +1,10 @@
 //! The leader's part of early answers. `router::early` has the voter's, and
 //! `docs/internals/early-answers.md` the argument.
 //!
-//! - **Y1** The leader *offers* an entry to a voter if that voter's acknowledgement would commit it:
+//! - The leader *offers* an entry to a voter if that voter's acknowledgement would commit it:
 //!   the entry is of the leader's term, and the voter and those that have synced it are a quorum of
-//!   the latest members in the log. The voter is recorded as seen, as for an acknowledgement (N1).
-//! - **Y3** A read index is at least the last entry that was offered. A voter may have answered by it.
+//!   the latest members in the log. The voter is recorded as seen, as for an acknowledgement.
+//! - A read index is at least the last entry that was offered. A voter may have answered by it.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -34,7 +34,7 @@ pub(crate) struct Offers {
 #[derive(Debug)]
 pub(crate) struct Wanted {
     pub(crate) entry: Arc<Entry>,
-    /// The term that the proposal is bound to (P1).
+    /// The term that the proposal is bound to.
     pub(crate) term: u64,
     /// The entry is not before this index. Raft tells its index only with the answers.
     pub(crate) from: u64,
@@ -52,13 +52,13 @@ impl Offers {
         self.log.bounds().1 + 1
     }
 
-    /// Y3: the last entry that was offered.
+    /// The last entry that was offered.
     pub(crate) fn last(&self) -> Option<LogId> {
         *self.last.lock()
     }
 
-    /// Offers an entry to each node as soon as Y1 allows it. Returns when all have their offer, or when
-    /// this node no longer leads in the entry's term.
+    /// Offers an entry to each node once its acknowledgement would commit it. Returns when all have
+    /// their offer, or when this node no longer leads in the entry's term.
     pub(crate) async fn make(&self, mut wanted: Wanted) {
         let (mut metrics, mut found) = (self.raft.metrics(), None);
         loop {
@@ -78,7 +78,7 @@ impl Offers {
         }
     }
 
-    /// The id of the entry, once it is in the log. Y4: two entries can be equal, so its address counts.
+    /// The id of the entry, once it is in the log. Two entries can be equal, so its address counts.
     fn find(&self, wanted: &mut Wanted) -> Option<LogId> {
         let appended = self.log.read(wanted.from, u64::MAX).ok()?;
         appended.into_iter().find_map(|entry| {
@@ -88,7 +88,7 @@ impl Offers {
         })
     }
 
-    /// Y1: the voters that may get an offer of an entry. None if this node does not lead in `term`.
+    /// The voters that may get an offer of an entry. None if this node does not lead in `term`.
     fn voters(
         &self,
         now: &RaftMetrics<TypeConfig>,
@@ -109,7 +109,7 @@ impl Offers {
         Some(members.voter_ids().filter(completes).filter(is_seen).collect())
     }
 
-    /// Y3: before the offer leaves.
+    /// Records an offer before it leaves, so that later reads wait for its entry.
     fn note(&self, offered: LogId) {
         let mut last = self.last.lock();
         *last = last.max(Some(offered));
@@ -123,7 +123,7 @@ fn completes_quorum(configurations: &[BTreeSet<u64>], synced: &BTreeSet<u64>, vo
     })
 }
 
-/// Y3: the index that a read waits for, from Raft's and from the last offer before the read. An offer
+/// The index that a read waits for, from Raft's and from the last offer before the read. An offer
 /// of an earlier term is covered by Raft's, or was never taken.
 pub(crate) fn read_index(term: u64, of_raft: u64, offered: Option<LogId>) -> u64 {
     let offered = offered.filter(|id| *id.committed_leader_id() == CommittedLeaderId::new(term));

@@ -3,11 +3,11 @@
 //! It stamps the scheduler's entries and gives them to openraft. It also decides whether a command
 //! without an answer was *refused* or is *unknown*.
 //!
-//! - **P1** The stamp is the leader's present in one term, and the proposal is bound to that term.
+//! - The stamp is the leader's present in one term, and the proposal is bound to that term.
 //!   openraft refuses the proposal under any other leader.
-//! - **P2** A proposal is *refused* only if it was never given to openraft, or if openraft refused
+//! - A proposal is *refused* only if it was never given to openraft, or if openraft refused
 //!   it before appending it. Any other proposal without an answer is *unknown*.
-//! - **P3** A proposal is dropped before it goes into an entry if its caller no longer waits.
+//! - A proposal is dropped before it goes into an entry if its caller no longer waits.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -215,7 +215,7 @@ impl Task {
     }
 }
 
-/// P2: gives each request its answers, or says whether its commands can still commit.
+/// Gives each request its answers, or says whether its commands can still commit.
 fn respond(
     requests: Vec<(usize, Request)>,
     mut commands: &[Command],

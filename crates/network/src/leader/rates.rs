@@ -1,9 +1,9 @@
 //! The rates of quotas, which the leader keeps.
 //!
-//! - **UL1** A rate concerns requests that would add a record. It is checked when a request arrives,
+//! - A rate concerns requests that would add a record. It is checked when a request arrives,
 //!   before the log. After a wait it is not checked again. A record is charged once, however many
 //!   requests ask for it before it exists.
-//! - **UL2** Rates are not replicated. A new leader begins with all rates unused.
+//! - Rates are not replicated. A new leader begins with all rates unused.
 
 use std::collections::{BTreeMap, HashSet};
 use std::sync::Arc;
@@ -97,7 +97,7 @@ impl Drop for Charge {
 }
 
 impl Rates {
-    /// UL1: refuses an acquire that would add a record, if a rate of its scope is used up.
+    /// Refuses an acquire that would add a record, if a rate of its scope is used up.
     pub(super) fn charge(
         &self,
         state: &StateStore,

@@ -1,4 +1,4 @@
-//! Answers by a read: linearizable (Q2), and at a clock at which the record can be judged (Q1).
+//! Answers by a read: linearizable, and at a clock at which the record can be judged.
 
 use tenure_api::Refusal;
 use tenure_api::frame::Decided;
@@ -23,7 +23,7 @@ pub(crate) fn read_at(applied: Applied) -> At {
 
 impl LeaderService {
     /// Returns once a majority has confirmed that this node led after the call, and the state
-    /// covers everything that was committed by then (Q2).
+    /// covers everything that was committed by then.
     pub(crate) async fn read_index(&self, deadline: Instant) -> Outcome<()> {
         self.gate.present()?;
         match timeout_at(deadline, self.read_index.confirm()).await {
@@ -32,7 +32,7 @@ impl LeaderService {
         }
     }
 
-    /// A linearizable read of a record, at a clock at which it can be judged (Q1).
+    /// A linearizable read of a record, at a clock at which it can be judged.
     pub(super) async fn read_linearizable(
         &self,
         name: &Name,
@@ -42,7 +42,7 @@ impl LeaderService {
         self.read_current(name, deadline).await
     }
 
-    /// Reads the applied record. If the answer depends on a tick, commits one first (Q1).
+    /// Reads the applied record. If the answer depends on a tick, commits one first.
     pub(super) async fn read_current(&self, name: &Name, deadline: Instant) -> Outcome<RecordAt> {
         let seen = self.fetch(name, deadline).await?;
         if self.is_current(&seen)? {
@@ -66,7 +66,7 @@ impl LeaderService {
         self.time.estimate_ms().is_none_or(|ms| ms.saturating_sub(clock_ms) > STALE_LEASE_MS)
     }
 
-    /// Whether an answer by this record depends on no tick (Q1).
+    /// Whether an answer by this record depends on no tick.
     pub(super) fn is_current(&self, (record, applied): &RecordAt) -> Outcome<bool> {
         Ok(!needs_tick(record.as_deref(), applied.clock_ms, self.gate.present()?.ms))
     }
@@ -116,8 +116,8 @@ pub(super) fn answer_despite(refusal: &Refusal, command: &Command, seen: &Seen) 
     (!is_held || *refusal == Refusal::StorageFull).then_some(decided)
 }
 
-/// Whether a read needs a tick first: for Q1, or because the lease that it shows would be older
-/// than [`STALE_LEASE_MS`].
+/// Whether a read needs a tick first: to judge a deadline, or because the lease that it shows would
+/// be older than [`STALE_LEASE_MS`].
 fn needs_tick(record: Option<&Record>, clock_ms: u64, present_ms: u64) -> bool {
     let Some(record) = record else { return false };
     let shows_lease = matches!(record.state, State::InProgress { .. });

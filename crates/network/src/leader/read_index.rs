@@ -1,7 +1,7 @@
 //! Linearizable reads by read index (Raft thesis, section 6.4).
 //!
 //! Reads are confirmed in *rounds*. In a round, a majority confirms that this node still leads, and
-//! then the state catches up with what was committed or offered (Y3) at that moment. A round answers
+//! then the state catches up with what was committed or offered at that moment. A round answers
 //! only reads that arrived before it began. While a round is in flight, new reads wait for the next
 //! one, for up to [`BATCH_DELAY`]. The limit matters when a majority is far away: a read would
 //! otherwise wait for two round trips.

@@ -72,10 +72,10 @@ impl LeaderService {
         let until = deadlines.wait.unwrap_or_else(Instant::now);
         let mut place = self.waiters.join(acquire, limit, arrived.ms, authority.credential())?;
         let command = Command::Acquire(acquire.clone());
-        // UL1: a request that has waited is not charged.
+        // A request that has waited is not charged.
         let mut is_charged = is_confirmed;
         loop {
-            // K3: the credential may have been revoked while the request waited.
+            // The credential may have been revoked while the request waited.
             self.gate.check_runs(&acquire.name, authority).map_err(Undecided::Refused)?;
             // Before the slots are read, so that they show the outcome of an earlier request.
             let turn = self.schedule.with(|it| it.waiters.turn(&place.id));
@@ -271,7 +271,7 @@ pub(super) fn lease_until_ms(record: &Record) -> Option<u64> {
     Some(lease_until_ms)
 }
 
-/// Q2: whether the state has an entry that this leader has stamped after a request arrived.
+/// Whether the state has an entry that this leader has stamped after a request arrived.
 fn is_stamped_after(applied: Applied, arrived: Present) -> bool {
     applied.term == arrived.term && applied.clock_ms > arrived.ms
 }

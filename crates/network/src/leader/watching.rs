@@ -55,7 +55,7 @@ impl LeaderService {
             }
             let lease_ends_ms = record.as_deref().and_then(lease_until_ms);
             self.wait_for_change(watch.woken(), lease_ends_ms, until).await;
-            // K3: the credential may have been revoked meanwhile.
+            // The credential may have been revoked meanwhile.
             self.gate.check(Some(&need), authority).map_err(Undecided::Refused)?;
         }
     }

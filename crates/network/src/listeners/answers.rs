@@ -22,7 +22,7 @@ pub(crate) fn method_not_allowed(allowed: Option<HeaderValue>) -> AxumResponse {
     response
 }
 
-/// A body, and its memory reservation until it is written (B1 of the budget).
+/// A body, and its memory reservation until it is written.
 struct HeldBody {
     body: Vec<u8>,
     _reservations: Reservations,

@@ -336,7 +336,7 @@ impl Caller for PendingCommand {
 
 impl PendingCommand {
     /// Answers the request if there is memory for the payload. If not, a task waits for memory and
-    /// repeats the request (B3 of the budget).
+    /// repeats the request.
     fn decided(self, decided: Decided, command: &Command) {
         let answers = &self.client.router.budget.answers;
         let Some(reservation) = answers.try_take(weight::answer(&decided.answer), self.credential)
@@ -402,7 +402,7 @@ impl Client {
         Ok(())
     }
 
-    /// K1: notes that a client has spoken as a node.
+    /// Notes that a client has spoken as a node.
     fn forged(&self, connected: Connected, refusal: &Refusal) {
         let authority = connected.authority();
         let origin = Origin {

@@ -96,7 +96,7 @@ pub(crate) async fn guard(app: &App, request: Request, next: &Routes) -> AxumRes
     response
 }
 
-/// Answers a request unless its caller has to pause after failed logins (K7).
+/// Answers a request unless its caller has to pause after failed logins.
 async fn log_in(app: &App, request: Request, next: &Routes) -> AxumResponse {
     let Origin { authority, from, .. } = Origin::noted(request.extensions());
     let from = from.unwrap_or(IpAddr::from([0, 0, 0, 0]));
@@ -110,7 +110,7 @@ async fn log_in(app: &App, request: Request, next: &Routes) -> AxumResponse {
     };
     let is_small =
         request.body().size_hint().upper().is_some_and(|bytes| bytes <= UNAUTHENTICATED_BYTES);
-    // K8: a large body is read only for a caller whose credential counts.
+    // A large body is read only for a caller whose credential counts.
     let checked = if is_small || login.is_authenticated() {
         login.check()
     } else {

@@ -4,7 +4,7 @@
 //! them. If a request is too large, or if there is no memory for it, it is refused and its frame is
 //! skipped. The first bytes of a frame are enough to know the id of the request.
 //!
-//! - **K8** On a secured node, a client gets only about [`UNAUTHENTICATED`] bytes of memory for a
+//! - On a secured node, a client gets only about [`UNAUTHENTICATED`] bytes of memory for a
 //!   request until its credential has counted. For a larger one, the node first asks the leader
 //!   about the credential.
 
@@ -28,7 +28,7 @@ const FRAME: Duration = Duration::from_secs(30);
 /// Bytes of a frame that need no reservation. Every command without a payload fits.
 const FREE: usize = 64 * 1024;
 
-/// K8. Every command without a payload fits.
+/// Maximum size of a request before its credential is checked. Every command without a payload fits.
 pub(crate) const UNAUTHENTICATED: usize = 8 * 1024;
 
 /// What was read.

@@ -1,9 +1,9 @@
 //! The answers of one connection that wait to be written.
 //!
-//! - **O1** A request keeps its place on the connection and its memory until its answer is written.
+//! - A request keeps its place on the connection and its memory until its answer is written.
 //!   So a client that does not read its answers gets refusals first, and then its connection is
 //!   closed. If the client's machine is gone, the kernel closes the connection.
-//! - **O2** Small answers are written before large ones, and large ones one at a time. So a
+//! - Small answers are written before large ones, and large ones one at a time. So a
 //!   heartbeat waits for one large answer at most.
 
 use std::collections::VecDeque;
@@ -100,11 +100,11 @@ impl<H> Outbox<H> {
                 std::mem::swap(&mut small, &mut queue.small);
                 queue.large.pop_front()
             };
-            // O2: small answers go first.
+            // Small answers go first.
             write.write_all(&small.bytes).await?;
             small.bytes.clear();
             small.bytes.shrink_to(KEPT_BYTES);
-            // O1: their memory is free only once they are written.
+            // Their memory is free only once they are written.
             small.held.clear();
             if let Some(large) = large {
                 write.write_all(&large.bytes).await?;

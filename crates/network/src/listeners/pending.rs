@@ -1,10 +1,10 @@
 //! The commands of one connection that wait for the leader's decision. They wait in a table, so
 //! they need no task each.
 //!
-//! - **X1** Whichever part removes a request from the table answers it. So each request is answered
+//! - Whichever part removes a request from the table answers it. So each request is answered
 //!   once: with its decision, or at its deadline. Then it is *unknown* if it is in a log entry, and
-//!   *refused* if not (P2 in `leader::propose`).
-//! - **X2** A request goes into a log entry only while it is in the table. After it was removed, it
+//!   *refused* if not.
+//! - A request goes into a log entry only while it is in the table. After it was removed, it
 //!   is never proposed.
 
 use std::collections::BTreeMap;
@@ -88,7 +88,7 @@ impl Pending {
         number
     }
 
-    /// X2: whether the request still waits. After `true` it is part of a log entry.
+    /// Whether the request still waits. After `true` it is part of a log entry.
     pub(crate) fn claim(&self, number: u64) -> bool {
         match self.table.lock().waiting.get(&number) {
             Some((_, Handler::Leader(state))) => state.claim(),
@@ -120,7 +120,7 @@ impl Pending {
         self.table.lock().waiting.contains_key(&number)
     }
 
-    /// X1: removes a request, because its answer is there.
+    /// Removes a request, because its answer is there.
     pub(crate) fn take(&self, number: u64) -> Option<PendingRequest> {
         let mut table = self.table.lock();
         table.waiting.remove(&number).map(|(waiting, _)| *waiting)

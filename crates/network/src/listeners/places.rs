@@ -4,28 +4,28 @@
 //! connection has no role yet, and is *unclassified*. Its first request gives it a role. So
 //! any number of clients cannot take the places of peers or of the operator.
 //!
-//! - **C1** If all places of a role are taken, a new connection replaces the one of that role that
+//! - If all places of a role are taken, a new connection replaces the one of that role that
 //!   was idle longest. A connection with a request in flight is not idle.
-//! - **C2** An unclassified connection has no request in flight. So a new connection always gets a
+//! - An unclassified connection has no request in flight. So a new connection always gets a
 //!   place, once the port has read what the other new ones have sent. Requests that are answered at
 //!   once, such as the health checks of an orchestrator, do not need a role.
-//! - **C3** If a request finds no place, it is refused before any work is done for it. Heartbeats,
+//! - If a request finds no place, it is refused before any work is done for it. Heartbeats,
 //!   completes and releases are not refused: a holder must not lose its lease because many others
 //!   wait. Their connection stays unclassified, but it is not idle while the request is in flight.
-//! - **C4** A connection that is replaced is closed before the new one is served. So a port has at
+//! - A connection that is replaced is closed before the new one is served. So a port has at
 //!   most as many file descriptors as places, plus one for the connection that it is accepting.
-//! - **C5** If one address has more than a quarter of the unclassified places, its own connections are
+//! - If one address has more than a quarter of the unclassified places, its own connections are
 //!   replaced first. So one machine that opens connections without end, or begins TLS handshakes and
 //!   does not go on, costs itself its places, and not others.
-//! - **C6** A connection is *authenticated* if its caller needs no credential, or has one that this node
+//! - A connection is *authenticated* if its caller needs no credential, or has one that this node
 //!   knows to be valid. An unauthenticated one never gets the place of an operator. A request in flight
 //!   does not protect it, nor does an answer that it has not read, and it is replaced before
 //!   authenticated ones. So an outsider cannot take the places of those for whom the node works.
-//! - **C7** In the place of an operator, only a caller that may operate counts as authenticated. So no
+//! - In the place of an operator, only a caller that may operate counts as authenticated. So no
 //!   client can keep the operator from revoking its credential.
-//! - **C8** One address has at most [`Slots::per_address`] places of clients. Beyond that, C1 and C3
-//!   hold among its own connections.
-//! - **C9** If all places of clients are taken, a credential replaces a connection of the credential that
+//! - One address has at most [`Slots::per_address`] places of clients. Beyond that, replacement and
+//!   refusal hold among its own connections.
+//! - If all places of clients are taken, a credential replaces a connection of the credential that
 //!   has the most, if that has at least two more. It takes an idle one if there is any, and else the
 //!   newest, even with requests in flight. So one credential cannot keep the others out.
 
@@ -126,7 +126,7 @@ const ROLES: [Role; 4] = [Role::Unclassified, Role::Client, Role::Peer, Role::Op
 pub(crate) struct Port {
     places: Slots,
     connections: Mutex<Connections>,
-    /// C4: each connection has a permit until it is closed.
+    /// Each connection has a permit until it is closed.
     open: Arc<Semaphore>,
 }
 
@@ -153,7 +153,7 @@ struct Connection {
     state: AtomicU8,
     /// Whether an answer waits because the other side does not read.
     has_unread: AtomicBool,
-    /// C6, as of the last request.
+    /// Whether the connection was authenticated at its last request.
     is_authenticated: AtomicBool,
     /// The credential of the last request.
     caller: Mutex<Option<Principal>>,
@@ -184,7 +184,7 @@ impl Port {
     }
 
     /// Gives a new connection an unclassified place. If it replaces another one, waits until that
-    /// is closed (C2, C4).
+    /// is closed.
     pub(crate) async fn enter(self: &Arc<Self>, from: IpAddr) -> io::Result<Place> {
         let connection = Arc::new(Connection {
             from,
@@ -210,7 +210,7 @@ impl Port {
         Ok(place)
     }
 
-    /// Takes the protection of C6 from the connections whose credential is no longer valid. They stay
+    /// Marks the connections whose credential is no longer valid as unauthenticated. They stay
     /// open, so that their callers learn why, unless they hold memory for answers that nobody reads.
     pub(crate) fn demote(&self, is_valid: impl Fn(Principal) -> bool) {
         let all: Vec<_> = {
@@ -234,8 +234,8 @@ impl Connections {
         self.roles.entry(role).or_default()
     }
 
-    /// Gives a connection a place of this role, and returns its number. It may replace an idle one
-    /// (C1). None if there is no idle one.
+    /// Gives a connection a place of this role, and returns its number. It may replace an idle one.
+    /// None if there is no idle one.
     fn admit(&mut self, role: Role, places: &Slots, connection: &Arc<Connection>) -> Option<u64> {
         let number = self.last + 1;
         let role_group = self.role_group(role);
@@ -281,7 +281,7 @@ impl SameRole {
         found.map(|(number, _)| *number)
     }
 
-    /// C9: the connection that `owner` may replace. None if no credential has two more than it.
+    /// The connection that `owner` may replace. None if no credential has two more than it.
     fn reclaim_for(&self, owner: CredentialId) -> Option<u64> {
         let mut counts: BTreeMap<CredentialId, usize> = BTreeMap::new();
         for other in self.connections.values().filter_map(|connection| connection.owner()) {
@@ -295,7 +295,7 @@ impl SameRole {
         self.idle(is_its).or_else(|| self.idle(|_| true)).or_else(newest)
     }
 
-    /// C5: the address with more than a quarter of all connections. The one with most, if there are
+    /// The address with more than a quarter of all connections. The one with most, if there are
     /// several.
     fn greedy(&self) -> Option<IpAddr> {
         let mut counts: BTreeMap<IpAddr, usize> = BTreeMap::new();
@@ -321,7 +321,7 @@ impl Connection {
         if !has_requests && !self.has_unread.load(Ordering::Relaxed) {
             return self.change_state(QUIET, IDLE) == IDLE;
         }
-        // C6. It may never become quiet: while an answer waits, the port does not read on.
+        // It may never become quiet: while an answer waits, the port does not read on.
         !self.is_authenticated() && self.state.swap(IDLE, Ordering::Relaxed) == IDLE
     }
 
@@ -338,12 +338,12 @@ impl Place {
         *self.connection.caller.lock() = caller;
     }
 
-    /// Gives the connection a place of this role, or that of a client if its caller is not authenticated
-    /// (C6). Called before each request.
+    /// Gives the connection a place of this role, or that of a client if its caller is not
+    /// authenticated. Called before each request.
     ///
     /// # Errors
     /// [`Refusal::Overloaded`] if all other connections of that role have requests in flight, or if
-    /// this one is being closed (C3).
+    /// this one is being closed.
     pub(crate) fn take(&self, role: Role, is_authenticated: bool) -> Result<(), Refusal> {
         self.connection.is_authenticated.store(is_authenticated, Ordering::Relaxed);
         let role = if is_authenticated { role } else { Role::Client };
@@ -363,7 +363,8 @@ impl Place {
         Ok(())
     }
 
-    /// C7. Called after each [`Place::take`], whatever it has returned.
+    /// Withdraws the protection of an operator's place from a caller that may not operate. Called
+    /// after each [`Place::take`], whatever it has returned.
     pub(crate) fn check_operator(&self, operates: impl FnOnce() -> bool) {
         let (role, _) = *self.at.lock();
         if role == Role::Operator && !operates() {
@@ -506,14 +507,14 @@ mod tests {
         }
         let (first, second) = (stranger(&port).await, stranger(&port).await);
         let mut third = std::pin::pin!(port.enter(HERE));
-        assert!(third.as_mut().now_or_never().is_none(), "C4");
+        assert!(third.as_mut().now_or_never().is_none(), "the replaced connection is closed first");
         assert!(is_closed(&first) && !is_closed(&second));
         assert!(first.take(Role::Client, true).is_err(), "it is being closed");
         drop(first);
         drop(third.await.unwrap());
         assert!(
             others.iter().all(|place| !is_closed(place)),
-            "C1: a stranger replaces only a stranger"
+            "a stranger replaces only a stranger"
         );
         // The connection that was dropped before it was served has left no entry.
         assert_eq!(port.connections.lock().role_group(Role::Unclassified).connections.len(), 1);
@@ -581,7 +582,7 @@ mod tests {
             let place = client(&port).await.unwrap();
             clients.push((place.requests().try_acquire_owned().unwrap(), place));
         }
-        assert!(matches!(client(&port).await, Err(Refusal::Overloaded { .. })), "C3");
+        assert!(matches!(client(&port).await, Err(Refusal::Overloaded { .. })));
         let other = stranger(&port).await;
         other.take(Role::Operator, true).unwrap();
         other.take(Role::Peer, true).unwrap();
@@ -604,9 +605,9 @@ mod tests {
             set(&place, ACTIVE);
             outsiders.push((place.requests().try_acquire_owned().unwrap(), place));
         }
-        assert!(!is_closed(&operator) && !is_closed(&a), "C6");
+        assert!(!is_closed(&operator) && !is_closed(&a));
         let (b, c) = (client(&port).await.unwrap(), client(&port).await.unwrap());
-        assert!(outsiders.iter().all(|(_, place)| is_closed(place)), "C6");
+        assert!(outsiders.iter().all(|(_, place)| is_closed(place)));
         assert!([&a, &b, &c].into_iter().all(|place| !is_closed(place)));
     }
 

@@ -67,7 +67,7 @@ const NAME_KEY_SINCE: ClusterVersion = ClusterVersion(3);
 type Shared = State<Arc<App>>;
 
 /// Noted with a batch whose connection has got no place. It gets this refusal, unless it comes from
-/// holders (C3).
+/// holders.
 #[derive(Clone)]
 pub(super) struct NoPlace(pub(super) Refusal);
 
@@ -224,8 +224,7 @@ async fn read_batch(
     body::batch(&received, fresh_attempt)
 }
 
-/// A large body waits for a reservation. Until then, the rest of it stays in the socket (B2 and B6
-/// of the budget).
+/// A large body waits for a reservation. Until then, the rest of it stays in the socket.
 async fn collect(
     app: &App,
     origin: Origin,
@@ -269,7 +268,7 @@ impl FromRequestParts<Arc<App>> for Origin {
     }
 }
 
-/// Checks that the caller may see this node, by what the node itself knows (K5).
+/// Checks that the caller may see this node, by what the node itself knows.
 fn observe(app: &App, origin: Origin) -> Result<(), Refusal> {
     let need = Need::Cluster(ClusterVerb::Observe);
     let checked = app.router.leader.gate.check(Some(&need), origin.authority);
@@ -467,7 +466,7 @@ async fn get_payload(
     answer(answered.await)
 }
 
-/// Lets the leader decide whether the caller may do something on this node (K3).
+/// Lets the leader decide whether the caller may do something on this node.
 async fn allow(
     app: &App,
     origin: Origin,

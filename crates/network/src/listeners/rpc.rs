@@ -155,7 +155,7 @@ impl Service {
             return Welcome::Refused { reason: "this node is shutting down".to_owned() };
         }
         if let (Role::Peer { .. }, Err(why)) = (hello.role, is_peer) {
-            // K1: a peer needs a node certificate of this cluster.
+            // A peer needs a node certificate of this cluster.
             let reason = format!("only nodes of this cluster may send Raft messages: {why}");
             return Welcome::Refused { reason };
         }

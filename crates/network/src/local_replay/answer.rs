@@ -1,4 +1,4 @@
-//! Answers duplicates: L6 and L7 of [`super`].
+//! Answers duplicates from this node's own state, if the bound and the credential allow it.
 
 use std::collections::HashSet;
 use std::sync::Arc;
@@ -67,7 +67,7 @@ fn completed(
         return None;
     }
     let latest_ms = bound.latest_ms();
-    // K4: before the record is read.
+    // A caller is refused before the record is read.
     let clock_ms = latest_ms.unwrap_or_else(|| leader.state.applied().clock_ms);
     if !is_allowed(leader, need, authority, clock_ms) {
         return None;
@@ -103,7 +103,7 @@ pub(crate) async fn wait(leader: &LeaderService, bound: &Bound, admitted: &Admit
     }
 }
 
-/// L7. A credential that expires before the bound may have expired.
+/// A credential that expires before the bound may have expired.
 fn is_allowed(
     leader: &LeaderService,
     need: &Need<'_>,

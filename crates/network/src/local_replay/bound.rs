@@ -1,4 +1,4 @@
-//! The upper bound of every leader's present: L1, L2 and L4 of [`super`].
+//! The upper bound of every leader's present, as [`super`] derives it.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -53,7 +53,7 @@ impl Bound {
         self.fresh
     }
 
-    /// L8: whether this node uses the bound even while it leads.
+    /// Whether this node uses the bound even while it leads.
     pub(crate) fn quorum_is_far(&self) -> bool {
         self.quorum_is_far.load(Ordering::Relaxed)
     }
@@ -72,12 +72,12 @@ impl Bound {
         self.wanted.notified().await;
     }
 
-    /// L2: the time of this node. Note it before you ask for a tick.
+    /// The time of this node. Note it before you ask for a tick.
     pub(crate) fn now(&self) -> Duration {
         self.clock.boot()
     }
 
-    /// L1: this node has applied a tick that it asked for after `asked`, and its cluster clock is at
+    /// This node has applied a tick that it asked for after `asked`, and its cluster clock is at
     /// `clock_ms`.
     pub(crate) fn learn(&self, asked: Duration, clock_ms: u64) {
         let mut tick = self.tick.lock();
@@ -86,7 +86,7 @@ impl Bound {
         }
     }
 
-    /// The bound, with its margin, in milliseconds of cluster time. None if no tick counts (L4).
+    /// The bound, with its margin, in milliseconds of cluster time. None if no tick counts.
     pub(crate) fn latest_ms(&self) -> Option<u64> {
         let Tick { asked, clock_ms } = (*self.tick.lock())?;
         let elapsed = self.now().saturating_sub(asked);

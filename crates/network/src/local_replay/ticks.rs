@@ -59,7 +59,7 @@ impl Ticks {
         if leads { self.commit().await } else { self.ask_leader().await }
     }
 
-    /// L8. The proposer returns when the tick is applied (L3).
+    /// The proposer returns when the tick is applied.
     async fn commit(&self) -> io::Result<()> {
         let asked = self.bound.now();
         let ticked = self.proposer.tick(Instant::now() + self.dialler.answer_within).await;
@@ -71,7 +71,7 @@ impl Ticks {
     async fn ask_leader(&self) -> io::Result<()> {
         let leader = self.roles.borrow().other_leader.clone();
         let leader = leader.ok_or_else(|| io::Error::other("no other node leads"))?;
-        // L5: a node without an incarnation would accept any leader.
+        // A node without an incarnation would accept any leader.
         if self.state.founding().is_none() {
             return Err(io::Error::other("this node has no incarnation yet"));
         }
@@ -84,7 +84,7 @@ impl Ticks {
         let PeerAnswer::Ticked { index } = connection.call(&frame).await? else {
             return Err(io::Error::other("unexpected response from the leader"));
         };
-        // L3: a tick counts only once this node has applied it.
+        // A tick counts only once this node has applied it.
         let is_there = |applied: &Applied| applied.index >= index;
         let mut applied = self.state.watch_applied();
         let applied = applied.wait_for(is_there).await;

@@ -161,7 +161,7 @@ impl Members {
         Some(newest.id).filter(|id| is_new && !self.dialler.identity.has_seen(*id))
     }
 
-    /// M3: changes the addresses of a member, after a check that it answers there. D12: no other
+    /// Changes the addresses of a member, after a check that it answers there. No other
     /// process may answer as that member at `old_rpc`.
     async fn relocate(
         &self,
@@ -204,7 +204,7 @@ impl Members {
         Err(invalid("rpc", &format!("node {id} is a member already, and {found}")))
     }
 
-    /// D6: adds a node with an empty disk.
+    /// Adds a node with an empty disk.
     async fn join(&self, node: &NodeAddress, deadline: Instant) -> Result<(), Undecided> {
         if !self.read_index.confirm().await {
             return Err(Undecided::NotProposed);

@@ -1,4 +1,4 @@
-//! Finds two processes that run as the same node: D12 of [`crate::raft::identity`].
+//! Finds two processes that run as the same node: *copied disk* in [`crate::raft::identity`].
 
 use std::time::Duration;
 
@@ -66,7 +66,7 @@ pub(crate) async fn refuse_caller(dialler: &PeerDialler, hello: &Hello) -> Optio
         return None;
     };
     let is_known = identity.processes.lock().get(&id) == Some(process);
-    // D2 deals with a node of another incarnation.
+    // The handshake refuses a node of another incarnation.
     if is_known || identity.founding().is_none_or(|mine| mine.incarnation != theirs.incarnation) {
         return None;
     }

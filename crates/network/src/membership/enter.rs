@@ -1,4 +1,5 @@
-//! The checks before a node takes part in Raft: D5, D6 and D7 of [`crate::raft::identity`].
+//! The checks before a node takes part in Raft: *empty disk*, *leader admits* and *outdated disk*
+//! in [`crate::raft::identity`].
 
 use std::io;
 use std::time::Duration;

@@ -5,7 +5,7 @@
 //! id, because it is the newest member at its addresses and was never heard.
 //!
 //! A node with a fixed name, like a pod of a `StatefulSet`, keeps its settings when it loses its disk.
-//! Its old id is refused then (D5). `tenure cluster replace` sets a new one aside for its addresses,
+//! Its old id is refused then. `tenure cluster replace` sets a new one aside for its addresses,
 //! and the node takes that.
 
 use std::io;

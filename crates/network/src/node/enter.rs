@@ -28,7 +28,8 @@ impl Node {
     ) -> Result<(), StartError> {
         let initialized = self.raft.is_initialized().await;
         if initialized.map_err(|error| StartError::Raft(error.to_string()))? {
-            // D12 comes first. D7 would call a copy out of date, and advise to remove the member.
+            // A copied disk is checked first. Otherwise it would count as outdated, and the operator
+            // would be advised to remove the member.
             copies::check_runs_once(&self.raft, dialler).await?;
             self.shake_hands(dialler).await;
             let identity = &dialler.identity;
@@ -55,13 +56,13 @@ impl Node {
         }
     }
 
-    /// D7. A member that is down now makes its check when it is back.
+    /// Checks for an outdated disk. A member that is down now makes its check when it is back.
     async fn shake_hands(&self, dialler: &PeerDialler) {
         let dialled = enter::shake_hands(dialler, others(&self.raft, dialler));
         drop(timeout(self.shared.config.election_max, dialled).await);
     }
 
-    /// A node without a log gets leave from the leader (D6), or from the other first nodes (D5).
+    /// A node without a log gets leave from the leader, or from the other first nodes.
     async fn enter_empty(&self, dialler: &PeerDialler, mode: &JoinMode) -> Result<(), StartError> {
         match mode {
             JoinMode::None => check(dialler, Facts::Empty),

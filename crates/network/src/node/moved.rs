@@ -1,4 +1,4 @@
-//! A node that has moved tells its cluster: M3 of [`crate::raft::addresses`].
+//! A node that has moved tells its cluster. See [`crate::raft::addresses`].
 
 use std::time::Duration;
 
@@ -29,8 +29,8 @@ pub(crate) async fn run(app: &App) {
     }
 }
 
-/// M3: changes the addresses of this node in the log, if they are others than now. Ends when that is
-/// done, when this node is no member any more, or when another process runs as this node (D12).
+/// Changes the addresses of this node in the log, if they are others than now. Ends when that is
+/// done, when this node is no member any more, or when another process runs as this node.
 async fn announce(app: &App) {
     let Member { http, rpc } = app.config.address.clone();
     let this = NodeAddress { id: app.members.dialler.identity.node_id, http, rpc };
@@ -88,7 +88,7 @@ async fn advertise(
     }
     let dialler = &app.members.dialler;
     let mut reason = "there is no other member".to_owned();
-    // M4: the others may have moved too.
+    // The others may have moved too.
     let places = members.nodes().filter(|(id, _)| **id != this.id).flat_map(|(id, member)| {
         let others = dialler.identity.addresses.others(*id, &member.rpc);
         others.into_iter().chain([member.rpc.clone()]).map(|at| (*id, at))

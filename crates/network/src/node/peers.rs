@@ -21,7 +21,7 @@ pub(crate) fn others(raft: &Raft, dialler: &PeerDialler) -> Vec<(u64, String)> {
     others.map(|(id, member)| (*id, member.rpc.clone())).collect()
 }
 
-/// D4 and D7: dials all members again each time that another node gives a reason to.
+/// Dials all members again each time that another node gives a reason to.
 pub(crate) async fn recheck_members(raft: Raft, dialler: PeerDialler) {
     let dial_all = || async {
         dialler.identity.clear_foreign();

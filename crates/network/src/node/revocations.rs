@@ -24,7 +24,7 @@ pub(super) async fn run(leader: Arc<LeaderService>, ports: [Arc<Port>; 2]) {
         for port in &ports {
             port.demote(|caller| leader.gate.check(None, Authority::Client(Some(caller))).is_ok());
         }
-        // Each waiter checks its credential when it wakes (K3).
+        // Each waiter checks its credential when it wakes.
         leader.waiters.wake_all();
     }
 }

@@ -48,7 +48,7 @@ impl Stopwatch {
         }
     }
 
-    /// S4. Needs `way` only for a request that has waited.
+    /// The latency without the wait for a record. Needs `way` only for a request that has waited.
     pub(crate) fn latency(&self, end: Instant, way: impl FnOnce() -> Way) -> Duration {
         let waited = self.waited(end, way).map_or(Duration::ZERO, |(from, to)| to - from);
         (end - self.arrived).saturating_sub(waited)

@@ -3,16 +3,16 @@
 //! The addresses of all members are in the log. Machines move: a host gets another address, and a
 //! pod another name.
 //!
-//! - **M1** A member is dialled at its address in the newest membership, committed or not. So a
+//! - A member is dialled at its address in the newest membership, committed or not. So a
 //!   leader reaches a member that has moved before the change is committed, and it can acknowledge
 //!   the change itself.
-//! - **M2** An address is never trusted. Each side of a connection checks which node the other one is
-//!   (D1). So a wrong address costs contact, and nothing else.
-//! - **M3** A node that starts at other addresses than the log has for it changes them there
+//! - An address is never trusted. Each side of a connection checks which node the other one is. So a
+//!   wrong address costs contact, and nothing else.
+//! - A node that starts at other addresses than the log has for it changes them there
 //!   (`node::moved`). It asks the members that it knows, and they forward this to the leader. The
 //!   leader first checks that the node answers there, with the data of this cluster, and that no other
-//!   process answers for it at the old address (D12).
-//! - **M4** While the log cannot say where a member is, other sources can: the member itself, each
+//!   process answers for it at the old address.
+//! - While the log cannot say where a member is, other sources can: the member itself, each
 //!   time that it dials this node, and the operator (`--peer`). The member is dialled at all these
 //!   addresses at the same time, and the first right answer counts. So one that is out of date does no
 //!   harm. Only if all nodes have moved at once does the operator have to say anything.
@@ -31,11 +31,11 @@ use tenure_storage::{Member, StoredMembership};
 /// The addresses of the other members.
 #[derive(Debug, Default)]
 pub(crate) struct Addresses {
-    /// By the operator (M4).
+    /// By the operator.
     given: BTreeMap<u64, Given>,
-    /// By the newest membership that this node knows (M1).
+    /// By the newest membership that this node knows.
     newest: RwLock<BTreeMap<u64, Member>>,
-    /// RPC addresses of members, by their last handshakes (M4).
+    /// RPC addresses of members, by their last handshakes.
     heard: RwLock<BTreeMap<u64, String>>,
 }
 

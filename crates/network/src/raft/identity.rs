@@ -5,67 +5,67 @@
 //! random. It tells apart two clusters with the same id. The handshake decides what the connection
 //! may be used for. [`crate::participation`] has these rules as one pure function.
 //!
-//! - **D1** A node talks only to the node that it has called. An address can lead to another node,
-//!   for example by an old DNS name or a wrong proxy rule. The votes and acknowledgements of that
-//!   node would then count twice. Both sides check this, because a handshake also contains facts
+//! - **Right peer.** A node talks only to the node that it has called. An address can lead to another
+//!   node, for example by an old DNS name or a wrong proxy rule. The votes and acknowledgements of
+//!   that node would then count twice. Both sides check this, because a handshake also contains facts
 //!   about the node that was called.
-//! - **D2** Nodes of different incarnations exchange no Raft messages, and forward no requests to
-//!   each other. A node that has not applied an incarnation yet accepts messages from any node
-//!   whose log may be the same as its own. A node that has applied one accepts messages only from
-//!   nodes that have the same one in their logs. So a disk of another cluster cannot win a vote. A
-//!   new node, or one that is behind, can follow but cannot lead the nodes that know more.
-//! - **D3** A leader answers no requests before the incarnation is committed. So everything that
-//!   was acknowledged is on a majority that knows the incarnation. A node refuses its leader only
-//!   because of a committed incarnation. One that is not committed may still be overwritten by the
-//!   leader.
-//! - **D4** A node stops if a majority of its voters has another incarnation: then its own disk is
-//!   the foreign one. Before it stops, it dials all of them twice. Only these answers count, not
-//!   earlier ones, and not what a caller says.
-//! - **D5** A node with an empty disk may take part in Raft only if its id was never seen to vote
-//!   or to acknowledge anything. Otherwise a voter that has lost its disk could vote twice. The
-//!   first nodes of a cluster ask each other, and begin when all have answered. Their list may be
-//!   out of date: the cluster has grown, or the others were replaced. So a first node also gives up
-//!   when it gets a call from or for a member that is not on the list. One that is alone on its
-//!   list first waits for such a call.
-//! - **D6** A node that joins later may ask any member, but the leader decides. The leader knows
-//!   every id that was ever used. If the id belongs to a member, the leader first asks all other
-//!   members.
-//! - **D7** A node whose disk was replaced by an older copy stops, like one that has lost its disk.
-//!   Each node remembers how far it has seen each other node come: its last term, and the last
-//!   entry of that term that it has acknowledged. It says so in every handshake within an
-//!   incarnation, before any Raft message. So the node with the older copy learns of it at its
-//!   first contact with a node that knows more. A node that starts dials all other members before
-//!   it takes part in Raft. It goes on when all have answered, or after the longest election
-//!   timeout: a member that is down must not keep the others from starting.
-//!   A machine that is put back together with its memory does not start. But its connections break,
-//!   because their sequence numbers are old. So the leader dials it before the next append, and never
-//!   meets a log conflict below what it has acknowledged.
-//! - **D8** A node stops if a member that it has called is of a later generation: the cluster was
-//!   restored from a backup, or recovered from one disk, and this node was left behind. Otherwise
-//!   the remaining nodes of the old cluster could be a majority, and go on beside the new one. The
-//!   node first records that in its data directory, and the server does not start it again. For
-//!   the same reason, empty nodes do not begin a cluster if one of the first nodes is of a later
+//! - **Same incarnation.** Nodes of different incarnations exchange no Raft messages, and forward no
+//!   requests to each other. A node that has not applied an incarnation yet accepts messages from any
+//!   node whose log may be the same as its own. A node that has applied one accepts messages only
+//!   from nodes that have the same one in their logs. So a disk of another cluster cannot win a vote.
+//!   A new node, or one that is behind, can follow but cannot lead the nodes that know more.
+//! - **Incarnation first.** A leader answers no requests before the incarnation is committed. So
+//!   everything that was acknowledged is on a majority that knows the incarnation. A node refuses its
+//!   leader only because of a committed incarnation. One that is not committed may still be
+//!   overwritten by the leader.
+//! - **Foreign disk.** A node stops if a majority of its voters has another incarnation: then its own
+//!   disk is the foreign one. Before it stops, it dials all of them twice. Only these answers count,
+//!   not earlier ones, and not what a caller says.
+//! - **Empty disk.** A node with an empty disk may take part in Raft only if its id was never seen to
+//!   vote or to acknowledge anything. Otherwise a voter that has lost its disk could vote twice. The
+//!   first nodes of a cluster ask each other, and begin when all have answered. Their list may be out
+//!   of date: the cluster has grown, or the others were replaced. So a first node also gives up when
+//!   it gets a call from or for a member that is not on the list. One that is alone on its list first
+//!   waits for such a call.
+//! - **Leader admits.** A node that joins later may ask any member, but the leader decides. The
+//!   leader knows every id that was ever used. If the id belongs to a member, the leader first asks
+//!   all other members.
+//! - **Outdated disk.** A node whose disk was replaced by an older copy stops, like one that has lost
+//!   its disk. Each node remembers how far it has seen each other node come: its last term, and the
+//!   last entry of that term that it has acknowledged. It says so in every handshake within an
+//!   incarnation, before any Raft message. So the node with the older copy learns of it at its first
+//!   contact with a node that knows more. A node that starts dials all other members before it takes
+//!   part in Raft. It goes on when all have answered, or after the longest election timeout: a member
+//!   that is down must not keep the others from starting. A machine that is put back together with
+//!   its memory does not start. But its connections break, because their sequence numbers are old. So
+//!   the leader dials it before the next append, and never meets a log conflict below what it has
+//!   acknowledged.
+//! - **Left behind.** A node stops if a member that it has called is of a later generation: the
+//!   cluster was restored from a backup, or recovered from one disk, and this node was left behind.
+//!   Otherwise the remaining nodes of the old cluster could be a majority, and go on beside the new
+//!   one. The node first records that in its data directory, and the server does not start it again.
+//!   For the same reason, empty nodes do not begin a cluster if one of the first nodes is of a later
 //!   generation than the first.
-//! - **D9** A node that was removed stops. It finds this in its own log, or another member says so in
-//!   its handshake. A node that hears no leader dials all members now and then, so a removed one
-//!   learns of it even if it never stands for election.
-//! - **D10** Builds whose newest cluster versions are three or more apart exchange no Raft messages,
-//!   because no test runs them together. A node that meets such a member while it starts stops, if it
-//!   is the newer one or has no log.
-//! - **D11** A node learns from handshakes which entry is committed. While its log lacks that entry, it
-//!   supports no candidate that lacks it too, not even itself. With sound disks such a candidate
-//!   cannot win anyway. But D7 does not see an older copy of a leader's disk from the same term: a
-//!   leader acknowledges only to itself. Its vote is still right, so it can catch up as a follower.
-//!   If the copy says that it is the only voter, the node stops. It also does if a leader of a later
-//!   term calls while it starts.
-//! - **D12** A node stops if another process runs with its id and its incarnation: one of the two has
-//!   a copy of the other's disk. Both would vote, so two majorities could exist. Each process draws a
-//!   random text and says it in its handshake. A node that starts with a log dials its own addresses
-//!   before it takes part in Raft, and so does a node before it changes its address in the log. The
-//!   leader refuses that change while another process answers at the old address. A name can lead a copy
-//!   to itself. So a member that is dialled by a new process also dials that node's address in the log,
-//!   and refuses the caller if another process answers there. None of this stops the process with the
-//!   newer log: it waits until the other one is gone.
+//! - **Removed node.** A node that was removed stops. It finds this in its own log, or another member
+//!   says so in its handshake. A node that hears no leader dials all members now and then, so a
+//!   removed one learns of it even if it never stands for election.
+//! - **Version gap.** Builds whose newest cluster versions are three or more apart exchange no Raft
+//!   messages, because no test runs them together. A node that meets such a member while it starts
+//!   stops, if it is the newer one or has no log.
+//! - **Known commit.** A node learns from handshakes which entry is committed. While its log lacks
+//!   that entry, it supports no candidate that lacks it too, not even itself. With sound disks such a
+//!   candidate cannot win anyway. But *outdated disk* does not see an older copy of a leader's disk
+//!   from the same term: a leader acknowledges only to itself. Its vote is still right, so it can
+//!   catch up as a follower. If the copy says that it is the only voter, the node stops. It also does
+//!   if a leader of a later term calls while it starts.
+//! - **Copied disk.** A node stops if another process runs with its id and its incarnation: one of
+//!   the two has a copy of the other's disk. Both would vote, so two majorities could exist. Each
+//!   process draws a random text and says it in its handshake. A node that starts with a log dials
+//!   its own addresses before it takes part in Raft, and so does a node before it changes its address
+//!   in the log. The leader refuses that change while another process answers at the old address. A
+//!   name can lead a copy to itself. So a member that is dialled by a new process also dials that
+//!   node's address in the log, and refuses the caller if another process answers there. None of this
+//!   stops the process with the newer log: it waits until the other one is gone.
 //!
 //! Data directories of earlier builds have no incarnation. The first leader with this build gives
 //! their cluster one. The other nodes get it from the log or from a snapshot.
@@ -85,17 +85,17 @@
 //! - Nodes keep what they have seen in memory, and write it to disk with each new term and each
 //!   thousand entries. So after an outage of all nodes, a loss of fewer than a thousand entries of
 //!   the last term is not noticed.
-//! - A voter answers early before the leader has counted its acknowledgement (Y2). If its disk is put
+//! - A voter answers early before the leader has counted its acknowledgement. If its disk is put
 //!   back in that moment, no node notices.
-//! - D11 covers only entries that a member knows to be committed, and only if that member answers
-//!   before an election. A restart forgets the member's answer. A copy from before any other node
-//!   had joined knows no member to ask, and waits for no call.
-//! - D12 needs an answer of the first process. While that is paused, cut off or shutting down, a copy
-//!   looks like a node that has moved, and takes part in Raft. A member accepts a caller while the other
-//!   process does not answer in time, and keeps that connection. If the member's name leads to the copy,
-//!   the copy counts as the member, unless D7 stops it. Open connections of the first process stay.
-//!   The old directory of a cluster's only node knows no member and no new address. A machine that is
-//!   copied together with its memory has the same random text.
+//! - *Known commit* covers only entries that a member knows to be committed, and only if that member
+//!   answers before an election. A restart forgets the member's answer. A copy from before any other
+//!   node had joined knows no member to ask, and waits for no call.
+//! - *Copied disk* needs an answer of the first process. While that is paused, cut off or shutting
+//!   down, a copy looks like a node that has moved, and takes part in Raft. A member accepts a caller
+//!   while the other process does not answer in time, and keeps that connection. If the member's name
+//!   leads to the copy, the copy counts as the member, unless its disk is outdated. Open connections
+//!   of the first process stay. The old directory of a cluster's only node knows no member and no new
+//!   address. A machine that is copied together with its memory has the same random text.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -133,11 +133,11 @@ const PAUSE: Duration = Duration::from_millis(25);
 pub(crate) struct Identity {
     pub(crate) node_id: u64,
     pub(crate) cluster_id: String,
-    /// Tells this process from another one with the same id (D12).
+    /// Tells this process from another one with the same id.
     pub(crate) process: String,
-    /// The process of each other node that was last accepted (D12).
+    /// The process of each other node that was last accepted.
     pub(crate) processes: Mutex<BTreeMap<u64, String>>,
-    /// A process whose address did not answer, and until when it is let in without a check (D12).
+    /// A process whose address did not answer, and until when it is let in without a check.
     pub(crate) unchecked: Mutex<BTreeMap<u64, (String, Instant)>>,
     /// The addresses at which others reach this node. One that it does not have is empty.
     pub(crate) address: Member,
@@ -154,26 +154,26 @@ pub(crate) struct Identity {
     pub(crate) fail: FailStop,
     /// Whether this node takes part in Raft. Before that it sends and accepts no Raft message.
     is_active: AtomicBool,
-    /// Whether a caller has shown that this node's log is old: it has seen this node further ahead
-    /// (D7), or it leads in a later term (D11).
+    /// Whether a caller has shown that this node's log is old: it has seen this node further ahead,
+    /// or it leads in a later term.
     is_reported_behind: AtomicBool,
     /// Notified when another node says that this one is behind what it has seen, or has another
     /// incarnation.
     recheck: Notify,
     /// The last call of a member with an incarnation, before this node took part in Raft: the ids of the
-    /// caller and of the node that it wanted (D5).
+    /// caller and of the node that it wanted.
     last_call: watch::Sender<Option<[u64; 2]>>,
-    /// Cancelled when this node has learned that it was removed (D9).
+    /// Cancelled when this node has learned that it was removed.
     pub(crate) removed: CancellationToken,
     /// The members that have answered with another incarnation since all were last asked.
     foreign: Mutex<BTreeMap<u64, Incarnation>>,
-    /// Cancelled when a node that this one has called is of a later generation than the first (D8).
+    /// Cancelled when a node that this one has called is of a later generation than the first.
     pub(crate) met_successor: CancellationToken,
     /// The build of this node, with the cluster versions that it supports.
     pub(crate) build: Build,
     /// The builds of the other nodes, by their last handshakes.
     builds: Mutex<BTreeMap<u64, Build>>,
-    /// The last entry that a handshake has called committed (D11).
+    /// The last entry that a handshake has called committed.
     committed: Mutex<Option<Reached>>,
 }
 
@@ -271,7 +271,7 @@ impl Identity {
                 return refused(error.to_string());
             }
             self.builds.lock().insert(node_id, hello.build.clone());
-            // An empty node is told what to do when it wants to join (D5, D6).
+            // An empty node is told what to do when it wants to join.
             let may_know = founding.is_some() && protocol >= REMOVED_SINCE;
             let was_removed = may_know && self.state.removed_members().contains(&node_id);
             match self.decide(Facts::Caller { id: node_id, founding, seen, was_removed }) {
@@ -345,7 +345,7 @@ impl Identity {
                     let mut known = self.committed.lock();
                     *known = committed.max(*known);
                 }
-                // D12: only an answer at the address in the log vouches for a process.
+                // Only an answer at the address in the log vouches for a process.
                 let in_log = self.addresses.rpc(node_id);
                 if in_log.is_some_and(|rpc| self.addresses.others(node_id, &rpc).is_empty()) {
                     self.processes.lock().extend(process.map(|process| (node_id, process)));
@@ -376,7 +376,7 @@ impl Identity {
         }
     }
 
-    /// D8: records the incarnation of a called member, if it has replaced this node's.
+    /// Records the incarnation of a called member, if it has replaced this node's.
     fn note_successor(&self, theirs: Option<Founding>) {
         let mine = self.state.founding().map(|founding| founding.incarnation);
         let noted = participation::successor(mine, theirs).map(|it| self.successors.add(it));
@@ -385,40 +385,40 @@ impl Identity {
         }
     }
 
-    /// D9: notes the removal of this node, if its own state has it.
+    /// Notes the removal of this node, if its own state has it.
     pub(crate) fn look_for_removal(&self) {
         if self.state.removed_members().contains(&self.node_id) {
             self.removed.cancel();
         }
     }
 
-    /// D2, D10: whether this node accepts Raft messages from the node that has opened a connection. The
+    /// Whether this node accepts Raft messages from the node that has opened a connection. The
     /// error says why not.
     pub(crate) fn check_peer(&self, node_id: u64, founding: Option<Founding>) -> io::Result<()> {
         let build = self.build_of(node_id);
         self.enforce(self.decide(Facts::Sender { id: node_id, founding, build: build.as_ref() }))
     }
 
-    /// D11: a committed entry that this node knows of and does not have.
+    /// A committed entry that this node knows of and does not have.
     pub(crate) fn lacking(&self) -> Option<Reached> {
         let committed = *self.committed.lock();
         committed.filter(|_| committed > self.last_entry())
     }
 
-    /// D11: another node leads in this term. A node that is the only voter would have voted in it.
+    /// Another node leads in this term. A node that is the only voter would have voted in it.
     pub(crate) fn note_leader(&self, term: u64) {
         if !self.is_active() && term > self.term() {
             self.is_reported_behind.store(true, Ordering::Release);
         }
     }
 
-    /// D7, D11: whether another node knows of more than this node's log has. A caller's word counts
+    /// Whether another node knows of more than this node's log has. A caller's word counts
     /// here, because an older copy may not know the members that could confirm it.
     pub(crate) fn is_known_behind(&self) -> bool {
         self.lacking().is_some() || self.is_reported_behind.load(Ordering::Acquire)
     }
 
-    /// D11: an error if this node must not support a candidate whose log ends with `last`.
+    /// An error if this node must not support a candidate whose log ends with `last`.
     pub(crate) fn check_candidate(&self, last: Option<LogId>) -> io::Result<()> {
         if last.map(position) >= self.lacking() {
             return Ok(());
@@ -431,12 +431,12 @@ impl Identity {
         self.recheck.notify_one();
     }
 
-    /// Returns when there is a reason to dial all members again (D4, D7, D9).
+    /// Returns when there is a reason to dial all members again.
     pub(crate) async fn recheck_requested(&self) {
         self.recheck.notified().await;
     }
 
-    /// D5: whether a node has ever voted or acknowledged anything, as far as this node knows. After
+    /// Whether a node has ever voted or acknowledged anything, as far as this node knows. After
     /// the first membership change every voter counts as seen, because the only node that has
     /// counted its votes may be gone. Before that this rule does not apply: the first members are
     /// voters before any of them has voted.
@@ -447,7 +447,7 @@ impl Identity {
             || have_changed && members.voter_ids().any(|voter| voter == id)
     }
 
-    /// D5: returns when a call shows that the cluster has other members than the `first` ones.
+    /// Returns when a call shows that the cluster has other members than the `first` ones.
     pub(crate) async fn has_outgrown(&self, first: &BTreeMap<u64, Member>) {
         let mut calls = self.last_call.subscribe();
         let shows_it =
@@ -508,7 +508,7 @@ impl Identity {
         self.log.must_know(version)
     }
 
-    /// D10 for a member that this node has called. It may stop this node.
+    /// Checks the *version gap* to a member that this node has called. It may stop this node.
     pub(crate) fn check_called_build(&self, node_id: u64, build: &Build) -> io::Result<()> {
         let decision = self.decide(Facts::CalledBuild { id: node_id, build });
         if let Decision::Refuse(why) = &decision {
@@ -545,7 +545,7 @@ impl Identity {
         voters.iter().filter_map(|voter| answers.get(voter)).nth(voters.len() / 2).copied()
     }
 
-    /// D4: stops this node if a majority of its voters has answered with another incarnation.
+    /// Stops this node if a majority of its voters has answered with another incarnation.
     pub(crate) fn stop_if_foreign(&self) {
         drop(
             self.enforce(self.decide(Facts::Voters { foreign_majority: self.foreign_majority() })),
@@ -566,7 +566,7 @@ fn other_protocols(called: u64, protocols: Versions, build: &Build, own: Version
     )
 }
 
-/// D1: an error if the node that answers is not the one that was called.
+/// An error if the node that answers is not the one that was called.
 pub(crate) fn check_called(called: u64, answers: u64) -> io::Result<()> {
     if answers == called {
         return Ok(());
@@ -582,7 +582,7 @@ pub(crate) fn raise_version(to: ClusterVersion) -> impl Iterator<Item = Command>
     std::iter::once(Command::SetVersion(to)).chain(name_key)
 }
 
-/// D3: proposes an incarnation for the cluster. Only the first committed one counts, so it does no
+/// Proposes an incarnation for the cluster. Only the first committed one counts, so it does no
 /// harm to propose it twice. If the cluster has no stamped entry yet, it is new, and this also sets
 /// its version to the newest one that all members know, and skips all tokens through `token_floor`.
 pub(crate) async fn propose_incarnation(

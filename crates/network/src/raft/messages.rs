@@ -370,7 +370,7 @@ mod tests {
         assert!(PeerMessage::Stream(append()).has_stamps());
     }
 
-    /// T5: the end of a snapshot brings a reading of the leader's time, as an append does.
+    /// The end of a snapshot brings a reading of the leader's time, as an append does.
     #[test]
     fn the_end_of_a_snapshot_counts_as_a_message_of_the_leader() {
         let meta = Box::new((&tenure_storage::SnapshotMeta::default()).into());

@@ -1,14 +1,14 @@
 //! Handles the Raft messages that this node receives.
 //!
-//! - **V1** Before a node is *admitted*, it takes no part in Raft. It only answers whether it has
+//! - Before a node is *admitted*, it takes no part in Raft. It only answers whether it has
 //!   seen a voter. So a voter that has lost its disk finds this out before it can vote twice.
-//! - **V2** A candidate and a leader have both voted for themselves. So this node records that it
+//! - A candidate and a leader have both voted for themselves. So this node records that it
 //!   has seen the sender of their messages, before it answers them. Nodes whose answers it counts
-//!   are recorded too (N1).
-//! - **V3** A message of a leader carries a reading of its time, or none. It counts from the
+//!   are recorded too.
+//! - A message of a leader carries a reading of its time, or none. It counts from the
 //!   moment when its frame was read from the socket, unless this node is in a later term. It does not
-//!   wait for Raft's answer: the entries stay in the log even if the connection ends before that (T6).
-//! - **V4** When a peer closes the connection or stops waiting, its messages are dropped.
+//!   wait for Raft's answer: the entries stay in the log even if the connection ends before that.
+//! - When a peer closes the connection or stops waiting, its messages are dropped.
 //!   Otherwise, while this node's disk hangs, it would keep every append that the leader sends
 //!   again. Only a snapshot that has fully arrived is installed to the end.
 
@@ -128,7 +128,7 @@ pub(crate) struct PeerService {
     pub(crate) heard: watch::Sender<HeardLeader>,
 }
 
-/// The leader's time in a message, and when the message arrived (V3).
+/// The leader's time in a message, and when the message arrived.
 #[derive(Debug, Clone, Copy)]
 struct Reading {
     /// The term in which the sender leads. None if it is not a message of a leader.
@@ -160,7 +160,7 @@ pub(crate) async fn serve(
                 let mut write = replies.write.into_inner();
                 return tokio::select! {
                     answered = service.host.relay(relayed, &mut write) => answered,
-                    // V4: the caller has hung up.
+                    // The caller has hung up.
                     _ = frames.next() => Ok(()),
                 };
             }
@@ -190,7 +190,7 @@ pub(crate) async fn serve(
             let answer = tokio::select! {
                 biased;
                 answer = service.handle(message, &mut receiving) => answer,
-                // V4: notices that the sender has hung up.
+                // Notices that the sender has hung up.
                 more = frames.next(), if may_hang_up => {
                     return Err(more.map_or_else(io::Error::other, |_| unexpected_frame()));
                 }
@@ -203,7 +203,7 @@ pub(crate) async fn serve(
     }
 }
 
-/// V2: the latest term in which the sender is known to have voted. Zero if the message does not say
+/// The latest term in which the sender is known to have voted. Zero if the message does not say
 /// the term. None if the message does not show that the sender has voted.
 fn voted_in(message: &PeerMessage) -> Option<u64> {
     match message {
@@ -240,7 +240,7 @@ impl PeerService {
         Ok((frame.message, Reading { term, heard, arrived, bytes }))
     }
 
-    /// V1, D2 and D11: the error says why the message is not accepted.
+    /// Checks that this node may accept a message. The error says why not.
     fn check_allowed(&self, message: &PeerMessage, allowed: &io::Result<()>) -> Result<(), String> {
         if matches!(message, PeerMessage::HaveYouSeen { .. }) {
             return Ok(());
@@ -259,7 +259,7 @@ impl PeerService {
         allowed.as_ref().copied().map_err(text)
     }
 
-    /// Notes a leader and its time (V3), before Raft gets the message.
+    /// Notes a leader and its time, before Raft gets the message.
     fn hear(&self, from: u64, reading: Reading) {
         let Some(term) = reading.term else { return };
         if term >= self.identity.term() {
@@ -396,7 +396,7 @@ async fn serve_stream(
     reading: Reading,
 ) -> io::Result<()> {
     service.hear(from, reading);
-    // V4: appends that Raft takes while its disk hangs stay in its queue when this connection is
+    // Appends that Raft takes while its disk hangs stay in its queue when this connection is
     // gone.
     timeout(service.answer_within, service.raft.is_initialized())
         .await?
@@ -423,7 +423,7 @@ async fn serve_stream(
                     unanswered.lock().push_back(next);
                     Ok::<_, io::Error>(requests.send(append).await.is_ok())
                 };
-                // V4: if there was no answer for this long, the leader has given up this
+                // If there was no answer for this long, the leader has given up this
                 // connection.
                 if !timeout(service.answer_within, taken).await?? {
                     return Ok(());

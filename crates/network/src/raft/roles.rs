@@ -87,14 +87,14 @@ pub(crate) async fn follow(with: Follow) {
             (leads, now.vote.leader_id.term, member, role_inputs(&now))
         };
         let at = *applied.borrow_and_update();
-        // T1: a term has only one leader. So an applied entry of this term is this node's own.
+        // A term has only one leader. So an applied entry of this term is this node's own.
         if leads && at.term == term {
             time.anchor(at);
         } else if !leads {
             time.step_down();
         }
         let is_anchored = time.present().is_some_and(|present| leads && present.term == term);
-        // D3: no answers before the incarnation is committed.
+        // No answers before the incarnation is committed.
         let serves = is_anchored && state.founding().is_some();
         if leader.is_some() && leader != last_leader {
             metrics.leader_changes.inc();

@@ -1,15 +1,15 @@
 //! Sends Raft messages to other nodes: the network that openraft uses.
 //!
-//! - **N1** A vote or an acknowledgement counts only after this node has recorded on disk that it
+//! - A vote or an acknowledgement counts only after this node has recorded on disk that it
 //!   has seen the voter.
-//! - **N2** An answer is never matched with the wrong request. Appends are answered in order, so
+//! - An answer is never matched with the wrong request. Appends are answered in order, so
 //!   the answers to appends that openraft has given up are skipped. Any other connection is closed
 //!   if an answer is missing.
-//! - **N3** An append that only announces a commit is held back for a moment, and dropped if
+//! - An append that only announces a commit is held back for a moment, and dropped if
 //!   another one follows, which announces the commit too. So a serial client costs four frames for
 //!   each command, not eight. While a request waits for a record, a follower may be watching for its
 //!   result. Then only the commits of acquires, extends and releases are held back.
-//! - **N4** The number of unanswered appends is bounded. The entries that wait meanwhile go into one
+//! - The number of unanswered appends is bounded. The entries that wait meanwhile go into one
 //!   append, so a slow member needs one sync for all of them.
 
 use std::future::Future;
@@ -52,7 +52,7 @@ type StreamedResult = Result<AppendResult<TypeConfig>, Failed>;
 
 /// Most bytes of appends that are collected for one write.
 const WRITE_BYTES: usize = 256 * 1024;
-/// Longest delay of a commit (N3). A serial client sends its next command within it.
+/// Longest delay of a commit. A serial client sends its next command within it.
 const HOLD_COMMIT: Duration = Duration::from_millis(2);
 /// Time for a peer to install a snapshot that has fully arrived.
 const SNAPSHOT_INSTALL: Duration = Duration::from_secs(10 * 60);
@@ -85,7 +85,7 @@ impl PeerDialler {
             if others.is_empty() {
                 return self.shake_hands(called, address).await;
             }
-            // M4: the member may have moved, so all its addresses are dialled.
+            // The member may have moved, so all its addresses are dialled.
             let at_logged = async {
                 let connection = self.shake_hands(called, address).await?;
                 self.identity.addresses.is_where_the_log_says(called);
@@ -159,7 +159,7 @@ pub(crate) struct Peer {
 impl Peer {
     fn dial(&self) -> BoxFuture<'static, io::Result<PeerConnection>> {
         let (dialler, target) = (self.dialler.clone(), self.target);
-        // M1: the address in the log counts.
+        // The address in the log counts.
         let address =
             dialler.identity.addresses.rpc(target).unwrap_or_else(|| self.address.clone());
         async move {
@@ -205,7 +205,7 @@ impl Peer {
     }
 
     /// Sends a message and waits for its answer. The connection is kept only if the answer has
-    /// arrived (N2).
+    /// arrived.
     async fn call(
         &mut self,
         limit: Duration,
@@ -222,7 +222,7 @@ impl Peer {
         Ok(answer)
     }
 
-    /// N1: a voter counts only after this node has recorded that it has seen it.
+    /// A voter counts only after this node has recorded that it has seen it.
     fn record_seen(&self, reached: Reached) -> Result<(), Failed> {
         record_seen(&self.dialler, self.target, reached)
     }
@@ -384,7 +384,7 @@ fn needs_after(request: &Sent) -> Option<u64> {
     request.entries.first().map(|entry| entry.log_id.index.saturating_sub(1))
 }
 
-/// Whether a follower's waiter may need this entry: for a result, or for the leader's time (N3).
+/// Whether a follower's waiter may need this entry: for a result, or for the leader's time.
 fn may_be_watched(entry: &LogEntry) -> bool {
     let EntryPayload::Normal(entry) = &entry.payload else { return true };
     let is_lease =
@@ -398,7 +398,7 @@ struct Appends<'s, S> {
     dialler: &'s PeerDialler,
     target: u64,
     input: Option<S>,
-    /// An append without entries, and when it is sent at the latest (N3).
+    /// An append without entries, and when it is sent at the latest.
     held: Option<(Sent, Instant)>,
     /// The index of the last entry that [`may_be_watched`], until its commit is sent.
     watched: Option<u64>,

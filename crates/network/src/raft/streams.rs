@@ -27,7 +27,7 @@ struct State {
 }
 
 impl Streams {
-    /// These members get heartbeats only (HE5).
+    /// These members get heartbeats only.
     pub(crate) fn pause(&self, members: BTreeSet<u64>) {
         self.0.lock().paused = members;
     }
@@ -61,7 +61,7 @@ impl Streams {
         self.0.lock().round_trips.insert(id, round_trip);
     }
 
-    /// N4: whether another append may be sent to a member that has not answered this many.
+    /// Whether another append may be sent to a member that has not answered this many.
     pub(super) fn has_room(&self, id: u64, unanswered: usize) -> bool {
         let Some(beyond) = unanswered.checked_sub(MIN_APPENDS) else { return true };
         let covered = APPEND_INTERVAL * u32::try_from(beyond).unwrap_or(u32::MAX);

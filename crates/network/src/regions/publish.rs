@@ -1,4 +1,4 @@
-//! The leader writes the regions of the members into the log (G2).
+//! The leader writes the regions of the members into the log.
 
 use tenure_state_machine::placement::PlacementChange;
 use tokio::time::{Instant, sleep};

@@ -1,4 +1,4 @@
-//! The profile `auto`: heartbeats and elections follow the measured round trips (G5).
+//! The profile `auto`: heartbeats and elections follow the measured round trips.
 //!
 //! The timers of openraft are fixed at the start. So they are set to the limits. A leader sends more
 //! heartbeats than they ask for, and a follower keeps elections off until its own timeout has passed.

@@ -25,7 +25,7 @@ pub(crate) struct Admitted {
     pub(crate) origin: Origin,
     pub(crate) owner: Owner,
     pub(crate) stopwatch: Stopwatch,
-    /// Whether the caller was authorized, because this node led when the request arrived (K4).
+    /// Whether the caller was authorized, because this node led when the request arrived.
     pub(crate) is_authorized: bool,
     /// For the request and a small answer.
     pub(crate) reservation: Reservation,

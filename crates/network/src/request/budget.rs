@@ -3,21 +3,21 @@
 //! [`Config::memory`](crate::Config::memory) is divided into three pools: for requests that are
 //! *arriving*, for complete *requests*, and for the payloads of *answers*.
 //!
-//! - **B1** Anything that can be large has a reservation in a pool before it is in memory. It keeps
+//! - Anything that can be large has a reservation in a pool before it is in memory. It keeps
 //!   the reservation until it is written or dropped. The reservation of a request also covers a
 //!   small answer.
-//! - **B2** Only data that is not yet in memory waits for a reservation: a body that is still in
+//! - Only data that is not yet in memory waits for a reservation: a body that is still in
 //!   the client's socket, or a payload that is still in its record. Other data is refused as
 //!   overload if the pool is empty.
-//! - **B3** Before a request is proposed or forwarded, it reserves memory for the payloads in its
+//! - Before a request is proposed or forwarded, it reserves memory for the payloads in its
 //!   answer, as far as this node can predict them. If the answer is larger, it is dropped, and the
 //!   request is repeated when there is enough memory. In a batch, the other commands have already
 //!   run. There only the payload is refused.
-//! - **B4** Heartbeats, completes and releases are the last to be refused. A part of the request
+//! - Heartbeats, completes and releases are the last to be refused. A part of the request
 //!   pools is reserved for them.
-//! - **B5** No reservation is larger than its pool. Data that would need more reserves the whole
+//! - No reservation is larger than its pool. Data that would need more reserves the whole
 //!   pool.
-//! - **B6** An arriving request reserves memory as it arrives, at most twice what has arrived. So a
+//! - An arriving request reserves memory as it arrives, at most twice what has arrived. So a
 //!   client cannot block others by announcing a large request. If the pool is empty, one request
 //!   that has begun to arrive goes on without a reservation. Otherwise requests that have half
 //!   arrived could wait for each other for ever.
@@ -67,7 +67,7 @@ impl Budget {
     }
 }
 
-/// Which requests are refused last when memory or queues are full (B4).
+/// Which requests are refused last when memory or queues are full.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Priority {
     /// A request of a holder, which runs an action under a lease: a heartbeat, or an end of the lease.
@@ -110,7 +110,7 @@ impl Pool {
     /// The permits for this many bytes. Less than one unit needs none: the reservation of the
     /// request covers it.
     fn units(&self, bytes: usize) -> u32 {
-        // B5: a request that is larger than the pool takes all of it.
+        // A request that is larger than the pool takes all of it.
         u32::try_from(bytes / UNIT).unwrap_or(u32::MAX).min(self.units)
     }
 
@@ -178,7 +178,7 @@ fn merge<T>(into: &mut Option<T>, more: Option<T>, add: impl FnOnce(&mut T, T)) 
     }
 }
 
-/// A pool with a part that is reserved for holders (B4).
+/// A pool with a part that is reserved for holders.
 #[derive(Debug)]
 pub(crate) struct RequestPool {
     all: Pool,
@@ -227,7 +227,7 @@ impl RequestPool {
     }
 }
 
-/// The pool for requests that are arriving (B6).
+/// The pool for requests that are arriving.
 #[derive(Debug)]
 pub(crate) struct Arriving {
     pool: RequestPool,

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use tenure_api::frame::{Ask, Position};
 use tenure_state_machine::Command;
 
-/// Takes the offer of the entry that a request is in (Y1 of [`crate::leader::offers`]).
+/// Takes the offer of the entry that a request is in (see [`crate::leader::offers`]).
 pub(crate) trait Offeree: Debug + Send + Sync {
     /// The id of the node.
     fn node_id(&self) -> u64;
@@ -17,7 +17,7 @@ pub(crate) trait Offeree: Debug + Send + Sync {
 /// None for a request that only the leader answers.
 pub(crate) type MaybeOfferee = Option<Arc<dyn Offeree>>;
 
-/// Y5: whether a request may be answered early. What operators ask is the leader's to answer.
+/// Whether a request may be answered early. What operators ask is the leader's to answer.
 pub(crate) fn may_be_offered(ask: &Ask) -> bool {
     match ask {
         Ask::Command { command, .. } => matches!(

@@ -35,7 +35,7 @@ pub(crate) enum Reach {
 pub(crate) enum Authority {
     /// Everything is allowed: a node asks for itself.
     Full,
-    /// This node is open: everything is allowed but to change credentials (K10).
+    /// This node is open: everything is allowed but to change credentials.
     Open,
     /// A client with this credential, or with none.
     Client(Option<Principal>),

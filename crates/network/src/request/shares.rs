@@ -1,12 +1,12 @@
 //! Keeps one credential from taking all of a limited resource, such as waiters or memory.
 //!
-//! - **FS1** Any credential may use the whole capacity while no other needs it.
-//! - **FS2** When the capacity is used up, a reserve on top of it serves the credentials that hold
+//! - Any credential may use the whole capacity while no other needs it.
+//! - When the capacity is used up, a reserve on top of it serves the credentials that hold
 //!   little: no more than is left of the reserve. So the credential that has filled the capacity gets
 //!   none of the reserve, and a second one that floods the node gets half.
 //!
 //! Connections cannot have a reserve, because each needs a file descriptor. They are taken back
-//! instead (C9 of [`crate::listeners::places`]).
+//! instead (see [`crate::listeners::places`]).
 
 use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
@@ -56,7 +56,7 @@ impl Shares {
         Some(Share { ledger: Arc::clone(&self.0), credential, units, borrowed: 0 })
     }
 
-    /// Takes units from the reserve. None if the owner holds too much for that (FS2).
+    /// Takes units from the reserve. None if the owner holds too much for that.
     pub(crate) fn borrow(&self, owner: Owner, units: usize) -> Option<Share> {
         let (credential, mut ledger) = (owner?, self.0.lock());
         let held = ledger.held.get(&credential).copied().unwrap_or(0) + units;

@@ -2,7 +2,7 @@
 //!
 //! Users rely on this: a *refused* command never commits, and an *unknown* one may. Three modules
 //! can tell the difference, and return this type: the proposer for log entries
-//! ([`crate::leader::propose`], P2), the forwarder for requests to the leader
+//! ([`crate::leader::propose`]), the forwarder for requests to the leader
 //! ([`crate::router::forward`]), and the membership for changes by openraft
 //! ([`crate::membership::changes`]). Only [`Undecided::refusal`] turns it into an answer to the
 //! client.

@@ -21,7 +21,7 @@ use crate::router::Router;
 const OWN_DISK: Duration = Duration::from_millis(250);
 
 impl Router {
-    /// Answers an admitted request, with memory for its answer (B3 of the budget).
+    /// Answers an admitted request, with memory for its answer.
     pub(super) async fn answer(
         &self,
         admitted: &Admitted,

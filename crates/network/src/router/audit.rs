@@ -1,11 +1,11 @@
 //! The audit: who was refused for lack of permission, and who has changed what the operator
 //! decides.
 //!
-//! - **A1** Each such request is one event, on the node that the client has asked. Other requests
+//! - Each such request is one event, on the node that the client has asked. Other requests
 //!   are none: the metrics count them.
-//! - **A2** No event has a key, a payload or a secret. Records are named as
+//! - No event has a key, a payload or a secret. Records are named as
 //!   [`NameKey`](tenure_state_machine::NameKey) names them.
-//! - **A3** Any caller can cause refusals, and the audit is bounded. So refusals have a
+//! - Any caller can cause refusals, and the audit is bounded. So refusals have a
 //!   [`RateLimit`]; the rest is counted. Otherwise they would push out the changes. No change by an
 //!   operator is left out.
 //!
@@ -180,7 +180,7 @@ impl Verdict {
 }
 
 impl Audit {
-    /// Notes an answered request, if it belongs into the audit (A1).
+    /// Notes an answered request, if it belongs into the audit.
     pub(crate) fn answered(
         &self,
         ask: &Ask,

@@ -32,7 +32,7 @@ impl Router {
     /// [`crate::leader::LeaderService::decide`]. A listener may then call that itself, and needs no task.
     ///
     /// That is so for a single command without a wait, on the leader. The exceptions are commands for
-    /// the audit, oversized results, and acquires that the leader may answer by its bound (L8).
+    /// the audit, oversized results, and acquires that the leader may answer by its bound.
     pub(crate) fn decides_at_once(&self, admitted: &Admitted) -> bool {
         let Ask::Command { command, wait_ms: 0 } = &admitted.ask else { return false };
         let may_replay = matches!(command, Command::Acquire(_)) && self.bound.quorum_is_far();

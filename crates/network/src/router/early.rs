@@ -1,11 +1,11 @@
 //! The voter's part of early answers: it answers a request that it has forwarded from its own apply,
 //! a round trip before the leader could. [`crate::leader::offers`] has the leader's part.
 //!
-//! - **Y2** A voter takes an offer once it has accepted the entry in the offer's term and synced it.
+//! - A voter takes an offer once it has accepted the entry in the offer's term and synced it.
 //!   The entry is committed then, and the voter tells its own Raft.
-//! - **Y4** The offer names the term, the index and the first slot of the request. An answer is never
+//! - The offer names the term, the index and the first slot of the request. An answer is never
 //!   recognized by its command: two heartbeats can be equal.
-//! - **Y5** The leader answers too, and the first answer counts. So a lost offer costs only time.
+//! - The leader answers too, and the first answer counts. So a lost offer costs only time.
 
 use std::future::pending;
 use std::sync::Arc;
@@ -89,7 +89,7 @@ impl Early {
         reply
     }
 
-    /// Y2: commits the offered entry, unless this node goes on to a later term before it has synced it.
+    /// Commits the offered entry, unless this node goes on to a later term before it has synced it.
     async fn take(&self, leader: u64, Position { term, index, .. }: Position) -> Option<()> {
         let vote = Vote::new_committed(term, leader);
         let entry = Some(LogId::new(CommittedLeaderId::new(term), index));
@@ -113,7 +113,7 @@ impl Early {
     }
 }
 
-/// Y4: the answers of the entry at a position. None if another entry has taken its index, or if this
+/// The answers of the entry at a position. None if another entry has taken its index, or if this
 /// node has not applied it by itself.
 async fn answers_at(
     mut applied: broadcast::Receiver<AppliedAnswers>,

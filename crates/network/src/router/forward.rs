@@ -125,7 +125,7 @@ impl Forwarder {
         let call = connection.call_with(envelope, ask, budget);
         let answered = match expected {
             None => call.await,
-            // Y5: the first answer counts.
+            // The first answer counts.
             Some(expected) => tokio::select! {
                 biased;
                 answered = call => answered,
@@ -157,8 +157,8 @@ impl Forwarder {
         roomy.or(last).cloned()
     }
 
-    /// D1 and D2. A cluster that was begun anew at the leader's address has none of the records, and
-    /// would grant them again.
+    /// Checks the node and its incarnation. A cluster that was begun anew at the leader's address has
+    /// none of the records, and would grant them again.
     fn check(&self, leader: &NodeAddress, connection: &Connection) -> io::Result<()> {
         identity::check_called(leader.id, connection.node_id())?;
         let mine = self.identity.state.founding().map(|founding| founding.incarnation);

@@ -15,7 +15,7 @@ use crate::router::Router;
 use crate::router::logins::Login;
 
 impl Router {
-    /// Lets the leader decide whether the caller may do something on this node (K3).
+    /// Lets the leader decide whether the caller may do something on this node.
     pub(crate) async fn authorize(
         &self,
         need: Option<Need<'_>>,
@@ -26,7 +26,7 @@ impl Router {
         gate::check(grants.as_ref(), need.as_ref())
     }
 
-    /// K8: finds out whether a caller's credential counts, before the node takes much from it.
+    /// Finds out whether a caller's credential counts, before the node takes much from it.
     ///
     /// # Errors
     /// The refusal of the request.

@@ -3,7 +3,7 @@
 //! A secret has 256 random bits, so trying them is hopeless. But each try through a follower costs the
 //! leader a request, and an old credential in a forgotten job would go on for ever.
 //!
-//! - **K7** After some failures in a row, an address must pause before its next try. The pause doubles
+//! - After some failures in a row, an address must pause before its next try. The pause doubles
 //!   with each further failure. A caller is never slowed down if its credential is valid by what this
 //!   node has applied. Otherwise a holder behind the same address could lose its lease.
 
@@ -141,7 +141,7 @@ impl Login {
         self.logins.leader.gate.check(Some(&need), self.authority).is_ok()
     }
 
-    /// Checks that the caller may send a request now (K7), and notes the use of its credential.
+    /// Checks that the caller may send a request now, and notes the use of its credential.
     ///
     /// # Errors
     /// [`Refusal::Overloaded`], with the pause that is left.

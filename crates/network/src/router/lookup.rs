@@ -24,7 +24,7 @@ impl Router {
     ) -> Result<(Known, Reservations), Refusal> {
         let allowed = self.leader.gate.authorize_all(acquires, origin.authority);
         if allowed.is_err() {
-            // The credential may be too new for this node, so only the leader refuses it (K3).
+            // The credential may be too new for this node, so only the leader refuses it.
             let deadline = Instant::now() + self.request_timeout;
             let checked = self.authorize(None, origin.authority, deadline).await;
             checked.inspect_err(|refusal| self.audit.denied(&origin, "batch", refusal))?;

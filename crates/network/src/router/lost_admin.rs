@@ -1,6 +1,6 @@
 //! A new admin credential for an operator who has lost all others.
 //!
-//! - **K9** This needs no credential, so it must not be reachable over the network: the process
+//! - This needs no credential, so it must not be reachable over the network: the process
 //!   offers it to users of its own machine who could read the node's key anyway. Only the leader
 //!   does it. A node cannot ask another one to do something that no client has asked for.
 
@@ -22,7 +22,7 @@ const NAME: &str = "made on the machine of a node";
 /// Time for the answer.
 const LIMIT: Duration = Duration::from_secs(10);
 
-/// Creates admin credentials without being asked for one (K9).
+/// Creates admin credentials without being asked for one.
 #[derive(Debug, Clone)]
 pub struct LostAdmin(pub(crate) Arc<Router>);
 

@@ -119,7 +119,7 @@ impl Monitor {
         let is_slow = latency >= self.slow && !self.slow.is_zero() && !end.may_take_long;
         // A caller without a credential must not fill the collector.
         let span = origin.span.filter(|_| end.outcome != refusal_name(&Refusal::Unauthenticated));
-        // S3: only the node that the client has asked counts a request.
+        // Only the node that the client has asked counts a request.
         if origin.reach != Reach::Forwarded {
             for (operation, outcome) in counted {
                 self.metrics.count(operation, outcome, latency, span.as_ref());

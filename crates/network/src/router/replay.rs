@@ -14,7 +14,7 @@ use crate::request::origin::{Origin, Reach};
 use crate::router::Router;
 
 impl Router {
-    /// Whether this node answers a duplicate by its bound, if it can (L6, L8).
+    /// Whether this node answers a duplicate by its bound, if it can.
     pub(super) fn may_replay(&self, origin: &Origin) -> bool {
         origin.reach == Reach::Cluster
             && !origin.needs_leader

@@ -4,28 +4,29 @@
 //! Followers use the readings to keep an *estimate* of the leader's time. When a follower becomes
 //! leader, it continues from its estimate. This point is its *anchor*.
 //!
-//! - **T1** A leader has a time only after it is *anchored*. This happens when the first entry of
+//! - **Anchor.** A leader has a time only after it is *anchored*. This happens when the first entry of
 //!   its own term is applied. Its time starts at the larger of its estimate and the cluster clock.
 //!   Before that it answers no requests and sends no readings.
-//! - **T2** After that, its time runs on its own monotonic clock. It is not anchored again in the
-//!   same term.
-//! - **T3** The estimate of a follower is the last reading of a leader plus the time since that
-//!   reading arrived. A new reading replaces the estimate, even if it is smaller, but a reading of
-//!   an older term never replaces one of a newer term. An applied stamp can raise an estimate, but
-//!   cannot create one. When a leader steps down, its own time becomes its estimate.
-//! - **T4** A node that has just started has no estimate. If the leader that a node follows is not
-//!   anchored, the node drops an estimate from an earlier term.
-//! - **T5** Nothing of an older term survives. Every accepted message of a leader, also a snapshot,
-//!   carries a reading of the term in which it was sent, or none. At the anchor, an estimate counts
-//!   only if its term is not older than the last entry from an earlier term. The estimate from the
-//!   bootstrap of the cluster counts only while no stamp has been applied.
-//! - **T6** No estimate is older than a stamp in the log. A node takes the reading of a message before
-//!   Raft gets its entries, and stamps that come without a reading clear the estimate. Otherwise a fast
-//!   clock could carry an old reading past the stamps of later entries.
+//! - **Own clock.** After that, its time runs on its own monotonic clock. It is not anchored again in
+//!   the same term.
+//! - **Latest reading.** The estimate of a follower is the last reading of a leader plus the time
+//!   since that reading arrived. A new reading replaces the estimate, even if it is smaller, but a
+//!   reading of an older term never replaces one of a newer term. An applied stamp can raise an
+//!   estimate, but cannot create one. When a leader steps down, its own time becomes its estimate.
+//! - **No estimate at startup.** A node that has just started has no estimate. If the leader that a
+//!   node follows is not anchored, the node drops an estimate from an earlier term.
+//! - **Nothing from older terms.** Nothing of an older term survives. Every accepted message of a
+//!   leader, also a snapshot, carries a reading of the term in which it was sent, or none. At the
+//!   anchor, an estimate counts only if its term is not older than the last entry from an earlier
+//!   term. The estimate from the bootstrap of the cluster counts only while no stamp has been
+//!   applied.
+//! - **No stale estimate.** No estimate is older than a stamp in the log. A node takes the reading of
+//!   a message before Raft gets its entries, and stamps that come without a reading clear the
+//!   estimate. Otherwise a fast clock could carry an old reading past the stamps of later entries.
 //!
 //! So a leader change can make leases longer by the time without a leader, but never shorter. An
 //! outage of the whole cluster counts as no time at all. A new leader may also fail before its followers
-//! have a reading of it (T4, T6). Then the time since the last stamp is lost. [`crate::jobs::idle`] keeps that
+//! have a reading of it. Then the time since the last stamp is lost. [`crate::jobs::idle`] keeps that
 //! time short.
 //!
 //! The tests in `walk` check this at every step: take any committed stamp, and any anchored leader
@@ -77,7 +78,7 @@ impl Reading {
         self.ms.saturating_add(u64::try_from(elapsed).unwrap_or(u64::MAX))
     }
 
-    /// T5: whether the reading may still be used on a node that has applied this much.
+    /// Whether the reading may still be used on a node that has applied this much.
     fn is_valid_at(&self, applied: Applied) -> bool {
         match self.term {
             BOOTSTRAP => applied.clock_ms == 0,
@@ -87,7 +88,7 @@ impl Reading {
 }
 
 impl State {
-    /// T3: takes a reading, unless there is one of a later term.
+    /// Takes a reading, unless there is one of a later term.
     fn learn(&mut self, reading: Reading) {
         if self.estimate.is_none_or(|estimate| estimate.term <= reading.term) {
             self.estimate = Some(reading);
@@ -150,7 +151,7 @@ impl LeaderTime {
         }
     }
 
-    /// T3, T4, T6: takes a message of the leader of `term`, which arrived at `at`.
+    /// Takes a message of the leader of `term`, which arrived at `at`.
     pub(crate) fn observe(&self, term: u64, heard: Heard, at: Duration) {
         let mut state = self.state.lock();
         // A message without a time leaves an estimate of its term, so it must not displace a reading.
@@ -184,7 +185,7 @@ impl LeaderTime {
         Some(self.clock.now().saturating_sub(last_message))
     }
 
-    /// T3: an entry was applied, and the cluster clock is now at `clock_ms`.
+    /// An entry was applied, and the cluster clock is now at `clock_ms`.
     pub(crate) fn applied(&self, clock_ms: u64) {
         let now = self.clock.now();
         if let Some(estimate) = &mut self.state.lock().estimate
@@ -194,7 +195,7 @@ impl LeaderTime {
         }
     }
 
-    /// T1, T2: starts the leader's time. The last applied entry is of the term in which this node
+    /// Starts the leader's time. The last applied entry is of the term in which this node
     /// leads.
     pub(crate) fn anchor(&self, applied: Applied) {
         let Applied { term, clock_ms, .. } = applied;
@@ -209,7 +210,7 @@ impl LeaderTime {
         }
         state.estimate.take_if(|estimate| !estimate.is_valid_at(applied));
         let estimate = state.estimate.map_or(0, |estimate| estimate.ms_at(now));
-        // T5: a stamp is never zero. So a cluster clock at zero means that there was no stamp yet.
+        // A stamp is never zero. So a cluster clock at zero means that there was no stamp yet.
         let ms = estimate.max(clock_ms).max(1);
         state.anchor = Some(Reading { term, ms, at: now });
     }
@@ -241,7 +242,7 @@ impl LeaderTime {
         state.anchor.or(state.estimate).map(|reading| reading.ms_at(now))
     }
 
-    /// T5: the reading for a message that this node sends as leader of `term`.
+    /// The reading for a message that this node sends as leader of `term`.
     pub(crate) fn reading(&self, term: u64) -> Option<u64> {
         self.present().filter(|present| present.term == term).map(|present| present.ms)
     }

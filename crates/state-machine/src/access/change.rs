@@ -22,7 +22,7 @@ pub enum AccessChange {
     Create(Box<NewCredential>),
     /// Ends a credential at once.
     Revoke(CredentialId),
-    /// Gives a credential a new secret (AC3).
+    /// Gives a credential a new secret.
     Rotate {
         /// The credential, and its new secret.
         principal: Principal,
@@ -64,14 +64,14 @@ pub enum AccessDone {
     },
 }
 
-/// Why a change was refused. It has changed nothing (AC5).
+/// Why a change was refused. It has changed nothing.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub enum AccessRefused {
     /// There is no such credential, or it has expired.
     Absent,
     /// The id is in use, or the cluster has credentials and the change is for a cluster without.
     Exists,
-    /// It is the last admin credential that never expires (AC4).
+    /// It is the last admin credential that never expires.
     LastAdmin,
     /// There are too many credentials, or too many secrets of this one.
     Full,
@@ -237,7 +237,8 @@ fn create(
     Ok(AccessDone::Created { expires_ms })
 }
 
-/// AC4 concerns credentials that never expire, because no change happens when a deadline passes.
+/// The rule for the last admin concerns credentials that never expire, because no change happens when
+/// a deadline passes.
 fn revoke(table: &mut Table, id: CredentialId) -> Result<AccessDone, AccessRefused> {
     let revoked = table.remove(&id).ok_or(AccessRefused::Absent)?;
     if revoked.is_lasting_admin() && !table.values().any(|one| one.is_lasting_admin()) {

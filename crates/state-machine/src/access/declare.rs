@@ -14,7 +14,7 @@ impl Access {
     /// a rotation.
     ///
     /// # Errors
-    /// [`Invalid::Argument`] on `reinstate` if the secret has ended and has a tombstone (AC7).
+    /// [`Invalid::Argument`] on `reinstate` if the secret has ended and has a tombstone.
     /// Otherwise those of [`Access::reinstate`].
     pub fn declare(
         &self,
@@ -74,7 +74,7 @@ impl Access {
         if existing.has_newest_secret(&principal) {
             return Ok(None);
         }
-        // A rotation to a known secret changes nothing (AC6), so that secret would still end.
+        // A rotation to a known secret changes nothing, so that secret would still end.
         if existing.has_secret(&principal) && self.ended_by(&principal, clock_ms).is_none() {
             let reason = "is an earlier secret, which a rotation has replaced: use the current \
                           secret, or generate a new one";

@@ -187,7 +187,7 @@ impl Grants {
         self.listing_limits(wanted).is_none_or(|limits| !limits.is_empty())
     }
 
-    /// Whether the grants allow this (AC1).
+    /// Whether the grants allow this.
     #[must_use]
     pub fn allow(&self, need: &Need<'_>) -> bool {
         let has = |verb| self.cluster.contains(&verb);

@@ -1,4 +1,4 @@
-//! The secrets that were revoked or replaced (AC7). PART OF THE STATE'S FORMAT.
+//! The secrets that were revoked or replaced. PART OF THE STATE'S FORMAT.
 
 use serde::{Deserialize, Serialize};
 

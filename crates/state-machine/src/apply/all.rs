@@ -1,4 +1,4 @@
-//! Rule R14: a command on several records. All are judged before the first one changes.
+//! A command on several records. All are judged before the first one changes.
 
 use std::sync::Arc;
 
@@ -98,7 +98,7 @@ fn apply_acquire<S: Store>(
 }
 
 /// The answer to an acquire of several records if no attempt could get them. Such an acquire changes
-/// nothing, so a linearizable read can give this answer without the log. Includes rule R10.
+/// nothing, so a linearizable read can give this answer without the log. Includes `not_after_ms`.
 #[must_use]
 pub fn judge_acquire_all(records: &Records, clock_ms: u64, acquire: &Acquire) -> Option<Answer> {
     if time::is_too_late(acquire.not_after_ms, clock_ms) {
@@ -163,7 +163,7 @@ fn sum_up(verdicts: impl Iterator<Item = AcquireVerdict>) -> Result<Vec<Option<T
     })
 }
 
-/// The quota that has no room for all the new records (U3).
+/// The quota that has no room for all the new records.
 fn exceeded(counters: &Counters, all: &All, records: &Records) -> Option<QuotaExceeded> {
     let mut quotas = counters.quotas.clone();
     all.names.iter().zip(records).find_map(|(name, old)| {

@@ -1,4 +1,4 @@
-//! Orders restores by when they happen (F1).
+//! Orders restores by when they happen.
 //!
 //! A backup knows nothing of the clusters that came after it, so only the time can order them. The
 //! generation is the time of the restore in seconds, and the tokens begin at

@@ -322,7 +322,7 @@ impl Machine {
         }
     }
 
-    /// Applies an entry. Checks I9 and I10 for the new state.
+    /// Applies an entry. Checks the snapshot and the deadline index of the new state.
     fn entry(
         &mut self,
         stamp_ms: u64,
@@ -332,7 +332,9 @@ impl Machine {
         let Ok(done) = apply(&mut self.counters, &mut self.store, &entry);
         let (counters, store) = restored(&self.counters, &self.store)?;
         if (&counters, &store) != (&self.counters, &self.store) {
-            return Err("I9: a restored snapshot differs from what was written".into());
+            return Err(
+                "complete snapshot: a restored snapshot differs from what was written".into()
+            );
         }
         Ok(done.answers)
     }

@@ -72,7 +72,7 @@ const COMMANDS: &[(&str, Answers, Answers, Answers, Answers)] = &[
         &["lost: completed"],
         &["lost: completed"],
     ),
-    // The record is still stored, but absent by R2.
+    // The record is still stored, but counts as absent.
     ("mine, purgeable", &["acquired"], &["lost: absent"], &["lost: absent"], &["lost: absent"]),
     ("other's, purgeable", &["acquired"], &["lost: absent"], &["lost: absent"], &["lost: absent"]),
     ("complete, purgeable", &["acquired"], &["lost: absent"], &["lost: absent"], &["lost: absent"]),

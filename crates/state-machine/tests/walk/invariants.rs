@@ -1,6 +1,6 @@
-//! Checks the answers without knowledge of the state: one holder for each name (I1), rising tokens
-//! (I2), a clock that never goes back (I3), and leases that end only by release, completion, steal,
-//! purge or erase (I4).
+//! Checks the answers without knowledge of the state: one holder for each name, rising tokens,
+//! a clock that never goes back, and leases that end only by release, completion, steal,
+//! purge or erase.
 
 use std::collections::BTreeMap;
 
@@ -25,10 +25,10 @@ impl Checker {
     /// Checks the answers to an entry.
     pub(crate) fn check(&mut self, entry: &Entry, answers: &Answers) -> Result<(), String> {
         if answers.now_ms < self.clock || answers.now_ms < entry.stamp_ms {
-            return Err(format!("I3: {} after {}", answers.now_ms, self.clock));
+            return Err(format!("monotonic clock: {} after {}", answers.now_ms, self.clock));
         }
         if answers.answers.len() != entry.commands.len() {
-            return Err("I8: each command has one answer".to_owned());
+            return Err("total apply: each command has one answer".to_owned());
         }
         self.clock = answers.now_ms;
         for (command, answer) in entry.commands.iter().zip(&answers.answers) {
@@ -62,14 +62,17 @@ impl Checker {
         match answer {
             Answer::Acquired { token, resumed: false, lease_until_ms, ttl_until_ms, took_over } => {
                 if token.get() <= self.last_token {
-                    return Err(format!("I2: token {token} after {}", self.last_token));
+                    return Err(format!("rising tokens: token {token} after {}", self.last_token));
                 }
                 if let Some(old) = hold
                     && !(clock >= old.lease_until
                         && (clock >= old.ttl_until
                             || took_over.as_ref().is_some_and(|o| o.token.get() == old.token)))
                 {
-                    return Err(format!("I1: {token} was granted while {} holds", old.token));
+                    return Err(format!(
+                        "one holder: {token} was granted while {} holds",
+                        old.token
+                    ));
                 }
                 self.last_token = token.get();
                 let (lease_until, ttl_until) = (*lease_until_ms, *ttl_until_ms);
@@ -83,7 +86,7 @@ impl Checker {
                     hold.lease_until = *lease_until_ms;
                     Ok(())
                 }
-                hold => Err(format!("R7: {answer:?} to {hold:?}")),
+                hold => Err(format!("{answer:?} to {hold:?}")),
             },
             // An operator's command, so the holder is not involved.
             Answer::Erased { deleted: 1.., .. } => {
@@ -92,14 +95,14 @@ impl Checker {
             }
             Answer::Completed(_) | Answer::Released => match self.holders.remove(name) {
                 Some(hold) if Some(hold.token) == token(command) => Ok(()),
-                hold => Err(format!("I1: {answer:?} to {command:?}, while {hold:?} holds")),
+                hold => Err(format!("one holder: {answer:?} to {command:?}, while {hold:?} holds")),
             },
             Answer::LeaseLost(_) => match hold {
                 Some(hold)
                     if Some(hold.token) == token(command)
                         && (clock < hold.lease_until || clock < hold.ttl_until) =>
                 {
-                    Err(format!("I4: {hold:?} lost its lease by nothing"))
+                    Err(format!("lease endings: {hold:?} lost its lease by nothing"))
                 }
                 _ => Ok(()),
             },

@@ -5,7 +5,7 @@
 //! - `replica` is sometimes dropped, and restored from a snapshot.
 //! - `unpurged` never purges records.
 //! - `oracle` computes the expected answers in a simple way.
-//! - `checker` sees only commands and answers, and checks I1 to I4.
+//! - `checker` sees only commands and answers, and checks holders, tokens, the clock and lease endings.
 
 pub(crate) mod cells;
 pub(crate) mod generate;
@@ -175,7 +175,8 @@ impl Walk {
         match step {
             Step::Restore => {
                 let restored = snapshot::restore(&self.machine.snapshot());
-                let (counters, store) = restored.map_err(|error| format!("I9: {error}"))?;
+                let (counters, store) =
+                    restored.map_err(|error| format!("complete snapshot: {error}"))?;
                 self.replica = Machine { counters, store };
             }
             Step::Entry(entry) => self.entry(entry)?,
@@ -202,13 +203,13 @@ impl Walk {
             && (&before.store, last_token)
                 != (&self.machine.store, self.machine.counters.last_token)
         {
-            return Err(format!("I6: {answers:?} changed a record"));
+            return Err(format!("pure refusal: {answers:?} changed a record"));
         }
 
         // The replica gets the entry through the codec, as a real one does.
         let entry_again: Entry = codec::decode(&codec::encode(entry).unwrap()).unwrap();
         if self.replica.apply(&entry_again) != answers {
-            return Err("I7: the replica answers otherwise".to_owned());
+            return Err("equal replicas: the replica answers otherwise".to_owned());
         }
         self.check_unpurged(entry, &answers)
     }
@@ -233,7 +234,7 @@ impl Walk {
         Ok(())
     }
 
-    /// I5: a state machine that never purges gives the same answers and tokens.
+    /// A state machine that never purges gives the same answers and tokens.
     fn check_unpurged(&mut self, entry: &Entry, answers: &Answers) -> Result<(), String> {
         if self.oracle.had_quotas {
             return Ok(());
@@ -245,7 +246,7 @@ impl Walk {
         let with = entry.commands.iter().zip(&answers.answers);
         let with = with.filter(|(command, _)| !is_purge(command)).map(|(_, answer)| answer);
         if !with.eq(&without.answers) || self.unpurged.counters != self.machine.counters {
-            return Err(format!("I5: without purges the answers are {without:?}"));
+            return Err(format!("invisible purge: without purges the answers are {without:?}"));
         }
         Ok(())
     }
@@ -254,33 +255,35 @@ impl Walk {
     fn check_states(&mut self) -> Result<(), String> {
         let clock = self.machine.counters.clock_ms;
         if self.machine.snapshot() != self.replica.snapshot() || self.machine != self.replica {
-            return Err("I7, I9: the replica has another state".to_owned());
+            return Err(
+                "equal replicas, complete snapshot: the replica has another state".to_owned()
+            );
         }
         if self.machine.counters.last_token != self.oracle.tokens {
-            return Err(format!("I2: the last token is not {}", self.oracle.tokens));
+            return Err(format!("rising tokens: the last token is not {}", self.oracle.tokens));
         }
         let store = &self.machine.store;
         let mut index: Vec<_> = store.records().map(|(name, r)| (r.deadline_ms(), name)).collect();
         index.sort();
         if !index.into_iter().eq(store.deadlines()) {
-            return Err("I10: the deadline index differs from the records".to_owned());
+            return Err("exact index: the deadline index differs from the records".to_owned());
         }
         if store.records().count() != self.oracle.kept.len() {
-            return Err("R11: a purge deleted too much or too little".to_owned());
+            return Err("a purge deleted too much or too little".to_owned());
         }
         let quotas = &self.machine.counters.quotas;
         for quota in &self.oracle.quotas {
             let found = quotas.iter().find(|(found, _)| found.scope == quota.scope);
             let (used, expected) = (found.map(|(_, used)| used), self.oracle.used(quota));
             if used != Some(expected) {
-                return Err(format!("U1: {used:?} used instead of {expected}: {quota:?}"));
+                return Err(format!("{used:?} used instead of {expected}: {quota:?}"));
             }
         }
         for name in &self.names {
             let record = visible(self.machine.record(name), clock);
             let is_same = record == visible(self.unpurged.record(name), clock);
             if !is_same && !self.oracle.had_quotas {
-                return Err(format!("I5: without purges {name} is another record"));
+                return Err(format!("invisible purge: without purges {name} is another record"));
             }
             let (column, kept) = self.oracle.get(name);
             if !is_as_expected(kept, record.as_deref(), clock) {

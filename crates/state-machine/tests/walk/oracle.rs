@@ -498,7 +498,7 @@ impl Oracle {
         if is_late { Answer::TooLate } else { Answer::Erased { deleted, kept: left } }
     }
 
-    /// The number of records that a quota has counted (U1, U2).
+    /// The number of records that a quota has counted.
     pub(crate) fn used(&self, quota: &Limit) -> u64 {
         let has_counted = |kept: &&Kept| match &quota.counting {
             _ if !quota.scope.has(&kept.scope) => false,

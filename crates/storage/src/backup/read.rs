@@ -9,7 +9,7 @@ use tenure_state_machine::{Counters, Name, Record, codec, snapshot};
 use super::blocks::Unpacker;
 use super::{BackupError, CALENDAR_SINCE, Header, VERSION};
 
-/// Reads a backup record by record, and checks it on the way (SB2). Only after
+/// Reads a backup record by record, and checks it on the way. Only after
 /// [`Reader::record`] has returned none is all of it known to be right.
 pub struct Reader<R> {
     header: Header,

@@ -12,7 +12,7 @@ use crate::state::{Meta, Snapshot, StateStore};
 use crate::types::StoredMembership;
 
 impl StateStore {
-    /// Writes a backup of the state in `snapshot` to `sink`, in parts of about 1 MiB (SB1). Blocks.
+    /// Writes a backup of the state in `snapshot` to `sink`, in parts of about 1 MiB. Blocks.
     /// Apply goes on meanwhile, and so may later snapshots. Returns the cluster clock in the
     /// backup, in milliseconds.
     ///

@@ -35,7 +35,7 @@ pub(super) struct Memory {
     pub(super) removals: u64,
     /// The sequence number of the last write submitted to the writer.
     pub(super) submitted: u64,
-    /// The last entries of the log, contiguous up to `last` (SL4).
+    /// The last entries of the log, contiguous up to `last`.
     tail: VecDeque<Cached>,
     tail_bytes: usize,
     pub(super) budget: Budget,
@@ -63,7 +63,7 @@ struct Pending {
 }
 
 impl Memory {
-    /// Checks the whole log (SL1). Decodes only the entries that are not known to be committed.
+    /// Checks the whole log. Decodes only the entries that are not known to be committed.
     pub(super) fn load(db: &dyn Database) -> io::Result<Self> {
         let log_id = |name| {
             let stored = stored::read_meta::<encoded::LogId>(db, name)?;
@@ -139,7 +139,7 @@ impl Memory {
         (first..end.min(cached), reading.into_entries())
     }
 
-    /// SL1: each entry follows the one before it.
+    /// Each entry follows the one before it.
     pub(super) fn check_follows(&self, entries: &[LogEntry]) -> io::Result<()> {
         for (next, entry) in (self.next()..).zip(entries) {
             if entry.index() != next {
@@ -316,13 +316,17 @@ mod tests {
         let most = u64::try_from(CACHED_ENTRIES).unwrap();
         memory.append(1, blanks(0..most));
         memory.append(2, blanks(most..most + 1000));
-        assert_eq!(memory.tail.len(), CACHED_ENTRIES + 1000, "SL4: nothing is durable");
+        assert_eq!(
+            memory.tail.len(),
+            CACHED_ENTRIES + 1000,
+            "unsynced in memory: nothing is durable"
+        );
         memory.mark_durable(1);
         assert_eq!(memory.tail.len(), CACHED_ENTRIES);
         memory.append(3, blanks(most + 1000..3 * most));
         memory.mark_durable(2);
         let kept = memory.tail.front().map(|cached| cached.entry.index());
-        assert_eq!(kept, Some(most + 1000), "SL4: the third append is not durable");
+        assert_eq!(kept, Some(most + 1000), "unsynced in memory: the third append is not durable");
         memory.mark_durable(3);
         assert_eq!(memory.tail.len(), CACHED_ENTRIES);
         assert_eq!(memory.tail_bytes, memory.tail.iter().map(|cached| cached.bytes).sum::<usize>());

@@ -46,7 +46,7 @@ impl LogStore {
             (memory.purged, memory.submitted)
         };
         let Some(last) = purged.map(|purged| key(purged.index)) else { return Ok(()) };
-        // SL1: after a crash, the log would begin with entries that are gone.
+        // After a crash, the log would begin with entries that are gone.
         self.shared.durable(submitted).await?;
         let log = self.clone();
         let drop_tables =

@@ -149,7 +149,7 @@ fn check_index(index: u64, found: u64) -> io::Result<()> {
 /// Called with an index and the sealed entry. Returns whether to continue.
 type Visit<'a> = &'a mut dyn FnMut(u64, &[u8]) -> io::Result<ControlFlow<()>>;
 
-/// Visits the stored entries from `first` on. Fails if an entry is missing (SL1).
+/// Visits the stored entries from `first` on. Fails if an entry is missing.
 fn scan(db: &dyn Database, first: u64, visit: Visit<'_>) -> io::Result<()> {
     let mut next = first;
     let mut failed = None;

@@ -65,7 +65,7 @@ pub(super) fn stopped() -> io::Error {
 }
 
 /// Writes one group after the other. Ends when the last handle of the log is dropped, or at the
-/// first failed write (SL5).
+/// first failed write.
 struct GroupCommit(Arc<Shared>);
 
 impl Work for GroupCommit {
@@ -132,7 +132,7 @@ fn gather(group: &mut Vec<Write>, writes: &mut Queue<Write>) -> io::Result<(Batc
     Ok((batch, count))
 }
 
-/// Reports the result of a group to openraft and to waiting callers (SL2).
+/// Reports the result of a group to openraft and to waiting callers.
 fn finish(shared: &Shared, group: Vec<Write>, written: &io::Result<()>) {
     let result = || match written {
         Ok(()) => Ok(()),

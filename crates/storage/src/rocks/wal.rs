@@ -5,11 +5,11 @@
 //! The record may be cut off if it was never synced, because then no entry in it was acknowledged.
 //! The file itself shows that:
 //!
-//! - **SW1** A record is written only after the sync of the record before it has returned. So only
+//! - A record is written only after the sync of the record before it has returned. So only
 //!   the last record can be unsynced.
-//! - **SW2** RocksDB never reuses a log file. So a sector that did not reach the disk reads as
+//! - RocksDB never reuses a log file. So a sector that did not reach the disk reads as
 //!   zeros.
-//! - **SW3** No sector of a record is all zeros when it is written. [`crate::log`] breaks up long
+//! - No sector of a record is all zeros when it is written. [`crate::log`] breaks up long
 //!   runs of zeros, a record ends with [`END`], and the header of each fragment has a type, which
 //!   is not zero. RocksDB pads at most the last six bytes of a block with zeros, and only before a
 //!   record.
@@ -164,7 +164,7 @@ impl Tail {
         let is_cut_short = HEADER + usize::from(u16::from_le_bytes([*low, *high])) > fragment.len();
         let end = fragment.len().min(block_end(self.at) - self.at);
         let is_whole = || fragment.get(TYPE..end).is_some_and(|rest| checksum(rest) == *stored);
-        // SW1 does not hold for a manifest: one sync may cover several of its records.
+        // In a manifest, unlike in a log file, one sync may cover several of its records.
         is_recycled
             || is_cut_short && is_whole()
             || (is_log || is_cut_short) && self.has_later_record()
@@ -257,7 +257,7 @@ fn checksum(bytes: &[u8]) -> [u8; 4] {
     crc32c::crc32c(bytes).rotate_right(15).wrapping_add(0xa282_ead8).to_le_bytes()
 }
 
-/// Whether a sector of the broken fragment at `at` was never written (SW2, SW3).
+/// Whether a sector of the broken fragment at `at` was never written.
 fn has_unwritten_sector(wal: &[u8], at: usize) -> bool {
     let end = header(wal, at).map_or(block_end(at), |(_, end)| end).min(wal.len());
     let fragment = wal.get(at..end).unwrap_or_default();
@@ -377,7 +377,7 @@ mod tests {
             }
             assert_eq!(unsynced_from(&image), Some(start), "seed {seed}: payloads are no records");
             let damaged = lose(&wal, ends[50], ends[50] / SECTOR..ends[51] / SECTOR);
-            assert_eq!(unsynced_from(&damaged), None, "SW1: there is a record after it");
+            assert_eq!(unsynced_from(&damaged), None, "there is a record after it");
         }
         assert!(split_headers > 5, "{split_headers} headers in two sectors prove nothing");
     }

@@ -50,7 +50,7 @@ struct Decided {
 }
 
 impl StateStore {
-    /// Applies the entries of one step: in place if that needs no disk (SR1). Returns the answers to
+    /// Applies the entries of one step: in place if that needs no disk. Returns the answers to
     /// send, and the size of the active memtable in bytes.
     pub(super) async fn apply_step(
         &self,
@@ -169,7 +169,7 @@ impl Shared {
         }
     }
 
-    /// Flushes everything that is applied now (SA1), and blocks until it is written. If the write
+    /// Flushes everything that is applied now, and blocks until it is written. If the write
     /// fails, the node stops. While the caller holds the returned lock, nothing else is flushed.
     pub(super) fn flush(&self) -> io::Result<MutexGuard<'_, Meta>> {
         let mut flushed = self.flushed.lock();
@@ -206,7 +206,7 @@ impl Shared {
         Ok(())
     }
 
-    /// Publishes the applied position and notifies the observer, if one is set (SA4).
+    /// Publishes the applied position and notifies the observer, if one is set.
     pub(super) fn notify(&self, applied: Applied, names: Option<&[Name]>) {
         self.applied.send_replace(applied);
         if let Some(observer) = self.observer.get() {

@@ -3,9 +3,9 @@
 //! It exists from cluster version 7 on. Each node builds its own from the records, in the order of
 //! names. apply does not depend on it.
 //!
-//! - **SI1** The catalog covers exactly the stored records up to its position. Records, index, totals
+//! - The catalog covers exactly the stored records up to its position. Records, index, totals
 //!   and position change in one batch, under the lock of the flusher.
-//! - **SI2** A covered record has its [`Summary`] in the deadline index, so a purge need not read it.
+//! - A covered record has its [`Summary`] in the deadline index, so a purge need not read it.
 
 use std::io;
 use std::ops::ControlFlow;

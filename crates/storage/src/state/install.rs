@@ -45,7 +45,7 @@ impl Shared {
         }
     }
 
-    /// Replaces the state by a snapshot (SA5). One rename makes a copy of the snapshot the newest
+    /// Replaces the state by a snapshot. One rename makes a copy of the snapshot the newest
     /// tree: after a crash the node has either the old state or the new one.
     ///
     /// The snapshot is published before that rename. If the node restarts between the two, it finds

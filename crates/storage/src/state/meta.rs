@@ -33,7 +33,7 @@ const POLICIES: &[u8] = b"policies";
 const HOLD: &[u8] = b"hold";
 const PLACEMENT: &[u8] = b"placement";
 
-/// Written with every memtable (SA1).
+/// Written with every memtable.
 #[derive(Debug, Clone, Default, PartialEq)]
 pub(crate) struct Meta {
     pub(crate) applied: Option<LogId>,

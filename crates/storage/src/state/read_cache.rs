@@ -4,7 +4,7 @@
 //! entry is applied. Most requests ask for a record that does not exist, which is slow to find out
 //! in the database. And a result that was read once is often read again.
 //!
-//! - **SC1** A stale record is never returned. A change of the record is in the memtables, which
+//! - A stale record is never returned. A change of the record is in the memtables, which
 //!   reads look at first. The cached record is gone before that change is: changes leave memory in
 //!   rounds, and each change stays for two of them. Each round also drops the cache's older half,
 //!   and the newer half becomes the older one. A read moves a cached record back to the newer half,
@@ -36,7 +36,7 @@ impl ReadCache {
         Self(Mutex::new(Halves { budget, ..Halves::default() }))
     }
 
-    /// What the database holds, if it is cached. Only for names without a change in memory (SC1).
+    /// What the database holds, if it is cached. Only for names without a change in memory.
     pub(super) fn get(&self, name: &Key) -> Option<Stored> {
         let mut halves = self.0.lock();
         if let Some(stored) = halves.newer.get(name) {
@@ -47,13 +47,13 @@ impl ReadCache {
         Some(stored)
     }
 
-    /// Caches a record. It must be the current one, under the lock on the state (SC1, SR2).
+    /// Caches a record. It must be the current one, under the lock on the state.
     pub(super) fn insert(&self, name: &Key, stored: &Stored) {
         let mut halves = self.0.lock();
         halves.insert(name.clone(), stored.clone());
     }
 
-    /// Drops the older half. Call this whenever flushed changes are dropped from memory (SC1).
+    /// Drops the older half. Call this whenever flushed changes are dropped from memory.
     pub(super) fn age(&mut self) {
         self.0.get_mut().age();
     }

@@ -1,4 +1,4 @@
-//! Limits the concurrent disk reads of requests (SR3). apply needs no permit: it has one step at a time.
+//! Limits the concurrent disk reads of requests. apply needs no permit: it has one step at a time.
 
 use std::io;
 use std::sync::Arc;

@@ -1,9 +1,9 @@
 //! Reads of single records. Memory answers in place, and the disk in a bounded pool of threads.
 //!
-//! - **SR1** No disk is read under the state's lock.
-//! - **SR2** What a disk read returns counts only if memory has no change of the record, and no change
-//!   can have left memory since the read began. So it is the record at the applied position (SA3).
-//! - **SR3** The disk reads in flight fit into the memory budget, however large their records are.
+//! - No disk is read under the state's lock.
+//! - What a disk read returns counts only if memory has no change of the record, and no change
+//!   can have left memory since the read began. So it is the record at the applied position.
+//! - The disk reads in flight fit into the memory budget, however large their records are.
 
 use std::io;
 use std::sync::Arc;
@@ -23,7 +23,7 @@ use crate::types::Applied;
 pub(super) const AHEAD_BYTES: usize = 512 * 1024;
 
 impl StateStore {
-    /// The stored record, and the position at which it was read (SA3). May block on the disk.
+    /// The stored record, and the position at which it was read. May block on the disk.
     ///
     /// # Errors
     /// If the record cannot be read; then the node stops.

@@ -68,7 +68,7 @@ impl StateStore {
         page: Page<'_>,
         wanted: &mut dyn FnMut(&Record, Applied) -> bool,
     ) -> io::Result<Listed> {
-        // SA3: nothing is written to the database while this lock is held.
+        // Nothing is written to the database while this lock is held.
         let flushed = self.shared.flush()?;
         let reader = self.shared.live.read().tree.reader();
         let source = reader.complete_catalog().map_or(ALL, |_| source);

@@ -3,12 +3,13 @@
 //! A snapshot is built, or received in chunks, in a directory with a temporary name. A rename to
 //! its final name *publishes* it: a node restarts from the newest published snapshot.
 //!
-//! - **SS1** The log id and the membership of a snapshot are read from the checkpoint itself.
-//! - **SS2** A snapshot is published only when all of it is durable. A received snapshot is
+//! - **Self-describing snapshot.** The log id and the membership of a snapshot are read from the
+//!   checkpoint itself.
+//! - A snapshot is published only when all of it is durable. A received snapshot is
 //!   published only when it is being installed.
-//! - **SS3** A replaced snapshot stays on disk until its last handle is dropped, so that it can be
+//! - A replaced snapshot stays on disk until its last handle is dropped, so that it can be
 //!   streamed to the end.
-//! - **SS4** The sender reads every record of a snapshot before the receiver installs it. The checksum
+//! - The sender reads every record of a snapshot before the receiver installs it. The checksum
 //!   of a chunk covers only its way, so damage on one disk would spread to all others.
 
 use std::io;
@@ -75,7 +76,7 @@ impl Snapshot {
         self.dir.path()
     }
 
-    /// Removes the files when the last handle is dropped (SS3).
+    /// Removes the files when the last handle is dropped.
     pub(crate) fn retire(&self) {
         self.dir.retire();
     }
@@ -190,7 +191,7 @@ impl Snapshots {
         Ok(snapshot)
     }
 
-    /// Publishes a snapshot, if it is not published yet (SS2). Use the returned handle from then on.
+    /// Publishes a snapshot, if it is not published yet. Use the returned handle from then on.
     pub(crate) fn publish(&self, snapshot: &Arc<Snapshot>) -> io::Result<Arc<Snapshot>> {
         if !snapshot.dir().to_string_lossy().ends_with(UNFINISHED) {
             return Ok(Arc::clone(snapshot));
@@ -207,7 +208,7 @@ impl Snapshots {
         Arc::new(Snapshot { disk, dir, meta, version })
     }
 
-    /// Reads what a checkpoint covers (SS1).
+    /// Reads what a checkpoint covers.
     fn read_coverage(&self, dir: &Path) -> io::Result<Coverage> {
         let meta = Meta::read(&*self.disk.open_checkpoint(dir, Layout::State)?)?;
         let last_membership = Arc::unwrap_or_clone(meta.membership);

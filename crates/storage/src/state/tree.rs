@@ -1,12 +1,12 @@
 //! The LSM tree of the state: one database, and the memtables above it. An installed snapshot
 //! replaces it by a new tree, which has the next number.
 //!
-//! - **ST1** A change in memory overrides the database. It leaves memory only after it was flushed.
-//! - **ST2** Searches for due records start at `lower_bound` in the database's deadline index. Each
+//! - A change in memory overrides the database. It leaves memory only after it was flushed.
+//! - Searches for due records start at `lower_bound` in the database's deadline index. Each
 //!   index key before it belongs to a record with an unflushed change. A search moves the bound
 //!   forward, unless a flush has ended since its view began. A flush moves the bound back if it
 //!   writes an earlier deadline.
-//! - SA6: The directory of a replaced tree is removed when its last reader is dropped.
+//! - The directory of a replaced tree is removed when its last reader is dropped.
 
 use std::io;
 use std::ops::ControlFlow;
@@ -44,7 +44,7 @@ struct Files {
     expiries: Expiries,
 }
 
-/// The first key that a search for due records reads (ST2). Without it each search would step over
+/// The first key that a search for due records reads. Without it each search would step over
 /// the tombstones of all purged records that are not compacted yet.
 #[derive(Debug, Default)]
 struct LowerBound {
@@ -52,8 +52,7 @@ struct LowerBound {
     flushes: u64,
 }
 
-/// A tree's database, for reads that continue while the tree changes or is replaced
-/// (SA6).
+/// A tree's database, for reads that continue while the tree changes or is replaced.
 #[derive(Debug, Clone)]
 pub(crate) struct Reader {
     files: Arc<Files>,
@@ -100,7 +99,7 @@ impl Tree {
         self.memtables.get(name)
     }
 
-    /// The same, also from the database's own memory (ST1).
+    /// The same, also from the database's own memory.
     pub(super) fn get_cached(&self, name: &Key) -> Option<Stored> {
         self.get_in_memory(name).or_else(|| {
             let stored = known(self.files.db.cached(name.as_stored()))?;
@@ -118,7 +117,7 @@ impl Tree {
         number == self.number && self.memtables.rounds <= rounds + 1
     }
 
-    /// The current record, given what was read in an epoch of which all changes are in memory (SR2).
+    /// The current record, given what was read in an epoch of which all changes are in memory.
     pub(crate) fn confirm(&self, name: &Key, read: Stored) -> Stored {
         self.get_in_memory(name).unwrap_or_else(|| {
             self.memtables.cache_read(name, &read);
@@ -158,7 +157,7 @@ impl Tree {
         old
     }
 
-    /// Call this when the next tree has replaced this one (SA6).
+    /// Call this when the next tree has replaced this one.
     pub(super) fn retire(&self) {
         self.files.dir.retire();
     }
@@ -171,7 +170,7 @@ impl Tree {
 }
 
 impl View {
-    /// The record from memory or else from the database (ST1). Blocks.
+    /// The record from memory or else from the database. Blocks.
     pub(super) fn get(&self, name: &Key) -> io::Result<Stored> {
         self.unflushed.get(name).map_or_else(|| self.reader.get(name), |it| Ok(it.now.clone()))
     }

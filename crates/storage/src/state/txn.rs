@@ -148,13 +148,13 @@ impl Store for Txn {
     }
 
     fn purge(&mut self, name: &Name, deadline_ms: u64) -> io::Result<()> {
-        // I10 is checked only if the record is in memory: a purge reads no records.
+        // The index is checked only if the record is in memory: a purge reads no records.
         let key = Key::from(name);
         let touched = self.touched.get(&key).map(|touched| &touched.change);
         let known = touched.or_else(|| self.view.unflushed.get(&key)).map(|it| it.now.as_deref());
         let agrees =
             known.is_none_or(|now| now.is_some_and(|now| now.deadline_ms() == deadline_ms));
-        assert!(agrees, "I10: the deadline index holds {name}, which is not purgeable");
+        assert!(agrees, "exact index: the deadline index holds {name}, which is not purgeable");
         let summary = known.flatten().map(|record| Summary::of(name, record));
         let summary = summary.or_else(|| self.due.get_mut().get(&key)?.summary);
         if summary.is_some_and(|summary| summary.is_lease) {

@@ -297,7 +297,7 @@ async fn a_recovery_that_ended_between_its_renames_leaves_no_empty_node() {
     open(&disk, &dir, 1, None).unwrap();
 }
 
-/// SB4. `tenure backup save` wrote the file from a cluster of version 1. It must be read for ever.
+/// `tenure backup save` wrote the file from a cluster of version 1. It must be read for ever.
 #[tokio::test]
 async fn a_node_starts_from_a_backup_of_the_first_version() {
     let file = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/fixtures/v1.backup");

@@ -21,7 +21,7 @@ async fn appends_are_readable_at_once_and_complete_with_the_sync_that_covers_the
     let readable = node.entries(0, 2000).await.unwrap().len();
     let early = flushed.iter_mut().filter_map(FutureExt::now_or_never).count();
     disk.stall_log(false);
-    assert_eq!((readable, early), (1000, 0), "SL4 and SL2");
+    assert_eq!((readable, early), (1000, 0), "unsynced in memory, sync first");
     for flushed in flushed {
         flushed.await.unwrap().unwrap();
     }
@@ -56,7 +56,10 @@ async fn acknowledged_and_found(seed: u64, lying: bool) -> (usize, usize) {
 async fn acknowledged_entries_survive_a_power_cut_unless_the_disk_lies_about_syncs() {
     for seed in 0..20 {
         let (acknowledged, found) = acknowledged_and_found(seed, false).await;
-        assert!(found >= acknowledged, "SL2, seed {seed}: {acknowledged}, but {found} are there");
+        assert!(
+            found >= acknowledged,
+            "sync first, seed {seed}: {acknowledged}, but {found} are there"
+        );
         let (acknowledged, found) = acknowledged_and_found(seed, true).await;
         assert!(found < acknowledged, "seed {seed}: the test does not notice a lost sync");
     }
@@ -74,7 +77,7 @@ async fn a_vote_is_durable_when_it_is_saved() {
         disk.lie_about_syncs(false);
         let node = Node::open(&disk).unwrap();
         let vote = openraft::RaftLogReader::read_vote(&mut node.storage.log.clone()).await.unwrap();
-        assert_eq!(vote, Some(crate::Vote::new(3, 1)), "SL3");
+        assert_eq!(vote, Some(crate::Vote::new(3, 1)), "durable vote");
     }
 }
 
@@ -101,7 +104,7 @@ async fn apply_waits_for_the_log() {
     let apply = node.apply(vec![blank(1, 0)]);
     let early = tokio::time::timeout(Duration::ZERO, apply).await;
     disk.stall_log(false);
-    assert!(early.is_err(), "SA2: it must wait");
+    assert!(early.is_err(), "log before state: it must wait");
     flushed.await.unwrap().unwrap();
     node.apply(vec![blank(1, 0)]).await.unwrap();
 }
@@ -120,5 +123,5 @@ async fn an_install_waits_for_the_log() {
     let installed = node.storage.state.applied().index;
     disk.stall_log(false);
     flushed.await.unwrap().unwrap();
-    assert!(early.is_err() && installed == 0, "SA2: it must wait");
+    assert!(early.is_err() && installed == 0, "log before state: it must wait");
 }

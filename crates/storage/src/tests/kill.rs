@@ -130,13 +130,13 @@ async fn check(disk: &SimulatedDisk, cluster: &Cluster, acknowledged: &Acknowled
         applied >= acknowledged.applied.max(acknowledged.committed),
         "{at}: {applied:?} {acknowledged:?}"
     );
-    assert!(applied <= after.last_log_id, "{at}: SA2: {applied:?} {after:?}");
+    assert!(applied <= after.last_log_id, "{at}: log before state: {applied:?} {after:?}");
 
     // The log is contiguous. Its entries are those of the cluster, except uncommitted ones of term
     // 2.
     let first = after.last_purged_log_id.map_or(0, |purged| purged.index + 1);
     for (index, entry) in (first..).zip(node.entries(0, u64::MAX).await.unwrap()) {
-        assert_eq!(entry.log_id.index, index, "{at}: SL1");
+        assert_eq!(entry.log_id.index, index, "{at}: contiguous log");
         if entry.log_id.committed_leader_id().term != 2 {
             assert_eq!(entry, cluster.entries[usize::try_from(index).unwrap()], "{at}");
         }

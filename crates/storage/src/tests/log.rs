@@ -303,7 +303,7 @@ async fn after_a_failed_write_no_part_of_the_node_writes() {
     node.storage.seen.insert(7, Reached::default()).unwrap_err();
     node.apply(blanks(2..3)).await.unwrap_err();
     node.build().await.unwrap_err();
-    assert_eq!(disk.writes(), writes, "SL5");
+    assert_eq!(disk.writes(), writes, "stop after failure");
     assert_eq!(node.storage.fail.reason(), Some(reason), "only the first reason counts");
     assert_eq!(node.storage.state.applied().index, 1);
     assert_eq!(node.storage.seen.reached(7), None);

@@ -112,17 +112,21 @@ async fn check(node: &Node, expected: &Expected) {
     let purged = state.last_purged_log_id;
     assert!(purged == expected.purged || purged == expected.last_purge, "purged {purged:?}");
     let vote = log.read_vote().await.unwrap();
-    assert!(vote == expected.vote || vote == expected.last_vote, "SL3: {vote:?}");
+    assert!(vote == expected.vote || vote == expected.last_vote, "durable vote: {vote:?}");
     let found = node.entries(0, u64::MAX).await.unwrap();
     let first = purged.map_or(0, |purged| purged.index + 1);
     for (index, entry) in (first..).zip(&found) {
-        assert_eq!(entry.log_id.index, index, "SL1");
+        assert_eq!(entry.log_id.index, index, "contiguous log");
         assert!(!expected.truncated.contains(&entry.log_id), "{} came back", entry.log_id);
     }
     assert_eq!(state.last_log_id, found.last().map(|entry| entry.log_id).or(purged));
     for index in first..expected.acknowledged {
         let entry = usize::try_from(index - first).ok().and_then(|place| found.get(place));
-        assert_eq!(entry, expected.entries.get(&index), "SL2: entry {index} was acknowledged");
+        assert_eq!(
+            entry,
+            expected.entries.get(&index),
+            "sync first: entry {index} was acknowledged"
+        );
     }
     let committed = log.read_committed().await.unwrap();
     assert!(committed <= state.last_log_id, "{committed:?} is committed and lost");

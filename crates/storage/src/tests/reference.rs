@@ -43,7 +43,7 @@ impl Reference {
         all.filter(|(_, record)| matches!(record.state, State::InProgress { .. })).collect()
     }
 
-    /// Compares records, catalog (SI1, SI2), deadline index, clock and log id of `db` (I10).
+    /// Compares records, catalog, deadline index, clock and log id of `db`.
     #[track_caller]
     pub(super) fn assert_is(&self, db: &dyn Database) {
         let meta = Meta::read(db).unwrap();

@@ -137,8 +137,16 @@ async fn snapshots_built_during_apply_cover_an_exact_prefix_of_the_log() {
         let (index, term, hash) = node.storage.state.hash(&snapshot).unwrap();
         let covered = snapshot.meta().last_log_id;
         let count = covered.map_or(0, |id| usize::try_from(id.index).unwrap() + 1);
-        assert_eq!(covered.map_or((0, 0), |id| (id.index, 1)), (index, term), "SS1");
-        assert_eq!(hash, Reference::of(&entries[..count]).hash(), "SS1: at {covered:?}");
+        assert_eq!(
+            covered.map_or((0, 0), |id| (id.index, 1)),
+            (index, term),
+            "self-describing snapshot"
+        );
+        assert_eq!(
+            hash,
+            Reference::of(&entries[..count]).hash(),
+            "self-describing snapshot: at {covered:?}"
+        );
     }
     applying.await.unwrap();
     let built = u64::try_from(built.load(Ordering::SeqCst)).unwrap();
@@ -165,7 +173,7 @@ async fn a_snapshot_gives_another_node_the_same_state() {
         assert_eq!(leader.storage.state.hash(&snapshot).unwrap(), (index, term, hash));
         assert_eq!(disk.list(&dir().join("snapshots")).unwrap().len(), 1);
         assert_eq!(disk.list(&dir().join("state")).unwrap(), ["2"]);
-        // I9: the node continues as if it had applied all entries itself.
+        // The node continues as if it had applied all entries itself.
         node.storage.log.clone().purge(log_id(1, 149)).await.unwrap();
         node.append(entries[150..].to_vec()).await.unwrap();
         node.apply(entries[150..].to_vec()).await.unwrap();
@@ -202,7 +210,7 @@ async fn a_replaced_snapshot_stays_until_its_last_handle_is_dropped() {
     let old = node.build().await.unwrap();
     node.apply(entries[20..].to_vec()).await.unwrap();
     node.build().await.unwrap();
-    assert_eq!(node.storage.state.hash(&old).unwrap().0, 19, "SS3");
+    assert_eq!(node.storage.state.hash(&old).unwrap().0, 19, "a replaced snapshot stays readable");
     let other = Node::open(&SimulatedDisk::default()).unwrap();
     other.install(other.receive(&old).unwrap()).await.unwrap();
     assert_eq!(other.storage.state.applied().index, 19);
@@ -411,7 +419,7 @@ async fn a_node_starts_after_a_power_cut_that_kept_its_state_but_not_its_log() {
         let node = Node::open(&disk).unwrap();
         let applied = node.start().await.unwrap();
         let last = node.storage.log.clone().get_log_state().await.unwrap().last_log_id;
-        assert!(applied <= last, "SA2, seed {seed}: {applied:?} {last:?}");
+        assert!(applied <= last, "log before state, seed {seed}: {applied:?} {last:?}");
     }
 }
 
@@ -528,7 +536,7 @@ fn members(index: u64, ids: &[u64]) -> LogEntry {
     LogEntry { log_id: log_id(1, index), payload: EntryPayload::Membership(membership) }
 }
 
-/// SA5, SS1: the membership matches the records, also after a restart and in the next snapshot.
+/// The membership matches the records, also after a restart and in the next snapshot.
 #[tokio::test]
 async fn an_installed_snapshot_contains_the_membership_and_the_removed_members() {
     let (disk, before) = (SimulatedDisk::default(), [members(0, &[1, 2, 3])]);

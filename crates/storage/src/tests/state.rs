@@ -74,7 +74,7 @@ async fn walk(
             let from = node.storage.state.applied();
             let meta_applied = node.start().await.unwrap();
             let next = meta_applied.map_or(0, |id| usize::try_from(id.index).unwrap() + 1);
-            assert!(next <= applied, "SA2");
+            assert!(next <= applied, "log before state");
             Reference::of(&entries[..next]).assert_agrees(&node);
             node.apply(entries[next..].to_vec()).await.unwrap();
             assert!(node.storage.state.applied().index >= from.index);
@@ -225,7 +225,7 @@ fn complete(token: u64, payload: &Arc<Payload>) -> Record {
     Record { token, holder: Holder::default(), fingerprint: None, acquired_ms: 1, state }
 }
 
-/// SC1: large changes soon leave memory, and older cached records must leave it with them.
+/// Large changes soon leave memory, and older cached records must leave it with them.
 #[test]
 fn a_read_returns_the_last_change_of_a_record() {
     let large = Arc::new(Payload::new(None, vec![0; 500_000], BTreeMap::new()).unwrap());
@@ -287,7 +287,11 @@ struct Witness {
 
 impl Observer for Witness {
     fn changed(&self, changes: &Changes<'_>) {
-        assert_eq!(self.state.applied(), changes.applied, "SA4: the step must be readable");
+        assert_eq!(
+            self.state.applied(),
+            changes.applied,
+            "readable first: the step must be readable"
+        );
         let names = changes.names.map(<[Name]>::len);
         self.steps.lock().unwrap().push((changes.applied.index, names));
     }
@@ -363,7 +367,7 @@ async fn a_page_shows_one_moment_and_does_not_block_apply() {
         (found.into_iter().map(|(name, _)| name).collect::<Vec<_>>(), more, at.index)
     });
     let listed = tokio::task::spawn_blocking(move || listed.join().unwrap()).await.unwrap();
-    assert_eq!(listed, (names[..2].to_vec(), None, 0), "SA3");
+    assert_eq!(listed, (names[..2].to_vec(), None, 0), "consistent read");
     assert_eq!(node.storage.state.applied().index, 1);
 }
 

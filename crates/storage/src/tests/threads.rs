@@ -170,7 +170,7 @@ impl Drop for Stop {
     }
 }
 
-/// SA3: the listed records are exactly those of the returned position.
+/// The listed records are exactly those of the returned position.
 fn list(node: &Node, cluster: &Cluster) {
     let page = Page { prefix: b"", after: None, limit: 1000, looked_at: 1000 };
     let (records, more, at) = node.storage.state.list(page, |_, _| true).unwrap();
@@ -251,7 +251,7 @@ async fn stalling(path: &Path) -> (Filled, oneshot::Receiver<()>, oneshot::Sende
     (filled, is_stalled, resume)
 }
 
-/// SR1, SR2. With 30 MB of later results, the erase has left memory when the read returns.
+/// With 30 MB of later results, the erase has left memory when the read returns.
 #[tokio::test]
 async fn a_read_in_flight_neither_blocks_apply_nor_undoes_an_erase() {
     for later in [0, 60] {

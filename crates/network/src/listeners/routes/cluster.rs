@@ -50,7 +50,7 @@ pub(super) async fn status(
         let others = status.members.iter().map(|member| member.id).filter(|id| *id != status.id);
         let ms = |id| u32::try_from(app.measured.round_trip(id)?.as_millis()).ok();
         let round_trips = others.filter_map(|id| Some((id, ms(id)?))).collect();
-        // A leader also counts as full while its majority has no space (HE5).
+        // A leader also counts as full while its majority has no space.
         let is_full = app.router.leader.gate.disk_full.load(Ordering::Relaxed);
         let mut measured =
             Measurements::new(round_trips, Vec::from_iter(is_full.then_some(status.id)));

@@ -89,7 +89,7 @@ async fn force(
     forced.await.unwrap_or(Err(Refusal::OutcomeUnknown))
 }
 
-/// The leader decides (K3). A refusal names `operate`, the one verb that is enough by itself.
+/// The leader decides. A refusal names `operate`, the one verb that is enough by itself.
 async fn may_settle(app: &App, origin: Origin, scope: &str) -> Result<(), Refusal> {
     app.router.charge(&origin)?;
     let deadline = Instant::now() + app.config.request_timeout;

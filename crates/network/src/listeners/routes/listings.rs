@@ -81,7 +81,7 @@ pub(super) async fn of_all_scopes(
 }
 
 /// A credential's grants never change, so the leader is needed only for a credential that is too new
-/// for this node. The listing itself checks that the credential is still valid (K3).
+/// for this node. The listing itself checks that the credential is still valid.
 async fn grants(app: &App, origin: Origin) -> Result<Option<Grants>, Refusal> {
     if let Ok(grants) = app.router.leader.gate.grants(origin.authority) {
         return Ok(grants);

@@ -56,7 +56,8 @@ impl Upload<'_> {
                 self.streams.begin_snapshot(self.target, self.snapshot.index());
                 self.send(&mut connection, from, &mut progressed).await?;
                 if !is_checked {
-                    // SS4. This comes last, because the files are in the page cache now.
+                    // Damage must not spread to other disks. The check comes last, because the files
+                    // are in the page cache now.
                     let snapshot = Arc::clone(self.snapshot);
                     progressed = None;
                     self.state.blocking(move |state| state.check_snapshot(&snapshot)).await?;
