@@ -7,7 +7,7 @@ pub(crate) enum Ring {
     /// A test in one process, by its package, target and name. Its result depends on `TENURE_SEED`,
     /// or on the order in which threads run.
     Drawn(&'static str, &'static str, &'static str),
-    /// The same, but with the same result each time. It is tried once.
+    /// A test in one process with the same result each time. It is tried once.
     Fixed(&'static str, &'static str, &'static str),
     /// A run of `jepsen/run` with these arguments.
     Run(&'static str),
@@ -16,9 +16,9 @@ pub(crate) enum Ring {
 /// A seeded bug.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Bug {
-    /// Its number in `seeded.patch`.
+    /// The bug's number in `seeded.patch`.
     pub(crate) number: u8,
-    /// Its name in `TENURE_SEEDED_BUG`.
+    /// The bug's name in `TENURE_SEEDED_BUG`.
     pub(crate) name: &'static str,
     pub(crate) rings: &'static [Ring],
 }
@@ -467,7 +467,7 @@ pub(crate) const BUGS: [Bug; 69] = [
 ];
 
 impl Ring {
-    /// Its name in the table, for people.
+    /// The ring's name in the table, for people.
     pub(crate) fn text(self) -> String {
         match self {
             Self::Drawn(package, _, test) | Self::Fixed(package, _, test) => {

@@ -34,14 +34,14 @@ pub(crate) enum Heal {
 /// Where a number follows the id, it is the length of the node's log file before the fault.
 #[derive(Debug)]
 pub(crate) enum ActiveDiskFault {
-    /// Their disks have reported an error. They must end by themselves.
+    /// The nodes' disks have reported an error. They must end by themselves.
     Broken(Vec<(u64, usize)>),
-    /// They died in the middle of a write.
+    /// The nodes died in the middle of a write.
     Torn(Vec<u64>),
-    /// They must continue.
+    /// The nodes must continue.
     Slow(Vec<u64>),
-    /// Their disks have lied. When the fault ends, they lose power.
+    /// The nodes' disks have lied. When the fault ends, they lose power.
     Lying(Vec<u64>),
-    /// It was started with a damaged file.
+    /// The node was started with a damaged file.
     Damaged(u64, usize),
 }

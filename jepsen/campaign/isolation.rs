@@ -75,7 +75,7 @@ impl Isolation {
         command.status().map(Some)
     }
 
-    /// Its name on the command line.
+    /// The isolation's name on the command line.
     pub(crate) fn word(self) -> &'static str {
         match self {
             Self::Root => "root",
@@ -98,7 +98,7 @@ pub(crate) fn tool(line: &str) -> io::Result<()> {
     tool_with(line, "")
 }
 
-/// The same with a text for its standard input.
+/// Runs a command line with a text for its standard input.
 pub(crate) fn tool_with(line: &str, input: &str) -> io::Result<()> {
     use io::Write as _;
     let mut words = line.split_whitespace();

@@ -21,15 +21,15 @@ const QUIET_MS: std::ops::Range<u64> = 300..2500;
 /// A line of `nemesis.log`.
 #[derive(Debug, Clone)]
 pub(crate) struct Entry {
-    /// Its kind.
+    /// The fault's kind.
     pub(crate) fault: String,
     /// `installed`, `skipped`, `incomplete`, or `indeterminate` if it may be active or not.
     pub(crate) outcome: &'static str,
     /// The details of the fault, or the reason why it was not installed.
     pub(crate) what: String,
-    /// Its start, in nanoseconds since the start of the run.
+    /// The fault's start, in nanoseconds since the start of the run.
     pub(crate) from: u64,
-    /// Its end, in nanoseconds since the start of the run.
+    /// The fault's end, in nanoseconds since the start of the run.
     pub(crate) until: Option<u64>,
 }
 

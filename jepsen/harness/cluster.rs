@@ -68,15 +68,15 @@ impl Ports {
 /// One node, as printed by `tenure dev`.
 #[derive(Debug, Clone)]
 pub struct Node {
-    /// Its id.
+    /// The node's id.
     pub id: u64,
-    /// Its HTTP address, host:port.
+    /// The node's HTTP address, host:port.
     pub http: String,
-    /// Its RPC address, host:port.
+    /// The node's RPC address, host:port.
     pub rpc: String,
     /// The id of its current or last process.
     pub pid: u32,
-    /// Its data directory.
+    /// The node's data directory.
     pub data_dir: PathBuf,
     /// The command that restarts it.
     pub command: Vec<String>,
@@ -96,7 +96,7 @@ pub struct Cluster {
     settings: Vec<(String, String)>,
     /// The ready line of `tenure dev`.
     pub ready: Value,
-    /// Their ports.
+    /// The nodes' ports.
     pub ports: Ports,
     directory: TempDir,
 }
@@ -154,7 +154,7 @@ impl Cluster {
         Self::with(nodes, &[])
     }
 
-    /// The same with settings, given as names and values of `TENURE_*` variables. Unless they set
+    /// Starts nodes with settings, given as names and values of `TENURE_*` variables. Unless they set
     /// `TENURE_IDLE_TICK_MS`, the log of an idle cluster stands still.
     ///
     /// # Panics

@@ -26,17 +26,17 @@ const SCOPE: &str = "gray";
 /// A fault that leaves a member alive.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
 pub enum GrayFault {
-    /// Its syncs are slow.
+    /// The node's syncs are slow.
     SlowDisk,
-    /// Its disk has less free space than the node's minimum.
+    /// The node's disk has less free space than the node's minimum.
     FullDisk,
-    /// Its links have less bandwidth than the load needs.
+    /// The node's links have less bandwidth than the load needs.
     ThinLink,
-    /// Its links lose packets.
+    /// The node's links lose packets.
     LossyLink,
-    /// Its connections are reset soon after they are made.
+    /// The node's connections are reset soon after they are made.
     ResettingLink,
-    /// It gets little processor time.
+    /// The node gets little processor time.
     StarvedCpu,
 }
 

@@ -48,7 +48,8 @@ pub fn tenure(arguments: &[&str]) -> Command {
     limited("-S", arguments)
 }
 
-/// The same. `limits` is `-S` to set the soft limit only, or empty to set the hard limit, too.
+/// A command that runs the binary with a limit of file descriptors. `limits` is `-S` to set the soft
+/// limit only, or empty to set the hard limit, too.
 #[must_use]
 pub fn limited(limits: &str, arguments: &[&str]) -> Command {
     let mut command = Command::new("sh");

@@ -31,7 +31,7 @@ impl Secured {
         Self::with(nodes, &[])
     }
 
-    /// The same with settings, given as names and values of `TENURE_*` variables.
+    /// Starts secured nodes with settings, given as names and values of `TENURE_*` variables.
     ///
     /// # Panics
     /// When they do not come up.

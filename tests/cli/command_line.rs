@@ -471,7 +471,7 @@ fn refuses(command: &mut Command, why: &str) {
     ends(command, 1, why);
 }
 
-/// The same for invalid settings: the node exits with 2.
+/// Asserts that a node with invalid settings exits with 2.
 fn misconfigured(command: &mut Command, why: &str) {
     ends(command, 2, why);
 }

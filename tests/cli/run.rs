@@ -502,7 +502,7 @@ fn a_stopped_wrapper_records_a_command_only_if_it_came_to_its_end() {
 const JUMPS: &str = "echo ran >> runs
     for clock in '3600 1000' '-3600 1000' '0 3000' ''; do echo $clock > clock; sleep 1.3; done";
 
-/// The same in Python.
+/// A Python holder whose wall clock jumps an hour and back.
 const JUMPS_IN_PYTHON: &str = "import os, tenure
 client = tenure.Client(os.environ['TENURE_ENDPOINTS'])
 client.once('test', 'python', lambda: os.system(os.environ['JUMPS']), lease=4)";

@@ -138,7 +138,7 @@ impl Service {
         self.try_post(body).await.expect("an answer")
     }
 
-    /// The same as [`Self::try_post`], in the background.
+    /// Calls [`Self::try_post`], in the background.
     fn posts(&self, body: &'static str) -> tokio::task::JoinHandle<Option<Answered>> {
         let http = self.http.clone();
         tokio::spawn(async move {

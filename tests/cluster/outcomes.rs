@@ -324,7 +324,7 @@ async fn a_release_lost_on_the_wire_can_be_sent_again() {
     }
 }
 
-/// The same within one call: `absent` after a lost answer means that the release has worked.
+/// Within one call: `absent` after a lost answer means that the release has worked.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_client_that_resends_a_release_reports_success() {
     let cluster = Cluster::start(3).await;

@@ -29,7 +29,7 @@ async fn a_deposed_leader_never_answers_from_its_old_state() {
     never_answers_from_old_state(Duration::from_millis(400)).await;
 }
 
-/// The same with a request timeout that is longer than an election. A majority may then have
+/// A deposed leader has a request timeout that is longer than an election. A majority may then have
 /// answered the leader within the timeout, and have elected another leader since.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_leader_that_was_deposed_a_moment_ago_does_not_go_by_its_clock() {
@@ -141,7 +141,7 @@ async fn absent_is_not_taken_back_by_a_leader_that_knows_only_the_log() {
     assert_eq!(view, None, "absent at {at:?}, and then at {later:?}");
 }
 
-/// The same for a lease: once a read shows it as expired, it stays expired.
+/// Once a read shows a lease as expired, it stays expired.
 #[tokio::test(flavor = "multi_thread")]
 async fn an_expired_lease_is_expired_for_every_later_leader() {
     let mut cluster = Cluster::start_with(Options::default().with_manual_clocks()).await;

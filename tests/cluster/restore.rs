@@ -231,7 +231,7 @@ async fn a_node_of_the_old_cluster_stops_when_it_meets_the_new_one() {
     assert_eq!(cluster.leader().await, 1, "the new cluster goes on");
 }
 
-/// Their settings still have the list of the first nodes, and they would be a majority of it.
+/// The empty nodes' settings still have the list of the first nodes, and they would be a majority of it.
 #[tokio::test(flavor = "multi_thread")]
 async fn empty_nodes_begin_no_other_cluster_beside_a_restored_one() {
     let mut cluster = Cluster::start(3).await;

@@ -56,7 +56,7 @@ const FLOORS: [(&str, u64); 39] = [
     ("wiped disk", 3),
 ];
 
-/// The same for each 100 runs with distant regions.
+/// Minimum counts for each 100 runs with distant regions.
 const DISTANT_FLOORS: [(&str, u64); 4] = [
     ("early answers", 1500),
     ("early commits", 1000),

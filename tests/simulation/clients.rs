@@ -47,7 +47,7 @@ mod worker;
 use worker::Worker;
 
 const WORKERS: u64 = 4;
-/// The same with distant regions: two in each.
+/// Workers with distant regions: two in each.
 const DISTANT_WORKERS: u64 = 6;
 /// The scope whose records the operator erases.
 const ERASED: &str = "erased";

@@ -67,7 +67,7 @@ enum Fault {
     DiskDelay(Duration),
     FreeBytes(u64),
     Link(LinkFault),
-    /// Their mean length.
+    /// The stalls' mean length.
     Stalls(Duration),
 }
 

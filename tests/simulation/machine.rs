@@ -34,7 +34,7 @@ pub(crate) const FOREIGN: Incarnation = Incarnation { generation: 1, random: 0 }
 pub(crate) const OLDER: ClusterVersion = ClusterVersion(ClusterVersion::NEWEST.0 - 2);
 /// Longest time of one operation on a healthy disk, in microseconds.
 pub(crate) const DISK_MAX_US: u64 = 3_000;
-/// The same on a slow disk.
+/// Longest time of one operation on a slow disk, in microseconds.
 const SLOW_DISK_MAX_US: u64 = 300_000;
 
 /// How often a node publishes what it knows of cluster time.
@@ -56,7 +56,7 @@ pub(crate) struct Machine {
     /// Added to each read of the tables.
     table_delay: Arc<Mutex<Duration>>,
     disk_max_us: Arc<AtomicU64>,
-    /// The same while no fault makes the disk slow.
+    /// The longest time of one operation while no fault makes the disk slow.
     usual_max_us: AtomicU64,
     /// Asks the node to shut down gracefully.
     stop: Notify,

@@ -83,10 +83,11 @@ pub fn complete_with_reason(body: &[u8]) -> Result<(Complete, String), Refusal> 
     Ok((read_complete(&mut fields, None)?, reason))
 }
 
-/// As [`complete_with_reason`], with the `fingerprint?` that the record must have.
+/// The body of an operator's complete, as for [`complete_with_reason`], with the `fingerprint?` that
+/// the record must have.
 ///
 /// # Errors
-/// As there.
+/// [`Refusal::Invalid`] if the body is malformed.
 pub fn forced_complete(body: &[u8]) -> Result<(Complete, String, Option<Fingerprint>), Refusal> {
     let mut fields = Fields::read(body)?;
     let reason = read_reason(&mut fields)?;

@@ -61,7 +61,7 @@ pub struct PlacedMember {
     /// The member.
     #[serde(flatten)]
     pub member: Member,
-    /// Its region, if it has one.
+    /// The member's region, if it has one.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub region: Option<Region>,
 }
@@ -154,20 +154,20 @@ pub enum NodeRole {
 /// One member of a cluster.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Member {
-    /// Its id.
+    /// The member's id.
     pub id: u64,
-    /// Its HTTP address, host:port.
+    /// The member's HTTP address, host:port.
     pub http: String,
-    /// Its RPC address, host:port.
+    /// The member's RPC address, host:port.
     pub rpc: String,
-    /// Its role.
+    /// The member's role.
     pub role: MemberRole,
     /// The last log index that is replicated to it. Only the leader knows this.
     pub matched_index: Option<u64>,
     /// For how long the answering node has heard nothing of it, in milliseconds. 0 for itself, and
     /// none where the node cannot know.
     pub silent_ms: Option<u64>,
-    /// Its build. None if the answering node has not connected to it.
+    /// The member's build. None if the answering node has not connected to it.
     pub version: Option<Build>,
 }
 

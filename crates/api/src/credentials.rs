@@ -50,9 +50,9 @@ fn role_or_grants(
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Declaration {
-    /// Its id, and the hash of its secret.
+    /// The credential's id, and the hash of its secret.
     pub principal: Principal,
-    /// Its display name.
+    /// The credential's display name.
     pub name: String,
     /// What it allows.
     pub grants: Grants,
@@ -151,7 +151,7 @@ pub fn id(text: &str) -> Result<CredentialId, Refusal> {
 /// A credential without its secrets. Times are milliseconds of cluster time.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ListedCredential {
-    /// Its id.
+    /// The credential's id.
     pub id: CredentialId,
     /// What it is for.
     pub name: Box<str>,
@@ -159,9 +159,10 @@ pub struct ListedCredential {
     pub grants: Grants,
     /// When it was created.
     pub created_ms: u64,
-    /// Its deadline. None if it never expires.
+    /// The credential's deadline. None if it never expires.
     pub expires_ms: Option<u64>,
-    /// Its last use at the node that was asked over HTTP, to a second. None if it had none there.
+    /// The credential's last use at the node that was asked over HTTP, to a second. None if it had
+    /// none there.
     #[serde(skip)]
     pub last_used_ms: Option<u64>,
 }

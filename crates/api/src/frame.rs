@@ -177,19 +177,19 @@ pub enum Change {
     Join(NodeAddress),
     /// Makes a learner a voter as soon as it has caught up.
     Promote {
-        /// Its id.
+        /// The member's id.
         id: u64,
         /// Promotes it at once, even if it is far behind.
         now: bool,
     },
     /// Removes a member. Its id can never be used again.
     Remove {
-        /// Its id.
+        /// The member's id.
         id: u64,
     },
     /// Transfers leadership to a voter.
     Transfer {
-        /// Its id.
+        /// The member's id.
         to: u64,
     },
     /// Raises the cluster's version to the newest one that the builds of all members know.
@@ -408,7 +408,7 @@ impl Offer {
 pub struct Position {
     /// The term of their entry.
     pub term: u64,
-    /// Its index.
+    /// The entry's index.
     pub index: u64,
     /// The slot of the first command. The others follow it.
     pub slot: u32,

@@ -124,9 +124,9 @@ pub struct Hello {
 /// A node that takes [offers](crate::frame::Offer) for the requests that it forwards.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Forwarder {
-    /// Its id.
+    /// The node's id.
     pub node_id: u64,
-    /// Its region.
+    /// The node's region.
     pub region: Region,
 }
 
@@ -265,12 +265,12 @@ pub enum Welcome {
 /// Why bytes could not be read as a handshake.
 #[derive(Debug, thiserror::Error)]
 pub enum Unreadable {
-    /// It is a handshake of protocol 1 or 2, which had another form.
+    /// The frame is a handshake of protocol 1 or 2, which had another form.
     #[error(
         "a handshake of protocol {0}, and this build speaks {PROTOCOLS}: update the older build"
     )]
     Older(u16),
-    /// It is something else.
+    /// The frame is something else.
     #[error("not a handshake")]
     Malformed(#[source] serde_json::Error),
 }

@@ -16,9 +16,9 @@ pub struct Health {
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct MemberHealth {
-    /// Its id.
+    /// The member's id.
     pub id: u64,
-    /// Its condition.
+    /// The member's condition.
     pub condition: Condition,
     /// The age of the oldest committed entry that it lacks, in milliseconds.
     pub lag_ms: u64,
@@ -54,28 +54,28 @@ impl Finding {
 pub enum Condition {
     /// Nothing is wrong.
     Healthy,
-    /// It has found corrupt data on its disk.
+    /// The member has found corrupt data on its disk.
     Damaged,
-    /// It has less free space than its `min_free_disk_mb`.
+    /// The member has less free space than its `min_free_disk_mb`.
     DiskFull,
-    /// Its log takes long to sync.
+    /// The member's log takes long to sync.
     SlowDisk,
-    /// Its timers fire late.
+    /// The member's timers fire late.
     CpuStarved,
-    /// Its round trips to all other members take much longer than they did.
+    /// The member's round trips to all other members take much longer than they did.
     SlowNetwork,
-    /// It does not answer the leader.
+    /// The member does not answer the leader.
     Silent,
-    /// It answers, but is seconds behind the leader.
+    /// The member answers, but is seconds behind the leader.
     Lagging,
-    /// It follows the leader, but sends no reports, like a node of an earlier release.
+    /// The member follows the leader, but sends no reports, like a node of an earlier release.
     #[default]
     #[serde(other)]
     Unknown,
 }
 
 impl Condition {
-    /// Its name in JSON and in metrics.
+    /// The condition's name in JSON and in metrics.
     #[must_use]
     pub fn name(self) -> &'static str {
         match self {

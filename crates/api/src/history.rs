@@ -21,9 +21,10 @@ pub struct History {
 /// One second of all members that the answering node has reached.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Sample {
-    /// Its end, in milliseconds since 1970. The node counts on from its wall clock at its start.
+    /// The sample's end, in milliseconds since 1970. The node counts on from its wall clock at its
+    /// start.
     pub unix_ms: u64,
-    /// Its length in milliseconds. More than a second if the node stood still.
+    /// The sample's length in milliseconds. More than a second if the node stood still.
     pub length_ms: u64,
     /// The leader, if the node has heard one.
     pub leader: Option<u64>,
@@ -45,7 +46,7 @@ pub struct Sample {
 pub struct Answers {
     /// How many there were.
     pub count: u64,
-    /// Their median latency, in microseconds.
+    /// The responses' median latency, in microseconds.
     pub p50_us: u64,
     /// The 99th percentile, in microseconds.
     pub p99_us: u64,
@@ -86,7 +87,7 @@ impl OutcomeClass {
         Self::Other,
     ];
 
-    /// Its name in JSON and in metrics.
+    /// The class's name in JSON and in metrics.
     #[must_use]
     pub fn name(self) -> &'static str {
         match self {
@@ -137,7 +138,7 @@ pub struct LoggedCommand {
     pub index: u64,
     /// The stamp of its entry, in milliseconds of cluster time.
     pub stamp_ms: u64,
-    /// Its name, as in the metrics.
+    /// The command's name, as in the metrics.
     pub command: &'static str,
     /// The holder of an acquire.
     pub holder: Option<String>,

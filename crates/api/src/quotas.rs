@@ -66,7 +66,7 @@ fn pattern(
 pub struct ListedQuota {
     /// The scopes that share it.
     pub scope: ScopePattern,
-    /// Its limits.
+    /// The quota's limits.
     pub limits: QuotaLimits,
     /// How many records there are, including expired ones that are not purged yet.
     pub used: u64,

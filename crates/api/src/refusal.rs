@@ -16,11 +16,11 @@ pub const NEXT_ID: u64 = 0;
 /// The addresses of a node.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct NodeAddress {
-    /// Its id.
+    /// The node's id.
     pub id: u64,
-    /// Its HTTP address, host:port.
+    /// The node's HTTP address, host:port.
     pub http: String,
-    /// Its RPC address for peers and native clients, host:port.
+    /// The node's RPC address for peers and native clients, host:port.
     pub rpc: String,
 }
 

@@ -45,7 +45,7 @@ pub enum ViewState {
 /// A record in a listing, without its payload.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Listed {
-    /// Its key.
+    /// The record's key.
     pub key: String,
     /// The record.
     pub view: View,

@@ -35,9 +35,9 @@ pub enum Via {
     /// HTTP with one command in a request, and one connection for each client. Requests go to the
     /// leader, whose address comes from one of these nodes.
     Http(Vec<HttpNode>),
-    /// The same, but the clients are spread over all these nodes. Followers answer duplicates.
+    /// HTTP, with the clients spread over all these nodes. Followers answer duplicates.
     Spread(Vec<HttpNode>),
-    /// The same, with `POST /v1/batch` of 64 commands.
+    /// HTTP, with `POST /v1/batch` of 64 commands.
     Batch(Vec<HttpNode>),
 }
 

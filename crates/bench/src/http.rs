@@ -50,7 +50,7 @@ impl Connection {
         Self { node, limit: LIMIT, sender: Mutex::new(None) }
     }
 
-    /// The same, with another timeout for requests.
+    /// Sets the timeout for requests.
     #[must_use]
     pub fn with_limit(self, limit: Duration) -> Self {
         Self { limit, ..self }

@@ -120,7 +120,7 @@ impl Results {
         }
     }
 
-    /// The same, for a workload with this name.
+    /// Sets the name of the workload.
     #[must_use]
     pub fn named(self, workload: &'static str) -> Self {
         Self { workload, ..self }

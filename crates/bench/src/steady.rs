@@ -89,7 +89,7 @@ impl Steady {
 /// The records of the store.
 struct Records {
     steady: Steady,
-    /// Those of the load, about oldest first: the number, and a time before its ttl began.
+    /// The records of the load, about oldest first: the number, and a time before its ttl began.
     recent: Mutex<VecDeque<(u64, Instant)>>,
 }
 

@@ -66,7 +66,7 @@ pub enum Finding {
     },
     /// The record had several effects, under tokens that never went back.
     Repeated {
-        /// Their tokens.
+        /// The effects' tokens.
         tokens: Vec<u64>,
     },
 }

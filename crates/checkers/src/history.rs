@@ -74,7 +74,7 @@ pub enum Op {
 }
 
 impl Op {
-    /// Its name, as in a history file.
+    /// The operation's name, as in a history file.
     #[must_use]
     pub fn name(&self) -> &'static str {
         match self {

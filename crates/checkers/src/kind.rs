@@ -34,7 +34,7 @@ pub enum Kind {
 }
 
 impl Kind {
-    /// Its name in verdicts.
+    /// The kind's name in verdicts.
     #[must_use]
     pub fn name(self) -> &'static str {
         match self {

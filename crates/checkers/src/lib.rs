@@ -78,7 +78,7 @@ pub use kind::Kind;
 pub struct Violation {
     /// The checker that found it.
     pub checker: &'static str,
-    /// Its kind, for people.
+    /// The violation's kind, for people.
     pub kind: Kind,
     /// The key, or `None` if the violation concerns the whole log.
     pub key: Option<String>,

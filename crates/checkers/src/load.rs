@@ -111,7 +111,7 @@ enum Kind {
 pub struct KeyLimits {
     /// Requests for a key.
     pub requests: u64,
-    /// The same for the one key that is used longer.
+    /// Requests for the one key that is used longer.
     pub long_requests: u64,
     /// Writes with an unknown outcome. Writes in flight count, too.
     pub unknown: u64,
@@ -120,7 +120,7 @@ pub struct KeyLimits {
 /// A process of the history. After an unknown outcome its caller goes on as another one.
 #[derive(Debug)]
 pub struct Process {
-    /// Its number.
+    /// The process's number.
     pub number: u64,
     marks: u64,
 }

@@ -14,7 +14,7 @@ use crate::history::{Event, Op, Outcome};
 use crate::log::{answered, payload_text};
 use crate::{Judgement, Kind, Violation};
 
-/// Its name in verdicts.
+/// The checker's name in verdicts.
 const CHECKER: &str = "local";
 
 /// Whether a node gave this answer by itself. A listing always comes from one node, and is judged by

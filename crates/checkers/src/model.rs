@@ -427,7 +427,7 @@ impl Complete {
         })
     }
 
-    /// The same for an answer that also shows the result.
+    /// Takes the token, the times and the result from an answer.
     fn with_result_of(&self, body: &Value) -> Option<Self> {
         let is_result = payload_text(body).as_ref() == Some(&self.text);
         is_result.then(|| self.clone())?.with_times_of(body)

@@ -269,7 +269,7 @@ fn both_checkers_find_a_single_changed_answer() {
     }
 }
 
-/// It may be older than the answers before it, but not different from the log.
+/// The listing may be older than the answers before it, but not different from the log.
 #[test]
 fn the_replay_finds_a_wrong_record_in_a_listing() {
     let (mut made, mut found) = (0, 0);

@@ -39,7 +39,7 @@ use super::{Judgement, Kind, Violation, by_key};
 use crate::history::{Event, Op, command_of, listed};
 use crate::log::{self, Answered, answered};
 
-/// Its name in verdicts.
+/// The checker's name in verdicts.
 const CHECKER: &str = "replay";
 /// The replay of a key gives up if its record has more possible states.
 const MAX_STATES: usize = 20_000;

@@ -18,7 +18,7 @@ use super::{Judgement, Kind, Violation, by_key};
 use crate::history::{Event, Op, Outcome};
 use crate::log::{Answered, answered};
 
-/// Its name in verdicts.
+/// The checker's name in verdicts.
 const CHECKER: &str = "search";
 /// The search for a key gives up after this number of configurations.
 const MAX_CONFIGURATIONS: usize = 200_000;

@@ -7,9 +7,9 @@ use std::fmt::Write as _;
 pub struct Row {
     /// The process or client.
     pub actor: String,
-    /// Its start, in nanoseconds since the start of the run.
+    /// The row's start, in nanoseconds since the start of the run.
     pub from: u64,
-    /// Its end, in nanoseconds since the start of the run.
+    /// The row's end, in nanoseconds since the start of the run.
     pub until: u64,
     /// What it is.
     pub what: String,

@@ -23,11 +23,11 @@
 /// A file of the console.
 #[derive(Debug, Clone, Copy)]
 pub struct File {
-    /// Its path below `/console/`. The page itself has the empty one.
+    /// The file's path below `/console/`. The page itself has the empty one.
     pub name: &'static str,
     /// The value of the header `Content-Type`.
     pub content_type: &'static str,
-    /// Its content.
+    /// The file's content.
     pub text: &'static str,
 }
 

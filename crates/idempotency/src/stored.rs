@@ -63,7 +63,7 @@ impl NotKept {
 /// What a record has of an earlier request.
 #[derive(Debug)]
 pub(crate) enum Stored {
-    /// Its response.
+    /// The handler's response.
     Response(Response<Vec<u8>>),
     /// Only its status, or nothing: for example, an operator has completed the record.
     NotKept(Option<StatusCode>),

@@ -26,7 +26,7 @@ pub enum Profile {
 }
 
 impl Profile {
-    /// Its name in settings and handshakes.
+    /// The profile's name in settings and handshakes.
     #[must_use]
     pub fn name(self) -> &'static str {
         match self {

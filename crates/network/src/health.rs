@@ -43,7 +43,7 @@ pub(crate) struct Report {
     pub(crate) free_bytes: u64,
     pub(crate) min_free_bytes: u64,
     pub(crate) is_damaged: bool,
-    /// Its setting `voters`.
+    /// The reporting node's setting `voters`.
     pub(crate) voters: Option<u32>,
 }
 

@@ -49,12 +49,12 @@ const DRAIN: Duration = Duration::from_secs(10);
 /// How a node without a log becomes a member of a cluster.
 #[derive(Debug, Clone, Default)]
 pub enum JoinMode {
-    /// It does not. The node must already have a log.
+    /// The node joins nothing, so it must already have a log.
     #[default]
     None,
-    /// It is one of these first members. It asks all the others before it starts.
+    /// The node is one of these first members. It asks all the others before it starts.
     Bootstrap(BTreeMap<u64, Member>),
-    /// It joins a running cluster as a learner, if the leader allows it. The list has the RPC
+    /// The node joins a running cluster as a learner, if the leader allows it. The list has the RPC
     /// addresses of one or more members. Any member forwards the request to the leader.
     Join(Vec<String>),
 }
@@ -121,7 +121,7 @@ impl Node {
     /// Like [`Node::start`], with a policy.
     ///
     /// # Errors
-    /// As there.
+    /// [`StartError`] if the node may not start.
     pub fn start_with(
         setup: Setup,
         policy: Policy,

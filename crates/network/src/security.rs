@@ -47,7 +47,7 @@ pub(crate) type IsPeer = Result<(), String>;
 pub(crate) enum Connected {
     /// Everything: this node is open.
     Openly,
-    /// The same, except to forward requests: it came through the HTTP port.
+    /// Everything except forwarding: the request came to an open node through the HTTP port.
     OpenClient,
     /// Another node: it asks for itself, and forwards the requests of its clients.
     Peer,

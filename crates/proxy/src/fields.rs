@@ -31,7 +31,7 @@ const ESCAPED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'.').remove(b'
 pub(crate) struct Caller {
     pub(crate) address: IpAddr,
     has_tls: bool,
-    /// Its `for=` in `Forwarded`.
+    /// The caller's `for=` in `Forwarded`.
     hop: String,
 }
 

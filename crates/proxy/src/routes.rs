@@ -87,7 +87,7 @@ impl Pattern {
         self.literals().any(|literal| literal.is_none())
     }
 
-    /// Its segments, with `None` for a placeholder.
+    /// The pattern's segments, with `None` for a placeholder.
     fn literals(&self) -> impl Iterator<Item = Option<&str>> {
         self.segments.iter().map(|own| Some(own.as_str()).filter(|own| !is_placeholder(own)))
     }
@@ -102,7 +102,7 @@ impl Pattern {
         (literals.len(), literals, self.segments.last().map(String::len))
     }
 
-    /// The same for the winners of different readings, of which some have dropped a script.
+    /// Ranks the winners of different readings, of which some have dropped a script.
     fn rank_without_scripts(&self) -> impl Ord + use<> {
         let literals: Vec<_> = self.without_scripts().map(|literal| literal.is_some()).collect();
         (literals.len(), literals, self.rank())

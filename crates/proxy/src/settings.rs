@@ -50,7 +50,7 @@ pub enum Mode {
     Key(Principal),
     /// From a signed delivery.
     Webhook(Webhook),
-    /// It needs none: the route is an exception from a wider one.
+    /// The request needs no key: the route is an exception from a wider one.
     PassThrough,
 }
 
@@ -64,7 +64,7 @@ pub struct Route {
     pub service: String,
     /// Where their keys come from.
     pub mode: Mode,
-    /// Their methods.
+    /// The covered requests' methods.
     pub methods: Vec<Method>,
     /// The first segments of their paths. `{name}` stands for any one segment.
     pub path: String,

@@ -21,7 +21,7 @@ use crate::upstream::Upstream;
 pub(crate) enum Way<'a> {
     /// The route that handles it, and other signed routes that the upstream may take it for.
     Covered(&'a Covered, Vec<&'a Covered>),
-    /// It passes through, and asks for this protocol.
+    /// The request passes through, and asks for this protocol.
     Upgrade(HeaderValue),
     Through,
 }

@@ -79,7 +79,7 @@ struct Queued<R> {
 struct ClassQueue<R> {
     class: Class,
     queue: FairQueue<Tenant, Queued<R>>,
-    /// It has credit once [`Admission::sent`] exceeds this.
+    /// The class has credit once [`Admission::sent`] exceeds this.
     paid_until: usize,
 }
 

@@ -9,11 +9,11 @@ use crate::proposal::large_complete;
 /// How a command is decided. An answer counts only if the record was read linearizably.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Plan {
-    /// It changes nothing, and this is its answer.
+    /// The command changes nothing, and this is its answer.
     Read(Answer),
     /// Another attempt holds the record. This is the answer for a caller that does not wait any longer.
     Wait(Answer),
-    /// It needs a log entry.
+    /// The command needs a log entry.
     Propose,
 }
 

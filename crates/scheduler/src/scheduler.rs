@@ -47,7 +47,7 @@ pub struct Scheduler<R, W> {
 pub struct Ready<R> {
     /// Respond to these.
     pub rejected: Vec<(Proposal<R>, Rejection)>,
-    /// Then do this, and ask again.
+    /// What to do after responding to `rejected`, before asking again.
     pub next: Next<R>,
 }
 
@@ -99,7 +99,7 @@ impl<R> Draft<R> {
     }
 }
 
-/// The same for a large complete and its resends.
+/// A key that is equal for a large complete and its resends.
 fn resend_key<R>(proposal: &Proposal<R>) -> Option<(Name, Token)> {
     let ([command], None) = (&proposal.commands[..], &proposal.precondition) else { return None };
     large_complete(command).map(|complete| (complete.name.clone(), complete.token))
@@ -319,7 +319,7 @@ impl<R, W: Clone> Scheduler<R, W> {
         self.reject(proposal, why);
     }
 
-    /// Their callers read the record again, which has the result if the first copy was applied.
+    /// The resends' callers read the record again, which has the result if the first copy was applied.
     fn restart_resends(&mut self, key: &(Name, Token)) {
         for resend in self.resends.remove(key).unwrap_or_default() {
             self.reject(resend, Rejection::Outdated);

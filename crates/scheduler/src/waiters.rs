@@ -225,7 +225,7 @@ impl<R, W: Clone> Waiters<R, W> {
         Some(result)
     }
 
-    /// The same, unless a newer request has superseded this one.
+    /// Changes a waiter's line, unless a newer request has superseded this one.
     fn with_own<T>(
         &mut self,
         id: &AcquirerId,

@@ -23,7 +23,7 @@ const FEW_BYTES: usize = ENTRY_BYTES / 16;
 const QUEUEING: Duration = Duration::from_millis(250);
 /// If all entries are in flight and none finishes for this long, no majority responds.
 const STUCK: Duration = Duration::from_secs(1);
-/// The same at the byte limit, where one entry can take long on a slow link.
+/// Replaces [`STUCK`] at the byte limit, where one entry can take long on a slow link.
 const STUCK_ON_BYTES: Duration = Duration::from_secs(3);
 
 #[derive(Debug)]

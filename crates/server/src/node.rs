@@ -191,9 +191,9 @@ fn offer_admin(path: &Path, node: &Node) -> Option<JoinHandle<()>> {
 
 /// Why a node stops.
 enum End {
-    /// It cannot go on, for this reason.
+    /// The node cannot go on, for this reason.
     Failed(String),
-    /// It is no member any more.
+    /// The node is no member any more.
     Removed,
     /// By a signal.
     Asked,

@@ -57,7 +57,7 @@ struct Tables {
 /// What the cluster knows about a credential. All times are milliseconds of cluster time.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Credential {
-    /// Its public id.
+    /// The credential's public id.
     pub id: CredentialId,
     /// What it is for, for people. May be empty.
     pub name: Box<str>,
@@ -65,7 +65,7 @@ pub struct Credential {
     pub grants: Grants,
     /// When it was created.
     pub created_ms: u64,
-    /// Its deadline. None if it never expires.
+    /// The credential's deadline. None if it never expires.
     pub expires_ms: Option<u64>,
     /// The valid secrets, oldest first.
     secrets: Vec<Secret>,

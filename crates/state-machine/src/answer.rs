@@ -41,7 +41,7 @@ pub enum Via {
 }
 
 impl Via {
-    /// Its name in JSON and in metrics.
+    /// The variant's name in JSON and in metrics.
     #[must_use]
     pub fn name(self) -> &'static str {
         match self {
@@ -169,9 +169,9 @@ pub enum Answer {
     },
     /// Refused: one of several records does not allow the command, and so none has changed.
     Blocked {
-        /// Its position in the names, from 0.
+        /// The record's position in the names, from 0.
         position: u32,
-        /// Its state.
+        /// The record's state.
         by: Blocker,
     },
     /// The next acquire takes the record over.
@@ -225,7 +225,7 @@ pub enum Blocker {
     },
     /// The record has the first fingerprint, and the request has the second.
     FingerprintMismatch(Fingerprint, Fingerprint),
-    /// It is COMPLETE, and some other record does not have the same result.
+    /// The record is COMPLETE, and some other record does not have the same result.
     Complete,
     /// The token does not hold it.
     LeaseLost(LeaseLost),
@@ -234,7 +234,7 @@ pub enum Blocker {
 /// The holder whose expired lease was stolen.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct TookOver {
-    /// Its token, which is no longer valid.
+    /// The previous holder's token, which is no longer valid.
     pub token: Token,
     /// The holder.
     pub holder: Holder,

@@ -528,7 +528,7 @@ fn apply_erase_many<S: Store>(
 /// What an erase did with a record.
 enum Erasure {
     Deleted,
-    /// It is IN_PROGRESS.
+    /// The record is IN_PROGRESS.
     Kept,
     /// There was none when the erase began.
     Absent,

@@ -108,9 +108,9 @@ impl fmt::Display for Preference {
 pub enum PlacementChange {
     /// A member has advertised a region to the leader that differs from the one in the log.
     Member {
-        /// Its id.
+        /// The member's id.
         id: u64,
-        /// Its region. None if it has none any more.
+        /// The member's region. None if it has none any more.
         region: Option<Region>,
     },
     /// An operator says where the leader should be.

@@ -33,7 +33,7 @@ pub const UNTIL_TAKEN_MS: u64 = NEVER_MS - 1;
 pub enum Steal {
     /// The next acquire takes it over.
     Auto,
-    /// It stays until its holder or an operator ends it.
+    /// The record stays until its holder or an operator ends it.
     Manual,
 }
 
@@ -42,7 +42,7 @@ pub enum Steal {
 pub struct SetPolicy {
     /// The scope, or the prefix.
     pub scope: String,
-    /// Its policy from now on.
+    /// The scope's policy from now on.
     pub steal: Steal,
 }
 

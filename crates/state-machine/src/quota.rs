@@ -41,7 +41,7 @@ pub enum QuotaChange {
     Set {
         /// The scopes that share it.
         scope: ScopePattern,
-        /// Its limits.
+        /// The quota's limits.
         limits: QuotaLimits,
     },
     /// Removes the quota of these scopes.
@@ -107,7 +107,7 @@ impl fmt::Display for QuotaExceeded {
 pub struct Quota {
     /// The scopes that share it.
     pub scope: ScopePattern,
-    /// Its limits.
+    /// The quota's limits.
     pub limits: QuotaLimits,
     /// None once it has counted all records.
     pub counting: Option<Counting>,

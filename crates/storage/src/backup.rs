@@ -80,11 +80,11 @@ pub struct Header {
 /// A member of the cluster when the backup was written.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct MemberSaved {
-    /// Its id.
+    /// The member's id.
     pub id: u64,
-    /// Its HTTP address, as host:port.
+    /// The member's HTTP address, as host:port.
     pub http: String,
-    /// Its RPC address, as host:port.
+    /// The member's RPC address, as host:port.
     pub rpc: String,
     /// Whether it had a vote.
     pub votes: bool,

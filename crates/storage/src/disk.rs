@@ -193,9 +193,9 @@ impl Family {
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Durability {
-    /// It must, and so must every batch before it.
+    /// The batch must be durable when the write returns, and so must every batch before it.
     Synced,
-    /// It becomes durable later.
+    /// The batch becomes durable later.
     Buffered,
 }
 

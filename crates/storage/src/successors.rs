@@ -20,7 +20,7 @@ pub struct Successors {
 }
 
 impl Successors {
-    /// Those of the data directory `dir`, which need not exist or be locked.
+    /// The successors of the data directory `dir`, which need not exist or be locked.
     #[must_use]
     pub fn of(disk: &Disk, dir: &Path) -> Self {
         Self { files: disk.files(), marker: dir.join(SUCCESSORS) }

@@ -49,7 +49,7 @@ pub struct Survey {
 pub struct NewestStamp {
     /// The term of the entry. None if only the state is left of it.
     pub term: Option<u64>,
-    /// Its cluster time, in milliseconds.
+    /// The stamp's cluster time, in milliseconds.
     pub clock_ms: u64,
     /// The bytes of [`LogStore::calendar`].
     pub calendar: Vec<u8>,
@@ -139,7 +139,7 @@ pub async fn recover(
 /// As [`recover`], which gives up as soon as `check` fails.
 ///
 /// # Errors
-/// As there.
+/// The errors of [`recover`], and that of `check`.
 pub async fn recover_checked(
     disk: &Disk,
     dir: &Path,

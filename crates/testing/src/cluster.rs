@@ -189,7 +189,7 @@ impl Builder {
         }
     }
 
-    /// The same, for programs that report the error.
+    /// Starts the cluster, and returns once it has a leader.
     ///
     /// # Errors
     /// [`StartError`] if a port is taken.

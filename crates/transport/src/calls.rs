@@ -61,7 +61,7 @@ pub enum Sender {
     Own,
     /// A client whose request a node forwards.
     Forwarded,
-    /// The same in a secured cluster: a client with this credential, or with none.
+    /// A forwarded request in a secured cluster: a client with this credential, or with none.
     ForwardedFor(Option<Principal>),
 }
 
@@ -243,9 +243,9 @@ pub(crate) type AnswerReceiver = oneshot::Receiver<Result<Detailed, ConnectionEr
 pub struct Envelope {
     /// On whose behalf it is sent.
     pub sender: Sender,
-    /// Its trace. A node of an older build gets the request without it.
+    /// The request's trace. A node of an older build gets the request without it.
     pub trace: Option<TraceParent>,
-    /// Its extension. An extended request is not sent to a node of an older build.
+    /// The request's extension. An extended request is not sent to a node of an older build.
     pub extension: Option<Extension>,
     /// Gets the [`Offer`] for the request, if the node makes one.
     pub offered: Option<oneshot::Sender<Position>>,

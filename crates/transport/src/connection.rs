@@ -86,7 +86,7 @@ impl Connection {
     /// As [`Connection::dial`], on an open connection to `address`. `limit` is for the handshake.
     ///
     /// # Errors
-    /// As there.
+    /// The errors of [`Connection::dial`].
     pub async fn over(
         socket: Socket,
         address: &str,
@@ -185,7 +185,7 @@ impl Connection {
     /// details of the response.
     ///
     /// # Errors
-    /// As there.
+    /// The errors of [`Connection::call`].
     pub async fn call_with(
         &self,
         envelope: Envelope,

@@ -145,7 +145,7 @@ pub(crate) struct Node {
     pub(crate) protocol: u16,
     /// The incarnation of its cluster.
     pub(crate) incarnation: Option<Incarnation>,
-    /// Its HTTP address. Earlier builds do not say it.
+    /// The node's HTTP address. Earlier builds do not say it.
     pub(crate) http: Option<String>,
     pub(crate) region: Option<Region>,
     pub(crate) process: Option<String>,

@@ -203,7 +203,7 @@ impl<R: AsyncRead + Unpin> Frames<R> {
     /// The name of [`Frames::handshake`] in earlier releases.
     ///
     /// # Errors
-    /// As there.
+    /// The errors of [`Frames::handshake`].
     #[deprecated(note = "use `handshake`")]
     pub async fn greeting<T: serde::de::DeserializeOwned>(&mut self) -> Result<T, Broken> {
         self.handshake().await

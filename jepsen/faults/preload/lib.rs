@@ -28,7 +28,7 @@ pub(crate) fn read<'a>(path: &CStr, buffer: &'a mut [u8]) -> Option<&'a [u8]> {
     read_with_age(path, buffer).map(|(bytes, _)| bytes)
 }
 
-/// The same, with the time of the file's last change.
+/// Reads the beginning of a file, and returns the time of the file's last change.
 pub(crate) fn read_with_age<'a>(
     path: &CStr,
     buffer: &'a mut [u8],

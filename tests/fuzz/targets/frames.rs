@@ -39,7 +39,7 @@ pub(crate) fn client(bytes: &[u8]) -> bool {
     }
 }
 
-/// The same for a handshake, which is JSON.
+/// Reads a handshake, which is JSON.
 fn read_handshake<T: DeserializeOwned + Serialize + Debug + PartialEq>(bytes: &[u8]) -> bool {
     let Ok(value) = handshake::read::<T>(bytes) else { return false };
     let mut frame = Vec::new();

@@ -124,7 +124,7 @@ impl Scene {
         *self.faults.entry(fault).or_default() += 1;
     }
 
-    /// Its leases are short, so that they run out while it is frozen.
+    /// The new process's leases are short, so that they run out while it is frozen.
     fn start_process(&self) -> Process {
         let (host, users) = (Host::new(), Arc::clone(&self.users));
         host.runtime.spawn(async move {

@@ -36,7 +36,7 @@ impl Processes {
         Ok(Self { directory, children: Vec::new(), stop_signal: Signal::TERM })
     }
 
-    /// The same, with another signal that asks a process to stop.
+    /// Sets the signal that asks a process to stop.
     pub(crate) fn stopped_by(mut self, stop_signal: Signal) -> Self {
         self.stop_signal = stop_signal;
         self

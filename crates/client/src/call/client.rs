@@ -236,20 +236,20 @@ impl Client {
         self.timeout.min(CALL_MAX)
     }
 
-    /// The same client with another time limit for each call.
+    /// A copy of this client with another time limit for each call.
     #[must_use]
     pub fn with_timeout(&self, timeout: Duration) -> Self {
         Self { timeout, ..self.clone() }
     }
 
-    /// The same client, which reports a leader that cannot decide a request as [`Obstacle::Leader`].
+    /// A copy of this client that reports a leader that cannot decide a request as [`Obstacle::Leader`].
     /// By default that is [`Refusal::NoLeader`], like a missing leader.
     #[must_use]
     pub fn with_causes(&self) -> Self {
         Self { reports_causes: true, ..self.clone() }
     }
 
-    /// The same client, whose calls are part of a trace: the spans of the nodes become children of
+    /// A copy of this client whose calls are part of a trace: the spans of the nodes become children of
     /// `parent`. Heartbeats are in no trace.
     ///
     /// With the feature `opentelemetry` this is rarely needed. Each call then takes OpenTelemetry's
@@ -259,7 +259,7 @@ impl Client {
         Self { trace: parent, ..self.clone() }
     }
 
-    /// The same client for background work, on a connection that outlives the caller's runtime.
+    /// A copy of this client for background work, on a connection that outlives the caller's runtime.
     pub(crate) fn behind(&self) -> Self {
         let Shared { behind, near_behind, .. } = &*self.shared;
         Self { route: Arc::clone(behind), near: near_behind.clone(), ..self.clone() }
@@ -271,7 +271,7 @@ impl Client {
         self.shared.background.spawn(&self.shared.keeper.runtime(callers), work);
     }
 
-    /// The same client, whose calls are not sent again once `has_left` is set.
+    /// A copy of this client whose calls are not sent again once `has_left` is set.
     pub(crate) fn until(&self, has_left: &Arc<AtomicBool>) -> Self {
         Self { has_left: Some(Arc::clone(has_left)), ..self.clone() }
     }
@@ -280,7 +280,7 @@ impl Client {
         self.has_left.as_ref().is_some_and(|left| left.load(Ordering::Relaxed))
     }
 
-    /// The same client, whose calls set `in_doubt` while one of their sends may have committed.
+    /// A copy of this client whose calls set `in_doubt` while one of their sends may have committed.
     pub(crate) fn tracked(&self, in_doubt: &Arc<AtomicBool>) -> Self {
         Self { in_doubt: Some(Arc::clone(in_doubt)), ..self.clone() }
     }

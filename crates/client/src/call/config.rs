@@ -114,8 +114,8 @@ impl Config {
         }
     }
 
-    /// The same, with each endpoint as `host:port`, and with TLS if one has `https://`. Only TCP needs
-    /// addresses: another dialler may have names of its own.
+    /// The configuration, with each endpoint as `host:port`, and with TLS if one has `https://`. Only
+    /// TCP needs addresses: another dialler may have names of its own.
     pub(crate) fn normalized(mut self, is_tcp: bool) -> Result<Self, Invalid> {
         let listed = std::mem::take(&mut self.endpoints).join(",");
         let mut reason = "must name at least one node".to_owned();

@@ -54,7 +54,7 @@ impl Near {
         Self::sharing(region, route, Arc::default())
     }
 
-    /// The same with its own connection, for a route that [`Route::beside`] has made.
+    /// A copy with its own connection, for a route that [`Route::beside`] has made.
     pub(crate) fn beside(&self, route: &Arc<Route>) -> Arc<Self> {
         Self::sharing(self.region.clone(), Arc::clone(route), Arc::clone(&self.left_until))
     }

@@ -148,9 +148,9 @@ pub enum AcquireAllOutcome {
     Replay(Replay),
     /// One of the records cannot be acquired, and so none was.
     Blocked {
-        /// Its position in the names, from 0.
+        /// The record's position in the names, from 0.
         position: u32,
-        /// Its state.
+        /// The record's state.
         by: Blocker,
     },
     /// `not_after_ms` has passed.

@@ -39,7 +39,7 @@ pub struct Lease {
     // Dropped before `hold`, which counts the handles that are left.
     handle: LeaseHandle,
     pub(crate) hold: Arc<Hold>,
-    /// Its drop starts the recording of the fallback.
+    /// Dropping this sender starts the recording of the fallback.
     fallback: Option<oneshot::Sender<()>>,
 }
 

@@ -21,7 +21,7 @@ use crate::lease::held::{Held, Lost};
 pub struct LeaseHandle {
     pub(crate) held: Arc<Held>,
     pub(crate) clock: Arc<dyn BootTime>,
-    /// Its count tells the guard whether any part of the action is left.
+    /// The reference count tells the guard whether any part of the action is left.
     pub(crate) _alive: Arc<()>,
 }
 

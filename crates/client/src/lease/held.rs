@@ -81,7 +81,7 @@ pub(crate) struct Grant {
     pub(crate) resumed: bool,
     /// Whether the steal policy of its scope is known to be manual.
     pub(crate) is_manual: bool,
-    /// That of the acquire.
+    /// The fingerprint of the acquire.
     pub(crate) fingerprint: Option<Fingerprint>,
     /// The slot of a semaphore. 0 is the plain record.
     pub(crate) slot: u8,

@@ -18,9 +18,9 @@ const POLL: Duration = Duration::from_millis(100);
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct CurrentHolder {
-    /// Its fencing token.
+    /// The holder's fencing token.
     pub token: Token,
-    /// Its name, which is empty if it gave none.
+    /// The holder's name, which is empty if it gave none.
     pub holder: Holder,
 }
 

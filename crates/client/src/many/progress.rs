@@ -63,11 +63,11 @@ pub(crate) struct Progress<I, T, E, P> {
 }
 
 enum Slot<T, E> {
-    /// Its action or its complete is under way.
+    /// The item's action or its complete is under way.
     Open,
-    /// It has the key of the earlier item at this place.
+    /// The item has the key of the earlier item at this place.
     Twin(usize),
-    /// Its record is COMPLETE, with this payload.
+    /// The item's record is COMPLETE, with this payload.
     Complete(Outcome<T, E>, SharedResult),
     Failed(OnceError<T, Arc<E>>),
 }

@@ -15,7 +15,7 @@ use crate::lease::background::Ticket;
 
 /// A withdrawal gets at least this long, however short the timeout of its call was.
 const SHORTEST_LIMIT: Duration = Duration::from_secs(1);
-/// And at most this long, unless a close would wait longer.
+/// A withdrawal gets at most this long, unless a close would wait longer.
 const LONGEST_LIMIT: Duration = Duration::from_secs(5);
 
 /// An attempt that the client has drawn itself, so that nobody else can resume it. If it is dropped

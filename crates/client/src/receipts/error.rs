@@ -43,7 +43,7 @@ pub enum ReceiptError {
     /// [`Blocked::Unknown`].
     #[error(transparent)]
     Adapter(Box<dyn Error + Send + Sync>),
-    /// The same for tokio-postgres.
+    /// An error of tokio-postgres. After a commit without a response, the step is [`Blocked::Unknown`].
     #[cfg(feature = "postgres")]
     #[error(transparent)]
     Database(#[from] tokio_postgres::Error),

@@ -108,7 +108,8 @@ impl LeaseHandle {
     /// As [`LeaseHandle::transaction_with`], for a connection of tokio-postgres.
     ///
     /// # Errors
-    /// As there. A connection that is in a transaction already is refused.
+    /// The errors of [`LeaseHandle::transaction_with`]. A connection that is in a transaction already
+    /// is refused.
     pub async fn transaction<T, E>(
         &self,
         db: &mut Client,
@@ -130,10 +131,11 @@ impl Receipt {
         self
     }
 
-    /// See [`LeaseHandle::transaction`].
+    /// Runs this step in a transaction of tokio-postgres, exactly once: see
+    /// [`LeaseHandle::transaction`].
     ///
     /// # Errors
-    /// As there.
+    /// The body's error, or a [`ReceiptError`] if the receipt cannot be claimed or committed.
     pub async fn transaction<T, E>(
         self,
         db: &mut Client,

@@ -138,10 +138,11 @@ impl Receipt {
         self
     }
 
-    /// See [`LeaseHandle::transaction_with`].
+    /// Runs this step in a transaction of an [`Adapter`], exactly once: see
+    /// [`LeaseHandle::transaction_with`].
     ///
     /// # Errors
-    /// As there.
+    /// The body's error, or a [`ReceiptError`] if the receipt cannot be claimed or committed.
     pub async fn transaction_with<A: Adapter, T, E>(
         self,
         db: &mut A,
@@ -189,7 +190,7 @@ fn roll_back<'t, A: Adapter>(tx: A::Transaction<'t>) -> BoxFuture<'t, ()> {
 pub(super) struct Call<'a> {
     pub(super) name: &'a Name,
     pub(super) fingerprint: Option<&'a Fingerprint>,
-    /// Those of the lease, if there is one.
+    /// The steps of the lease, if there is one.
     pub(super) steps: Option<&'a Steps>,
     pub(super) step: &'a str,
     pub(super) wait: Duration,

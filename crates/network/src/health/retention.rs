@@ -7,7 +7,7 @@ const MIB: u64 = 1024 * 1024;
 /// Most bytes of log after the last snapshot, and most that every node keeps behind it. openraft only
 /// counts entries, and one entry can have a megabyte.
 const SEGMENT_BYTES: u64 = 512 * MIB;
-/// The same on a full disk.
+/// The maximum size of the log after the last snapshot, on a full disk.
 const SCARCE_BYTES: u64 = 32 * MIB;
 /// However small the state is, the log is kept for this many snapshot intervals.
 const SHORT_ABSENCE: u64 = 6;

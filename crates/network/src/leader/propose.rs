@@ -92,7 +92,7 @@ impl Proposer {
         self.propose_for(None, Authority::Full, commands, deadline).await
     }
 
-    /// The same for a client's request, whose node may get an offer of the entry.
+    /// Proposes a client's request, whose node may get an offer of the entry.
     pub(super) async fn propose_for(
         &self,
         offeree: MaybeOfferee,

@@ -48,7 +48,7 @@ pub(super) struct Handover {
 #[derive(Debug)]
 pub(super) struct Signal {
     pub(super) wake: Notify,
-    /// It passes to a request that supersedes this one.
+    /// The share passes to a request that supersedes this one.
     pub(super) share: Mutex<Option<Share>>,
 }
 

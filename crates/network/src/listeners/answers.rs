@@ -39,7 +39,8 @@ pub(crate) fn send(response: Response) -> AxumResponse {
     send_held(response, Reservations::default())
 }
 
-/// The same, with reservations that are released after hyper has written the last byte.
+/// Converts a response for axum, with reservations that are released after hyper has written the last
+/// byte.
 pub(crate) fn send_held(response: Response, reservations: Reservations) -> AxumResponse {
     let status = StatusCode::from_u16(response.status).unwrap_or(StatusCode::INTERNAL_SERVER_ERROR);
     let body = Bytes::from_owner(HeldBody { body: response.body, _reservations: reservations });

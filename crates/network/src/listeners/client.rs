@@ -72,7 +72,7 @@ struct Client {
     router: Arc<Router>,
     /// The caller on a secured node.
     login: Option<Login>,
-    /// Its address.
+    /// The client's address.
     from: IpAddr,
     /// The protocol version of the connection.
     protocol: u16,
@@ -213,7 +213,8 @@ async fn read_requests(
     Ok(frames)
 }
 
-/// Gives a request a place for its connection, and a permit.
+/// Admits a request: classifies its connection, and counts the request against the connection's limit
+/// of concurrent requests until the returned permit is dropped.
 fn accept(
     place: &Place,
     permits: &Arc<Semaphore>,

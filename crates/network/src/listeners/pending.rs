@@ -30,7 +30,7 @@ pub(crate) struct PendingRequest {
     /// Where it comes from.
     pub(crate) origin: Origin,
     pub(crate) stopwatch: Stopwatch,
-    /// Its name in the metrics.
+    /// The request's name in the metrics.
     pub(crate) operation: &'static str,
     pub(crate) is_complete: bool,
     /// Released when its answer is written.

@@ -126,7 +126,7 @@ fn decide(acquire: &Acquire, known: &Completed) -> Option<Decided> {
     }
 }
 
-/// The same for any request.
+/// The reply that the leader would give to any request.
 fn reply(ask: &Ask, known: &Completed) -> Option<Reply> {
     let (record, at) = (&*known.record, read_at(known.applied));
     match ask {

@@ -36,7 +36,7 @@ const LOOK: Duration = Duration::from_secs(10);
 /// A node with an empty disk that has no id yet.
 #[derive(Debug)]
 pub struct Newcomer {
-    /// Its own addresses.
+    /// The node's own addresses.
     pub address: Member,
     /// The RPC addresses of some members.
     pub members: Vec<String>,

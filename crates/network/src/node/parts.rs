@@ -61,7 +61,8 @@ use crate::time::cluster_time::LeaderTime;
 
 /// Timeout for a connection to a peer.
 const DIAL: Duration = Duration::from_secs(1);
-/// The same over long links. TCP, TLS, the handshakes and a first question take a round trip each.
+/// Timeout for a connection to a peer over long links. TCP, TLS, the handshakes and a first question
+/// take a round trip each.
 const DIAL_FAR: Duration = Duration::from_secs(2);
 /// A peer that has not answered an append for this many election timeouts is dialled again.
 const ELECTIONS_TO_ANSWER: u32 = 5;

@@ -95,7 +95,7 @@ impl Event {
         Self { age_ms: age_ms(self.logged.stamp_ms), ..self }
     }
 
-    /// Its log index, and its order within that entry.
+    /// The event's log index, and its order within that entry.
     pub(super) fn position(&self) -> (u64, Option<usize>) {
         (self.logged.index, self.slot)
     }

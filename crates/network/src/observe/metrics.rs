@@ -42,9 +42,9 @@ pub struct ProcessUsage {
     pub uptime: Duration,
     /// The CPU time of all its threads.
     pub cpu: Duration,
-    /// Its resident memory, in bytes.
+    /// The process's resident memory, in bytes.
     pub resident_bytes: u64,
-    /// Its open file descriptors.
+    /// The process's open file descriptors.
     pub open_fds: u64,
     /// The limit for those.
     pub max_fds: u64,
@@ -75,7 +75,7 @@ pub(crate) struct Metrics {
     pub(crate) purged_unfinished: Counter,
     /// Requests that this node has forwarded to the leader.
     pub(crate) forwarded: Counter,
-    /// Those of them that it has answered from its own apply.
+    /// Forwarded requests that this node has answered from its own apply.
     pub(crate) early_answers: Counter,
 }
 

@@ -28,7 +28,7 @@ pub struct Tracing {
 /// The span of a request on this node.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Span {
-    /// Its ids.
+    /// The span's ids.
     pub own: TraceParent,
     /// The id of the caller's span. None if the trace begins here.
     pub parent: Option<NonZeroU64>,
@@ -37,11 +37,11 @@ pub struct Span {
 /// An answered request that is part of a trace.
 #[derive(Debug, Clone)]
 pub struct TracedRequest {
-    /// Its span.
+    /// The request's span.
     pub span: Span,
     /// The request, as the metrics name it.
     pub operation: &'static str,
-    /// Its outcome, as the metrics name it.
+    /// The request's outcome, as the metrics name it.
     pub outcome: &'static str,
     /// Whether the cluster could not decide it.
     pub is_error: bool,

@@ -27,11 +27,11 @@ pub(crate) enum Way {
 /// A part of the time of a request.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Stage {
-    /// Its name. `fsync` and `commit` overlap; all other stages follow each other.
+    /// The stage's name. `fsync` and `commit` overlap; all other stages follow each other.
     pub name: &'static str,
-    /// Its beginning, from the arrival of the request.
+    /// The stage's beginning, from the arrival of the request.
     pub offset: Duration,
-    /// Its length.
+    /// The stage's length.
     pub length: Duration,
 }
 

@@ -68,7 +68,8 @@ pub(crate) struct PeerDialler {
     pub(crate) timeout: Duration,
     /// Time for the next answer in a stream of appends, or for word that an append is still arriving.
     pub(crate) answer_within: Duration,
-    /// The same for heartbeats. It is shorter, so that a connection that hangs is replaced soon.
+    /// Time for the answer to a heartbeat. It is short, so that a connection that hangs is replaced
+    /// soon.
     pub(crate) heartbeat_within: Duration,
     /// Empty with the profile `lan`.
     pub(crate) spares: Arc<Spares<PeerConnection>>,
@@ -637,7 +638,7 @@ mod tests {
         commits(peer, there, input.collect()).await
     }
 
-    /// The same for any pause, entry and commit.
+    /// Streams appends with any pause, entry and commit.
     async fn commits(
         mut peer: Peer,
         there: DuplexStream,

@@ -13,7 +13,7 @@ pub(crate) struct Origin {
     pub(crate) authority: Authority,
     /// The address of the caller, if it is known.
     pub(crate) from: Option<IpAddr>,
-    /// Its span on this node, if it is traced.
+    /// The request's span on this node, if it is traced.
     pub(crate) span: Option<Span>,
     /// Rules out a local replay, because the caller could not be told that it got one.
     pub(crate) needs_leader: bool,

@@ -29,7 +29,7 @@ pub(crate) enum Undecided {
     NotProposed,
     /// Nothing was proposed, and nothing will be. Another node would refuse it too.
     Refused(Refusal),
-    /// It may have committed, or may still commit.
+    /// The request may have committed, or may still commit.
     Unknown,
 }
 

@@ -54,7 +54,7 @@ pub(crate) fn reply(reply: &Reply) -> usize {
     }
 }
 
-/// The same for the answer to one command.
+/// The memory of the answer to one command.
 pub(crate) fn answer(answer: &Answer) -> usize {
     2 * replayed(answer)
 }
@@ -65,7 +65,7 @@ pub(crate) fn replayed(answer: &Answer) -> usize {
     payload.size()
 }
 
-/// The same as [`reply`], for an answer that contains the whole record.
+/// The memory of an answer that contains the whole record.
 pub(crate) fn record(record: &Record) -> usize {
     match &record.state {
         State::Complete { payload, .. } => twice(payload.as_deref()),

@@ -122,7 +122,7 @@ fn role(grants: &Grants) -> String {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "snake_case")]
 pub enum AuditOutcome {
-    /// It was allowed and done.
+    /// The request was allowed and done.
     Granted,
     /// Nothing was changed or shown.
     Refused,

@@ -84,7 +84,8 @@ impl Forwarder {
         self.send(leader, (ask, None), origin, deadline, &Mutex::default()).await
     }
 
-    /// The same with the extension of an admitted request, which gets the details of the response.
+    /// Forwards a request to the leader with the extension of an admitted request, which gets the
+    /// details of the response.
     pub(crate) async fn forward_admitted(
         &self,
         leader: &NodeAddress,

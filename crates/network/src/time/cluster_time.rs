@@ -60,7 +60,7 @@ struct State {
     anchor: Option<Reading>,
     /// The term and the arrival time of the last accepted message from a leader.
     last_message: Option<(u64, Duration)>,
-    /// The same for the last message that has set or cleared the estimate.
+    /// The term and the arrival time of the last message that has set or cleared the estimate.
     last_observed: Option<(u64, Duration)>,
 }
 

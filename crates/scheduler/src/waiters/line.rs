@@ -19,20 +19,20 @@ pub enum Turn {
     First,
     /// Another one is.
     Later,
-    /// Its attempt has a proposal that is not decided yet.
+    /// The waiter's attempt has a proposal that is not decided yet.
     Proposed,
     /// A newer request of its attempt has replaced it.
     Superseded,
-    /// It gets no turn: its attempt was withdrawn, or its holder may be frozen.
+    /// The waiter gets no turn: its attempt was withdrawn, or its holder may be frozen.
     Dismissed,
 }
 
 /// What a watcher observes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Watcher {
-    /// It must see the record absent between two holders.
+    /// The watcher must see the record absent between two holders.
     OfState,
-    /// It compares tokens.
+    /// The watcher compares tokens.
     OfHolder,
 }
 

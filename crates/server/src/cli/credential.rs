@@ -39,7 +39,7 @@ enum Action {
     Request(Request),
     /// Generate a credential for `tenure apply`, without contacting a cluster
     Generate {
-        /// Its ID: 1 to 16 lower-case letters and digits
+        /// The credential's ID: 1 to 16 lower-case letters and digits
         #[arg(value_parser = CredentialId::new)]
         id: CredentialId,
         /// Write it to a file that only you can read, instead of printing it. Replaces the file

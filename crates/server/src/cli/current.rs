@@ -76,7 +76,7 @@ impl<'a> Lister<'a> {
         self.page(async || self.client.records(page.clone()).await).await
     }
 
-    /// The same for a selection.
+    /// Lists the records of a selection.
     pub(super) async fn selected(
         self,
         selection: &Selection,

@@ -163,7 +163,7 @@ impl Client {
         Self { net, credential: None, member: None }
     }
 
-    /// The same, whose requests any node relays to this member.
+    /// A client whose requests any node relays to this member.
     pub(super) fn for_member(&self, id: Option<u64>) -> Self {
         Self { member: id.map(|id| id.to_string()), ..self.clone() }
     }

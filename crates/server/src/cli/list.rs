@@ -279,7 +279,7 @@ async fn full_page(
     }
 }
 
-/// The same for one scope.
+/// Lists one scope until the page is full.
 async fn one_scope(lister: Lister<'_>, mut page: frame::List) -> Result<Reply, Failure> {
     let mut found = Vec::new();
     loop {

@@ -68,7 +68,7 @@ pub(crate) enum JoinSetting {
     Bootstrap(Vec<NodeAddress>),
     /// By asking this member to add it. The value is the member's HTTP address, host:port.
     Join(String),
-    /// The same, with the RPC addresses of members.
+    /// By asking members to add it. The values are their RPC addresses.
     Members(Vec<String>),
     /// Not at all: the node must have a log.
     None,

@@ -49,9 +49,10 @@ impl NotStarted {
 pub(crate) struct Program {
     /// The command and its arguments.
     pub(crate) command: Vec<OsString>,
-    /// Its environment variables, beside the inherited ones. Those without a value are removed.
+    /// The program's environment variables, beside the inherited ones. Those without a value are
+    /// removed.
     pub(crate) variables: BTreeMap<String, Option<String>>,
-    /// Its standard input, if that is not the one of this process.
+    /// The program's standard input, if that is not the one of this process.
     pub(crate) stdin: Option<Arc<File>>,
     /// Whether it stays in the process group of this process, so that it can use the terminal.
     pub(crate) shares_terminal: bool,

@@ -34,7 +34,7 @@ pub enum AccessChange {
 /// A credential that is to be created.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct NewCredential {
-    /// Its id and its secret.
+    /// The credential's id and its secret.
     pub principal: Principal,
     /// What it is for, for people. At most [`CREDENTIAL_NAME_CHARS`] characters.
     pub name: Box<str>,
@@ -51,7 +51,7 @@ pub struct NewCredential {
 pub enum AccessDone {
     /// The credential was created.
     Created {
-        /// Its deadline, in milliseconds of cluster time. None if it never expires.
+        /// The credential's deadline, in milliseconds of cluster time. None if it never expires.
         expires_ms: Option<u64>,
     },
     /// The credential is no longer valid.
@@ -71,7 +71,7 @@ pub enum AccessRefused {
     Absent,
     /// The id is in use, or the cluster has credentials and the change is for a cluster without.
     Exists,
-    /// It is the last admin credential that never expires.
+    /// The credential is the last admin credential that never expires.
     LastAdmin,
     /// There are too many credentials, or too many secrets of this one.
     Full,

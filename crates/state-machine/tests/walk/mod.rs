@@ -67,7 +67,7 @@ pub(crate) fn walk(seed: u64, steps: usize) -> Result<(Walk, Vec<Step>), String>
     walk_with(rng, steps).map_err(|report| format!("seed {seed}, {report}"))
 }
 
-/// The same with any random number generator.
+/// Runs a walk with any random number generator.
 pub(crate) fn walk_with(rng: impl Rng, steps: usize) -> Result<(Walk, Vec<Step>), String> {
     let mut walk = Walk::new();
     let mut generator = generate::Steps::new(rng);

@@ -383,7 +383,7 @@ impl Oracle {
         Answer::HandedOver
     }
 
-    /// So is an abandon.
+    /// An abandon is refused when a release is.
     pub(crate) fn abandon(&mut self, held: &Release) -> Answer {
         let answer = self.clone().command(&Command::Release(held.clone()), &mut Vec::new());
         if answer != Answer::Released {

@@ -50,7 +50,7 @@ pub struct Begin {
 /// How a new cluster has begun.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Begun {
-    /// Its incarnation.
+    /// The new cluster's incarnation.
     pub incarnation: Incarnation,
     /// The cluster clock, in milliseconds.
     pub clock_ms: u64,
@@ -76,7 +76,7 @@ pub enum BeginError {
     /// A credential that is to be revoked is not in the backup.
     #[error("the backup has no credential {id}, so it cannot be revoked")]
     NoCredential {
-        /// Its id.
+        /// The credential's id.
         id: CredentialId,
     },
     /// The backup has as many credentials as a cluster can have.

@@ -32,7 +32,7 @@ impl StateStore {
     /// current.
     ///
     /// # Errors
-    /// As there.
+    /// The errors of [`StateStore::save_backup`].
     pub fn save_marked_backup(
         &self,
         snapshot: &Snapshot,

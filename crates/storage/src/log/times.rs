@@ -16,7 +16,7 @@ pub struct EntryTimes {
     pub proposed: Option<Instant>,
     /// Raft gave it to the log.
     pub appended: Option<Instant>,
-    /// It was durable on this node.
+    /// The entry was durable on this node.
     pub synced: Option<Instant>,
     /// This node knew that it was durable on a majority.
     pub committed: Option<Instant>,

@@ -15,7 +15,7 @@ const MIB: u64 = 1024 * 1024;
 /// A record of this size is stored beside the tables, in a *blob file*. It compresses well enough
 /// alone, and compactions do not rewrite it there.
 const BLOB_BYTES: u64 = 2048;
-/// The same before cluster version 7.
+/// The minimum size of a record in a blob file before cluster version 7.
 const UNPACKED_BLOB_BYTES: u64 = 128;
 /// Results share blocks, and so their compression. Filters and indexes are read in parts, so that
 /// they need not fit into memory. Parts of the default 4 KiB take longer to find than to probe.

@@ -11,11 +11,11 @@ use super::StateStore;
 #[derive(Debug)]
 #[non_exhaustive]
 pub struct AppliedEntry<'a> {
-    /// Its log index.
+    /// The entry's log index.
     pub index: u64,
-    /// Its commands.
+    /// The entry's commands.
     pub entry: &'a Entry,
-    /// Their answers.
+    /// The entry's answers.
     pub answers: &'a Answers,
     /// The records in progress that it has purged or overwritten, because their ttl had passed.
     pub unfinished: &'a [Name],

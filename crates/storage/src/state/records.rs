@@ -29,7 +29,7 @@ pub(super) const PAGE_BYTES: usize = 4 * 1024 * 1024;
 
 /// The records of a page, and the name to continue after if there may be more.
 type Found = (Vec<(Name, Record)>, Option<Name>);
-/// The same, and the position at which they were read.
+/// The records of a page, the name to continue after, and the position at which they were read.
 type Listed = (Vec<(Name, Record)>, Option<Name>, Applied);
 
 impl StateStore {

@@ -19,7 +19,7 @@ pub(super) type Stored = Option<Arc<Record>>;
 /// What the catalog needs to know of a record. The way it is computed is part of the format.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Summary {
-    /// Its approximate size before compression.
+    /// The record's approximate size before compression.
     pub(crate) bytes: u32,
     /// Whether it is in progress.
     pub(crate) is_lease: bool,

@@ -99,7 +99,7 @@ impl Tree {
         self.memtables.get(name)
     }
 
-    /// The same, also from the database's own memory.
+    /// The record, if it is in the memtables or in the database's own memory.
     pub(super) fn get_cached(&self, name: &Key) -> Option<Stored> {
         self.get_in_memory(name).or_else(|| {
             let stored = known(self.files.db.cached(name.as_stored()))?;
@@ -296,7 +296,7 @@ impl Reader {
         self.scan_deadlines_as_of(&mut || {}, each)
     }
 
-    /// The same, as of the moment when `pinned` is called.
+    /// Visits the deadline index as of the moment when `pinned` is called.
     pub(super) fn scan_deadlines_as_of(
         &self,
         pinned: &mut dyn FnMut(),

@@ -45,7 +45,7 @@ impl Operation {
         Self::Erase,
     ];
 
-    /// Its name in the HTTP API.
+    /// The operation's name in the HTTP API.
     #[must_use]
     pub fn name(self) -> &'static str {
         match self {

@@ -23,9 +23,9 @@ pub struct Caller(Connection);
 pub enum NoAnswer {
     /// The node refused it.
     Refused(Refusal),
-    /// It was never sent.
+    /// The request was never sent.
     NotSent,
-    /// It was sent. Then the connection broke, or no answer came.
+    /// The request was sent. Then the connection broke, or no answer came.
     Silence,
 }
 

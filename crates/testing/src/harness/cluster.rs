@@ -31,7 +31,7 @@ use super::until::eventually;
 pub struct Cluster {
     /// The links between its nodes.
     pub links: Links,
-    /// Its nodes' clocks.
+    /// The cluster's nodes' clocks.
     pub clocks: Clocks,
     /// The CA of a secured cluster.
     pub ca: Option<Ca>,
@@ -255,7 +255,7 @@ impl Cluster {
         self.join_through(&sponsors, id).await
     }
 
-    /// The same, but the node asks only these members.
+    /// Starts an empty node that joins by asking only these members.
     ///
     /// # Errors
     /// [`StartError`], when the node refuses to start.

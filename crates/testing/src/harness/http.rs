@@ -50,7 +50,7 @@ impl Http {
         Self { access, ..self.clone() }
     }
 
-    /// Its address.
+    /// The API's address.
     #[must_use]
     pub fn address(&self) -> SocketAddr {
         self.address

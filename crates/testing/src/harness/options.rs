@@ -56,13 +56,13 @@ impl Default for Options {
 }
 
 impl Options {
-    /// The same, with clocks that stand still until a test moves them.
+    /// Uses clocks that stand still until a test moves them.
     #[must_use]
     pub fn with_manual_clocks(self) -> Self {
         Self { follow_time: false, ..self }
     }
 
-    /// The same, with another configuration.
+    /// Changes the configuration of the nodes.
     #[must_use]
     pub fn with(mut self, set: impl FnOnce(&mut Config)) -> Self {
         set(&mut self.config);

@@ -40,7 +40,7 @@ struct Connection {
     waiting: HashMap<u64, Waiting>,
     /// Faults that wait for the answer to a request.
     held: HashMap<u64, oneshot::Sender<Bytes>>,
-    /// Those of their requests that the client has cancelled. The node may never answer them.
+    /// Requests with a fault that the client has cancelled. The node may never answer them.
     cancelled: HashSet<u64>,
     /// Requests that meet a fault. Each ends with its id and the answer, or with none if the
     /// connection must break.

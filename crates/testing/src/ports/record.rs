@@ -38,7 +38,7 @@ pub struct Exchange {
 /// An answer.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Heard {
-    /// Its outcome, the state of the record, or the code of a refusal.
+    /// The request's outcome, the state of the record, or the code of a refusal.
     pub word: String,
     /// The token in it.
     pub token: Option<u64>,

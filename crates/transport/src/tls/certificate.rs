@@ -14,11 +14,11 @@ use super::TlsError;
 /// What a certificate says. Its signature is not checked.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Facts {
-    /// Its DNS names.
+    /// The certificate's DNS names.
     pub dns_names: Vec<String>,
-    /// Its IP addresses.
+    /// The certificate's IP addresses.
     pub addresses: Vec<IpAddr>,
-    /// Its URIs. That of a node names its cluster.
+    /// The certificate's URIs. That of a node names its cluster.
     pub uris: Vec<String>,
     /// The common name of its owner. Empty if it has none.
     pub subject: String,

@@ -57,7 +57,7 @@ impl ClientTls {
         Self { trust: Arc::new(trust), net: Arc::new(Tcp) }
     }
 
-    /// The same, over the connections of `net`.
+    /// Uses `net` to open connections.
     #[must_use]
     pub fn over(self, net: Arc<dyn Dialler>) -> Self {
         Self { net, ..self }

@@ -16,7 +16,7 @@ use crate::trace::Trace;
 /// One token, from the acquire that has drawn it to the command that has ended it.
 pub(super) struct Grant<'a> {
     pub(super) token: Token,
-    /// Its name is that of the slot.
+    /// The acquire's name is that of the slot.
     pub(super) acquire: &'a Acquire,
     pub(super) start: Logged<'a>,
     /// The end of its lease after the last renewal, in cluster time.
@@ -38,12 +38,12 @@ impl Grant<'_> {
 
 /// Everything that concerns one attempt.
 pub(super) struct Call<'a> {
-    /// Its name is that of the lock.
+    /// The acquire's name is that of the lock.
     pub(super) acquire: &'a Acquire,
     pub(super) limit: u16,
     pub(super) requests: Vec<&'a Request>,
     pub(super) withdrawals: Vec<&'a Request>,
-    /// Its acquires in the log, granted or not.
+    /// The attempt's acquires in the log, granted or not.
     pub(super) logged: Vec<Logged<'a>>,
 }
 

@@ -157,7 +157,7 @@ struct Node {
     sleeps: bool,
     term: u64,
     leads: bool,
-    /// It was deposed and has not noticed it yet.
+    /// The node was deposed and has not noticed it yet.
     missed_step_down: bool,
     log: Vec<Entry>,
     committed: usize,

@@ -96,7 +96,7 @@ impl fmt::Display for Backup {
     }
 }
 
-/// It is displayed as one line per backup.
+/// The directory is displayed as one line per backup.
 pub(crate) struct Directory {
     path: PathBuf,
     newest_first: Vec<Backup>,

@@ -26,7 +26,7 @@ pub(super) enum Target {
     File(Partial),
 }
 
-/// It cannot be read back, so a thread checks a copy of the bytes as they pass.
+/// The stream cannot be read back, so a thread checks a copy of the bytes as they pass.
 pub(super) struct Stream {
     out: File,
     copy: PipeWriter,

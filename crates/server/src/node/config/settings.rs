@@ -269,11 +269,11 @@ pub(super) fn read(path: &Path) -> anyhow::Result<Settings> {
 /// Where relative paths in a configuration begin.
 #[derive(Debug, PartialEq, Eq)]
 struct Homes {
-    /// Those of files that a node reads.
+    /// The directory for files that a node reads.
     reads: PathBuf,
-    /// Those of files that it writes.
+    /// The directory for files that a node writes.
     writes: PathBuf,
-    /// That of its socket.
+    /// The directory for the node's socket.
     socket: PathBuf,
 }
 

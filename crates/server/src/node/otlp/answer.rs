@@ -22,7 +22,7 @@ pub(super) enum Answer {
         rejected: u64,
         message: String,
     },
-    /// It may be sent again. Nothing may be sent before `after` has passed.
+    /// The export may be sent again. Nothing may be sent before `after` has passed.
     Later {
         why: String,
         after: Option<Duration>,
