@@ -139,6 +139,7 @@ const LAYERS: [(&str, &[&str]); 2] = [
             "regions",
             "autopilot",
             "router",
+            "maintenance",
             "listeners",
             "node",
         ],
@@ -146,6 +147,7 @@ const LAYERS: [(&str, &[&str]); 2] = [
     (
         "server",
         &[
+            "common",
             "cli",
             "version",
             "run",
@@ -162,8 +164,7 @@ const LAYERS: [(&str, &[&str]); 2] = [
 ];
 
 /// The files that use a higher layer: which one, and why.
-const UPWARD: [(&str, &str, &str); 3] = [
-    ("network/src/config.rs", "listeners", "connection limits are defined beside their rules"),
+const UPWARD: [(&str, &str, &str); 2] = [
     ("network/src/time/cluster_time/walk.rs", "local_replay", "a model test of both clocks"),
     ("network/src/time/cluster_time/walk.rs", "raft", "that test sends the real messages"),
 ];

@@ -1,5 +1,7 @@
 //! The settings of a node.
 
+pub(crate) mod slots;
+
 use std::collections::BTreeMap;
 use std::num::NonZeroU32;
 use std::time::Duration;
@@ -10,7 +12,7 @@ use tenure_state_machine::access::ScopePattern;
 use tenure_state_machine::placement::Region;
 use tenure_storage::Member;
 
-use crate::listeners::places::Slots;
+use self::slots::Slots;
 
 /// Timing for the distances between the voters.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Deserialize)]

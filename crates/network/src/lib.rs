@@ -84,6 +84,7 @@ mod jobs;
 mod leader;
 mod listeners;
 mod local_replay;
+mod maintenance;
 mod membership;
 mod node;
 mod observe;
@@ -96,11 +97,11 @@ mod security;
 mod time;
 
 pub use build_name::set_build_name;
+pub use config::slots::Slots;
+/// The name of [`Slots`] in earlier releases.
+pub use config::slots::Slots as Places;
 pub use config::{Config, Policy, Profile};
 pub use error::StartError;
-pub use listeners::places::Slots;
-/// The name of [`Slots`] in earlier releases.
-pub use listeners::places::Slots as Places;
 pub use membership::newcomer::Newcomer;
 /// The name of [`JoinMode`] in earlier releases.
 pub use node::JoinMode as Admission;

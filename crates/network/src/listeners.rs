@@ -6,12 +6,10 @@
 
 pub(crate) mod answers;
 pub(crate) mod app;
-pub(crate) mod backups;
 pub(crate) mod client;
 pub(crate) mod dates;
 pub(crate) mod guard;
 pub(crate) mod hangup;
-pub(crate) mod history;
 pub(crate) mod http;
 pub(crate) mod intake;
 pub(crate) mod outbox;
@@ -21,5 +19,4 @@ pub(crate) mod places;
 pub(crate) mod relay;
 pub(crate) mod routes;
 pub(crate) mod rpc;
-pub(crate) mod scrub;
 pub(crate) mod socket;

@@ -2,7 +2,7 @@
 //!
 //! `router::monitor` counts each answered request in the [`metrics`] and in a [`tally`]. For a slow or
 //! traced request it also finds the [`stages`] in which the time went. Each second,
-//! `listeners::history` adds up the tallies of all members.
+//! `maintenance::history` adds up the tallies of all members.
 //!
 //! - Nothing here changes an answer or makes a request wait. All queues and rings are bounded.
 //! - No metric, span, sample or log line has a key, a holder or a payload. A log line names a

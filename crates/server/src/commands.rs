@@ -15,11 +15,11 @@ use clap::error::{ContextKind, ContextValue};
 use clap::{Arg, CommandFactory as _, FromArgMatches as _, Parser, Subcommand};
 use tenure_api::input::trim;
 
-use crate::cli::output::{self, Format};
 use crate::cli::{
     apply, backup, cluster, completions, credential, find, history, lease, log_name, nodes, quota,
     records, recover, restore, test, top,
 };
+use crate::common::output::{self, Format};
 use crate::dev::{self, bench, chaos, demo, replay};
 use crate::doctor;
 use crate::init::{self, cert};
@@ -28,7 +28,7 @@ use crate::node::{self, config, lost_admin};
 use crate::proxy;
 use crate::run::exec::{Become, become_command};
 use crate::run::linux::CAN_WATCH;
-use crate::run::watcher::{Watch, watch};
+use crate::run::watcher::{WatcherArgs, watch};
 use crate::run::{self, recorded};
 use crate::version::{self, BUILD};
 
@@ -144,7 +144,7 @@ pub(crate) enum Command {
     Proxy(Box<proxy::Args>),
     /// Start a command, and stop it when its lease ends; started by `tenure run`
     #[command(hide = true)]
-    Watch(Watch),
+    Watch(WatcherArgs),
     /// Replace this process by a command that dies with its parent; started by `tenure watch`
     #[command(hide = true)]
     Become(Become),

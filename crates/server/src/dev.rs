@@ -16,8 +16,8 @@ use anyhow::Context as _;
 use serde::Serialize;
 use tokio::time::sleep;
 
-use crate::cli::output::{self, Format, say};
-use crate::cli::stop::Stop;
+use crate::common::output::{self, Format, say};
+use crate::common::stop::Stop;
 use crate::dev::cluster::{LocalCluster, LocalNode, LocalOptions, ending};
 use crate::init::{Folder, exports};
 

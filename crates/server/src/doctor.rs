@@ -30,8 +30,8 @@ use serde::Serialize;
 use serde_json::json;
 use tenure_storage::{Disk, OpenError, survey};
 
-use crate::cli::output::{self, Format};
-use crate::cli::owner::KeepOwner;
+use crate::common::output::{self, Format};
+use crate::common::owner::KeepOwner;
 use crate::node::config::{self, Config};
 use crate::node::identify::known_as;
 

@@ -19,9 +19,9 @@ use serde::Serialize;
 use tenure_api::NodeAddress;
 use tenure_state_machine::access::{CredentialId, Principal};
 
-use crate::cli::input::{self, List, items, list};
-use crate::cli::output::{self, Format};
-use crate::cli::shell::quoted;
+use crate::common::input::{self, List, items, list};
+use crate::common::output::{self, Format};
+use crate::common::shell::quoted;
 use crate::node::config::{self, ADMIN_SOCKET, first_node};
 use crate::pki::{Authority, DAY};
 
@@ -96,7 +96,7 @@ pub(crate) fn run(args: Args, format: Format) -> anyhow::Result<ExitCode> {
     check(&nodes)?;
     let cluster_id = cluster_id.unwrap_or_else(new_cluster_id);
     let plan = Plan { cluster_id, nodes, hosts: items(&hosts), days, ca_days };
-    let _deferral = crate::cli::interrupt::defer()?;
+    let _deferral = crate::common::interrupt::defer()?;
     let folder = Folder::write(&out, &plan)?;
     if format == Format::Json {
         let node = |node: &NodeAddress| MadeNode { id: node.id, config: folder.config(node.id) };

@@ -13,7 +13,7 @@ mod state;
 
 use std::process::ExitCode;
 
-use crate::cli::output::Format;
+use crate::common::output::Format;
 
 #[derive(Debug, clap::Args)]
 pub(crate) struct Args {

@@ -2,7 +2,8 @@
 //!
 //! The modules form layers. Each uses only those before it (`tests/workspace.rs`):
 //!
-//! - `cli`: the commands that call a cluster, and the flags, HTTP client and output of all commands
+//! - `common`: flags, the HTTP client, signals and output
+//! - `cli`: the commands that call a cluster or read its files
 //! - `version`: the name of this build
 //! - `run`: `tenure run`, which runs a command once
 //! - `pki`: certificates, and a cluster's own CA
@@ -18,8 +19,8 @@ use std::process::ExitCode;
 
 use clap::error::ErrorKind;
 
-use crate::cli::output::say;
-use crate::cli::reply::Story;
+use crate::common::output::say;
+use crate::common::reply::Story;
 
 /// Faster than the C library's allocator when one thread frees what another has allocated.
 #[cfg(target_os = "linux")]
@@ -28,6 +29,7 @@ static ALLOCATOR: tikv_jemallocator::Jemalloc = tikv_jemallocator::Jemalloc;
 
 mod cli;
 mod commands;
+mod common;
 mod dev;
 mod doctor;
 mod init;

@@ -39,8 +39,8 @@ use tokio::sync::mpsc;
 use tokio::task::JoinHandle;
 use tracing_subscriber::EnvFilter;
 
-use crate::cli::output::say;
-use crate::cli::reply::Story;
+use crate::common::output::say;
+use crate::common::reply::Story;
 use crate::node::admin_socket::AdminSocket;
 use crate::node::config::{Args, Config, LogFormat, Misconfigured};
 use crate::node::log::Log;

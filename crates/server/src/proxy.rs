@@ -16,9 +16,9 @@ use tokio::sync::oneshot;
 use tracing::{error, info, warn};
 use tracing_subscriber::EnvFilter;
 
-use crate::cli::connect::Connect;
-use crate::cli::output::{self, Format, say};
-use crate::cli::stop::Stop;
+use crate::common::connect::Connect;
+use crate::common::output::{self, Format, say};
+use crate::common::stop::Stop;
 use crate::node::descriptors::raise_descriptors;
 use crate::node::log::Log;
 use crate::node::trace;

@@ -20,9 +20,9 @@ use tenure_client::{
 };
 use tokio::time::{Instant, interval, timeout};
 
-use crate::cli::output::{exit, say};
-use crate::cli::reply::{Story, report};
-use crate::cli::url::Url;
+use crate::common::output::{exit, say};
+use crate::common::reply::{Story, report};
+use crate::common::url::Url;
 
 pub(crate) mod args;
 pub(crate) mod child;

@@ -25,7 +25,7 @@ pub(crate) const BATCH_REPLAY_BYTES: usize = 8 * 1024 * 1024;
 pub(crate) type RecordAt = (Option<Arc<Record>>, Applied);
 
 /// The record of each slot, at one position in the log. A plain record is one slot.
-pub(super) type Slots = (Vec<Option<Arc<Record>>>, Applied);
+pub(super) type SlotRecords = (Vec<Option<Arc<Record>>>, Applied);
 
 /// The records of a command, at one position.
 pub(super) enum Seen {
@@ -86,7 +86,7 @@ impl LeaderService {
         name: &Name,
         limit: u16,
         deadline: Instant,
-    ) -> Outcome<Slots> {
+    ) -> Outcome<SlotRecords> {
         if limit == 1 {
             let (record, applied) = self.fetch(name, deadline).await?;
             return Ok((vec![record], applied));

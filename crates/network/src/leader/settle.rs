@@ -21,9 +21,9 @@ use crate::request::origin::Authority;
 use crate::request::undecided::Outcome;
 
 /// Ends the watch with its request.
-struct Watch<'a>(&'a Schedule, WatchId);
+struct UntouchedGuard<'a>(&'a Schedule, WatchId);
 
-impl Drop for Watch<'_> {
+impl Drop for UntouchedGuard<'_> {
     fn drop(&mut self) {
         self.0.with(|it| it.cancel(Precondition::Untouched(self.1)));
     }
@@ -36,8 +36,10 @@ impl LeaderService {
         deadline: Instant,
     ) -> Outcome<Decided> {
         let term = self.gate.present()?.term;
-        let watch =
-            Watch(&self.schedule, self.schedule.with(|it| it.watch(complete.name.clone(), term)));
+        let watch = UntouchedGuard(
+            &self.schedule,
+            self.schedule.with(|it| it.watch(complete.name.clone(), term)),
+        );
         self.proposer.tick(deadline).await?;
         let (record, applied) = self.fetch(&complete.name, deadline).await?;
         let view = visible(record, applied.clock_ms).map(|record| View::from(&*record));

@@ -43,7 +43,7 @@ impl Waiters {
         limit: u16,
         arrived_ms: u64,
         owner: Owner,
-    ) -> Outcome<Place<'_>> {
+    ) -> Outcome<QueuePosition<'_>> {
         let schedule = &*self.schedule;
         schedule.with(|it| {
             let signal = signal(match it.waiters.handle_of(acquire) {
@@ -52,7 +52,7 @@ impl Waiters {
             });
             let id =
                 it.waiters.join(acquire, limit, Arc::clone(&signal), arrived_ms, schedule.now());
-            Ok(Place { schedule, id, signal, may_return: true })
+            Ok(QueuePosition { schedule, id, signal, may_return: true })
         })
     }
 
@@ -118,7 +118,7 @@ impl Drop for Watch {
 
 /// The registration of an acquirer.
 #[derive(Debug)]
-pub(super) struct Place<'a> {
+pub(super) struct QueuePosition<'a> {
     schedule: &'a Schedule,
     pub(super) id: AcquirerId,
     signal: Arc<Signal>,
@@ -126,14 +126,14 @@ pub(super) struct Place<'a> {
     pub(super) may_return: bool,
 }
 
-impl Place<'_> {
+impl QueuePosition<'_> {
     /// Returns when a slot or its turn may have changed.
     pub(super) async fn woken(&self) {
         self.signal.wake.notified().await;
     }
 }
 
-impl Drop for Place<'_> {
+impl Drop for QueuePosition<'_> {
     fn drop(&mut self) {
         self.schedule.with(|it| it.waiters.leave(&self.id, self.may_return, self.schedule.now()));
     }

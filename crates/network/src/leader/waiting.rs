@@ -14,11 +14,11 @@ use tenure_storage::Applied;
 use tokio::time::{Instant, sleep};
 
 use super::caller::single;
-use super::load::{Seen, Slots};
+use super::load::{Seen, SlotRecords};
 use super::read::read_at;
 use super::schedule::{Handover, Request};
 use super::service::LeaderService;
-use super::waiters::Place;
+use super::waiters::QueuePosition;
 use crate::request::admitted::{Admitted, Deadlines};
 use crate::request::budget::overloaded;
 use crate::request::origin::Authority;
@@ -156,7 +156,7 @@ impl LeaderService {
         }
     }
 
-    fn survey(&self, acquire: &Acquire, command: &Command, slots: &Slots) -> Outcome<Survey> {
+    fn survey(&self, acquire: &Acquire, command: &Command, slots: &SlotRecords) -> Outcome<Survey> {
         let (mut survey, at, present_ms) =
             (Survey::default(), read_at(slots.1), self.gate.present()?.ms);
         let own = held_by(slots, &acquire.attempt).map(|(slot, _)| slot);
@@ -196,7 +196,7 @@ impl LeaderService {
         self: &Arc<Self>,
         waiting: &Waiting<'_>,
         reservation: Reservation,
-        charged: Option<&Slots>,
+        charged: Option<&SlotRecords>,
     ) -> (Outcome<Decided>, u8) {
         let (name, slot) = (reservation.name.clone(), reservation.name.slot_number());
         let command = Command::Acquire(Acquire { name, ..waiting.acquire.clone() });
@@ -212,7 +212,7 @@ impl LeaderService {
     async fn stand_by(
         self: &Arc<Self>,
         waiting: &Waiting<'_>,
-        place: &Place<'_>,
+        place: &QueuePosition<'_>,
         term: u64,
         change: impl Future<Output = ()>,
     ) -> Option<(Outcome<Decided>, u8)> {
@@ -259,7 +259,7 @@ impl LeaderService {
 }
 
 /// The slot that an attempt holds, and its token.
-pub(super) fn held_by((records, applied): &Slots, attempt: &Attempt) -> Option<(u8, Token)> {
+pub(super) fn held_by((records, applied): &SlotRecords, attempt: &Attempt) -> Option<(u8, Token)> {
     (0..=u8::MAX).zip(records).find_map(|(slot, record)| {
         let record = visible(record.as_deref(), applied.clock_ms)?;
         record.is_held_by(attempt).then_some((slot, record.token))

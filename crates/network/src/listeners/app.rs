@@ -11,9 +11,9 @@ use tenure_storage::{LogStore, Raft, StateStore};
 
 use crate::autopilot::board::Board;
 use crate::config::Config;
-use crate::listeners::backups::Backups;
-use crate::listeners::history::Recorder;
-use crate::listeners::scrub::Scrubs;
+use crate::maintenance::backups::Backups;
+use crate::maintenance::history::Recorder;
+use crate::maintenance::scrub::Scrubs;
 use crate::membership::changes::Members;
 use crate::observe::metrics::{GaugeValues, Metrics, Process};
 use crate::observe::outcomes::Outcomes;
@@ -54,7 +54,7 @@ pub(crate) struct App {
     pub(crate) backups: Backups,
     pub(crate) calendar: Arc<Calendar>,
     pub(crate) agreed_lags: super::dates::Agreed,
-    pub(crate) scrubs: Scrubs,
+    pub(crate) scrubs: Arc<Scrubs>,
 }
 
 /// How long this node has heard nothing of each other member, as far as it can know.

@@ -32,7 +32,7 @@ use crate::listeners::pending::{Pending, PendingRequest, Resources};
 use crate::listeners::places::{MAX_REQUESTS, Place, Role};
 use crate::observe::names::command_name;
 use crate::request::admitted::{Admitted, Deadlines};
-use crate::request::budget::{Priority, Reservation, Reservations, overloaded};
+use crate::request::budget::{MemoryReservation, Priority, Reservations, overloaded};
 use crate::request::offeree::{MaybeOfferee, Offeree, may_be_offered};
 use crate::request::operation::{Completes, Operation, is_complete};
 use crate::request::origin::{Authority, Origin, Reach};
@@ -362,7 +362,7 @@ impl PendingCommand {
             let ask = Ask::Command { command, wait_ms: 0 };
             let deadlines = Deadlines { wait: None, answer: deadline };
             // The table holds the reservation.
-            let reservation = Reservation::default();
+            let reservation = MemoryReservation::default();
             let is_authorized = false;
             let admitted = Admitted {
                 ask,
@@ -468,7 +468,8 @@ impl Client {
         };
         let Admitted { deadlines, origin, stopwatch, reservation, .. } = admitted;
         let operation = command_name(&command);
-        let resources = Resources { permit, reservations: [reservation, Reservation::default()] };
+        let resources =
+            Resources { permit, reservations: [reservation, MemoryReservation::default()] };
         let deadline = deadlines.answer;
         let number = self.pending.insert(PendingRequest {
             id,

@@ -26,12 +26,12 @@ use crate::leader::read_index::ReadIndex;
 use crate::leader::schedule::Schedule;
 use crate::leader::waiters::Waiters;
 use crate::listeners::app::App;
-use crate::listeners::backups::Backups;
-use crate::listeners::history::Recorder;
 use crate::listeners::peers::PeerHost;
 use crate::listeners::routes::Routes;
-use crate::listeners::scrub::Scrubs;
 use crate::local_replay::bound::Bound;
+use crate::maintenance::backups::Backups;
+use crate::maintenance::history::Recorder;
+use crate::maintenance::scrub::Scrubs;
 use crate::membership::changes::Members;
 use crate::observe::metrics::{Metrics, Process};
 use crate::observe::outcomes::Outcomes;
@@ -282,7 +282,15 @@ impl Core {
             backups: Backups::new(router, log, &dialler.identity, &calendar),
             calendar,
             agreed_lags: Default::default(),
-            scrubs: Scrubs::default(),
+            scrubs: Arc::new(Scrubs {
+                router: Arc::clone(router),
+                raft: raft.clone(),
+                log: log.clone(),
+                state: state.clone(),
+                outcomes: Arc::clone(&self.outcomes),
+                wait: config.request_timeout,
+                progress: Default::default(),
+            }),
         })
     }
 

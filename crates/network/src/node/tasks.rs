@@ -9,8 +9,8 @@ use crate::autopilot::{self, Autopilot};
 use crate::config::Profile;
 use crate::jobs::{first_admin, idle, purge, quotas};
 use crate::listeners::app::App;
-use crate::listeners::scrub;
 use crate::local_replay::ticks::Ticks;
+use crate::maintenance::scrub;
 use crate::node::peers::{keep_spares, recheck_members};
 use crate::node::{Node, joint, leaderless};
 use crate::regions::probes::{Measured, Probes};
@@ -25,7 +25,7 @@ impl Node {
         self.spawn(purge::run(state.clone(), Arc::clone(time), proposer, config.purge_interval));
         self.spawn(idle::run(Arc::clone(leader), self.idle_tick));
         self.spawn(Arc::clone(&self.shared.calendar).run());
-        self.spawn(scrub::run(Arc::clone(&self.shared)));
+        self.spawn(scrub::run(Arc::clone(&self.shared.scrubs)));
         // A sweep would meet the damage, and stop the node again.
         if !board.report().is_damaged {
             self.spawn(state.clone().maintain(config.min_free_disk));

@@ -8,7 +8,7 @@ use tenure_api::frame::Ask;
 use tokio::time::Instant;
 
 use crate::observe::stages::Stopwatch;
-use crate::request::budget::Reservation;
+use crate::request::budget::MemoryReservation;
 use crate::request::offeree::MaybeOfferee;
 use crate::request::operation::Operation;
 use crate::request::origin::Origin;
@@ -28,7 +28,7 @@ pub(crate) struct Admitted {
     /// Whether the caller was authorized, because this node led when the request arrived.
     pub(crate) is_authorized: bool,
     /// For the request and a small answer.
-    pub(crate) reservation: Reservation,
+    pub(crate) reservation: MemoryReservation,
     /// The command was already decided, but there was not enough memory for the answer.
     pub(crate) has_run: bool,
     /// The node that has forwarded it, if that can answer it early.

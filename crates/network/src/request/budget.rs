@@ -84,13 +84,13 @@ impl Priority {
 
 /// Reserved memory. Dropping it returns the memory to its pool.
 #[derive(Debug, Default)]
-pub(crate) struct Reservation {
+pub(crate) struct MemoryReservation {
     permit: Option<OwnedSemaphorePermit>,
     share: Option<Share>,
 }
 
 /// The reservation of a request, and that of the payloads in its answer.
-pub(crate) type Reservations = [Reservation; 2];
+pub(crate) type Reservations = [MemoryReservation; 2];
 
 /// Memory that can be reserved.
 #[derive(Debug)]
@@ -114,22 +114,22 @@ impl Pool {
         u32::try_from(bytes / UNIT).unwrap_or(u32::MAX).min(self.units)
     }
 
-    fn charged(&self, permit: OwnedSemaphorePermit, owner: Owner) -> Reservation {
+    fn charged(&self, permit: OwnedSemaphorePermit, owner: Owner) -> MemoryReservation {
         let share = self.shares.charge(owner, permit.num_permits());
-        Reservation { permit: Some(permit), share }
+        MemoryReservation { permit: Some(permit), share }
     }
 
     /// Reserves memory for this many bytes. None if the pool has too little.
-    pub(crate) fn try_take(&self, bytes: usize, owner: Owner) -> Option<Reservation> {
+    pub(crate) fn try_take(&self, bytes: usize, owner: Owner) -> Option<MemoryReservation> {
         let units = self.units(bytes);
         if units == 0 {
-            return Some(Reservation::default());
+            return Some(MemoryReservation::default());
         }
         if let Ok(permit) = Arc::clone(&self.left).try_acquire_many_owned(units) {
             return Some(self.charged(permit, owner));
         }
         let share = self.shares.borrow(owner, units as usize)?;
-        Some(Reservation { permit: None, share: Some(share) })
+        Some(MemoryReservation { permit: None, share: Some(share) })
     }
 
     /// Waits for memory until `deadline`, in order of arrival.
@@ -141,7 +141,7 @@ impl Pool {
         bytes: usize,
         owner: Owner,
         deadline: Instant,
-    ) -> Result<Reservation, Refusal> {
+    ) -> Result<MemoryReservation, Refusal> {
         if let Some(reservation) = self.try_take(bytes, owner) {
             return Ok(reservation);
         }
@@ -154,8 +154,14 @@ impl Pool {
 
     /// Changes the size of a reservation to this many bytes. Returns false if the pool has too
     /// little for that.
-    pub(crate) fn fit(&self, reservation: &mut Reservation, bytes: usize, owner: Owner) -> bool {
-        let (wanted, Reservation { permit, share }) = (self.units(bytes) as usize, reservation);
+    pub(crate) fn fit(
+        &self,
+        reservation: &mut MemoryReservation,
+        bytes: usize,
+        owner: Owner,
+    ) -> bool {
+        let (wanted, MemoryReservation { permit, share }) =
+            (self.units(bytes) as usize, reservation);
         let borrowed = share.as_ref().map_or(0, Share::borrowed);
         let has = permit.as_ref().map_or(0, OwnedSemaphorePermit::num_permits) + borrowed;
         if let Some(spare) = has.checked_sub(wanted) {
@@ -200,7 +206,7 @@ impl RequestPool {
         bytes: usize,
         priority: Priority,
         owner: Owner,
-    ) -> Result<Reservation, Refusal> {
+    ) -> Result<MemoryReservation, Refusal> {
         let bytes = bytes + UNIT;
         let kept = || priority.is_holders().then(|| self.holders.try_take(bytes, owner)).flatten();
         self.all.try_take(bytes, owner).or_else(kept).ok_or_else(full)
@@ -216,7 +222,7 @@ impl RequestPool {
         priority: Priority,
         owner: Owner,
         deadline: Instant,
-    ) -> Result<Reservation, Refusal> {
+    ) -> Result<MemoryReservation, Refusal> {
         tokio::select! {
             biased;
             reservation = self.all.take(bytes, owner, deadline) => reservation,
@@ -238,7 +244,7 @@ pub(crate) struct Arriving {
 /// The memory that an arriving request has reserved so far. Dropping it returns all of it.
 #[derive(Debug, Default)]
 pub(crate) struct GrowingReservation {
-    reservations: Vec<Reservation>,
+    reservations: Vec<MemoryReservation>,
     bytes: usize,
     last: Option<OwnedSemaphorePermit>,
 }
@@ -310,7 +316,7 @@ impl GrowingReservation {
         !self.reservations.is_empty()
     }
 
-    fn add(&mut self, reservation: Reservation, bytes: usize) {
+    fn add(&mut self, reservation: MemoryReservation, bytes: usize) {
         self.reservations.push(reservation);
         self.bytes += bytes;
     }
@@ -337,10 +343,10 @@ mod tests {
     #[test]
     fn holders_are_the_last_to_be_refused() {
         let pool = RequestPool::new(64 * UNIT);
-        let others: Vec<Reservation> =
+        let others: Vec<MemoryReservation> =
             std::iter::from_fn(|| pool.try_take(0, Priority::Other, None).ok()).take(100).collect();
         assert_eq!(others.len(), 56);
-        let holders: Vec<Reservation> =
+        let holders: Vec<MemoryReservation> =
             std::iter::from_fn(|| pool.try_take(0, Priority::Holder, None).ok())
                 .take(100)
                 .collect();

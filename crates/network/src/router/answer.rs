@@ -11,7 +11,7 @@ use tokio::time::Instant;
 use crate::leader::load::BATCH_REPLAY_BYTES;
 use crate::observe::stages::Stopwatch;
 use crate::request::admitted::Admitted;
-use crate::request::budget::{Reservation, overloaded};
+use crate::request::budget::{MemoryReservation, overloaded};
 use crate::request::operation::Operation;
 use crate::request::origin::Origin;
 use crate::request::weight;
@@ -25,7 +25,7 @@ impl Router {
     pub(super) async fn answer(
         &self,
         admitted: &Admitted,
-    ) -> Result<(Reply, Via, Reservation), Refusal> {
+    ) -> Result<(Reply, Via, MemoryReservation), Refusal> {
         let Admitted { ask, origin, .. } = admitted;
         let answered = self.answer_within_budget(admitted).await;
         let answer = answered.as_ref().map(|(reply, via, _)| (reply, *via));
@@ -36,7 +36,7 @@ impl Router {
     async fn answer_within_budget(
         &self,
         admitted: &Admitted,
-    ) -> Result<(Reply, Via, Reservation), Refusal> {
+    ) -> Result<(Reply, Via, MemoryReservation), Refusal> {
         let Admitted { deadlines, has_run, owner, .. } = admitted;
         let mut expected = self.load(admitted).await;
         let mut has_run = *has_run;

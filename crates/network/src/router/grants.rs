@@ -9,7 +9,7 @@ use tokio::time::Instant;
 use crate::leader::gate;
 use crate::observe::stages::Stopwatch;
 use crate::request::admitted::{Admitted, Deadlines};
-use crate::request::budget::Reservation;
+use crate::request::budget::MemoryReservation;
 use crate::request::origin::{Authority, Origin, Reach};
 use crate::router::Router;
 use crate::router::logins::Login;
@@ -63,7 +63,7 @@ impl Router {
             stopwatch: Stopwatch::since(Instant::now()),
             owner: None,
             is_authorized: false,
-            reservation: Reservation::default(),
+            reservation: MemoryReservation::default(),
             has_run: false,
         };
         let reply = Box::pin(self.ask_leader(&asked)).await?;

@@ -18,7 +18,7 @@ use crate::observe::metrics::Metrics;
 use crate::observe::rate_limit::RateLimit;
 use crate::observe::stages::Stopwatch;
 use crate::request::admitted::Admitted;
-use crate::request::budget::Reservation;
+use crate::request::budget::MemoryReservation;
 use crate::request::operation::commands;
 use crate::request::undecided::Undecided;
 use crate::router::Router;
@@ -103,7 +103,7 @@ impl Router {
             details: Mutex::default(),
             stopwatch: Stopwatch::since(Instant::now()),
             // The original request holds the reservation.
-            reservation: Reservation::default(),
+            reservation: MemoryReservation::default(),
             // An early answer would lack the details.
             offeree: None,
             ..*admitted

@@ -9,7 +9,7 @@ use tokio::time::Instant;
 use crate::local_replay;
 use crate::observe::stages::Stopwatch;
 use crate::request::admitted::Admitted;
-use crate::request::budget::Reservation;
+use crate::request::budget::MemoryReservation;
 use crate::request::origin::{Origin, Reach};
 use crate::router::Router;
 
@@ -43,7 +43,7 @@ impl Router {
             ask: Ask::Batch(rest.map(|(command, _)| command.clone()).collect()),
             stopwatch: Stopwatch::since(Instant::now()),
             // The whole batch holds the reservation.
-            reservation: Reservation::default(),
+            reservation: MemoryReservation::default(),
             offeree: None,
             extension: None,
             details: parking_lot::Mutex::default(),

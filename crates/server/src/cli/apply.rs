@@ -16,11 +16,11 @@ use tenure_state_machine::access::{CredentialId, Principal};
 
 use self::file::{Declared, Secrets};
 use self::plan::{Item, Plan, Request};
-use super::access::Keys;
-use super::http::{self, Answer};
 use super::nodes::{self, Nodes};
-use super::output::{self, Format, say};
-use super::terminal::{harmless, harmless_json};
+use crate::common::access::Keys;
+use crate::common::http::{self, Answer};
+use crate::common::output::{self, Format, say};
+use crate::common::terminal::{harmless, harmless_json};
 
 #[derive(Debug, clap::Args)]
 #[command(after_help = r#"Example:

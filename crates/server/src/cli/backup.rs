@@ -18,13 +18,13 @@ use serde_json::json;
 use tenure_state_machine::{Name, State};
 use tenure_storage::backup::{Reader, Summary};
 
-pub(crate) use self::directory::{Directory, parse_incarnation};
+pub(crate) use self::directory::Directory;
 pub(crate) use self::series::Series;
-use super::access::Access;
-use super::http;
-use super::input::{List, list};
-use super::interrupt::Interruptible;
-use super::output::{self, Format, Progress, say};
+use crate::common::access::Access;
+use crate::common::http;
+use crate::common::input::{List, list};
+use crate::common::interrupt::Interruptible;
+use crate::common::output::{self, Format, Progress, say};
 
 /// The file name that means standard input or output.
 const STREAM: &str = "-";
@@ -101,7 +101,8 @@ impl Args {
     pub(crate) async fn run(self, format: Format) -> anyhow::Result<ExitCode> {
         match self.action {
             Action::Save { file, endpoints, stale, keep, access } => {
-                let (endpoints, keys) = access.cluster(&endpoints, super::connect::ENDPOINTS)?;
+                let (endpoints, keys) =
+                    access.cluster(&endpoints, crate::common::connect::ENDPOINTS)?;
                 let Some(keep) = keep else {
                     return save::run(&file, &endpoints, &keys, stale, format).await;
                 };

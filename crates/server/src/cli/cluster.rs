@@ -15,11 +15,11 @@ use tenure_state_machine::placement::Region;
 use tokio::time::sleep;
 
 use self::expected::Expected;
-use super::http::{self, Answer, HttpError};
-use super::input::{List, host_port, items, list};
 use super::nodes::{self, Nodes};
-use super::output::{self, Format, Progress};
 use super::replace::{AGAIN, MEMBERS, replace};
+use crate::common::http::{self, Answer, HttpError};
+use crate::common::input::{List, host_port, items, list};
+use crate::common::output::{self, Format, Progress};
 
 #[derive(Debug, clap::Args)]
 #[command(after_help = "Examples:

@@ -6,7 +6,7 @@ use std::process::ExitCode;
 use anyhow::{Context as _, bail};
 use clap_complete::Shell;
 
-use super::output::{self, say};
+use crate::common::output::{self, say};
 
 #[derive(Debug, clap::Args)]
 pub(crate) struct Args {
@@ -31,12 +31,12 @@ impl Args {
         }
         let (folder, name) = place(shell)?;
         let file = folder.join(name);
-        let _deferral = crate::cli::interrupt::defer()?;
+        let _deferral = crate::common::interrupt::defer()?;
         let written = std::fs::create_dir_all(&folder).and_then(|()| std::fs::write(&file, script));
         written.with_context(|| format!("cannot write {}", file.display()))?;
         say(format_args!("wrote {}; new shells use it", file.display()));
         if shell == Shell::Zsh {
-            let folder = crate::cli::shell::quoted(&folder.display().to_string());
+            let folder = crate::common::shell::quoted(&folder.display().to_string());
             say(format_args!("if .zshrc has this before compinit: fpath+={folder}"));
         }
         Ok(ExitCode::SUCCESS)

@@ -7,9 +7,9 @@ use tenure_api::selection::Selection;
 use tenure_state_machine::access::{Grants, ScopePattern};
 
 use super::current::Lister;
-use super::output::say;
-use super::reply::Failure;
-use super::shell::{self, quoted};
+use crate::common::output::say;
+use crate::common::reply::Failure;
+use crate::common::shell::{self, quoted};
 
 /// Names the scopes that the grants show, unless they show all of `wanted`.
 pub(super) fn warn_of_limits(grants: Option<&Grants>, wanted: &[ScopePattern]) {

@@ -10,12 +10,12 @@ use serde::Deserialize;
 use serde_json::{Value, json};
 use tenure_state_machine::access::{CredentialId, Principal};
 
-use super::durations::Millis;
-use super::http::{self, Answer};
-use super::input::warn_of_pattern;
 use super::nodes::{self, Nodes};
-use super::output::{self, Format, say};
 use super::partial::Partial;
+use crate::common::durations::Millis;
+use crate::common::http::{self, Answer};
+use crate::common::input::warn_of_pattern;
+use crate::common::output::{self, Format, say};
 
 #[derive(Debug, clap::Args)]
 #[command(after_help = "Examples:

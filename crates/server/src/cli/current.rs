@@ -11,8 +11,8 @@ use tenure_client::{CallError, Client, Config};
 use tenure_state_machine::{At, Name};
 use tokio::time::{Instant, sleep};
 
-use super::http;
-use super::reply::Failure;
+use crate::common::http;
+use crate::common::reply::Failure;
 
 /// Pause before a node is asked again that is behind.
 const BEHIND: Duration = Duration::from_millis(20);

@@ -11,16 +11,16 @@ use tenure_api::{Code, Refusal, Response, ViewState};
 use tenure_client::{CallError, Client, Config};
 use tenure_state_machine::{Invalid, Name};
 
-use super::access::Keys;
-use super::connect::Connect;
 use super::coverage;
 use super::current::Lister;
 use super::erase_since::{self, Since, key_prefix, selects};
-use super::input::warn_of_star;
 use super::members::exit_code_of;
-use super::output::{self, Format, Progress, say};
-use super::reply::{Failure, Named};
 use super::scrub;
+use crate::common::access::Keys;
+use crate::common::connect::Connect;
+use crate::common::input::warn_of_star;
+use crate::common::output::{self, Format, Progress, say};
+use crate::common::reply::{Failure, Named};
 
 /// The exit code if the number of records was not given, or is another one.
 const USAGE: u8 = 2;

@@ -18,13 +18,13 @@ use tenure_api::{View, ViewState};
 use tenure_client::{Client, Config};
 use tenure_state_machine::{Answer, Command, Erase, Invalid, Name};
 
-use super::access::Keys;
 use super::current::Lister;
-use super::durations::Millis;
-use super::http::{self, HttpError};
 use super::nodes::http_address;
-use super::output::{Progress, say};
-use super::reply::Failure;
+use crate::common::access::Keys;
+use crate::common::durations::Millis;
+use crate::common::http::{self, HttpError};
+use crate::common::output::{Progress, say};
+use crate::common::reply::Failure;
 
 /// Erases that are sent together, so that they share log entries.
 const MAX_IN_FLIGHT: usize = 128;

@@ -7,13 +7,13 @@ use serde_json::Value;
 use tenure_api::Code;
 use tenure_api::find::Find;
 
-use super::http::{Answer, Client, HttpError};
-use super::input::warn_of_star;
 use super::nodes::{self, Nodes};
-use super::output::{self, Format, Progress, say};
 use super::pages::{self, encoded};
-use super::reply;
-use super::shell::{self, quoted};
+use crate::common::http::{Answer, Client, HttpError};
+use crate::common::input::warn_of_star;
+use crate::common::output::{self, Format, Progress, say};
+use crate::common::reply;
+use crate::common::shell::{self, quoted};
 
 const LISTING: [&str; 2] = ["records", "next_page_token"];
 

@@ -8,11 +8,11 @@ use jiff::Timestamp;
 use serde::Deserialize;
 use serde_json::Value;
 
-use super::http::Client;
 use super::nodes::{self, Nodes};
-use super::output::{self, Format, Progress, harmless, say};
 use super::pages::{self, encoded};
-use super::reply::{self, Named};
+use crate::common::http::Client;
+use crate::common::output::{self, Format, Progress, harmless, say};
+use crate::common::reply::{self, Named};
 
 #[derive(Debug, clap::Args)]
 #[command(after_help = "Example:\n  tenure history mail order-1")]

@@ -9,11 +9,11 @@ use serde_json::{Value, json};
 use tenure_api::find::is_principal_scope;
 use tenure_state_machine::{Invalid, Name};
 
-use super::durations::Millis;
 use super::nodes::{self, Nodes};
-use super::output::{Format, say};
 use super::payload::PayloadFlags;
-use super::reply::{self, Failure};
+use crate::common::durations::Millis;
+use crate::common::output::{Format, say};
+use crate::common::reply::{self, Failure};
 
 #[derive(Debug, clap::Args)]
 #[command(after_help = "Examples:
@@ -142,7 +142,8 @@ impl Args {
     pub(crate) async fn run(self, format: Format) -> anyhow::Result<ExitCode> {
         let (path, body) = match self.action {
             Action::Policy { scope, prefix, steal } => {
-                let (name, value) = super::input::scopes(scope.as_deref(), prefix.as_deref());
+                let (name, value) =
+                    crate::common::input::scopes(scope.as_deref(), prefix.as_deref());
                 ("/v1/policies", Some(json!({ name: value, "steal": steal.to_lowercase() })))
             }
             Action::Policies => ("/v1/policies", None),
@@ -194,7 +195,7 @@ async fn settle(
         }
         // The usual advice for this problem is that for an acquire.
         Some("in_progress") if format == Format::Table => {
-            let detail = super::http::detail(&answer);
+            let detail = crate::common::http::detail(&answer);
             say(format_args!("tenure: only an expired lease can be completed: {detail}"));
             return Ok(nodes::exit_code(&answer).into());
         }

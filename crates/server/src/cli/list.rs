@@ -10,13 +10,13 @@ use tenure_client::{Client, Config};
 use tenure_state_machine::Name;
 use tenure_state_machine::access::{Grants, ScopePattern};
 
-use super::connect::Connect;
 use super::coverage;
 use super::current::Lister;
-use super::durations::Millis;
-use super::input::warn_of_star;
-use super::output::{self, Format, say};
-use super::reply::{Failure, print};
+use crate::common::connect::Connect;
+use crate::common::durations::Millis;
+use crate::common::input::warn_of_star;
+use crate::common::output::{self, Format, say};
+use crate::common::reply::{Failure, print};
 
 #[derive(Debug, clap::Args)]
 #[command(group = clap::ArgGroup::new("scopes").args(["scope", "service", "scope_prefix"]))]

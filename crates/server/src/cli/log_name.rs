@@ -6,9 +6,9 @@ use anyhow::Context as _;
 use hyper::Method;
 use serde_json::{Value, json};
 
-use super::http;
 use super::nodes::{self, Nodes};
-use super::output::{self, Format};
+use crate::common::http;
+use crate::common::output::{self, Format};
 
 #[derive(Debug, clap::Args)]
 pub(crate) struct Args {

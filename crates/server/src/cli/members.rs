@@ -10,9 +10,9 @@ use hyper::Method;
 use tenure_api::{ClusterStatus, Code, NodeRole};
 use tokio::time::timeout;
 
-use super::access::Keys;
-use super::http::{self, Answer, HttpError};
 use super::nodes::{exit_code, http_address};
+use crate::common::access::Keys;
+use crate::common::http::{self, Answer, HttpError};
 
 /// Time for a node to list the members of the cluster.
 pub(super) const STATUS: Duration = Duration::from_secs(5);

@@ -11,11 +11,11 @@ use tenure_api::handshake::{Hello, Role};
 use tenure_api::{Code, Content, Response};
 use tenure_transport::{Connection, DialError, DialTimeouts, Dialler, Tcp};
 
-use super::access::{Access, Keys};
-use super::durations::Millis;
-use super::http::{self, Answer, HttpError};
-use super::input::{List, list};
-use super::output::{self, Format, say};
+use crate::common::access::{Access, Keys};
+use crate::common::durations::Millis;
+use crate::common::http::{self, Answer, HttpError};
+use crate::common::input::{List, list};
+use crate::common::output::{self, Format, say};
 
 /// The nodes that are asked by default: those of `tenure dev`.
 const ENDPOINTS: &str = "127.0.0.1:7601,127.0.0.1:7602,127.0.0.1:7603";

@@ -6,7 +6,7 @@ use hyper::Method;
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 use serde_json::Value;
 
-use super::http::{Answer, Client, HttpError};
+use crate::common::http::{Answer, Client, HttpError};
 
 /// A text as a part of a path, or as a value in a query.
 pub(super) fn encoded(text: &str) -> String {

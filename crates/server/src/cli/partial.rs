@@ -8,7 +8,7 @@ use std::path::{Path, PathBuf};
 use rustix::fs::{AtFlags, CWD, linkat};
 use tempfile::{Builder, TempPath};
 
-use super::interrupt;
+use crate::common::interrupt;
 
 const SUFFIX: &str = ".partial";
 

@@ -8,7 +8,7 @@ use anyhow::Context as _;
 use tenure_state_machine::Payload;
 use tenure_state_machine::limits::BODY_BYTES;
 
-use super::reply::Failure;
+use crate::common::reply::Failure;
 
 #[derive(Debug, clap::Args)]
 pub(super) struct PayloadFlags {

@@ -8,9 +8,9 @@ use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 use serde::Deserialize;
 use serde_json::{Value, json};
 
-use super::http::Answer;
 use super::nodes::{self, Nodes};
-use super::output::{self, Format};
+use crate::common::http::Answer;
+use crate::common::output::{self, Format};
 
 #[derive(Debug, clap::Args)]
 #[command(after_help = "Examples:
@@ -63,7 +63,7 @@ struct Scopes {
 
 impl Scopes {
     fn parameter(&self) -> (&'static str, &str) {
-        super::input::scopes(self.scope.as_deref(), self.prefix.as_deref())
+        crate::common::input::scopes(self.scope.as_deref(), self.prefix.as_deref())
     }
 }
 

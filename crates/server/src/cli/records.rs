@@ -8,14 +8,14 @@ use tenure_api::frame::{Ask, Consistency, Decided, Reply};
 use tenure_client::{CallError, Client, new_attempt};
 use tenure_state_machine::{self as machine, Attempt, Fingerprint, Holder, Token, command};
 
-use super::connect::Connect;
-use super::durations::Millis;
 use super::erase::{Erase, Forget};
 use super::list::List;
-use super::output::{Format, say};
 use super::payload::PayloadFlags;
-use super::reply::{Failure, Named, print};
-use crate::cli::shell::{self, quoted};
+use crate::common::connect::Connect;
+use crate::common::durations::Millis;
+use crate::common::output::{Format, say};
+use crate::common::reply::{Failure, Named, print};
+use crate::common::shell::{self, quoted};
 
 #[derive(Debug, clap::Subcommand)]
 pub(crate) enum Command {

@@ -17,11 +17,11 @@ use tenure_storage::{
     Disk, Member, NewestStamp, Survey, finish_recovery, recover_checked, survey_with_stamp,
 };
 
-use super::input::{List, items, list};
-use super::interrupt;
-use super::output::{self, Format, say};
-use super::owner::KeepOwner;
 use super::restore::{Beginning, report};
+use crate::common::input::{List, items, list};
+use crate::common::interrupt;
+use crate::common::output::{self, Format, say};
+use crate::common::owner::KeepOwner;
 
 /// Exit code when the command needs another flag.
 const USAGE: u8 = 2;

@@ -10,9 +10,9 @@ use hyper::Method;
 use tenure_api::{ClusterStatus, Code, Member, MemberRole, Refusal, Response, SILENT_MS};
 use tokio::time::sleep;
 
-use super::http::{self, Answer, HttpError};
 use super::members::{Endpoint, read};
-use super::output::{Progress, say};
+use crate::common::http::{self, Answer, HttpError};
+use crate::common::output::{Progress, say};
 
 /// Pause between two tries to promote a learner that is behind.
 pub(super) const AGAIN: Duration = Duration::from_millis(500);

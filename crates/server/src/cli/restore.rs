@@ -17,12 +17,12 @@ use tenure_storage::backup::{Begin, Begun, MemberSaved, Target};
 use tenure_storage::{Disk, Member};
 
 use super::backup;
-use super::durations::Millis;
-use super::input::{host_port, read_text};
-use super::interrupt;
-use super::output::{self, Format, say};
-use super::owner::KeepOwner;
-use crate::cli::shell::quoted;
+use crate::common::durations::Millis;
+use crate::common::input::{host_port, read_text};
+use crate::common::interrupt;
+use crate::common::output::{self, Format, say};
+use crate::common::owner::KeepOwner;
+use crate::common::shell::quoted;
 
 #[derive(Debug, clap::Args)]
 #[command(after_help = "Example:

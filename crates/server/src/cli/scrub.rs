@@ -8,9 +8,9 @@ use serde::Serialize;
 use serde_json::json;
 use tenure_api::{MemberRole, Scrubbed};
 
-use super::access::Keys;
 use super::members::{Endpoint, Refused, Route, STATUS};
-use super::output::Progress;
+use crate::common::access::Keys;
+use crate::common::output::Progress;
 
 /// Time for one answer. A member may first have to catch up.
 const ANSWER: Duration = Duration::from_secs(20);

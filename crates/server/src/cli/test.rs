@@ -6,10 +6,10 @@ use hyper::Method;
 use serde_json::{Value, json};
 use tenure_api::Code;
 
-use super::durations::Millis;
-use super::http;
 use super::nodes::{self, Nodes};
-use super::output::{self, Format, say};
+use crate::common::durations::Millis;
+use crate::common::http;
+use crate::common::output::{self, Format, say};
 
 #[derive(Debug, clap::Args)]
 #[command(after_help = "Examples, with `tenure dev --test` running:

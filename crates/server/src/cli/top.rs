@@ -15,10 +15,10 @@ use tenure_api::history::{History, SAMPLES};
 use tokio::sync::{mpsc, watch};
 use tokio::time::sleep;
 
-use super::http;
 use super::nodes::{self, Nodes};
-use super::output::{self, Format};
-use crate::cli::stop::Stop;
+use crate::common::http;
+use crate::common::output::{self, Format};
+use crate::common::stop::Stop;
 use screen::Seen;
 
 const HISTORY: &str = "/v1/cluster/history";

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use clap::Command;
 
-use crate::cli::input::nearest;
+use crate::common::input::nearest;
 
 const PREFIX: &str = "TENURE_";
 /// Variables without a flag: those of clients and their test helpers, and those that `tenure run` and

@@ -15,12 +15,12 @@ use tenure_bench::{
 use tenure_client::{Client, Config};
 use tokio::time::{Instant, sleep_until};
 
-use crate::cli::connect::Connect;
-use crate::cli::durations::Millis;
-use crate::cli::http;
-use crate::cli::input::{self, List, items};
-use crate::cli::output::{self, Format, say};
-use crate::cli::stop::Stop;
+use crate::common::connect::Connect;
+use crate::common::durations::Millis;
+use crate::common::http;
+use crate::common::input::{self, List, items};
+use crate::common::output::{self, Format, say};
+use crate::common::stop::Stop;
 use crate::dev::cluster::{LocalCluster, LocalNode, LocalOptions};
 
 /// The base port of its own cluster. It differs from those of `tenure dev` and `tenure demo`.

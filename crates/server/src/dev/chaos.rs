@@ -29,8 +29,8 @@ use tenure_client::{Client, Consistency, ViewState};
 use tenure_testing::{Behind, Exchange, Front};
 use tokio::time::{Instant, timeout};
 
-use crate::cli::output::{self, Format, say};
-use crate::cli::stop::Stop;
+use crate::common::output::{self, Format, say};
+use crate::common::stop::Stop;
 use crate::dev::cluster::{LocalCluster, LocalNode, LocalOptions, above, ending};
 use crate::run::child::Child;
 use crate::run::launch::Program;

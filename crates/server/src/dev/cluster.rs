@@ -21,10 +21,10 @@ use tempfile::TempDir;
 use tenure_api::{ClusterStatus, NodeAddress, NodeRole};
 use tokio::time::{Instant, sleep};
 
-use crate::cli::access::Access;
-use crate::cli::http;
-use crate::cli::output::say;
-use crate::cli::shell::quoted;
+use crate::common::access::Access;
+use crate::common::http;
+use crate::common::output::say;
+use crate::common::shell::quoted;
 use crate::init::{CA_DAYS, Folder, NODE_DAYS, Plan, new_cluster_id};
 
 /// Most nodes. With more, HTTP and RPC ports would overlap.

@@ -28,8 +28,8 @@ use tenure_state_machine::{Acquire, Complete, Holder, LeaseLost, Name, Payload, 
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep};
 
-use crate::cli::output::{self, Format, say};
-use crate::cli::stop::Stop;
+use crate::common::output::{self, Format, say};
+use crate::common::stop::Stop;
 use crate::dev::cluster::{LocalCluster, LocalOptions, ending};
 use crate::dev::sink::{self, Sink, Written};
 

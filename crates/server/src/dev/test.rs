@@ -10,7 +10,7 @@ use serde_json::json;
 use tenure_api::{Code, NodeAddress};
 use tenure_testing::TestCluster;
 
-use crate::cli::output::{self, Format, say};
+use crate::common::output::{self, Format, say};
 use crate::node::signals::ends;
 
 /// Most nodes. Each has its own thread.

@@ -13,9 +13,9 @@ use tenure_transport::{Connection, DialError};
 
 use super::Finding;
 use super::ports::shake_hands;
-use crate::cli::access::Keys;
-use crate::cli::http;
-use crate::cli::shell::quoted;
+use crate::common::access::Keys;
+use crate::common::http;
+use crate::common::shell::quoted;
 use crate::node::config::{Config, JoinSetting};
 use crate::node::join;
 use crate::node::join_mode::join_mode;

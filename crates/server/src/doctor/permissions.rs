@@ -8,7 +8,7 @@ use rustix::fs::{Access, Gid, Uid, access};
 use rustix::thread::{set_thread_gid, set_thread_groups, set_thread_uid};
 
 use super::Finding;
-use crate::cli::shell::quoted;
+use crate::common::shell::quoted;
 use crate::node::config::{Config, SERVICE};
 
 const CHECK: &str = "permissions";

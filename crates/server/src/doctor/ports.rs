@@ -8,7 +8,7 @@ use tenure_transport::{Connection, DialError, DialTimeouts, Dialler, Tcp};
 use tokio::net::TcpListener;
 
 use super::Finding;
-use crate::cli::access::{Access, Keys};
+use crate::common::access::{Access, Keys};
 use crate::node::config::Config;
 
 const PORT: &str = "port";

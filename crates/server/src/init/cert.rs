@@ -8,9 +8,9 @@ use anyhow::Context as _;
 use serde::{Deserialize, Serialize};
 use tenure_api::NodeAddress;
 
-use crate::cli::input::{self, List, host_port, items, list};
-use crate::cli::output::{self, Format};
-use crate::cli::shell::quoted;
+use crate::common::input::{self, List, host_port, items, list};
+use crate::common::output::{self, Format};
+use crate::common::shell::quoted;
 use crate::init::{self, CA, CA_DAYS, CA_KEY, NODE_DAYS, NewNode, days, write_new, write_secret};
 use crate::pki::{Authority, Certificate, DAY};
 
@@ -106,7 +106,7 @@ impl Args {
 impl Node {
     fn run(self) -> anyhow::Result<()> {
         let authority = self.authority()?;
-        let _deferral = crate::cli::interrupt::defer()?;
+        let _deferral = crate::common::interrupt::defer()?;
         match (&self.renew, &self.node, &self.join, &self.out) {
             (Some(file), ..) => self.renew(&authority, file),
             (None, Some(node), Some(join), Some(out)) => self.make(&authority, node, join, out),
@@ -207,7 +207,7 @@ impl Ca {
             .with_context(|| self.replaces.display().to_string())?;
         let cluster_id = old.cluster_id().context("the old certificate has no cluster id")?;
         let authority = Authority::new(cluster_id, DAY * self.days)?;
-        let _deferral = crate::cli::interrupt::defer()?;
+        let _deferral = crate::common::interrupt::defer()?;
         let dir = init::empty(&self.out)?;
         write_secret(&dir.join(CA_KEY), &authority.key())?;
         write_new(&dir.join(CA), authority.pem())?;

@@ -12,11 +12,12 @@ use anyhow::{Context as _, ensure};
 
 use super::api::Api;
 use super::state::{BACKUPS, FOUNDER_VARIABLE, State, UNDECIDED};
-use crate::cli::access::Access;
 use crate::cli::backup::{Directory, Series};
-use crate::cli::input::{List, list};
-use crate::cli::output::{Format, say};
-use crate::cli::{http, restore};
+use crate::cli::restore;
+use crate::common::access::Access;
+use crate::common::http;
+use crate::common::input::{List, list};
+use crate::common::output::{Format, say};
 
 /// The pods write to the ConfigMap at the same time, once each.
 const REPORT_ATTEMPTS: usize = 10;

@@ -3,7 +3,7 @@
 use anyhow::{Context as _, ensure};
 
 use super::api::{Api, Kind, Object};
-use crate::cli::output::say;
+use crate::common::output::say;
 use crate::init::{CA, CA_DAYS, CA_KEY};
 use crate::pki::{Authority, Certificate, DAY};
 

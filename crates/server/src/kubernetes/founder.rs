@@ -19,9 +19,9 @@ use tokio::time::sleep;
 
 use super::api::Api;
 use super::state::{FIRST_ADMIN, FOUNDER_VARIABLE, State, UNDECIDED};
-use crate::cli::access::Access;
-use crate::cli::http;
-use crate::cli::output::say;
+use crate::common::access::Access;
+use crate::common::http;
+use crate::common::output::say;
 
 /// The ticket's file in the data directory.
 const TICKET: &str = "founder";

@@ -11,8 +11,8 @@ use tenure_client::ClientTls;
 use super::api::{Api, Kind};
 use super::setup::CREDENTIAL;
 use super::state::{DRILL, State};
-use crate::cli::access::Keys;
-use crate::cli::http;
+use crate::common::access::Keys;
+use crate::common::http;
 use crate::init::CA;
 use crate::node::join;
 

@@ -14,7 +14,7 @@ use super::api::{Api, Kind, Object};
 use super::certificates::Certificates;
 use super::guards::{Release, drill_refusal};
 use super::state::{BACKUPS, DRILL, FIRST_ADMIN, State};
-use crate::cli::output::say;
+use crate::common::output::say;
 use crate::node::config::first_admin_text;
 
 pub(super) const CREDENTIAL: &str = "credential";

@@ -19,8 +19,7 @@ use tenure_api::input::list;
 use tenure_api::{NEXT_ID, NodeAddress};
 use tenure_network::Policy;
 
-use crate::cli::backup::parse_incarnation;
-use crate::cli::input;
+use crate::common::input;
 use crate::node::memory::Memory;
 use crate::node::otlp::Collector;
 use crate::node::tls::TlsFiles;
@@ -319,7 +318,7 @@ fn incarnations(flag: &str, texts: &[String]) -> anyhow::Result<Vec<Incarnation>
     let read = |text| {
         let wrong =
             || format!("{flag} {text:?} must be an incarnation, such as 1798700000-9f2c04e1");
-        parse_incarnation(text).with_context(wrong)
+        input::parse_incarnation(text).with_context(wrong)
     };
     texts.iter().flat_map(|text| list(text)).map(read).collect()
 }

@@ -10,8 +10,8 @@ use tenure_api::handshake::{Hello, Role};
 use tenure_transport::wire::Broken;
 use tenure_transport::{Connection, DialError, DialTimeouts};
 
-use crate::cli::access::Access;
-use crate::cli::http;
+use crate::common::access::Access;
+use crate::common::http;
 
 /// Timeout for asking a member for the status of its cluster.
 const ANSWER: Duration = Duration::from_secs(5);

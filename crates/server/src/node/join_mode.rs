@@ -5,7 +5,7 @@ use tenure_api::{NEXT_ID, NodeAddress};
 use tenure_network::JoinMode;
 use tenure_storage::Member;
 
-use crate::cli::http;
+use crate::common::http;
 use crate::node::config::{Config, JoinSetting, Misconfigured};
 use crate::node::join;
 

@@ -17,7 +17,7 @@ use std::time::Duration;
 
 use parking_lot::{Condvar, Mutex};
 
-use crate::cli::terminal::harmless_json;
+use crate::common::terminal::harmless_json;
 
 /// Most bytes in the queue: a few thousand lines.
 const QUEUE_BYTES: usize = 1024 * 1024;

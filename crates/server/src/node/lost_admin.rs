@@ -3,7 +3,7 @@
 use std::path::PathBuf;
 use std::process::ExitCode;
 
-use crate::cli::output;
+use crate::common::output;
 use crate::node::admin_socket;
 
 #[derive(Debug, clap::Args)]

@@ -22,7 +22,7 @@ use tokio::time::sleep;
 
 use self::answer::Answer;
 use self::environment::Environment;
-use crate::cli::url::Url;
+use crate::common::url::Url;
 use crate::node::process::ThisProcess;
 use crate::pki::now;
 

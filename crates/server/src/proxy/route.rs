@@ -12,8 +12,8 @@ use tenure_api::input::{list, trim};
 use tenure_client::Invalid;
 use tenure_proxy::{Encoding, Hash, KeySource, Mode, Principal, Route, Scheme, Webhook};
 
-use crate::cli::durations::Millis;
-use crate::cli::input;
+use crate::common::durations::Millis;
+use crate::common::input;
 
 mod warnings;
 

@@ -7,7 +7,7 @@ use serde::Deserialize;
 use tenure_client::{ClientTls, Invalid};
 use tenure_proxy::{CallerTls, Settings};
 
-use crate::cli::input;
+use crate::common::input;
 use crate::node::config::LogFormat;
 use crate::proxy::route::{RouteSettings, duration, parsed};
 

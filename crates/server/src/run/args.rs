@@ -17,12 +17,12 @@ use tenure_network::clock::{Clock as _, RealClock};
 use tenure_state_machine::limits::{HOLDER_CHARS, LEASE_DEFAULT_MS, TTL_DEFAULT_MS};
 use tenure_state_machine::{Fingerprint, Invalid, Name};
 
-use crate::cli::connect::Connect;
-use crate::cli::durations::{Millis, Rough};
-use crate::cli::input::read_text;
-use crate::cli::output::{exit, say};
-use crate::cli::reply::Story;
-use crate::cli::url::Url;
+use crate::common::connect::Connect;
+use crate::common::durations::{Millis, Rough};
+use crate::common::input::read_text;
+use crate::common::output::{exit, say};
+use crate::common::reply::Story;
+use crate::common::url::Url;
 use crate::run::group::has_terminal;
 use crate::run::launch::Program;
 use crate::run::period::Period;

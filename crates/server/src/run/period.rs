@@ -8,7 +8,7 @@ use jiff::tz::TimeZone;
 use tenure_api::input::trim;
 use tenure_state_machine::Invalid;
 
-use crate::cli::durations::Millis;
+use crate::common::durations::Millis;
 
 const HOUR_MS: u64 = 60 * 60 * 1000;
 

@@ -6,9 +6,9 @@ use tenure_api::{Code, ViewState};
 use tenure_client::Consistency;
 use tenure_state_machine::Payload;
 
-use crate::cli::connect::Connect;
-use crate::cli::output::{self, exit, say};
-use crate::cli::reply::{Named, report};
+use crate::common::connect::Connect;
+use crate::common::output::{self, exit, say};
+use crate::common::reply::{Named, report};
 use crate::run::{ReadError, Run};
 
 #[derive(Debug, clap::Args)]

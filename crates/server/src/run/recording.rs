@@ -15,7 +15,7 @@ use tenure_client::NotKept;
 use tenure_state_machine::limits::BODY_BYTES;
 use tenure_state_machine::{Invalid, Payload};
 
-use crate::cli::output::say;
+use crate::common::output::say;
 
 /// The type of these payloads.
 const KIND: &str = "application/vnd.tenure.run";

@@ -8,7 +8,7 @@ use signal_hook::iterator::exfiltrator::WithRawSiginfo;
 use signal_hook::low_level::emulate_default_handler;
 use tokio::net::UnixStream;
 
-use crate::cli::interrupt::is_ignored;
+use crate::common::interrupt::is_ignored;
 
 /// Signals that are passed on to the command.
 pub(crate) const PASSED_ON: [Signal; 6] =

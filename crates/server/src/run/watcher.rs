@@ -95,7 +95,7 @@ impl Watcher {
 
 /// The arguments of the watcher's process.
 #[derive(Debug, clap::Args)]
-pub(crate) struct Watch {
+pub(crate) struct WatcherArgs {
     /// What a failure to start the command is reported behind
     #[arg(long)]
     mark: String,
@@ -105,7 +105,7 @@ pub(crate) struct Watch {
 }
 
 /// Starts the command. Returns when the watcher is dismissed, or has killed all its descendants.
-pub(crate) async fn watch(job: Watch) -> anyhow::Result<ExitCode> {
+pub(crate) async fn watch(job: WatcherArgs) -> anyhow::Result<ExitCode> {
     // Signals to the group are for the command. They must not end or stop the watcher.
     let stops = [Signal::TSTP, Signal::TTIN, Signal::TTOU];
     let _unharmed = Signals::listen(&[&PASSED_ON[..], &stops].concat())?;

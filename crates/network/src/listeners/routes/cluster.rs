@@ -18,7 +18,7 @@ use tenure_state_machine::access::{ClusterVerb, Need};
 
 use super::{NO_BUDGET, Shared, allow, answer, ask, borrowed, invalid, observe, pairs, read};
 use crate::listeners::answers::send;
-use crate::listeners::scrub;
+use crate::maintenance::scrub;
 use crate::request::budget::Priority;
 use crate::request::origin::Origin;
 
@@ -157,7 +157,7 @@ pub(super) async fn scrub(State(app): Shared, origin: Origin, body: Body) -> Axu
     let answered = async {
         let index = body::scrub(&read(&app, origin, body, Priority::Other).await?)?;
         allow(&app, origin, "scrub", Need::Cluster(ClusterVerb::Operate)).await?;
-        let done = scrub::request(&app, &origin, index).await?;
+        let done = scrub::request(&app.scrubs, &origin, index).await?;
         Ok(Response::ok(&Scrubbed { id: app.members.dialler.identity.node_id, done }))
     };
     answer(answered.await)

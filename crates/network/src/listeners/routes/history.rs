@@ -15,7 +15,7 @@ use super::{EncodedResponse, NamePath, Shared, allow, answer, borrowed, name, ob
 use crate::listeners::app::App;
 use crate::listeners::dates;
 use crate::observe::record;
-use crate::request::budget::{Reservation, overloaded};
+use crate::request::budget::{MemoryReservation, overloaded};
 use crate::request::origin::Origin;
 use crate::request::undecided::internal;
 use crate::router::catch_up::catch_up;
@@ -112,10 +112,10 @@ pub(super) async fn search(
     Ok(EncodedResponse { reservations: reserve(app, origin, response.body.len())?, response })
 }
 
-fn reserve(app: &App, origin: Origin, bytes: usize) -> Result<[Reservation; 2], Refusal> {
+fn reserve(app: &App, origin: Origin, bytes: usize) -> Result<[MemoryReservation; 2], Refusal> {
     let owner = app.router.leader.gate.owner(origin.authority);
     let reservation = app.router.budget.answers.try_take(bytes, owner);
     let reservation =
         reservation.ok_or_else(|| overloaded("not enough memory for the response"))?;
-    Ok([Reservation::default(), reservation])
+    Ok([MemoryReservation::default(), reservation])
 }

@@ -11,8 +11,8 @@ use tenure_state_machine::policy::Steal;
 use tenure_state_machine::quota::{QuotaChange, QuotaLimits};
 use toml::Spanned;
 
-use crate::cli::durations::Millis;
-use crate::cli::input;
+use crate::common::durations::Millis;
+use crate::common::input;
 
 const DEFAULT_OVERLAP: Millis = Millis(60 * 60 * 1000);
 

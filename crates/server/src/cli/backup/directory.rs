@@ -17,6 +17,8 @@ use jiff::tz::Offset;
 use tenure_state_machine::Incarnation;
 use tenure_storage::backup::Reader;
 
+use crate::common::input::parse_incarnation;
+
 /// A name is this, optionally `-INCARNATION`, and the extension. Other files are never deleted.
 const STEM: &str = "tenure-%Y%m%dT%H%M%SZ";
 const EXTENSION: &str = ".backup";
@@ -69,12 +71,6 @@ fn parse_name(name: &str) -> Option<(i64, Option<Origin>)> {
     }
     let Incarnation { generation, random } = parse_incarnation(rest.strip_prefix('-')?)?;
     Some((time, Some(Origin { cluster_id: None, generation, random })))
-}
-
-pub(crate) fn parse_incarnation(text: &str) -> Option<Incarnation> {
-    let (generation, random) = text.split_once('-')?;
-    let (generation, random) = (generation.parse().ok()?, u32::from_str_radix(random, 16).ok()?);
-    Some(Incarnation { generation, random }).filter(|parsed| parsed.to_string() == text)
 }
 
 struct Backup {

@@ -14,11 +14,11 @@ use tenure_api::{ClusterStatus, Code, Member, MemberRole, SILENT_MS};
 
 use super::target::Target;
 use super::{SHOWN_BYTES, check, describe, warn_of_stale};
-use crate::cli::access::Keys;
 use crate::cli::current::without_majority;
-use crate::cli::http;
 use crate::cli::members::{Endpoint, Refused, Route, exit_code_of};
-use crate::cli::output::{self, Format, Progress, say};
+use crate::common::access::Keys;
+use crate::common::http;
+use crate::common::output::{self, Format, Progress, say};
 
 /// A node is left if it is silent for so long. It may first have to write a snapshot.
 const SILENCE: Duration = Duration::from_secs(120);

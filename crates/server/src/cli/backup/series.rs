@@ -7,11 +7,12 @@ use std::process::ExitCode;
 
 use anyhow::{Context as _, ensure};
 
-use super::directory::{Directory, Origin, parse_incarnation};
+use super::directory::{Directory, Origin};
 use super::save;
-use crate::cli::access::Keys;
 use crate::cli::members::Endpoint;
-use crate::cli::output::{Format, say};
+use crate::common::access::Keys;
+use crate::common::input::parse_incarnation;
+use crate::common::output::{Format, say};
 
 pub(crate) struct Series<'a> {
     pub(crate) dir: &'a Path,

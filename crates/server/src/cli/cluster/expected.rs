@@ -10,9 +10,9 @@ use tenure_api::{ClusterReport, Measurements, MemberRole, PlacedMember};
 use tenure_state_machine::placement::Region;
 
 use super::status::is_silent;
-use crate::cli::http::{Answer, Client};
 use crate::cli::members::Endpoint;
-use crate::cli::shell;
+use crate::common::http::{Answer, Client};
+use crate::common::shell;
 
 /// The name of [`Expected`] in the JSON of the status.
 const FIELD: &str = "expected";

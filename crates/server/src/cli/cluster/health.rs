@@ -10,10 +10,10 @@ use serde_json::json;
 use tenure_api::{ClusterReport, Code};
 
 use super::{leaders_view, result_sizes, status};
-use crate::cli::http::{Answer, Client};
 use crate::cli::nodes::{self, Nodes};
-use crate::cli::output::{self, Format};
-use crate::cli::terminal::{harmless, warning};
+use crate::common::http::{Answer, Client};
+use crate::common::output::{self, Format};
+use crate::common::terminal::{harmless, warning};
 
 /// Time for a node to answer. One without a majority says so sooner.
 const LIMIT: Duration = Duration::from_secs(5);

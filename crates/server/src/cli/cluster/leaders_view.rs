@@ -5,8 +5,8 @@ use std::time::Duration;
 
 use serde_json::Value;
 
-use crate::cli::http::{Answer, Client};
 use crate::cli::members::Endpoint;
+use crate::common::http::{Answer, Client};
 
 /// How long the status waits for the leader.
 const PATIENCE: Duration = Duration::from_secs(1);

@@ -8,8 +8,8 @@ use futures_util::future::join_all;
 use tenure_api::SILENT_MS;
 
 use super::status;
-use crate::cli::http::{Answer, Client};
 use crate::cli::members::Endpoint;
+use crate::common::http::{Answer, Client};
 
 /// How long the note waits for each member.
 const PATIENCE: Duration = Duration::from_millis(500);

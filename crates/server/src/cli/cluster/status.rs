@@ -7,9 +7,9 @@ use tenure_api::{ClusterReport, ClusterStatus, Measurements, MemberRole, PlacedM
 use tenure_state_machine::placement::Region;
 
 use super::expected::Expected;
-use crate::cli::http::Answer;
-use crate::cli::terminal::warning;
-use crate::cli::{output, shell};
+use crate::common::http::Answer;
+use crate::common::terminal::warning;
+use crate::common::{output, shell};
 
 /// The cluster's version, and what `finalize` would change.
 fn version(status: &ClusterStatus<PlacedMember>) -> String {

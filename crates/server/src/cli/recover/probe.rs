@@ -15,7 +15,7 @@ use tenure_transport::{Dialler, Dialling, Socket, Tcp};
 use tokio::time::timeout;
 use tokio_rustls::TlsConnector;
 
-use crate::cli::http::Client;
+use crate::common::http::Client;
 
 /// Time for all voters together. A machine without power does not respond at all.
 const LIMIT: Duration = Duration::from_secs(3);

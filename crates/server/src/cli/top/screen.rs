@@ -13,7 +13,7 @@ use tenure_api::ClusterReport;
 use tenure_api::SILENT_MS;
 use tenure_api::history::{History, OutcomeClass, Sample, Vitals};
 
-use crate::cli::output::harmless;
+use crate::common::output::harmless;
 
 /// What is known of the cluster.
 #[derive(Debug)]

@@ -17,7 +17,7 @@ use tenure_testing::{Exchange, Fault as RequestFault, Front, Operation};
 use tokio::time::{Instant, sleep, timeout};
 
 use super::{holders, rival};
-use crate::cli::output::say;
+use crate::common::output::say;
 use crate::dev::cluster::LocalCluster;
 use crate::run::child::Child;
 

@@ -11,7 +11,7 @@ use tokio::time::Instant;
 
 use super::faults::Fault;
 use super::{Args, Ended, NOT_TESTED, holders, rival};
-use crate::cli::output::{self, Format, say};
+use crate::common::output::{self, Format, say};
 
 /// Stories that are printed. All have a page.
 const STORIES: usize = 3;

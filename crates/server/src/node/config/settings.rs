@@ -13,7 +13,7 @@ use tenure_state_machine::placement::Region;
 
 use super::declare::settings;
 use super::{MAX_CONNECTIONS, MIB};
-use crate::cli::input;
+use crate::common::input;
 use crate::node::audit::is_stdout;
 use crate::node::memory::Memory;
 

@@ -12,7 +12,7 @@ const COLUMNS: [&str; 7] = ["scope", "key", "state", "age", "ends", "token", "ho
 ///
 /// The age counts from the acquire, or from the completion. What ends is the lease, or the time for
 /// which the result is kept.
-pub(super) fn table(records: &[Value], now_ms: u64) -> Table {
+pub(crate) fn table(records: &[Value], now_ms: u64) -> Table {
     let mut table = terminal::table();
     table.set_header(COLUMNS);
     for record in records {

@@ -29,7 +29,7 @@ impl Named {
 
 /// Why a command has no reply.
 #[derive(Debug)]
-pub(super) enum Failure {
+pub(crate) enum Failure {
     /// The command is invalid, so it was not sent.
     Invalid(Refusal),
     /// The call failed. The command may have been sent.
@@ -59,7 +59,7 @@ impl From<CallError> for Failure {
 }
 
 /// Prints a reply, and returns its exit code. `scope` is that of a listing.
-pub(super) fn print(
+pub(crate) fn print(
     format: Format,
     reply: Result<Reply, Failure>,
     scope: &str,

@@ -57,7 +57,7 @@ pub(crate) fn defer() -> io::Result<Deferral> {
 
 impl Deferral {
     /// Ends the deferral. From now on a signal removes this file.
-    pub(super) fn then_remove(self, file: PathBuf) {
+    pub(crate) fn then_remove(self, file: PathBuf) {
         STATE.lock().files.push(file);
     }
 }
@@ -83,13 +83,13 @@ fn listen() -> io::Result<()> {
 }
 
 /// Fails once a signal has arrived.
-pub(super) fn check() -> io::Result<()> {
+pub(crate) fn check() -> io::Result<()> {
     // Readers would retry after `ErrorKind::Interrupted`.
     if RECEIVED.load(Ordering::SeqCst) == 0 { Ok(()) } else { Err(io::Error::other("interrupted")) }
 }
 
 /// A file or pipe whose reads fail after a signal.
-pub(super) struct Interruptible(pub(super) File);
+pub(crate) struct Interruptible(pub(crate) File);
 
 impl Read for Interruptible {
     fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {

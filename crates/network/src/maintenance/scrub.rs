@@ -9,11 +9,13 @@ use std::time::Duration;
 
 use openraft::async_runtime::WatchReceiver;
 use tenure_api::Refusal;
+use tenure_storage::{LogStore, Raft, StateStore};
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep, timeout};
 
-use crate::listeners::app::App;
+use crate::observe::outcomes::Outcomes;
 use crate::request::origin::Origin;
+use crate::router::Router;
 use crate::router::catch_up::apply_through;
 
 /// Pause before the snapshot or the purge is asked for again.
@@ -21,9 +23,20 @@ const AGAIN: Duration = Duration::from_millis(50);
 /// Time for the snapshot and the purge of the log.
 const PURGE: Duration = Duration::from_secs(120);
 
-/// How far the files are to be scrubbed, and how far they are. A restart forgets both.
-pub(crate) type Scrubs = watch::Sender<Progress>;
+/// The parts of a node that a scrub works on.
+#[derive(Debug)]
+pub(crate) struct Scrubs {
+    pub(crate) router: Arc<Router>,
+    pub(crate) raft: Raft,
+    pub(crate) log: LogStore,
+    pub(crate) state: StateStore,
+    pub(crate) outcomes: Arc<Outcomes>,
+    /// How long a request waits for the scrub.
+    pub(crate) wait: Duration,
+    pub(crate) progress: watch::Sender<Progress>,
+}
 
+/// How far the files are to be scrubbed, and how far they are. A restart forgets both.
 #[derive(Debug, Default)]
 pub(crate) struct Progress {
     wanted: Option<u64>,
@@ -33,10 +46,10 @@ pub(crate) struct Progress {
 }
 
 /// Asks for a scrub of what was erased through the log index. Returns whether it is done.
-pub(crate) async fn request(app: &App, origin: &Origin, index: u64) -> Result<bool, Refusal> {
-    apply_through(&app.router, index).await?;
+pub(crate) async fn request(scrubs: &Scrubs, origin: &Origin, index: u64) -> Result<bool, Refusal> {
+    apply_through(&scrubs.router, index).await?;
     let (mut failed, mut is_new) = (None, false);
-    app.scrubs.send_modify(|progress| {
+    scrubs.progress.send_modify(|progress| {
         failed = progress.failed.take();
         is_new = failed.is_none() && Some(index) > progress.wanted;
         if is_new {
@@ -44,39 +57,39 @@ pub(crate) async fn request(app: &App, origin: &Origin, index: u64) -> Result<bo
         }
     });
     if is_new {
-        app.router.audit.note(origin, "scrub", None, Ok(Some(index)));
+        scrubs.router.audit.note(origin, "scrub", None, Ok(Some(index)));
     }
     failed.map_or(Ok(()), Err)?;
-    let mut progress = app.scrubs.subscribe();
+    let mut progress = scrubs.progress.subscribe();
     let ended = progress.wait_for(|it| it.done >= Some(index) || it.failed.is_some());
-    let ended = timeout(app.config.request_timeout, ended).await;
+    let ended = timeout(scrubs.wait, ended).await;
     Ok(ended.is_ok_and(|progress| progress.is_ok_and(|progress| progress.done >= Some(index))))
 }
 
 /// Scrubs whenever that is asked for.
-pub(crate) async fn run(app: Arc<App>) {
-    let mut progress = app.scrubs.subscribe();
+pub(crate) async fn run(scrubs: Arc<Scrubs>) {
+    let mut progress = scrubs.progress.subscribe();
     loop {
         let wanted = progress.wait_for(|it| it.wanted > it.done).await.map(|it| it.wanted);
         let Ok(Some(index)) = wanted else { return };
-        let scrubbed = scrub(&app, index).await;
-        app.scrubs.send_modify(|progress| match scrubbed {
+        let scrubbed = scrub(&scrubs, index).await;
+        scrubs.progress.send_modify(|progress| match scrubbed {
             Ok(()) => progress.done = Some(index),
             Err(refusal) => (progress.wanted, progress.failed) = (progress.done, Some(refusal)),
         });
     }
 }
 
-async fn scrub(app: &App, index: u64) -> Result<(), Refusal> {
+async fn scrub(scrubs: &Scrubs, index: u64) -> Result<(), Refusal> {
     // Raft purges only what its own snapshot covers, and a leader nothing that it is sending.
     let deadline = Instant::now() + PURGE;
     loop {
         let (snapshot, purged) = {
-            let metrics = app.raft.metrics();
+            let metrics = scrubs.raft.metrics();
             let metrics = metrics.borrow_watched();
             (metrics.snapshot.map(|id| id.index), metrics.purged.map(|id| id.index))
         };
-        if purged >= Some(index) && app.log.bounds().0 > index {
+        if purged >= Some(index) && scrubs.log.bounds().0 > index {
             break;
         }
         if Instant::now() > deadline {
@@ -84,14 +97,14 @@ async fn scrub(app: &App, index: u64) -> Result<(), Refusal> {
             return Err(failed(&io::Error::new(io::ErrorKind::TimedOut, why)));
         }
         let asked = match snapshot >= Some(index) {
-            true => app.raft.trigger().purge_log(index).await,
-            false => app.raft.trigger().snapshot().await,
+            true => scrubs.raft.trigger().purge_log(index).await,
+            false => scrubs.raft.trigger().snapshot().await,
         };
         asked.map_err(|_| Refusal::ShuttingDown)?;
         sleep(AGAIN).await;
     }
-    app.outcomes.scrub(index);
-    app.state.scrub().await.map_err(|error| match error.kind() {
+    scrubs.outcomes.scrub(index);
+    scrubs.state.scrub().await.map_err(|error| match error.kind() {
         io::ErrorKind::StorageFull => Refusal::StorageFull,
         _ => failed(&error),
     })?;

@@ -40,7 +40,7 @@ impl From<Response<Bytes>> for Answer {
 }
 
 /// The number in a header.
-pub(super) fn number(headers: &HeaderMap, name: &str) -> Option<u64> {
+pub(crate) fn number(headers: &HeaderMap, name: &str) -> Option<u64> {
     headers.get(name)?.to_str().ok()?.parse().ok()
 }
 
@@ -101,13 +101,13 @@ impl HttpError {
     }
 
     /// The error of a request to the HTTP port that the endpoint `rpc` has named.
-    pub(super) fn behind(self, rpc: &str) -> Self {
+    pub(crate) fn behind(self, rpc: &str) -> Self {
         let (Self::Connect { .. } | Self::Timeout { .. }) = self else { return self };
         Self::OnlyRpc { rpc: rpc.to_owned(), source: Box::new(self) }
     }
 
     /// Whether a node may have done what was asked.
-    pub(super) fn may_have_had_effect(&self) -> bool {
+    pub(crate) fn may_have_had_effect(&self) -> bool {
         match self {
             Self::Connect { .. } => false,
             Self::OnlyRpc { source, .. } => source.may_have_had_effect(),
@@ -159,12 +159,12 @@ impl Client {
     }
 
     /// A client without a credential, over the connections of `net`.
-    pub(super) fn over(net: Arc<dyn Dialler>) -> Self {
+    pub(crate) fn over(net: Arc<dyn Dialler>) -> Self {
         Self { net, credential: None, member: None }
     }
 
     /// A client whose requests any node relays to this member.
-    pub(super) fn for_member(&self, id: Option<u64>) -> Self {
+    pub(crate) fn for_member(&self, id: Option<u64>) -> Self {
         Self { member: id.map(|id| id.to_string()), ..self.clone() }
     }
 

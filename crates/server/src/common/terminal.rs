@@ -20,13 +20,13 @@ pub(crate) fn table() -> Table {
 }
 
 /// A warning for standard output. It is red on a terminal, unless `NO_COLOR` is set.
-pub(super) fn warning(text: String) -> String {
+pub(crate) fn warning(text: String) -> String {
     let is_wanted = std::env::var_os("NO_COLOR").is_none_or(|value| value.is_empty());
     if is_wanted && io::stdout().is_terminal() { text.dark_red().to_string() } else { text }
 }
 
 /// A JSON value as text in a table.
-pub(super) fn text_of(value: &Value) -> String {
+pub(crate) fn text_of(value: &Value) -> String {
     match value {
         Value::Null => "-".to_owned(),
         Value::String(text) => harmless(text),

@@ -6,6 +6,7 @@ use std::path::Path;
 
 use serde::de::{Deserialize, DeserializeOwned, Deserializer, Error as _};
 use tenure_api::input::{self, Address, NotAnAddress};
+use tenure_state_machine::Incarnation;
 
 use super::output::say;
 
@@ -135,7 +136,7 @@ pub(crate) fn read_toml<T: DeserializeOwned>(file: &Path) -> Result<T, String> {
 }
 
 /// As [`read_toml`], with the text of the file.
-pub(super) fn parse_toml<T: DeserializeOwned>(file: &Path, text: &str) -> Result<T, String> {
+pub(crate) fn parse_toml<T: DeserializeOwned>(file: &Path, text: &str) -> Result<T, String> {
     toml::from_str(text).map_err(|mut error| {
         let line = line_at(text, error.span().map_or(0, |span| span.start));
         error.set_input(None);
@@ -165,8 +166,15 @@ pub(crate) fn nearest<'a>(wrong: &str, names: impl Iterator<Item = &'a str>) -> 
 }
 
 /// The number of the line that has the byte at `offset`.
-pub(super) fn line_at(text: &str, offset: usize) -> usize {
+pub(crate) fn line_at(text: &str, offset: usize) -> usize {
     text.get(..offset).unwrap_or_default().matches('\n').count() + 1
+}
+
+/// Reads an incarnation exactly as it is displayed, such as `1-0cd8c871`.
+pub(crate) fn parse_incarnation(text: &str) -> Option<Incarnation> {
+    let (generation, random) = text.split_once('-')?;
+    let (generation, random) = (generation.parse().ok()?, u32::from_str_radix(random, 16).ok()?);
+    Some(Incarnation { generation, random }).filter(|parsed| parsed.to_string() == text)
 }
 
 #[cfg(test)]

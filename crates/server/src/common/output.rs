@@ -106,7 +106,7 @@ pub(crate) fn response(format: Format, response: &Response) -> anyhow::Result<()
 /// What to do about a problem, where its detail does not say it.
 fn next_step(problem: &str) -> Option<String> {
     let problem: Value = serde_json::from_str(problem).ok()?;
-    let command = crate::cli::shell::command;
+    let command = crate::common::shell::command;
     Some(match problem.get("code")?.as_str()? {
         "in_progress" if problem.get("expired").is_some() => "See `tenure lease --help`.".into(),
         "in_progress" => "Add --wait 30s to wait for the result or the lease.".into(),
@@ -134,7 +134,7 @@ fn next_step(problem: &str) -> Option<String> {
 }
 
 /// Shows something again every two seconds, until Ctrl-C or until no reader is left.
-pub(super) async fn watch(
+pub(crate) async fn watch(
     format: Format,
     show: impl AsyncFn() -> anyhow::Result<ExitCode>,
 ) -> anyhow::Result<ExitCode> {
@@ -152,7 +152,7 @@ pub(super) async fn watch(
 }
 
 /// Whether standard output is a pipe whose reader has gone.
-pub(super) fn is_unread() -> bool {
+pub(crate) fn is_unread() -> bool {
     let stdout = io::stdout();
     poll(&mut [PollFd::new(&stdout, PollFlags::empty())], Some(&Timespec::default())) == Ok(1)
 }

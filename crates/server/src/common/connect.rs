@@ -11,7 +11,7 @@ use super::input::{List, list};
 use super::output::say;
 
 /// The nodes that are called by default: those of `tenure dev`.
-pub(super) const ENDPOINTS: &str = "127.0.0.1:7701,127.0.0.1:7702,127.0.0.1:7703";
+pub(crate) const ENDPOINTS: &str = "127.0.0.1:7701,127.0.0.1:7702,127.0.0.1:7703";
 
 #[derive(Debug, clap::Args)]
 #[command(next_help_heading = "Cluster")]

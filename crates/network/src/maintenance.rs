@@ -1,0 +1,5 @@
+//! What each node does for an operator: backups, the cluster's recent history, and scrubs.
+
+pub(crate) mod backups;
+pub(crate) mod history;
+pub(crate) mod scrub;
