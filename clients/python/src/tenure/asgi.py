@@ -131,6 +131,7 @@ class Idempotency:
         self, scope: Scope, principal: Principal, receive: Receive, send: Send
     ) -> None:
         gate, gone = self._gate, None
+        watch = gate.watch()
         try:
             key, name = gate.key(_field(scope, self._header)), gate.scope(principal)
             body, kind = await self._read(receive), next(_fields(scope, b"content-type"), None)
@@ -141,7 +142,11 @@ class Idempotency:
             whole = None if self._backend is None else WholeRequest(gate, self._backend, *request)
             drive = self._client._connections().drive
             admit = partial(drive, gate.admit(*request)) if whole is None else whole.admit
+            if watch is not None:
+                watch.wait(key)
             admitted = await self._admitted(admit, gone)
+            if watch is not None:
+                watch.acquired(admitted)
             if isinstance(admitted, Reply):
                 await _answer(send, admitted)
                 return
@@ -158,6 +163,8 @@ class Idempotency:
         finally:
             if gone is not None:
                 gone.cancel()
+            if watch is not None:
+                watch.end()
 
     async def _run_with_receipt(
         self, whole: WholeRequest, holding: Holding, held: HeldBack, scope: Scope, send: Send

@@ -10,7 +10,7 @@ from __future__ import annotations
 import os
 import time
 
-from tenure import clock, handshake, http1
+from tenure import clock, handshake, http1, trace
 from tenure.cluster import Cluster
 from tenure.http1 import Response
 from tenure.route import Address
@@ -80,6 +80,8 @@ class Bundle:
             )
         parts = [b'{"%s":%s}' % (str(send.op).encode(), send.body) for send in self.sends]
         body = b'{"commands":[%s]}' % b",".join(parts)
+        if trace.on_batch is not None:
+            trace.on_batch(send.trace for send in self.sends)
         sampled = (send.trace for send in self.sends if send.trace and send.trace.endswith("1"))
         path = first.path if self._is_lookup else "/v1/batch"
         return http1.request("POST", host, path, body, credential, next(sampled, None))

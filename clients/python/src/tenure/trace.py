@@ -3,6 +3,11 @@
 from __future__ import annotations
 
 import sys
+from collections.abc import Iterable
+from typing import Callable
+
+on_batch: Callable[[Iterable[str | None]], None] | None = None
+"""Gets the traces of the calls in each batch. :mod:`tenure.opentelemetry` sets it."""
 
 
 def traceparent() -> str | None:

@@ -9,7 +9,7 @@ import io
 import weakref
 from collections.abc import Iterable, Iterator
 from http.client import responses
-from typing import Any, Callable
+from typing import TYPE_CHECKING, Any, Callable
 from urllib.parse import quote
 
 from tenure.ending import Cause
@@ -22,6 +22,9 @@ from tenure.idempotency.problem import Problem
 from tenure.idempotency.stored import Fields, Reply
 from tenure.threads.client import Client
 from tenure.threads.lease import Lease
+
+if TYPE_CHECKING:
+    from tenure.opentelemetry import Watch
 
 __all__ = ["Idempotency", "Options", "Reply"]
 
@@ -77,14 +80,22 @@ class Idempotency:
         start: Start,
         principal: Principal,
         read: Callable[[Environ], bytes],
+        watch: Watch | None = None,
     ) -> Iterable[bytes]:
         gate, method = self._gate, environ["REQUEST_METHOD"]
+        if watch is None and (watch := gate.watch()) is not None:
+            with watch:
+                return self._serve(app, environ, start, principal, read, watch)
         try:
             key, scope = gate.key(environ.get(self._header)), gate.scope(principal)
             body, kind = read(environ), environ.get("CONTENT_TYPE")
             identity = gate.identity(environ, method, _target(environ), kind, body)
             admitting = gate.admit(scope, key, identity, environ.get("HTTP_ACCEPT_ENCODING"))
+            if watch is not None:
+                watch.wait(key)
             admitted = self._client._connections().drive(admitting)
+            if watch is not None:
+                watch.acquired(admitted)
         except Problem as problem:
             return _answer(start, gate.refusal(problem))
         if isinstance(admitted, Reply):
@@ -175,6 +186,7 @@ class _Response:
             # From here on, the server closes the response.
             unsent.pop_all()
         if self._pending is not None:
+            self._gate.note("ran" if status < 500 else "failed")
             # An outer middleware may drop it instead.
             weakref.finalize(self, self._gate.leave, self._holding, Cause.UNSURE)
         return self

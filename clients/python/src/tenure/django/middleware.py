@@ -8,7 +8,7 @@ import functools
 import io
 import itertools
 from collections.abc import Iterator
-from typing import Any, Callable
+from typing import TYPE_CHECKING, Any, Callable
 
 from asgiref.sync import SyncToAsync
 from django.conf import settings
@@ -35,6 +35,9 @@ from tenure.receipts.database import run_blocking
 from tenure.receipts.on_django import is_write
 from tenure.threads.client import Client
 from tenure.threads.lease import Lease
+
+if TYPE_CHECKING:
+    from tenure.opentelemetry import Watch
 
 SETTING = "TENURE_IDEMPOTENCY"
 _REFUSED_BY_CSRF = "_tenure_refused_by_csrf"
@@ -108,14 +111,28 @@ class Idempotency:
             return _response_of(gate.refusal(body))
         return self._serve(request, field, principal, body)
 
-    def _serve(self, request: Any, field: str | None, principal: Principal, body: bytes) -> Any:
+    def _serve(
+        self,
+        request: Any,
+        field: str | None,
+        principal: Principal,
+        body: bytes,
+        watch: Watch | None = None,
+    ) -> Any:
         gate, accepted = self._gate, request.headers.get("accept-encoding")
+        if watch is None and (watch := gate.watch()) is not None:
+            with watch:
+                return self._serve(request, field, principal, body, watch)
         try:
             key, scope = gate.key(field), gate.scope(principal)
             kind = request.META.get("CONTENT_TYPE")
             identity = gate.identity(request, request.method, _target(request), kind, body)
             whole = WholeRequest(gate, self._backend, scope, key, identity, accepted)
+            if watch is not None:
+                watch.wait(key)
             admitted = run_blocking(whole.admit())
+            if watch is not None:
+                watch.acquired(admitted)
         except Problem as problem:
             return _response_of(gate.refusal(problem))
         if isinstance(admitted, Reply):

@@ -11,7 +11,7 @@ import re
 import uuid
 from collections.abc import Iterator
 from dataclasses import replace
-from typing import Any, Union
+from typing import TYPE_CHECKING, Any, Union
 
 from tenure import joining, operations
 from tenure.answers import Absent, Payload, RecordComplete, Replay
@@ -45,6 +45,9 @@ from tenure.pending import complete_early
 from tenure.receipts.isolation import checked_level
 from tenure.settings import Given, Settings
 from tenure.steps import Call, Pause
+
+if TYPE_CHECKING:
+    from tenure.opentelemetry import Watch
 
 __all__ = ["Gate", "Options", "Principal", "fingerprint_of", "is_last_word", "log", "scope_of"]
 
@@ -146,6 +149,16 @@ class Gate:
         if subject not in self._warned:
             self._warned.add(subject)
             log.warning("%s: %s", self._service, warning)
+
+    def watch(self) -> Watch | None:
+        """Begins the span of a request, if the client is instrumented."""
+        telemetry = self._keeper.cluster.telemetry
+        return None if telemetry is None else telemetry.request(self._service)
+
+    def note(self, outcome: str) -> None:
+        """Gives the current request's outcome to the instrumentation, if there is any."""
+        if (telemetry := self._keeper.cluster.telemetry) is not None:
+            telemetry.note(self._service, outcome)
 
     def key(self, field: str | None) -> str:
         """The key of a covered request."""
@@ -331,6 +344,7 @@ class Gate:
 
     def end(self, holding: Holding, cause: Cause) -> Call[bool]:
         """Ends the lease without a result. Returns whether it was lost before."""
+        self.note("failed")
         was_lost = holding.was_lost() and self.breaker is None
         if not self._skips_cluster():
             yield from holding.end(cause)
@@ -370,6 +384,7 @@ class Gate:
 
     def record(self, holding: Holding, payload: Payload) -> Call[Fields]:
         """Completes the record with a response. Returns header fields to add."""
+        self.note("ran")
         limits = holding.cluster.limits(self._timeout)
         try:
             if isinstance(holding, Unleased):
@@ -400,6 +415,7 @@ class Gate:
 
     def refusal(self, problem: Problem) -> Reply:
         """The answer to a request that is not run."""
+        self.note(str(problem.document["code"]))
         reply = problem.render(self.options.header, self._retry_after)
         if self.options.refusal is None:
             return reply

@@ -253,6 +253,8 @@ class WholeRequest:
             request.end(has_committed=has_committed)
         if payload is None and transaction.found is None:
             return self._unstored(_RollBack(self._reply))
+        if transaction.found is not None:
+            self._gate.note("replayed")
         return self._record(payload, is_replay=transaction.found is not None)
 
     def _busy(self) -> Call[Reply | None]:

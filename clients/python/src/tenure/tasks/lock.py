@@ -27,9 +27,23 @@ async def locked(
     locking: Locking, connections: Callable[[], Connections]
 ) -> AsyncIterator[AsyncLock]:
     """Holds a lock during its block."""
-    with contextlib.closing(LockCall(locking)) as call:
-        holding = await connections().drive(call.acquire())
-        async with AsyncLease._of(holding, connections) as lease:
-            with CancelOnLoss(holding.time):
-                yield AsyncLock(lease, locking.key)
-    raise_if_lost(holding)
+    telemetry = locking.keeper.cluster.telemetry
+    watch = None if telemetry is None else telemetry.call("lock", locking.scope, locking.key)
+    try:
+        with contextlib.closing(LockCall(locking)) as call:
+            holding = await connections().drive(call.acquire())
+            async with AsyncLease._of(holding, connections) as lease:
+                if watch is not None:
+                    watch.acquired(holding)
+                with CancelOnLoss(holding.time):
+                    yield AsyncLock(lease, locking.key)
+                if watch is not None:
+                    watch.acted("ran")
+        raise_if_lost(holding)
+    except BaseException as error:
+        if watch is not None:
+            watch.error = error
+        raise
+    finally:
+        if watch is not None:
+            watch.end()

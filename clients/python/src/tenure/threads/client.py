@@ -511,8 +511,12 @@ class Client(Settings):
     ) -> Outcome[Any]:
         connections = self._connections()
         run = Run(self._keeper, connections.flights, name, attempt, options)
+        telemetry = self._cluster.telemetry
+        watch = None if telemetry is None else telemetry.call("once", name[0], name[1])
         try:
             holding = connections.drive(run.begin())
+            if watch is not None:
+                watch.acquired(holding)
             if isinstance(holding, Replayed):
                 return holding
             try:
@@ -521,12 +525,22 @@ class Client(Settings):
             except GeneratorExit:
                 raise
             except BaseException as error:
+                if watch is not None:
+                    watch.acted("failed")
                 connections.drive(holding.end(why(error, holding)))
                 raise
+            if watch is not None:
+                watch.acted("ran")
             connections.drive(run.record(value))
             return Ran(value)
+        except BaseException as error:
+            if watch is not None:
+                watch.error = error
+            raise
         finally:
             run.close()
+            if watch is not None:
+                watch.end()
 
     @overload
     def once_many(

@@ -6,13 +6,16 @@ import contextlib
 import functools
 import inspect
 import weakref
-from typing import Any, Callable
+from typing import TYPE_CHECKING, Any, Callable
 
 from tenure.locks import HeldLock, LockCall, Locking, raise_if_lost
 from tenure.once import refuse_unstarted
 from tenure.threads.connections import Connections
 from tenure.threads.lease import Lease, Lost
 from tenure.threads.signals import SignalSafe
+
+if TYPE_CHECKING:
+    from tenure.opentelemetry import Watch
 
 
 class Lock(HeldLock):
@@ -29,6 +32,8 @@ class Lock(HeldLock):
 class Locked(SignalSafe, contextlib.AbstractContextManager[Lock]):
     """Holds a lock during its block, or during each call of a function that it decorates."""
 
+    _traced: Watch | None = None
+
     def __init__(self, locking: Locking, connections: Callable[[], Connections]) -> None:
         self._locking, self._connections = locking, connections
         self._call = LockCall(locking)
@@ -40,18 +45,32 @@ class Locked(SignalSafe, contextlib.AbstractContextManager[Lock]):
         except IndexError:
             raise RuntimeError("call lock() again for each block") from None
         try:
+            if (telemetry := self._locking.keeper.cluster.telemetry) is not None:
+                self._traced = telemetry.call("lock", self._locking.scope, self._locking.key)
             # An ExitStack holds this object instead of its bound method.
             call = self._call
             call.on_drop = weakref.ref(self, lambda _: call.close())
             holding = self._connections().drive(self._call.acquire())
             self._lease = Lease._of(holding, self._connections)
             self._lease._enter()
+            if self._traced is not None:
+                self._traced.acquired(holding)
             return Lock(self._lease, self._locking.key)
-        except BaseException:
+        except BaseException as error:
             self._close()
+            if self._traced is not None:
+                self._traced.error = error
+                self._traced.end()
             raise
 
     def _exit(self, error: BaseException | None) -> None:
+        if self._traced is not None:
+            traced, self._traced = self._traced, None
+            traced.acted("ran" if error is None else "failed")
+            traced.error = error
+            with traced:
+                self._exit(error)
+            return
         self._lease._exit(error)
         if error is None:
             raise_if_lost(self._lease._holding)

@@ -1,0 +1,241 @@
+"""OpenTelemetry spans and metrics for ``once``, ``lock`` and the middleware.
+
+Install ``tenure[opentelemetry]``, and call :func:`instrument`.
+"""
+
+from __future__ import annotations
+
+import functools
+import logging
+import time
+import weakref
+from collections.abc import Iterable
+from typing import TYPE_CHECKING, Any, Callable, TypeVar, cast
+
+from opentelemetry import context, metrics, trace
+
+import tenure.trace
+from tenure import errors
+from tenure.holding import Holding
+
+if TYPE_CHECKING:
+    from tenure import AsyncClient, Client
+
+__all__ = ["instrument"]
+
+log = logging.getLogger("tenure")
+
+F = TypeVar("F", bound=Callable[..., Any])
+
+_BUCKETS = (0.001, 0.0025, 0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1, 2.5, 5, 10, 30, 60, 300)
+_FAULTS = {"failed", "lost", "not_recorded", "refused", "store_unreachable"}
+_FAULTS |= {"internal", "lease_lost", "record_unreadable", "response_broken"}
+_EARLY_REFUSALS = {"key_missing", "key_malformed", "body_broken", "body_too_large"}
+
+_spans: weakref.WeakValueDictionary[int, trace.Span] = weakref.WeakValueDictionary()
+"""The recording spans of calls, by ID."""
+
+
+def instrument(
+    client: Client | AsyncClient,
+    *,
+    tracer_provider: trace.TracerProvider | None = None,
+    meter_provider: metrics.MeterProvider | None = None,
+    include_keys: bool = False,
+) -> None:
+    """Traces and counts the ``once`` and ``lock`` calls of a client, and its middleware's requests.
+
+    The providers are the global ones by default. ``include_keys`` adds ``tenure.key`` to spans.
+    """
+    tracer = trace.get_tracer("tenure", tracer_provider=tracer_provider)
+    meter = metrics.get_meter("tenure", meter_provider=meter_provider)
+    client._cluster.telemetry = Telemetry(tracer, meter, include_keys)
+    tenure.trace.on_batch = _link
+
+
+@functools.cache
+def _warn_once(kind: str) -> None:
+    log.warning("OpenTelemetry raised %s, so spans or metrics are missing", kind)
+
+
+def _harmless(function: F) -> F:
+    """Keeps the errors of a tracer or meter from the call."""
+
+    @functools.wraps(function)
+    def guarded(*args: Any, **kwargs: Any) -> Any:
+        try:
+            return function(*args, **kwargs)
+        except Exception as error:  # noqa: BLE001 - an SDK may raise anything
+            _warn_once(type(error).__name__)
+            return None
+
+    return cast("F", guarded)
+
+
+@_harmless
+def _link(parents: Iterable[str | None]) -> None:
+    """Links the sampled calls of a batch to the first one, whose trace has the node's spans."""
+    sampled = [it.split("-") for it in dict.fromkeys(parents) if it and it.endswith("1")]
+    if len(sampled) > 1:
+        _, trace_id, span_id, _ = sampled[0]
+        first = trace.SpanContext(int(trace_id, 16), int(span_id, 16), False, trace.TraceFlags(1))
+        for _, _, span_id, _ in sampled[1:]:
+            if (span := _spans.get(int(span_id, 16))) is not None and span.is_recording():
+                span.add_link(first)
+
+
+class Telemetry:
+    """The instruments of one client. Only this package uses the class."""
+
+    def __init__(self, tracer: trace.Tracer, meter: metrics.Meter, include_keys: bool) -> None:
+        self.tracer, self.include_keys = tracer, include_keys
+        self.calls = meter.create_counter("tenure.client.calls", "{call}", "Calls by outcome")
+        seconds = functools.partial(
+            meter.create_histogram, unit="s", explicit_bucket_boundaries_advisory=_BUCKETS
+        )
+        self.waits = seconds("tenure.client.wait.duration", description="Time to acquire a key")
+        self.actions = seconds("tenure.client.action.duration", description="Time in the action")
+
+    def call(self, operation: str, scope: str, key: str) -> Watch:
+        """Begins a ``once`` or a ``lock``."""
+        watch = Watch(self, operation, scope)
+        watch.wait(key)
+        return watch
+
+    def request(self, service: str) -> Watch:
+        """Begins a request of a middleware."""
+        return Watch(self, "request", service)
+
+    @_harmless
+    def note(self, service: str, outcome: str) -> None:
+        """Notes what has become of the current request."""
+        watch = context.get_value(_request_key(service))
+        if isinstance(watch, Watch):
+            watch.acted(outcome)
+        elif outcome in _EARLY_REFUSALS:
+            watch = self.request(service)
+            watch.acted(outcome)
+            watch.end()
+
+
+def _request_key(service: str) -> str:
+    return f"tenure.request.{service}"
+
+
+class Watch:
+    """The span of one call, and of its current phase. No method raises."""
+
+    def __init__(self, telemetry: Telemetry, operation: str, scope: str) -> None:
+        self._telemetry = telemetry
+        self._labels: dict[str, Any] = {"tenure.operation": operation, "tenure.scope": scope}
+        self._span: trace.Span = trace.INVALID_SPAN
+        self._phase: tuple[trace.Span, metrics.Histogram, float] | None = None
+        self._token: Any = None
+        self._outcome: str | None = None
+        self._has_acted = self._took_over = self._has_ended = False
+        self.error: BaseException | None = None
+        """What the call raises."""
+        self._begin(operation, scope)
+
+    @_harmless
+    def _begin(self, operation: str, scope: str) -> None:
+        is_request = operation == "request"
+        inner = context.set_value(_request_key(scope), self) if is_request else None
+        self._token = context.attach(context.get_current() if inner is None else inner)
+        self._span = self._enter(f"tenure.{operation}", self._labels) or trace.INVALID_SPAN
+
+    @_harmless
+    def _enter(self, name: str, attributes: dict[str, Any] | None = None) -> trace.Span | None:
+        span = self._telemetry.tracer.start_span(name, attributes=attributes)
+        # The first token restores the caller's context.
+        context.attach(trace.set_span_in_context(span))
+        if span.is_recording():
+            _spans[span.get_span_context().span_id] = span
+        return span
+
+    def _begin_phase(self, name: str, histogram: metrics.Histogram) -> None:
+        self._end_phase()
+        self._phase = self._enter(name) or trace.INVALID_SPAN, histogram, time.perf_counter()
+
+    @_harmless
+    def _end_phase(self) -> None:
+        phase, self._phase = self._phase, None
+        if phase is None:
+            return
+        span, histogram, began = phase
+        seconds = time.perf_counter() - began
+        if self._span is not trace.INVALID_SPAN and not self._has_ended:
+            context.attach(trace.set_span_in_context(self._span))
+        _harmless(span.end)()
+        histogram.record(seconds, self._labels)
+
+    @_harmless
+    def wait(self, key: str) -> None:
+        """The call begins to acquire its key."""
+        self._begin_phase("tenure.acquire", self._telemetry.waits)
+        if self._telemetry.include_keys:
+            self._span.set_attribute("tenure.key", key)
+
+    def acquired(self, answer: object) -> None:
+        """The call has a lease and begins its action, or has a stored result."""
+        if isinstance(answer, Holding):
+            self._has_acted, self._took_over = True, answer.grant.took_over is not None
+            self._begin_phase("tenure.action", self._telemetry.actions)
+        else:
+            self.acted("replayed")
+
+    def acted(self, outcome: str) -> None:
+        """The action has ended, or will not run."""
+        self._end_phase()
+        # A response from a receipt is recorded like the handler's.
+        if outcome != "ran" or self._outcome is None:
+            self._outcome = outcome
+
+    def __enter__(self) -> Watch:
+        return self
+
+    def __exit__(self, _: object, error: BaseException | None, __: object) -> None:
+        self.error = self.error if error is None else error
+        self.end()
+
+    def end(self) -> None:
+        """The call has ended. It is safe to call this again."""
+        if not self._has_ended:
+            self._has_ended = True
+            self._end_phase()
+            outcome, error, self.error = self._final_outcome(), self.error, None
+            labels = {**self._labels, "tenure.outcome": outcome}
+            if self._took_over:
+                labels["tenure.took_over"] = True
+            _harmless(self._telemetry.calls.add)(1, labels)
+            self._end_span(labels, type(error).__name__ if error is not None else outcome)
+
+    @_harmless
+    def _end_span(self, labels: dict[str, Any], error_type: str) -> None:
+        context.detach(self._token)
+        self._span.set_attributes(labels)
+        if labels["tenure.outcome"] in _FAULTS:
+            # The message of an error may contain a key.
+            self._span.set_attribute("error.type", error_type)
+            self._span.set_status(trace.StatusCode.ERROR)
+        self._span.end()
+
+    def _final_outcome(self) -> str:
+        error = self.error
+        if error is None:
+            return self._outcome or ("failed" if self._has_acted else "cancelled")
+        cause = error.__cause__ if isinstance(error, errors.NotRecorded) else error
+        if isinstance(cause, errors.LeaseLost):
+            return "lost"
+        if self._has_acted:
+            is_own = self._outcome == "ran" and isinstance(error, errors.NotRecorded)
+            return "not_recorded" if is_own else "failed"
+        if isinstance(error, errors.AlreadyInProgress):
+            return "key_reused" if error.fingerprint_differs else "in_progress"
+        if isinstance(error, errors.FingerprintMismatch):
+            return "key_reused"
+        if isinstance(error, errors.NoResult):
+            return "replayed"
+        if isinstance(error, (errors.Unavailable, errors.OutcomeUnknown)):
+            return "store_unreachable"
+        return "refused" if isinstance(error, errors.TenureError) else "cancelled"
