@@ -42,7 +42,8 @@ pub struct Measurements {
     /// The leader's verdict. None without a leader, and under one of an earlier release.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub health: Option<Health>,
-    /// The node's setting `max_result_size`: bytes by scope. None from a node of an earlier release.
+    /// The node's setting `max_result_size`: bytes by scope. None if it is not set, and from a node of
+    /// an earlier release.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub max_result_size: Option<BTreeMap<String, u64>>,
 }

@@ -55,7 +55,8 @@ pub(super) async fn status(
         let mut measured =
             Measurements::new(round_trips, Vec::from_iter(is_full.then_some(status.id)));
         measured.health = app.board.health();
-        measured.max_result_size = Some(app.router.result_limits.by_scope());
+        measured.max_result_size =
+            Some(app.router.result_limits.by_scope()).filter(|sizes| !sizes.is_empty());
         let report = ClusterReport::new(status, &app.state.placement(), app.config.insecure);
         Ok(Response::measured(&report, &measured))
     };

@@ -26,9 +26,13 @@ pub(super) async fn note(own: &Answer, client: &Client, address: &str) -> Option
             true => own.clone(),
             false => endpoint.reach(member.id, &member.http, PATIENCE).await?.0,
         };
-        Some((member.id, status::measurements(&answer).max_result_size?))
+        Some((member, status::measurements(&answer).max_result_size))
     });
-    difference(&Vec::from_iter(join_all(asked).await.into_iter().flatten()))
+    let answers = Vec::from_iter(join_all(asked).await.into_iter().flatten());
+    // An earlier release omits the value even if it is set, so only builds that report it count.
+    let reports = |build| answers.iter().any(|(it, sizes)| sizes.is_some() && it.version == build);
+    let known = answers.iter().filter(|(member, _)| reports(member.version.clone()));
+    difference(&Vec::from_iter(known.map(|(it, sizes)| (it.id, sizes.clone().unwrap_or_default()))))
 }
 
 fn difference(nodes: &[(u64, Sizes)]) -> Option<String> {
