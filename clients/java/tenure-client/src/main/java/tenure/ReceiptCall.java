@@ -81,7 +81,7 @@ final class ReceiptCall<Tx, T> {
       try {
         found = transaction.run(this::work);
       } catch (Throwable error) {
-        if (outer != null && transaction.sqlErrors().anyMatch(table::showsEndedTransaction)) {
+        if (outer != null && transaction.sqlErrors().anyMatch(this::endedTheCallers)) {
           callerRolledBack(error);
         }
         if (!isClaimed && isRetryable(error)) {
@@ -132,6 +132,15 @@ final class ReceiptCall<Tx, T> {
               null));
     }
     return Optional.empty();
+  }
+
+  /**
+   * Whether an error shows that the caller's transaction has ended. The body may have met its deadlock
+   * on another connection, so after the claim only a missing savepoint counts.
+   */
+  private boolean endedTheCallers(SQLException error) {
+    return table.showsEndedTransaction(error)
+        && !(isClaimed && table.classify(error) == Failure.CONFLICT);
   }
 
   /** Replaces an error on which the caller would skip a duplicate, and then commit the rest. */

@@ -39,6 +39,7 @@ public final class IdempotentPostProcessor extends AbstractBeanFactoryAwareAdvis
   private final Set<String> injectedEarly = ConcurrentHashMap.newKeySet();
   private final ConfigurableBeanFactory beans;
   private final SingletonSupplier<Tenure> client;
+  private boolean watchesManagers;
 
   /** Takes the {@link Tenure} bean from {@code beans}, at the first call. */
   public IdempotentPostProcessor(ConfigurableBeanFactory beans) {
@@ -52,6 +53,14 @@ public final class IdempotentPostProcessor extends AbstractBeanFactoryAwareAdvis
     setOrder(LOWEST_PRECEDENCE - 100);
   }
 
+  /**
+   * Replaces Spring's transaction managers with subclasses, through which whole-request receipts see
+   * the transactions that join them. Off by default.
+   */
+  public void setWatchesManagers(boolean watches) {
+    watchesManagers = watches;
+  }
+
   @Override
   public Object postProcessAfterInitialization(Object bean, String beanName) {
     Class<?> type = AopProxyUtils.ultimateTargetClass(bean);
@@ -63,7 +72,7 @@ public final class IdempotentPostProcessor extends AbstractBeanFactoryAwareAdvis
     if (Libraries.HAS_JDBC) {
       TransactionGuard.install(bean);
       // Spring refuses to replace a bean that a circular reference has injected already.
-      Object watched = injectedEarly.remove(beanName) ? bean : WatchedManagers.watch(bean);
+      Object watched = injectedEarly.remove(beanName) || !watchesManagers ? bean : WatchedManagers.watch(bean);
       return super.postProcessAfterInitialization(watched, beanName);
     }
     return super.postProcessAfterInitialization(bean, beanName);

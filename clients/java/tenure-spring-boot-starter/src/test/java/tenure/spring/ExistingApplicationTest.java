@@ -12,6 +12,7 @@ import org.junit.jupiter.api.Test;
 import org.junit.jupiter.params.ParameterizedTest;
 import org.junit.jupiter.params.provider.CsvSource;
 import org.junit.jupiter.params.provider.ValueSource;
+import org.springframework.aop.framework.ProxyFactory;
 import org.springframework.boot.autoconfigure.AutoConfigurations;
 import org.springframework.boot.env.YamlPropertySourceLoader;
 import org.springframework.boot.test.context.runner.WebApplicationContextRunner;
@@ -210,6 +211,7 @@ final class ExistingApplicationTest extends InStore {
                     ? new JpaTransactionManager(
                         ((JpaTransactionManager) manager).getEntityManagerFactory())
                     : new JdbcTransactionManager(pool))
+        .withPropertyValues("tenure.idempotency.receipt=true")
         .run(
             context -> {
               var bean = context.getBean(PlatformTransactionManager.class);
@@ -236,6 +238,27 @@ final class ExistingApplicationTest extends InStore {
               assertThat(log)
                   .containsOnlyOnce("TransactionTemplate in " + getClass().getName())
                   .contains("needs the isolation level SERIALIZABLE");
+            });
+  }
+
+  @Test
+  void withoutReceiptsTheApplicationKeepsItsTransactionManager() {
+    var own = new JdbcTransactionManager(pool);
+    application
+        .withBean(PlatformTransactionManager.class, () -> own)
+        .run(context -> assertThat(context).getBean(PlatformTransactionManager.class).isSameAs(own));
+  }
+
+  @Test
+  void aWatchedManagerCanBeProxiedByItsClass() {
+    application
+        .withBean(PlatformTransactionManager.class, () -> new JdbcTransactionManager(pool))
+        .withPropertyValues("tenure.idempotency.receipt=true")
+        .run(
+            context -> {
+              var proxies = new ProxyFactory(context.getBean(PlatformTransactionManager.class));
+              proxies.setProxyTargetClass(true);
+              assertThat(proxies.getProxy()).isInstanceOf(JdbcTransactionManager.class);
             });
   }
 

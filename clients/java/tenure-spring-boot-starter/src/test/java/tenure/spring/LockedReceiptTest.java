@@ -146,6 +146,20 @@ final class LockedReceiptTest {
   }
 
   @Test
+  void aDeadlockOnAnotherConnectionLeavesTheCallersTransactionAlive() {
+    TransactionBody<Integer, Exception> body =
+        connection -> {
+          throw new SQLException("Deadlock found when trying to get lock", "40001", 1213);
+        };
+    transactions.executeWithoutResult(
+        status -> {
+          write("x");
+          assertThatThrownBy(() -> receipt("a", BRIEF, body)).hasMessageContaining("Deadlock");
+        });
+    assertThat(written()).containsExactly("x");
+  }
+
+  @Test
   void aTransactionThatEndedInTheBodyCannotCommitItsRest() {
     TransactionBody<Integer, Exception> body =
         connection -> {

@@ -47,7 +47,8 @@ final class UnsavedChanges {
     if (!(manager instanceof WatchedManagers.Jpa)) {
       throw new InvalidArgumentException(
           "discardUnsavedChanges",
-          "needs a bean of Spring's own class JpaTransactionManager, and cannot watch this "
+          "needs tenure.idempotency.discard-unsaved-changes=true and a bean of Spring's own class"
+ + " JpaTransactionManager, and cannot watch this "
               + manager.getClass().getName());
     }
   }

@@ -39,7 +39,8 @@ public final class WatchedManagers {
     return copy;
   }
 
-  private static final class Plain extends DataSourceTransactionManager {
+  /** Not final, like its siblings, because other post-processors may proxy the class. */
+  public static class Plain extends DataSourceTransactionManager {
     @Override
     protected void prepareSynchronization(
         DefaultTransactionStatus status, TransactionDefinition definition) {
@@ -48,7 +49,8 @@ public final class WatchedManagers {
     }
   }
 
-  private static final class Jdbc extends JdbcTransactionManager {
+  /** A watched {@link JdbcTransactionManager}. */
+  public static class Jdbc extends JdbcTransactionManager {
     @Override
     protected void prepareSynchronization(
         DefaultTransactionStatus status, TransactionDefinition definition) {
@@ -57,7 +59,8 @@ public final class WatchedManagers {
     }
   }
 
-  static final class Jpa extends JpaTransactionManager {
+  /** A watched {@link JpaTransactionManager}. */
+  public static class Jpa extends JpaTransactionManager {
     @Override
     protected void prepareSynchronization(
         DefaultTransactionStatus status, TransactionDefinition definition) {

@@ -4,6 +4,7 @@ import java.nio.file.Path;
 import java.time.Duration;
 import java.util.HashMap;
 import java.util.Map;
+import java.util.stream.Stream;
 import org.springframework.beans.factory.ObjectProvider;
 import org.springframework.beans.factory.config.BeanDefinition;
 import org.springframework.beans.factory.config.ConfigurableListableBeanFactory;
@@ -95,6 +96,9 @@ public final class TenureAutoConfiguration {
     IdempotentPostProcessor processor = new IdempotentPostProcessor(beans);
     processor.setProxyTargetClass(
         environment.getProperty("spring.aop.proxy-target-class", Boolean.class, true));
+    processor.setWatchesManagers(
+        Stream.of(LaterSettings.RECEIPT, LaterSettings.DISCARD_UNSAVED_CHANGES)
+            .anyMatch(name -> environment.getProperty("tenure." + name, Boolean.class, false)));
     return processor;
   }
 
