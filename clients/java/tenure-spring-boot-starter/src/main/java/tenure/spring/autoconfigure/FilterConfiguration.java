@@ -88,10 +88,23 @@ final class FilterConfiguration {
                 binder
                     .bind("tenure." + LaterSettings.ISOLATION, Isolation.class)
                     .orElse(Isolation.DEFAULT)))
-        .transactionManager(managers::getObject);
+        .transactionManager(() -> transactionManager(managers));
     multipart.ifUnique(filter::multipart);
     customizers.orderedStream().forEach(customizer -> customizer.customize(filter));
     return filter.build();
+  }
+
+  private static PlatformTransactionManager transactionManager(
+      ObjectProvider<PlatformTransactionManager> managers) {
+    PlatformTransactionManager manager = managers.getIfAvailable();
+    if (manager == null) {
+      // Spring's own report of a missing bean names neither Tenure nor the setting.
+      throw new InvalidArgumentException(
+          "receipt",
+          "needs a PlatformTransactionManager for JDBC or JPA, and the application has none. In a"
+              + " test without a database, set tenure.idempotency.receipt=false");
+    }
+    return manager;
   }
 
   @Bean
