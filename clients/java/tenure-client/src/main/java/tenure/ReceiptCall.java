@@ -135,8 +135,8 @@ final class ReceiptCall<Tx, T> {
   }
 
   /**
-   * Whether an error shows that the caller's transaction has ended. The body may have met its deadlock
-   * on another connection, so after the claim only a missing savepoint counts.
+   * Whether an error shows that the caller's transaction has ended. The body may have met its
+   * deadlock on another connection, so after the claim only a missing savepoint counts.
    */
   private boolean endedTheCallers(SQLException error) {
     return table.showsEndedTransaction(error)

@@ -54,8 +54,8 @@ public final class IdempotentPostProcessor extends AbstractBeanFactoryAwareAdvis
   }
 
   /**
-   * Replaces Spring's transaction managers with subclasses, through which whole-request receipts see
-   * the transactions that join them. Off by default.
+   * Replaces Spring's transaction managers with subclasses, through which whole-request receipts
+   * see the transactions that join them. Off by default.
    */
   public void setWatchesManagers(boolean watches) {
     watchesManagers = watches;
@@ -72,7 +72,8 @@ public final class IdempotentPostProcessor extends AbstractBeanFactoryAwareAdvis
     if (Libraries.HAS_JDBC) {
       TransactionGuard.install(bean);
       // Spring refuses to replace a bean that a circular reference has injected already.
-      Object watched = injectedEarly.remove(beanName) || !watchesManagers ? bean : WatchedManagers.watch(bean);
+      Object watched =
+          injectedEarly.remove(beanName) || !watchesManagers ? bean : WatchedManagers.watch(bean);
       return super.postProcessAfterInitialization(watched, beanName);
     }
     return super.postProcessAfterInitialization(bean, beanName);

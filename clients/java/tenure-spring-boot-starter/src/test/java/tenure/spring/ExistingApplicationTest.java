@@ -246,7 +246,8 @@ final class ExistingApplicationTest extends InStore {
     var own = new JdbcTransactionManager(pool);
     application
         .withBean(PlatformTransactionManager.class, () -> own)
-        .run(context -> assertThat(context).getBean(PlatformTransactionManager.class).isSameAs(own));
+        .run(
+            context -> assertThat(context).getBean(PlatformTransactionManager.class).isSameAs(own));
   }
 
   @Test

@@ -48,7 +48,7 @@ final class UnsavedChanges {
       throw new InvalidArgumentException(
           "discardUnsavedChanges",
           "needs tenure.idempotency.discard-unsaved-changes=true and a bean of Spring's own class"
- + " JpaTransactionManager, and cannot watch this "
+              + " JpaTransactionManager, and cannot watch this "
               + manager.getClass().getName());
     }
   }
