@@ -16,6 +16,7 @@ import {
 } from "./errors.js";
 import { denialIn, denied } from "./outage.js";
 import type { Body } from "./reading.js";
+import type { Trace } from "./telemetry.js";
 import { attend, sleep } from "./timers.js";
 import { type Answered, type Failed, LATE, SILENT, isGatewayLimit } from "./wire/http.js";
 import type { Lane, Send, Sent } from "./wire/lane.js";
@@ -121,6 +122,7 @@ class Delivery implements Send {
   deadline: number;
   lingers = false;
   waits = false;
+  readonly trace: Trace | undefined;
   readonly #call: Call;
   readonly #cluster: Cluster;
   readonly #limits: Limits;
@@ -153,6 +155,8 @@ class Delivery implements Send {
     this.method = call.method;
     this.path = call.path;
     this.signal = limits.signal;
+    // Heartbeats run in the context of whichever call started their timer.
+    this.trace = call.leaseMs === undefined ? cluster.telemetry?.trace() : undefined;
     this.#call = call;
     this.#cluster = cluster;
     this.#limits = limits;

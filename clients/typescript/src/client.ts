@@ -34,6 +34,7 @@ import {
   perform,
 } from "./run.js";
 import { type ClientOptions, openCluster } from "./settings.js";
+import type { Telemetry } from "./telemetry.js";
 import { attend, soon } from "./timers.js";
 
 /**
@@ -73,6 +74,10 @@ export class Client implements AsyncDisposable {
     fn: (lease: Lease) => T | Promise<T>,
     options: OnceOptions<T> = {},
   ): Promise<Outcome<T>> {
+    const { telemetry } = this.#cluster;
+    if (telemetry !== undefined && !telemetry.owns(fn)) {
+      return this.#watchOnce(telemetry, scope, key, fn, options);
+    }
     const run = new Run<T>(this.#cluster, this.#codec, scope, key, options);
     const returnEarly = this.#cluster.prepareEarlyReturn(options.returnEarly);
     // Calls outside of a request must not share this refusal.
@@ -123,6 +128,19 @@ export class Client implements AsyncDisposable {
       }
       led.end();
     }
+  }
+
+  /** A closure in `once` itself would cost each call an allocation. */
+  #watchOnce<T>(
+    telemetry: Telemetry,
+    scope: string,
+    key: Key,
+    fn: (lease: Lease) => T | Promise<T>,
+    options: OnceOptions<T>,
+  ): Promise<Outcome<T>> {
+    return telemetry.call({ operation: "once", scope, key }, fn, (action) =>
+      this.once(scope, key, action, options),
+    );
   }
 
   /**
@@ -208,7 +226,12 @@ export class Client implements AsyncDisposable {
     fn: (lock: HeldLock) => T | Promise<T>,
     options: LockOptions = {},
   ): Promise<T> {
-    return this.#locks.run(scope, key, fn, options);
+    const { telemetry } = this.#cluster;
+    return telemetry === undefined
+      ? this.#locks.run(scope, key, fn, options)
+      : telemetry.call({ operation: "lock", scope, key }, fn, (block) =>
+          this.#locks.run(scope, key, block, options),
+        );
   }
 
   /**

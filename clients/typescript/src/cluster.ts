@@ -11,6 +11,7 @@ import { Pending } from "./pending.js";
 import { type ReadBackFailure, encode } from "./read-back.js";
 import { Recordings } from "./recordings.js";
 import type { Secrets } from "./secrets.js";
+import type { Telemetry } from "./telemetry.js";
 import type { HeartbeatThread } from "./thread/heartbeat-thread.js";
 import type { Http } from "./wire/http.js";
 import { Lane } from "./wire/lane.js";
@@ -99,6 +100,8 @@ export class Cluster {
   /** The requests that have run without a lease. */
   fallbacks = 0;
   hasWarnedOfJoin = false;
+  /** Set by `tenure/opentelemetry`. */
+  telemetry: Telemetry | undefined;
   /** The action that the running code is part of. Only a lock or `returnEarly` starts to track it. */
   actions: Context<{ readonly isRunning: boolean }> | undefined;
   readonly lanes: Lanes;

@@ -22,6 +22,7 @@ import { checkIsolation } from "../receipts/adapter.js";
 import { Database } from "../receipts/database.js";
 import { isPoolBusy } from "../receipts/pool.js";
 import { payloadIn } from "../receipts/receipt.js";
+import type { Watch } from "../telemetry.js";
 import { anyOf } from "../timers.js";
 import { acquireAs } from "./acquire.js";
 import { recode } from "./coding.js";
@@ -197,7 +198,14 @@ export class Gate<R> {
    * Admits a request. No handler has run when this resolves. "pass" means that the request is not
    * covered. What a hook throws, this throws, and nothing is held then.
    */
-  async admit(incoming: Incoming<R>): Promise<"pass" | Reply | Running> {
+  admit(incoming: Incoming<R>): Promise<"pass" | Reply | Running> {
+    const { telemetry } = this.#client.cluster;
+    return telemetry === undefined
+      ? this.#admit(incoming)
+      : telemetry.request(this.#service, (watch) => this.#admit(incoming, watch));
+  }
+
+  async #admit(incoming: Incoming<R>, watch?: Watch): Promise<"pass" | Reply | Running> {
     const { allowAnonymous, fingerprint, header, log, methods, optional, requestLimit, strict } =
       this.#settings;
     const [path = ""] = incoming.target.split("?", 1);
@@ -256,6 +264,7 @@ export class Gate<R> {
       return this.#refuse(this.#isClosed ? "shutting_down" : "too_many_running", { retryAfterS });
     }
     this.#running += 1;
+    watch?.wait(name.key);
     const [{ gone }, { waitMs }] = [incoming, this.#settings];
     const acquiring = this.#fallback
       ? this.#acquireOrFallBack(this.#fallback, name, identity, incoming)
@@ -405,6 +414,12 @@ export class Gate<R> {
   }
 
   #refuse(code: Code, more: More = {}): Reply {
+    const reply = this.#render(code, more);
+    this.#client.cluster.telemetry?.refused(reply, code);
+    return reply;
+  }
+
+  #render(code: Code, more: More): Reply {
     const { header, log, refusal } = this.#settings;
     try {
       return problem(code, { ...more, header }, refusal);

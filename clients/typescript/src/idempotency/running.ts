@@ -9,6 +9,7 @@ import {
   PayloadTooLarge,
 } from "../errors.js";
 import type { Lease } from "../lease.js";
+import type { Watch } from "../telemetry.js";
 import { type Fallback, FallbackLease } from "./fallback.js";
 import { retryCause } from "./finality.js";
 import type { Settings } from "./options.js";
@@ -64,6 +65,8 @@ export class Running {
   thrown: unknown;
   /** The request's route, once the framework has found it. */
   route: () => RouteName | undefined = () => undefined;
+  /** Set if the client is instrumented. */
+  watch: Watch | undefined;
 
   constructor(lease: Lease, settings: Settings<never>, admission: Admission) {
     this.lease = lease;
@@ -94,7 +97,9 @@ export class Running {
   /** Calls the handler, so that a `once` in it finds the request's transaction. */
   enter<T>(handler: () => T): T {
     const transaction = this.#admission.receipt?.transaction;
-    return this.lease.enter(() => (transaction ? transaction.enter(handler) : handler()));
+    const run = () => (transaction ? transaction.enter(handler) : handler());
+    const { watch } = this;
+    return this.lease.enter(watch === undefined ? run : () => watch.enter(run));
   }
 
   transactionOn(db: unknown): unknown {
@@ -142,6 +147,7 @@ export class Running {
   lost(): Reply {
     const { scope, token } = this.lease;
     this.#settings.log.warn(`${scope}: the lease of a handler was lost, token ${String(token)}`);
+    this.watch?.acted("lease_lost");
     this.giveUp();
     return this.#admission.refuse("lease_lost", { retryAfterS: this.#admission.retryAfterS });
   }
@@ -256,6 +262,7 @@ export class Running {
     if (typeof outcome !== "object") {
       return this.#complete(payload);
     }
+    this.watch?.acted("replayed");
     await this.#complete(outcome.found);
     return this.#admission.replay(outcome.found);
   }
@@ -266,13 +273,16 @@ export class Running {
   }
 
   async #complete(payload: Payload | null): Promise<readonly Field[]> {
-    const { lease } = this;
+    const { lease, watch } = this;
+    watch?.acted("ran");
     const record = () =>
       this.#settings.returnEarly === true
         ? lease.completeEarly(payload, (copy) => this.#record(copy))
         : this.#record(payload);
     try {
-      await this.#afterTransaction(async () => lease instanceof FallbackLease || record());
+      await this.#afterTransaction(
+        async () => lease instanceof FallbackLease || (watch?.enter(record) ?? record()),
+      );
       return [];
     } catch (failure) {
       const what = `${lease.scope}: a request ran, but its response is not recorded yet`;
@@ -307,6 +317,7 @@ export class Running {
       return;
     }
     this.#hasEnded = true;
+    this.watch?.end();
     if (causeOf(this.#failure?.error) === "unsure") {
       cause = "unsure";
     } else if (

@@ -8,6 +8,7 @@
 import { now } from "../clock.js";
 import { isolatesRequests } from "../platform.js";
 import { asBody } from "../reading.js";
+import type { Trace } from "../telemetry.js";
 import { type Timer, afterThisCode, later, onAbort, soon } from "../timers.js";
 import { type Answered, type Failed, type Http, LATE, isGatewayLimit } from "./http.js";
 import type { Address, Route } from "./route.js";
@@ -44,6 +45,7 @@ export interface Send {
   readonly lingers: boolean;
   /** Whether its node may hold it until the record changes. */
   readonly waits?: boolean;
+  readonly trace?: Trace | undefined;
   /** Makes the body, just before it is sent. What it throws, the send throws. */
   encode(): string | undefined;
 }
@@ -310,6 +312,7 @@ export class Lane {
     const tickets: Ticket[] = [];
     const time = performance.now();
     let [body, commands, longestMs] = [undefined as string | undefined, "", 0];
+    let trace: Trace | undefined;
     const most = command === undefined ? 1 : BATCH_COMMANDS;
     while (tickets.length < most && commands.length < this.#batchCharacters) {
       const ticket = this.#peek();
@@ -335,6 +338,7 @@ export class Lane {
       ticket.expiresAt = time + budgetMs;
       longestMs = Math.max(longestMs, budgetMs);
       tickets.push(ticket);
+      trace = send.trace?.join(trace) ?? trace;
       if (send.command === undefined) {
         break;
       }
@@ -351,8 +355,9 @@ export class Lane {
           method: "POST",
           path: isLookup ? LOOKUP_PATH : "/v1/batch",
           body: `{"commands":[${commands}]}`,
+          traceparent: trace?.traceparent,
         }
-      : { method: first.method, path: first.path, body };
+      : { method: first.method, path: first.path, body, traceparent: trace?.traceparent };
     const sentAt = now();
     const flight = this.#http.send(address, request, longestMs, first.waits);
     const trip = { flight, address, sentAt, wanted: tickets.length };

@@ -9,6 +9,7 @@ export interface Request {
   readonly method: string;
   readonly path: string;
   readonly body?: string | undefined;
+  readonly traceparent?: string | undefined;
 }
 
 export interface Response {
@@ -49,13 +50,14 @@ export type Fetch = (
 }>;
 
 export function overFetch(fetch: Fetch): Transport {
-  return (address, { body, method, path }, credential) => {
+  return (address, { body, method, path, traceparent }, credential) => {
     const stop = new AbortController();
     const send = async (): Promise<Response> => {
       const response = await fetch(address + path, {
         method,
         headers: {
           accept: "application/json",
+          ...(traceparent !== undefined && { traceparent }),
           ...(credential !== undefined && { authorization: `Bearer ${credential}` }),
           ...(body !== undefined && { "content-type": "application/json" }),
         },

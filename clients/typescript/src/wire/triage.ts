@@ -47,6 +47,7 @@ export class Triage {
       deadline: time + budgetMs,
       signal: acquire.signal,
       lingers: false,
+      trace: acquire.trace,
       encode: () => acquire.encode(),
     };
     const sent = await this.#lookups.send(lookup);
