@@ -45,6 +45,13 @@ func (l *Lock) Keep() { l.lease.Keep() }
 //
 // If the lock is lost, f's context is cancelled. Lock returns f's error, or else a [LeaseLostError].
 func (c *Client) Lock(ctx context.Context, scope, key string, f func(context.Context, *Lock) error, opts ...Option) error {
+	if hooks := c.cluster.Telemetry.Load(); hooks != nil {
+		return c.watchLock(ctx, hooks.Watch(ctx, "lock", scope), scope, key, f, opts)
+	}
+	return c.lock(ctx, scope, key, f, opts)
+}
+
+func (c *Client) lock(ctx context.Context, scope, key string, f func(context.Context, *Lock) error, opts []Option) error {
 	asLock := func(o *options) { o.isLock, o.isUnresumable, o.wait = true, true, forever }
 	o, err := c.options(append([]Option{asLock}, opts...))
 	if err != nil {

@@ -25,11 +25,18 @@ type Result[T any] struct {
 // An action that has returned nil does not run again, even if ctx has ended meanwhile. If its result
 // cannot be recorded in time, Once returns the value and a [NotRecordedError].
 func Once[T any, K Key](ctx context.Context, c *Client, scope string, key K, action func(context.Context, *Lease) (T, error), opts ...Option) (Result[T], error) {
+	if hooks := c.cluster.Telemetry.Load(); hooks != nil {
+		return watchOnce(ctx, hooks.Watch(ctx, "once", scope), c, scope, KeyOf(key), action, opts)
+	}
+	return once(ctx, c, scope, KeyOf(key), action, opts)
+}
+
+func once[T any](ctx context.Context, c *Client, scope, key string, action func(context.Context, *Lease) (T, error), opts []Option) (Result[T], error) {
 	o, err := c.options(opts)
 	if err != nil {
 		return Result[T]{}, err
 	}
-	lease, err := c.lease(ctx, one(scope, KeyOf(key)), o)
+	lease, err := c.lease(ctx, one(scope, key), o)
 	if done, ok := err.(*AlreadyCompleteError); ok {
 		return replay[T](done)
 	}

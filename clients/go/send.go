@@ -34,6 +34,11 @@ func (c *Client) newCall(ctx context.Context, op string, command wire.Command, o
 }
 
 func (c *Client) traceParent(ctx context.Context) string {
+	if hooks := c.cluster.Telemetry.Load(); hooks != nil {
+		if parent := hooks.TraceParent(ctx); parent != "" {
+			return parent
+		}
+	}
 	if c.config.TraceParent != nil {
 		if parent := c.config.TraceParent(ctx); traceParentForm.MatchString(parent) {
 			return parent

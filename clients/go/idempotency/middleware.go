@@ -27,6 +27,7 @@ import (
 	"tenure/internal/defaults"
 	"tenure/internal/input"
 	"tenure/internal/tally"
+	"tenure/internal/telemetry"
 	"tenure/internal/wire"
 )
 
@@ -231,13 +232,23 @@ func (m *Middleware) Wrap(next http.Handler) http.Handler {
 func (m *Middleware) Serve(w http.ResponseWriter, r *http.Request, next func(http.ResponseWriter, *http.Request) error) {
 	if !m.Covers(r) {
 		next(w, r)
-	} else if refusal := m.serve(w, r, next); refusal != nil {
+	} else if hooks := telemetry.Of(m.client).Load(); hooks != nil {
+		m.serveWatched(w, r, next, hooks.Watch(r.Context(), "request", m.service))
+	} else if refusal := m.serve(w, r, next, nil); refusal != nil {
+		m.refuse(w, refusal)
+	}
+}
+
+func (m *Middleware) serveWatched(w http.ResponseWriter, r *http.Request, next handler, watch telemetry.Watch) {
+	defer watch.End(nil)
+	if refusal := m.serve(w, r, next, watch); refusal != nil {
+		watch.Note(refusal.Code)
 		m.refuse(w, refusal)
 	}
 }
 
 // serve answers a covered request, or returns the problem to answer with.
-func (m *Middleware) serve(w http.ResponseWriter, r *http.Request, next handler) *Problem {
+func (m *Middleware) serve(w http.ResponseWriter, r *http.Request, next handler, watch telemetry.Watch) *Problem {
 	principalOf := sync.OnceValue(func() string { return m.principal(r) })
 	if m.options.AllowAnonymous && principalOf() == "" {
 		m.warnOfAnonymous(r)
@@ -283,12 +294,18 @@ func (m *Middleware) serve(w http.ResponseWriter, r *http.Request, next handler)
 	ctx, cancel := context.WithCancel(context.WithoutCancel(r.Context()))
 	defer cancel()
 	detach := context.AfterFunc(r.Context(), cancel)
+	if watch != nil {
+		ctx = watch.Wait(ctx, key)
+	}
 	lease, err := m.acquire(ctx, name, id)
 	if !detach() && err == nil {
 		lease.End(tenure.ErrNotBegun)
 		err = r.Context().Err()
 	}
 	if err != nil {
+		if watch != nil {
+			watch.Note("replayed") // unless it is refused
+		}
 		return m.answerWithout(w, r, id, err)
 	}
 	held := context.WithValue(context.WithValue(lease.Context(), leaseKey{}, lease), wrapperKey{m}, lease)
@@ -308,13 +325,18 @@ func (m *Middleware) serve(w http.ResponseWriter, r *http.Request, next handler)
 		held, stop = cancelAfterDisconnect(held, r.Context(), m.options.DisconnectTimeout)
 		defer stop()
 	}
+	if watch != nil {
+		held = watch.Act(held, lease.Grant().TookOver != nil)
+	}
 	inner := r.WithContext(held)
 	if inner.Body = http.NoBody; len(body) > 0 {
 		inner.Body = io.NopCloser(bytes.NewReader(body))
 	}
 	// Outer middleware reads the route from its request, and the server removes the files of its form.
 	defer func() { r.Pattern, r.MultipartForm = inner.Pattern, inner.MultipartForm }()
-	return m.run(newRecorder(r, w, m.options.ResponseLimit, lease), inner, lease, next)
+	rec := newRecorder(r, w, m.options.ResponseLimit, lease)
+	rec.watch = watch
+	return m.run(rec, inner, lease, next)
 }
 
 // cancelAfterDisconnect returns a child of held that ends a timeout after the request does.

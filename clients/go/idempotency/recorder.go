@@ -13,6 +13,7 @@ import (
 	"strconv"
 
 	"tenure"
+	"tenure/internal/telemetry"
 )
 
 // A recorder holds a response back until it is recorded. To the handler it behaves as the writer
@@ -22,6 +23,7 @@ type recorder struct {
 	http.ResponseWriter
 	request context.Context // as the server and outer middleware have it
 	lease   *tenure.Lease
+	watch   telemetry.Watch // nil unless the client is instrumented
 	limit   int
 	outer   http.Header // before the handler ran
 	header  http.Header // when the status was written
@@ -233,4 +235,11 @@ func (r *recorder) ownHeader() http.Header {
 		own.Set("Content-Type", http.DetectContentType(first))
 	}
 	return own
+}
+
+// note gives the request's outcome to the instrumentation, if there is any.
+func (r *recorder) note(outcome string) {
+	if r.watch != nil {
+		r.watch.Note(outcome)
+	}
 }

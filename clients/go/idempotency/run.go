@@ -33,6 +33,7 @@ func (m *Middleware) run(rec *recorder, r *http.Request, lease *tenure.Lease, ne
 	}()
 	failure := next(rec, r)
 	hasReturned = true
+	rec.note("failed") // until its response is stored
 
 	if lost := lease.Err(); lost != nil && rec.mayHaveGivenUp() && !rec.isSent {
 		m.log().Warn("tenure: the lease of a handler was lost", "service", m.service, "token", lease.Token(), "error", lost)
@@ -63,12 +64,14 @@ func (m *Middleware) conclude(ctx context.Context, rec *recorder, lease *tenure.
 		context.Cause(ctx) == errDisconnected && !rec.isWholeSuccess():
 		lease.End(errors.Join(failure, errUnfinished))
 	case failure == errMayRender:
+		rec.note("unknown")
 		m.watchSilence(rec, lease)
 	case failure != nil && !rec.isWholeSuccess():
 		lease.End(rec.response().ending(failure))
 	default:
 		rec.finish()
 		if payload := m.payloadOf(rec); payload != nil {
+			rec.note("ran")
 			m.record(context.WithoutCancel(ctx), rec, lease, payload)
 		} else {
 			lease.End(rec.response().ending(nil))

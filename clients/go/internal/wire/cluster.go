@@ -17,6 +17,7 @@ import (
 	"time"
 
 	"tenure/internal/clock"
+	"tenure/internal/telemetry"
 	"tenure/internal/watched"
 )
 
@@ -61,6 +62,8 @@ type Cluster struct {
 	singles, lookups lane
 	// ahead is cluster time less [clock.Now], in milliseconds, or nil if it is not known.
 	ahead atomic.Pointer[int64]
+	// Telemetry is nil unless the client is instrumented.
+	Telemetry atomic.Pointer[telemetry.Hooks]
 }
 
 // A node refuses the commands of holders last, so they share no batch with acquires. Heartbeats wait

@@ -251,6 +251,11 @@ func (l *lane) send(ctx context.Context, batch []*ticket) result {
 				break
 			}
 		}
+		if hooks := l.cluster.Telemetry.Load(); hooks != nil {
+			for _, t := range batch {
+				hooks.Link(t.traceParent, traceParent)
+			}
+		}
 	} else if first.op != OpGet {
 		body, _ = json.Marshal(&first.command)
 	}
