@@ -210,7 +210,35 @@ def receipts_guide(run: Run) -> None:
         assert db.scalar(text("SELECT sum(cents) FROM credits")) == 490
 
 
-GUIDES = (locks, middleware, migrate, payments, queues, webhooks)
+def agents(run: Run) -> None:
+    # Imported here, because it takes a second.
+    from langchain_core.messages import AIMessage
+    from langgraph.checkpoint.memory import InMemorySaver
+
+    titles = ("printer", "laptop")
+    calls = [{"name": "open_ticket", "args": {"title": it}, "id": f"call-{it}"} for it in titles]
+    model = Mock()
+    model.bind_tools().invoke.side_effect = [AIMessage("", tool_calls=calls), AIMessage("done")]
+    tickets: list[tuple[str, str]] = []
+
+    def create(title: str, reference: str) -> str:
+        tickets.append((reference, title))
+        if title == "laptop":
+            raise TimeoutError
+        return title
+
+    find = Mock(side_effect=lambda reference: dict(tickets).get(reference))
+    page = run(model=model, checkpointer=InMemorySaver(), helpdesk=Mock(create=create, find=find))
+    with pytest.raises(TimeoutError):
+        page.run("thread-1", "both are broken")
+    assert page.run("thread-1", None) == "done"
+    assert sorted(title for _, title in tickets) == sorted(titles)
+    find.assert_called_once_with(reference="thread-1/call-laptop")
+    results = model.bind_tools().invoke.call_args.args[0][-2:]
+    assert tuple(message.content for message in results) == titles
+
+
+GUIDES = (agents, locks, middleware, migrate, payments, queues, webhooks)
 CHECKS = {check.__name__: check for check in GUIDES} | {"receipts": receipts_guide}
 
 if __name__ == "__main__":
