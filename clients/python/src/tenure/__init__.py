@@ -46,16 +46,16 @@ Caveats
 - If the answer to an acquire was lost, the next one says ``resumed``, and no longer ``took_over``.
   So check :attr:`Held.may_have_run`, which covers both.
 - A credential that may not see the cluster's status (``observe``) cannot learn the cluster's id.
-  Then the choice of cluster rests on the credential: only the cluster that made it knows it, and, after a restore,
-  the lost one.
+  Then the choice of cluster rests on the credential: only the cluster that made it knows it,
+  and, after a restore, the lost one.
 - A changed credential file is used within a second, and a changed CA file for the next connection.
 - The resolution of a host name may take longer than any deadline. Use IP addresses if that matters.
 - An acquire that raises ``OutcomeUnknown``, or whose attempt the program has chosen, is never
   withdrawn, because the program may resume it. Its record may stay held for one lease.
 - Native code that holds the global interpreter lock stops the heartbeats.
-- ``Lease.lost`` is not reliable in a forked child. Its copy of a lease learns nothing of the parent's
-  heartbeats, complete or release, and reads as held until the deadline that it had at the fork. So
-  wait for children, or end them, before the block ends.
+- ``Lease.lost`` is not reliable in a forked child. Its copy of a lease learns nothing of the
+  parent's heartbeats, complete or release, and reads as held until the deadline that it had at the
+  fork. So wait for children, or end them, before the block ends.
 
 How it is built: calls are generators without I/O (``steps``). ``operations`` and ``call`` decide
 what to send and what an answer means; ``holding``, ``heartbeats``, ``once``, ``many``, ``locks``
