@@ -290,8 +290,8 @@ export class Client implements AsyncDisposable {
   }
 
   /**
-   * Ends a lease at once, and leaves the record as if its holder had died: the next holder is told
-   * that it took over. A cluster before version 5 refuses it.
+   * Ends a lease at once, and leaves the record as if its holder had died: the next holder sees
+   * `mayHaveRun`. A cluster before version 5 refuses it.
    */
   async abandon(
     scope: string,

@@ -56,7 +56,7 @@ export interface Release {
   readonly notAfterMs?: number | undefined;
 }
 
-/** Ends a lease at once, and leaves the record: the next holder is told that it took over. */
+/** Ends a lease at once, and leaves the record: the next holder sees `mayHaveRun`. */
 export interface Abandon extends Omit<Release, "do"> {
   readonly do: "abandon";
 }

@@ -7,9 +7,10 @@ import { Unsure } from "./errors.js";
 const NEVER_MS = Number.MAX_SAFE_INTEGER;
 
 /**
+ * How a lease ends without a result:
  * - "release" deletes the record, and with it every sign that the action may have had its effect.
- * - "abandon" ends the lease at once. The next holder is told that it took over; in a manual scope
- *   the record waits for an operator.
+ * - "abandon" ends the lease at once. The next holder sees `mayHaveRun`; in a manual scope the
+ *   record waits for an operator.
  * - "keep" sends nothing. The lease runs out, and then the record is as after "abandon".
  */
 export type Ending = "release" | "abandon" | "keep";

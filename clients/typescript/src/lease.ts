@@ -125,8 +125,8 @@ export class Lease implements AsyncDisposable {
   }
 
   /**
-   * Whether the action may have had its effect before. Then look first. If the look throws, the
-   * next holder is told, too.
+   * Whether an earlier attempt may have run the action. If true, check for its side effect before
+   * you repeat it. If that check throws, the next holder also sees `mayHaveRun`.
    *
    * This is so after the record was taken over from another holder. It is also so if this attempt
    * held the record already: either the caller has come back after a crash, or an answer was lost.
@@ -273,9 +273,10 @@ export class Lease implements AsyncDisposable {
    * Completes the record with the result of its action. When this resolves, a majority has it on
    * disk. `lost` is aborted before, because another caller may have the record at once.
    *
-   * If the cluster does not take it in time, this throws, and the client goes on trying. If the
-   * payload is too large or not valid, complete with another one. Else the end of the lease
-   * completes the record with a mark that the result was not kept.
+   * If the cluster does not confirm the result in time, this method throws, and the client keeps
+   * retrying in the background. If it throws because the payload is too large (`PayloadTooLarge`)
+   * or invalid, call it again with another payload. If you end the lease instead, the record is
+   * completed without a result, and duplicates get `NoResult`.
    */
   async complete(
     payload: Payload | null = null,
@@ -360,8 +361,9 @@ export class Lease implements AsyncDisposable {
   }
 
   /**
-   * Releases the record without a result, whatever has happened. The next caller can acquire it.
-   * If the cluster does not take it in time, this throws, and the client goes on trying.
+   * Releases the record without a result, whatever has happened. The next caller can acquire it. If
+   * the cluster does not confirm the release in time, this method throws, and the client keeps
+   * retrying in the background.
    */
   async release(options: EndOptions = {}): Promise<Released> {
     const limits = this.#cluster.limits(options);

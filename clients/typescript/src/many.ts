@@ -65,7 +65,7 @@ export type ItemOutcome<T> =
   | { readonly outcome: "failed"; readonly error: unknown };
 
 export interface ManyOutcome<T> {
-  /** One for each item, in order. */
+  /** The outcome of each item, in the order of the items. */
   readonly outcomes: readonly ItemOutcome<T>[];
   /** How many items from the start have a complete record. A consumer commits these, and no more. */
   readonly committable: number;

@@ -26,7 +26,7 @@ const SWEEP_BATCH = 1000;
 export interface SweepOptions {
   /** A key whose receipt is swept and whose record has expired runs again. */
   readonly olderThanMs: number;
-  /** Most receipts that one transaction deletes: 1000. */
+  /** The maximum number of receipts that one transaction deletes. The default is 1000. */
   readonly batch?: number | undefined;
 }
 

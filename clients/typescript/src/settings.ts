@@ -24,7 +24,7 @@ const LOCK_CONNECTIONS = 128;
 export interface ClientOptions {
   /** Time limit for a call with all its retries, not counting a wait: 10 s. */
   readonly timeoutMs?: number;
-  /** The name of the holder, for people. By default the host and the process id. */
+  /** The display name of the holder. The default is the host name and the process id. */
   readonly holder?: string;
   /** How long one send may have no answer, not counting a wait: 4 s. */
   readonly sendTimeoutMs?: number;
@@ -58,11 +58,12 @@ export interface ClientOptions {
   /** Is called with each {@link Event} of `once` and `lease`, for the metrics of a service. */
   readonly observer?: (event: Event) => void;
   /**
-   * Makes `once` throw `ResultNotSerializable` for a result that its codec cannot read back. By
-   * default the first caller gets its value, and the client logs a warning.
+   * Makes `once` throw `ResultNotSerializable` for a result that its codec cannot read back. The
+   * record is then completed without a result, and duplicates get `NoResult`. By default the first
+   * caller gets its value, and the client logs a warning.
    */
   readonly strictResults?: boolean;
-  /** Is called with each such warning, for the metrics of a service. */
+  /** Called when the client warns that a codec cannot read a result back. Use it for metrics. */
   readonly onReadBackFailure?: (failure: ReadBackFailure) => void;
   /** Where failures go that nothing throws. By default warnings go to `console`. */
   readonly log?: Log;

@@ -100,7 +100,7 @@ export async function startTestCluster(options: TestClusterOptions = {}): Promis
 export class TestCluster implements AsyncDisposable {
   /** The HTTP addresses of the nodes. */
   readonly endpoints: readonly string[];
-  /** Their RPC addresses, for clients in other languages: `TENURE_ENDPOINTS`. */
+  /** The RPC addresses of the nodes, for `TENURE_ENDPOINTS` of clients in other languages. */
   readonly rpcEndpoints: readonly string[];
   readonly #child: ChildProcess;
   readonly #clients: Client[] = [];

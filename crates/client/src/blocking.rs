@@ -78,23 +78,26 @@ impl Client {
         Ok(Self { client, runtime: thread::runtime()? })
     }
 
-    /// See [`Client::once`](crate::Client::once).
+    /// Prepares an action that runs once for a scope and key. Duplicates get its stored result. See
+    /// [`Client::once`](crate::Client::once).
     pub fn once(&self, scope: &str, key: &str) -> Once {
         Once { once: self.client.once(scope, key), runtime: self.runtime.clone() }
     }
 
-    /// See [`Client::lease`](crate::Client::lease).
+    /// Prepares a request for a lease that you complete or release yourself. See
+    /// [`Client::lease`](crate::Client::lease).
     pub fn lease(&self, scope: &str, key: &str) -> LeaseRequest {
         LeaseRequest { request: self.client.lease(scope, key), runtime: self.runtime.clone() }
     }
 
-    /// See [`Client::lock`](crate::Client::lock).
+    /// Prepares a distributed lock on a scope and key. See [`Client::lock`](crate::Client::lock).
     pub fn lock(&self, scope: &str, key: &str) -> Lock {
         Lock { lock: self.client.lock(scope, key), runtime: self.runtime.clone() }
     }
 
-    /// See [`Client::holders`](crate::Client::holders). The iterator never ends: each item is that of
-    /// [`Holders::next`](crate::Holders::next).
+    /// Follows who holds a lock. The first item is the current holder, or `None` if the lock is
+    /// free. Each later item blocks until the holder changes, and may skip a short-lived holder.
+    /// The iterator never ends, even after an error. See [`Holders::next`](crate::Holders::next).
     ///
     /// # Errors
     /// [`Invalid`] if the scope or the key is not valid.
@@ -108,16 +111,19 @@ impl Client {
         Ok(std::iter::repeat_with(move || runtime.block_on(holders.next())))
     }
 
-    /// See [`Client::once_for`](crate::Client::once_for).
+    /// Prepares an action that runs once for a key that may be an integer or a UUID. See
+    /// [`Client::once`](crate::Client::once).
     pub fn once_for(&self, scope: &str, key: impl Key) -> Once {
         self.once(scope, &key.text())
     }
 
-    /// See [`Client::lease_for`](crate::Client::lease_for).
+    /// Prepares a request for a lease on a key that may be an integer or a UUID. See
+    /// [`Client::lease`](crate::Client::lease).
     pub fn lease_for(&self, scope: &str, key: impl Key) -> LeaseRequest {
         self.lease(scope, &key.text())
     }
 
+    /// Prepares an action that runs once for each item's key, and acquires the items in batches.
     /// See [`Client::once_many`](crate::Client::once_many).
     pub fn once_many<I, K: Key>(
         &self,
@@ -128,12 +134,15 @@ impl Client {
         OnceMany { many: self.client.once_many(scope, items, key), runtime: self.runtime.clone() }
     }
 
-    /// See [`Client::close`](crate::Client::close).
+    /// Blocks until pending results are recorded and other background work has ended. Call it
+    /// before the program exits. The client can be used afterwards. See
+    /// [`Client::close`](crate::Client::close).
     pub fn close(&self) {
         self.runtime.block_on(self.client.close());
     }
 
-    /// See [`Client::shutdown`](crate::Client::shutdown).
+    /// Closes the client permanently: refuses new locks, leases and actions, and blocks until
+    /// background work has ended. See [`Client::shutdown`](crate::Client::shutdown).
     pub fn shutdown(&self) {
         self.runtime.block_on(self.client.shutdown());
     }
@@ -144,7 +153,8 @@ impl Client {
         Lease { lease, runtime: self.runtime.clone() }
     }
 
-    /// See [`Client::acquire`](crate::Client::acquire).
+    /// Acquires a record. Waits up to `wait` if another attempt holds it. See
+    /// [`Client::acquire`](crate::Client::acquire).
     ///
     /// # Errors
     /// [`CallError`].
@@ -156,7 +166,8 @@ impl Client {
         self.runtime.block_on(Box::pin(self.client.acquire(acquire, wait)))
     }
 
-    /// See [`Client::complete`](crate::Client::complete).
+    /// Completes a record with the result of its action. See
+    /// [`Client::complete`](crate::Client::complete).
     ///
     /// # Errors
     /// [`CallError`].
@@ -164,7 +175,8 @@ impl Client {
         self.runtime.block_on(Box::pin(self.client.complete(complete)))
     }
 
-    /// See [`Client::release`](crate::Client::release).
+    /// Releases a record without a result. The next caller can acquire it. See
+    /// [`Client::release`](crate::Client::release).
     ///
     /// # Errors
     /// [`CallError`].
@@ -172,7 +184,8 @@ impl Client {
         self.runtime.block_on(Box::pin(self.client.release(release)))
     }
 
-    /// See [`Client::abandon`](crate::Client::abandon).
+    /// Ends a lease and keeps the record, so that the next holder sees `may_have_run`. See
+    /// [`Client::abandon`](crate::Client::abandon).
     ///
     /// # Errors
     /// [`CallError`].
@@ -180,7 +193,8 @@ impl Client {
         self.runtime.block_on(Box::pin(self.client.abandon(held)))
     }
 
-    /// See [`Client::extend`](crate::Client::extend).
+    /// Extends the lease of a record, as a heartbeat does. See
+    /// [`Client::extend`](crate::Client::extend).
     ///
     /// # Errors
     /// [`CallError`].
@@ -188,7 +202,8 @@ impl Client {
         self.runtime.block_on(Box::pin(self.client.extend(extend)))
     }
 
-    /// See [`Client::get`](crate::Client::get).
+    /// Reads a record, or returns `None` if it does not exist. See
+    /// [`Client::get`](crate::Client::get).
     ///
     /// # Errors
     /// [`CallError`], never `Unknown`.
@@ -200,7 +215,8 @@ impl Client {
         self.runtime.block_on(Box::pin(self.client.get(name, consistency)))
     }
 
-    /// See [`Client::wait`](crate::Client::wait).
+    /// Waits up to `wait` until a record is complete or absent, or its lease has expired. See
+    /// [`Client::wait`](crate::Client::wait).
     ///
     /// # Errors
     /// [`CallError`], never `Unknown`.
@@ -387,7 +403,8 @@ impl Lease {
         self.lease.handle()
     }
 
-    /// See [`Lease::end`](crate::Lease::end).
+    /// Ends the lease without a result, and returns how it ended, which depends on `cause`. See
+    /// [`Lease::end`](crate::Lease::end).
     ///
     /// # Errors
     /// [`CallError`].
@@ -395,7 +412,8 @@ impl Lease {
         self.runtime.block_on(self.lease.end(cause))
     }
 
-    /// See [`Lease::abandon`](crate::Lease::abandon).
+    /// Ends the lease of an action that has stopped, and may have had its effect. The next holder
+    /// sees `may_have_run`. See [`Lease::abandon`](crate::Lease::abandon).
     ///
     /// # Errors
     /// [`CallError`].
@@ -403,17 +421,20 @@ impl Lease {
         self.runtime.block_on(self.lease.abandon())
     }
 
-    /// See [`Lease::end_on_drop`](crate::Lease::end_on_drop).
+    /// Sets the cause with which a drop ends the lease. See
+    /// [`Lease::end_on_drop`](crate::Lease::end_on_drop).
     pub fn end_on_drop(&mut self, cause: Cause) {
         self.lease.end_on_drop(cause);
     }
 
-    /// See [`Lease::expire_on_drop`](crate::Lease::expire_on_drop).
+    /// Makes a drop leave the lease to expire, so that the action cannot run again at once. See
+    /// [`Lease::expire_on_drop`](crate::Lease::expire_on_drop).
     pub fn expire_on_drop(&mut self) {
         self.lease.expire_on_drop();
     }
 
-    /// See [`Lease::complete`](crate::Lease::complete).
+    /// Records the result, with retries until the client's time limit for a call. See
+    /// [`Lease::complete`](crate::Lease::complete).
     ///
     /// # Errors
     /// [`CompleteError`].
@@ -421,7 +442,8 @@ impl Lease {
         self.runtime.block_on(self.lease.complete(payload))
     }
 
-    /// See [`Lease::release`](crate::Lease::release).
+    /// Deletes the record, and with it any trace of an earlier run. Another caller may run the
+    /// action at once. See [`Lease::release`](crate::Lease::release).
     ///
     /// # Errors
     /// [`CallError`].

@@ -71,8 +71,7 @@ impl ClientBuilder {
         self
     }
 
-    /// The holder of acquired records, as text for people: a host, pod or worker. At most 128
-    /// characters.
+    /// The display name of the holder, such as a host, pod or worker. At most 128 characters.
     pub fn holder(mut self, holder: impl Into<Box<str>>) -> Self {
         self.holder = Holder::new(holder);
         self
@@ -123,7 +122,7 @@ impl ClientBuilder {
 
     /// How long the client tries to record a result, counted from the end of its action: five
     /// minutes by default, and 24 h at most. The call returns at its own time limit, and the
-    /// recording goes on behind it, with heartbeats. [`Client::close`] waits for it.
+    /// recording continues in the background, with heartbeats. [`Client::close`] waits for it.
     pub fn record_for(mut self, limit: Duration) -> Self {
         self.config.record_for = limit;
         self

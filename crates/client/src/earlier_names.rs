@@ -51,7 +51,7 @@ impl Dialler for &dyn Net {
 pub struct Connection(tenure_transport::Connection);
 
 impl Connection {
-    /// See [`tenure_transport::Connection::dial`].
+    /// Connects to the node at `address`. See [`tenure_transport::Connection::dial`].
     ///
     /// # Errors
     /// [`DialError`]. No request was sent.

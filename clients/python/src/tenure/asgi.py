@@ -42,7 +42,8 @@ _UNSEEN = ("http.response.pathsend", "http.response.zerocopysend", "http.respons
 
 
 class Idempotency:
-    """The middleware. ``service`` becomes part of the records' scopes.
+    """ASGI middleware that deduplicates requests by their ``Idempotency-Key`` header. A retry gets
+    the stored response, and ``app`` does not run. ``service`` becomes part of the records' scopes.
 
     ``principal`` gives the sender of a request, or None. It must authenticate the request, or use
     what an outer middleware has left in it: a replay never reaches ``app``.

@@ -21,7 +21,9 @@ _BODY = "tenure.body"
 
 
 class Idempotency:
-    """The extension. It runs between the ``before_request`` functions and the view::
+    """A Flask extension that deduplicates requests by their ``Idempotency-Key`` header. A retry
+    gets the stored response, and the view does not run. The extension runs between the
+    ``before_request`` functions and the view::
 
         Idempotency(app, client, "shop", lambda: current_user.get_id())
 
@@ -44,8 +46,9 @@ class Idempotency:
         vars(app).update(wsgi_app=self._keep_body, dispatch_request=self._dispatch_once)
 
     def drain(self) -> None:
-        """Waits until the running views have ended and are recorded, and refuses new requests
-        meanwhile. Do not call it in a thread that runs a view."""
+        """Waits until the running views have ended and their responses are stored, and then closes
+        the client. Call it at shutdown, from a thread that runs no view. During the wait, new
+        requests that would be deduplicated get a 503."""
         self._middleware.drain()
 
     def _keep_body(self, environ: wsgi.Environ, start: wsgi.Start) -> Iterable[bytes]:

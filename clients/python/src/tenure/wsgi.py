@@ -34,7 +34,8 @@ App = Callable[[Environ, Start], Iterable[bytes]]
 
 
 class Idempotency:
-    """The middleware. ``service`` becomes part of the records' scopes.
+    """WSGI middleware that deduplicates requests by their ``Idempotency-Key`` header. A retry gets
+    the stored response, and ``app`` does not run. ``service`` becomes part of the records' scopes.
 
     ``principal`` gives the sender of a request, or None. It must authenticate the request, or use
     what an outer middleware has left in it: a replay never reaches ``app``.
@@ -114,8 +115,9 @@ class Idempotency:
             current.reset(outer)
 
     def drain(self) -> None:
-        """Waits until the running handlers have ended and are recorded, and refuses new requests
-        meanwhile. Do not call it in a thread that runs a handler."""
+        """Waits until the running handlers have ended and their responses are stored, and then
+        closes the client. Call it at shutdown, from a thread that runs no handler. During the wait,
+        new requests that would be deduplicated get a 503."""
         with self._gate.draining():
             self._client._connections().drive(self._gate.idle())
             self._client.close()

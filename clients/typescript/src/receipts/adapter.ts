@@ -5,7 +5,10 @@ import { InvalidArgument } from "../errors.js";
 export type Dialect = "postgresql" | "mysql";
 export type Isolation = "read committed" | "repeatable read" | "serializable";
 
-/** `Tx` is the library's own transaction object. Test an adapter with `checkAdapter`. */
+/**
+ * Lets receipts use a database library. `Tx` is the library's own transaction object. Test an
+ * adapter with `checkAdapter`.
+ */
 export interface ReceiptAdapter<Tx = unknown> {
   /** MariaDB is "mysql". */
   readonly dialect: Dialect;

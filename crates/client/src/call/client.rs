@@ -117,7 +117,8 @@ impl Client {
         Self::over(None, None, Events::default(), config)
     }
 
-    /// As [`Client::new`], with an [`Observer`] of its events.
+    /// Makes a client that reports its events to an [`Observer`]. The client connects at its first
+    /// call.
     ///
     /// # Errors
     /// As [`Client::new`].
@@ -128,8 +129,8 @@ impl Client {
         Self::over(None, None, Events(Some(Arc::new(observer))), config)
     }
 
-    /// Waits for all that goes on behind the calls of this client and its clones: results that are
-    /// not recorded yet, and the leases and attempts of dropped calls and guards. Call it before the program
+    /// Waits for the background work of this client and its clones: results that are not recorded
+    /// yet, and the leases and attempts of dropped calls and guards. Call it before the program
     /// exits, or an action that has returned may run again. In an outage it can take as long as
     /// [`ClientBuilder::record_for`](crate::ClientBuilder::record_for) says.
     ///
@@ -145,8 +146,9 @@ impl Client {
         self.shared.background.close(self.shared.close_timeout).await;
     }
 
-    /// As [`Client::close`], but final. From now on, this client and its clones refuse new locks, leases
-    /// and actions, except in the task or thread of a running block or action. Single commands still work.
+    /// Closes the client permanently, and waits for background work as [`Client::close`] does. From
+    /// now on, this client and its clones refuse new locks, leases and actions, except in the task
+    /// or thread of a running block or action. Single commands still work.
     ///
     /// # Dropping
     /// The work goes on.

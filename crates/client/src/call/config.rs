@@ -47,10 +47,12 @@ pub struct Config {
     pub tls: Option<ClientTls>,
     /// The credential, `tnr_…`. A secured cluster needs one. It is refused without `tls`.
     pub credential: Option<Secret>,
-    /// See [`ClientBuilder::credential_file`](crate::ClientBuilder::credential_file). If `credential`
-    /// is set too, it is used until the file is first checked.
+    /// A file with the credential, which is read again when it changes: see
+    /// [`ClientBuilder::credential_file`](crate::ClientBuilder::credential_file). If `credential`
+    /// is set too, `credential` is used until the file is first checked.
     pub credential_file: Option<PathBuf>,
-    /// See [`ClientBuilder::close_timeout`](crate::ClientBuilder::close_timeout).
+    /// How long [`Client::close`](crate::Client::close) waits in total for running lock blocks and
+    /// for cancelled acquires to be withdrawn: 3 s by default.
     pub close_timeout: Duration,
 }
 

@@ -350,9 +350,9 @@ impl Client {
         Ok((outcome, at))
     }
 
-    /// Ends a lease and keeps the record, as if its holder had died. The next caller is told that the
-    /// action may have run; in a manual scope it waits for an operator. The token can still complete
-    /// or release the record.
+    /// Ends a lease and keeps the record, as if its holder had died. The next caller sees
+    /// `may_have_run`; in a manual scope it waits for an operator. The token can still complete or
+    /// release the record.
     ///
     /// # Errors
     /// As [`Client::command`]. [`Refusal::VersionNotFinalized`](tenure_api::Refusal) from a cluster

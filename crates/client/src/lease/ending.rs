@@ -14,12 +14,11 @@ pub enum OnError {
     /// action had no effect.
     #[default]
     Release,
-    /// The lease runs out. Then the next caller takes over, and is told so
-    /// ([`LeaseHandle::took_over`](crate::LeaseHandle::took_over)). This is right if the effect may
-    /// still come, for example after the timeout of a payment.
+    /// The lease runs out. Then the next caller takes over, and sees `may_have_run`. This is right
+    /// if the effect may still come, for example after the timeout of a payment.
     Keep,
-    /// As `Keep`, but the lease ends at once. This is right if the action may have had its effect,
-    /// and nothing of it is still under way.
+    /// The lease ends at once, and the next caller takes over and sees `may_have_run`. This is
+    /// right if the action may have had its effect, and nothing of it is still under way.
     Abandon,
 }
 
@@ -44,7 +43,7 @@ pub enum Cause {
     NotBegun,
     /// The action returned an error of its own, or panicked.
     Failed,
-    /// As `Failed`, and the program has said what follows from that.
+    /// The action failed, and the program has chosen how the lease ends.
     Chosen(OnError),
     /// The action was cancelled, timed out or interrupted, and has stopped.
     CutOff,
@@ -71,8 +70,8 @@ impl Cause {
 pub enum Ending {
     /// The record is deleted. The next caller runs the action as if it were the first.
     Release,
-    /// The lease ends at once, and the record stays. The next caller is told that the action may
-    /// have run. In a manual scope it waits for an operator.
+    /// The lease ends at once, and the record stays. The next caller sees `may_have_run`. In a
+    /// manual scope it waits for an operator.
     Abandon,
     /// Heartbeats stop, and nothing is sent. When the lease has run out, all is as after an abandon.
     Keep,

@@ -152,13 +152,15 @@ impl Lease {
         self.handle.token()
     }
 
-    /// See [`LeaseHandle::took_over`].
+    /// The previous holder, if this lease took over after that holder's lease expired. See
+    /// [`LeaseHandle::took_over`].
     #[must_use]
     pub fn took_over(&self) -> Option<&TookOver> {
         self.handle.took_over()
     }
 
-    /// See [`LeaseHandle::may_have_run`].
+    /// Whether an earlier attempt may have run the action. If true, check for its side effect
+    /// before you repeat it. See [`LeaseHandle::may_have_run`].
     #[must_use]
     pub fn may_have_run(&self) -> bool {
         self.handle.may_have_run()
@@ -231,7 +233,8 @@ impl Lease {
         self.complete_within(payload, self.hold.client.timeout())
     }
 
-    /// As [`Lease::complete`], with its own time limit.
+    /// Records the result, with retries for up to `timeout`. See [`Lease::complete`] for the errors
+    /// and the retries in the background.
     pub fn complete_within(
         &self,
         payload: Option<Arc<Payload>>,
@@ -280,9 +283,10 @@ impl Lease {
         })
     }
 
-    /// As [`Lease::complete`], but waits for up to `limit` (24 h at most), also after refusals that
-    /// may pass, like that of a full disk. `delayed` is called if the first try fails and others
-    /// follow. The first try ends with the client's time limit for a call.
+    /// Records the result, with retries for up to `limit` (24 h at most). Unlike
+    /// [`Lease::complete`], it also retries after temporary refusals, such as a full disk.
+    /// `delayed` is called if the first try fails and others follow. The first try ends with the
+    /// client's time limit for a call.
     ///
     /// # Errors
     /// [`CompleteError`] of the last try.

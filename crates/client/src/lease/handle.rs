@@ -108,7 +108,7 @@ impl LeaseHandle {
 
     /// Says that the effect of the action may come or have come, as before a request whose answer
     /// can get lost. If the action then ends without a result, its lease is left to run out, and
-    /// the next holder is told ([`LeaseHandle::may_have_run`]). A result is recorded as always.
+    /// the next holder sees [`LeaseHandle::may_have_run`]. A result is recorded as always.
     pub fn keep(&self) {
         self.held.keep();
     }

@@ -32,9 +32,9 @@ pub(super) struct Item<I> {
 }
 
 impl Client {
-    /// As [`Client::once`] for each of any number of items, for a consumer of a queue or a stream.
-    /// The items are acquired in batches, and their leases share heartbeats. It never waits for
-    /// another holder. Two items with one key run once, and an item whose lease is lost never
+    /// Prepares an action that runs once for each item's key, for a consumer of a queue or a
+    /// stream. The items are acquired in batches, and their leases share heartbeats. It never waits
+    /// for another holder. Two items with one key run once, and an item whose lease is lost never
     /// starts. A result that is too large is marked at once ([`NotKept`](crate::NotKept)).
     ///
     /// ```no_run
@@ -69,24 +69,26 @@ impl Client {
 }
 
 impl<I, P> OnceMany<I, P> {
-    /// See [`Once::lease`](crate::Once::lease).
+    /// How long each item's lease lasts without a heartbeat. See
+    /// [`Once::lease`](crate::Once::lease).
     pub fn lease(mut self, lease: Duration) -> Self {
         self.request = self.request.lease(lease);
         self
     }
 
-    /// See [`Once::ttl`](crate::Once::ttl).
+    /// How long each result is kept, from its completion. See [`Once::ttl`](crate::Once::ttl).
     pub fn ttl(mut self, ttl: Duration) -> Self {
         self.request = self.request.ttl(ttl);
         self
     }
 
-    /// See [`Once::codec`](crate::Once::codec).
+    /// How the results are encoded. The default is JSON. See [`Once::codec`](crate::Once::codec).
     pub fn codec(mut self, codec: Codec) -> Self {
         self.codec = codec;
         self
     }
 
+    /// Fails an item whose result does not decode to the same data, instead of logging a warning.
     /// See [`Once::strict`](crate::Once::strict).
     pub fn strict(mut self) -> Self {
         self.is_strict = true;
@@ -106,7 +108,8 @@ impl<I, P> OnceMany<I, P> {
         self
     }
 
-    /// See [`Once::on_error`](crate::Once::on_error).
+    /// Chooses how an item's lease ends when its action returns an error. See
+    /// [`Once::on_error`](crate::Once::on_error).
     pub fn on_error<Q>(self, policy: Q) -> OnceMany<I, Q> {
         let Self { items, request, codec, is_strict, concurrency, .. } = self;
         OnceMany { items, request, codec, is_strict, policy: Choice(Some(policy)), concurrency }

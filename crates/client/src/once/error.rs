@@ -47,9 +47,9 @@ pub enum OnceError<T, E> {
     /// does not run again.
     #[error("run, not recorded: the result has {size} bytes, the limit is {limit}")]
     TooLarge {
-        /// The result.
+        /// The value that the action returned.
         value: T,
-        /// The lease.
+        /// The lease, which is still held. Use it to record a smaller result.
         lease: Lease,
         /// The limit, in bytes.
         limit: usize,
@@ -61,11 +61,11 @@ pub enum OnceError<T, E> {
     /// this error: see [`Lease::complete`].
     #[error("run, not recorded")]
     NotRecorded {
-        /// The result.
+        /// The value that the action returned.
         value: T,
-        /// The lease.
+        /// The lease under which the action ran.
         lease: Lease,
-        /// Why.
+        /// Why the result was not recorded.
         #[source]
         source: CompleteError,
     },
@@ -73,9 +73,9 @@ pub enum OnceError<T, E> {
     /// is COMPLETE with a mark, so the action does not run again. Duplicates get [`OnceError::not_kept`].
     #[error("run, and recorded without its result, which cannot be written")]
     Unwritten {
-        /// The result.
+        /// The value that the action returned.
         value: T,
-        /// Why.
+        /// Why the result could not be encoded or read back.
         #[source]
         source: CodecError,
     },
@@ -126,7 +126,8 @@ impl<T, E> OnceError<T, E> {
         Some(not_kept(payload.as_deref()))
     }
 
-    /// See [`LeaseError::is_expired`].
+    /// Whether the record's lease has expired in a manual scope, so that no retry gets the record
+    /// until an operator acts. See [`LeaseError::is_expired`].
     #[must_use]
     pub fn is_expired(&self) -> bool {
         matches!(self, Self::Lease(error) if error.is_expired())

@@ -19,8 +19,8 @@ pub struct NotKept {
 }
 
 impl NotKept {
-    /// `error` is a short name of the cause, such as `too_large`. `reason` is for people, and must
-    /// not quote the result. They are cut at 64 and 512 characters.
+    /// `error` is a short name of the cause, such as `too_large`. `reason` is a readable message,
+    /// and must not quote the result. They are cut at 64 and 512 characters.
     #[must_use]
     pub fn new(error: &str, reason: &str) -> Self {
         let error = error.chars().take(ERROR_CHARS).collect();
@@ -67,7 +67,7 @@ impl NotKept {
         &self.error
     }
 
-    /// The cause, for people.
+    /// A readable message that says why the result was not kept.
     #[must_use]
     pub fn reason(&self) -> &str {
         &self.reason

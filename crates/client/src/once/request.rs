@@ -61,7 +61,8 @@ impl Client {
         }
     }
 
-    /// As [`Client::lease`], for a key that may be an integer or a UUID.
+    /// Prepares a request for a lease on a key that may be an integer or a UUID. See
+    /// [`Client::lease`].
     pub fn lease_for(&self, scope: &str, key: impl Key) -> LeaseRequest {
         self.lease(scope, &key.text())
     }
@@ -107,7 +108,7 @@ impl LeaseRequest {
         self
     }
 
-    /// The name of the holder, for people. The default is the client's holder.
+    /// The display name of the holder. The default is the client's holder.
     pub fn holder(mut self, holder: impl Into<Box<str>>) -> Self {
         self.holder = Holder::new(holder);
         self

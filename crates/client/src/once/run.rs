@@ -107,15 +107,17 @@ impl Client {
         }
     }
 
-    /// As [`Client::once`], for a key that may be an integer or a UUID.
+    /// Prepares an action that runs once for a key that may be an integer or a UUID. See
+    /// [`Client::once`].
     pub fn once_for(&self, scope: &str, key: impl Key) -> Once {
         self.once(scope, &key.text())
     }
 }
 
 impl<P> Once<P> {
-    /// See [`LeaseRequest::lease`]. It limits how long other callers must wait after a holder has
-    /// crashed. It does not limit how long the action may take.
+    /// How long the lease lasts without a heartbeat, and so how long other callers must wait after
+    /// a holder has crashed. The lease does not limit how long the action may take. See
+    /// [`LeaseRequest::lease`].
     pub fn lease(mut self, lease: Duration) -> Self {
         self.request = self.request.lease(lease);
         self
@@ -140,19 +142,21 @@ impl<P> Once<P> {
         self
     }
 
-    /// See [`LeaseRequest::attempt`].
+    /// The attempt ID. Reuse it after a crash to get the same lease back, but never in two
+    /// processes at once. See [`LeaseRequest::attempt`].
     pub fn attempt(mut self, attempt: impl Into<Box<str>>) -> Self {
         self.request = self.request.attempt(attempt);
         self
     }
 
-    /// The name of the holder, for people. The default is the client's holder.
+    /// The display name of the holder. The default is the client's holder.
     pub fn holder(mut self, holder: impl Into<Box<str>>) -> Self {
         self.request = self.request.holder(holder);
         self
     }
 
-    /// See [`LeaseRequest::margin`].
+    /// How long before the end of the lease the action must stop. The default is a tenth of the
+    /// lease. See [`LeaseRequest::margin`].
     pub fn margin(mut self, margin: Duration) -> Self {
         self.request = self.request.margin(margin);
         self
@@ -203,8 +207,8 @@ impl<P> Once<P> {
     }
 
     /// How long to try to record a result, before the call ends with [`OnceError::NotRecorded`].
-    /// The default is the client's time limit for a call. The recording goes on behind the call:
-    /// see [`ClientBuilder::record_for`](crate::ClientBuilder::record_for).
+    /// The default is the client's time limit for a call. The recording continues in the
+    /// background: see [`ClientBuilder::record_for`](crate::ClientBuilder::record_for).
     pub fn record_within(mut self, limit: Duration) -> Self {
         self.record_within = limit;
         self
@@ -252,7 +256,8 @@ impl<P> Once<P> {
         Box::pin(self.run_as(codec, action)).await
     }
 
-    /// As [`Once::run`], for an action that returns bytes. They are stored unchanged.
+    /// Runs an action that returns bytes, and stores them unchanged. Duplicates get the stored
+    /// bytes.
     ///
     /// # Errors
     /// As [`Once::run`].
@@ -268,7 +273,8 @@ impl<P> Once<P> {
         Box::pin(self.run_as(Bytes, action)).await
     }
 
-    /// As [`Once::run`], for an action that returns a payload of its own, or none.
+    /// Runs an action that returns its own payload, or none, and stores that payload without a
+    /// codec. Duplicates get the stored payload.
     ///
     /// # Errors
     /// As [`Once::run`].

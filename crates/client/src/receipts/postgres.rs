@@ -89,7 +89,8 @@ async fn ensure_idle(db: &Client) -> Result<(), ReceiptError> {
     }
 }
 
-/// As [`Table::sweep`] of the default table, for a shared connection of tokio-postgres.
+/// Deletes old receipts from the default table, `batch` at a time, and returns their number. Takes
+/// a shared connection of tokio-postgres. See [`Table::sweep`].
 ///
 /// # Errors
 /// [`ReceiptError`]. Earlier batches stay deleted.
@@ -105,7 +106,8 @@ pub async fn sweep(db: &Client, older_than: Duration, batch: u32) -> Result<u64,
 }
 
 impl LeaseHandle {
-    /// As [`LeaseHandle::transaction_with`], for a connection of tokio-postgres.
+    /// Runs `body` in a tokio-postgres transaction, and commits its result with it, as a receipt.
+    /// If the record already has a receipt, returns that result without running `body`.
     ///
     /// # Errors
     /// The errors of [`LeaseHandle::transaction_with`]. A connection that is in a transaction already

@@ -40,8 +40,9 @@ pub struct Receipt {
     pub(super) isolation: Option<tokio_postgres::IsolationLevel>,
 }
 
-/// As [`LeaseHandle::transaction_with`], without a lease or a cluster. It uses the same receipt as a
-/// lease on this scope and key. [`Receipt::without_lease`] has the options.
+/// Runs `body` in a transaction once for a scope and key, without a lease or a cluster. A duplicate
+/// returns the stored result. The receipt is the one that [`LeaseHandle::transaction_with`] uses
+/// for this scope and key. [`Receipt::without_lease`] has the options.
 ///
 /// # Errors
 /// The error of `body`, after a rollback, or a [`ReceiptError`]. It is always safe to call again.
@@ -82,7 +83,8 @@ impl LeaseHandle {
         self.receipt().transaction_with(db, body).await
     }
 
-    /// As [`LeaseHandle::transaction_with`], with options.
+    /// Prepares a transaction with a receipt under this lease. Set its options, and then run it
+    /// with [`Receipt::transaction_with`].
     pub fn receipt(&self) -> Receipt {
         let fingerprint = self.held.grant.fingerprint.clone();
         Receipt::new(Ok(self.name().clone()), fingerprint, Some(self.clone()))
@@ -90,7 +92,8 @@ impl LeaseHandle {
 }
 
 impl Receipt {
-    /// As [`transaction()`], with options.
+    /// Prepares a transaction with a receipt that needs no lease or cluster. Set its options, and
+    /// then run it with [`Receipt::transaction_with`].
     pub fn without_lease(scope: &str, key: impl Key, fingerprint: Option<Fingerprint>) -> Self {
         Self::new(Name::new(scope, &key.text()), fingerprint, None)
     }

@@ -51,8 +51,10 @@ def transaction(
     join: bool | None = None,
     isolation: str | None = None,
 ) -> T:
-    """As :meth:`tenure.Held.transaction`, without a lease or a cluster. Both use the same row, so
-    each returns the other's result. A concurrent duplicate waits in the database."""
+    """Runs ``body`` in a SQL transaction once for a scope and key, without a lease or a cluster.
+    The result commits with the transaction as a receipt, and a duplicate returns that result. A
+    concurrent duplicate waits in the database. :meth:`tenure.Held.transaction` describes the
+    options. Both use the same row, so each returns the other's result."""
     name = protocol.Name(scope, key_text(key), step)
     protocol.check_name(name, fingerprint)
     codec = protocol.codec_of(body, codec, returns, Json())
@@ -77,7 +79,8 @@ async def atransaction(
     join: bool | None = None,
     isolation: str | None = None,
 ) -> T:
-    """As :func:`transaction`, for an asynchronous ``db``."""
+    """Runs ``body`` in a transaction of an asynchronous ``db`` once for a scope and key, without a
+    lease or a cluster. A duplicate returns the stored result. See :func:`transaction`."""
     name = protocol.Name(scope, key_text(key), step)
     protocol.check_name(name, fingerprint)
     codec = protocol.codec_of(body, codec, returns, Json())
@@ -108,7 +111,8 @@ def sweep(db: Any, older_than: Duration, *, batch: int = 1000, schema: str | Non
 async def asweep(
     db: Any, older_than: Duration, *, batch: int = 1000, schema: str | None = None
 ) -> int:
-    """As :func:`sweep`, for an asynchronous ``db``."""
+    """Deletes old receipts from an asynchronous ``db``, ``batch`` in each transaction, and returns
+    their number. Their keys can then have an effect again."""
     return await drivers.arun(db, _sweep(older_than, batch, schema))
 
 
@@ -123,7 +127,8 @@ def check_adapter(db: Any, other: Any = None, *, schema: str | None = None) -> N
 
 
 async def acheck_adapter(db: Any, other: Any = None, *, schema: str | None = None) -> None:
-    """As :func:`check_adapter`, for an :class:`AsyncAdapter`."""
+    """Tests an :class:`AsyncAdapter`, and raises AssertionError with the first case that it fails.
+    :func:`check_adapter` describes the table and the connections that the test needs."""
     await contract.acheck(db, db if other is None else other, schema)
 
 

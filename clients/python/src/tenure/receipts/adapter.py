@@ -81,18 +81,23 @@ class Adapter(_Common, ABC):
 
 
 class AsyncAdapter(_Common, ABC):
-    """As :class:`Adapter`, for asyncio. It cannot join a caller's transaction."""
+    """Lets receipts use an asyncio database library. Test your adapter with
+    :func:`tenure.receipts.acheck_adapter`. Unlike :class:`Adapter`, an asynchronous adapter cannot
+    join a caller's transaction."""
 
     @abstractmethod
     async def transaction(self, fn: Callable[[Any], Awaitable[T]]) -> T:
-        """As :meth:`Adapter.transaction`."""
+        """Awaits ``fn(tx)`` once in a new transaction, and returns its result. Commits if ``fn``
+        returns, and rolls back if it raises. ``tx`` is the library's own transaction object."""
 
     @abstractmethod
     async def query(self, tx: Any, sql: str, values: Sequence[Any]) -> Rows:
-        """As :meth:`Adapter.query`."""
+        """Runs one statement in ``tx``, and returns its rows. Values are strings or None; on SQLite
+        also bytes."""
 
     async def run_body(self, tx: Any, body: Callable[[Any], Any]) -> Any:
-        """As :meth:`Adapter.run_body`."""
+        """Runs the user's function, and returns its result. Override this method to flush an ORM's
+        pending writes afterwards."""
         return await awaited(body(tx))
 
 

@@ -4,7 +4,10 @@ package tenure;
 public enum Ending {
   /** Deletes the record, and with it every sign that the action may have had its effect. */
   RELEASE,
-  /** Ends the lease at once. The next holder is told; in a manual scope an operator must act. */
+  /**
+   * Ends the lease at once. The next holder sees {@link Lease#mayHaveRun()}. In a manual scope, the
+   * record waits for an operator.
+   */
   ABANDON,
   /** Sends nothing. The lease runs out, and then the record is as after {@link #ABANDON}. */
   KEEP

@@ -16,7 +16,7 @@ public record Event(Kind kind, String scope, Duration waited) {
     REPLAYED,
     /** A caller took over from a holder whose lease had ended. */
     TOOK_OVER,
-    /** A holder lost its record before it had recorded a result. It is told when the lease ends. */
+    /** A holder lost its lease before it had recorded a result. Reported when the lease ends. */
     LOST,
     /** A call that was allowed to wait has its answer. */
     WAITED

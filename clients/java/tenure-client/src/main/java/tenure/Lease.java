@@ -219,9 +219,10 @@ public final class Lease implements Leased, AutoCloseable {
   /**
    * Completes the record. {@code payload} may be null.
    *
-   * <p>If the cluster does not take it in time, this throws, and the client goes on trying. If the
-   * payload is too large or not valid, complete with another one. Else the end of the lease writes
-   * the mark of a result that was not kept.
+   * <p>If the cluster does not confirm the result in time, this method throws, and the client keeps
+   * retrying in the background. If it throws because the payload is too large or invalid, call it
+   * again with another payload. If you end the lease instead, the record is completed without a
+   * result, and duplicates get {@link NoResultException}.
    */
   public Completed complete(Payload payload) {
     return await(result.completeWith(payload, Options.defaults()));

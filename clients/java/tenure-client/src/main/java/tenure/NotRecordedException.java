@@ -3,8 +3,8 @@ package tenure;
 /**
  * The action ran and returned {@link #value()}, but the result is not recorded, or not yet.
  *
- * <p>The cause says why. Unless the lease is lost, the client goes on with heartbeats and retries,
- * and {@link Tenure#close()} waits for that.
+ * <p>The cause says why. Unless the lease is lost, the client continues with heartbeats and
+ * retries, and {@link Tenure#close()} waits for that.
  */
 public sealed class NotRecordedException extends TenureException
     permits ResultNotEncodableException, ResultTooLargeException {

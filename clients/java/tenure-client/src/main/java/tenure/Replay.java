@@ -8,7 +8,7 @@ package tenure;
 public record Replay(long token, Payload payload, long completedMs, long expiresMs, At at)
     implements AcquireOutcome, AcquireAllOutcome, Leased, Waited {
   /**
-   * The result. It is null if the record was completed without one.
+   * Decodes the stored result. Returns null if the record was completed without a result.
    *
    * @throws NoResultException if it was not kept, or if the codec cannot read it
    */

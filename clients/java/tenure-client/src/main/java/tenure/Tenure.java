@@ -284,7 +284,9 @@ public final class Tenure implements AutoCloseable {
     release(name, token, Options.defaults());
   }
 
-  /** Ends a lease at once, and leaves the record: the next holder is told that it took over. */
+  /**
+   * Ends a lease at once, and leaves the record: the next holder sees {@link Lease#mayHaveRun()}.
+   */
   public void abandon(Name name, long token, Options options) {
     write(
         options,

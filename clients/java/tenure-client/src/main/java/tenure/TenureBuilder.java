@@ -63,7 +63,7 @@ public final class TenureBuilder {
     return this;
   }
 
-  /** The name of the holder, for people. By default the host and the process id. */
+  /** The display name of the holder. The default is the host name and the process id. */
   public TenureBuilder holder(String holder) {
     this.holder = holder;
     return this;

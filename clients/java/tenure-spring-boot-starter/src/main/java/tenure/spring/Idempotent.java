@@ -12,7 +12,7 @@ import org.springframework.transaction.annotation.Isolation;
  * tenure.InProgressException} while the first call runs.
  *
  * <p>Inside a transaction the result is recorded after the commit, and after a rollback the next
- * call is told that it may have run. The method finds its lease in {@link CurrentLease}. As with
+ * call sees {@code mayHaveRun()}. The method finds its lease in {@link CurrentLease}. As with
  * {@code @Transactional}, only calls from other beans are intercepted.
  *
  * <p>The scope and the durations may have placeholders, such as <code>${mail.ttl}</code>.

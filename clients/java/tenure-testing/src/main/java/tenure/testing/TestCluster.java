@@ -53,7 +53,7 @@ public final class TestCluster implements AutoCloseable {
 
     private Builder() {}
 
-    /** One by default. Faults of the leader need three. */
+    /** The number of nodes: 1 by default. Faults of the leader need 3. */
     public Builder nodes(int nodes) {
       this.nodes = nodes;
       return this;
@@ -124,7 +124,7 @@ public final class TestCluster implements AutoCloseable {
     return nodes.findValuesAsString("http");
   }
 
-  /** Their RPC addresses. */
+  /** The RPC addresses of the nodes. */
   public List<String> rpcEndpoints() {
     return nodes.findValuesAsString("rpc");
   }

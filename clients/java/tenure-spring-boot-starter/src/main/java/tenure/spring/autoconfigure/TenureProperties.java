@@ -49,16 +49,16 @@ public record TenureProperties(
    * The filter for Idempotency-Key.
    *
    * @param service The name under which instances share their keys. It installs the filter.
-   * @param urlPatterns Servlet patterns of the paths that are covered.
+   * @param urlPatterns Servlet patterns of the paths to deduplicate.
    * @param order The filter's place among the others. It must come after authentication.
-   * @param methods The methods that are covered.
+   * @param methods The methods to deduplicate.
    * @param optional Whether requests without a key pass.
    * @param strict Whether a key must be in double quotes.
    * @param lease How long a handler is protected without a heartbeat. By default, 30s.
    * @param ttl How long a response is kept. By default, 24h.
    * @param waitUpTo How long a duplicate waits for the first response. By default, not at all.
    * @param retryAfter The longest Retry-After. By default, 1s.
-   * @param requestLimit The largest body of a covered request. By default, 1MB.
+   * @param requestLimit The largest body of a deduplicated request. By default, 1MB.
    * @param responseLimit The largest body that is stored. By default, and at most, 1MB.
    * @param runningLimit The most handlers that run at a time. By default, 1024.
    * @param unstoredHeaders Header fields that are not stored. By default, Set-Cookie.

@@ -240,7 +240,10 @@ public final class IdempotencyFilter implements Filter, ServletRequestListener, 
       this.service = service;
     }
 
-    /** The methods that are covered: POST and PATCH. Others pass, even with a key. */
+    /**
+     * The HTTP methods to deduplicate: POST and PATCH by default. Other requests pass through, even
+     * with a key.
+     */
     public Builder methods(Collection<String> covered) {
       if (covered.isEmpty()) {
         throw new InvalidArgumentException("methods", "must name a method");
@@ -347,7 +350,9 @@ public final class IdempotencyFilter implements Filter, ServletRequestListener, 
       return this;
     }
 
-    /** The largest body of a covered request, which is held in memory: 1 MiB. */
+    /**
+     * The maximum body size of a deduplicated request, which is held in memory: 1 MiB by default.
+     */
     public Builder requestLimit(long bytes) {
       requestLimit = size("requestLimit", bytes, MAX_REQUEST_LIMIT);
       return this;

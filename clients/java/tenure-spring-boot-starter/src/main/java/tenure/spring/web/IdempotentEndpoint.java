@@ -8,9 +8,9 @@ import java.lang.annotation.Target;
 import org.springframework.transaction.annotation.Isolation;
 
 /**
- * The filter's settings for one Spring MVC handler, or for all of a controller. An annotated
- * handler is covered at any path. The annotation of a method replaces that of its class, and covers
- * PUT and DELETE too.
+ * Sets the options of {@link IdempotencyFilter} for one Spring MVC handler, or for all handlers of
+ * a controller. Requests to an annotated handler are deduplicated at any path. An annotation on a
+ * method replaces that of its class, and also applies to PUT and DELETE.
  *
  * <p>What is left empty has the filter's value. Each text may have placeholders.
  */
