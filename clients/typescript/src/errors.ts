@@ -1,9 +1,10 @@
 /**
  * The errors of calls, and whether the write can still commit.
  *
- * Check `canCommit` first. If it is false, nothing changed and nothing will. If it is true, the
+ * Check `canCommit` first. If it is false, the command changed no record. If it is true, the
  * command may have committed, or may still commit. Then send it again with the same attempt or
- * token.
+ * token. `NotRecorded` always means that the action ran, and the client may still record its
+ * result.
  */
 
 import type { Payload, Replay } from "./answers.js";

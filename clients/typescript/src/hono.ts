@@ -36,7 +36,10 @@ export interface HonoIdempotency<C> {
   (context: C, next: () => Promise<void>): Promise<Response | undefined>;
   /** Starts no more handlers. Resolves when all running ones have ended and are recorded. */
   drain(): Promise<void>;
-  /** The name of the record of a principal's key. */
+  /**
+   * Returns the scope and key of the record that stores the response to a principal's
+   * `Idempotency-Key`. Use them to look up the record.
+   */
   nameOf(principal: string, key: string): Promise<{ scope: string; key: string }>;
 }
 

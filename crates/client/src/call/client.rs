@@ -362,7 +362,7 @@ impl Client {
     /// [`CallError`], if the batch as a whole has no answer.
     ///
     /// # Dropping
-    /// As [`Client::command`].
+    /// The request is cancelled on the node. The command may still commit.
     pub async fn batch(
         &self,
         commands: Vec<Command>,
@@ -479,10 +479,11 @@ impl Client {
     /// the result of a later run. All others may be.
     ///
     /// # Errors
-    /// As [`Client::command`]. Nodes of an older build refuse this.
+    /// [`CallError`], which tells whether the command may have committed. Nodes of an older build
+    /// refuse this.
     ///
     /// # Dropping
-    /// As [`Client::command`].
+    /// The request is cancelled on the node. The command may still commit.
     pub async fn erase_records(&self, request: EraseRequest) -> Result<Option<Erased>, CallError> {
         let repeat = if request.from.is_some() { Repeat::Named } else { Repeat::Nameless };
         let ask = |_| Ask::Erase(request.clone());

@@ -234,10 +234,10 @@ impl Client {
     /// be called again with the same `acquire`.
     ///
     /// # Errors
-    /// As [`Client::command`].
+    /// [`CallError`], which tells whether the command may have committed.
     ///
     /// # Dropping
-    /// As [`Client::command`].
+    /// The request is cancelled on the node. The command may still commit.
     pub async fn acquire(
         &self,
         acquire: Acquire,
@@ -251,10 +251,10 @@ impl Client {
     /// them or none. It never waits. [`Command::All`] completes, releases, abandons or extends them.
     ///
     /// # Errors
-    /// As [`Client::command`].
+    /// [`CallError`], which tells whether the command may have committed.
     ///
     /// # Dropping
-    /// As [`Client::command`].
+    /// The request is cancelled on the node. The command may still commit.
     pub async fn acquire_all(
         &self,
         acquire: Acquire,
@@ -279,10 +279,10 @@ impl Client {
     /// Completes a record with the result of its action.
     ///
     /// # Errors
-    /// As [`Client::command`].
+    /// [`CallError`], which tells whether the command may have committed.
     ///
     /// # Dropping
-    /// As [`Client::command`].
+    /// The request is cancelled on the node. The command may still commit.
     pub async fn complete(&self, complete: Complete) -> Result<(CompleteOutcome, At), CallError> {
         let command = Command::Complete(complete);
         let Decided { answer, at } = self.command(command, Duration::ZERO).await?;
@@ -316,10 +316,10 @@ impl Client {
     /// Releases a record without a result. The next caller can acquire it.
     ///
     /// # Errors
-    /// As [`Client::command`].
+    /// [`CallError`], which tells whether the command may have committed.
     ///
     /// # Dropping
-    /// As [`Client::command`].
+    /// The request is cancelled on the node. The command may still commit.
     pub async fn release(&self, release: Release) -> Result<(ReleaseOutcome, At), CallError> {
         let command = Command::Release(release);
         let Decided { answer, at } = self.command(command, Duration::ZERO).await?;
@@ -355,11 +355,12 @@ impl Client {
     /// release the record.
     ///
     /// # Errors
-    /// As [`Client::command`]. [`Refusal::VersionNotFinalized`](tenure_api::Refusal) from a cluster
-    /// whose version is below 5, and from a node of an older build.
+    /// [`CallError`], which tells whether the command may have committed.
+    /// [`Refusal::VersionNotFinalized`](tenure_api::Refusal) from a cluster whose version is below
+    /// 5, and from a node of an older build.
     ///
     /// # Dropping
-    /// As [`Client::command`].
+    /// The request is cancelled on the node. The command may still commit.
     pub async fn abandon(&self, held: Release) -> Result<(AbandonOutcome, At), CallError> {
         let Decided { answer, at } = self.command(Command::Abandon(held), Duration::ZERO).await?;
         let outcome = match answer {
@@ -374,10 +375,10 @@ impl Client {
     /// Extends the lease of a record. This is the holder's heartbeat.
     ///
     /// # Errors
-    /// As [`Client::command`].
+    /// [`CallError`], which tells whether the command may have committed.
     ///
     /// # Dropping
-    /// As [`Client::command`].
+    /// The request is cancelled on the node. The command may still commit.
     pub async fn extend(&self, extend: Extend) -> Result<(ExtendOutcome, At), CallError> {
         let command = Command::Extend(extend);
         let Decided { answer, at } = self.command(command, Duration::ZERO).await?;
@@ -414,10 +415,10 @@ impl Client {
     /// called again.
     ///
     /// # Errors
-    /// As [`Client::command`].
+    /// [`CallError`], which tells whether the command may have committed.
     ///
     /// # Dropping
-    /// As [`Client::command`].
+    /// The request is cancelled on the node. The command may still commit.
     pub async fn purge(&self, purge: Purge) -> Result<(PurgeOutcome, At), CallError> {
         let command = Command::Purge(purge);
         let Decided { answer, at } = self.command(command, Duration::ZERO).await?;
@@ -452,11 +453,12 @@ impl Client {
     /// again, because a second erase could delete the result of a later run.
     ///
     /// # Errors
-    /// As [`Client::command`]. [`Refusal::VersionNotFinalized`](tenure_api::Refusal) from a cluster
-    /// whose version is below 2.
+    /// [`CallError`], which tells whether the command may have committed.
+    /// [`Refusal::VersionNotFinalized`](tenure_api::Refusal) from a cluster whose version is below
+    /// 2.
     ///
     /// # Dropping
-    /// As [`Client::command`].
+    /// The request is cancelled on the node. The command may still commit.
     pub async fn erase(&self, erase: Erase) -> Result<(EraseOutcome, At), CallError> {
         let Decided { answer, at } = self.command(Command::Erase(erase), Duration::ZERO).await?;
         let outcome = match answer {

@@ -56,9 +56,9 @@ pub enum OnceError<T, E> {
         /// The size of the result as it would be stored, in bytes.
         size: usize,
     },
-    /// Run, but not recorded, or it is unknown whether it is. Unless `source` says that the lease
-    /// was lost, it is still held, and the recording goes on in the background, with or without
-    /// this error: see [`Lease::complete`].
+    /// The action ran, but its result is not recorded, or the outcome is unknown. Unless `source`
+    /// says that the lease was lost, the lease is still held, and the recording continues in the
+    /// background, even if this error is dropped: see [`Lease::complete`].
     #[error("run, not recorded")]
     NotRecorded {
         /// The value that the action returned.

@@ -30,7 +30,10 @@ public final class LockOptions {
     return DEFAULTS;
   }
 
-  /** How long to wait for the lock: by default without a limit. Zero tries once. */
+  /**
+   * How long to wait for the lock: by default without a limit. Zero tries once. If the lock is
+   * still held after this time, the call throws {@link InProgressException}.
+   */
   public LockOptions timeout(Duration timeout) {
     return new LockOptions(options, Time.checked("timeout", timeout), limit, holder);
   }

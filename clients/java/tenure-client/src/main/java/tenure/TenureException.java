@@ -3,8 +3,10 @@ package tenure;
 /**
  * The base class of the errors of calls.
  *
- * <p>Check {@link #canCommit()} first. If it is false, the call changed nothing and never will. If
- * it is true, send the command again with the same attempt or token.
+ * <p>Check {@link #canCommit()} first. If it is false, the command changed no record. If it is
+ * true, send the command again with the same attempt or token. A {@link NotRecordedException} means
+ * that the action ran, even if {@code canCommit()} is false, and the client may still record its
+ * result.
  */
 public abstract sealed class TenureException extends RuntimeException
     permits AlreadyCompleteException,

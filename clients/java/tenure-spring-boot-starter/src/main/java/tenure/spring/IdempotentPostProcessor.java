@@ -41,7 +41,10 @@ public final class IdempotentPostProcessor extends AbstractBeanFactoryAwareAdvis
   private final SingletonSupplier<Tenure> client;
   private boolean watchesManagers;
 
-  /** Takes the {@link Tenure} bean from {@code beans}, at the first call. */
+  /**
+   * Creates a post-processor that looks up the {@link Tenure} bean in {@code beans} when it first
+   * needs the client.
+   */
   public IdempotentPostProcessor(ConfigurableBeanFactory beans) {
     this.beans = beans;
     this.client = SingletonSupplier.of(() -> beans.getBean(Tenure.class));
