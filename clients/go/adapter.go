@@ -19,9 +19,9 @@ const sweepBatch = 1000
 type Dialect string
 
 const (
-	// PostgreSQL has the placeholders $1, $2 and so on.
+	// PostgreSQL is the dialect of receipts on PostgreSQL. Its placeholders are $1, $2 and so on.
 	PostgreSQL Dialect = "postgresql"
-	// MySQL, or MariaDB, has the placeholder ?.
+	// MySQL is the dialect of receipts on MySQL and MariaDB. Its placeholder is ?.
 	MySQL Dialect = "mysql"
 )
 

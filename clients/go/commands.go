@@ -29,7 +29,8 @@ type Grant struct {
 	// Resumed means that this attempt held the record already: its caller has come back after a
 	// crash, or an answer was lost, which may have named an earlier holder.
 	Resumed bool
-	// Manual means that a record is in a scope in which nobody takes over without an operator.
+	// Manual means that a record's scope has the manual takeover policy: after a lease expires, the
+	// record waits for an operator.
 	Manual bool
 }
 

@@ -46,7 +46,7 @@ type Config struct {
 	// DialContext opens connections, for example through a proxy.
 	DialContext func(ctx context.Context, network, address string) (net.Conn, error)
 
-	// Holder names this process for people. The default has the host name and the process id.
+	// Holder is the display name of this process. The default has the host name and the process id.
 	Holder string
 	// Codec stores results. The default is [JSON].
 	Codec Codec

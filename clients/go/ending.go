@@ -13,8 +13,8 @@ type Ending string
 const (
 	// Release deletes the record. The next caller runs the action as if it were the first.
 	Release Ending = "release"
-	// Abandon ends the lease at once. The next holder is told that it took over. In a manual scope
-	// the record waits for an operator.
+	// Abandon ends the lease at once. The next holder sees [Lease.MayHaveRun]. In a manual scope the
+	// record waits for an operator.
 	Abandon Ending = "abandon"
 	// Keep sends nothing. The lease runs out, and then the record is as after Abandon.
 	Keep Ending = "keep"
@@ -29,7 +29,8 @@ var (
 )
 
 // Unsure wraps the error of an action that may have had its effect, such as the timeout of a
-// payment. The lease then runs out, and the next holder is told. Unsure(nil) is nil.
+// payment. The lease then runs out, and the next holder sees [Lease.MayHaveRun]. Unsure(nil) is
+// nil.
 func Unsure(err error) error {
 	if err == nil {
 		return nil

@@ -81,7 +81,8 @@ func (e *RefusedError) Error() string {
 	return fmt.Sprintf("tenure: %s: %s: %s", e.Code, e.Field, e.Detail)
 }
 
-// Is matches the variable for the error's code.
+// Is reports whether target is the sentinel error for e.Code, so that [errors.Is] matches
+// [ErrInvalidArgument], for example.
 func (e *RefusedError) Is(target error) bool { return target == code(e.Code) }
 
 func invalid(field, format string, args ...any) error {

@@ -203,7 +203,7 @@ func (l *Lease) Keep() {
 // Release deletes the record, whatever has happened, and gives up a result that is being recorded.
 //
 // It also works with a context that has already ended. If ctx ends during the call, or the cluster
-// does not answer in time, the release goes on in the background.
+// does not answer in time, the release continues in the background.
 func (l *Lease) Release(ctx context.Context) error {
 	if ctx.Err() != nil || l.isResumable() {
 		ctx = context.WithoutCancel(ctx)

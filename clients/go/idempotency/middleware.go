@@ -33,7 +33,8 @@ import (
 
 // Options change a [Middleware]. The zero value has the defaults.
 type Options struct {
-	// Methods are those that are covered. The default is POST and PATCH. Others pass through.
+	// Methods are the HTTP methods to deduplicate. The default is POST and PATCH. Other requests pass
+	// through.
 	Methods []string
 	// Optional lets a request without a key pass through. By default it is refused.
 	Optional bool
@@ -98,7 +99,8 @@ type Options struct {
 	Exclude []string
 }
 
-// A Response is what a handler has written, without the header fields of outer middleware.
+// A Response is what a handler has written, without the headers of outer middleware.
+// [Options.Store] and [Options.Strip] receive it before it is stored.
 type Response struct {
 	Status int
 	Header http.Header
@@ -189,7 +191,7 @@ type leaseKey struct{}
 type wrapperKey struct{ *Middleware }
 
 // LeaseFrom returns the lease of the handler whose request has this context, or nil if the request
-// is not covered. The middleware ends it; a handler uses MayHaveRun, Keep, Token and
+// is not deduplicated. The middleware ends the lease; a handler uses MayHaveRun, Keep, Token and
 // [tenure.Transaction]. ctx may also be a *gin.Context, or derive from one.
 func LeaseFrom(ctx context.Context) *tenure.Lease {
 	lease, _ := adapter.Value(ctx, leaseKey{}).(*tenure.Lease)
@@ -198,10 +200,10 @@ func LeaseFrom(ctx context.Context) *tenure.Lease {
 
 // Wrap returns next behind the middleware.
 //
-// The context of a covered request is not cancelled when its client disconnects, because the
+// The context of a deduplicated request is not cancelled when its client disconnects, because the
 // response is stored for the retry. It is cancelled when the lease is lost. It keeps its deadline,
-// except with [Options.IgnoreDeadline], and behind an [http.TimeoutHandler], which answers the client
-// by itself.
+// except with [Options.IgnoreDeadline], and behind an [http.TimeoutHandler], which answers the
+// client by itself.
 //
 // For echo and gin, use their adapters. As their middleware, Wrap does not store the errors that they
 // render. In gin it cannot see them, so it abandons the lease of any handler that writes nothing.
