@@ -37,6 +37,7 @@ type options struct {
 	nodes       int
 	manualClock bool
 	binary      string
+	running     []string
 }
 
 // Nodes sets the number of nodes. The default is one. Faults of the leader need three.
@@ -48,6 +49,10 @@ func ManualClock() Option { return func(o *options) { o.manualClock = true } }
 // Binary sets the path of the program tenure.
 func Binary(path string) Option { return func(o *options) { o.binary = path } }
 
+// Running uses the `tenure dev --test` at these HTTP addresses instead of starting one. That cluster
+// keeps running after the test, with its records, clock and faults. RPCEndpoints stays empty.
+func Running(endpoints ...string) Option { return func(o *options) { o.running = endpoints } }
+
 // Start starts a cluster on free ports of the loopback interface.
 func Start(t testing.TB, opts ...Option) *Cluster {
 	t.Helper()
@@ -55,20 +60,30 @@ func Start(t testing.TB, opts ...Option) *Cluster {
 	for _, change := range opts {
 		change(&o)
 	}
-	running, err := dev.StartInMemory(o.binary, o.nodes)
-	if err != nil {
-		t.Fatalf("tenuretest: %v", err)
-	}
-	t.Cleanup(running.Stop)
-	c := &Cluster{Endpoints: running.Endpoints(), t: t}
+	c := &Cluster{Endpoints: o.running, t: t}
 	c.http = &http.Client{Transport: &http.Transport{DisableKeepAlives: true}, Timeout: time.Minute}
-	for _, node := range running.Nodes {
-		c.RPCEndpoints = append(c.RPCEndpoints, node.RPC)
+	if len(o.running) > 0 {
+		c.call("GET", "test/faults", nil, nil) // A real cluster does not have this route.
+	} else {
+		c.start(o)
 	}
 	if o.manualClock {
 		c.call("POST", "test/clock", object{"mode": "manual"}, nil)
 	}
 	return c
+}
+
+func (c *Cluster) start(o options) {
+	c.t.Helper()
+	running, err := dev.StartInMemory(o.binary, o.nodes)
+	if err != nil {
+		c.t.Fatalf("tenuretest: %v", err)
+	}
+	c.t.Cleanup(running.Stop)
+	c.Endpoints = running.Endpoints()
+	for _, node := range running.Nodes {
+		c.RPCEndpoints = append(c.RPCEndpoints, node.RPC)
+	}
 }
 
 // Client returns a new client of the cluster.

@@ -11,13 +11,16 @@
  *     await client.acquire("mail", "order-1"); // takes over
  *     await cluster.stop();
  *
- * The cluster is the program `tenure` (`tenure dev --test`), from `$TENURE_BIN` or the `PATH`. Only
- * its time moves: the clocks of its clients do not, nor do the time limits of requests.
+ * The cluster is the program `tenure` (`tenure dev --test`), from `$TENURE_BIN`, the `PATH` or the
+ * package `tenure-server-linux-ARCH`. Only its time moves: the clocks of its clients do not, nor do
+ * the time limits of requests.
  */
 
 import { type ChildProcess, spawn } from "node:child_process";
 import { once } from "node:events";
+import { createRequire } from "node:module";
 import type { Socket } from "node:net";
+import { delimiter, dirname, resolve } from "node:path";
 import { createInterface } from "node:readline";
 
 import { Client } from "./client.js";
@@ -32,6 +35,11 @@ export interface TestClusterOptions {
   readonly manualTime?: boolean;
   /** The path of the program. */
   readonly binary?: string;
+  /**
+   * The HTTP addresses of a `tenure dev --test` to use instead of starting one. That cluster keeps
+   * running afterwards, with its records, clock and faults.
+   */
+  readonly running?: readonly string[];
 }
 
 /** Which requests meet a fault. Without any of these, the next one does. */
@@ -68,11 +76,42 @@ export type Fault =
 
 /** Starts a cluster. Stop it at the end of the test, or have it with `await using`. */
 export async function startTestCluster(options: TestClusterOptions = {}): Promise<TestCluster> {
-  const { binary = process.env["TENURE_BIN"] ?? "tenure", manualTime = false, nodes = 1 } = options;
+  const cluster = await (options.running?.length ? join(options.running) : start(options));
+  if (options.manualTime) {
+    await cluster.call("POST", "clock", { mode: "manual" });
+  }
+  return cluster;
+}
+
+async function join(endpoints: readonly string[]): Promise<TestCluster> {
+  const cluster = new TestCluster(
+    undefined,
+    endpoints.map((http) => ({ http })),
+  );
+  await cluster.call("GET", "faults").catch((cause: unknown) => {
+    throw new Error(`no \`tenure dev --test\` responds at ${String(endpoints[0])}`, { cause });
+  });
+  return cluster;
+}
+
+/** The environment, with the installed server package last on its `PATH`. Only npm's scripts have it there. */
+function withServerPackage(): NodeJS.ProcessEnv {
+  const name = `tenure-server-${process.platform}-${process.arch}/bin/tenure`;
+  try {
+    const folder = dirname(createRequire(resolve("package.json")).resolve(name));
+    return { ...process.env, PATH: [process.env["PATH"], folder].filter(Boolean).join(delimiter) };
+  } catch {
+    return process.env;
+  }
+}
+
+async function start(options: TestClusterOptions): Promise<TestCluster> {
+  const { binary = process.env["TENURE_BIN"] ?? "tenure", nodes = 1 } = options;
   const flags = ["dev", "--test", "--exit-with-parent", "--output", "json", "--base-port", "0"];
   // The cluster ends when its input is closed, and so however this process ends.
   const child = spawn(binary, [...flags, "--nodes", String(nodes)], {
     stdio: ["pipe", "pipe", "inherit"],
+    env: withServerPackage(),
   });
   const line = await Promise.race([
     once(createInterface(child.stdout), "line"),
@@ -89,27 +128,23 @@ export async function startTestCluster(options: TestClusterOptions = {}): Promis
   // A test that fails before `stop()` must still end.
   child.unref();
   [child.stdin, child.stdout].forEach((pipe) => (pipe as Socket).unref());
-  const cluster = new TestCluster(child, ready.nodes);
-  if (manualTime) {
-    await cluster.call("POST", "clock", { mode: "manual" });
-  }
-  return cluster;
+  return new TestCluster(child, ready.nodes);
 }
 
 /** A cluster of {@link startTestCluster}. */
 export class TestCluster implements AsyncDisposable {
   /** The HTTP addresses of the nodes. */
   readonly endpoints: readonly string[];
-  /** The RPC addresses of the nodes, for `TENURE_ENDPOINTS` of clients in other languages. */
+  /** The nodes' RPC addresses, for the Rust client. Empty with `running`. */
   readonly rpcEndpoints: readonly string[];
-  readonly #child: ChildProcess;
+  readonly #child: ChildProcess | undefined;
   readonly #clients: Client[] = [];
 
   /** Made by {@link startTestCluster}. */
-  constructor(child: ChildProcess, nodes: readonly { http: string; rpc: string }[]) {
+  constructor(child: ChildProcess | undefined, nodes: readonly { http: string; rpc?: string }[]) {
     this.#child = child;
     this.endpoints = nodes.map((node) => node.http);
-    this.rpcEndpoints = nodes.map((node) => node.rpc);
+    this.rpcEndpoints = nodes.flatMap((node) => node.rpc ?? []);
   }
 
   /** A client of this cluster. */
@@ -196,10 +231,10 @@ export class TestCluster implements AsyncDisposable {
     return read;
   }
 
-  /** Ends the cluster. Its clients give up the results that they still try to record. */
+  /** Ends the cluster, unless it was `running` already. Its clients give up the results that they still try to record. */
   async stop(): Promise<void> {
     await Promise.all(this.#clients.splice(0).map((client) => client.close({ timeoutMs: 0 })));
-    if (this.#child.exitCode === null && this.#child.signalCode === null) {
+    if (this.#child?.exitCode === null && this.#child.signalCode === null) {
       const ended = once(this.#child, "exit");
       this.#child.ref();
       this.#child.kill();

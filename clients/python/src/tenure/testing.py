@@ -13,8 +13,9 @@ duplicate a minute late. A test can bring this about in milliseconds::
 With pytest, the fixture ``tenure_cluster`` is such a cluster, new for each test. With
 unittest or Django, derive the test case from :class:`ClusterTestCase`.
 
-The cluster is the program ``tenure`` (``tenure dev --test``), from ``$TENURE_BIN`` or the ``PATH``.
-Only its time moves: the clocks of its clients do not, nor do the time limits of requests.
+The cluster is the program ``tenure`` (``tenure dev --test``), from ``$TENURE_BIN``, the ``PATH``
+or the package ``tenure-server``. Only its time moves: the clocks of its clients do not, nor do the
+time limits of requests.
 """
 
 from __future__ import annotations
@@ -24,9 +25,11 @@ import json
 import os
 import shutil
 import subprocess
+import sysconfig
 import unittest
 import urllib.error
 import urllib.request
+from collections.abc import Sequence
 from datetime import timedelta
 from typing import Any, TypeVar, Union
 from unittest import mock
@@ -52,13 +55,22 @@ class Cluster:
 
     ``nodes`` is 1 by default; faults of the leader need 3. ``binary`` is the path of the program.
     With ``manual_time``, time stands still until :meth:`advance` moves it.
+
+    ``running`` has the HTTP addresses of a ``tenure dev --test`` to use instead of starting one.
+    That cluster keeps running afterwards, with its records, clock and faults.
     """
 
     def __init__(
-        self, *, nodes: int = 1, manual_time: bool = False, binary: str | None = None
+        self,
+        *,
+        nodes: int = 1,
+        manual_time: bool = False,
+        binary: str | None = None,
+        running: str | Sequence[str] = (),
     ) -> None:
+        self._running = running.replace(",", " ").split() if isinstance(running, str) else running
         self.command = [
-            binary or find_binary(),
+            binary or ("tenure" if self._running else find_binary()),
             *("dev", "--test", "--exit-with-parent", "--output", "json"),
             *("--base-port", "0", "--nodes", str(nodes)),
         ]
@@ -67,9 +79,26 @@ class Cluster:
         self.endpoints: list[str] = []
         """The HTTP addresses of the nodes, for clients."""
         self.rpc_endpoints: list[str] = []
-        """Their RPC addresses, for clients in other languages: ``TENURE_ENDPOINTS``."""
+        """The nodes' RPC addresses, for the Rust client. Empty with ``running``."""
 
     def __enter__(self) -> Cluster:
+        if self._running:
+            self._join()
+        else:
+            self._start()
+        if self.manual_time:
+            self.call("POST", "clock", {"mode": "manual"})
+        return self
+
+    def _join(self) -> None:
+        self.endpoints = list(self._running)
+        try:
+            self.call("GET", "faults")
+        except (OSError, ValueError) as error:
+            where = self.endpoints[0]
+            raise RuntimeError(f"no `tenure dev --test` responds at {where}: {error}") from error
+
+    def _start(self) -> None:
         # The cluster ends when its input is closed, and so however this process ends.
         self.process = subprocess.Popen(  # noqa: S603 - the program is the caller's choice
             self.command, stdin=subprocess.PIPE, stdout=subprocess.PIPE
@@ -84,9 +113,6 @@ class Cluster:
         nodes = json.loads(line)["nodes"]
         self.endpoints = [node["http"] for node in nodes]
         self.rpc_endpoints = [node["rpc"] for node in nodes]
-        if self.manual_time:
-            self.call("POST", "clock", {"mode": "manual"})
-        return self
 
     def __exit__(self, *_: object) -> None:
         for keeper in list(KEEPERS):
@@ -94,6 +120,8 @@ class Cluster:
             if any(map(keeper.cluster.route.names, self.endpoints + self.rpc_endpoints)):
                 keeper.give_up()
         self._attached.close()
+        if self._running:
+            return
         self.process.terminate()
         self.process.wait()
         for stream in (self.process.stdin, self.process.stdout):
@@ -231,8 +259,12 @@ class ClusterTestCase(unittest.TestCase):
 def find_binary() -> str:
     """The path of the program ``tenure``."""
     binary = os.environ.get("TENURE_BIN") or shutil.which("tenure")
+    # An editor may run the tests without activating the virtual environment.
+    binary = binary or shutil.which("tenure", path=sysconfig.get_path("scripts"))
     if binary is None:
-        raise FileNotFoundError("the program tenure is not on the PATH: set TENURE_BIN")
+        raise FileNotFoundError(
+            "the program tenure is not on the PATH: set TENURE_BIN, or install tenure-server"
+        )
     return binary
 
 

@@ -39,7 +39,10 @@ public final class TestCluster implements AutoCloseable {
           .proxy(HttpClient.Builder.NO_PROXY)
           .build();
   private final List<Tenure> clients = new CopyOnWriteArrayList<>();
+
+  /** Null if the cluster was running already. */
   private final Process process;
+
   private final JsonNode nodes;
 
   /** The settings of a cluster. */
@@ -50,6 +53,7 @@ public final class TestCluster implements AutoCloseable {
             .orElse("tenure");
     private int nodes = 1;
     private boolean manualTime;
+    private List<String> running = List.of();
 
     private Builder() {}
 
@@ -70,12 +74,31 @@ public final class TestCluster implements AutoCloseable {
       return this;
     }
 
+    /**
+     * Uses the {@code tenure dev --test} at these HTTP addresses instead of starting one. That
+     * cluster keeps running afterwards, with its records, clock and faults.
+     */
+    public Builder running(String... endpoints) {
+      running = List.of(endpoints);
+      return this;
+    }
+
     public TestCluster start() {
-      TestCluster cluster = new TestCluster(this);
+      TestCluster cluster = running.isEmpty() ? new TestCluster(this) : new TestCluster(running);
       if (manualTime) {
         cluster.call("POST", "test/clock", Map.of("mode", "manual"));
       }
       return cluster;
+    }
+  }
+
+  private TestCluster(List<String> running) {
+    process = null;
+    nodes = JSON.valueToTree(running.stream().map(address -> Map.of("http", address)).toList());
+    try {
+      call("GET", "test/faults", null);
+    } catch (RuntimeException error) {
+      throw new IllegalStateException("no `tenure dev --test` responds at " + running, error);
     }
   }
 
@@ -228,10 +251,15 @@ public final class TestCluster implements AutoCloseable {
     throw new UncheckedIOException("the cluster has stopped", failure);
   }
 
-  /** Ends the cluster. Its clients give up the results that they still try to record. */
+  /**
+   * Ends the cluster, unless it was {@linkplain Builder#running running} already. Its clients give
+   * up the results that they still try to record.
+   */
   @Override
   public void close() {
     clients.forEach(client -> client.close(Duration.ZERO));
-    process.destroyForcibly().onExit().join();
+    if (process != null) {
+      process.destroyForcibly().onExit().join();
+    }
   }
 }
