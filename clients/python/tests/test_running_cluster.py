@@ -5,7 +5,7 @@ import pytest
 from tenure.testing import Cluster
 
 
-def test_it_needs_no_binary_and_leaves_the_cluster_running(monkeypatch):
+def test_it_needs_no_binary_and_leaves_the_cluster_running(monkeypatch: pytest.MonkeyPatch) -> None:
     with Cluster() as first, first.client() as client:
         monkeypatch.delenv("TENURE_BIN", raising=False)
         monkeypatch.setenv("PATH", "")
@@ -16,7 +16,7 @@ def test_it_needs_no_binary_and_leaves_the_cluster_running(monkeypatch):
         assert [armed["id"] for armed in first.call("GET", "faults")["faults"]] == [fault]
 
 
-def test_an_address_without_a_test_cluster_is_named():
+def test_an_address_without_a_test_cluster_is_named() -> None:
     with Cluster() as stopped:
         pass
     message = f"no `tenure dev --test` responds at {stopped.endpoints[0]}"
