@@ -37,7 +37,7 @@ type options struct {
 	nodes       int
 	manualClock bool
 	binary      string
-	running     []string
+	running     string // addresses, joined by commas so that the struct stays comparable
 }
 
 // Nodes sets the number of nodes. The default is one. Faults of the leader need three.
@@ -51,7 +51,9 @@ func Binary(path string) Option { return func(o *options) { o.binary = path } }
 
 // Running uses the `tenure dev --test` at these HTTP addresses instead of starting one. That cluster
 // keeps running after the test, with its records, clock and faults. RPCEndpoints stays empty.
-func Running(endpoints ...string) Option { return func(o *options) { o.running = endpoints } }
+func Running(endpoints ...string) Option {
+	return func(o *options) { o.running = strings.Join(endpoints, ",") }
+}
 
 // Start starts a cluster on free ports of the loopback interface.
 func Start(t testing.TB, opts ...Option) *Cluster {
@@ -60,9 +62,10 @@ func Start(t testing.TB, opts ...Option) *Cluster {
 	for _, change := range opts {
 		change(&o)
 	}
-	c := &Cluster{Endpoints: o.running, t: t}
+	c := &Cluster{t: t}
 	c.http = &http.Client{Transport: &http.Transport{DisableKeepAlives: true}, Timeout: time.Minute}
-	if len(o.running) > 0 {
+	if o.running != "" {
+		c.Endpoints = strings.Split(o.running, ",")
 		c.call("GET", "test/faults", nil, nil) // A real cluster does not have this route.
 	} else {
 		c.start(o)
