@@ -212,7 +212,8 @@ def following_openraft(lines: list[str]) -> Iterator[str]:
 def breaks(release: str) -> set[str]:
     lines, exhaustive = json.loads(lzma.decompress((HERE / release / RECORD).read_bytes()))
     new = interface_of(ROOT)
-    found = {line for line in following_openraft(lines) if not new.offers(line)}
+    missing = [line for line in lines if not new.offers(line)]
+    found = {line for line in following_openraft(missing) if not new.offers(line)}
     for name, members in exhaustive.items():
         if name not in new.exhaustive:
             found.add(f"{name} is no longer exhaustive")
