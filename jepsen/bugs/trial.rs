@@ -212,7 +212,7 @@ mod tests {
     fn the_finding_is_one_line_of_the_output() {
         let test = Ring::Fixed("p", "t", "n");
         let output = "thread 'n' panicked at a.rs:1:2:\nI2: 3, then 2\nnote: run with";
-        assert_eq!(why(test, output), "rising tokens: 3, then 2");
+        assert_eq!(why(test, output), "I2: 3, then 2");
         let run = Ring::Run("");
         assert_eq!(
             why(run, "seen: {}\nstale read (replay): key-3\nverdict"),
