@@ -118,9 +118,12 @@ fn configure(sources: &Path) -> Result<cc::Build> {
             "sse4.2" => build.flag("-msse4.2"),
             "pclmulqdq" => build.flag("-mpclmul"),
             "avx2" => build.flag("-mavx2"),
-            "crc" => build.flag("-march=armv8-a+crc+crypto"),
             _ => continue,
         };
+    }
+    // On Arm, RocksDB checks at run time whether the processor has them.
+    if variable("CARGO_CFG_TARGET_ARCH")? == "aarch64" {
+        build.flag("-march=armv8-a+crc+crypto");
     }
     Ok(build)
 }
