@@ -20,7 +20,7 @@
 use sqlx::{AssertSqlSafe, Database, Error, Pool, Row as _, Transaction};
 use tenure_client::receipts::{Adapter, Dialect, Row};
 
-/// The adapter for a pool of sqlx. Each transaction takes its own connection.
+/// Runs receipt transactions on an sqlx connection pool. Each transaction takes its own connection.
 #[derive(Debug)]
 pub struct Sqlx<DB: Database> {
     pool: Pool<DB>,
@@ -28,7 +28,7 @@ pub struct Sqlx<DB: Database> {
 }
 
 impl<DB: Database> Sqlx<DB> {
-    /// Begins transactions at the connection's isolation level.
+    /// Creates a receipt adapter for `pool`. Its transactions use the connection's isolation level.
     #[must_use]
     pub fn new(pool: Pool<DB>) -> Self {
         Self { pool, begin: "BEGIN" }

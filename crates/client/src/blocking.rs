@@ -62,7 +62,8 @@ use crate::once::policy::ErrorPolicy;
 use crate::once::run::{Begun, Done, replayed};
 use crate::value::key::Key;
 
-/// A client whose methods wait for their answers. It is cheap to clone.
+/// A synchronous client: each method blocks its thread until the response arrives. It is cheap to
+/// clone.
 #[derive(Debug, Clone)]
 pub struct Client {
     client: crate::Client,
@@ -70,7 +71,7 @@ pub struct Client {
 }
 
 impl Client {
-    /// Makes a blocking client of an async one.
+    /// Wraps an async client in a blocking client.
     ///
     /// # Errors
     /// The process cannot start a thread.
@@ -147,7 +148,8 @@ impl Client {
         self.runtime.block_on(self.client.shutdown());
     }
 
-    /// A blocking guard of a lease, for the one that comes with an [`OnceError`].
+    /// Wraps an async lease, such as the lease in an [`OnceError`], in a guard with blocking
+    /// methods.
     #[must_use]
     pub fn guard(&self, lease: crate::Lease) -> Lease {
         Lease { lease, runtime: self.runtime.clone() }
@@ -225,7 +227,7 @@ impl Client {
     }
 }
 
-/// An action that must run only once. [`Client::once`] makes one.
+/// A builder for an action that runs once per key. Create it with [`Client::once`], and call `run`.
 #[derive(Debug, Clone)]
 #[must_use = "it does nothing until it is run"]
 pub struct Once<P = OnError> {
@@ -265,7 +267,7 @@ impl<P> Once<P> {
     }
 }
 
-/// A request for a lock. [`Client::lock`] makes one.
+/// A builder for a distributed lock. Create it with [`Client::lock`], and call `run`.
 #[derive(Debug, Clone)]
 #[must_use = "it does nothing until it is run"]
 pub struct Lock {
@@ -300,7 +302,8 @@ fn caught<R>(lease: &crate::Lease, action: impl FnOnce() -> R) -> Ended<R> {
         .map_or_else(Ended::Panicked, Ended::Returned)
 }
 
-/// Items whose actions must run only once. [`Client::once_many`] makes one.
+/// A builder for an action that runs once per item of a batch. Create it with
+/// [`Client::once_many`], and call `run`.
 #[derive(Debug, Clone)]
 #[must_use = "it does nothing until it is run"]
 pub struct OnceMany<I, P = OnError> {
@@ -360,7 +363,8 @@ impl<I, P> OnceMany<I, P> {
     }
 }
 
-/// A request for a lease. [`Client::lease`] makes one.
+/// A builder for a lease that you complete or release yourself. Create it with [`Client::lease`],
+/// and call `acquire`.
 #[derive(Debug, Clone)]
 #[must_use = "it does nothing until it is acquired"]
 pub struct LeaseRequest {
@@ -397,7 +401,8 @@ pub struct Lease {
 }
 
 impl Lease {
-    /// The handle with the fencing token, which also tells whether the record is lost.
+    /// Returns a handle that gives the action its fencing token, and reports whether the lease is
+    /// lost.
     #[must_use]
     pub fn handle(&self) -> LeaseHandle {
         self.lease.handle()
@@ -421,7 +426,8 @@ impl Lease {
         self.runtime.block_on(self.lease.abandon())
     }
 
-    /// Sets the cause with which a drop ends the lease. See
+    /// Sets the cause that decides whether dropping this guard releases the lease, abandons it or
+    /// lets it expire. The default is `Cause::Failed`. See
     /// [`Lease::end_on_drop`](crate::Lease::end_on_drop).
     pub fn end_on_drop(&mut self, cause: Cause) {
         self.lease.end_on_drop(cause);

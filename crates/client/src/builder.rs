@@ -55,17 +55,18 @@ impl Client {
 }
 
 impl ClientBuilder {
-    /// Addresses (host:port) of some nodes, tried in this order: RPC ports, HTTP ports, or a gateway
-    /// before the HTTP ports. The client learns the leader's address from them.
+    /// The addresses (host:port) of some nodes, tried in this order: RPC ports, HTTP ports, or a
+    /// load balancer in front of the HTTP ports. The client learns the leader's address from them.
     ///
-    /// Each text may be a list, like the value of `TENURE_ENDPOINTS`. `https://` turns TLS on. What is
-    /// no address is skipped with a warning in the log.
+    /// Each string may be a comma-separated list, like `TENURE_ENDPOINTS`. `https://` turns TLS on.
+    /// An invalid address is skipped, and a warning is logged.
     pub fn endpoints<E: Into<String>>(mut self, endpoints: impl IntoIterator<Item = E>) -> Self {
         self.config.endpoints = endpoints.into_iter().map(Into::into).collect();
         self
     }
 
-    /// The id of the cluster. The default is the cluster of the first node that is reached.
+    /// The ID of the only cluster that the client may use. The default is the cluster of the first
+    /// node that the client reaches.
     pub fn cluster_id(mut self, id: impl Into<String>) -> Self {
         self.config.cluster_id = Some(id.into());
         self
@@ -77,10 +78,10 @@ impl ClientBuilder {
         self
     }
 
-    /// The region of the client, as in `tenure server --region`. Calls and heartbeats then go to the
-    /// nearest endpoint of this region. It answers duplicates by itself, and other commands sooner than a
-    /// far leader. Lists and operators' commands go to the leader, and so does everything while no such
-    /// endpoint answers.
+    /// The region of the client, as in `tenure server --region`. Calls and heartbeats then go to
+    /// the nearest endpoint in this region, which serves duplicates without a round trip to the
+    /// leader. Listings and operator commands still go to the leader, as does every call while no
+    /// endpoint in the region responds.
     pub fn region(mut self, region: impl Into<String>) -> Self {
         self.region = Some(region.into());
         self
@@ -108,13 +109,15 @@ impl ClientBuilder {
         self
     }
 
-    /// Time limit for a call with all its retries, not counting a wait.
+    /// The time limit for one call, including its retries: 10 s by default. Time spent waiting for
+    /// another holder does not count.
     pub fn timeout(mut self, timeout: Duration) -> Self {
         self.config.timeout = timeout;
         self
     }
 
-    /// How long one send may have no answer before the client leaves its node.
+    /// How long the client waits for a node's response before it tries another node: 4 s by
+    /// default.
     pub fn send_timeout(mut self, timeout: Duration) -> Self {
         self.config.send_timeout = timeout;
         self
@@ -128,27 +131,27 @@ impl ClientBuilder {
         self
     }
 
-    /// How long [`Client::close`] waits for running lock blocks and for withdrawals, all together: 3 s
-    /// by default.
+    /// How long [`Client::close`] waits in total for running lock blocks, and for cancelled
+    /// acquires to be withdrawn: 3 s by default.
     pub fn close_timeout(mut self, timeout: Duration) -> Self {
         self.config.close_timeout = timeout;
         self
     }
 
-    /// Time limits for a dial.
+    /// The time limits for connecting to a node and for its handshake: 1 s each by default.
     pub fn dial(mut self, timeouts: DialTimeouts) -> Self {
         self.config.dial = timeouts;
         self
     }
 
-    /// Pauses between the retries of a call.
+    /// The exponential backoff between the retries of a call: from 10 ms up to 500 ms by default.
     pub fn retry(mut self, retry: Retry) -> Self {
         self.config.retry = retry;
         self
     }
 
-    /// Counts what happens to records: how often actions ran, were replayed, took over, and so on,
-    /// each with its scope. The same events are in the log, through `tracing`, never with the key.
+    /// Sets a callback for metrics. It gets each event, such as a run, a replay or a takeover, with
+    /// its scope. The events are also logged through `tracing`, never with the key.
     ///
     /// ```
     /// use std::sync::atomic::{AtomicU64, Ordering};
@@ -175,8 +178,8 @@ impl ClientBuilder {
         self
     }
 
-    /// Makes the connections, for tests. The default is TCP. Heartbeats then run in the same
-    /// runtime as with [`ClientBuilder::clock`].
+    /// Replaces the TCP connector, for tests. Heartbeats then run in the runtime in which the first
+    /// lease was acquired, not on their own thread.
     pub fn dialler(mut self, net: Arc<dyn Dialler>) -> Self {
         self.net = Some(net);
         self

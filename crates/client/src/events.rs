@@ -9,8 +9,8 @@ use tenure_api::not_kept::Oversized;
 use tenure_state_machine::Name;
 use tracing::{debug, info, warn};
 
-/// What has happened to a record. Commands that are sent singly ([`Client::acquire`] and the like)
-/// make no events but [`Event::OversizedResult`].
+/// An event for metrics, such as a run, a replay or a takeover. Low-level commands, such as
+/// [`Client::acquire`], report only [`Event::OversizedResult`].
 ///
 /// [`Client::acquire`]: crate::Client::acquire
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -24,8 +24,8 @@ pub enum Event {
     TookOver,
     /// A holder has lost its lease before it had ended it.
     Lost,
-    /// A call that was allowed to wait has its answer, after this time. Without another holder, it
-    /// is the time of one round trip.
+    /// A call that was allowed to wait for another holder got its response after this time. Without
+    /// another holder, the time is one round trip.
     Waited(Duration),
     /// A result cannot be decoded as its own type. It is stored, and duplicates fail to read it.
     UndecodableResult,
@@ -40,11 +40,12 @@ pub enum Event {
     NotRecorded,
 }
 
-/// Counts events ([`ClientBuilder::observer`](crate::ClientBuilder::observer)). It is called where
-/// they happen, in any thread, and must not block. A closure can be one. If it panics, the
-/// event is lost and the call goes on.
+/// Receives events for metrics. Register it with
+/// [`ClientBuilder::observer`](crate::ClientBuilder::observer). A closure implements this trait.
+/// The observer is called from any thread, and must not block. If it panics, the event is lost and
+/// the call continues.
 pub trait Observer: Send + Sync {
-    /// An event has happened to a record of this scope.
+    /// Called for each event, with the scope of the event's record.
     fn happened(&self, scope: &str, event: Event);
 }
 

@@ -22,7 +22,7 @@ use crate::lease::held::Lost;
 use crate::once::leased::{LeaseError, Leased};
 use crate::once::request::LeaseRequest;
 
-/// A request for a lock. [`Client::lock`] makes one.
+/// A builder for a distributed lock. Create it with [`Client::lock`], and call `run`.
 #[derive(Debug, Clone)]
 #[must_use = "it does nothing until it is run"]
 pub struct Lock(LeaseRequest);
@@ -85,18 +85,21 @@ fn this_process() -> String {
 }
 
 impl Lock {
-    /// How long to wait for the lock. Zero only tries.
+    /// How long to wait for the lock. With zero, the call fails immediately if the lock is held. By
+    /// default there is no limit.
     pub fn timeout(self, timeout: Duration) -> Self {
         Self(self.0.wait(timeout))
     }
 
-    /// Admits up to `limit` holders, each on its own [slot](LeaseHandle::slot): 1 to 256. Above 1 it
-    /// needs cluster version 8. If callers disagree, the largest limit bounds them.
+    /// Makes the lock a semaphore with up to `limit` holders (1 to 256), each on its own
+    /// [slot](LeaseHandle::slot). The default is 1, and a larger limit needs cluster version 8. If
+    /// callers pass different limits, the largest bounds the number of holders.
     pub fn limit(self, limit: u16) -> Self {
         Self(self.0.limit(limit))
     }
 
-    /// How long others wait after this process has died: 30 s by default. It does not limit the block.
+    /// How long the lock lasts without a heartbeat, and so how long others wait after this process
+    /// dies: 30 s by default. It does not limit how long the block may run.
     pub fn lease(self, lease: Duration) -> Self {
         Self(self.0.lease(lease))
     }
@@ -107,7 +110,8 @@ impl Lock {
         Self(self.0.holder(holder))
     }
 
-    /// Stops a block that runs longer than this. See [`LeaseRequest::max_hold`].
+    /// The maximum time to hold the lock. After that, the lock counts as lost and the block is
+    /// stopped. By default there is no limit. See [`LeaseRequest::max_hold`].
     pub fn max_hold(self, limit: Duration) -> Self {
         Self(self.0.max_hold(limit))
     }

@@ -6,7 +6,7 @@ use http::header::HeaderName;
 use sfv::{BareItem, Item, Parser};
 use tenure_state_machine::limits::KEY_CHARS;
 
-/// The request header field with the key.
+/// The name of the request header that carries the idempotency key.
 pub const IDEMPOTENCY_KEY: HeaderName = HeaderName::from_static("idempotency-key");
 
 /// Why a header field is not a valid key.

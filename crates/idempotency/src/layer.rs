@@ -14,19 +14,20 @@ use crate::problem::Refusal;
 use crate::service::Idempotent;
 use crate::settings::{IdempotencyBuilder, Settings};
 
-/// Makes services whose requests run once for a key. It is cheap to clone. Clones share everything.
+/// A Tower layer that runs a handler once per `Idempotency-Key`, and replays its response to
+/// duplicates. It is cheap to clone, and clones share their state.
 #[derive(Debug, Clone)]
 pub struct IdempotencyLayer {
     settings: Arc<Settings>,
 }
 
 impl IdempotencyLayer {
-    /// Starts to build a layer. `service` is the name of the service, which becomes part of the
-    /// records' scopes. It has 1 to 63 characters and no ':'. Services that share a cluster need
-    /// different names. `principal` gives the sender of a request. It must use what an earlier
-    /// authentication has left in the request, usually an extension, and not what every client can
-    /// write. Each principal has its own keys. A request without a principal, or with an
-    /// empty one, is refused, unless you call [`IdempotencyBuilder::allow_anonymous`].
+    /// Starts to build a layer. `service` names your service, and becomes part of the records'
+    /// scopes. It has 1 to 63 characters and no ':'. Services that share a cluster need different
+    /// names. `principal` returns the authenticated user or tenant of a request, usually from an
+    /// extension that your authentication has set. Never take it from an unverified header. Each
+    /// principal has its own keys. A request with no principal or an empty principal is refused,
+    /// unless you call [`IdempotencyBuilder::allow_anonymous`].
     pub fn builder(
         client: Client,
         service: impl Into<String>,
@@ -35,8 +36,8 @@ impl IdempotencyLayer {
         IdempotencyBuilder::new(client, service.into(), Box::new(principal))
     }
 
-    /// The name of the record of a principal's key. It is needed for support, or to erase the
-    /// record.
+    /// Returns the scope and key of the record for a principal's idempotency key. Use them to
+    /// inspect or erase the record.
     ///
     /// # Errors
     /// [`Invalid`] if the key is not valid.
@@ -44,7 +45,8 @@ impl IdempotencyLayer {
         self.settings.name(principal, key)
     }
 
-    /// Reads a body as the layer does, for a service outside of it that needs the body first.
+    /// Reads a request body into memory under the layer's size limit, for an outer service that
+    /// needs the body first.
     ///
     /// # Errors
     /// The layer's refusal of a body that is over its limit, or has broken off.
@@ -55,10 +57,10 @@ impl IdempotencyLayer {
         body::read(body, self.settings.request_limit).await.map_err(|problem| problem.refusal())
     }
 
-    /// Stops starting handlers: covered requests get 503. Returns when all running handlers have
-    /// ended and their responses are recorded or given up. Call this when a process stops, after
-    /// its server has stopped. The server does not wait for handlers whose clients have
-    /// disconnected.
+    /// Shuts down gracefully: new requests that would be deduplicated get 503. Returns when all
+    /// running handlers have ended, and their responses are stored or the client has stopped
+    /// trying. Call this after your server has stopped, because the server does not wait for
+    /// handlers whose clients have disconnected.
     ///
     /// # Dropping
     /// Handlers may run again.

@@ -56,7 +56,7 @@ pub(crate) enum Problem {
     Internal,
 }
 
-/// What the answer means for this one request.
+/// Whether the handler ran for a request that got an error response from the layer.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Outcome {
@@ -222,19 +222,20 @@ impl Problem {
     }
 }
 
-/// An answer of the layer itself. It serializes as an RFC 9457 problem.
-/// [`IdempotencyBuilder::refusal`](crate::IdempotencyBuilder::refusal) gives it another body.
+/// An error response from the layer itself, not from your handler. It serializes as RFC 9457
+/// problem details. Use [`IdempotencyBuilder::refusal`](crate::IdempotencyBuilder::refusal) to
+/// change the body.
 #[derive(Debug, Clone, Serialize)]
 #[non_exhaustive]
 pub struct Refusal {
     r#type: String,
-    /// What went wrong, for people.
+    /// A short, human-readable summary of the error.
     pub title: &'static str,
-    /// The status of the response.
+    /// The HTTP status code of the response.
     pub status: u16,
-    /// What to do, for people.
+    /// A human-readable explanation of what the caller should do.
     pub detail: Cow<'static, str>,
-    /// What went wrong, for programs: `in_progress`, `key_reused` and so on.
+    /// A machine-readable error code, such as `in_progress` or `key_reused`.
     pub code: &'static str,
     /// Whether the same request may succeed later.
     pub retryable: bool,
@@ -243,7 +244,8 @@ pub struct Refusal {
     /// With `response_not_kept`: the status of the first response, if it is known.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub response_status: Option<u16>,
-    /// With `in_progress`: whether the record waits for an operator.
+    /// With the code `in_progress`: whether the lease has expired in a manual scope, so that
+    /// retries fail until an operator resolves it.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub expired: bool,
     #[serde(skip)]
@@ -253,7 +255,8 @@ pub struct Refusal {
 }
 
 impl Refusal {
-    /// A problem of a service around the layer, in the same form. With a 5xx it is retryable.
+    /// Creates an error in the layer's format, for a service that wraps the layer. A 5xx status
+    /// makes it retryable.
     #[must_use]
     pub fn new(
         status: StatusCode,
@@ -277,14 +280,14 @@ impl Refusal {
         }
     }
 
-    /// Whether an earlier request with this key has run to its end, and only its response cannot be
-    /// sent.
+    /// Whether an earlier request with this key ran to completion, but its response cannot be
+    /// replayed.
     #[must_use]
     pub fn is_done(&self) -> bool {
         self.is_done
     }
 
-    /// The problem as a response, which has it among its extensions.
+    /// Converts the error to an HTTP response. The response's extensions contain the `Refusal`.
     #[must_use]
     pub fn into_response(self) -> Response<Bytes> {
         let mut response = Response::new(serde_json::to_vec(&self).unwrap_or_default().into());

@@ -22,8 +22,8 @@ use crate::settings::{RetryIf, Settings, guarded};
 use crate::status;
 use crate::stored::{self, NotKept};
 
-/// The response header field that is `false` if a response could not be recorded in time. Its
-/// request may then run again.
+/// The name of the response header that is `false` if the response could not be stored in time. A
+/// retry may then run the handler again.
 pub const IDEMPOTENCY_RECORDED: HeaderName = HeaderName::from_static("idempotency-recorded");
 
 /// With one of these headers, the web server in front supplies the body.

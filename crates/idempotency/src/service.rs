@@ -27,7 +27,8 @@ use crate::run::{end, run};
 use crate::settings::Settings;
 use crate::stored::{self, Stored};
 
-/// The response header field that is `true` if the response was made for an earlier request.
+/// The name of the response header that is `true` if the response is a replay of an earlier
+/// request's response.
 pub const IDEMPOTENT_REPLAYED: HeaderName = HeaderName::from_static("idempotent-replayed");
 
 /// A service whose requests run once for a key. [`crate::IdempotencyLayer`] makes it.

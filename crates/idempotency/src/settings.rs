@@ -22,14 +22,14 @@ use crate::fingerprint;
 use crate::key::IDEMPOTENCY_KEY;
 use crate::problem::Refusal;
 
-/// Default for the largest body of a covered request, in bytes. It is the same as for a response.
+/// The default maximum body size of a request that is deduplicated, in bytes (1 MiB).
 pub const REQUEST_BYTES: usize = BODY_BYTES;
 /// Default for the number of handlers that may run at a time. Handlers whose clients have
 /// disconnected count, too. Otherwise a client could start any number of handlers by sending
 /// requests and disconnecting.
 pub const RUNNING: u32 = 1024;
-/// Default for the longest `Retry-After`. The holder's lease may be much longer, but most handlers
-/// end long before it.
+/// The default maximum for the `Retry-After` header that a duplicate gets while the first request
+/// is running.
 pub const RETRY_AFTER: Duration = Duration::from_secs(1);
 
 pub(crate) type Principal = dyn Fn(&Parts) -> Option<String> + Send + Sync;
@@ -154,15 +154,15 @@ impl IdempotencyBuilder {
         })
     }
 
-    /// The methods that the layer covers. The default is POST and PATCH. Requests of other methods
-    /// pass through as if the layer were not there, even if they have a key.
+    /// The HTTP methods that are deduplicated. The default is POST and PATCH. Requests with other
+    /// methods go straight to the handler, even if they have a key.
     pub fn methods(mut self, methods: impl IntoIterator<Item = Method>) -> Self {
         self.0.methods = methods.into_iter().collect();
         self
     }
 
-    /// Allows requests of covered methods without a key. They pass through as if the layer were not
-    /// there. By default they are refused.
+    /// Makes the idempotency key optional: a request without a key goes to the handler and is not
+    /// deduplicated. By default it is refused.
     pub fn optional(mut self) -> Self {
         self.0.is_required = false;
         self
@@ -183,8 +183,8 @@ impl IdempotencyBuilder {
         self
     }
 
-    /// Takes only keys in double quotes, as the IETF draft has them. By default the layer also
-    /// takes a key without quotes, as most clients send it. Both forms of a key are the same key.
+    /// Accepts only keys in double quotes, as the IETF draft specifies. By default the layer also
+    /// accepts unquoted keys, which most clients send, and treats both forms as the same key.
     pub fn strict(mut self) -> Self {
         self.0.is_strict = true;
         self
@@ -229,8 +229,9 @@ impl IdempotencyBuilder {
         self
     }
 
-    /// Names more responses that ask for the request again, such as a redirect to the login. They are
-    /// never stored. Their lease is abandoned, unless their status ends it otherwise.
+    /// Marks additional responses as asking the client to retry, such as a redirect to the login
+    /// page. They are never stored, so a retry runs the handler again. Their lease is abandoned,
+    /// unless their status has its own rule.
     pub fn retry_if(
         mut self,
         asks: impl Fn(&http::response::Parts) -> bool + Send + Sync + 'static,
@@ -239,8 +240,9 @@ impl IdempotencyBuilder {
         self
     }
 
-    /// Also reads a response that is not stored, up to the limit, before its lease ends. Use it if a
-    /// handler can still have effects while it writes its body.
+    /// Buffers the body of a response that will not be stored, up to the response limit, before the
+    /// lease ends. Use it if a handler can still have side effects while it writes its body. By
+    /// default the body is not buffered.
     pub fn buffer_unstored(mut self) -> Self {
         self.0.buffers_unstored = true;
         self
@@ -253,9 +255,10 @@ impl IdempotencyBuilder {
         self
     }
 
-    /// Says what makes two requests with one key the same request, from head and body. The record
-    /// holds the SHA-256 of what the function returns. This replaces method, path, query and body,
-    /// so include those that matter. A panic is passed on, and nothing runs.
+    /// Sets the function that decides whether two requests with one key are the same request. The
+    /// record stores the SHA-256 of what the function returns for the request's head and body. This
+    /// replaces the default of method, path, query and body, so include those that matter. A panic
+    /// is propagated, and the handler does not run.
     pub fn fingerprint<T: Into<Vec<u8>>>(
         mut self,
         identity: impl Fn(&Parts, &[u8]) -> T + Send + Sync + 'static,
@@ -264,8 +267,9 @@ impl IdempotencyBuilder {
         self
     }
 
-    /// Gives the layer's own answers another content type and body. Their status and `Retry-After`
-    /// stay. By default, and if the function panics, they are RFC 9457 problems.
+    /// Sets a function that returns the content type and body of the layer's own error responses.
+    /// Their status and `Retry-After` are unchanged. By default, and if the function panics, the
+    /// body is RFC 9457 problem details.
     pub fn refusal<T: Into<Bytes>>(
         mut self,
         shape: impl Fn(&Refusal) -> (HeaderValue, T) + Send + Sync + 'static,
@@ -316,14 +320,15 @@ impl IdempotencyBuilder {
         self
     }
 
-    /// The longest `Retry-After`, rounded up to whole seconds. The default is one second.
+    /// The maximum `Retry-After` that a duplicate gets while the first request is running, rounded
+    /// up to whole seconds. The default is one second.
     pub fn retry_after(mut self, retry_after: Duration) -> Self {
         self.0.retry_after = retry_after;
         self
     }
 
-    /// Largest body of a covered request, in bytes. The default is 1 MiB. The body is held in
-    /// memory.
+    /// The maximum body size of a request that is deduplicated, in bytes. The default is 1 MiB. The
+    /// body is buffered in memory, and a larger request is refused.
     pub fn request_limit(mut self, bytes: usize) -> Self {
         self.0.request_limit = bytes;
         self
@@ -337,15 +342,15 @@ impl IdempotencyBuilder {
         self
     }
 
-    /// Header fields of responses that are not stored, in addition to those of one connection or
-    /// message. The default is Set-Cookie. The given names replace it.
+    /// The response headers that are not stored or replayed, in addition to hop-by-hop and
+    /// per-message headers. The given names replace the default, `Set-Cookie`.
     pub fn unstored_headers(mut self, names: impl IntoIterator<Item = HeaderName>) -> Self {
         self.0.left_out = names.into_iter().collect();
         self
     }
 
-    /// Most handlers that run at a time, including those whose clients have disconnected. The
-    /// default is 1024. Further requests get 503.
+    /// The maximum number of concurrent handlers, including those whose clients have disconnected.
+    /// The default is 1024. Further requests get 503.
     pub fn running_limit(mut self, handlers: u32) -> Self {
         self.0.running_limit = handlers;
         self

@@ -21,18 +21,18 @@ pub struct TestCluster {
     control: Arc<Control>,
 }
 
-/// How to start a cluster.
+/// A builder for a test cluster with custom settings.
 #[derive(Debug, Clone)]
 #[must_use = "it is not a cluster yet"]
 pub struct Builder(Layout);
 
 impl TestCluster {
-    /// Starts a cluster of one node, whose time passes by itself.
+    /// Starts a test cluster of one node, whose clock runs in real time.
     pub async fn start() -> Self {
         Self::builder().start().await
     }
 
-    /// Starts a cluster with other settings.
+    /// Returns a builder for a test cluster with custom settings.
     pub fn builder() -> Builder {
         let address = IpAddr::V4(Ipv4Addr::LOCALHOST);
         Builder(Layout { nodes: 1, is_manual: false, address, base_port: None })
@@ -65,7 +65,8 @@ impl TestCluster {
         done("there is no leader", self.control.leader().await)
     }
 
-    /// Returns if the cluster has ended by itself, because of a defect. The output has the reason.
+    /// Waits until the cluster stops unexpectedly because of a bug. The process's output has the
+    /// reason.
     pub async fn ended(&self) {
         self.control.ended().await;
     }
@@ -86,13 +87,14 @@ impl TestCluster {
         done("the time did not move", moved.await.unwrap_or(Err(Refusal::ShuttingDown)))
     }
 
-    /// Lets time pass by itself, or only by [`TestCluster::advance`].
+    /// With `true`, freezes the cluster's clock so that only [`TestCluster::advance`] moves it.
+    /// With `false`, the clock runs in real time.
     pub fn set_manual_time(&self, is_manual: bool) {
         self.control.follow_time(!is_manual);
     }
 
-    /// Adds a fault, and returns its id. Faults that are still there when the cluster ends do no
-    /// harm.
+    /// Adds a fault to inject into matching requests, and returns the fault's ID. Unused faults
+    /// need no cleanup.
     ///
     /// # Panics
     /// If the fault gives an answer that its requests never have.
@@ -104,7 +106,8 @@ impl TestCluster {
         self.control.ports.faults.arm(fault)
     }
 
-    /// How many requests have met the fault with this id. Zero if it was removed.
+    /// The number of requests into which the fault with this ID was injected. Zero if the fault was
+    /// removed.
     #[must_use]
     pub fn fired(&self, id: u64) -> u64 {
         let armed = self.control.ports.faults.list();
@@ -116,8 +119,8 @@ impl TestCluster {
         self.control.ports.faults.clear();
     }
 
-    /// Cuts the power of the leader. It comes back after a second, without what was not synced.
-    /// Returns its id.
+    /// Simulates a power failure of the leader, and returns its node ID. The node restarts after
+    /// one second, and loses its unsynced writes.
     pub async fn crash_leader(&self) -> u64 {
         self.fault_leader(LeaderFault::Crash, Duration::from_secs(1)).await
     }
@@ -127,7 +130,7 @@ impl TestCluster {
         self.fault_leader(LeaderFault::Isolate, time).await
     }
 
-    /// Stops the leader for `time`, like a process that gets no processor. Returns its id.
+    /// Freezes the leader for `time`, like a suspended process, and returns its node ID.
     pub async fn pause_leader(&self, time: Duration) -> u64 {
         self.fault_leader(LeaderFault::Pause, time).await
     }
@@ -151,7 +154,7 @@ fn done<T>(otherwise: &str, made: Result<T, Refusal>) -> T {
 }
 
 impl Builder {
-    /// The number of nodes. Faults of the leader need three.
+    /// The number of nodes. Crashing, isolating or pausing the leader needs at least three.
     pub fn nodes(mut self, nodes: u64) -> Self {
         self.0.nodes = nodes;
         self
@@ -170,8 +173,8 @@ impl Builder {
         self
     }
 
-    /// HTTP ports are this port plus the id of a node, RPC ports 100 more. By default they are any
-    /// free ports.
+    /// Uses fixed ports: a node's HTTP port is `port` plus its node ID, and its RPC port is 100
+    /// higher. By default the nodes use free ports.
     pub fn base_port(mut self, port: u16) -> Self {
         self.0.base_port = Some(port);
         self

@@ -22,7 +22,8 @@ pub(crate) use injected::injected_reply;
 pub use requests::Operation;
 pub(crate) use requests::{Seen, change_refused, seen_in};
 
-/// A fault, and the requests that meet it. Without a limit it is the next request that matches.
+/// A fault to inject into the requests of a test. By default it affects only the next matching
+/// request.
 ///
 /// ```
 /// use tenure_testing::{Fault, Operation};
@@ -90,24 +91,25 @@ impl Fault {
         }
     }
 
-    /// The connection breaks before the request arrives. Nothing happens.
+    /// Breaks the connection before the request arrives, so the request is not executed.
     pub fn lose_request() -> Self {
         Self::new(Effect::LoseRequest)
     }
 
-    /// The request is carried out, and the connection breaks before its answer.
+    /// Executes the request, and breaks the connection before the response arrives.
     pub fn lose_answer() -> Self {
         Self::new(Effect::LoseAnswer)
     }
 
-    /// The caller gets this refusal. The request is carried out before that if the code says that
-    /// the outcome is unknown; see [`Fault::without_commit`].
+    /// Responds with this error code. If the code means that the outcome is unknown, the request is
+    /// executed first, unless you call [`Fault::without_commit`].
     pub fn answer(code: Code) -> Self {
         let commits = code.row().outcome == tenure_api::Outcome::Unknown;
         Self::new(Effect::Answer { code, commits })
     }
 
-    /// An answer that leaves the outcome unknown, to a request that was not carried out.
+    /// Makes an injected error whose outcome is unknown skip the request instead of executing it
+    /// first.
     pub fn without_commit(mut self) -> Self {
         if let Effect::Answer { commits, .. } = &mut self.effect {
             *commits = false;
@@ -115,7 +117,7 @@ impl Fault {
         self
     }
 
-    /// The request arrives late by this much of the cluster's time.
+    /// Delays the request by this much cluster time.
     pub fn delay(by: Duration) -> Self {
         Self::new(Effect::Delay(by))
     }
@@ -126,42 +128,42 @@ impl Fault {
         Self::new(Effect::RepeatAfter(time))
     }
 
-    /// Before the request arrives, another holder, `test-thief`, has taken over its record.
+    /// Makes another holder, `test-thief`, take over the record just before the request arrives.
     pub fn steal() -> Self {
         Self::new(Effect::Steal)
     }
 
-    /// Only requests of this kind meet the fault.
+    /// Injects the fault only into requests for this operation.
     pub fn on(mut self, operation: Operation) -> Self {
         self.on.operation = Some(operation);
         self
     }
 
-    /// Only requests for records in this scope meet the fault.
+    /// Injects the fault only into requests for records in this scope.
     pub fn scope(mut self, scope: impl Into<String>) -> Self {
         self.on.scope = Some(scope.into());
         self
     }
 
-    /// Only requests for records with this key meet the fault.
+    /// Injects the fault only into requests for records with this key.
     pub fn key(mut self, key: impl Into<String>) -> Self {
         self.on.key = Some(key.into());
         self
     }
 
-    /// Only acquires by this holder, and requests for records that it holds, meet the fault.
+    /// Injects the fault only into acquires by this holder, and requests for records that it holds.
     pub fn holder(mut self, holder: impl Into<String>) -> Self {
         self.on.holder = Some(holder.into());
         self
     }
 
-    /// The first `requests` that match pass unharmed.
+    /// Lets this number of matching requests pass before the fault is first injected.
     pub fn skip(mut self, requests: u64) -> Self {
         self.skip = requests;
         self
     }
 
-    /// The number of requests that meet the fault after that. It is 1 by default.
+    /// The number of matching requests into which the fault is injected: 1 by default.
     pub fn times(mut self, requests: u64) -> Self {
         self.times = requests;
         self

@@ -11,20 +11,20 @@ use crate::harness::{Clocks, End, Links, Proxy, Thread};
 use crate::nodes::Up;
 use crate::ports::{Exchange, Ports, http};
 
-/// A node that is a process of its own: where it listens, and the addresses that it tells others. A
-/// [`Front`] takes the place of the node at the latter.
+/// The addresses of a node that runs as a separate process: those it advertises, where a [`Front`]
+/// proxy listens, and those it really listens on.
 #[derive(Debug, Clone, Copy)]
 pub struct Behind {
     /// The node's id.
     pub id: u64,
-    /// Where others look for its HTTP port, and where that is.
+    /// The node's advertised HTTP address, and the address on which it really listens.
     pub http: (SocketAddr, SocketAddr),
-    /// Where others look for its RPC port, and where that is.
+    /// The node's advertised RPC address, and the address on which it really listens.
     pub rpc: (SocketAddr, SocketAddr),
 }
 
-/// Ports before nodes that are processes of their own. Requests of clients can meet [`Fault`]s in
-/// them, links between the nodes can be cut, and what clients ask and hear is recorded.
+/// A proxy in front of nodes that run as separate processes. It injects [`Fault`]s into client
+/// requests, cuts links between nodes, and records requests and responses.
 #[derive(Debug)]
 pub struct Front {
     ports: Arc<Ports>,
@@ -70,7 +70,8 @@ impl Front {
         self.ports.faults.arm(fault)
     }
 
-    /// Removes all faults of requests. Returns how many requests have met one of them.
+    /// Removes all request faults, and returns the number of requests into which they were
+    /// injected.
     pub fn clear_faults(&self) -> u64 {
         let fired = self.ports.faults.list().iter().map(|armed| armed.fired()).sum();
         self.ports.faults.clear();
@@ -89,7 +90,8 @@ impl Front {
         self.links.heal();
     }
 
-    /// What clients have asked and heard since the last call, in the order in which it ended.
+    /// Returns the requests and responses recorded since the last call, in the order in which they
+    /// ended.
     #[must_use]
     pub fn take_exchanges(&self) -> Vec<Exchange> {
         self.ports.take_exchanges()

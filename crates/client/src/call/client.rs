@@ -121,7 +121,7 @@ impl Client {
     /// call.
     ///
     /// # Errors
-    /// As [`Client::new`].
+    /// [`Invalid`] if there are no endpoints, or if there is a credential without TLS.
     pub fn with_observer(
         config: Config,
         observer: impl Observer + 'static,
@@ -141,7 +141,7 @@ impl Client {
     /// It does not wait for actions that still run, and the client can be used afterwards.
     ///
     /// # Dropping
-    /// The work goes on.
+    /// The background work continues.
     pub async fn close(&self) {
         self.shared.background.close(self.shared.close_timeout).await;
     }
@@ -151,7 +151,7 @@ impl Client {
     /// or thread of a running block or action. Single commands still work.
     ///
     /// # Dropping
-    /// The work goes on.
+    /// The background work continues.
     pub async fn shutdown(&self) {
         self.shared.background.shut_down();
         self.close().await;
@@ -238,14 +238,16 @@ impl Client {
         self.timeout.min(CALL_MAX)
     }
 
-    /// A copy of this client with another time limit for each call.
+    /// Returns a clone of this client with a different time limit for each call, including its
+    /// retries.
     #[must_use]
     pub fn with_timeout(&self, timeout: Duration) -> Self {
         Self { timeout, ..self.clone() }
     }
 
-    /// A copy of this client that reports a leader that cannot decide a request as [`Obstacle::Leader`].
-    /// By default that is [`Refusal::NoLeader`], like a missing leader.
+    /// Returns a clone of this client that distinguishes two failures: a leader that cannot decide
+    /// a request ([`Obstacle::Leader`]), and a missing leader. By default both are reported as
+    /// [`Refusal::NoLeader`].
     #[must_use]
     pub fn with_causes(&self) -> Self {
         Self { reports_causes: true, ..self.clone() }
@@ -295,9 +297,10 @@ impl Client {
         self.in_doubt.iter().for_each(|flag| flag.store(is_in_doubt, Ordering::Relaxed));
     }
 
-    /// Runs one command. An acquire waits for its record up to `wait`, but at most a day, even if
-    /// the leader changes meanwhile. Refusals by the record's rules are answers, not errors. An
-    /// answer means that a majority has the command on disk, or that it changed nothing.
+    /// Sends one low-level command, and returns the cluster's response. An acquire waits up to
+    /// `wait` (at most a day) for another holder, even across a leader change. Outcomes such as
+    /// `in_progress` and `lease_lost` are returned as `Ok`. A response means that a majority of the
+    /// nodes has the command on disk, or that the command changed nothing.
     ///
     /// # Errors
     /// [`CallError`], which tells whether the command may have committed.
@@ -355,8 +358,9 @@ impl Client {
         }
     }
 
-    /// Runs 1 to 128 independent commands, those on one record in their order. Each has its own
-    /// outcome. A batch with a purge or an erase is refused.
+    /// Sends 1 to 128 commands in one request. The batch is not atomic: each command has its own
+    /// outcome. Commands on the same record run in the given order. A batch with a purge or an
+    /// erase is refused.
     ///
     /// # Errors
     /// [`CallError`], if the batch as a whole has no answer.
@@ -381,7 +385,7 @@ impl Client {
         Ok(settled.collect())
     }
 
-    /// Reads a record.
+    /// Reads a record without acquiring it. Returns `None` if the record does not exist.
     ///
     /// # Errors
     /// [`CallError`], never `Unknown`.
@@ -418,8 +422,8 @@ impl Client {
         Ok((waited, at))
     }
 
-    /// Lists one page of a scope's records, as the asked node has them, so they may be out of date.
-    /// Returns the records and the start of the next page.
+    /// Lists one page of a scope's records from one node's local copy, which may be stale. Returns
+    /// the records and the cursor of the next page.
     ///
     /// # Errors
     /// [`CallError`], never `Unknown`.
@@ -436,8 +440,8 @@ impl Client {
         Ok((records, next, at))
     }
 
-    /// Lists one page of the records of all scopes. The leader answers, so they are hardly out of
-    /// date. Returns the records and the start of the next page.
+    /// Lists one page of the records of all scopes, from the leader's copy. Returns the records and
+    /// the cursor of the next page.
     ///
     /// # Errors
     /// [`CallError`], never `Unknown`. Nodes of an older build refuse this.
@@ -457,7 +461,8 @@ impl Client {
         Ok((records, next, at))
     }
 
-    /// What the client's credential allows. None means everything, as in an open cluster.
+    /// Returns the permissions of the client's credential. `None` means that everything is allowed,
+    /// as in a cluster without authentication.
     ///
     /// # Errors
     /// [`CallError`], never `Unknown`.
@@ -471,18 +476,20 @@ impl Client {
         }
     }
 
-    /// Deletes records of a scope for an operator, as many as fit into the time of a request. If
-    /// [`Erased::next`] is given, more are left: call this again with it. Returns none if
-    /// `not_after_ms` has passed.
+    /// Deletes a scope's records as an operator, as many as one request has time for. If
+    /// [`Erased::next`] is set, more records remain: call this method again with that cursor.
+    /// Returns `None` if the request's deadline, `not_after_ms`, has passed.
     ///
-    /// A first call is not sent again after an unknown outcome, because a second erase could delete
-    /// the result of a later run. All others may be.
+    /// A request without a cursor is not retried after an unknown outcome, because a second erase
+    /// could delete the result of a later run.
     ///
     /// # Errors
+    ///
     /// [`CallError`], which tells whether the command may have committed. Nodes of an older build
     /// refuse this.
     ///
     /// # Dropping
+    ///
     /// The request is cancelled on the node. The command may still commit.
     pub async fn erase_records(&self, request: EraseRequest) -> Result<Option<Erased>, CallError> {
         let repeat = if request.from.is_some() { Repeat::Named } else { Repeat::Nameless };

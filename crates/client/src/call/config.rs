@@ -22,28 +22,32 @@ const CLOSE_TIMEOUT: Duration = Duration::from_secs(3);
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Config {
-    /// Addresses (host:port) of some nodes, tried in this order: RPC ports, HTTP ports, or a gateway
-    /// before the HTTP ports. The client learns the leader's address from them.
+    /// The addresses (host:port) of some nodes, tried in this order: RPC ports, HTTP ports, or a
+    /// load balancer in front of the HTTP ports. The client learns the leader's address from them.
     pub endpoints: Vec<String>,
     /// The id of the cluster. The default is the cluster of the first node that is reached.
     pub cluster_id: Option<String>,
-    /// The region of the client: see [`ClientBuilder::region`](crate::ClientBuilder::region).
+    /// The region of the client, so that a nearby node serves its duplicates. See
+    /// [`ClientBuilder::region`](crate::ClientBuilder::region).
     pub region: Option<Region>,
-    /// Time limit for a call with all its retries, not counting a wait.
+    /// The time limit for one call, including its retries: 10 s by default. Time spent waiting for
+    /// another holder does not count.
     pub timeout: Duration,
-    /// How long one send may have no answer before the client leaves its node, not counting a wait.
-    /// It should be longer than the node's own limit (`request_timeout_ms`). While a large request
-    /// or answer is on its way, this time starts again with each part that moves.
+    /// How long the client waits for a node's response before it tries another node: 4 s by
+    /// default. Time spent waiting for another holder does not count, and the timer restarts while
+    /// a large body is being transferred. Keep it longer than the node's `request_timeout_ms`.
     pub send_timeout: Duration,
-    /// How long a result is retried: see [`ClientBuilder::record_for`](crate::ClientBuilder::record_for).
+    /// How long the client keeps trying to store a result after its action has returned: five
+    /// minutes by default. See [`ClientBuilder::record_for`](crate::ClientBuilder::record_for).
     pub record_for: Duration,
-    /// Time limits for a dial.
+    /// The time limits for connecting to a node and for its handshake: 1 s each by default.
     pub dial: DialTimeouts,
-    /// The pauses between the retries of a call.
+    /// The exponential backoff between the retries of a call: from 10 ms up to 500 ms by default.
     pub retry: Retry,
-    /// The holder, for requests that do not name one.
+    /// The default display name of lease holders, such as a host, pod or worker.
     pub holder: Holder,
-    /// How to encrypt connections. None for a cluster that is open.
+    /// The TLS settings. With `None`, connections are not encrypted unless an endpoint starts with
+    /// `https://`.
     pub tls: Option<ClientTls>,
     /// The credential, `tnr_…`. A secured cluster needs one. It is refused without `tls`.
     pub credential: Option<Secret>,
@@ -62,9 +66,9 @@ pub struct Config {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Retry {
-    /// The first pause, at least a millisecond.
+    /// The delay before the first retry: 10 ms by default, and at least 1 ms.
     pub pause_min: Duration,
-    /// The longest pause.
+    /// The maximum delay between two retries: 500 ms by default.
     pub pause_max: Duration,
 }
 
@@ -75,7 +79,7 @@ impl Default for Retry {
 }
 
 impl Retry {
-    /// Pauses from `pause_min` up to `pause_max`.
+    /// Creates an exponential backoff whose delays double from `pause_min` up to `pause_max`.
     #[must_use]
     pub fn new(pause_min: Duration, pause_max: Duration) -> Self {
         Self { pause_min, pause_max }
@@ -96,7 +100,7 @@ impl Retry {
 }
 
 impl Config {
-    /// The defaults, for these endpoints.
+    /// Creates a configuration with these node addresses (host:port) and default settings.
     #[must_use]
     pub fn new(endpoints: Vec<String>) -> Self {
         Self {

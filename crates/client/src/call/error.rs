@@ -8,36 +8,39 @@ use tenure_api::{Cause, Refusal};
 
 use tenure_transport::{ConnectionError, DialError};
 
-/// Why a call has no answer. Refusals by a record's rules are answers, not errors.
+/// Why a call failed. Outcomes such as `in_progress` and `lease_lost` are responses, not errors.
 ///
 /// This enum is closed: a command was refused, was never proposed, or may have committed.
 #[derive(Debug, Clone, thiserror::Error)]
 pub enum CallError {
-    /// A node refused the request before the log, and a retry would not help. No record changed.
+    /// A node refused the request, and a retry would not help. No record changed.
     #[error("refused")]
     Refused(#[source] Refusal),
     /// The command may have committed, or may still commit. It is safe to send it again with the
     /// same attempt or token.
     #[error("the outcome is unknown")]
     Unknown {
-        /// The answer to a later send. It does not tell whether an earlier send committed.
+        /// The response to a retry, if there was one. It does not tell whether an earlier try
+        /// committed.
         seen: Option<Box<Decided>>,
-        /// The last obstacle, if there was one.
+        /// Why the last try failed, if it did.
         #[source]
         last: Option<Obstacle>,
     },
-    /// No node proposed the command before the deadline.
+    /// No node accepted the command before the deadline. No record changed, and the call can be
+    /// retried.
     #[error("no node accepted the request before the deadline")]
     Unavailable {
-        /// The last obstacle.
+        /// Why the last try failed.
         #[source]
         last: Obstacle,
     },
 }
 
 impl CallError {
-    /// The cause that a node gave for its last `overloaded` or `no_leader`, if it gave one. That of
-    /// `no_leader` needs [`Client::with_causes`](crate::Client::with_causes).
+    /// The detailed cause of a node's last `overloaded` or `no_leader` response, if the node gave a
+    /// cause. The cause of `no_leader` is reported only with
+    /// [`Client::with_causes`](crate::Client::with_causes).
     #[must_use]
     pub fn refusal_cause(&self) -> Option<Cause> {
         match self {
@@ -64,7 +67,7 @@ impl CallError {
     }
 }
 
-/// Why a send has no usable answer.
+/// Why one try of a call failed, such as a broken connection or a temporary refusal.
 #[derive(Debug, Clone, thiserror::Error)]
 #[non_exhaustive]
 pub enum Obstacle {
@@ -74,10 +77,10 @@ pub enum Obstacle {
     /// The deadline passed before there was a connection.
     #[error("no connection before the deadline")]
     NoConnection,
-    /// No endpoint could be dialled.
+    /// The client could not connect to any endpoint.
     #[error("{}", undialled(.0))]
     Dial(#[source] Arc<DialError>),
-    /// The connection failed, or was full.
+    /// The connection failed, or had too many requests in flight.
     #[error("the call got no response")]
     Connection(#[source] ConnectionError),
     /// A node refused the request, but a retry may succeed.

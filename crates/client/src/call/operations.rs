@@ -20,16 +20,16 @@ pub enum AcquireOutcome {
     Acquired {
         /// The fencing token.
         token: Token,
-        /// The lease's deadline, in milliseconds of cluster time.
+        /// When the lease expires, in milliseconds of cluster time.
         lease_until_ms: u64,
-        /// The ttl's deadline, in milliseconds of cluster time.
+        /// When the record's TTL expires, in milliseconds of cluster time.
         ttl_until_ms: u64,
-        /// Whether this attempt already held the record.
+        /// Whether an acquire with the same attempt ID already held this lease.
         resumed: bool,
-        /// The previous holder, if its expired lease was stolen.
+        /// The previous holder, if this acquire took over its expired or abandoned lease.
         took_over: Option<TookOver>,
     },
-    /// The action has run before. This is its result.
+    /// The action has run before, and must not run again. Contains the stored result.
     Replay(Replay),
     /// Another attempt holds the record.
     InProgress {
@@ -37,19 +37,19 @@ pub enum AcquireOutcome {
         retry_after_ms: u64,
         /// The name of the holder.
         holder: Holder,
-        /// The holder's token.
+        /// The current holder's fencing token.
         token: Token,
         /// Whether both requests carry fingerprints and these differ.
         fingerprint_differs: bool,
     },
-    /// The key was used for another request.
+    /// The key was already used for a request with a different fingerprint.
     FingerprintMismatch {
-        /// The record's fingerprint.
+        /// The fingerprint stored in the record.
         stored: Fingerprint,
-        /// The request's.
+        /// The fingerprint of this request.
         received: Fingerprint,
     },
-    /// `not_after_ms` has passed.
+    /// The command arrived after its deadline, `not_after_ms`, and changed nothing.
     TooLate,
 }
 
@@ -92,13 +92,14 @@ impl AcquireOutcome {
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum CompleteOutcome {
-    /// The record is COMPLETE now.
+    /// The result is stored, and duplicates now get it.
     Completed(Completion),
-    /// The same token had completed it before. The first payload and times stay.
+    /// The record was already completed with this token. Its first result and timestamps are
+    /// unchanged.
     AlreadyComplete(Completion),
     /// The lease is lost: the fencing token is stale.
     LeaseLost(LeaseLost),
-    /// `not_after_ms` has passed.
+    /// The command arrived after its deadline, `not_after_ms`, and changed nothing.
     TooLate,
 }
 
@@ -110,7 +111,7 @@ pub enum ReleaseOutcome {
     Released,
     /// The lease is lost: the fencing token is stale.
     LeaseLost(LeaseLost),
-    /// `not_after_ms` has passed.
+    /// The command arrived after its deadline, `not_after_ms`, and changed nothing.
     TooLate,
 }
 
@@ -118,11 +119,11 @@ pub enum ReleaseOutcome {
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum AbandonOutcome {
-    /// The lease has ended, and the record stays.
+    /// The lease has ended but the record remains, so the next holder sees `may_have_run`.
     Abandoned,
     /// The lease is lost: the fencing token is stale.
     LeaseLost(LeaseLost),
-    /// `not_after_ms` has passed.
+    /// The command arrived after its deadline, `not_after_ms`, and changed nothing.
     TooLate,
 }
 
@@ -135,25 +136,28 @@ pub enum AcquireAllOutcome {
     Acquired {
         /// The fencing token.
         token: Token,
-        /// The first deadline of the leases, in milliseconds of cluster time.
+        /// When the earliest of the leases expires, in milliseconds of cluster time.
         lease_until_ms: u64,
-        /// Whether this attempt already held the records.
+        /// Whether an acquire with the same attempt ID already held these leases.
         resumed: bool,
-        /// For each name, the previous holder if its expired lease was stolen.
+        /// For each record, the previous holder if this acquire took over its expired or abandoned
+        /// lease.
         took_over: Vec<Option<TookOver>>,
-        /// Whether some record is in a manual scope. Nodes without `abandon` do not tell.
+        /// Whether any of the records is in a manual scope, where an operator must resolve an
+        /// expired lease. Always false from nodes that do not support `abandon`.
         manual: bool,
     },
-    /// The action has run before. This is its result.
+    /// The action has run before, and must not run again. Contains the stored result.
     Replay(Replay),
     /// One of the records cannot be acquired, and so none was.
     Blocked {
-        /// The record's position in the names, from 0.
+        /// The zero-based index, among the requested records, of the record that could not be
+        /// acquired.
         position: u32,
-        /// The record's state.
+        /// The state of the record that could not be acquired.
         by: Blocker,
     },
-    /// `not_after_ms` has passed.
+    /// The command arrived after its deadline, `not_after_ms`, and changed nothing.
     TooLate,
 }
 
@@ -165,12 +169,12 @@ pub enum ExtendOutcome {
     Extended {
         /// The fencing token.
         token: Token,
-        /// The lease's deadline, in milliseconds of cluster time.
+        /// When the lease expires, in milliseconds of cluster time.
         lease_until_ms: u64,
     },
     /// The lease is lost: the fencing token is stale.
     LeaseLost(LeaseLost),
-    /// `not_after_ms` has passed.
+    /// The command arrived after its deadline, `not_after_ms`, and changed nothing.
     TooLate,
 }
 
@@ -185,26 +189,27 @@ pub enum EraseOutcome {
     /// The record is IN_PROGRESS. It was not deleted, because the erase did not ask for such
     /// records.
     InProgress,
-    /// `not_after_ms` has passed.
+    /// The command arrived after its deadline, `not_after_ms`, and changed nothing.
     TooLate,
 }
 
-/// The outcome of a purge.
+/// The outcome of a purge, which deletes expired records.
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum PurgeOutcome {
     /// The purge has run.
     Purged {
-        /// How many records it deleted.
+        /// The number of expired records that the purge deleted.
         deleted: u32,
-        /// Whether more are purgeable.
+        /// Whether more expired records remain to be deleted.
         more: bool,
     },
-    /// `not_after_ms` has passed.
+    /// The command arrived after its deadline, `not_after_ms`, and changed nothing.
     TooLate,
 }
 
-/// Makes an attempt: a random UUID. Use one for each logical call, with all its retries.
+/// Returns a new attempt ID, a random UUID. Use the same ID for every retry of one acquire, so that
+/// a retry gets the same lease back.
 #[must_use]
 pub fn new_attempt() -> Attempt {
     // This asks the kernel. A fork copies the generator of `rand`, and two processes with the same
@@ -215,7 +220,8 @@ pub fn new_attempt() -> Attempt {
     attempt
 }
 
-/// Makes an acquire of `name` with a new attempt and the default lease and ttl.
+/// Creates an acquire command for the record `name`, with a new attempt ID, a lease of 30 s and a
+/// TTL of 24 h.
 #[must_use]
 pub fn new_acquire(name: Name) -> Acquire {
     Acquire {
@@ -247,8 +253,9 @@ impl Client {
         Ok((AcquireOutcome::of(answer)?, at))
     }
 
-    /// Acquires the record of `acquire` and the `others`, 16 at most in all, with one token: all of
-    /// them or none. It never waits. [`Command::All`] completes, releases, abandons or extends them.
+    /// Acquires the record of `acquire` and the `others` atomically, with one fencing token: either
+    /// all of them or none. The limit is 16 records in total. The call never waits for another
+    /// holder. Use [`Command::All`] to complete, release, abandon or extend them.
     ///
     /// # Errors
     /// [`CallError`], which tells whether the command may have committed.
@@ -313,7 +320,8 @@ impl Client {
         Ok((outcome, at))
     }
 
-    /// Releases a record without a result. The next caller can acquire it.
+    /// Ends a lease by deleting its record, without a result. The next caller can acquire the key
+    /// immediately.
     ///
     /// # Errors
     /// [`CallError`], which tells whether the command may have committed.
@@ -411,8 +419,8 @@ impl Client {
         Ok((extension, at))
     }
 
-    /// Deletes purgeable records. After an unknown outcome it is not sent again, but it may be
-    /// called again.
+    /// Deletes expired records. The client does not retry after an unknown outcome, but it is safe
+    /// to call this method again.
     ///
     /// # Errors
     /// [`CallError`], which tells whether the command may have committed.

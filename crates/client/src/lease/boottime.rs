@@ -23,7 +23,7 @@ const LOOK: Duration = Duration::from_millis(100);
 /// A future that returns at a certain time.
 pub type Sleep = Pin<Box<dyn Future<Output = ()> + Send>>;
 
-/// A clock that goes on while the machine is suspended. It may start at any value.
+/// A monotonic clock that keeps counting while the machine is suspended. It may start at any value.
 pub trait BootTime: Debug + Send + Sync {
     /// The time since the clock's start. It never goes back.
     fn now(&self) -> Duration;
@@ -38,7 +38,7 @@ pub trait BootTime: Debug + Send + Sync {
     }
 }
 
-/// The system clock that goes on while the machine is suspended.
+/// The system's monotonic clock, which keeps counting while the machine is suspended.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct RealBootTime;
 

@@ -14,8 +14,9 @@ pub enum OnError {
     /// action had no effect.
     #[default]
     Release,
-    /// The lease runs out. Then the next caller takes over, and sees `may_have_run`. This is right
-    /// if the effect may still come, for example after the timeout of a payment.
+    /// Heartbeats stop and the lease expires. The next caller then takes over, and sees
+    /// `may_have_run`. Use this if the side effect may still happen, for example after a payment
+    /// request has timed out.
     Keep,
     /// The lease ends at once, and the next caller takes over and sees `may_have_run`. This is
     /// right if the action may have had its effect, and nothing of it is still under way.
@@ -43,13 +44,16 @@ pub enum Cause {
     NotBegun,
     /// The action returned an error of its own, or panicked.
     Failed,
-    /// The action failed, and the program has chosen how the lease ends.
+    /// The action failed, and the given policy decides whether the lease is released, abandoned or
+    /// left to expire.
     Chosen(OnError),
-    /// The action was cancelled, timed out or interrupted, and has stopped.
+    /// The action was cancelled, timed out or interrupted, and has stopped. The lease is abandoned,
+    /// so the next holder sees `may_have_run`.
     CutOff,
-    /// The action may still run, or its effect may still come.
+    /// The action may still be running, or its side effect may still happen. The lease is left to
+    /// expire.
     Unsure,
-    /// The program says that the record is to be deleted.
+    /// The program explicitly releases the lease, which deletes the record.
     Released,
 }
 
@@ -73,7 +77,8 @@ pub enum Ending {
     /// The lease ends at once, and the record stays. The next caller sees `may_have_run`. In a
     /// manual scope it waits for an operator.
     Abandon,
-    /// Heartbeats stop, and nothing is sent. When the lease has run out, all is as after an abandon.
+    /// Heartbeats stop, and the lease is left to expire. The next caller then sees `may_have_run`.
+    /// In a manual scope it waits for an operator.
     Keep,
 }
 

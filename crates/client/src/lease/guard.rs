@@ -43,7 +43,7 @@ pub struct Lease {
     fallback: Option<oneshot::Sender<()>>,
 }
 
-/// Why [`Client::adopt`] has failed.
+/// Why [`Client::adopt`] could not resume a lease from its fencing token.
 #[derive(Debug, Clone, thiserror::Error)]
 #[non_exhaustive]
 pub enum AdoptError {
@@ -53,7 +53,8 @@ pub enum AdoptError {
     /// The lease is lost: the fencing token is stale.
     #[error("lease lost: stale fencing token")]
     LeaseLost(LeaseLost),
-    /// The extend had no answer, or an answer that came too late to be useful.
+    /// The request to extend the lease got no response, or the response came too late to use the
+    /// lease.
     #[error("the first heartbeat timed out")]
     Call(#[source] Option<Box<CallError>>),
 }
@@ -134,19 +135,21 @@ impl Lease {
         self.fallback = Some(guard);
     }
 
-    /// A handle for the threads and tasks of the action.
+    /// Returns a cloneable handle that gives the action's threads and tasks the fencing token, and
+    /// reports whether the lease is lost.
     #[must_use]
     pub fn handle(&self) -> LeaseHandle {
         self.handle.clone()
     }
 
-    /// The record's name.
+    /// The scope and key of the leased record.
     #[must_use]
     pub fn name(&self) -> &Name {
         self.handle.name()
     }
 
-    /// The fencing token. A sink should refuse a token that is smaller than one it has seen.
+    /// The fencing token, which increases with every grant. Pass it to the system that you write
+    /// to, so that the system can reject a token smaller than one it has seen.
     #[must_use]
     pub fn token(&self) -> Token {
         self.handle.token()
@@ -166,7 +169,7 @@ impl Lease {
         self.handle.may_have_run()
     }
 
-    /// How long the holder keeps the record if no further heartbeat succeeds. Zero if it is lost.
+    /// The time left on the lease if no further heartbeat succeeds. Zero if the lease is lost.
     #[must_use]
     pub fn left(&self) -> Duration {
         match self.hold.held.lost() {
@@ -175,39 +178,40 @@ impl Lease {
         }
     }
 
-    /// Whether the record is lost to the holder. This reads the clock, so it is correct even if
-    /// heartbeats are blocked.
+    /// Whether the lease is lost, so that the action must stop. This reads the clock, so it is
+    /// correct even if heartbeats are blocked.
     #[must_use]
     pub fn is_lost(&self) -> bool {
         self.why_lost().is_some()
     }
 
-    /// Why the record is lost to the holder, if it is.
+    /// Why the lease is lost, or `None` if it is not lost.
     #[must_use]
     pub fn why_lost(&self) -> Option<Lost> {
         self.hold.held.look(self.handle.clock.now());
         self.hold.held.lost()
     }
 
-    /// Whether the record was acquired under the steal policy `manual`. False after
-    /// [`Client::adopt`], which does not learn it.
+    /// Whether the record's scope is manual: an operator must resolve an expired lease before
+    /// another caller can acquire it. Always false after [`Client::adopt`].
     #[must_use]
     pub fn is_manual(&self) -> bool {
         self.hold.held.grant.is_manual
     }
 
-    /// Why [`Lease::complete`] would fail with [`CompleteError::Receipt`] now, if it would.
+    /// Returns the receipt problem, such as an uncommitted transaction, that would make
+    /// [`Lease::complete`] fail with [`CompleteError::Receipt`] now. `None` if there is no problem.
     #[must_use]
     pub fn blocked(&self) -> Option<Blocked> {
         self.hold.held.steps.blocked()
     }
 
-    /// Waits until the record is lost to the holder. If the clocks are right, this returns before
-    /// another caller can steal the record. It also returns as soon as the cluster answers that the
-    /// record is lost. A complete in flight is not a loss.
+    /// Waits until the lease is lost. If the clocks are accurate, this returns before another
+    /// caller can take over. It also returns as soon as the cluster reports that the lease is lost.
+    /// Completing the record does not count as a loss.
     ///
     /// # Dropping
-    /// It may be called again.
+    /// Dropping the future changes nothing, and the method can be called again.
     pub async fn lost(&self) -> Lost {
         self.hold.held.until_lost(&*self.handle.clock).await
     }
@@ -225,7 +229,7 @@ impl Lease {
     /// [`CompleteError`].
     ///
     /// # Dropping
-    /// The recording goes on in the background.
+    /// The client keeps trying to store the result in the background.
     pub fn complete(
         &self,
         payload: Option<Arc<Payload>>,
@@ -292,7 +296,7 @@ impl Lease {
     /// [`CompleteError`] of the last try.
     ///
     /// # Dropping
-    /// As [`Lease::complete`].
+    /// The client keeps trying to store the result in the background.
     pub async fn record(
         &self,
         payload: Option<Arc<Payload>>,
@@ -319,21 +323,23 @@ impl Lease {
         recorded
     }
 
-    /// How [`Lease::end`] would end the lease now. [`Cause`] has the table.
+    /// Returns what [`Lease::end`] would do now for `cause`: release the lease, abandon it or let
+    /// it expire. Changes nothing. [`Cause`] lists the rules.
     #[must_use]
     pub fn ending(&self, cause: Cause) -> Ending {
         self.hold.ending(cause)
     }
 
-    /// Ends the lease without a result, as its cause and its grant demand, and returns how. On a
-    /// cluster that cannot abandon, the lease is kept instead. Handles report [`Lost::Ended`] before
-    /// anything is sent.
+    /// Ends the lease without a result, and returns whether it was released, abandoned or left to
+    /// expire. That depends on `cause`, and on whether an earlier attempt may have run: see
+    /// [`Cause`]. A cluster too old to abandon lets the lease expire. Handles report
+    /// [`Lost::Ended`] before anything is sent.
     ///
     /// # Errors
     /// [`CallError`]. Without an answer, it is retried in the background for the time of one lease.
     ///
     /// # Dropping
-    /// It goes on in the background.
+    /// The lease is still ended, in the background.
     pub fn end(
         self,
         cause: Cause,
@@ -355,29 +361,32 @@ impl Lease {
         self.end_or_expire(cause).await;
     }
 
-    /// Sets the cause with which a drop ends the lease. With [`Cause::CutOff`], the lease is kept if
-    /// one of its handles is still alive, because that part of the action may still run.
+    /// Sets the cause that decides whether dropping this guard releases the lease, abandons it or
+    /// lets it expire. The default is [`Cause::Failed`]. With [`Cause::CutOff`], the lease is left
+    /// to expire if one of its handles is still alive, because that part of the action may still be
+    /// running.
     pub fn end_on_drop(&mut self, cause: Cause) {
         self.hold.end_on_drop(cause);
     }
 
-    /// From now on, a drop leaves the lease to run out ([`Cause::Unsure`]). Use this if the action
-    /// has run, or may have run, and must not run again at once.
+    /// Makes a drop of this guard let the lease expire instead of releasing it ([`Cause::Unsure`]).
+    /// Use this if the action has run, or may have run, and must not run again immediately.
     pub fn expire_on_drop(&mut self) {
         self.end_on_drop(Cause::Unsure);
     }
 
-    /// Ends the lease of an action that had no effect ([`Cause::NotBegun`]). If this fails, the
-    /// lease expires.
+    /// Ends the lease of an action that had no side effect ([`Cause::NotBegun`]). The record is
+    /// deleted unless an earlier attempt may have run. If the request fails, the lease expires.
     ///
     /// # Dropping
-    /// It goes on in the background.
+    /// The lease is still ended, in the background.
     pub async fn give_up(self) {
         self.end_or_expire(Cause::NotBegun).await;
     }
 
-    /// Ends the lease of an action that has stopped, and may have had its effect
-    /// ([`Cause::CutOff`]). See [`Lease::end`].
+    /// Ends the lease immediately but keeps the record, so that the next holder sees `may_have_run`
+    /// ([`Cause::CutOff`]). Use this if the action has stopped and may have had its side effect.
+    /// See [`Lease::end`].
     pub fn abandon(self) -> impl Future<Output = Result<Ending, CallError>> + Send + use<> {
         self.end(Cause::CutOff)
     }
@@ -389,7 +398,7 @@ impl Lease {
     /// [`CallError`]. Without an answer, it is retried in the background for the time of one lease.
     ///
     /// # Dropping
-    /// The release goes on in the background.
+    /// The release continues in the background.
     pub fn release(self) -> impl Future<Output = Result<ReleaseOutcome, CallError>> + Send + use<> {
         Box::pin(self.hold.release())
     }

@@ -14,9 +14,9 @@ use crate::lease::background::as_action;
 use crate::lease::boottime::BootTime;
 use crate::lease::held::{Held, Lost};
 
-/// Tells an action whether it may go on, and gives it the fencing token. A handle is cheap to
-/// clone, for every thread and task of the action. It does not keep the lease. When the guard
-/// ([`crate::Lease`]) ends the lease, its handles report the lease as lost.
+/// Gives an action its fencing token, and reports whether its lease is lost. A handle is cheap to
+/// clone for each thread or task of the action. A handle does not keep the lease alive: when the
+/// guard ([`crate::Lease`]) ends the lease, its handles report the lease as lost.
 #[derive(Debug, Clone)]
 pub struct LeaseHandle {
     pub(crate) held: Arc<Held>,
@@ -71,13 +71,14 @@ impl LeaseHandle {
         info_span!("once", scope = self.name().scope(), token = self.token().get())
     }
 
-    /// The record's name.
+    /// The scope and key of the leased record.
     #[must_use]
     pub fn name(&self) -> &Name {
         &self.held.name
     }
 
-    /// The fencing token. A sink should refuse a token that is smaller than one it has seen.
+    /// The fencing token, which increases with every grant. Pass it to the system that you write
+    /// to, so that the system can reject a token smaller than one it has seen.
     #[must_use]
     pub fn token(&self) -> Token {
         self.held.token
@@ -97,23 +98,24 @@ impl LeaseHandle {
         self.held.grant.took_over.as_ref()
     }
 
-    /// Whether the action may have had its effect already. If it must not come twice, look for it
-    /// first. This is true if the holder took over ([`LeaseHandle::took_over`]), or if its attempt
-    /// held the record before: in a process that has crashed, or because the first answer to the
-    /// acquire was lost. That answer may have been that it took over.
+    /// Whether an earlier attempt may have run the action. If true, check for its side effect
+    /// before you repeat it. This is true after a takeover ([`LeaseHandle::took_over`]), and when
+    /// the same attempt ID resumed its lease after a crash or a lost response.
     #[must_use]
     pub fn may_have_run(&self) -> bool {
         self.held.grant.may_have_run()
     }
 
-    /// Says that the effect of the action may come or have come, as before a request whose answer
-    /// can get lost. If the action then ends without a result, its lease is left to run out, and
-    /// the next holder sees [`LeaseHandle::may_have_run`]. A result is recorded as always.
+    /// Marks the action's side effect as possible. Call it before a request whose response could be
+    /// lost. If the action then ends without a result, its lease is left to expire instead of being
+    /// released, and the next holder sees [`LeaseHandle::may_have_run`]. A result is still stored
+    /// as usual.
     pub fn keep(&self) {
         self.held.keep();
     }
 
-    /// How long the action may go on if no further heartbeat succeeds. Zero if it must stop.
+    /// The time left on the lease if no further heartbeat succeeds. Zero if the lease is lost or
+    /// has ended.
     #[must_use]
     pub fn left(&self) -> Duration {
         if self.held.over().is_some() {
@@ -122,27 +124,26 @@ impl LeaseHandle {
         self.held.left(self.clock.now())
     }
 
-    /// Whether the action must stop. This reads the clock, so it is correct even if heartbeats are
-    /// blocked.
+    /// Whether the lease is lost or has ended, so that the action must stop. This reads the clock,
+    /// so it is correct even if heartbeats are blocked.
     #[must_use]
     pub fn is_lost(&self) -> bool {
         self.why_lost().is_some()
     }
 
-    /// Why the action must stop, if it must. [`Lost::Ended`] is reported before a complete or a
-    /// release is sent to the cluster.
+    /// Why the lease is lost or has ended, or `None` while it is held. [`Lost::Ended`] is reported
+    /// before a complete or a release is sent to the cluster.
     #[must_use]
     pub fn why_lost(&self) -> Option<Lost> {
         self.held.look(self.clock.now());
         self.held.over()
     }
 
-    /// Waits until the action must stop. If the clocks are right, this returns before another
-    /// caller can steal the record. It also returns when the cluster answers that the record is
-    /// lost, or when the holder ends the lease.
+    /// Waits until the lease is lost, or its holder ends it. The action must then stop. If the
+    /// clocks are accurate, this returns before another caller can take over.
     ///
     /// # Dropping
-    /// It may be called again.
+    /// Dropping the future changes nothing, and the method can be called again.
     pub async fn lost(&self) -> Lost {
         self.held.until_over(&*self.clock).await
     }

@@ -30,8 +30,8 @@ pub enum CompleteError {
     /// The lease is lost. Another caller may run the action, or has run it.
     #[error("lease lost: stale fencing token")]
     LeaseLost(LeaseLost),
-    /// There was no answer before the call's deadline. After `Unknown`, the result may be recorded.
-    /// The recording goes on in the background.
+    /// No response arrived before the call's deadline. After `Unknown`, the result may already be
+    /// stored. The client keeps trying to store it in the background.
     #[error("the completion was not acknowledged")]
     Call(#[source] Box<CallError>),
     /// A receipt of this lease has not committed, so the lease was abandoned instead.

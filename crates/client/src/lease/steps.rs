@@ -5,28 +5,31 @@ use std::collections::BTreeMap;
 use parking_lot::Mutex;
 use tenure_state_machine::{Fingerprint, Invalid};
 
-/// Why a receipt keeps its record from being completed. The lease is abandoned instead.
+/// A problem with a database receipt that prevents its record from being completed. The lease is
+/// abandoned instead.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum Blocked {
-    /// The key has a receipt of another request.
+    /// The key already has a receipt for a request with a different fingerprint.
     #[error("fingerprint mismatch: the key has a receipt of another request")]
     #[non_exhaustive]
     Mismatch {
         /// The receipt's fingerprint.
         stored: Fingerprint,
-        /// The request's.
+        /// The fingerprint of this request.
         received: Fingerprint,
     },
     /// Another holder's transaction was still open after the wait.
     #[error("in progress: another holder's transaction is still open")]
     InProgress,
-    /// A body has ended its transaction itself, has ignored a deadlock, or has changed its receipt.
+    /// The transaction's callback committed or rolled back by itself, ignored a deadlock, or
+    /// modified its receipt row.
     #[error(
         "unfinished receipt: a body must not end its transaction or change tenure_receipts, and must not ignore a deadlock"
     )]
     Unfinished,
-    /// The commit got no answer, or the transaction is still running.
+    /// The database did not respond to the commit, or the transaction is still running. It may have
+    /// committed.
     #[error("it is unknown whether the receipt's transaction commits")]
     Unknown,
 }

@@ -24,7 +24,7 @@ pub struct CurrentHolder {
     pub holder: Holder,
 }
 
-/// The holders of a lock, one after the other. [`Client::holders`] makes it.
+/// Watches a lock, and reports each change of its holder. Create it with [`Client::holders`].
 #[derive(Debug)]
 #[must_use = "it does nothing until `next` is called"]
 pub struct Holders {
@@ -35,7 +35,8 @@ pub struct Holders {
 }
 
 impl Client {
-    /// Follows who holds a lock or, of a semaphore, its first slot. It needs cluster version 8.
+    /// Watches who holds a lock, for example to discover a leader. For a semaphore, it watches only
+    /// the first slot. It needs cluster version 8.
     ///
     /// # Errors
     /// [`Invalid`] if the scope or the key is not valid.

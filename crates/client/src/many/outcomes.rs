@@ -7,8 +7,8 @@ use crate::once::error::OnceError;
 use crate::once::leased::LeaseError;
 use crate::once::run::Done;
 
-/// The outcome of one item, as that of [`Client::once`](crate::Client::once). An error of an action
-/// can belong to several items, so it is shared.
+/// The outcome of one item of a batch: its result or its error. An action's error is in an `Arc`
+/// because several items can share it.
 pub type Outcome<T, E> = Result<Done<T>, OnceError<T, Arc<E>>>;
 
 /// The outcomes of [`Client::once_many`](crate::Client::once_many).
@@ -18,9 +18,9 @@ pub type Outcome<T, E> = Result<Done<T>, OnceError<T, Arc<E>>>;
 pub struct Outcomes<T, E> {
     /// One outcome for each item, in their order.
     pub items: Vec<Outcome<T, E>>,
-    /// How many items, from the first on, have a COMPLETE record. A consumer may commit its offset
-    /// past these, and must be given the others again. An item whose result is not kept or cannot be
-    /// read counts, because no delivery would change that.
+    /// The number of leading items whose records are complete. A consumer may commit its offset
+    /// past these items, and must have the rest redelivered. An item whose result was not stored or
+    /// cannot be decoded counts as complete, because a redelivery would not change that.
     pub commit: usize,
 }
 

@@ -11,7 +11,8 @@ use crate::once::request::LeaseRequest;
 use crate::value::codec::Codec;
 use crate::value::key::Key;
 
-/// Items whose actions must run only once. [`Client::once_many`] makes one.
+/// A builder for an action that runs once per item of a batch. Create it with
+/// [`Client::once_many`], and call `run`.
 #[derive(Debug, Clone)]
 #[must_use = "it does nothing until it is run"]
 pub struct OnceMany<I, P = OnError> {
@@ -69,14 +70,15 @@ impl Client {
 }
 
 impl<I, P> OnceMany<I, P> {
-    /// How long each item's lease lasts without a heartbeat. See
+    /// How long each item's lease lasts without a heartbeat: 30 s by default. See
     /// [`Once::lease`](crate::Once::lease).
     pub fn lease(mut self, lease: Duration) -> Self {
         self.request = self.request.lease(lease);
         self
     }
 
-    /// How long each result is kept, from its completion. See [`Once::ttl`](crate::Once::ttl).
+    /// How long each result is stored after its completion: 24 h by default. See
+    /// [`Once::ttl`](crate::Once::ttl).
     pub fn ttl(mut self, ttl: Duration) -> Self {
         self.request = self.request.ttl(ttl);
         self
@@ -95,14 +97,16 @@ impl<I, P> OnceMany<I, P> {
         self
     }
 
-    /// A hash of each item. An item with the key of another one and another hash is refused.
+    /// Sets a function that hashes each item. An item is refused if its key was already used with a
+    /// different hash.
     pub fn fingerprint(mut self, mut fingerprint: impl FnMut(&I) -> Fingerprint) -> Self {
         self.items.iter_mut().for_each(|one| one.fingerprint = Some(fingerprint(&one.item)));
         self
     }
 
-    /// How many actions [`OnceMany::run`] runs at the same time, 128 at most. By default they run
-    /// one after the other, in the order of the items. The blocking form always does that.
+    /// The maximum number of actions that [`OnceMany::run`] runs concurrently, up to 128. By
+    /// default they run sequentially, in the order of the items. The blocking client always runs
+    /// them sequentially.
     pub fn concurrency(mut self, actions: usize) -> Self {
         self.concurrency = actions.max(1);
         self

@@ -14,11 +14,12 @@ use crate::many::request::OnceMany;
 use crate::once::policy::ErrorPolicy;
 
 impl<I, P> OnceMany<I, P> {
-    /// Runs the action for each new item. An item that fails does not stop the others. A panic
-    /// does, and is resumed.
+    /// Runs the action for each item whose key is new, and returns one outcome per item. Duplicates
+    /// get their stored result. An error in one item does not stop the others. A panic stops the
+    /// batch, and is propagated.
     ///
     /// # Dropping
-    /// Each item ends as after the drop of [`Once::run`](crate::Once::run).
+    /// Running actions are dropped. Values that they have returned are still stored.
     pub async fn run<T, E, F, R>(self, mut action: F) -> Outcomes<T, E>
     where
         T: Serialize + DeserializeOwned,
@@ -51,12 +52,13 @@ impl<I, P> OnceMany<I, P> {
         progress.finish().await
     }
 
-    /// Runs one action for all new items, if there are any. It returns one result for each, in their
-    /// order. If it fails, all their leases are abandoned, unless [`OnceMany::on_error`] says
-    /// otherwise. If one of the leases is lost, it is dropped.
+    /// Calls the action once with all the items whose keys are new, if there are any. The action
+    /// must return one result per item, in the same order. If the action fails, all its leases are
+    /// abandoned, unless [`OnceMany::on_error`] says otherwise. If any of the leases is lost, the
+    /// action's future is dropped.
     ///
     /// # Dropping
-    /// As [`OnceMany::run`].
+    /// Running actions are dropped. Values that they have returned are still stored.
     pub async fn run_together<T, E, F, R>(self, action: F) -> Outcomes<T, E>
     where
         T: Serialize + DeserializeOwned,

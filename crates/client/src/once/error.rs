@@ -15,8 +15,8 @@ use crate::value::codec::CodecError;
 /// When to retry after another holder's open transaction, whose end is not known.
 const RECEIPT_RETRY_MS: u64 = 1000;
 
-/// Why [`crate::Once::run`] has no result. With the first group of errors, the action did not run
-/// here. With the second, it ran in part. With the third, it ran to its end.
+/// Why [`crate::Once::run`] failed. Each variant says whether the action did not run in this call,
+/// ran partly, or ran to completion.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum OnceError<T, E> {
@@ -27,31 +27,33 @@ pub enum OnceError<T, E> {
     /// result at all, [`OnceError::not_kept`] says why.
     #[error("run before, and {}", unreadable(.payload.as_deref(), .source.as_ref()))]
     Unreadable {
-        /// The recorded payload.
+        /// The payload stored in the record, if there is one.
         payload: Option<Arc<Payload>>,
         /// Why the result cannot be decoded. `None` if the record has no result.
         #[source]
         source: Option<CodecError>,
     },
 
-    /// Run in part: the action returned this error. Its lease has ended as [`crate::Cause`] says.
+    /// The action returned this error, and no result was stored. By default the lease is released,
+    /// so that a retry runs again: [`crate::Cause`] lists the exceptions.
     #[error("the action failed, and may run again")]
     Action(E),
-    /// Run in part: the lease was lost, and the action was dropped.
+    /// The lease was lost while the action ran, so its future was dropped. It may have had a side
+    /// effect.
     #[error("the action was stopped: its lease was lost")]
     LeaseLost(#[source] Lost),
 
-    /// Run, but not recorded: the result is over the limit. The lease is still held, with
-    /// heartbeats. Record a smaller result with [`Lease::complete`]. If the lease is dropped or
-    /// the client is closed before, the record is completed with a mark ([`NotKept`]), so the action
-    /// does not run again.
+    /// The action ran, but its result exceeds the size limit and is not stored. The lease is still
+    /// held: store a smaller result with [`Lease::complete`]. If you drop the lease or close the
+    /// client first, the record is completed without a result ([`NotKept`]), so the action does not
+    /// run again.
     #[error("run, not recorded: the result has {size} bytes, the limit is {limit}")]
     TooLarge {
         /// The value that the action returned.
         value: T,
         /// The lease, which is still held. Use it to record a smaller result.
         lease: Lease,
-        /// The limit, in bytes.
+        /// The maximum result size, in bytes.
         limit: usize,
         /// The size of the result as it would be stored, in bytes.
         size: usize,
@@ -69,8 +71,9 @@ pub enum OnceError<T, E> {
         #[source]
         source: CompleteError,
     },
-    /// Run, but the result could not be encoded or, with [`crate::Once::strict`], read back. The record
-    /// is COMPLETE with a mark, so the action does not run again. Duplicates get [`OnceError::not_kept`].
+    /// The action ran, but its result could not be encoded or, with [`crate::Once::strict`],
+    /// decoded again. The record is completed without a result, so the action does not run again.
+    /// Duplicates get [`OnceError::not_kept`].
     #[error("run, and recorded without its result, which cannot be written")]
     Unwritten {
         /// The value that the action returned.
@@ -79,8 +82,9 @@ pub enum OnceError<T, E> {
         #[source]
         source: CodecError,
     },
-    /// Run, but not recorded: the action returned although one of its receipts has not committed. The
-    /// lease is abandoned. A mismatch and an open transaction are [`OnceError::Lease`] instead.
+    /// The action returned although one of its receipt transactions had not committed. The result
+    /// is not stored, and the lease is abandoned. A fingerprint mismatch and another holder's open
+    /// transaction are reported as [`OnceError::Lease`] instead.
     #[error("not recorded: a receipt has not committed")]
     Receipt(#[source] Blocked),
 }
@@ -119,7 +123,8 @@ impl<T, E> OnceError<T, E> {
         }
     }
 
-    /// Why there is no result, if the action ran before and its record has none.
+    /// If the action ran in an earlier call but its result was not stored, returns the reason.
+    /// Otherwise returns `None`.
     #[must_use]
     pub fn not_kept(&self) -> Option<NotKept> {
         let Self::Unreadable { payload, source: None } = self else { return None };
@@ -133,7 +138,8 @@ impl<T, E> OnceError<T, E> {
         matches!(self, Self::Lease(error) if error.is_expired())
     }
 
-    /// The result, if the action has run to its end.
+    /// Returns the action's value if the action finished in this call and only storing the value
+    /// failed.
     pub fn into_value(self) -> Option<T> {
         match self {
             Self::TooLarge { value, .. }

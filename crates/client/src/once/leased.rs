@@ -12,7 +12,7 @@ use crate::lease::guard::Lease;
 pub enum Leased<L = Lease> {
     /// The caller holds the record. It must run the action and complete the record.
     Held(L),
-    /// The action has run before. This is its result.
+    /// The action has run before, and must not run again. Contains the stored result.
     Replay(Replay),
 }
 
@@ -32,17 +32,17 @@ pub enum LeaseError {
         retry_after_ms: u64,
         /// The name of the holder.
         holder: Holder,
-        /// The holder's token.
+        /// The current holder's fencing token.
         token: Token,
         /// Whether both requests carry fingerprints and these differ.
         fingerprint_differs: bool,
     },
-    /// The key was used for another request.
+    /// The key was already used for a request with a different fingerprint.
     #[error("the key was used for a different request")]
     FingerprintMismatch {
-        /// The record's fingerprint.
+        /// The fingerprint stored in the record.
         stored: Fingerprint,
-        /// The request's.
+        /// The fingerprint of this request.
         received: Fingerprint,
     },
     /// The record was acquired, but lost before it could be used.

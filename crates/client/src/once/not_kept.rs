@@ -9,8 +9,8 @@ use tenure_state_machine::Payload;
 /// could not be encoded. Its value is the reason.
 pub const UNWRITTEN: &str = not_kept::UNWRITTEN;
 
-/// An action has run, and its record has no result. Clients of all languages write and read the
-/// same mark for this.
+/// A marker that is stored instead of a result, for example because the result was too large. It
+/// tells duplicates that the action ran. The clients of all languages use the same format.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("its result was not kept: {reason}")]
 pub struct NotKept {
@@ -19,8 +19,9 @@ pub struct NotKept {
 }
 
 impl NotKept {
-    /// `error` is a short name of the cause, such as `too_large`. `reason` is a readable message,
-    /// and must not quote the result. They are cut at 64 and 512 characters.
+    /// Creates a marker that says why a result was not stored. `error` is a short code, such as
+    /// `too_large`, truncated to 64 characters. `reason` is a readable message, truncated to 512
+    /// characters, and must not quote the result.
     #[must_use]
     pub fn new(error: &str, reason: &str) -> Self {
         let error = error.chars().take(ERROR_CHARS).collect();
@@ -44,7 +45,8 @@ impl NotKept {
         Self::new("no_payload", "the record was completed without one")
     }
 
-    /// Reads a mark. `None` if the payload is a result.
+    /// Parses the marker that was stored instead of a result. Returns `None` if `payload` is an
+    /// ordinary result.
     #[must_use]
     pub fn of(payload: &Payload) -> Option<Self> {
         let attribute = |name| payload.attributes().get(name).map(String::as_str);
@@ -54,20 +56,21 @@ impl NotKept {
         is_mark.then(|| Self::new(error, reason.unwrap_or(error)))
     }
 
-    /// The payload that says this, for [`Lease::complete`](crate::Lease::complete).
+    /// Encodes this marker as a payload. Pass it to [`Lease::complete`](crate::Lease::complete) to
+    /// record that the action ran but its result was not stored.
     #[must_use]
     pub fn mark(&self) -> Arc<Payload> {
         not_kept::mark(&self.error, &self.reason)
     }
 
-    /// The name of the cause: `too_large`, `unencodable`, `no_payload`, or what another client has
-    /// written.
+    /// A short code for why the result was not stored: `too_large`, `unencodable`, `no_payload`, or
+    /// a code that another client wrote.
     #[must_use]
     pub fn error(&self) -> &str {
         &self.error
     }
 
-    /// A readable message that says why the result was not kept.
+    /// A readable message that says why the result was not stored.
     #[must_use]
     pub fn reason(&self) -> &str {
         &self.reason

@@ -18,15 +18,15 @@ use crate::lease::guard::Lease;
 /// # }
 /// ```
 pub trait ErrorPolicy<E> {
-    /// What happens after this error.
+    /// Decides whether the lease is released, abandoned or left to expire after the action returns
+    /// `error`.
     fn after(&self, error: &E) -> OnError;
 
-    /// What happens if no error of this run can tell whether there was an effect: the action has
-    /// panicked, or it has failed and may have run before
-    /// ([`LeaseHandle::may_have_run`](crate::LeaseHandle::may_have_run)). A closure keeps the lease
-    /// then. So the next holder knows that it has to look. With `Release`, an error is still judged
-    /// by [`ErrorPolicy::after`]. The lease of an action that is dropped is kept if this says
-    /// `Keep`, and else abandoned.
+    /// Decides how the lease ends when an error cannot show whether the side effect happened: the
+    /// action panicked, or it failed and an earlier attempt [may have
+    /// run](crate::LeaseHandle::may_have_run). The default, `Keep`, lets the lease expire. If this
+    /// returns `Release`, [`ErrorPolicy::after`] still decides for an error. The lease of a dropped
+    /// action is left to expire if this returns `Keep`, and is otherwise abandoned.
     fn after_break(&self) -> OnError {
         OnError::Keep
     }

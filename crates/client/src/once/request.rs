@@ -21,7 +21,8 @@ use crate::once::leased::{LeaseError, Leased};
 use crate::once::withdrawal::OwnAttempt;
 use crate::value::key::Key;
 
-/// A request for a lease. [`Client::lease`] makes one.
+/// A builder for a lease that you complete or release yourself. Create it with [`Client::lease`],
+/// and call `acquire`.
 #[derive(Debug, Clone)]
 #[must_use = "it does nothing until it is acquired"]
 pub struct LeaseRequest {
@@ -69,27 +70,28 @@ impl Client {
 }
 
 impl LeaseRequest {
-    /// How long the holder is protected without a heartbeat: 2 ms to 24 h, in whole milliseconds.
-    /// At most a third of this time passes between two heartbeats.
+    /// How long the lease lasts without a heartbeat: 2 ms to 24 h in whole milliseconds, and 30 s
+    /// by default. The client sends a heartbeat at least every third of this time.
     pub fn lease(mut self, lease: Duration) -> Self {
         self.lease = lease;
         self
     }
 
-    /// How long the record is kept: 1 ms to 3650 days, in whole milliseconds. This time starts with
-    /// the acquire, and again with the completion.
+    /// How long the record is stored: 1 ms to 3650 days in whole milliseconds, and 24 h by default.
+    /// The TTL starts at the acquire, and restarts at completion.
     pub fn ttl(mut self, ttl: Duration) -> Self {
         self.ttl = ttl;
         self
     }
 
-    /// How long to wait if another attempt holds the record: at most 24 h.
+    /// How long to wait if another caller holds the lease: at most 24 h. By default the acquire
+    /// does not wait.
     pub fn wait(mut self, wait: Duration) -> Self {
         self.wait = wait;
         self
     }
 
-    /// A hash of the request. A request with the same key and another hash is refused.
+    /// A hash of the request. A request that reuses the key with a different hash is refused.
     pub fn fingerprint(mut self, fingerprint: Fingerprint) -> Self {
         self.fingerprint = Some(fingerprint);
         self
@@ -122,24 +124,26 @@ impl LeaseRequest {
         self
     }
 
-    /// Admits up to `limit` holders, each on its own [slot](crate::LeaseHandle::slot): 1 to 256. Above 1
-    /// it needs cluster version 8, and allows no fingerprint. It is for leases that are released, as
-    /// with [`Client::lock`].
+    /// Makes the key a semaphore with up to `limit` holders (1 to 256), each on its own
+    /// [slot](crate::LeaseHandle::slot). The default is 1. A larger limit needs cluster version 8,
+    /// and allows no fingerprint. Use it for leases that you release, as [`Client::lock`] does.
     pub fn limit(mut self, limit: u16) -> Self {
         self.limit = limit;
         self
     }
 
-    /// The lease counts as lost this long after its grant ([`Lost::MaxHold`](crate::Lost::MaxHold)), and
-    /// its heartbeats stop. So a holder that hangs loses its record, and one that stops abandons it. It no
-    /// longer applies once the action has returned. By default there is no limit.
+    /// The maximum time to hold the lease, from its grant. After that, heartbeats stop and the
+    /// lease counts as lost ([`Lost::MaxHold`](crate::Lost::MaxHold)), so a hung action cannot
+    /// block its key forever. The limit no longer applies once the action has returned. By default
+    /// there is no limit.
     pub fn max_hold(mut self, limit: Duration) -> Self {
         self.max_hold = Some(limit);
         self
     }
 
-    /// Acquires and ends the lease as [`Client::lock`] does, for a program that needs the guard of a
-    /// lock. `warn` gets the last failure when the wait has had no response for the client's timeout.
+    /// Makes the lease follow the rules of [`Client::lock`], for a program that needs a lock as a
+    /// guard. `warn` is called with the last error when the cluster has not responded to the wait
+    /// for the client's timeout.
     pub fn for_lock(mut self, warn: fn(&Name, &dyn Error)) -> Self {
         self.lock = Some(warn);
         self
@@ -176,9 +180,10 @@ impl LeaseRequest {
         })
     }
 
-    /// Acquires the record, or gets its result. Waits if another attempt holds it. All sends carry
-    /// the same attempt. If the client knows the cluster time, no send takes the record after the
-    /// deadline of this call.
+    /// Acquires the lease, or returns the stored result if the action has already run. If another
+    /// caller holds the lease, waits for as long as `wait` allows. Every retry uses the same
+    /// attempt ID. If the client knows the cluster time, a delayed request cannot acquire the lease
+    /// after this call's deadline.
     ///
     /// # Errors
     /// [`LeaseError`].

@@ -26,8 +26,8 @@ use crate::once::request::LeaseRequest;
 use crate::value::codec::Codec;
 use crate::value::key::Key;
 
-/// An action that must run only once. [`Client::once`] makes one. `P` decides what happens to the
-/// record if the action fails ([`Once::on_error`]).
+/// A builder for an action that runs once per key. Create it with [`Client::once`], and call `run`.
+/// `P` decides how the lease ends if the action fails ([`Once::on_error`]).
 #[derive(Debug, Clone)]
 #[must_use = "it does nothing until it is run"]
 pub struct Once<P = OnError> {
@@ -44,14 +44,15 @@ pub struct Once<P = OnError> {
 /// This enum is closed: either this call ran the action or another one did.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Done<T> {
-    /// This call ran it, and its result is recorded or, with [`Once::return_early`], being recorded.
+    /// This call ran the action. Its result is stored or, with [`Once::return_early`], is being
+    /// stored.
     Ran(T),
-    /// Another call ran it. This is the recorded result.
+    /// Another call ran the action. Contains the stored result.
     Replayed(T),
 }
 
 impl<T> Done<T> {
-    /// The result, in either case.
+    /// Returns the action's result, whether this call ran the action or replayed it.
     pub fn into_inner(self) -> T {
         match self {
             Self::Ran(value) | Self::Replayed(value) => value,
@@ -123,7 +124,8 @@ impl<P> Once<P> {
         self
     }
 
-    /// How long the result is kept, from the completion: 1 ms to 3650 days.
+    /// How long the result is stored after its completion: 1 ms to 3650 days, and 24 h by default.
+    /// A duplicate that arrives later runs the action again.
     pub fn ttl(mut self, ttl: Duration) -> Self {
         self.request = self.request.ttl(ttl);
         self
@@ -136,7 +138,7 @@ impl<P> Once<P> {
         self
     }
 
-    /// A hash of the request. A request with the same key and another hash is refused.
+    /// A hash of the request. A request that reuses the key with a different hash is refused.
     pub fn fingerprint(mut self, fingerprint: Fingerprint) -> Self {
         self.request = self.request.fingerprint(fingerprint);
         self
@@ -162,7 +164,8 @@ impl<P> Once<P> {
         self
     }
 
-    /// Stops an action that runs longer than this, with [`OnceError::LeaseLost`]. See
+    /// The maximum time that the action may run. After that, the action is stopped and the call
+    /// fails with [`OnceError::LeaseLost`]. By default there is no limit. See
     /// [`LeaseRequest::max_hold`].
     pub fn max_hold(mut self, limit: Duration) -> Self {
         self.request = self.request.max_hold(limit);
@@ -214,10 +217,11 @@ impl<P> Once<P> {
         self
     }
 
-    /// What happens to the record if the action fails: an [`OnError`], or a closure that decides
-    /// for each error. By default the record is released, and the next caller runs the action at
-    /// once, unless an earlier holder may have run it or its scope is manual ([`Cause::Failed`](crate::Cause)). That
-    /// is wrong for an error that means *perhaps*, like the timeout of a payment.
+    /// Decides how the lease ends if the action fails: pass an [`OnError`], or a closure that
+    /// decides per error. By default the lease is released and the next caller runs the action
+    /// immediately, unless an earlier holder may have run it or the scope is manual
+    /// ([`Cause::Failed`](crate::Cause)). Change the default if an error can leave the outcome
+    /// unknown, such as a payment timeout.
     pub fn on_error<Q>(self, policy: Q) -> Once<Q> {
         let Self { request, codec, is_strict, returns_early, record_within, .. } = self;
         Once {
@@ -260,10 +264,10 @@ impl<P> Once<P> {
     /// bytes.
     ///
     /// # Errors
-    /// As [`Once::run`].
+    /// A running action is dropped. A value that it has returned is still stored. See [`Once::run`].
     ///
     /// # Dropping
-    /// As [`Once::run`].
+    /// A running action is dropped. A value that it has returned is still stored. See [`Once::run`].
     pub async fn run_bytes<E, F, R>(self, action: F) -> Result<Done<Vec<u8>>, OnceError<Vec<u8>, E>>
     where
         F: FnOnce(LeaseHandle) -> R,
@@ -277,10 +281,10 @@ impl<P> Once<P> {
     /// codec. Duplicates get the stored payload.
     ///
     /// # Errors
-    /// As [`Once::run`].
+    /// A running action is dropped. A value that it has returned is still stored. See [`Once::run`].
     ///
     /// # Dropping
-    /// As [`Once::run`].
+    /// A running action is dropped. A value that it has returned is still stored. See [`Once::run`].
     pub async fn run_payload<E, F, R>(
         self,
         action: F,

@@ -14,27 +14,28 @@ pub enum ReceiptError {
     /// Not run: a bad argument, a step name in use, or a connection that is in a transaction.
     #[error(transparent)]
     Invalid(#[from] Invalid),
-    /// Not run: there is no table.
+    /// The table `tenure_receipts` does not exist. The callback did not run.
     #[error("the table tenure_receipts does not exist. Create it with:\n{schema}")]
     #[non_exhaustive]
     NoTable {
-        /// The statements that create it.
+        /// The SQL statements that create the missing table.
         schema: &'static str,
     },
     /// Not run: a receipt exists, but has no result of this type.
     #[error("the receipt's result cannot be decoded")]
     Unreadable(#[source] Option<CodecError>),
-    /// The record will not be completed, unless this step is tried again and succeeds.
+    /// A problem with the receipt prevents the record from being completed, unless this transaction
+    /// is retried and succeeds.
     #[error(transparent)]
     Blocked(#[from] Blocked),
     /// Rolled back: the result cannot be encoded and read back.
     #[error("rolled back: the result cannot be encoded")]
     Unencodable(#[source] CodecError),
-    /// Rolled back: the result is over the limit of a record.
+    /// The result exceeds the size limit of a record. The transaction was rolled back.
     #[error("rolled back: the result has {size} bytes, the limit is {limit}")]
     #[non_exhaustive]
     TooLarge {
-        /// The limit, in bytes.
+        /// The maximum result size, in bytes.
         limit: usize,
         /// The size of the encoded result, in bytes.
         size: usize,

@@ -133,7 +133,8 @@ impl Receipt {
         self
     }
 
-    /// Runs this step in a transaction of tokio-postgres, exactly once: see
+    /// Runs `body` in a tokio-postgres transaction, and commits its result in that transaction as a
+    /// receipt. If the receipt already exists, returns its result without running `body`. See
     /// [`LeaseHandle::transaction`].
     ///
     /// # Errors

@@ -1,6 +1,7 @@
 //! The statements on `tenure_receipts`. `docs/internals/receipts.md` explains them.
 
-/// The statements that create the table in PostgreSQL, for a migration. The client never runs them.
+/// The SQL statements that create the table `tenure_receipts` in PostgreSQL. Put them in a
+/// migration: the client never runs them.
 pub const SCHEMA: &str = r#"CREATE TABLE IF NOT EXISTS tenure_receipts (
   scope text COLLATE "C" NOT NULL,
   key text COLLATE "C" NOT NULL,

@@ -31,7 +31,8 @@ impl Table {
         Ok(Self { schema: Some(name) })
     }
 
-    /// The statements that create the table, for a migration. The client never runs them.
+    /// Returns the SQL statements that create the receipts table. Put them in a migration: the
+    /// client never runs them.
     #[must_use]
     pub fn schema(&self, dialect: Dialect) -> String {
         // The space leaves the name of the index as it is.

@@ -116,14 +116,15 @@ impl Receipt {
         }
     }
 
-    /// The name of a further receipt under the same lease: up to 64 characters.
+    /// Names this transaction, so that one key can have several transactions, each with its own
+    /// receipt. The name has up to 64 characters.
     pub fn step(mut self, step: impl Into<String>) -> Self {
         self.step = step.into();
         self
     }
 
-    /// How long to wait for another holder's open transaction: 5 s by default, at most 24 h. It does
-    /// not apply to the body.
+    /// How long to wait for another holder's open transaction on the same receipt: 5 s by default,
+    /// at most 24 h. It does not limit the statements of your callback.
     pub fn wait(mut self, wait: Duration) -> Self {
         self.wait = wait;
         self
@@ -135,13 +136,15 @@ impl Receipt {
         self
     }
 
-    /// The table, if it is in a schema of its own: see [`Table::in_schema`].
+    /// Sets the location of the receipts table. By default the connection's `search_path` or
+    /// database decides. See [`Table::in_schema`].
     pub fn table(mut self, table: Table) -> Self {
         self.table = table;
         self
     }
 
-    /// Runs this step in a transaction of an [`Adapter`], exactly once: see
+    /// Runs `body` in a transaction of an [`Adapter`], and commits its result in that transaction
+    /// as a receipt. If the receipt already exists, returns its result without running `body`. See
     /// [`LeaseHandle::transaction_with`].
     ///
     /// # Errors

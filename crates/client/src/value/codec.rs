@@ -38,13 +38,13 @@ pub enum CodecError {
     /// The result is JSON, and the caller reads bincode.
     #[error("it is JSON, not bincode")]
     NotBincode,
-    /// Decoding the value gives another one, so a replay would lose data.
+    /// The encoded value decodes to a different value, so a replay would lose data.
     #[error("it does not decode to the same value")]
     Lossy,
 }
 
 impl Codec {
-    /// The media type of payloads.
+    /// The media type of the payloads that this codec writes, such as `application/json`.
     #[must_use]
     pub fn kind(self) -> &'static str {
         match self {

@@ -33,9 +33,9 @@ pub enum StartError {
     /// A port is taken, or the address is not one of this machine.
     #[error("cannot listen on {address}")]
     Listen {
-        /// The address.
+        /// The address on which a node could not listen.
         address: SocketAddr,
-        /// Why.
+        /// The operating system's error.
         #[source]
         source: io::Error,
     },

@@ -13,7 +13,7 @@ use crate::fault::{Effect, Met, Operation, seen_in};
 /// One command or read of a client, and its answer.
 #[derive(Debug, Clone)]
 pub struct Exchange {
-    /// What was asked.
+    /// The operation that the client requested.
     pub operation: Operation,
     /// The scope of the record.
     pub scope: String,
@@ -29,22 +29,22 @@ pub struct Exchange {
     pub from: Instant,
     /// When its answer left, or its connection broke.
     pub until: Instant,
-    /// The fault that it met.
+    /// The name of the fault that was injected into the request, if any.
     pub fault: Option<&'static str>,
-    /// The answer. None if the connection broke before it.
+    /// The response, or `None` if the connection broke first.
     pub heard: Option<Heard>,
 }
 
-/// An answer.
+/// The response that a client received to a recorded request.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Heard {
     /// The request's outcome, the state of the record, or the code of a refusal.
     pub word: String,
-    /// The token in it.
+    /// The fencing token in the response, if any.
     pub token: Option<u64>,
     /// Whether the client took over from another holder.
     pub took_over: bool,
-    /// The term in which it was decided.
+    /// The Raft term in which the response was decided.
     pub term: Option<u64>,
 }
 
