@@ -15,7 +15,7 @@ import (
 
 const sweepBatch = 1000
 
-// A Dialect is a kind of SQL database.
+// A Dialect is the SQL dialect of a database that stores receipts.
 type Dialect string
 
 const (
@@ -27,24 +27,25 @@ const (
 
 var tables = map[Dialect]func(schema string) receipts.Table{PostgreSQL: receipts.PostgreSQL, MySQL: receipts.MySQL}
 
-// Schema returns the statements that create the table tenure_receipts, for a migration. The client
-// never runs them. It panics for an unknown dialect.
+// Schema returns the SQL statements that create the table tenure_receipts. Put them in a migration:
+// the client never runs them. It panics for an unknown dialect.
 func (d Dialect) Schema() string { return Adapter[any]{Dialect: d}.CreateTable() }
 
-// Rows is the result of a statement. The rows of database/sql and of pgx fit it. The client reads them
-// until Next returns false, which must close them, and scans each column into a [sql.NullString].
+// Rows is the result of a query. The rows of database/sql and of pgx satisfy this interface. The
+// client calls Next until it returns false, which must close the rows, and scans each column into a
+// [sql.NullString].
 type Rows interface {
 	Next() bool
 	Scan(targets ...any) error
 	Err() error
 }
 
-// An Adapter lets [Transact] use a database library, whose transactions have the type Tx. Check your
-// own with tenuretest.CheckAdapter.
+// An Adapter lets [Transact] use a database library whose transactions have the type Tx. Test a
+// custom adapter with tenuretest.CheckAdapter.
 type Adapter[Tx any] struct {
 	Dialect Dialect
-	// Schema is the PostgreSQL schema or the MySQL database that has the table tenure_receipts. By
-	// default, the table is found as any other.
+	// Schema is the PostgreSQL schema or MySQL database that contains the table tenure_receipts.
+	// The default is the connection's search path or database.
 	Schema string
 
 	// Transaction calls f once, in a new transaction that is not nested in another. It commits if f
@@ -52,11 +53,13 @@ type Adapter[Tx any] struct {
 	// isolation level as the connection has it. Afterwards, statements through the Tx must fail. On MySQL,
 	// autocommit must be off meanwhile, or a body that ignores a deadlock commits its later writes.
 	Transaction func(ctx context.Context, level sql.IsolationLevel, f func(Tx) error) error
-	// Query runs one statement, which has the dialect's placeholders. Each value is a string or nil.
-	// If the body has ended tx, the error should be [sql.ErrTxDone].
+	// Query runs one statement in tx, and returns its rows. The statement uses the dialect's
+	// placeholders, and each value is a string or nil. If tx has already been committed or rolled
+	// back, the error should be [sql.ErrTxDone].
 	Query func(ctx context.Context, tx Tx, statement string, values ...any) (Rows, error)
 
-	// Exec is optional. It returns the number of changed rows, which saves two statements on MySQL.
+	// Exec runs one statement in tx, and returns the number of affected rows. It is optional, and
+	// saves two statements per receipt on MySQL.
 	Exec func(ctx context.Context, tx Tx, statement string, values ...any) (int64, error)
 	// ErrorCode is optional. It returns an error's SQLSTATE on PostgreSQL and its number on MySQL, or
 	// "". The default knows the errors of pgx, lib/pq and go-sql-driver/mysql, also when wrapped. A
@@ -64,8 +67,9 @@ type Adapter[Tx any] struct {
 	ErrorCode func(error) string
 }
 
-// CreateTable returns the statements that create the table tenure_receipts in the adapter's Schema, for a
-// migration. The schema must exist. It panics for an invalid Dialect or Schema.
+// CreateTable returns the SQL statements that create the table tenure_receipts in the adapter's
+// Schema, which must exist. It does not run them: put them in a migration. It panics for an invalid
+// Dialect or Schema.
 func (a Adapter[Tx]) CreateTable() string {
 	table, err := a.table()
 	if err != nil {
@@ -74,10 +78,10 @@ func (a Adapter[Tx]) CreateTable() string {
 	return table.Create()
 }
 
-// Sweep deletes the receipts that were written longer than olderThan ago, and returns their number,
-// also with an error. Each transaction deletes up to batch, or 1000 if that is 0.
+// Sweep deletes the receipts that are older than olderThan. It returns how many it deleted, even
+// after an error. Each transaction deletes up to batch rows, or 1000 if batch is 0.
 //
-// A key whose receipt is swept and whose record has expired runs again.
+// A key runs again once its receipt is deleted and its record has expired.
 func (a Adapter[Tx]) Sweep(ctx context.Context, olderThan time.Duration, batch int) (deleted int64, err error) {
 	db, err := a.open()
 	switch {

@@ -10,8 +10,8 @@ import (
 	"tenure/internal/wire"
 )
 
-// A Client talks to one cluster. It is safe for concurrent use, and calls that are in flight
-// together share requests, so make one and share it.
+// A Client connects to one Tenure cluster. It is safe for concurrent use, and batches concurrent
+// calls, so create one and share it.
 type Client struct {
 	config  Config
 	cluster *wire.Cluster
@@ -50,14 +50,16 @@ func (c *Client) Close() error {
 	return c.Shutdown(context.Background())
 }
 
-// Shutdown refuses further acquires, cancels the calls of [Client.Lock] that wait, and waits for the
-// results and endings still on their way. Call it before the process exits. It does not wait for actions
-// that are running: they keep their leases, and can still end them.
+// Shutdown refuses further acquires, cancels waiting [Client.Lock] calls, and waits until pending
+// results, releases and abandons have reached the cluster. Call it before the process exits. It
+// does not wait for running actions: they keep their leases, and can still end them.
 //
-// Withdrawals and the running functions of Lock get [Config.CloseTimeout] to end. Meanwhile, Lock still
-// works with the context of such a function, or of an action.
+// It waits up to [Config.CloseTimeout] for running Lock callbacks, and for cancelled acquires to be
+// withdrawn. Meanwhile, a nested Lock call still works if it has the context of such a callback or
+// of an action.
 //
-// If ctx ends first, all heartbeats and recordings stop, and those actions may run again.
+// If ctx ends first, all heartbeats and retries stop, and actions whose results are not stored may
+// run again.
 func (c *Client) Shutdown(ctx context.Context) error {
 	defer c.cluster.CloseIdleConnections()
 	c.beginClose()
@@ -78,31 +80,35 @@ func (c *Client) Shutdown(ctx context.Context) error {
 	return err
 }
 
-// An Event is something that a service may want to count. See [Config.Observe].
+// An Event reports a run, a replay, a takeover or a similar occurrence, for metrics. See
+// [Config.Observe].
 type Event struct {
 	Kind  EventKind
 	Scope string
-	// Duration is that of an [EventWaited].
+	// Duration is how long the call waited. It is set only for [EventWaited].
 	Duration time.Duration
 }
 
-// An EventKind is fit to be the label of a metric.
+// An EventKind says what an [Event] reports. Its few values are suitable as metric labels.
 type EventKind string
 
 const (
 	// EventRan means that an action has run, and its result is recorded.
 	EventRan EventKind = "ran"
-	// EventReplayed means that a call found the record complete.
+	// EventReplayed means that a call did not run its action, because an earlier call had completed
+	// the record.
 	EventReplayed EventKind = "replayed"
 	// EventTookOver means that a call took over from a holder whose lease had ended.
 	EventTookOver EventKind = "took_over"
 	// EventLost means that a holder lost its lease before it had ended it.
 	EventLost EventKind = "lost"
-	// EventWaited means that a call that was allowed to wait has its answer.
+	// EventWaited means that a call that was allowed to wait for another holder got its response.
+	// [Event.Duration] is how long that took.
 	EventWaited EventKind = "waited"
 	// EventUnreplayable means that an action returned a result that its duplicates cannot get.
 	EventUnreplayable EventKind = "unreplayable"
-	// EventNotRecorded means that a call returned early, and its result was then refused or given up.
+	// EventNotRecorded means that a call returned under [WithReturnEarly], and its result then
+	// could not be stored. The action may run again.
 	EventNotRecorded EventKind = "not_recorded"
 )
 

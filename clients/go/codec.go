@@ -8,12 +8,12 @@ import (
 	"reflect"
 )
 
-// A Payload is a result as the cluster stores it. As the type of a result, *Payload bypasses the
-// codec.
+// A Payload is a result as the cluster stores it: a body, a media type and attributes. If an
+// action's result has the type *Payload, it is stored and replayed without a codec.
 type Payload struct {
 	// Type is a media type, or empty.
 	Type string
-	// Body has up to 1 MiB.
+	// Body is the encoded result, of at most 1 MiB.
 	Body       []byte
 	Attributes map[string]string
 }
@@ -25,11 +25,12 @@ func (p *Payload) clone() *Payload {
 	return &Payload{p.Type, append([]byte{}, p.Body...), maps.Clone(p.Attributes)}
 }
 
-// A Codec turns results into payloads and back. A decoded value should equal the encoded one.
+// A Codec serializes results for storage, and deserializes them for duplicates. A decoded value
+// should equal the encoded value.
 type Codec interface {
-	// Encode returns the payload for v, or nil for "no result".
+	// Encode serializes v. It returns a nil payload to store no result.
 	Encode(v any) (*Payload, error)
-	// Decode stores a payload, which is not nil, in the value to which v points.
+	// Decode deserializes p, which is never nil, into the value to which v points.
 	Decode(p *Payload, v any) error
 }
 
@@ -41,7 +42,8 @@ const (
 	unserializable = "it could not be serialized"
 )
 
-// NotKept reports whether p only marks that the result of its action was not kept.
+// NotKept reports whether p is a marker that was stored instead of a result, because the result was
+// too large or could not be encoded.
 func (p *Payload) NotKept() bool {
 	if p == nil {
 		return false

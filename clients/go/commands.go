@@ -8,8 +8,8 @@ import (
 	"tenure/internal/wire"
 )
 
-// ClusterTime is a reading of the cluster's clock, in milliseconds. It is no time of day: it stands
-// still while the cluster is down.
+// ClusterTime is a reading of the cluster's clock, in milliseconds. It is not wall-clock time: it
+// stops while the whole cluster is down.
 type ClusterTime int64
 
 // Add returns the time t+d.
@@ -17,85 +17,96 @@ func (t ClusterTime) Add(d time.Duration) ClusterTime {
 	return t + ClusterTime(d.Milliseconds())
 }
 
-// A Grant is the answer to an acquire that has got its records.
+// A Grant is the response to a successful acquire. It describes the lease that the caller now
+// holds.
 type Grant struct {
 	// Token is the fencing token. Each later holder has a larger one.
 	Token uint64
-	// Attempt is the name of this try.
+	// Attempt is the attempt ID of the acquire. Pass it to [WithAttempt] to get the same lease
+	// back.
 	Attempt    string
 	LeaseUntil ClusterTime
-	// TookOver lists the earlier holders that ended without a result, at most one for each record.
+	// TookOver lists the previous holders whose expired or abandoned leases this acquire took over,
+	// at most one per record.
 	TookOver []Predecessor
-	// Resumed means that this attempt held the record already: its caller has come back after a
-	// crash, or an answer was lost, which may have named an earlier holder.
+	// Resumed means that an acquire with the same attempt ID already held this lease: the caller is
+	// back after a crash, or a response was lost. The action may have run before.
 	Resumed bool
 	// Manual means that a record's scope has the manual takeover policy: after a lease expires, the
 	// record waits for an operator.
 	Manual bool
 }
 
-// MayHaveRun reports whether the action may have had its effect before.
+// MayHaveRun reports whether an earlier attempt may have run the action. If so, check for its side
+// effect before you repeat it.
 func (g *Grant) MayHaveRun() bool {
 	return len(g.TookOver) > 0 || g.Resumed
 }
 
-// A Predecessor is a holder from which a record was taken over.
+// A Predecessor is a previous holder whose expired or abandoned lease was taken over.
 type Predecessor struct {
 	Token    uint64
 	Holder   string
 	Acquired ClusterTime
-	// Position is the index of its record, in a command for several.
+	// Position is the index of the holder's record among the names passed to [Client.AcquireAll] or
+	// [Client.LeaseAll].
 	Position int
 }
 
-// A Record is what the cluster has under a name.
+// A Record is the state that the cluster stores for one scope and key, as [Client.Get] returns it.
 type Record struct {
-	// Complete tells a record that is done from one in progress.
+	// Complete is true if the action has finished, and false if the record is still in progress.
 	Complete    bool
 	Token       uint64
 	Holder      string
 	Fingerprint string
 
-	// While it is in progress.
+	// Acquired is when the lease was granted, and LeaseUntil is when it expires. They apply only
+	// while the record is in progress.
 	Acquired, LeaseUntil ClusterTime
 	LeaseLeft            time.Duration
 
-	// When it is complete. Payload is nil if there is no result.
+	// Completed is when the record was completed, and Expires is when its TTL ends. They apply only
+	// to a complete record, as does Payload, which is nil if there is no result.
 	Completed, Expires ClusterTime
 	Payload            *Payload
 }
 
-// Acquire takes a record, and sends no heartbeats. Without an error the caller holds it. Else the
-// error is, among others, an [AlreadyCompleteError] with the result, or an [InProgressError].
+// Acquire requests the lease on a scope and key. It sends no heartbeats: call [Client.Extend]
+// yourself. If the action has already run, the error is an [AlreadyCompleteError] with the result.
+// If another caller holds the lease, it is an [InProgressError].
 func (c *Client) Acquire(ctx context.Context, scope, key string, opts ...Option) (*Grant, error) {
 	return c.acquireAlone(ctx, one(scope, key), opts)
 }
 
-// Extend is a heartbeat: it makes the lease last at least this long from now, and returns its end.
+// Extend sends one heartbeat, which makes the lease last at least the given duration from now. It
+// returns the new expiry time.
 func (c *Client) Extend(ctx context.Context, scope, key string, token uint64, lease time.Duration, opts ...Option) (ClusterTime, error) {
 	return c.byHolder(ctx, wire.OpExtend, one(scope, key), token, append(slices.Clip(opts), WithLease(lease)))
 }
 
-// Complete stores a result, which may be nil. When it returns nil, a majority has the record on disk.
+// Complete stores an action's result, which may be nil, and ends the lease that token holds. When
+// it returns nil, a majority of the nodes has the result on disk.
 func (c *Client) Complete(ctx context.Context, scope, key string, token uint64, result *Payload, opts ...Option) error {
 	_, err := c.byHolder(ctx, wire.OpComplete, withPayload(one(scope, key), result), token, opts)
 	return err
 }
 
-// Release deletes a record, and with it every sign that its action may have had an effect.
+// Release ends the lease that token holds by deleting its record. The next caller runs the action
+// as a first attempt, and does not see MayHaveRun.
 func (c *Client) Release(ctx context.Context, scope, key string, token uint64, opts ...Option) error {
 	_, err := c.byHolder(ctx, wire.OpRelease, one(scope, key), token, opts)
 	return err
 }
 
-// Abandon ends a lease at once, and leaves the record. The next holder sees MayHaveRun.
+// Abandon ends a lease immediately but keeps its record, so that the next holder sees MayHaveRun.
 func (c *Client) Abandon(ctx context.Context, scope, key string, token uint64, opts ...Option) error {
 	_, err := c.byHolder(ctx, wire.OpAbandon, one(scope, key), token, opts)
 	return err
 }
 
-// AcquireAll takes up to 16 records with one token, or none, and sends no heartbeats. It never waits, so
-// there is no deadlock.
+// AcquireAll atomically acquires up to 16 records with one fencing token: either all of them or
+// none. It sends no heartbeats. It never waits for another holder, so it cannot deadlock.
 func (c *Client) AcquireAll(ctx context.Context, names []Name, opts ...Option) (*Grant, error) {
 	return c.acquireAlone(ctx, several(names), opts)
 }
@@ -118,8 +129,8 @@ func (c *Client) ReleaseAll(ctx context.Context, names []Name, token uint64, opt
 	return err
 }
 
-// AbandonAll ends the leases of several records at once, and leaves the records. Their next holders see
-// MayHaveRun.
+// AbandonAll ends the leases of several records immediately but keeps the records, so that their
+// next holders see MayHaveRun.
 func (c *Client) AbandonAll(ctx context.Context, names []Name, token uint64, opts ...Option) error {
 	_, err := c.byHolder(ctx, wire.OpAbandon, several(names), token, opts)
 	return err
@@ -164,7 +175,8 @@ type Waited struct {
 	Payload *Payload
 }
 
-// Wait waits up to d until a record is complete or free, without acquiring it.
+// Wait waits up to d until a record is complete or absent, or its lease has expired. It does not
+// acquire the record.
 func (c *Client) Wait(ctx context.Context, scope, key string, d time.Duration, opts ...Option) (Waited, error) {
 	o, err := c.options(append(slices.Clip(opts), WithWait(d)))
 	if err != nil {
@@ -179,8 +191,8 @@ func (c *Client) Wait(ctx context.Context, scope, key string, d time.Duration, o
 	return Waited{a.Outcome, (*Payload)(a.Payload)}, nil
 }
 
-// Purge deletes up to limit expired records, which the nodes also do by themselves. It is not sent
-// again after an unknown outcome.
+// Purge deletes up to limit expired records, and reports whether more remain. The cluster also
+// purges automatically. The client does not retry a purge whose outcome is unknown.
 func (c *Client) Purge(ctx context.Context, limit int, opts ...Option) (deleted int, more bool, err error) {
 	o, err := c.options(opts)
 	if err != nil {

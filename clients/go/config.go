@@ -18,63 +18,71 @@ import (
 	"tenure/internal/wire"
 )
 
-// Config says how a [Client] reaches its cluster. The zero value takes all from the environment.
+// Config says how a [Client] reaches its cluster. The zero value reads the endpoints and
+// credentials from the TENURE_ environment variables.
 type Config struct {
 	// Endpoints are the HTTP or RPC addresses of some nodes, as host:port, or the URL of a gateway.
-	// The default is TENURE_ENDPOINTS, with commas.
+	// The default is the comma-separated list in TENURE_ENDPOINTS.
 	Endpoints []string
-	// Region sends calls to the nearest endpoint of this region. It answers duplicates by itself, and
-	// other commands sooner than a far leader. The default is TENURE_REGION.
+	// Region is the client's region. Calls go to the nearest endpoint in this region, which serves
+	// duplicates without a round trip to the leader. The default is TENURE_REGION.
 	Region string
-	// ClusterID is the only cluster that is talked to. The default is the first one reached.
+	// ClusterID is the ID of the only cluster that the client may use. The default is the cluster
+	// of the first node that the client reaches.
 	ClusterID string
-	// OnlyEndpoints keeps the client from going to the leader directly. So does an endpoint that
-	// begins with https://, because it may be a gateway.
+	// OnlyEndpoints sends every request to one of the Endpoints, never directly to the leader's own
+	// address. An endpoint that starts with https:// has the same effect, because it may be a
+	// gateway.
 	OnlyEndpoints bool
 	// IgnoreEnvironment turns off all defaults from TENURE_ variables.
 	IgnoreEnvironment bool
 
-	// Credential has the form tnr_ID_SECRET, and CredentialFile is a file with one. If both are
-	// empty, they are TENURE_CREDENTIAL and TENURE_CREDENTIAL_FILE. It is sent only over TLS. The
-	// client picks up a changed file.
+	// Credential is the secret that authenticates the client, in the form tnr_ID_SECRET.
+	// CredentialFile is the path of a file that contains it, which is read again when it changes.
+	// If both are empty, they default to TENURE_CREDENTIAL and TENURE_CREDENTIAL_FILE. The
+	// credential is sent only over TLS.
 	Credential, CredentialFile string
-	// CA is the path of a PEM file with the certificates to trust, or its text. The default is
-	// TENURE_CA, unless TLS has RootCAs. The client picks up a changed file.
+	// CA is the certificates to trust, as PEM text or the path of a PEM file. The file is read
+	// again when it changes. The default is TENURE_CA, unless TLS has RootCAs.
 	CA string
-	// TLS is for what CA cannot say. With TLS, a CA or a credential, the client speaks TLS.
+	// TLS is an optional custom TLS configuration. The client uses TLS if this field, a CA or a
+	// credential is set.
 	TLS *tls.Config
 	// DialContext opens connections, for example through a proxy.
 	DialContext func(ctx context.Context, network, address string) (net.Conn, error)
 
 	// Holder is the display name of this process. The default has the host name and the process id.
 	Holder string
-	// Codec stores results. The default is [JSON].
+	// Codec serializes the results of actions. The default is [JSON].
 	Codec Codec
 
-	// Timeout limits a call with all its retries, not counting a wait. The default is 10 s.
+	// Timeout limits one call, including its retries. Time spent waiting for another holder does
+	// not count. The default is 10 s.
 	Timeout time.Duration
-	// SendTimeout limits one request, before another node is asked. The default is 4 s.
+	// SendTimeout is how long the client waits for a node's response before it tries another node.
+	// The default is 4 s.
 	SendTimeout time.Duration
-	// DialTimeout limits the making of a connection. The default is 1 s.
+	// DialTimeout is the time limit for connecting to a node. The default is 1 s.
 	DialTimeout time.Duration
-	// RecordWithin is how long the client tries to record a result, also after its call has
+	// RecordWithin is how long the client keeps trying to store a result, even after its call has
 	// returned. The default is 5 min.
 	RecordWithin time.Duration
 
 	// Observe is called with each [Event], from many goroutines. It must not block.
 	Observe func(Event)
-	// TraceParent returns the W3C traceparent of a call's context, or "". A node that exports
-	// traces continues it. A batch continues the first sampled trace among its commands.
+	// TraceParent returns the W3C traceparent for a call's context, or "" if there is none. A node
+	// that exports traces adds its spans to that trace. For a batch of calls, the node uses the
+	// first sampled trace.
 	TraceParent func(context.Context) string
-	// Logger gets the failures that no call returns. The default is [slog.Default].
+	// Logger receives background failures that no call returns. The default is [slog.Default].
 	Logger *slog.Logger
 
 	// StrictResults returns [ErrUnencodable] to the first caller if its result cannot be read back as
 	// the same value. By default that caller succeeds, with a warning and an [EventUnreplayable].
 	StrictResults bool
 
-	// CloseTimeout is how long [Client.Shutdown] waits for the functions of [Client.Lock] and for
-	// withdrawals, all together. The default is 3 s.
+	// CloseTimeout is how long [Client.Shutdown] waits in total for running [Client.Lock]
+	// callbacks, and for cancelled acquires to be withdrawn. The default is 3 s.
 	CloseTimeout time.Duration
 }
 

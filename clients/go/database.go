@@ -7,10 +7,10 @@ import (
 	"time"
 )
 
-// A Database is a pool of database/sql in which [Transaction] commits effects with their receipts. Its
-// driver is pgx, lib/pq or go-sql-driver/mysql.
+// A Database is a database/sql pool in which [Transaction] commits your writes together with a
+// receipt, the row that prevents a repeat. The driver must be pgx, lib/pq or go-sql-driver/mysql.
 type Database struct {
-	// Pool cannot be a connection, because database/sql does not tell whether one is in a transaction.
+	// Pool is the connection pool. Each receipt transaction takes its own connection from it.
 	Pool    *sql.DB
 	Dialect Dialect
 }
@@ -29,13 +29,15 @@ func TransactionWithoutLease[T any, K Key](ctx context.Context, db Database, sco
 	return TransactWithoutLease(ctx, db.Adapter(), scope, key, body, opts...)
 }
 
-// Sweep deletes the receipts that are older than olderThan, in transactions of up to batch rows (1000 if
-// 0), and returns their number. A key whose receipt is swept and whose record has expired runs again.
+// Sweep deletes the receipts that are older than olderThan, in transactions of up to batch rows
+// (1000 if 0), and returns how many it deleted. A key runs again once its receipt is deleted and
+// its record has expired.
 func (db Database) Sweep(ctx context.Context, olderThan time.Duration, batch int) (deleted int64, err error) {
 	return db.Adapter().Sweep(ctx, olderThan, batch)
 }
 
-// Adapter returns the adapter of the pool, for example to set its Schema.
+// Adapter returns an [Adapter] for the pool, to use with [Transact]. Use it to set options such as
+// [Adapter.Schema].
 func (db Database) Adapter() Adapter[*sql.Tx] {
 	return Adapter[*sql.Tx]{
 		Dialect: db.Dialect,

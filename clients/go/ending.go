@@ -13,24 +13,27 @@ type Ending string
 const (
 	// Release deletes the record. The next caller runs the action as if it were the first.
 	Release Ending = "release"
-	// Abandon ends the lease at once. The next holder sees [Lease.MayHaveRun]. In a manual scope the
-	// record waits for an operator.
+	// Abandon ends the lease immediately but keeps the record. The next holder sees
+	// [Lease.MayHaveRun]. In a manual scope the record waits for an operator.
 	Abandon Ending = "abandon"
-	// Keep sends nothing. The lease runs out, and then the record is as after Abandon.
+	// Keep stops the heartbeats and lets the lease expire. The next holder then sees
+	// [Lease.MayHaveRun]. In a manual scope the record waits for an operator.
 	Keep Ending = "keep"
 )
 
 // An action wraps one of these in its error to say what it knows of its effect.
 var (
-	// ErrUnsure says that the action may have had its effect, or may still have it. See [Unsure].
+	// ErrUnsure is for an action to return if its side effect may have happened, or may still
+	// happen. The lease is then left to expire instead of being released. See [Unsure].
 	ErrUnsure = errors.New("the action may have had its effect")
-	// ErrNotBegun says that the action has certainly done nothing.
+	// ErrNotBegun is for an action to return if it certainly had no side effect. The lease is then
+	// released, even in a manual scope, unless an earlier attempt may have run.
 	ErrNotBegun = errors.New("the action has not begun")
 )
 
-// Unsure wraps the error of an action that may have had its effect, such as the timeout of a
-// payment. The lease then runs out, and the next holder sees [Lease.MayHaveRun]. Unsure(nil) is
-// nil.
+// Unsure wraps the error of an action whose side effect may have happened, such as a payment
+// timeout. The lease is then left to expire instead of being released, and the next holder sees
+// [Lease.MayHaveRun]. Unsure(nil) is nil.
 func Unsure(err error) error {
 	if err == nil {
 		return nil

@@ -14,30 +14,39 @@ import (
 
 // The kinds of errors, for [errors.Is].
 var (
-	// ErrInProgress is the kind of [InProgressError].
+	// ErrInProgress means that another caller holds the lease. [InProgressError] has the details.
 	ErrInProgress = errors.New("tenure: the record is in progress")
-	// ErrAlreadyComplete is the kind of [AlreadyCompleteError].
+	// ErrAlreadyComplete means that the action has already run. [AlreadyCompleteError] has its
+	// result.
 	ErrAlreadyComplete = errors.New("tenure: the record is complete")
-	// ErrFingerprintMismatch is the kind of [FingerprintMismatchError].
+	// ErrFingerprintMismatch means that the key was already used for a different request.
+	// [FingerprintMismatchError] has the details.
 	ErrFingerprintMismatch = errors.New("tenure: the key was used for another request")
-	// ErrLeaseLost is the kind of [LeaseLostError].
+	// ErrLeaseLost means that the caller no longer holds the lease. [LeaseLostError] has the
+	// reason.
 	ErrLeaseLost = errors.New("tenure: lease lost")
-	// ErrTooLarge is the kind of [TooLargeError].
+	// ErrTooLarge means that a result exceeds the size limit. [TooLargeError] has the sizes.
 	ErrTooLarge = errors.New("tenure: the payload is too large")
-	// ErrUnknown is the kind of [UnknownError].
+	// ErrUnknown means that a command may have committed, or may still commit. [UnknownError] has
+	// the details.
 	ErrUnknown = errors.New("tenure: the outcome is unknown")
-	// ErrNotRecorded is the kind of [NotRecordedError].
+	// ErrNotRecorded means that the action ran, but its result is not stored, or not yet.
+	// [NotRecordedError] has the cause.
 	ErrNotRecorded = errors.New("tenure: the action ran, its result is not recorded")
 
-	// ErrUnavailable means that no node took the request in time. Nothing has changed.
+	// ErrUnavailable means that no node accepted the request before the deadline. Nothing has
+	// changed, and the call can be retried.
 	ErrUnavailable = errors.New("tenure: no node took the request in time")
-	// ErrClosed means that the client is closed, and acquires nothing any more.
+	// ErrClosed means that the client was closed, and refuses new acquires.
 	ErrClosed = errors.New("tenure: the client is closed")
-	// ErrUnencodable means that the codec cannot store a result. The record is complete without one.
+	// ErrUnencodable means that the action ran, but the codec cannot encode its result. The record
+	// is completed without a result, so the action does not run again.
 	ErrUnencodable = errors.New("it cannot be serialized")
-	// ErrNotKept means that the action ran before, and its result was too large or not encodable.
+	// ErrNotKept means that the action ran in an earlier call, but its result was not stored
+	// because it was too large or could not be encoded.
 	ErrNotKept = errors.New("tenure: the action ran before: its result was not kept")
-	// ErrUnreadable means that the action ran before, and its result is not of the caller's type.
+	// ErrUnreadable means that the action ran in an earlier call, but its stored result cannot be
+	// decoded into the caller's type.
 	ErrUnreadable = errors.New("tenure: the action ran before: the codec cannot decode the stored payload")
 	// ErrReceipt means that a [Transaction] cannot write or use its receipt: the table is missing, the
 	// result cannot be stored, or the receipt is unfinished.
@@ -58,18 +67,21 @@ type code string
 
 func (c code) Error() string { return "tenure: " + string(c) }
 
-// A RefusedError is a refusal that has no type of its own. Nothing has changed.
+// A RefusedError means that a request was refused for a reason that has no error type of its own.
+// Nothing has changed.
 type RefusedError struct {
-	// Code is one of the HTTP API, such as "invalid_argument" or "quota_exceeded".
+	// Code is the error code of the HTTP API, such as "invalid_argument" or "quota_exceeded".
 	Code   string
 	Detail string
 	// Field names the value that is not valid, if there is one.
 	Field string
-	// Verb is what the credential lacks, after "permission_denied".
+	// Verb is the permission that the credential lacks, if Code is "permission_denied".
 	Verb string
-	// Position is the index of the record that is concerned, in a command for several.
+	// Position is the index of the affected record, in a call for several records such as
+	// [Client.AcquireAll].
 	Position int
-	// RetryAfter is when a rate or a hold ends, if the node has said so.
+	// RetryAfter is how long to wait before a retry, for example after a rate limit. It is 0 if the
+	// node gave no time.
 	RetryAfter time.Duration
 }
 
@@ -89,17 +101,19 @@ func invalid(field, format string, args ...any) error {
 	return &RefusedError{Code: "invalid_argument", Field: field, Detail: fmt.Sprintf(format, args...)}
 }
 
-// An InProgressError means that another attempt holds the record. The action did not run here, and
-// if that holder dies, only another call runs it.
+// An InProgressError means that another caller holds the lease, so this call did not run the
+// action. Retry later: if that holder dies, the action runs only when someone calls again.
 type InProgressError struct {
 	Holder string
-	// RetryAfter is what is left of the holder's lease.
+	// RetryAfter is the time left on the current holder's lease.
 	RetryAfter time.Duration
 	// Expired means that the lease has ended in a manual scope. No retry helps until an operator acts.
 	Expired bool
-	// FingerprintDiffers means that the holder has another fingerprint.
+	// FingerprintDiffers means that the current holder uses this key for a request with a different
+	// fingerprint.
 	FingerprintDiffers bool
-	// Position is the index of the record, in a command for several.
+	// Position is the index of the affected record, in a call for several records such as
+	// [Client.AcquireAll].
 	Position int
 }
 
@@ -112,14 +126,15 @@ func (e *InProgressError) Error() string {
 	return fmt.Sprintf("%s: its lease expires in %d ms unless it is extended", held, e.RetryAfter.Milliseconds())
 }
 
-// Is matches [ErrInProgress].
+// Is makes [errors.Is] match this error with [ErrInProgress].
 func (e *InProgressError) Is(target error) bool { return target == ErrInProgress }
 
-// An AlreadyCompleteError means that there is no lease to be had, because the action is done.
+// An AlreadyCompleteError means that no lease was granted, because the action has already run. It
+// contains the stored result.
 type AlreadyCompleteError struct {
-	// Token is that of the holder that has completed the record.
+	// Token is the fencing token of the holder that completed the record.
 	Token uint64
-	// Payload is nil if the record has no result.
+	// Payload is the stored result, or nil if the record has no result.
 	Payload            *Payload
 	Completed, Expires ClusterTime
 
@@ -128,19 +143,21 @@ type AlreadyCompleteError struct {
 
 func (e *AlreadyCompleteError) Error() string { return ErrAlreadyComplete.Error() }
 
-// Is matches [ErrAlreadyComplete].
+// Is makes [errors.Is] match this error with [ErrAlreadyComplete].
 func (e *AlreadyCompleteError) Is(target error) bool { return target == ErrAlreadyComplete }
 
-// Decode stores the result in the value to which v points. Without a result it leaves that alone.
-// Its error matches [ErrNotKept] or [ErrUnreadable].
+// Decode deserializes the stored result into the value to which v points. If the record has no
+// result, v is unchanged. An error matches [ErrNotKept] or [ErrUnreadable].
 func (e *AlreadyCompleteError) Decode(v any) error {
 	return decode(e.codec, e.Payload, v)
 }
 
-// A FingerprintMismatchError means that the key was used before for another request.
+// A FingerprintMismatchError means that the key was already used for a request with a different
+// fingerprint (request hash).
 type FingerprintMismatchError struct {
 	Stored, Received string
-	// Position is the index of the record, in a command for several.
+	// Position is the index of the affected record, in a call for several records such as
+	// [Client.AcquireAll].
 	Position int
 }
 
@@ -148,18 +165,22 @@ func (e *FingerprintMismatchError) Error() string {
 	return fmt.Sprintf("tenure: the record's fingerprint is %s, the request's is %s", e.Stored, e.Received)
 }
 
-// Is matches [ErrFingerprintMismatch].
+// Is makes [errors.Is] match this error with [ErrFingerprintMismatch].
 func (e *FingerprintMismatchError) Is(target error) bool { return target == ErrFingerprintMismatch }
 
-// A LeaseLostError means that a token holds nothing, or cannot be counted on to.
+// A LeaseLostError means that the caller no longer holds the lease, or can no longer be sure that
+// it does. The action must stop.
 type LeaseLostError struct {
-	// Reason is "absent", "stolen" or "completed" if a node has said so. A [Lease] also uses
-	// "expired" if no heartbeat was answered in time, "max_hold" after [WithMaxHold], and
-	// "completed", "released", "abandoned" and "kept" after its own end.
+	// Reason says why the lease is lost. The cluster reports "absent" (the record was deleted),
+	// "stolen" (another caller took over) or "completed". A [Lease] also reports "expired" if no
+	// heartbeat succeeded in time, "max_hold" after [WithMaxHold], and "completed", "released",
+	// "abandoned" or "kept" once the holder itself has ended the lease.
 	Reason string
-	// CurrentToken is the token that has stolen or completed the record, or 0.
+	// CurrentToken is the fencing token of the holder that took over or completed the record, or 0
+	// if it is unknown.
 	CurrentToken uint64
-	// Position is the index of the record, in a command for several.
+	// Position is the index of the affected record, in a call for several records such as
+	// [Client.CompleteAll].
 	Position int
 }
 
@@ -170,12 +191,14 @@ func (e *LeaseLostError) Error() string {
 	return fmt.Sprintf("%v: the record is %s", ErrLeaseLost, e.Reason)
 }
 
-// Is matches [ErrLeaseLost].
+// Is makes [errors.Is] match this error with [ErrLeaseLost].
 func (e *LeaseLostError) Is(target error) bool { return target == ErrLeaseLost }
 
-// A TooLargeError means that a payload is over its limit. The lease stays: complete with less.
+// A TooLargeError means that a result exceeds the size limit. The lease is still held, so you can
+// complete it with a smaller result.
 type TooLargeError struct {
-	// Limit is 0 if it is that of a gateway, which does not name it.
+	// Size and Limit are the payload's size and the maximum, in bytes. Limit is 0 if a gateway
+	// refused the request without naming its limit.
 	Size, Limit int
 }
 
@@ -186,34 +209,36 @@ func (e *TooLargeError) Error() string {
 	return fmt.Sprintf("tenure: the payload has %d bytes, the limit is %d", e.Size, e.Limit)
 }
 
-// Is matches [ErrTooLarge].
+// Is makes [errors.Is] match this error with [ErrTooLarge].
 func (e *TooLargeError) Is(target error) bool { return target == ErrTooLarge }
 
 // An UnknownError means that a command may have committed, or still may. It is always safe to send
 // the command again with the same token, or with [WithAttempt].
 type UnknownError struct {
-	// Attempt is that of an acquire. It is empty if the client withdraws it: see [WithoutResume].
+	// Attempt is the attempt ID of the acquire. Retry with [WithAttempt] to get the lease if it was
+	// granted. It is empty if the client withdraws the acquire itself: see [WithoutResume].
 	Attempt string
-	// Err is the last that was seen: an obstacle, the end of the context, or the refusal of a later
-	// send, which does not tell what became of the earlier one.
+	// Err is the last failure, such as a network error, the context's error or the refusal of a
+	// retry. It does not tell whether an earlier try committed.
 	Err error
 }
 
 func (e *UnknownError) Error() string { return ErrUnknown.Error() + ": " + unprefixed(e.Err) }
 
-// Is matches [ErrUnknown].
+// Is makes [errors.Is] match this error with [ErrUnknown].
 func (e *UnknownError) Is(target error) bool { return target == ErrUnknown }
 
 func (e *UnknownError) Unwrap() error { return e.Err }
 
-// A NotRecordedError means that the action has returned, and its result is not recorded, or not yet.
-// [Once] returns the value beside it. What follows depends on Err:
+// A NotRecordedError means that the action has returned, but its result is not stored, or not yet.
+// [Once] returns the action's value together with this error. What happens next depends on Err:
 //
 //   - [ErrLeaseLost]: nothing. Another holder may run the action again.
 //   - [ErrUnencodable]: the record is complete, and duplicates get [ErrNotKept].
-//   - [ErrTooLarge]: the same, unless Lease.Complete stores less before the lease is closed. Once
-//     closes it after one more lease, or when the client is closed.
-//   - Any other: heartbeats and retries go on for [Config.RecordWithin].
+//   - [ErrTooLarge]: duplicates get [ErrNotKept], unless Lease.Complete stores a smaller result
+//     before the lease is closed. Once closes it after one more lease duration, or when the client
+//     is closed.
+//   - Any other: the client keeps the lease alive and retries for [Config.RecordWithin].
 type NotRecordedError struct {
 	Lease *Lease
 	Err   error
@@ -221,7 +246,7 @@ type NotRecordedError struct {
 
 func (e *NotRecordedError) Error() string { return ErrNotRecorded.Error() + ": " + unprefixed(e.Err) }
 
-// Is matches [ErrNotRecorded].
+// Is makes [errors.Is] match this error with [ErrNotRecorded].
 func (e *NotRecordedError) Is(target error) bool { return target == ErrNotRecorded }
 
 func (e *NotRecordedError) Unwrap() error { return e.Err }

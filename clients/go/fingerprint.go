@@ -14,11 +14,13 @@ import (
 	"unicode/utf16"
 )
 
-// PortableFingerprint returns the hash that every client gives for the JSON of v: the SHA-256 of its
-// canonical form (RFC 8785). Pass a [json.RawMessage] for JSON that is text already.
+// PortableFingerprint hashes a request for [WithFingerprint]. It returns the SHA-256 of v's
+// canonical JSON (RFC 8785), which is the same in every language's client. Pass a [json.RawMessage]
+// for JSON that is already encoded.
 //
-// It refuses what [JSON] does not encode, maps whose keys are not text, and integers beyond
-// ±(2^53 - 1). Languages write times and decimals differently, so give those as text.
+// It returns an error for values that [JSON] does not encode, maps with non-string keys, and
+// integers beyond ±(2^53 - 1). Languages format times and decimals differently, so pass those as
+// strings.
 func PortableFingerprint(v any) (string, error) {
 	var canonical bytes.Buffer
 	var value any

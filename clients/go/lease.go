@@ -14,8 +14,8 @@ import (
 	"tenure/internal/wire"
 )
 
-// A Lease is a record, or several, that this process holds. It sends heartbeats until it ends. Its
-// methods are safe for concurrent use.
+// A Lease is this process's exclusive claim on one or several records. It sends heartbeats until it
+// ends. Its methods are safe for concurrent use.
 type Lease struct {
 	client  *Client
 	records wire.Command
@@ -52,10 +52,12 @@ type Lease struct {
 	isSealed            bool // the action has returned, so no transaction may begin
 }
 
-// Lease acquires a record and sends heartbeats for it. Its errors are those of [Client.Acquire].
+// Lease acquires the lease on a scope and key, and keeps it alive with heartbeats. If the action
+// has already run, the error is an [AlreadyCompleteError]. If another caller holds the lease, it is
+// an [InProgressError].
 //
-// The caller must end the lease, usually by deferring [Lease.Close]: else it is held as long as the
-// process lives. The end of ctx cancels [Lease.Context], and does not end the lease, because the
+// The caller must end the lease, usually by deferring [Lease.Close], or it is held until the
+// process exits. Cancelling ctx cancels [Lease.Context] but does not end the lease, because the
 // work may still be running.
 func (c *Client) Lease(ctx context.Context, scope, key string, opts ...Option) (*Lease, error) {
 	o, err := c.options(opts)
@@ -65,8 +67,9 @@ func (c *Client) Lease(ctx context.Context, scope, key string, opts ...Option) (
 	return withHoldLimit(c.lease(ctx, one(scope, key), o))
 }
 
-// LeaseAll acquires up to 16 records with one token, or none, and sends heartbeats for them. It never
-// waits. The caller must end the lease, which ends all records together.
+// LeaseAll atomically acquires up to 16 records, either all of them or none, and keeps their lease
+// alive with heartbeats. It never waits for another holder. The caller must end the lease, which
+// applies to all its records.
 func (c *Client) LeaseAll(ctx context.Context, names []Name, opts ...Option) (*Lease, error) {
 	o, err := c.options(opts)
 	if err != nil {
@@ -82,9 +85,10 @@ func withHoldLimit(lease *Lease, err error) (*Lease, error) {
 	return lease, err
 }
 
-// Hold runs f under a lease, and ends that with f's error: see [Lease.End]. If f returns nil without
-// having completed the record, it is released, as a lock is. A lost lease is only logged: use
-// [Client.Lock] to get an error for it.
+// Hold acquires a lease, and keeps it alive with heartbeats while f runs. If f returns nil without
+// calling [Lease.Complete], the record is deleted, so the next caller runs again. If f returns an
+// error, [Lease.End] decides how the lease ends. A lost lease is only logged: use [Client.Lock] to
+// get an error for it.
 func (c *Client) Hold(ctx context.Context, scope, key string, f func(context.Context, *Lease) error, opts ...Option) error {
 	lease, err := c.Lease(ctx, scope, key, opts...)
 	if err != nil {
@@ -162,27 +166,29 @@ func firstName(records *wire.Command) Name {
 	return Name(records.Names[0])
 }
 
-// Name returns the name of the record, or of the first of several. It is the same for every holder,
-// and so is fit to be the idempotency key of a service that the action calls.
+// Name returns the scope and key of the record, or of the first of several. It is the same for
+// every holder, so you can use it as the idempotency key for a service that the action calls.
 func (l *Lease) Name() Name { return firstName(&l.records) }
 
-// Token returns the fencing token. Give it to a sink that refuses one smaller than it has seen.
+// Token returns the fencing token, which increases with every grant. Pass it to the system that you
+// write to, so that the system can reject a token smaller than one it has seen.
 func (l *Lease) Token() uint64 { return l.grant.Token }
 
-// Grant returns the answer that granted the lease, which names earlier holders.
+// Grant returns the cluster's response that granted the lease, which lists the previous holders
+// that it took over from.
 func (l *Lease) Grant() Grant { return *l.grant }
 
 // MayHaveRun reports whether an earlier attempt may have had the action's effect, for example before a
 // crash. If so, check for that effect before you repeat it.
 func (l *Lease) MayHaveRun() bool { return l.grant.MayHaveRun() }
 
-// Context returns a child of the context that acquired the lease. It is cancelled when the lease
-// counts as lost, which is before another caller can hold the record, and when the lease ends. Its
-// [context.Cause] is then a [LeaseLostError].
+// Context returns a child of the context that acquired the lease. It is cancelled when the lease is
+// lost, before another caller can acquire it, and when the lease ends. Its [context.Cause] is then
+// a [LeaseLostError].
 func (l *Lease) Context() context.Context { return l.ctx }
 
-// Err returns nil while the lease is certainly held, and else a [LeaseLostError]. It reads the
-// clock, so after a pause of the process it knows sooner than the context.
+// Err returns nil while the lease is certainly held, and otherwise a [LeaseLostError]. It reads the
+// clock, so after a pause of the process it reports a loss sooner than [Lease.Context] does.
 func (l *Lease) Err() error {
 	l.mu.Lock()
 	defer l.unlock()
@@ -200,7 +206,8 @@ func (l *Lease) Keep() {
 	l.isKept = true
 }
 
-// Release deletes the record, whatever has happened, and gives up a result that is being recorded.
+// Release ends the lease by deleting its record, even if an earlier attempt may have run, and stops
+// trying to store a pending result. The next caller runs the action as a first attempt.
 //
 // It also works with a context that has already ended. If ctx ends during the call, or the cluster
 // does not answer in time, the release continues in the background.
@@ -241,14 +248,17 @@ func outliving(ctx context.Context) (context.Context, context.CancelFunc) {
 	return detached, func() { stop(); cancel(nil) }
 }
 
-// Close ends a lease that was neither completed nor released, as after an error of its action. It is
-// for defer, and always returns nil.
+// Close ends the lease as if its action had failed (see [Lease.End]), which usually releases it. It
+// does nothing if the lease was already completed or released, so it is safe to defer. It always
+// returns nil.
 func (l *Lease) Close() error {
 	l.End(errFailed)
 	return nil
 }
 
-// End ends the lease by the error with which its action has stopped. The first row that fits counts:
+// End ends the lease without a result. err is the error with which the action stopped, and decides
+// whether the lease is released ([Release]), abandoned ([Abandon]) or left to expire ([Keep]). The
+// first matching row applies:
 //
 //	[ErrUnsure], Keep was called, or the lease is lost     Keep
 //	any, after the time of [WithMaxHold]                   Abandon; Keep for an error with WithOnError(Keep)
@@ -258,10 +268,10 @@ func (l *Lease) Close() error {
 //	any other, with [WithOnError]                          as given
 //	any other                                              Release; Abandon if MayHaveRun or manual
 //
-// After a [Transaction] that has written or met a receipt, Abandon takes the place of Release.
+// If a [Transaction] has written or found a receipt, the lease is abandoned instead of released.
 //
-// After a Complete, a Release or an earlier End it changes nothing. In an outage the ending goes
-// on in the background, until the lease has run out.
+// End does nothing after Complete, Release or an earlier End. In an outage, the client keeps
+// retrying in the background until the lease has expired.
 func (l *Lease) End(err error) { l.end(err) }
 
 // end returns a [LeaseLostError] if only the ending has found out that the lease was lost.

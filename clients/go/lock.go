@@ -15,14 +15,17 @@ const (
 	holderWait = 10 * time.Second
 )
 
-// A Lock is held by the function of [Client.Lock]. Its methods are safe for concurrent use.
+// A Lock is the held lock that [Client.Lock] passes to its callback. Its methods are safe for
+// concurrent use.
 type Lock struct{ lease *Lease }
 
-// Token returns the fencing token. Give it to a resource that refuses a smaller one than it has seen.
-// Tokens order the holders of one slot only.
+// Token returns the fencing token, which increases with each new holder. Pass it to the system that
+// you write to, so that the system can reject a token smaller than one it has seen. In a semaphore,
+// it orders only the holders of one slot.
 func (l *Lock) Token() uint64 { return l.lease.Token() }
 
-// Slot returns which of the slots of [WithLimit] this lock holds, from 0.
+// Slot returns the index of the semaphore slot that this holder has, from 0 to one less than
+// [WithLimit]. It is always 0 for a mutex.
 func (l *Lock) Slot() int { return l.lease.slot }
 
 // MayHaveRun reports whether the previous holder may have stopped without releasing the lock.
@@ -31,8 +34,8 @@ func (l *Lock) MayHaveRun() bool { return l.lease.MayHaveRun() }
 // Err returns nil while the lock is certainly held, and otherwise a [LeaseLostError].
 func (l *Lock) Err() error { return l.lease.Err() }
 
-// Keep says that work may go on after the function has returned. The lock is then not released, and
-// its lease expires.
+// Keep lets the lock expire instead of releasing it when the callback returns. Use it if work may
+// still be running then.
 func (l *Lock) Keep() { l.lease.Keep() }
 
 // Lock runs f while it holds a distributed lock. It waits its turn in FIFO order until ctx ends, or
@@ -79,18 +82,19 @@ func (c *Client) lock(ctx context.Context, scope, key string, f func(context.Con
 	return nil
 }
 
-// A Holder has a valid lease on a record.
+// A Holder is the current holder of a lock or lease, as [Client.Holders] reports it.
 type Holder struct {
 	Token uint64
-	// Name is its [Config.Holder] or [WithHolder].
+	// Name is the display name that the holder set with [Config.Holder] or [WithHolder].
 	Name string
 }
 
-// Holders yields who holds a record, or nil if nobody does, and then each change. It may skip a holder
-// that comes and goes between two requests. It needs cluster version 8.
+// Holders watches a lock: it yields the current holder, or nil if the lock is free, and then each
+// change. It may skip a short-lived holder. It needs cluster version 8.
 //
-// It ends with an error when ctx ends or the client is closed, and at most 10 s plus [Config.Timeout]
-// after the cluster has become unreachable. So its last value never stays stale.
+// The sequence ends with an error when ctx ends, when the client is closed, or at most 10 s plus
+// [Config.Timeout] after the cluster becomes unreachable. So its last value never silently goes
+// stale.
 func (c *Client) Holders(ctx context.Context, scope, key string, opts ...Option) iter.Seq2[*Holder, error] {
 	return func(yield func(*Holder, error) bool) {
 		o, err := c.options(opts)

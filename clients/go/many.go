@@ -14,35 +14,39 @@ import (
 // tell that the actions never began.
 const ahead = 512
 
-// A Status says what became of an item.
+// A Status says what happened to one item of [OnceMany] or [OnceTogether].
 type Status string
 
 const (
-	// Ran means that its action has returned here. Its Err, if any, is a [NotRecordedError].
+	// Ran means that this call ran the item's action, and the action succeeded. If the outcome has
+	// an Err, it is a [NotRecordedError].
 	Ran Status = "ran"
-	// Replayed means that its action ran before. With an Err, the result cannot be had.
+	// Replayed means that the item's action ran in an earlier call. If the outcome has an Err, the
+	// stored result is not available.
 	Replayed Status = "replayed"
-	// InProgress means that another holder has its record, or its receipt.
+	// InProgress means that another caller holds the item's lease, or has an open transaction on
+	// its receipt. Deliver the item again later.
 	InProgress Status = "in_progress"
-	// Failed means that its action has returned an error, or has not begun.
+	// Failed means that the item's action returned an error, or never started.
 	Failed Status = "failed"
 )
 
-// An Outcome is what became of one item.
+// An Outcome is the status and the result or error of one item of [OnceMany] or [OnceTogether].
 type Outcome[T any] struct {
 	Status Status
 	Value  T
 	Err    error
-	// Done means that the item's record is complete, so it needs no further delivery. An item that
-	// ran and is not recorded is not done: another delivery finds out whether the recording ended well.
+	// Done means that the item's record is complete, so the item can be acknowledged. It is false
+	// if the action ran but its result is not stored yet: a redelivery then shows whether storing
+	// it succeeded.
 	Done bool
 }
 
 // Outcomes has one outcome for each item, in their order.
 type Outcomes[T any] []Outcome[T]
 
-// Committable returns how many items from the start are done. A consumer commits its offset for
-// these, and no more.
+// Committable returns the number of leading items that are done. A consumer may commit its offset
+// past these items, and must have the rest redelivered.
 func (all Outcomes[T]) Committable() int {
 	if open := slices.IndexFunc(all, func(o Outcome[T]) bool { return !o.Done }); open >= 0 {
 		return open
@@ -50,15 +54,15 @@ func (all Outcomes[T]) Committable() int {
 	return len(all)
 }
 
-// OnceMany runs an action once per key for any number of items, such as the messages of a poll. It
-// acquires their records in batches, and runs the action for each new one, in order. It always returns an
-// outcome for each item, and the error of the first that is not done.
+// OnceMany runs an action once per key for a batch of items, such as the messages of a poll. By
+// default it runs the action for the new items sequentially, in order. Duplicates get their stored
+// result. It always returns one outcome per item, and the error of the first item that is not done.
 //
-// A failure does not stop the later items: where order matters, cancel ctx in the action that fails.
-// An item whose lease is lost, or whose turn comes after the end of ctx, fails without beginning.
+// A failure does not stop the later items: if order matters, cancel ctx in the action that fails.
+// An item fails without running if its lease is lost, or ctx has ended, before its turn.
 //
-// The actions run on the caller's goroutine, and with [WithConcurrency] on further ones. A panic on
-// any of them stops the call, and goes on in the caller's.
+// The actions run on the caller's goroutine, and with [WithConcurrency] also on others. A panic in
+// any action stops the call, and is propagated to the caller.
 func OnceMany[Item, T any, K Key](ctx context.Context, c *Client, scope string, items []Item, key func(Item) K, action func(context.Context, Item, *Lease) (T, error), opts ...Option) (Outcomes[T], error) {
 	m := plan[T](c, scope, items, key, opts)
 	ctx, cancel := context.WithCancel(ctx)
@@ -137,10 +141,10 @@ func OnceMany[Item, T any, K Key](ctx context.Context, c *Client, scope string, 
 	return m.conclude()
 }
 
-// OnceTogether runs one action, such as a bulk insert, for all items whose keys have not run before. The
-// action returns one result for each of them, or nil. Its context is cancelled when any of their leases is
-// lost. If it fails, all are abandoned, because nothing tells for which it has had its effect.
-// OnceTogether never waits for another holder.
+// OnceTogether calls one action, such as a bulk insert, with all the items whose keys have not run
+// before. The action returns one result per item, or nil. Its context is cancelled when any of the
+// leases is lost. If the action fails, all the leases are abandoned, so a retry runs again and sees
+// MayHaveRun. OnceTogether never waits for another holder.
 func OnceTogether[Item, T any, K Key](ctx context.Context, c *Client, scope string, items []Item, key func(Item) K, action func(context.Context, []Item, []*Lease) ([]T, error), opts ...Option) (Outcomes[T], error) {
 	// Two callers that each hold a part of the items would wait for each other.
 	m := plan[T](c, scope, items, key, append(slices.Clip(opts), WithWait(0)))

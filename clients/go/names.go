@@ -9,12 +9,13 @@ import (
 	"tenure/internal/wire"
 )
 
-// A Name names one record.
+// A Name is the scope and key that identify one record.
 type Name struct {
 	Scope, Key string
 }
 
-// A Key is a text, an integer, or a UUID of any package.
+// A Key is any type that can be the key of a record: a string, an integer, or a UUID from any
+// package.
 type Key interface {
 	~string | ~[16]byte |
 		~int | ~int8 | ~int16 | ~int32 | ~int64 | ~uint | ~uint8 | ~uint16 | ~uint32 | ~uint64
@@ -39,7 +40,7 @@ func KeyOf[K Key](key K) string {
 	}
 }
 
-// NewAttempt returns a random name for [WithAttempt].
+// NewAttempt returns a new random attempt ID for [WithAttempt].
 func NewAttempt() string {
 	return rand.Text()
 }

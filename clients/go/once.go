@@ -5,7 +5,8 @@ import (
 	"errors"
 )
 
-// A Result is what an action has returned, here or before.
+// A Result is the value that [Once] returns: the action's value from this call, or the stored value
+// from an earlier call.
 type Result[T any] struct {
 	Value T
 	// Replayed means that the action ran before, and not in this call.
@@ -15,15 +16,16 @@ type Result[T any] struct {
 	Empty bool
 }
 
-// Once runs action unless it has run before under this scope and key, and returns its result or the
-// stored one. While another caller runs it, the error matches [ErrInProgress]; see [WithWait].
+// Once runs action unless it has already succeeded under this scope and key, and returns its result
+// or the stored result. While another caller runs it, the error matches [ErrInProgress]; see
+// [WithWait].
 //
-// The action runs on the caller's goroutine. Its context is [Lease.Context], which is cancelled when
-// the lease is lost. If it returns an error or panics, the lease ends as [Lease.End] says, and a
-// later call runs it again.
+// The action runs on the caller's goroutine. Its context is [Lease.Context], which is cancelled
+// when the lease is lost. If it returns an error or panics, nothing is stored, and a later call
+// runs it again: see [Lease.End].
 //
-// An action that has returned nil does not run again, even if ctx has ended meanwhile. If its result
-// cannot be recorded in time, Once returns the value and a [NotRecordedError].
+// If the action succeeds, its result is stored even if ctx has ended meanwhile. If the result
+// cannot be stored in time, Once returns the value and a [NotRecordedError].
 func Once[T any, K Key](ctx context.Context, c *Client, scope string, key K, action func(context.Context, *Lease) (T, error), opts ...Option) (Result[T], error) {
 	if hooks := c.cluster.Telemetry.Load(); hooks != nil {
 		return watchOnce(ctx, hooks.Watch(ctx, "once", scope), c, scope, KeyOf(key), action, opts)

@@ -10,8 +10,8 @@ import (
 // forever caps time limits, so that sums with math.MaxInt64 do not overflow.
 const forever = defaults.TTLMax
 
-// An Option changes one call. A call ignores those that do not concern it. Durations count in whole
-// milliseconds.
+// An Option configures one call. A call ignores the options that do not apply to it. Durations have
+// a resolution of one millisecond.
 type Option func(*options)
 
 type options struct {
@@ -34,25 +34,29 @@ type options struct {
 	waiter                *waiter // of a lock
 }
 
-// WithLease sets how long the holder is protected without a heartbeat. The default is 30 s.
+// WithLease sets how long the lease lasts without a heartbeat, and so how long others wait after a
+// crash. The default is 30 s.
 func WithLease(d time.Duration) Option { return func(o *options) { o.lease = d } }
 
-// WithTTL sets how long the record is kept, from the acquire and again from its completion. A later
-// duplicate runs the action again. The default is 24 h.
+// WithTTL sets how long the record is stored. The TTL starts at the acquire, and restarts at
+// completion. A later duplicate runs the action again. The default is 24 h.
 func WithTTL(d time.Duration) Option { return func(o *options) { o.ttl = &d } }
 
-// WithWait lets a call wait for another holder, up to a day, before it fails with [ErrInProgress].
+// WithWait lets a call wait up to d (at most 24 h) for another holder, before it fails with
+// [ErrInProgress]. By default [Once] does not wait, and [Client.Lock] waits until its context ends.
 func WithWait(d time.Duration) Option { return func(o *options) { o.wait = d } }
 
-// WithTimeout replaces [Config.Timeout].
+// WithTimeout sets the time limit for this call, including its retries, instead of
+// [Config.Timeout]. Time spent waiting for another holder does not count.
 func WithTimeout(d time.Duration) Option { return func(o *options) { o.timeout = d } }
 
-// WithFingerprint gives a hash of the request, such as a [PortableFingerprint]. A duplicate with
-// another one fails with [ErrFingerprintMismatch].
+// WithFingerprint sets a hash of the request, such as a [PortableFingerprint]. A call that reuses
+// the key with a different hash fails with [ErrFingerprintMismatch].
 func WithFingerprint(hash string) Option { return func(o *options) { o.fingerprint = &hash } }
 
-// WithAttempt names this try. A caller that has stored the name, and comes back with it after a
-// crash, gets its lease again at once. Two callers must not share one.
+// WithAttempt sets the attempt ID. Store it before the call, and pass it again after a crash to get
+// the same lease back immediately. Two concurrent callers must never share an ID. The default is a
+// new random ID.
 func WithAttempt(name string) Option { return func(o *options) { o.attempt = &name } }
 
 // WithoutResume promises that the caller will not resume an acquire whose outcome is unknown. The
@@ -65,46 +69,55 @@ func WithoutResume() Option { return func(o *options) { o.isUnresumable = true }
 // recorded, unless another caller has taken over. By default there is no limit.
 func WithMaxHold(d time.Duration) Option { return func(o *options) { o.maxHold = d } }
 
-// WithLimit lets up to n callers hold a [Client.Lock] at a time. It is 1 by default, and at most 256.
+// WithLimit makes a [Client.Lock] a semaphore with up to n concurrent holders. The default is 1,
+// and the maximum is 256.
 func WithLimit(n int) Option { return func(o *options) { o.limit = n } }
 
-// WithHolder replaces [Config.Holder], for example with the address that [Client.Holders] reports.
+// WithHolder sets the holder's display name for this call, instead of [Config.Holder].
+// [Client.Holders] reports this name, so it can be an address.
 func WithHolder(name string) Option { return func(o *options) { o.holder = name } }
 
-// WithNotAfter has a single command refused, with the code "too_late", if it arrives after t.
+// WithNotAfter sets a deadline in cluster time for a low-level command, such as [Client.Complete].
+// If the command arrives after t, it is refused with the code "too_late".
 func WithNotAfter(t ClusterTime) Option { return func(o *options) { o.notAfter = t } }
 
-// WithOnError sets how the lease ends after an error of the action. See [Lease.End].
+// WithOnError sets whether the lease is released, abandoned or left to expire if the action returns
+// an error. By default it is released, unless an earlier attempt may have run or the scope is
+// manual. [Lease.End] lists the rules.
 func WithOnError(ending Ending) Option { return func(o *options) { o.onError = ending } }
 
-// WithCodec replaces [Config.Codec].
+// WithCodec sets the codec that serializes this call's result, instead of [Config.Codec].
 func WithCodec(codec Codec) Option { return func(o *options) { o.codec = codec } }
 
 // WithStrictResults makes a result that duplicates could not read back an error for the first caller,
 // as [Config.StrictResults] does for all calls.
 func WithStrictResults() Option { return func(o *options) { o.isStrict = true } }
 
-// WithReturnEarly lets [Once] return before its result is recorded, which saves one commit. A crash, or
-// an exit without [Client.Close], can then repeat an action whose caller saw success, and other clients
-// briefly see the record in progress. A later failure is logged, with an [EventNotRecorded].
+// WithReturnEarly lets [Once] return before its result is stored, which saves one round trip. A
+// crash, or an exit without [Client.Close], can then repeat an action whose caller saw success, and
+// other clients briefly see the record in progress. A later failure is logged, and reported as
+// [EventNotRecorded].
 //
-// The call still waits in a manual scope, near the end of its lease, and while completes fail or queue up.
-// An enclosing Once or [Client.Lock] waits for the result if this call has its action's context.
+// The call still waits in a manual scope, near the end of its lease, and while other results fail
+// to be stored or queue up. An enclosing Once or [Client.Lock] keeps its lease until the result is
+// stored, if you pass its callback's context to this call.
 func WithReturnEarly() Option { return func(o *options) { o.returnsEarly = true } }
 
-// WithStaleRead lets any node answer [Client.Get], perhaps with what is out of date.
+// WithStaleRead lets any node serve [Client.Get] from its local copy, which may be out of date.
 func WithStaleRead() Option { return func(o *options) { o.stale = true } }
 
-// WithConcurrency lets [OnceMany] run n actions at a time. The default is one, in order.
+// WithConcurrency lets [OnceMany] run up to n actions concurrently. The default is 1, so that they
+// run in the order of the items.
 func WithConcurrency(n int) Option { return func(o *options) { o.concurrency = n } }
 
-// WithFingerprints gives [OnceMany] and [OnceTogether] the fingerprint of the item at each index.
+// WithFingerprints sets a function that returns the hash of the item at each index, for [OnceMany]
+// and [OnceTogether]. An item is refused if its key was already used with a different hash.
 func WithFingerprints(of func(index int) (string, error)) Option {
 	return func(o *options) { o.fingerprintOf = of }
 }
 
-// WithStep names the receipt of a [Transaction], in up to 64 characters. Each further transaction
-// under one lease needs a name of its own.
+// WithStep names the receipt of a [Transaction], in up to 64 characters. If one lease runs several
+// transactions, each needs a different name.
 func WithStep(name string) Option { return func(o *options) { o.step = name } }
 
 // WithIsolation sets the isolation level of a [Transaction]. The default is that of the connection.

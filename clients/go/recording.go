@@ -26,12 +26,12 @@ type recording struct {
 	traceParent string
 }
 
-// Complete records the result of the action, which the codec encodes unless it is a *[Payload]. It
-// takes [WithTTL], [WithTimeout] and [WithCodec]. When it returns nil, a majority has the record on
-// disk. With a [Lease.ReceiptErr], it abandons the lease and returns that. Every other error is a
-// [NotRecordedError].
+// Complete stores the action's result, and ends the lease. The codec encodes the result, unless it
+// is a *[Payload]. Complete takes [WithTTL], [WithTimeout] and [WithCodec]. When it returns nil, a
+// majority of the nodes has the result on disk. If [Lease.ReceiptErr] is not nil, Complete abandons
+// the lease and returns that error. Every other error is a [NotRecordedError].
 //
-// The end of ctx ends only the call: the recording goes on behind it.
+// If ctx ends, Complete returns, and the client keeps trying to store the result in the background.
 func (l *Lease) Complete(ctx context.Context, result any, opts ...Option) error {
 	if err := l.seal(); err != nil {
 		return err

@@ -15,8 +15,8 @@ type step struct {
 
 var errStillRunning = fmt.Errorf("%w: a transaction is still running", ErrReceipt)
 
-// ReceiptErr returns the error of a [Transaction] that keeps the record from being completed, or nil.
-// A later success under the same step clears it.
+// ReceiptErr returns the error of a [Transaction] that prevents the record from being completed,
+// such as a commit whose outcome is unknown, or nil. A successful retry of the same step clears it.
 func (l *Lease) ReceiptErr() error {
 	l.mu.Lock()
 	defer l.mu.Unlock()

@@ -34,15 +34,18 @@ var withoutLease = options{wait: claimWait, timeout: defaults.Timeout, concurren
 
 var fingerprintForm = regexp.MustCompile(`^[0-9A-Fa-f]{16,128}$`)
 
-// Transact runs body in a SQL transaction, and commits its result there as a receipt. If the
-// lease's record has a receipt already, body does not run, and that result is returned. So what body
-// writes through tx happens exactly once, until the receipt is swept. It must not end tx itself.
+// Transact runs body in a SQL transaction, and commits its result in that transaction as a receipt
+// row. If the lease's record already has a receipt, Transact returns its result without running
+// body. So the writes through tx happen exactly once, for as long as the receipt exists. The body
+// must not commit or roll back tx.
 //
-// It takes [WithStep], [WithIsolation], [WithCodec], and [WithWait] for another holder's open
-// transaction, which is 5 s by default. An error or a panic of body, or the end of ctx, rolls back.
+// Transact takes [WithStep], [WithIsolation], [WithCodec], and [WithWait], which limits the wait
+// for another holder's open transaction (5 s by default). The transaction is rolled back if body
+// returns an error or panics, or if ctx ends.
 //
-// It does not complete the record. After [ErrFingerprintMismatch], [ErrInProgress] or a commit whose
-// outcome is unknown, nothing does, even if the action ignores the error: see [Lease.ReceiptErr].
+// Transact does not complete the record. After [ErrFingerprintMismatch], [ErrInProgress] or a
+// commit whose outcome is unknown, the record cannot be completed, even if the action ignores the
+// error: see [Lease.ReceiptErr].
 func Transact[T, Tx any](ctx context.Context, lease *Lease, db Adapter[Tx], body func(ctx context.Context, tx Tx) (T, error), opts ...Option) (T, error) {
 	var none T
 	switch {
@@ -69,10 +72,10 @@ func Transact[T, Tx any](ctx context.Context, lease *Lease, db Adapter[Tx], body
 	return commitOnce(ctx, t, db, body)
 }
 
-// TransactWithoutLease runs body in a SQL transaction, and commits its result there as a receipt, without
-// a client or a cluster. If the scope and key have a receipt already, also from a lease, body does not
-// run, and that result is returned. It takes [WithFingerprint] and the options of [Transact]. After any
-// error, it is safe to call it again.
+// TransactWithoutLease runs body in a SQL transaction, and commits its result in that transaction
+// as a receipt row. It needs no client or cluster. If the scope and key already have a receipt,
+// even one written under a lease, it returns that result without running body. It takes
+// [WithFingerprint] and the options of [Transact]. After any error, it is safe to call it again.
 func TransactWithoutLease[T, Tx any, K Key](ctx context.Context, db Adapter[Tx], scope string, key K, body func(ctx context.Context, tx Tx) (T, error), opts ...Option) (T, error) {
 	var none T
 	o, err := withoutLease.with(opts)
@@ -96,8 +99,8 @@ func TransactWithoutLease[T, Tx any, K Key](ctx context.Context, db Adapter[Tx],
 	return commitOnce(ctx, t, db, body)
 }
 
-// TransactWithoutReceipt runs body in an ordinary transaction, which needs no table and suppresses no
-// duplicate. It takes [WithIsolation], and ignores the other options of [Transact].
+// TransactWithoutReceipt runs body in an ordinary SQL transaction, which needs no receipts table
+// and does not deduplicate. It takes [WithIsolation], and ignores the other options of [Transact].
 func TransactWithoutReceipt[T, Tx any](ctx context.Context, db Adapter[Tx], body func(ctx context.Context, tx Tx) (T, error), opts ...Option) (T, error) {
 	var none, value T
 	o, err := withoutLease.with(opts)

@@ -30,15 +30,17 @@ var (
 	errDisconnected = fmt.Errorf("the client has disconnected: %w", context.Canceled)
 )
 
-// IsFinal reports whether a status can be the last word on its request. The others, which are 307,
-// 308, 401, 407, 408, 419, 421, 425, 429, 499 and 5xx, ask for the request again.
+// IsFinal reports whether a response with this status is stored and replayed by default. It is
+// false for the statuses that ask the client to retry: 307, 308, 401, 407, 408, 419, 421, 425, 429,
+// 499 and 5xx.
 func IsFinal(status int) bool {
 	return status >= 200 && status < statusClientClosed && status != 408 && status != statusPageExpired && status != 429 &&
 		!slices.Contains(notBegun, status)
 }
 
-// IsFinal reports whether the response is stored by default: its status passes [IsFinal], and it is no
-// 4xx that has Retry-After or is a retryable refusal of Tenure.
+// IsFinal reports whether the response is stored and replayed by default. It is false if the
+// response asks the client to retry: by its status (see [IsFinal]), as a 4xx with Retry-After, or
+// as one of Tenure's own retryable errors.
 func (r *Response) IsFinal() bool {
 	return IsFinal(r.Status) && !r.asksForRetry()
 }

@@ -31,71 +31,87 @@ import (
 	"tenure/internal/wire"
 )
 
-// Options change a [Middleware]. The zero value has the defaults.
+// Options configure a [Middleware]. The zero value selects the defaults.
 type Options struct {
 	// Methods are the HTTP methods to deduplicate. The default is POST and PATCH. Other requests pass
 	// through.
 	Methods []string
-	// Optional lets a request without a key pass through. By default it is refused.
+	// Optional lets a request without a key go to the handler without deduplication. By default it
+	// gets 400.
 	Optional bool
-	// Strict takes only keys in double quotes, as the IETF draft has them.
+	// Strict accepts only keys in double quotes, as the IETF draft specifies. By default unquoted
+	// keys are also accepted.
 	Strict bool
 
-	// Lease is how long a handler is protected without a heartbeat. The default is 30 s.
+	// Lease is how long a handler's lease lasts without a heartbeat, and so how long retries wait
+	// after a crash. It does not limit how long a handler may run. The default is 30 s.
 	Lease time.Duration
-	// TTL is how long a response is kept. A later retry runs again. The default is 24 h.
+	// TTL is how long a response is stored for replay. A later retry runs the handler again. The
+	// default is 24 h.
 	TTL time.Duration
-	// Wait is how long a duplicate waits for the first response before it gets 409.
+	// Wait is how long a duplicate waits for the first request's response before it gets 409. By
+	// default it does not wait.
 	Wait time.Duration
-	// RetryAfter is the longest Retry-After. The default is 1 s.
+	// RetryAfter is the maximum Retry-After of the middleware's 409 and 503 responses. The default
+	// is 1 s.
 	RetryAfter time.Duration
 
-	// RequestLimit is the most bytes of a request's body, which is held in memory. The default is
-	// 1 MiB.
+	// RequestLimit is the maximum size of a request body, in bytes. The body is buffered in memory,
+	// and a larger request gets 413. The default is 1 MiB.
 	RequestLimit int
-	// ResponseLimit is the most bytes of a body that is stored. A larger one is sent, and its
-	// retries get response_not_kept. The default and maximum is 1 MiB.
+	// ResponseLimit is the maximum size of a stored response body, in bytes. A larger response is
+	// sent but not stored, and its retries get 409 response_not_kept. The default and the upper
+	// bound is 1 MiB.
 	ResponseLimit int
-	// RunningLimit is the most handlers that run at a time. The default is 1024.
+	// RunningLimit is the maximum number of concurrent handlers. Further requests get 503. The
+	// default is 1024.
 	RunningLimit int
-	// UnstoredHeaders are left out of a stored response. If nil, that is Set-Cookie, with which a
-	// replay could bring back a session that has ended.
+	// UnstoredHeaders are the response headers that are not stored or replayed. If nil, the default
+	// is Set-Cookie, because a replay could restore a session that has ended.
 	UnstoredHeaders []string
 
-	// Fingerprint returns what makes two requests the same, in place of method, target and body.
+	// Fingerprint returns the data that identifies a request, instead of its method, path, query
+	// and body. The data is hashed, and a request that reuses a key with a different hash gets 422.
 	Fingerprint func(r *http.Request, body []byte) []byte
-	// Store decides whether a response is stored. Its Body is nil if it is too large, or the
-	// connection was hijacked. The default is [Response.IsFinal].
+	// Store decides whether a response is stored and replayed. If not, a retry runs the handler
+	// again. The response's Body is nil if it is too large, or the connection was hijacked. The
+	// default is [Response.IsFinal].
 	Store func(*Response) bool
-	// Strip changes Header and Body of the copy that is stored. The first client gets the original.
+	// Strip edits the Header and Body of a response before it is stored, for example to remove a
+	// secret. The first client still gets the original.
 	Strip func(*Response)
-	// Refusal gives the middleware's own answers another body. Status and Retry-After stay.
+	// Refusal returns a custom content type and body for the middleware's own error responses.
+	// Their status and Retry-After are unchanged. The default is RFC 9457 problem details.
 	Refusal func(Problem) (contentType string, body []byte)
 
-	// Logger gets the failures that no client hears of. The default is [slog.Default].
+	// Logger receives the middleware's warnings and errors. The default is [slog.Default].
 	Logger *slog.Logger
 
-	// Header is the name of the field that has the key. The default is Idempotency-Key.
+	// Header is the name of the request header that carries the key. The default is
+	// Idempotency-Key.
 	Header string
 
 	// IgnoreDeadline hides the deadline of outer middleware, such as chi's Timeout, from the handler.
 	// The handler then finishes, and its response is stored. By default it sees the deadline, and a
 	// handler that gives up runs again on a retry.
 	IgnoreDeadline bool
-	// DisconnectTimeout is how long a handler may run after its client has disconnected. Then its
-	// context is cancelled, and its response is stored only if it is a success of a declared length.
-	// By default there is no limit.
+	// DisconnectTimeout is how long a handler may run after its client has disconnected. Its
+	// context is then cancelled, and its response is stored only if it is a complete success with a
+	// Content-Length. By default there is no limit.
 	DisconnectTimeout time.Duration
 
-	// ReturnEarly sends a response before it is recorded. See [tenure.WithReturnEarly] for the risk.
+	// ReturnEarly sends a response before the cluster has stored it, which saves one round trip. A
+	// crash can then repeat a request whose client saw success. See [tenure.WithReturnEarly].
 	ReturnEarly bool
 
-	// AllowAnonymous lets a request whose principal is "" pass through unprotected, with or without a
-	// key. The first one with a key is logged. By default such a request is refused.
+	// AllowAnonymous lets a request whose principal (user ID) is "" go to the handler without
+	// deduplication. The first such request that has a key is logged. By default such a request is
+	// refused.
 	AllowAnonymous bool
-	// Exclude lists the paths that pass through before the principal or the body is read, such as
-	// "/login" or "/auth/*". A pattern matches the whole path as the client sent it, without the query.
-	// A * matches any characters, including /. Exclude every route that issues credentials.
+	// Exclude lists the paths that are never deduplicated, such as "/login" or "/auth/*". They go
+	// to the handler before the principal or the body is read. A pattern matches the whole path as
+	// the client sent it, without the query. A * matches any characters, including /. Exclude every
+	// route that issues credentials.
 	Exclude []string
 }
 
@@ -107,7 +123,8 @@ type Response struct {
 	Body   []byte
 }
 
-// A Middleware serves one service. It may wrap any number of handlers.
+// A Middleware runs an HTTP handler once per Idempotency-Key, and replays its response to
+// duplicates. Create one per service. It may wrap any number of handlers.
 type Middleware struct {
 	client     *tenure.Client
 	service    string
@@ -123,11 +140,12 @@ type Middleware struct {
 	hasSeenAnonymous atomic.Bool
 }
 
-// New makes the middleware of a service, whose scopes are "service.<hash of the principal>".
+// New creates an idempotency middleware. service names your service: its records have the scope
+// "<service>.<hash of the principal>".
 //
-// Each principal has its own keys, so principal must return who has sent a request, as your
-// authentication has found. A request for which it returns "" gets 403, except with
-// [Options.AllowAnonymous].
+// principal returns the ID of the request's authenticated user or tenant, each of which has its own
+// keys. Never take that ID from an unverified header. A request for which it returns "" gets 403,
+// except with [Options.AllowAnonymous].
 func New(client *tenure.Client, service string, principal func(*http.Request) string, o Options) (*Middleware, error) {
 	o.Lease, o.TTL = cmp.Or(o.Lease, defaults.Lease), cmp.Or(o.TTL, 24*time.Hour)
 	o.RetryAfter, o.RunningLimit = cmp.Or(o.RetryAfter, time.Second), cmp.Or(o.RunningLimit, 1024)
@@ -169,14 +187,16 @@ func New(client *tenure.Client, service string, principal func(*http.Request) st
 	return &Middleware{client: client, service: service, principal: principal, options: o, excluded: excluded}, nil
 }
 
-// Name returns the name of the record of a principal's key.
+// Name returns the scope and key of the record that stores the response to a principal's
+// Idempotency-Key. Use them to look up the record.
 func (m *Middleware) Name(principal, key string) tenure.Name {
 	return tenure.Name{Scope: fmt.Sprintf("%s.%x", m.service, sha256.Sum256([]byte(principal))), Key: key}
 }
 
-// Drain answers further requests with 503, and waits for the handlers that are running and for the
-// responses that were sent early. [http.Server.Shutdown] waits for the handlers too, unless they run
-// behind an [http.TimeoutHandler] or their HTTP/2 connection is gone.
+// Drain shuts the middleware down gracefully: new requests with a key get 503. It waits until the
+// running handlers have ended and the responses sent under [Options.ReturnEarly] are stored, or
+// until ctx ends. [http.Server.Shutdown] also waits for handlers, unless they run behind an
+// [http.TimeoutHandler] or their HTTP/2 connection is gone.
 func (m *Middleware) Drain(ctx context.Context) error {
 	m.isDraining.Store(true)
 	if err := m.running.Wait(ctx); err != nil {
@@ -198,7 +218,8 @@ func LeaseFrom(ctx context.Context) *tenure.Lease {
 	return lease
 }
 
-// Wrap returns next behind the middleware.
+// Wrap returns a handler that calls next once per Idempotency-Key, and replays its response to
+// duplicates.
 //
 // The context of a deduplicated request is not cancelled when its client disconnects, because the
 // response is stored for the retry. It is cancelled when the lease is lost. It keeps its deadline,

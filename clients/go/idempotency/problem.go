@@ -9,7 +9,7 @@ import (
 	"time"
 )
 
-// A Problem is an answer of the middleware's own, as in RFC 9457.
+// A Problem is an error response from the middleware itself, as RFC 9457 problem details.
 type Problem struct {
 	Type      string `json:"type"`
 	Title     string `json:"title"`
@@ -17,11 +17,13 @@ type Problem struct {
 	Detail    string `json:"detail"`
 	Code      string `json:"code"`
 	Retryable bool   `json:"retryable"`
-	// Outcome is "refused" if no handler ran for this request, and else "unknown".
+	// Outcome is "refused" if no handler ran for this request, and "unknown" if a handler may have
+	// had a side effect.
 	Outcome string `json:"outcome"`
-	// ResponseStatus is the status of a response that was not kept.
+	// ResponseStatus is the HTTP status of the original response, if Code is "response_not_kept".
 	ResponseStatus int `json:"response_status,omitempty"`
-	// Expired means that the record waits for an operator.
+	// Expired means that the lease has expired in a manual scope, so that retries fail until an
+	// operator resolves the record.
 	Expired bool `json:"expired,omitempty"`
 
 	leaseLeft time.Duration

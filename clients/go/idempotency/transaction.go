@@ -65,7 +65,8 @@ type Tx struct {
 	depth int
 }
 
-// Commit protects the writes so far from [Tx.Rollback]. They become durable when the body returns nil.
+// Commit sets a new savepoint, so that [Tx.Rollback] no longer undoes the earlier writes. The
+// writes become durable only when the body of [Transaction] returns nil.
 func (tx *Tx) Commit() error {
 	if err := tx.send("RELEASE SAVEPOINT"); err != nil {
 		return err

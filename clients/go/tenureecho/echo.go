@@ -12,15 +12,17 @@ import (
 	"tenure/internal/adapter"
 )
 
-// Principal makes the principal of [idempotency.New] from a function of echo's context.
+// Principal adapts a function that returns the authenticated user's ID from echo's context, so that
+// you can pass it to [idempotency.New].
 func Principal(of func(echo.Context) string) func(*http.Request) string {
 	return adapter.Principal(of)
 }
 
-// Middleware returns once as a middleware of echo.
+// Middleware adapts an idempotency middleware to echo.
 //
-// An [echo.HTTPError] with a 4xx is the handler's answer: it is rendered here, and stored if it is
-// final. Any other error is not stored, and echo renders it later. Outer middleware gets both.
+// If a handler returns an [echo.HTTPError] with a 4xx status, the adapter renders it, and stores it
+// like any other response. Any other error is not stored, and echo renders it later. Outer
+// middleware receives the error in both cases.
 func Middleware(once *idempotency.Middleware) echo.MiddlewareFunc {
 	return func(next echo.HandlerFunc) echo.HandlerFunc {
 		return func(c echo.Context) (err error) {

@@ -18,12 +18,13 @@ import (
 // errUnanswered abandons the lease.
 var errUnanswered = fmt.Errorf("tenuregin: the response is incomplete: %w", context.Canceled)
 
-// Principal makes the principal of [idempotency.New] from a function of gin's context.
+// Principal adapts a function that returns the authenticated user's ID from gin's context, so that
+// you can pass it to [idempotency.New].
 func Principal(of func(*gin.Context) string) func(*http.Request) string {
 	return adapter.Principal(of)
 }
 
-// Middleware returns once as a middleware of gin.
+// Middleware adapts an idempotency middleware to gin.
 //
 // If a handler adds to [gin.Context.Errors] and writes no body, or aborts without a status, nothing
 // is stored: outer middleware may still render the error.

@@ -8,8 +8,9 @@ import (
 	"tenure"
 )
 
-// An Elector is a [gocron.Elector]. The first instance that has a job to run becomes the leader, and
-// stays it until it is closed or loses its lease. If it dies, the runs of one lease are skipped.
+// An Elector is a [gocron.Elector] that lets one instance run all the jobs. The first instance that
+// has a job to run becomes the leader, until it is closed or loses its lease. If the leader dies,
+// runs are skipped until its lease expires.
 type Elector struct {
 	client     *tenure.Client
 	scope, key string
@@ -21,13 +22,14 @@ type Elector struct {
 	isUnsure   bool // an acquire had an unknown outcome, so the attempt may hold the record
 }
 
-// NewElector returns an elector for the instances that share this record.
+// NewElector returns an elector. Instances that use the same scope and key compete for one
+// leadership.
 func NewElector(client *tenure.Client, scope, key string, opts ...Option) *Elector {
 	return &Elector{client: client, scope: scope, key: key, attempt: tenure.NewAttempt(), options: newOptions(opts), turn: make(chan struct{}, 1)}
 }
 
-// IsLeader returns nil if this instance leads, and tries to become the leader if it does not. The
-// error matches [ErrTaken] unless there is an outage.
+// IsLeader returns nil if this instance is the leader, or can become the leader now. If another
+// instance is the leader, the error matches [ErrTaken].
 func (e *Elector) IsLeader(ctx context.Context) error {
 	if e.Lease() != nil {
 		return nil
@@ -65,7 +67,7 @@ func (e *Elector) IsLeader(ctx context.Context) error {
 	return nil
 }
 
-// Lease returns the lease while this instance leads, and else nil.
+// Lease returns the leader's lease if this instance is the leader, and otherwise nil.
 func (e *Elector) Lease() *tenure.Lease {
 	if lease := e.lease.Load(); lease != nil && lease.Err() == nil {
 		return lease

@@ -5,9 +5,9 @@ import (
 	"reflect"
 )
 
-// Interrupted is for a running job that stops before it has finished. The run is then not recorded, and
-// the next run has MayHaveRun. Without this call or [Locker.Task], only a shutdown counts as an
-// interruption.
+// Interrupted marks the current run of a job as unfinished. Call it from a job that stops early.
+// The run is then not recorded as complete, and the next run sees MayHaveRun. Without this call or
+// [Locker.Task], only a shutdown counts as an interruption.
 func (l *Locker) Interrupted(job string) {
 	if lease := l.Lease(job); lease != nil {
 		l.finished.Store(lease, false)

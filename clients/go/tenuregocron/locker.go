@@ -19,7 +19,8 @@ import (
 	"tenure/internal/input"
 )
 
-// ErrTaken is the normal reason to skip a run: another instance has it, or has had it.
+// ErrTaken is the normal reason to skip a run: another instance is running the job, has just run
+// it, or is the leader.
 var ErrTaken = errors.New("tenuregocron: another instance has the job")
 
 // An Option changes a [Locker] or an [Elector].
@@ -34,23 +35,24 @@ type options struct {
 	alwaysFinishes bool
 }
 
-// WithLease sets for how long an instance that has died keeps the others out. The default is 30 s.
-// A job may take longer, because heartbeats are sent.
+// WithLease sets how long a lease lasts without a heartbeat, and so how long other instances wait
+// after one dies. The default is 30 s. It does not limit how long a job may run.
 func WithLease(d time.Duration) Option {
 	return func(o *options) { o.lease = d }
 }
 
-// OnOutage sets the function that hears of a run that is skipped although no other instance is known
-// to have it: the cluster does not answer or refuses, the record waits for an operator, or the
-// previous run was late ([ErrSkipped]). gocron counts these like any other skip.
-// By default they go to [slog.Error].
+// OnOutage sets a callback for runs that are skipped although no other instance is known to run
+// them: the cluster is unreachable or refuses the request, the record waits for an operator, or the
+// previous run was late ([ErrSkipped]). gocron treats these like any other skip. By default they
+// are logged with [slog.Error].
 func OnOutage(report func(key string, err error)) Option {
 	return func(o *options) { o.onOutage = report }
 }
 
-// CompleteOnShutdown is for a [Locker] whose jobs ignore their context, and so always finish. By
-// default, a run that a shutdown has cancelled counts as interrupted, because gocron does not tell
-// a locker how a job ended. A job of [Locker.Task] does not need this option.
+// CompleteOnShutdown makes a [Locker] record a run as complete even if a shutdown cancelled its
+// context. Use it for jobs that ignore their context, and so always finish. By default such a run
+// counts as interrupted, because gocron does not tell a locker how a job ended. A job created with
+// [Locker.Task] does not need this option.
 func CompleteOnShutdown() Option {
 	return func(o *options) { o.alwaysFinishes = true }
 }
@@ -77,8 +79,8 @@ func (o *options) skip(ctx context.Context, key string, err error) error {
 	return err
 }
 
-// A Locker is a [gocron.Locker]. Its keys are the names of the jobs, so give each job one with
-// [gocron.WithName].
+// A Locker is a [gocron.Locker] that runs each scheduled job on only one instance. A job's name is
+// its key, so name each job with [gocron.WithName].
 type Locker struct {
 	client   *tenure.Client
 	scope    string
@@ -90,15 +92,16 @@ type Locker struct {
 	finished sync.Map // by lease: whether a run has finished, if Task or Interrupted has told
 }
 
-// NewLocker returns a locker under which two runs of a job never overlap, and begin at least gap
-// apart, unless the instance of the first has died.
+// NewLocker returns a locker under which two runs of a job never overlap, and start at least gap
+// apart, unless the instance of the first run has died.
 //
-// Instances reach the same tick at slightly different times, and a short job is over before the last
-// of them asks. So make gap more than their clocks differ, and less than the period. The ticks of a
-// [gocron.DurationJob] count from the start of each instance: give it nearly the whole period.
+// Instances reach the same tick at slightly different times, and a short job can finish before the
+// last instance tries to run it. So make gap longer than the clock skew between instances, and
+// shorter than the job's period. The ticks of a [gocron.DurationJob] count from each instance's
+// start, so for such a job make gap nearly the whole period.
 //
-// After a late run, the next tick can fall into its gap, and is skipped. [WithPeriod] prevents that:
-// a gap then ends with its period at the latest.
+// After a late run, the next tick can fall into the gap, and is then skipped. [WithPeriod] prevents
+// that by ending each gap with its period at the latest.
 func NewLocker(client *tenure.Client, scope string, gap time.Duration, opts ...Option) (*Locker, error) {
 	o := newOptions(opts)
 	// Else a wrong setting would show only at the first run, which may be in a month.
@@ -121,10 +124,12 @@ func NewLocker(client *tenure.Client, scope string, gap time.Duration, opts ...O
 	return &Locker{client: client, scope: scope, gap: gap, options: o}, nil
 }
 
-// Lock acquires the record of a job. The error matches [ErrTaken] unless there is an outage.
+// Lock acquires the lease for one run of a job. gocron calls it before each run. If another
+// instance is running the job or has just run it, the error matches [ErrTaken].
 //
-// A slow lock or unlock, or an outage, makes the record of a run outlast its gap. The next run waits
-// for that record, for one gap or the rest of its period: else all instances would skip it.
+// After a slow call or an outage, the previous run's record can outlast its gap. Lock then waits
+// for that record to expire, for up to one gap or the rest of the period, so that the run is not
+// skipped on every instance.
 func (l *Locker) Lock(ctx context.Context, job string) (gocron.Lock, error) {
 	tick := time.Now()
 	run := &lock{locker: l, job: ctx, nextTick: tick.Add(l.gap)}
@@ -199,8 +204,8 @@ func (l *Locker) isOfEarlierRun(job string, tick time.Time, refusal error) bool 
 	return err == nil && tick.After(nextTick)
 }
 
-// Lease returns the lease of a job that runs in this process, or nil. gocron hands a job nothing of
-// its lock. The lease has the fencing token, MayHaveRun, and a context that ends when it is lost.
+// Lease returns the lease of a job that is running in this process, or nil. Call it from the job to
+// get the fencing token, MayHaveRun, and a context that is cancelled when the lease is lost.
 func (l *Locker) Lease(job string) *tenure.Lease {
 	held, _ := l.held.Load(job)
 	lease, _ := held.(*tenure.Lease)

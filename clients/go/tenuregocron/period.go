@@ -8,14 +8,16 @@ const day = 24 * time.Hour
 // from whole seconds, where the ticks of cron are.
 const earlyMax = 500 * time.Millisecond
 
-// WithPeriod names the time between two ticks of a [Locker]'s jobs. Each period then has one run,
-// however late the run before it was. Periods count from midnight UTC, or from [WithOrigin].
+// WithPeriod tells a [Locker] the interval between its jobs' scheduled runs. Each period then gets
+// one run, even if the previous run was late. Periods count from midnight UTC, or from
+// [WithOrigin].
 func WithPeriod(d time.Duration) Option {
 	return func(o *options) { o.period = &d }
 }
 
-// WithOrigin gives the time of any one tick, from which the periods of [WithPeriod] count. Periods of
-// whole days follow the calendar of its location. It must be the same on all instances.
+// WithOrigin sets the time from which the periods of [WithPeriod] count: pass the time of any
+// scheduled run. Periods of whole days follow the calendar of that time's location. The origin must
+// be the same on all instances.
 func WithOrigin(tick time.Time) Option {
 	return func(o *options) { o.origin = tick }
 }

@@ -10,7 +10,8 @@ import (
 	"tenure"
 )
 
-// ErrSkipped means that a tick gets no run, because of the run of an earlier one.
+// ErrSkipped means that a scheduled run was skipped because an earlier run of the job was late,
+// or still holds its record.
 var ErrSkipped = errors.New("tenuregocron: the tick is skipped")
 
 var (

@@ -18,14 +18,17 @@ import (
 
 // Options configure [Instrument].
 type Options struct {
-	// The providers are the global ones by default.
+	// TracerProvider and MeterProvider create Tenure's spans and metrics. The defaults are the
+	// global providers.
 	TracerProvider trace.TracerProvider
 	MeterProvider  metric.MeterProvider
-	// IncludeKeys adds tenure.key to spans.
+	// IncludeKeys adds each call's key to its span, as the attribute tenure.key. It is off by
+	// default, because keys can contain personal data.
 	IncludeKeys bool
 }
 
-// Instrument traces and counts the Once and Lock calls of a client, and its middleware's requests.
+// Instrument turns on OpenTelemetry spans and metrics for a client's Once and Lock calls, and for
+// the requests of every middleware that uses the client.
 func Instrument(client *tenure.Client, o Options) error {
 	if o.TracerProvider == nil {
 		o.TracerProvider = otel.GetTracerProvider()

@@ -22,8 +22,9 @@ var levels = map[sql.IsolationLevel]pgx.TxIsoLevel{
 	sql.LevelSerializable:    pgx.Serializable,
 }
 
-// Adapter returns the adapter for [tenure.Transact], whose body gets a [pgx.Tx]. It takes no single
-// connection, because that may be in a transaction which its owner rolls back later.
+// Adapter returns an adapter that lets [tenure.Transact] run its body in a [pgx.Tx] from pool. A
+// single connection is not supported, because it could be inside a transaction that its owner later
+// rolls back.
 func Adapter(pool *pgxpool.Pool) tenure.Adapter[pgx.Tx] {
 	return tenure.Adapter[pgx.Tx]{
 		Dialect: tenure.PostgreSQL,

@@ -11,8 +11,8 @@ import (
 	"tenure"
 )
 
-// Codec is a [tenure.Codec] for results that are a [proto.Message]. It leaves other results, and
-// records that hold JSON, to [tenure.JSON].
+// Codec is a [tenure.Codec] that stores a [proto.Message] result as protobuf. It uses [tenure.JSON]
+// for other results, and to decode records that contain JSON.
 var Codec tenure.Codec = codec{}
 
 const (

@@ -20,8 +20,9 @@ import (
 	"tenure/internal/dev"
 )
 
-// A Cluster runs until the end of its test. Its methods fail that test if the cluster refuses them,
-// so call them from the test's goroutine.
+// A Cluster is a Tenure cluster for one test, with a controllable clock and fault injection. It
+// runs until the test ends. Its methods fail the test on an error, so call them from the test's
+// goroutine.
 type Cluster struct {
 	// Endpoints are the HTTP addresses of the nodes, and RPCEndpoints their RPC addresses.
 	Endpoints, RPCEndpoints []string
@@ -40,13 +41,14 @@ type options struct {
 	running     string // addresses, joined by commas so that the struct stays comparable
 }
 
-// Nodes sets the number of nodes. The default is one. Faults of the leader need three.
+// Nodes sets the number of nodes. The default is 1. Crashing, isolating or pausing the leader needs
+// 3.
 func Nodes(n int) Option { return func(o *options) { o.nodes = n } }
 
-// ManualClock lets the cluster's time stand still, except for [Cluster.Advance].
+// ManualClock freezes the cluster's clock, so that only [Cluster.Advance] moves it.
 func ManualClock() Option { return func(o *options) { o.manualClock = true } }
 
-// Binary sets the path of the program tenure.
+// Binary sets the path of the tenure executable.
 func Binary(path string) Option { return func(o *options) { o.binary = path } }
 
 // Running uses the `tenure dev --test` at these HTTP addresses instead of starting one. That cluster
@@ -95,8 +97,8 @@ func (c *Cluster) Client() *tenure.Client {
 	return c.ClientWith(tenure.Config{})
 }
 
-// ClientWith returns a new client with this configuration. It ignores the environment, which is for
-// another cluster. At the end of the test it gives up what it still tries to record.
+// ClientWith returns a new client of the cluster with this configuration. It ignores the TENURE_
+// environment variables. When the test ends, the client is closed and drops its pending results.
 func (c *Cluster) ClientWith(config tenure.Config) *tenure.Client {
 	c.t.Helper()
 	if config.IgnoreEnvironment = true; len(config.Endpoints) == 0 {
@@ -114,15 +116,16 @@ func (c *Cluster) ClientWith(config tenure.Config) *tenure.Client {
 	return client
 }
 
-// Advance moves the cluster's time forward. Leases and records expire, and the requests that have
-// waited for that are answered before it returns.
+// Advance moves the cluster's clock forward by d. Leases and records expire accordingly. Requests
+// that were waiting for that time have their responses before Advance returns.
 func (c *Cluster) Advance(d time.Duration) {
 	c.t.Helper()
 	c.call("POST", "test/clock", object{"advance_ms": d.Milliseconds()}, nil)
 }
 
-// SetManual gives a scope the steal policy manual. With a trailing *, it is for all scopes that begin
-// with what is before it, such as "shop.*" for a middleware.
+// SetManual gives a scope the manual takeover policy, under which an operator must resolve an
+// expired lease. A trailing * matches every scope with that prefix, such as "shop.*" for a
+// middleware.
 func (c *Cluster) SetManual(scope string) {
 	c.t.Helper()
 	policy := object{"steal": "manual", "scope": scope}
@@ -132,7 +135,8 @@ func (c *Cluster) SetManual(scope string) {
 	c.call("POST", "policies", policy, nil)
 }
 
-// A Fault is what happens to a request. Each command of a batch counts as a request.
+// A Fault is a failure that [Cluster.Inject] injects into requests. Each command of a batch counts
+// as a request.
 type Fault struct {
 	do any
 }
@@ -140,38 +144,41 @@ type Fault struct {
 var (
 	// LoseRequest breaks the connection before the request arrives.
 	LoseRequest = Fault{"lose_request"}
-	// LoseAnswer carries the request out, and breaks the connection before its answer.
+	// LoseAnswer executes the request, and breaks the connection before the response arrives.
 	LoseAnswer = Fault{"lose_answer"}
 	// Steal lets another holder, "test-thief", take over the record before the request arrives.
 	Steal = Fault{"steal"}
 )
 
-// Refuse answers with a code of the HTTP API, such as "no_leader".
+// Refuse returns a fault that responds with an error code of the HTTP API, such as "no_leader".
 func Refuse(code string) Fault { return Fault{object{"answer": code}} }
 
-// Delay lets the request arrive after d of the cluster's time.
+// Delay returns a fault that delays the request by d of cluster time.
 func Delay(d time.Duration) Fault { return Fault{object{"delay_ms": d.Milliseconds()}} }
 
-// RepeatAfter lets the request arrive once more after d of the cluster's time.
+// RepeatAfter returns a fault that delivers the request normally, and again after d of cluster
+// time.
 func RepeatAfter(d time.Duration) Fault { return Fault{object{"repeat_after_ms": d.Milliseconds()}} }
 
 // Always is the value of [On.Times] for a fault that lasts until [Cluster.Heal].
 const Always = 1_000_000_000
 
-// On says which requests meet a fault. The zero value is the next request.
+// On selects the requests into which a fault is injected. The zero value selects only the next
+// request.
 type On struct {
-	// Op is the kind of request, such as "acquire", "extend" or "complete".
+	// Op limits the fault to one operation, such as "acquire", "extend" or "complete".
 	Op     string `json:"op,omitempty"`
 	Scope  string `json:"scope,omitempty"`
 	Key    string `json:"key,omitempty"`
 	Holder string `json:"holder,omitempty"`
-	// Skip is how many matching requests pass first.
+	// Skip is the number of matching requests that pass before the fault is first injected.
 	Skip int `json:"-"`
-	// Times is how many meet the fault. The default is one.
+	// Times is the number of matching requests into which the fault is injected. The default is 1.
 	Times int `json:"-"`
 }
 
-// Inject adds a fault. The function that it returns tells how many requests have met it.
+// Inject injects a fault into the requests that match on. The returned function reports how many
+// requests the fault has affected so far.
 func (c *Cluster) Inject(fault Fault, on On) (fired func() int) {
 	c.t.Helper()
 	var added struct{ ID int }
@@ -189,19 +196,20 @@ func (c *Cluster) Inject(fault Fault, on On) (fired func() int) {
 	}
 }
 
-// Heal removes all faults, and their counts.
+// Heal removes all the faults that [Cluster.Inject] has added, and resets their counts.
 func (c *Cluster) Heal() {
 	c.t.Helper()
 	c.call("DELETE", "test/faults", nil, nil)
 }
 
-// CrashLeader cuts the power of the leader. After d it comes back without what was not synced.
+// CrashLeader simulates a power failure of the leader. The node restarts after d, and loses its
+// unsynced writes.
 func (c *Cluster) CrashLeader(d time.Duration) { c.t.Helper(); c.leader("crash", d) }
 
 // IsolateLeader cuts the leader off from the other nodes for d.
 func (c *Cluster) IsolateLeader(d time.Duration) { c.t.Helper(); c.leader("isolate", d) }
 
-// PauseLeader stops the leader for d.
+// PauseLeader freezes the leader for d, like a suspended process.
 func (c *Cluster) PauseLeader(d time.Duration) { c.t.Helper(); c.leader("pause", d) }
 
 func (c *Cluster) leader(do string, d time.Duration) {
