@@ -7,26 +7,35 @@
 import { toUtf8 } from "./bytes.js";
 import { toJson } from "./json.js";
 
-/** Where in the log and when a command or a read was decided. `slot` is null for a read. */
+/**
+ * The position in the Raft log, and the cluster time, at which a command or a read was decided.
+ * `slot` is the command's index in its log entry, or null for a read.
+ */
 export interface At {
   readonly index: number;
   readonly slot: number | null;
   readonly term: number;
   readonly nowMs: number;
-  /** Which node knew the answer: "leader", "forwarded" or "local". Older nodes do not say it. */
+  /**
+   * How the request was served: by the "leader", "forwarded" to the leader, or from a follower's
+   * "local" copy. Older nodes omit this field.
+   */
   readonly via?: string;
 }
 
-/** A stored result. *No payload* (null) differs from an empty one. */
+/**
+ * A result as the cluster stores it: a body, a media type and attributes. A record without a result
+ * has `null` instead, which differs from an empty body.
+ */
 export interface Payload {
   readonly body: Uint8Array;
   readonly type: string | null;
   readonly attributes: Readonly<Record<string, string>>;
 }
 
-/** Makes payloads. */
+/** Functions that create a payload, the stored form of a result. */
 export const Payload = {
-  /** A payload of text, in UTF-8. Throws a TypeError for half a surrogate pair. */
+  /** Creates a UTF-8 text payload. Throws a TypeError if `text` has an unpaired surrogate. */
   ofText(text: string): Payload {
     if (!text.isWellFormed()) {
       throw new TypeError("the text is not valid Unicode");
@@ -35,34 +44,34 @@ export const Payload = {
     return { body, type: "text/plain; charset=utf-8", attributes: {} };
   },
 
-  /** A payload of JSON. Throws a TypeError if JSON would lose a part of the value. */
+  /** Creates a JSON payload. Throws a TypeError if JSON would lose part of the value. */
   ofJson(value: unknown): Payload {
     const body = toUtf8(toJson(value));
     return { body, type: "application/json", attributes: {} };
   },
 };
 
-/** The previous holder, whose expired lease was stolen. */
+/** The previous holder of a record, whose expired or abandoned lease this caller took over. */
 export interface TookOver {
   readonly token: number;
   readonly holder: string;
   readonly acquiredMs: number;
 }
 
-/** The caller holds the record and must run the action. */
+/** The response to a successful acquire: the caller holds the lease, and must run the action. */
 export interface Acquired {
   readonly outcome: "acquired";
   readonly token: number;
   readonly leaseUntilMs: number;
   readonly ttlUntilMs: number;
-  /** Whether this attempt already held the record. */
+  /** Whether an acquire with the same attempt ID already held this lease. */
   readonly resumed: boolean;
   readonly tookOver: TookOver | null;
   readonly attempt: string;
   readonly at: At;
 }
 
-/** The action ran before. This is its result. */
+/** The response to an acquire whose action has already run. It contains the stored result. */
 export interface Replay {
   readonly outcome: "replay";
   readonly token: number;
@@ -72,23 +81,26 @@ export interface Replay {
   readonly at: At;
 }
 
-/** Another attempt holds the record. */
+/** The response to an acquire while another caller holds the lease. */
 export interface InProgress {
   readonly outcome: "in_progress";
-  /** What is left of the holder's lease. */
+  /** The time left on the current holder's lease, in milliseconds. */
   readonly retryAfterMs: number;
   readonly holder: string;
   readonly token: number;
   /** Whether both requests have fingerprints, and these differ. */
   readonly fingerprintDiffers: boolean;
-  /** Only if the lease has run out in a manual scope. Then an operator must end it. */
+  /**
+   * Set only if the lease has expired in a manual scope. Retries then fail until an operator
+   * resolves the record.
+   */
   readonly expired?: true;
   readonly at: At;
 }
 
 /**
- * The record is COMPLETE. After "already_complete", the same token had completed it before: the
- * first payload and times stay.
+ * The response to a successful complete: the result is stored. The outcome "already_complete" means
+ * that the record was already completed with this token, and keeps its first result.
  */
 export interface Completed {
   readonly outcome: "completed" | "already_complete";
@@ -98,19 +110,22 @@ export interface Completed {
   readonly at: At;
 }
 
-/** The record was released and is deleted. */
+/** The response to a successful release: the record is deleted. */
 export interface Released {
   readonly outcome: "released";
   readonly at: At;
 }
 
-/** The lease has ended, and the record stays as if its holder had died. */
+/**
+ * The response to a successful abandon: the lease has ended but the record remains, so the next
+ * holder sees `mayHaveRun`.
+ */
 export interface Abandoned {
   readonly outcome: "abandoned";
   readonly at: At;
 }
 
-/** The lease is extended. It is never shortened. */
+/** The response to a successful extend. An extend never shortens a lease. */
 export interface Extended {
   readonly outcome: "extended";
   readonly token: number;
@@ -118,7 +133,9 @@ export interface Extended {
   readonly at: At;
 }
 
-/** A purge has run. `more` is true if there are further purgeable records. */
+/**
+ * The response to a purge, which deletes expired records. `more` is true if expired records remain.
+ */
 export interface Purged {
   readonly outcome: "purged";
   readonly deleted: number;
@@ -126,7 +143,7 @@ export interface Purged {
   readonly at: At;
 }
 
-/** A record that is held. */
+/** A record that was acquired and has no result yet. Its lease may have expired. */
 export interface RecordInProgress {
   readonly state: "in_progress";
   readonly token: number;
@@ -139,7 +156,7 @@ export interface RecordInProgress {
   readonly at: At;
 }
 
-/** A record with its result. */
+/** A completed record, with its stored result. */
 export interface RecordComplete {
   readonly state: "complete";
   readonly token: number;
@@ -151,15 +168,15 @@ export interface RecordComplete {
   readonly at: At;
 }
 
-/** There is no such record. */
+/** The response to a read of a record that does not exist. */
 export interface RecordAbsent {
   readonly state: "absent";
   readonly at: At;
 }
 
 /**
- * What a wait has seen: the result, no record, a record whose lease has expired, or, at the end of
- * the wait, a record that is still held.
+ * The state of a record when `client.wait` returns: complete, absent, in progress with an expired
+ * lease, or still held when the wait timed out.
  */
 export type Waited =
   | (Omit<Replay, "outcome"> & { readonly outcome: "complete" })

@@ -38,10 +38,10 @@ import type { Telemetry } from "./telemetry.js";
 import { attend, soon } from "./timers.js";
 
 /**
- * A client of one cluster. Make one and share it in the process.
+ * A client of one Tenure cluster. Create one and share it across the process.
  *
- * The endpoints are addresses (`host:port`) of some nodes, either their HTTP or their RPC ports, or
- * of a gateway (`https://…`). The default is the environment variable TENURE_ENDPOINTS.
+ * The endpoints are the HTTP or RPC addresses (`host:port`) of some nodes, or the URL of a gateway
+ * (`https://…`). The default is the environment variable TENURE_ENDPOINTS.
  */
 export class Client implements AsyncDisposable {
   readonly #cluster: Cluster;
@@ -56,17 +56,18 @@ export class Client implements AsyncDisposable {
   }
 
   /**
-   * Runs `fn` once for a scope and key. Duplicates get what it returned.
+   * Runs `fn` once per scope and key, and stores its return value, by default as JSON. Later calls
+   * get the stored value without running `fn`.
    *
-   * The call acquires the record, and waits up to `waitMs` for the result of another holder. It
-   * sends heartbeats at a third of the lease while `fn` runs. Then it completes the record with the
-   * returned value, as JSON.
+   * While another caller runs `fn`, this call waits up to `waitMs` (by default not at all), and
+   * then throws `AlreadyInProgress`. Heartbeats keep the lease alive while `fn` runs.
    *
-   * If `fn` throws, the lease ends as {@link Lease.end} says, and the error is thrown again. If the
-   * complete fails, {@link NotRecorded} carries the value, and the client goes on trying.
+   * If `fn` throws, nothing is stored, the error is rethrown, and a later call runs `fn` again: see
+   * {@link Lease.end}. If the value cannot be stored in time, this call throws {@link NotRecorded}
+   * with the value, and the client keeps retrying in the background.
    *
-   * An abort of `signal` ends the call until `fn` starts. It does not stop `fn`, and what has run is
-   * recorded.
+   * `signal` cancels the call only until `fn` starts. It does not stop `fn`, or the storing of its
+   * value.
    */
   async once<T>(
     scope: string,
@@ -144,11 +145,12 @@ export class Client implements AsyncDisposable {
   }
 
   /**
-   * Runs `fn` once per key for any number of items, such as the messages of a poll. `key` returns the
+   * Runs `fn` once per key for a batch of items, such as the messages of a poll. `key` returns the
    * key of an item. A duplicate gets the stored result.
    *
-   * The records are acquired in batches, and `fn` runs for each new one, in order. An error concerns
-   * only its item. The result has an outcome for each item, and says how many may be committed.
+   * By default `fn` runs for the new items sequentially, in order. An error fails only its own
+   * item. The result has one outcome per item, and the number of leading items that a consumer may
+   * acknowledge.
    */
   async onceMany<Item, T>(
     scope: string,
@@ -161,8 +163,9 @@ export class Client implements AsyncDisposable {
   }
 
   /**
-   * Calls `fn` one time with all items whose keys have not run before, such as for a bulk insert. `fn`
-   * returns a result for each item, in order, or nothing. If it throws, all their records are abandoned.
+   * Calls `fn` once with all the items whose keys have not run before, such as for a bulk insert.
+   * `fn` returns one result per item, in order, or nothing. If it throws, all its leases are
+   * abandoned, so a retry runs again and sees `mayHaveRun`.
    */
   async onceTogether<Item, T = undefined>(
     scope: string,
@@ -176,7 +179,8 @@ export class Client implements AsyncDisposable {
   }
 
   /**
-   * Acquires a record and holds it, with heartbeats, until the returned lease ends:
+   * Acquires a lease, and keeps it alive with heartbeats until you complete, release or dispose of
+   * it:
    *
    *     await using lease = await client.lease("import", "customers");
    *
@@ -197,9 +201,10 @@ export class Client implements AsyncDisposable {
   }
 
   /**
-   * Acquires a record, and holds it with heartbeats while `fn` runs. If `fn` returns without a complete,
-   * the record is released. If `fn` throws, the lease ends as {@link Lease.end} says. A lost lease is
-   * only logged: for mutual exclusion, use {@link lock}.
+   * Acquires a lease, and keeps it alive with heartbeats while `fn` runs. If `fn` returns without
+   * calling `lease.complete`, the record is deleted, so the next caller runs again. If `fn` throws,
+   * the lease ends as {@link Lease.end} describes. A lost lease is only logged: for mutual
+   * exclusion, use {@link lock}.
    */
   async withLease<T>(
     scope: string,
@@ -235,18 +240,20 @@ export class Client implements AsyncDisposable {
   }
 
   /**
-   * Yields the current holder of a lock, or null, and then each change. It may skip a short-lived
-   * holder. It throws if the cluster is unreachable, so that it never stays out of date.
+   * Watches a lock: yields its current holder, or null if it is free, and then each change. It may
+   * skip a short-lived holder. It throws if the cluster is unreachable, so that the last value
+   * never silently goes stale.
    */
   holders(scope: string, key: Key, options: CallOptions = {}): AsyncGenerator<Holder | null> {
     return this.#locks.holders(scope, key, options);
   }
 
   /**
-   * Acquires a record. Waits up to `waitMs` if another attempt holds it. No heartbeats are sent.
+   * Sends a low-level acquire, which grants a lease or returns the stored result. Waits up to
+   * `waitMs` if another caller holds the lease. No heartbeats are sent: call `extend` yourself.
    *
-   * All sends of the call carry the same attempt. It is a new one unless `attempt` is given: the
-   * attempt of an {@link OutcomeUnknown}, or one that was stored before.
+   * Every retry uses the same attempt ID, by default a new one. To get your own lease back, pass
+   * the `attempt` of an {@link OutcomeUnknown}, or an ID that you stored before a crash.
    */
   async acquire(scope: string, key: Key, options: AcquireOptions = {}): Promise<AcquireOutcome> {
     const { attempt = newAttempt(), fingerprint, leaseMs, ttlMs, waitMs = WAIT_MS } = options;
@@ -262,7 +269,8 @@ export class Client implements AsyncDisposable {
   }
 
   /**
-   * Completes a record with the result of its action. When this resolves, a majority has it on disk.
+   * Stores an action's result, and ends the lease that `token` holds. When this resolves, a
+   * majority of the nodes has the result on disk.
    */
   async complete(
     scope: string,
@@ -278,7 +286,10 @@ export class Client implements AsyncDisposable {
     return done;
   }
 
-  /** Releases a record without a result. The next caller can acquire it. */
+  /**
+   * Ends the lease that `token` holds by deleting its record, without a result. The next caller can
+   * acquire the key immediately.
+   */
   async release(
     scope: string,
     key: Key,
@@ -290,8 +301,8 @@ export class Client implements AsyncDisposable {
   }
 
   /**
-   * Ends a lease at once, and leaves the record as if its holder had died: the next holder sees
-   * `mayHaveRun`. A cluster before version 5 refuses it.
+   * Ends a lease immediately but keeps its record, so that the next holder sees `mayHaveRun`. It
+   * needs cluster version 5.
    */
   async abandon(
     scope: string,
@@ -317,7 +328,8 @@ export class Client implements AsyncDisposable {
   }
 
   /**
-   * Reads a record. With `stale`, any node may answer, and the answer may be out of date.
+   * Reads a record without acquiring it. With `stale`, any node may respond from its local copy,
+   * which may be out of date.
    */
   async get(
     scope: string,
@@ -333,7 +345,10 @@ export class Client implements AsyncDisposable {
     );
   }
 
-  /** Waits up to `waitMs` until a record is COMPLETE, absent, or its lease has expired. */
+  /**
+   * Waits up to `waitMs` until a record is complete or absent, or its lease has expired. It does
+   * not acquire the record.
+   */
   async wait(scope: string, key: Key, waitMs: number, options: CallOptions = {}): Promise<Waited> {
     return operations.wait(
       this.#cluster,
@@ -343,13 +358,17 @@ export class Client implements AsyncDisposable {
     );
   }
 
-  /** Deletes purgeable records: 1000 by default. The nodes also do this by themselves. */
+  /**
+   * Deletes up to `limit` expired records: 1000 by default. The cluster also does this
+   * automatically.
+   */
   async purge(limit?: number, options: CallOptions = {}): Promise<Purged> {
     return operations.purge(this.#cluster, limit, this.#cluster.limits(options));
   }
 
   /**
-   * Runs independent commands in one request. Returns an answer or an error for each, in order.
+   * Sends several commands in one request. The batch is not atomic: it returns a response or an
+   * error for each command, in order.
    */
   async batch(
     commands: readonly Command[],
@@ -359,10 +378,10 @@ export class Client implements AsyncDisposable {
   }
 
   /**
-   * Waits until the results that are still being recorded are, or are given up. Call it before the
-   * process exits. After `timeoutMs`, by default never, it gives up the rest. It also cancels
-   * {@link holders} and waiting {@link lock} calls, and later ones. Withdrawals get at most the
-   * client's `closeTimeoutMs`.
+   * Waits until pending results are stored, or the client has stopped retrying them. Call it before
+   * the process exits. With `timeoutMs`, results that are still pending after that time are
+   * dropped. It also cancels {@link holders} and waiting {@link lock} calls, including later ones,
+   * and waits up to the client's `closeTimeoutMs` for cancelled acquires to be withdrawn.
    */
   async close(options: Pick<CallOptions, "timeoutMs"> = {}): Promise<void> {
     const { closeTimeoutMs, log, recordings } = this.#cluster;
@@ -399,12 +418,18 @@ export class Client implements AsyncDisposable {
     return attend(done, signal);
   }
 
-  /** How many requests have run without a lease, under the middleware's option `fallback`. */
+  /**
+   * The number of requests that ran without a lease because the cluster was unavailable, under the
+   * middleware's option `fallback`.
+   */
   get fallbacks(): number {
     return this.#cluster.fallbacks;
   }
 
-  /** How many results were not stored after their calls had returned, under `returnEarly`. */
+  /**
+   * The number of results that could not be stored after their calls had already returned, under
+   * the option `returnEarly`.
+   */
   get earlyReturnFailures(): number {
     return this.#cluster.pending.failures;
   }

@@ -35,15 +35,16 @@ const WAITS = 32;
 const TURNS_PART = 4;
 
 /**
- * Something that a service may want to count: `what` has happened to a record of `scope`.
+ * An event for metrics, passed to the client's `observer`. `what` says what happened to a record in
+ * `scope`:
  *
  * - "ran": an action has run, and its result is recorded.
  * - "replayed": a call got the result of an earlier run.
  * - "took_over": a caller took over from a holder whose lease had expired.
- * - "lost": a holder has lost its record before it had recorded a result. This is reported when its
+ * - "lost": a holder has lost its lease before it stored a result. This is reported when its
  *   lease ends.
- * - "waited": a call that was allowed to wait has its answer, after `ms`. Without another holder,
- *   this is the time of one round trip.
+ * - "waited": a call that was allowed to wait for another holder got its response after `ms`.
+ *   Without another holder, that is one round trip.
  */
 export interface Event {
   readonly what: "ran" | "replayed" | "took_over" | "lost" | "waited";
@@ -53,12 +54,15 @@ export interface Event {
 
 /** The options of a single call. */
 export interface CallOptions {
-  /** Time limit for the call with all its retries, not counting a wait: the client's, or 10 s. */
+  /**
+   * The time limit for the call, including its retries. Time spent waiting for another holder does
+   * not count. The default is the client's `timeoutMs`, which is 10 s by default.
+   */
   readonly timeoutMs?: number | undefined;
   /**
-   * Ends the call early, with the signal's reason. An acquire that was on its way is withdrawn in
-   * the background, unless its `attempt` was given. A complete, a release or an abandon is still
-   * delivered.
+   * Cancels the call, which then rejects with the signal's reason. An acquire that was already sent
+   * is withdrawn in the background, unless you passed its `attempt`. A complete, a release or an
+   * abandon is still delivered.
    */
   readonly signal?: AbortSignal | undefined;
 }

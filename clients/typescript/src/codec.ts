@@ -15,18 +15,27 @@ const UNWRITTEN = "tenure-unwritten";
 /** The attribute of JSON that `spaced.ts` has marked. Version 0.1 reads the bigints in it. */
 const SPACED = "tenure-bigints";
 
-/** Turns results into payloads and back. A decoded value should equal the encoded one. */
+/**
+ * Serializes results for storage, and deserializes them for duplicates. A decoded value should
+ * equal the encoded value.
+ */
 export interface Codec {
-  /** May throw anything if the value cannot be encoded. */
+  /**
+   * Serializes a result, or returns null to store no result. Throws if the value cannot be encoded.
+   */
   encode(value: unknown): Payload | null;
-  /** May throw anything if `payload` does not come from this codec. */
+  /**
+   * Deserializes a stored result. `payload` is null if the record has no result. Throws if the
+   * payload cannot be decoded.
+   */
   decode(payload: Payload | null): unknown;
 }
 
 /**
- * Stores results as JSON. A bigint, a `Date`, a `Uint8Array` and a `Buffer` come back as themselves,
- * and any other value with `toJSON` as what that returns. It refuses what JSON would lose, such as a
- * `Map` or a `Response`, and a stored number that JavaScript would round.
+ * The default codec, which stores results as JSON. A bigint, a `Date`, a `Uint8Array` and a
+ * `Buffer` keep their types in a replay. Any other value with `toJSON` is replayed as what `toJSON`
+ * returns. The codec throws for a value that JSON would lose, such as a `Map` or a `Response`, and
+ * for a stored number that JavaScript would round.
  *
  * An action that returns nothing leaves no payload, and a record without one reads as undefined.
  */
@@ -59,7 +68,8 @@ export function jsonWith({ dates = "date" }: { readonly dates?: "date" | "text" 
 }
 
 /**
- * JSON whose types `shape` names. Use it for classes, and for results that other languages store:
+ * Creates a codec that stores plain JSON, and restores the types that `shape` describes when it
+ * decodes. Use it for classes, and for results that other languages store:
  *
  *     jsonOf({ id: BigInt, paidAt: Date, receipts: [Uint8Array] })
  */

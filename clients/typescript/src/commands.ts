@@ -11,7 +11,10 @@ import { InvalidArgument } from "./errors.js";
 import type { Body } from "./reading.js";
 import { randomUuid } from "./uuid.js";
 
-/** The key of a record. An integer stands for its decimal text. */
+/**
+ * The key of a record. An integer is converted to its decimal string, so `7` and `"7"` are the same
+ * key.
+ */
 export type Key = string | number | bigint;
 
 /** The text of a key. */
@@ -22,7 +25,10 @@ export function keyText(key: Key): string {
   throw new InvalidArgument("must be a text, a bigint, or an integer within ±(2^53 - 1)", "key");
 }
 
-/** Acquires a record. With an `attempt`, it is safe to send the command again. */
+/**
+ * A command for `client.batch` that acquires a lease. If you set `attempt`, it is safe to send the
+ * command again.
+ */
 export interface Acquire {
   readonly do: "acquire";
   readonly scope: string;
@@ -31,12 +37,15 @@ export interface Acquire {
   readonly ttlMs?: number | undefined;
   readonly holder?: string | undefined;
   readonly fingerprint?: string | undefined;
-  /** A new one by default: see {@link newAttempt}. */
+  /**
+   * The attempt ID. Reuse it in a retry to get the same lease back. The default is a new random ID:
+   * see {@link newAttempt}.
+   */
   readonly attempt?: string | undefined;
   readonly notAfterMs?: number | undefined;
 }
 
-/** Completes a record with the result of its action. */
+/** A command for `client.batch` that stores an action's result and ends its lease. */
 export interface Complete {
   readonly do: "complete";
   readonly scope: string;
@@ -47,7 +56,7 @@ export interface Complete {
   readonly notAfterMs?: number | undefined;
 }
 
-/** Releases a record without a result. */
+/** A command for `client.batch` that ends a lease by deleting its record, without a result. */
 export interface Release {
   readonly do: "release";
   readonly scope: string;
@@ -56,12 +65,15 @@ export interface Release {
   readonly notAfterMs?: number | undefined;
 }
 
-/** Ends a lease at once, and leaves the record: the next holder sees `mayHaveRun`. */
+/**
+ * A command for `client.batch` that ends a lease but keeps its record, so that the next holder sees
+ * `mayHaveRun`.
+ */
 export interface Abandon extends Omit<Release, "do"> {
   readonly do: "abandon";
 }
 
-/** Extends a lease. This is the holder's heartbeat. */
+/** A command for `client.batch` that extends a lease, as a heartbeat does. */
 export interface Extend {
   readonly do: "extend";
   readonly scope: string;
@@ -73,7 +85,10 @@ export interface Extend {
 
 export type Command = Acquire | Complete | Release | Abandon | Extend;
 
-/** Makes an attempt: a random UUID. Use one for each logical call, with all its retries. */
+/**
+ * Returns a new attempt ID, a random UUID. Use the same ID for every retry of one acquire, so that
+ * a retry gets the same lease back.
+ */
 export function newAttempt(): string {
   return randomUuid();
 }

@@ -51,6 +51,10 @@ function throwWithoutParams(error: unknown): never {
   throw error;
 }
 
+/**
+ * Creates a receipt adapter for a Drizzle database on a pool of `pg`, `mysql2` or `postgres`. Throws
+ * `InvalidArgument` for a transaction or a single connection.
+ */
 export function drizzleAdapter<Tx extends DrizzleTransaction>(
   db: DrizzleDatabase<Tx>,
   { schema }: AdapterOptions = {},

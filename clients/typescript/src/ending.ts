@@ -8,10 +8,10 @@ const NEVER_MS = Number.MAX_SAFE_INTEGER;
 
 /**
  * How a lease ends without a result:
- * - "release" deletes the record, and with it every sign that the action may have had its effect.
+ * - "release" deletes the record, so the next caller runs the action as a first attempt.
  * - "abandon" ends the lease at once. The next holder sees `mayHaveRun`; in a manual scope the
  *   record waits for an operator.
- * - "keep" sends nothing. The lease runs out, and then the record is as after "abandon".
+ * - "keep" stops the heartbeats and lets the lease expire. The next holder then sees `mayHaveRun`.
  */
 export type Ending = "release" | "abandon" | "keep";
 
@@ -19,10 +19,10 @@ export type Ending = "release" | "abandon" | "keep";
  * Why a lease ends without a result.
  *
  * - "not_begun": the action never began.
- * - "failed": it threw an error of its own, or nothing tells how it ended.
- * - "cut_off": it was aborted or timed out, and has stopped.
- * - "unsure": it said that it may have had its effect, or it may still run.
- * - "left": the program is done with the record, and wants no result in it.
+ * - "failed": the action threw an error, or the client cannot tell how it ended.
+ * - "cut_off": the action was aborted or timed out, and has stopped.
+ * - "unsure": the action may have had its side effect, or may still be running.
+ * - "left": the program has finished with the lease, and has no result to store.
  */
 export type Cause = "not_begun" | "failed" | "cut_off" | "unsure" | "left";
 

@@ -16,7 +16,7 @@ export class TenureError extends Error {
   readonly canCommit: boolean = false;
 }
 
-/** A value is not valid in a request. `field` is its name, if it has one. */
+/** An argument is invalid. `field` is its name, if known. */
 export class InvalidArgument extends TenureError {
   override readonly name = "InvalidArgument";
 
@@ -30,19 +30,24 @@ export class InvalidArgument extends TenureError {
 }
 
 /**
- * The node does not accept the name in the endpoint. Use its IP address, or configure the name on
- * the node.
+ * The node rejects the host name in the endpoint. Use the node's IP address, or allow the name in
+ * the node's configuration.
  */
 export class Forbidden extends TenureError {
   override readonly name = "Forbidden";
 }
 
-/** The cluster needs a credential, and does not know the given one, or it has expired. */
+/**
+ * The cluster requires a credential, and the client's credential is missing, unknown or expired.
+ */
 export class Unauthenticated extends TenureError {
   override readonly name = "Unauthenticated";
 }
 
-/** The credential is not allowed to do this. `verb` is what it lacks, such as "run". */
+/**
+ * The client's credential does not allow this call. `verb` is the missing permission, such as
+ * "run".
+ */
 export class PermissionDenied extends TenureError {
   override readonly name = "PermissionDenied";
 
@@ -54,7 +59,10 @@ export class PermissionDenied extends TenureError {
   }
 }
 
-/** A node refused the request for a reason that this version of the package does not know. */
+/**
+ * A node refused the request with an error `code` that has no class in this package. Nothing has
+ * changed.
+ */
 export class Refused extends TenureError {
   override readonly name = "Refused";
 
@@ -66,7 +74,7 @@ export class Refused extends TenureError {
   }
 }
 
-/** The disk is almost full. Only reads, release and purge still work. */
+/** The cluster's disk is almost full. Only reads, release and purge still work. */
 export class StorageFull extends TenureError {
   override readonly name = "StorageFull";
 }
@@ -87,7 +95,7 @@ export class PayloadTooLarge extends TenureError {
   }
 }
 
-/** The key was used before for another request, with another fingerprint. */
+/** The key was already used for a request with a different fingerprint (request hash). */
 export class FingerprintMismatch extends TenureError {
   override readonly name = "FingerprintMismatch";
 
@@ -99,19 +107,18 @@ export class FingerprintMismatch extends TenureError {
   }
 }
 
-/** The command's `notAfterMs` had passed when it was decided. */
+/** The command arrived after its deadline, `notAfterMs`, and changed nothing. */
 export class TooLate extends TenureError {
   override readonly name = "TooLate";
 }
 
 /**
- * The lease is lost: `reason` is "absent", "stolen" or "completed".
+ * The caller no longer holds the lease, and must stop its action.
  *
- * A {@link Lease} also uses other reasons. "expired" means that no heartbeat was answered in time,
- * so another caller may steal the record. "max_hold" means that `maxHoldMs` is over.
- * "completed", "released" and "abandoned" are used as soon as
- * the holder itself ends the lease.
- * `currentToken` is the token that stole or completed the record.
+ * From the cluster, `reason` is "absent" (the record was deleted), "stolen" (another caller took
+ * over) or "completed". A {@link Lease} also reports "expired" if no heartbeat succeeded in time,
+ * "max_hold" after `maxHoldMs`, and "completed", "released" or "abandoned" once the holder itself
+ * ends the lease. `currentToken` is the token that took over or completed the record.
  */
 export class LeaseLost extends TenureError {
   override readonly name = "LeaseLost";
@@ -124,17 +131,20 @@ export class LeaseLost extends TenureError {
   }
 }
 
-/** No node accepted the request before the deadline, and nothing was proposed. */
+/**
+ * No node accepted the request before the deadline. Nothing has changed, and the call can be
+ * retried.
+ */
 export class Unavailable extends TenureError {
   override readonly name = "Unavailable";
 }
 
 /**
- * The command may have committed, or may still commit.
+ * The client does not know whether the command committed. It may have, or may still.
  *
  * It is safe to send the command again with the same `attempt` (for an acquire) or token (for other
- * commands). `seen` is the error or answer of a later send. It does not tell whether the earlier
- * send committed.
+ * commands). `seen` is the error or response of a retry, and does not tell whether an earlier try
+ * committed.
  */
 export class OutcomeUnknown extends TenureError {
   override readonly name = "OutcomeUnknown";
@@ -180,7 +190,7 @@ export class AlreadyInProgress extends TenureError {
   }
 }
 
-/** The record is already COMPLETE, so there is no lease for it. `replay` has its result. */
+/** No lease was granted, because the action has already run. `replay` has the stored result. */
 export class AlreadyComplete extends TenureError {
   override readonly name = "AlreadyComplete";
 
@@ -198,21 +208,21 @@ export class ReceiptError extends TenureError {
 }
 
 /**
- * Throw this in an action that may have had its effect, for example after a timeout.
+ * Throw this from an action whose side effect may have happened, for example after a timeout.
  *
- * The record is not released then. Its lease runs out, and the next holder sees `tookOver`, so that
- * it can look before it acts. Any other error ends the lease at once.
+ * The lease is then left to expire instead of being released. The next holder sees `mayHaveRun`,
+ * and can check for the side effect before it repeats it.
  */
 export class Unsure extends Error {
   override readonly name = "Unsure";
 }
 
 /**
- * The action ran and returned `value`, but the result is not recorded.
+ * The action ran and returned `value`, but the cluster has not confirmed that the result is stored.
  *
- * `cause` is the reason why the complete failed. If it is {@link OutcomeUnknown}, the record may be
- * COMPLETE all the same. Unless the lease is lost, the client goes on with heartbeats and retries for
- * `recordWithinMs`, and `client.close()` waits for that.
+ * `cause` is the reason. If it is {@link OutcomeUnknown}, the result may already be stored. Unless
+ * the lease is lost, the client keeps the lease alive and retries for `recordWithinMs`, and
+ * `client.close()` waits for that.
  */
 export class NotRecorded extends TenureError {
   override readonly name: string = "NotRecorded";
@@ -230,9 +240,10 @@ export class NotRecorded extends TenureError {
 }
 
 /**
- * The result is over the payload limit. For one more lease, `client.complete` with `token` can
- * record a smaller one; the option `shrink` of `once` does that. Then, or when the client is closed,
- * the record is completed without a result, and duplicates get {@link NoResult}.
+ * The action ran, but its result exceeds the size limit. For one more lease duration, you can store
+ * a smaller result with `client.complete` and `token`. The option `shrink` of `once` does that for
+ * you. After that time, or when the client is closed, the record is completed without a result, and
+ * duplicates get {@link NoResult}.
  */
 export class ResultTooLarge extends NotRecorded {
   override readonly name = "ResultTooLarge";
@@ -247,7 +258,8 @@ export class ResultTooLarge extends NotRecorded {
 }
 
 /**
- * The codec cannot encode `value`. `cause` is the codec's error.
+ * The action ran and returned `value`, but the codec cannot encode it. `cause` is the codec's
+ * error.
  *
  * The record is COMPLETE without a result, so the action does not run again. Duplicates get
  * {@link NoResult}.

@@ -24,10 +24,13 @@ export type { FallbackOptions } from "./idempotency/options.js";
 export { transactionOf } from "./idempotency/requests.js";
 export type { HandlerResponse, IdempotencyOptions, MaybePrincipal, Problem };
 
-/** The middleware of {@link idempotency}. */
+/** The Express middleware that {@link idempotency} returns. */
 export interface ExpressIdempotency<R> {
   (request: R, response: ServerResponse, next: (error?: unknown) => void): void;
-  /** Starts no more handlers. Resolves when all running ones have ended and are recorded. */
+  /**
+   * Shuts down gracefully: new requests with a key get 503. Resolves when the running handlers have
+   * ended and their responses are stored.
+   */
   drain(): Promise<void>;
   /**
    * Returns the scope and key of the record that stores the response to a principal's
@@ -36,7 +39,10 @@ export interface ExpressIdempotency<R> {
   nameOf(principal: string, key: string): Promise<{ scope: string; key: string }>;
 }
 
-/** The lease of the request that a handler runs for: its token, and whether it may have run before. */
+/**
+ * Returns the request's lease, with its fencing token and `mayHaveRun`, or undefined if the request
+ * is not deduplicated.
+ */
 export function leaseOf(request: IncomingMessage): Lease | undefined {
   return runningOf(request)?.lease;
 }
@@ -50,8 +56,9 @@ export function failResponse(request: IncomingMessage, error?: unknown): void {
 }
 
 /**
- * Shows the middleware what a handler has thrown, which `rollbackOnError` and `Unsure` need. Add it
- * after the routes, and before your own error handlers: `app.use(reportErrors)`.
+ * An Express error middleware that passes a handler's error to Tenure. `rollbackOnError` and
+ * `Unsure` need it. Add it after the routes, and before your own error handlers:
+ * `app.use(reportErrors)`.
  */
 export function reportErrors(
   error: unknown,
@@ -67,9 +74,10 @@ export function reportErrors(
 }
 
 /**
- * Makes the middleware. `service` is the name of the service, which becomes part of the records'
- * scopes. `principal` gives the sender of a request. It must use what an earlier authentication has
- * left in the request, and not what every client can write.
+ * Creates an Express middleware that runs a handler once per `Idempotency-Key`, and replays its
+ * response to duplicates. `service` names your service, and becomes part of the records' scopes.
+ * `principal` returns the ID of the authenticated user or tenant, each of which has its own keys.
+ * Never take that ID from an unverified header.
  */
 export function idempotency<R extends IncomingMessage>(
   client: Client,

@@ -40,10 +40,13 @@ export interface FastifyReply {
   send(body: Uint8Array): unknown;
 }
 
-/** The hook of {@link idempotency}, for `preParsing`. */
+/** The Fastify `preParsing` hook that {@link idempotency} returns. */
 export interface FastifyIdempotency<R> {
   (request: R, reply: FastifyReply, payload: unknown, next: (error?: Error) => void): void;
-  /** Starts no more handlers. Resolves when all running ones have ended and are recorded. */
+  /**
+   * Shuts down gracefully: new requests with a key get 503. Resolves when the running handlers have
+   * ended and their responses are stored.
+   */
   drain(): Promise<void>;
   /**
    * Returns the scope and key of the record that stores the response to a principal's
@@ -56,7 +59,10 @@ export interface FastifyIdempotency<R> {
 const OF_THE_BODY =
   /^(content-(type|length|encoding|digest|md5|range)|transfer-encoding|(repr-)?digest|etag)$/;
 
-/** The lease of the request that a handler runs for: its token, and whether it may have run before. */
+/**
+ * Returns the request's lease, with its fencing token and `mayHaveRun`, or undefined if the request
+ * is not deduplicated.
+ */
 export function leaseOf(request: FastifyRequest): Lease | undefined {
   return runningOf(request)?.lease;
 }
@@ -70,9 +76,10 @@ export function failResponse(request: FastifyRequest, error?: unknown): void {
 }
 
 /**
- * Makes the hook. `service` is the name of the service, which becomes part of the records' scopes.
- * `principal` gives the sender of a request. It must use what an earlier authentication has left in
- * the request, and not what every client can write.
+ * Creates a Fastify `preParsing` hook that runs a handler once per `Idempotency-Key`, and replays
+ * its response to duplicates. `service` names your service, and becomes part of the records'
+ * scopes. `principal` returns the ID of the authenticated user or tenant, each of which has its own
+ * keys. Never take that ID from an unverified header.
  */
 export function idempotency<R extends FastifyRequest>(
   client: Client,

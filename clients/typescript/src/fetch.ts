@@ -25,19 +25,25 @@ export type { HandlerResponse, IdempotencyOptions, MaybePrincipal, Problem };
 /** The options of {@link idempotency}. */
 export interface FetchOptions<R = unknown> extends IdempotencyOptions<R> {
   /**
-   * Set this if the wrapped function is a whole application with a router. A 307 or 308 then counts as
-   * the router's, and releases the record. By default it counts as the handler's, which may have had
-   * its effect, so the redirected request sees `mayHaveRun`.
+   * Set this if the wrapped function is a whole application with a router. A 307 or 308 then counts
+   * as the router's redirect, and the record is deleted. By default the redirect counts as the
+   * handler's, which may have had a side effect, so the redirected request sees `mayHaveRun`.
    */
   readonly hasRouter?: boolean;
 }
 
-/** Wraps handlers. Their further arguments are passed on. */
+/**
+ * Wraps a Fetch API handler so that it runs once per `Idempotency-Key`. Arguments after the request
+ * are passed on to the handler.
+ */
 export interface FetchIdempotency<R extends Request> {
   <Own extends R, Rest extends unknown[]>(
     handler: (request: Own, ...rest: Rest) => Response | Promise<Response>,
   ): (request: Own, ...rest: Rest) => Promise<Response>;
-  /** Starts no more handlers. Resolves when all running ones have ended and are recorded. */
+  /**
+   * Shuts down gracefully: new requests with a key get 503. Resolves when the running handlers have
+   * ended and their responses are stored.
+   */
   drain(): Promise<void>;
   /**
    * Returns the scope and key of the record that stores the response to a principal's
@@ -46,7 +52,10 @@ export interface FetchIdempotency<R extends Request> {
   nameOf(principal: string, key: string): Promise<{ scope: string; key: string }>;
 }
 
-/** The lease of the request that a handler runs for: its token, and whether it may have run before. */
+/**
+ * Returns the request's lease, with its fencing token and `mayHaveRun`, or undefined if the request
+ * is not deduplicated.
+ */
 export function leaseOf(request: Request): Lease | undefined {
   return runningOf(request)?.lease;
 }
@@ -60,8 +69,10 @@ export function failResponse(request: Request, error?: unknown): void {
 }
 
 /**
- * Makes the wrapper. `service` is the name of the service, which becomes part of the records' scopes.
- * `principal` gives the authenticated sender of a request. It must not read the body.
+ * Creates a wrapper for Fetch API handlers, which runs a handler once per `Idempotency-Key` and
+ * replays its response to duplicates. `service` names your service, and becomes part of the
+ * records' scopes. `principal` returns the ID of the authenticated user or tenant, each of which
+ * has its own keys. It must not read the body.
  */
 export function idempotency<R extends Request = Request>(
   client: Client,

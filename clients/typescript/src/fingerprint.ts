@@ -43,8 +43,9 @@ const PORTABLE: Form = {
 };
 
 /**
- * The fingerprint of a request: the SHA-256 of its JSON with sorted keys. Throws a TypeError for a
- * value that JSON cannot tell from another. A member that is undefined counts as missing.
+ * Hashes a request, to detect a key that is reused for a different request. Returns the SHA-256 of
+ * the value's JSON with sorted keys. An undefined property counts as missing. Rejects with a
+ * TypeError for a value that JSON cannot represent unambiguously.
  *
  * Services in several languages need {@link portableFingerprint}.
  */
@@ -53,8 +54,9 @@ export async function fingerprint(value: unknown): Promise<string> {
 }
 
 /**
- * The fingerprint that every client gives for this JSON value: the SHA-256 of its RFC 8785 form.
- * Throws a TypeError for anything else, and for an integer beyond ±(2^53 - 1).
+ * Hashes a request, to detect a key that is reused for a different request. Returns the SHA-256 of
+ * the value's canonical JSON (RFC 8785), which is the same in every language's client. Rejects with
+ * a TypeError for a value that is not plain JSON, or an integer beyond ±(2^53 - 1).
  */
 export async function portableFingerprint(value: unknown): Promise<string> {
   return sha256(write(PORTABLE.prepare(value, ""), PORTABLE, []));

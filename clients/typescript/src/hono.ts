@@ -31,10 +31,13 @@ export interface HonoContext {
   newResponse?(body: null): Response;
 }
 
-/** The middleware of {@link idempotency}. */
+/** The Hono middleware that {@link idempotency} returns. */
 export interface HonoIdempotency<C> {
   (context: C, next: () => Promise<void>): Promise<Response | undefined>;
-  /** Starts no more handlers. Resolves when all running ones have ended and are recorded. */
+  /**
+   * Shuts down gracefully: new requests with a key get 503. Resolves when the running handlers have
+   * ended and their responses are stored.
+   */
   drain(): Promise<void>;
   /**
    * Returns the scope and key of the record that stores the response to a principal's
@@ -43,7 +46,10 @@ export interface HonoIdempotency<C> {
   nameOf(principal: string, key: string): Promise<{ scope: string; key: string }>;
 }
 
-/** The lease of the request that a handler runs for: its token, and whether it may have run before. */
+/**
+ * Returns the request's lease, with its fencing token and `mayHaveRun`, or undefined if the request
+ * is not deduplicated.
+ */
 export function leaseOf(context: HonoContext): Lease | undefined {
   return runningOf(context)?.lease;
 }
@@ -57,9 +63,10 @@ export function failResponse(context: HonoContext, error?: unknown): void {
 }
 
 /**
- * Makes the middleware. `service` is the name of the service, which becomes part of the records'
- * scopes. `principal` gives the sender of a request. It must use what an earlier authentication has
- * left in the context, and not what every client can write.
+ * Creates a Hono middleware that runs a handler once per `Idempotency-Key`, and replays its
+ * response to duplicates. `service` names your service, and becomes part of the records' scopes.
+ * `principal` returns the ID of the authenticated user or tenant, each of which has its own keys.
+ * Never take that ID from an unverified header.
  */
 export function idempotency<C extends HonoContext>(
   client: Client,

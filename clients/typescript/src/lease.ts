@@ -51,22 +51,25 @@ export interface Grant {
   readonly slot?: number | undefined;
 }
 
-/** The options of a call that ends a lease. It cannot be aborted, because the action ran. */
+/**
+ * The options of a call that ends a lease. Such a call takes no abort signal, because the action
+ * has already run.
+ */
 export type EndOptions = Pick<CallOptions, "timeoutMs">;
 
 /**
- * A record that this process holds. Heartbeats keep it until it is completed or released, or until
- * the end of the block that has it:
+ * A lease that this process holds. Heartbeats keep it alive until it is completed, released or
+ * disposed of:
  *
  *     await using lease = await client.lease("import", "customers");
  *
- * The end of the block does not learn whether something was thrown. Without a `complete` or a
- * `release`, it ends the lease as after an error: see {@link end}.
+ * Disposal cannot tell whether the block threw. So unless you called `complete` or `release`, it
+ * ends the lease as if the action had failed: see {@link end}.
  */
 export class Lease implements AsyncDisposable {
   readonly scope: string;
   readonly key: string;
-  /** The answer that granted the lease. */
+  /** The cluster's response that granted this lease. */
   readonly acquired: Acquired;
   readonly #cluster: Cluster;
   readonly #grant: Grant;
@@ -91,7 +94,7 @@ export class Lease implements AsyncDisposable {
   /** Whether its action began before the client tracked actions, so that any call may be in it. */
   #isUntracked = false;
 
-  /** Made by `client.lease` and `client.once`. */
+  /** Do not call this constructor. Get a lease from `client.lease` or `client.once`. */
   constructor(cluster: Cluster, grant: Grant) {
     const { acquired, key, leaseMs, scope, sentAt } = grant;
     this.scope = scope;
@@ -111,14 +114,17 @@ export class Lease implements AsyncDisposable {
     }
   }
 
-  /** The fencing token. Pass it to a sink that refuses a token smaller than one it has seen. */
+  /**
+   * The fencing token, which increases with every grant. Pass it to the system that you write to,
+   * so that the system can reject a token smaller than one it has seen.
+   */
   get token(): number {
     return this.acquired.token;
   }
 
   /**
-   * The previous holder, if it neither completed nor released the record. It may have had its
-   * effect. See also {@link mayHaveRun}.
+   * The previous holder if this lease took over its expired or abandoned lease, or else null. That
+   * holder may have had a side effect. See also {@link mayHaveRun}.
    */
   get tookOver(): TookOver | null {
     return this.#grant.acquired.tookOver;
@@ -128,27 +134,29 @@ export class Lease implements AsyncDisposable {
    * Whether an earlier attempt may have run the action. If true, check for its side effect before
    * you repeat it. If that check throws, the next holder also sees `mayHaveRun`.
    *
-   * This is so after the record was taken over from another holder. It is also so if this attempt
-   * held the record already: either the caller has come back after a crash, or an answer was lost.
-   * That answer may have reported another holder.
+   * This is true after a takeover from another holder, and when the same attempt ID resumed its
+   * lease after a crash or a lost response.
    */
   get mayHaveRun(): boolean {
     return this.tookOver !== null || this.acquired.resumed;
   }
 
   /**
-   * A signal that is aborted, with a {@link LeaseLost}, when the lease counts as lost: before
-   * another caller can hold the record. Give it to `fetch` and whatever else takes one.
+   * A signal that aborts with a {@link LeaseLost} when the lease is lost, before another caller can
+   * acquire it. Pass it to `fetch` and other cancellable work.
    *
-   * Nothing can abort a signal while the event loop is blocked or the machine sleeps. But a later
-   * read of `lease.lost` returns an aborted one. If a complete was refused and the lease is
-   * still held, it is a new signal.
+   * A signal cannot abort while the event loop is blocked or the machine is suspended, but the next
+   * read of `lease.lost` returns an aborted signal. If a complete was refused and the lease is
+   * still held, this is a new signal.
    */
   get lost(): AbortSignal {
     return this.#grant.hidesLoss === true ? new AbortController().signal : this.#beats.signal;
   }
 
-  /** Throws {@link LeaseLost} if the lease counts as lost. */
+  /**
+   * Throws {@link LeaseLost} if the lease is lost. It reads the clock, so it also works in code
+   * that blocks the event loop.
+   */
   check(): void {
     if (this.#grant.hidesLoss === true) {
       return;
@@ -160,20 +168,23 @@ export class Lease implements AsyncDisposable {
   }
 
   /**
-   * From now on, nothing is sent when the block or the action ends without a result. The lease runs
-   * out, unless the record is completed.
+   * Marks the action's side effect as possible. If the action then ends without a result, the lease
+   * is left to expire instead of being released, and the next holder sees `mayHaveRun`. A result is
+   * still stored as usual.
    */
   keep(): void {
     this.#isKept = true;
   }
 
   /**
-   * Runs `body` in a database transaction, and commits its result there as a *receipt*. If the record
-   * has a receipt already, `body` does not run, and that result is returned. So what `body` writes
-   * through `tx` happens exactly once, until the receipt is swept. If it throws, all is rolled back.
+   * Runs `body` in a database transaction, and commits its result in that transaction as a
+   * *receipt* row. If the record already has a receipt, returns its result without running `body`.
+   * So the writes through `tx` happen exactly once, for as long as the receipt exists. If `body`
+   * throws, the transaction is rolled back.
    *
-   * `db` is an adapter, a `pg.Pool`, or a client of `pg` that is in no transaction. `body` must not
-   * commit, roll back or release `tx`. This does not complete the record: see {@link receiptError}.
+   * `db` is an adapter, a `pg.Pool`, or a `pg` client that is not in a transaction. `body` must not
+   * commit, roll back or release `tx`. This method does not complete the record: see
+   * {@link receiptError}.
    */
   transaction<T, Tx>(
     db: ReceiptAdapter<Tx>,
@@ -185,7 +196,11 @@ export class Lease implements AsyncDisposable {
     body: (tx: C) => T | Promise<T>,
     options?: TransactionOptions,
   ): Promise<T>;
-  /** In a request's transaction, from `transactionOf`, the receipt is a savepoint. */
+  /**
+   * Runs `body` in a savepoint of `tx`, the request's transaction from `transactionOf`, and writes
+   * its result there as a receipt. If the record already has a receipt, returns its result without
+   * running `body`. The writes commit when the request commits.
+   */
   transaction<T, Tx extends object>(
     tx: Tx,
     body: (tx: Tx) => T | Promise<T>,
@@ -206,9 +221,10 @@ export class Lease implements AsyncDisposable {
   }
 
   /**
-   * The error of a {@link transaction} that keeps the record from being completed, even if it was
-   * caught: a mismatch, a receipt in progress, or a commit whose outcome is unknown. {@link complete}
-   * then abandons the lease and throws it. A later success under the same step clears it.
+   * The error of a {@link transaction} that prevents the record from being completed, even if you
+   * caught it: a fingerprint mismatch, another holder's open transaction, or a commit whose outcome
+   * is unknown. {@link complete} then abandons the lease and throws this error. A successful retry
+   * of the same step clears it.
    */
   get receiptError(): Error | undefined {
     return this.#steps?.blocker;
@@ -270,8 +286,9 @@ export class Lease implements AsyncDisposable {
   }
 
   /**
-   * Completes the record with the result of its action. When this resolves, a majority has it on
-   * disk. `lost` is aborted before, because another caller may have the record at once.
+   * Stores the action's result, and ends the lease. When this resolves, a majority of the nodes has
+   * the result on disk. The `lost` signal aborts first, because the action must have stopped by
+   * then.
    *
    * If the cluster does not confirm the result in time, this method throws, and the client keeps
    * retrying in the background. If it throws because the payload is too large (`PayloadTooLarge`)
@@ -361,9 +378,9 @@ export class Lease implements AsyncDisposable {
   }
 
   /**
-   * Releases the record without a result, whatever has happened. The next caller can acquire it. If
-   * the cluster does not confirm the release in time, this method throws, and the client keeps
-   * retrying in the background.
+   * Ends the lease by deleting its record, even if an earlier attempt may have run. The next caller
+   * can acquire the key immediately. If the cluster does not confirm the release in time, this
+   * method throws, and the client keeps retrying in the background.
    */
   async release(options: EndOptions = {}): Promise<Released> {
     const limits = this.#cluster.limits(options);
@@ -373,18 +390,20 @@ export class Lease implements AsyncDisposable {
     return this.#vacate("release", limits) as Promise<Released>;
   }
 
-  /** Stops the heartbeats, so that the lease runs out. None is sent after this. */
+  /** Stops the heartbeats without notifying the cluster, so that the lease expires. */
   close(): void {
     this.#beats.stop();
   }
 
   /**
-   * Ends a lease that was neither completed nor released, as after an error of its action. `error`
-   * is that error, if it is known.
+   * Ends a lease that was neither completed nor released, because its action failed. `error` is the
+   * action's error, if you have it.
    *
-   * The record is released if no holder can have had an effect, and else abandoned. After an
-   * {@link Unsure}, a {@link keep} or a loss, nothing is sent. It never throws: after a failure the
-   * client goes on trying until the lease has run out.
+   * The record is deleted, so that a retry runs as a first attempt. If this or an earlier attempt
+   * may have had a side effect, or the scope is manual, the lease is abandoned instead, and the
+   * next holder sees `mayHaveRun`. After an {@link Unsure}, a {@link keep} or a lost lease, the
+   * lease is left to expire. This method never throws: the client retries until the lease has
+   * expired.
    */
   end(error?: unknown): Promise<void> {
     return this.endAfter(causeOf(error, this.#grant.signal));

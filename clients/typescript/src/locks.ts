@@ -27,15 +27,30 @@ const WATCH_MS = 10_000;
 const CLOSE_PART = 3;
 
 export interface LockOptions {
-  /** How long to wait for the lock before `AlreadyInProgress`: for ever. 0 tries once. */
+  /**
+   * How long to wait for the lock before the call throws `AlreadyInProgress`. By default there is
+   * no limit. With 0, the call does not wait.
+   */
   readonly timeoutMs?: number | undefined;
-  /** How many callers may hold the lock at a time: 1, and at most 256. */
+  /**
+   * The maximum number of concurrent holders, from 1 (the default) to 256. Above 1, the lock is a
+   * semaphore.
+   */
   readonly limit?: number | undefined;
-  /** How long a holder that has died blocks the others: 30 s. */
+  /**
+   * How long the lock lasts without a heartbeat, and so how long others wait after its holder dies:
+   * 30 s by default.
+   */
   readonly leaseMs?: number | undefined;
-  /** What `holders` shows, such as an address. By default the client's `holder`. */
+  /**
+   * The holder's name that `client.holders` reports, such as an address. The default is the
+   * client's `holder`.
+   */
   readonly holder?: string | undefined;
-  /** After this long, the lock counts as lost and its heartbeats stop. By default never. */
+  /**
+   * The maximum time to hold the lock. After that, heartbeats stop and `lock.signal` aborts. By
+   * default there is no limit.
+   */
   readonly maxHoldMs?: number | undefined;
   /** Cancels the wait. Once the lock is held, it aborts `lock.signal`. */
   readonly signal?: AbortSignal | undefined;
@@ -43,27 +58,42 @@ export interface LockOptions {
 
 /** A lock that this process holds. */
 export interface Lock {
-  /** The fencing token. It grows with each holder of one slot. */
+  /**
+   * The fencing token, which increases with each new holder. In a semaphore, it orders only the
+   * holders of one slot.
+   */
   readonly token: number;
-  /** 0 to `limit - 1`. */
+  /**
+   * The index of the semaphore slot that this holder has, from 0 to `limit - 1`. Always 0 for a
+   * mutex.
+   */
   readonly slot: number;
-  /** The previous holder, if it lost the lock instead of freeing it. */
+  /**
+   * The previous holder if its lease expired or was abandoned instead of being released, or else
+   * null.
+   */
   readonly tookOver: TookOver | null;
-  /** Is aborted when the lock counts as lost, or the call's `signal` is aborted. */
+  /** Aborts when the lock is lost, or when the `signal` passed to `client.lock` aborts. */
   readonly signal: AbortSignal;
-  /** Throws `LeaseLost` if the lock counts as lost. Use it in code that blocks the event loop. */
+  /** Throws `LeaseLost` if the lock is lost. Use it in code that blocks the event loop. */
   check(): void;
-  /** Lets the lock expire instead of freeing it, because work may still run after the block. */
+  /**
+   * Lets the lock expire instead of releasing it when the callback ends. Use it if work may still
+   * be running then.
+   */
   keep(): void;
 }
 
-/** What the block of `client.lock` gets. */
+/** The lock that `client.lock` passes to its callback. */
 export interface HeldLock extends Lock {
-  /** Whether an earlier holder may have stopped halfway. Unlike `tookOver`, it survives a lost response. */
+  /**
+   * Whether an earlier holder may have stopped without finishing its work. Unlike `tookOver`, this
+   * is also true if the response that reported the takeover was lost.
+   */
   readonly mayHaveRun: boolean;
 }
 
-/** Who has the valid lease of a record. */
+/** The current holder of a lock, as `client.holders` reports it. */
 export interface Holder {
   readonly token: number;
   readonly holder: string | null;

@@ -1,4 +1,4 @@
-/** Where the client tells of failures that nothing throws. `console` is one. */
+/** A logger for background failures that no call throws. `console` satisfies this interface. */
 export interface Log {
   info(message: string): void;
   warn(message: string): void;

@@ -43,19 +43,26 @@ export interface ManyOptions<Item, T> extends Omit<
   OnceOptions<T>,
   "attempt" | "fingerprint" | "returnEarly"
 > {
-  /** Gives the fingerprint of an item. */
+  /**
+   * Returns a hash of an item. An item is refused if its key was already used with a different
+   * hash.
+   */
   readonly fingerprint?: ((item: Item) => string | Promise<string>) | undefined;
-  /** How many actions run at a time: one, so that they run in order. */
+  /**
+   * The maximum number of actions that run concurrently. The default is 1, so that they run in the
+   * order of the items.
+   */
   readonly concurrency?: number | undefined;
 }
 
 /**
- * What became of an item.
+ * The outcome of one item of `onceMany` or `onceTogether`:
  *
- * - "ran": its action has returned `value`. With an `error`, that is not recorded, or not yet.
- * - "replayed": its action ran before. With an `error`, the result cannot be had.
- * - "in_progress": another holder has its record. The error is unknown if a send had no answer.
- * - "failed": its action has thrown, or has not begun.
+ * - "ran": this call ran the action. If `error` is set, its `value` is not stored, or not yet.
+ * - "replayed": an earlier call ran the action. If `error` is set, its result is not available.
+ * - "in_progress": another caller holds the lease. `error` is an `OutcomeUnknown` if an earlier
+ *   try of the acquire got no response.
+ * - "failed": the action threw an error, or never started.
  */
 export type ItemOutcome<T> =
   | { readonly outcome: "ran"; readonly value: T; readonly error?: NotRecorded }
@@ -67,7 +74,10 @@ export type ItemOutcome<T> =
 export interface ManyOutcome<T> {
   /** The outcome of each item, in the order of the items. */
   readonly outcomes: readonly ItemOutcome<T>[];
-  /** How many items from the start have a complete record. A consumer commits these, and no more. */
+  /**
+   * The number of leading items whose records are complete. A consumer may acknowledge these items,
+   * and must have the rest redelivered.
+   */
   readonly committable: number;
 }
 

@@ -50,15 +50,24 @@ const CALL = createContextKey("tenure.call");
 
 /** The options of {@link instrument}. */
 export interface InstrumentOptions {
-  /** By default the global provider. */
+  /** The provider of the tracer for Tenure's spans. The default is the global provider. */
   readonly tracerProvider?: TracerProvider | undefined;
-  /** By default the global provider, which must be registered before. */
+  /**
+   * The provider of the meter for Tenure's metrics. The default is the global provider, which must
+   * be registered before you call `instrument`.
+   */
   readonly meterProvider?: MeterProvider | undefined;
-  /** Adds `tenure.key` to spans. */
+  /**
+   * Adds each call's key to its span, as the attribute `tenure.key`. The default is false, because
+   * keys can contain personal data.
+   */
   readonly includeKeys?: boolean | undefined;
 }
 
-/** Traces and counts the `once` and `lock` calls of a client, and its middleware's requests. */
+/**
+ * Turns on OpenTelemetry spans and metrics for a client's `once` and `lock` calls, and for the
+ * requests of every middleware that uses the client.
+ */
 export function instrument(client: Client, options: InstrumentOptions = {}): void {
   client.cluster.telemetry = new Instruments(options, (message) => {
     client.cluster.log.warn(message);

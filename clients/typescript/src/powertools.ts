@@ -49,21 +49,22 @@ interface Begun {
 }
 
 export interface TenurePersistenceOptions {
-  /** The scope of the records: "powertools". */
+  /** The scope (namespace) of the records. The default is "powertools". */
   readonly scope?: string;
   /**
-   * Protects an invocation whose remaining time is unknown, because no Lambda context was registered.
-   * By default, its lease is as long as its record is kept, as in the utility's other stores. Then
-   * no other invocation can take over if it dies.
+   * The lease of an invocation whose remaining time is unknown, because no Lambda context was
+   * registered. By default such a lease lasts as long as its record, as in Powertools' other
+   * stores, so no other invocation can take over after a crash.
    */
   readonly leaseMs?: number;
-  /** Turns responses into payloads. By default they are JSON. */
+  /** The codec that serializes responses. The default is JSON. */
   readonly codec?: Codec;
 }
 
 /**
- * Stores idempotency records in a Tenure cluster. Make the client outside of the handler, with a
- * `timeoutMs` shorter than the function's.
+ * A persistence layer for the idempotency utility of AWS Lambda Powertools, which stores its
+ * records in a Tenure cluster. Create the client outside the handler, with a `timeoutMs` shorter
+ * than the function's timeout.
  */
 export class TenurePersistenceLayer extends BasePersistenceLayer {
   readonly #client: Client;

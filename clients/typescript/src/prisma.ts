@@ -27,11 +27,17 @@ export interface PrismaClientLike<Tx> {
 }
 
 export interface PrismaAdapterOptions extends AdapterOptions {
-  /** "postgresql" by default. */
+  /** The SQL dialect of the database. The default is "postgresql". */
   readonly dialect?: Dialect | undefined;
-  /** Prisma's limit for the whole transaction, in milliseconds. By default the client's, or 5 s. */
+  /**
+   * Prisma's time limit for the whole transaction, in milliseconds. The default is the
+   * `PrismaClient`'s setting, or else 5 s.
+   */
   readonly timeout?: number;
-  /** Prisma's limit for getting a connection, in milliseconds. By default the client's, or 2 s. */
+  /**
+   * Prisma's time limit for getting a connection, in milliseconds. The default is the
+   * `PrismaClient`'s setting, or else 2 s.
+   */
   readonly maxWait?: number;
 }
 
@@ -50,6 +56,7 @@ interface PrismaError {
   readonly meta?: { code?: string; driverAdapterError?: { cause?: PrismaError } };
 }
 
+/** Creates a receipt adapter for a `PrismaClient`. Throws `InvalidArgument` for a transaction client. */
 export function prismaAdapter<Tx extends PrismaTransaction>(
   prisma: PrismaClientLike<Tx>,
   { dialect = "postgresql", schema, ...limits }: PrismaAdapterOptions = {},

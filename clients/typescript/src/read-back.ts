@@ -3,7 +3,10 @@
 import type { Payload } from "./answers.js";
 import { type Codec, json, markOf } from "./codec.js";
 
-/** A result that a duplicate would not get as it was returned. */
+/**
+ * A report that a result does not survive encoding and decoding, so that a duplicate would not get
+ * the same value.
+ */
 export interface ReadBackFailure {
   readonly scope: string;
   /** Whether the result is stored anyway. Otherwise duplicates get `NoResult`. */

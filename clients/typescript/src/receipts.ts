@@ -24,21 +24,27 @@ export { pgAdapter } from "./receipts/pg.js";
 const SWEEP_BATCH = 1000;
 
 export interface SweepOptions {
-  /** A key whose receipt is swept and whose record has expired runs again. */
+  /**
+   * The minimum age of the receipts to delete. A key runs again once its receipt is deleted and its
+   * record has expired.
+   */
   readonly olderThanMs: number;
   /** The maximum number of receipts that one transaction deletes. The default is 1000. */
   readonly batch?: number | undefined;
 }
 
 export interface ReceiptOptions extends TransactionOptions {
-  /** A hash of the request: see `portableFingerprint`. A receipt with another one is refused. */
+  /**
+   * A hash of the request: see `portableFingerprint`. The call is refused if the key's receipt has
+   * a different hash.
+   */
   readonly fingerprint?: string | undefined;
 }
 
 /**
- * Runs `body` in a database transaction, and commits its result there as a receipt, without a cluster.
- * If the scope and key have a receipt already, also from `lease.transaction`, `body` does not run, and
- * that result is returned. The default codec is `json`.
+ * Runs `body` in a database transaction, and commits its result in that transaction as a receipt
+ * row. It needs no cluster. If the scope and key already have a receipt, even one from
+ * `lease.transaction`, returns its result without running `body`. The default codec is `json`.
  */
 export function transaction<T, Tx>(
   db: ReceiptAdapter<Tx>,
@@ -54,7 +60,11 @@ export function transaction<T, C extends PgClient = PgClient>(
   body: (tx: C) => T | Promise<T>,
   options?: ReceiptOptions,
 ): Promise<T>;
-/** In a request's transaction, from `transactionOf`, the receipt is a savepoint. */
+/**
+ * Runs `body` in a savepoint of `tx`, the request's transaction from `transactionOf`, and writes
+ * its result there as a receipt. If the scope and key already have a receipt, returns its result
+ * without running `body`. The writes commit when the request commits.
+ */
 export function transaction<T, Tx extends object>(
   tx: Tx,
   scope: string,
@@ -92,13 +102,16 @@ function checkName(text: unknown, field: string, form: RegExp, rule: string): vo
   }
 }
 
-/** The statements that create the table, for a migration. The client never runs them. */
+/**
+ * Returns the SQL statements that create the table `tenure_receipts`. Put them in a migration: the
+ * client never runs them.
+ */
 export function schema(dialect = "postgresql", options: AdapterOptions = {}): string {
   const statements = statementsOf(dialect);
   return statements.schema(tableOf(statements, options.schema));
 }
 
-/** Deletes old receipts, and returns their number. */
+/** Deletes the receipts that are older than `olderThanMs`, and returns how many it deleted. */
 export async function sweep(db: Db, options: SweepOptions): Promise<number> {
   const { batch = SWEEP_BATCH, olderThanMs } = options;
   duration(olderThanMs, "olderThanMs");

@@ -26,17 +26,30 @@ const ENDINGS: unknown[] = [undefined, "release", "abandon", "keep"];
 
 /** The options of a call that may acquire a record. */
 export interface AcquireOptions extends CallOptions {
-  /** How long the holder is protected without a heartbeat: 30 s. */
+  /**
+   * How long the lease lasts without a heartbeat, and so how long others wait after a crash: 30 s
+   * by default.
+   */
   readonly leaseMs?: number | undefined;
-  /** How long the record is kept: 24 h. It counts from the acquire, and again from the completion. */
+  /**
+   * How long the record is stored: 24 h by default. The TTL starts at the acquire, and restarts at
+   * completion. A later duplicate runs again.
+   */
   readonly ttlMs?: number | undefined;
-  /** How long to wait for another holder: by default not at all, and at most 24 h. */
+  /**
+   * How long to wait if another caller holds the lease: at most 24 h. By default the call does not
+   * wait.
+   */
   readonly waitMs?: number | undefined;
-  /** A hash of the request: see `portableFingerprint`. A record with another one is refused. */
+  /**
+   * A hash of the request: see `portableFingerprint`. A call that reuses the key with a different
+   * hash is refused.
+   */
   readonly fingerprint?: string | undefined;
   /**
-   * The caller's own id for this try. A caller that has stored it, and comes back with it after a
-   * crash, gets its own lease again at once. Two callers must not share one.
+   * The attempt ID. Store it before the call, and pass it again after a crash to get the same lease
+   * back immediately. Two concurrent callers must never share an ID. The default is a new random
+   * ID.
    */
   readonly attempt?: string | undefined;
 }
@@ -44,31 +57,40 @@ export interface AcquireOptions extends CallOptions {
 /** The options of a call that holds a lease. */
 export interface LeaseOptions extends AcquireOptions {
   /**
-   * How the lease ends after an error of the action. By default it is released if no holder can have
-   * had an effect and the scope is not manual, and else abandoned.
+   * How the lease ends if the action throws. By default it is released, so that a retry runs as a
+   * first attempt. If an attempt may have had a side effect, or the scope is manual, the default is
+   * to abandon it, and the next holder sees `mayHaveRun`.
    */
   readonly onError?: Ending | undefined;
 }
 
 /** The options of `once`. */
 export interface OnceOptions<T> extends LeaseOptions {
-  /** Turns the result into a payload: the client's, or JSON. */
+  /** The codec that serializes the result. The default is the client's codec, or else JSON. */
   readonly codec?: Codec | undefined;
-  /** Throws for a result that the codec cannot read back. By default the client's setting. */
+  /**
+   * Throws `ResultNotSerializable` if the codec cannot read the result back, instead of logging a
+   * warning. The default is the client's setting.
+   */
   readonly strictResults?: boolean | undefined;
   /**
-   * Limits how long the action may hold its lease: by default for ever. Then `lease.lost` is aborted,
-   * and the heartbeats stop. A result that comes later is still recorded, unless it was taken over.
+   * The maximum time that the action may hold its lease. After that, `lease.lost` aborts and
+   * heartbeats stop. A late result is still stored, unless another caller has taken over. By
+   * default there is no limit.
    */
   readonly maxHoldMs?: number | undefined;
   /**
-   * For a call in a handler with a whole-request receipt. With `true`, the record is completed only
-   * after the request commits: use it if the action writes through the request's transaction. `false`
-   * completes it at once, as for an email. Where a callback has lost the request's async context,
-   * pass the value of `transactionOf` in place of `true`.
+   * Applies to a call inside a handler that has a whole-request receipt. With `true`, the result is
+   * stored only after the request's transaction commits: use it if the action writes through that
+   * transaction. With `false`, the result is stored immediately: use it for an external effect,
+   * such as an email. If a callback has lost the request's async context, pass the value of
+   * `transactionOf` instead of `true`.
    */
   readonly join?: boolean | object | undefined;
-  /** Makes a smaller value from a result over the limit of 1 MiB. */
+  /**
+   * Called if the result exceeds the size limit (1 MiB). It returns a smaller value, which is
+   * stored for duplicates instead.
+   */
   readonly shrink?: ((value: T) => unknown) | undefined;
   /**
    * Returns before the result is recorded, which saves one commit. A crash, or `process.exit` without
@@ -80,7 +102,10 @@ export interface OnceOptions<T> extends LeaseOptions {
   readonly returnEarly?: boolean | undefined;
 }
 
-/** The action ran here, and returned `value`; or it ran before, and `value` is its stored result. */
+/**
+ * The result of `client.once`. Either this call ran the action and `value` is its return value, or
+ * an earlier call did and `value` is the stored result.
+ */
 export type Outcome<T> =
   | { readonly outcome: "ran"; readonly value: T }
   | { readonly outcome: "replayed"; readonly value: T };

@@ -22,40 +22,61 @@ const CLOSE_TIMEOUT_MS = 3000;
 const LOCK_CONNECTIONS = 128;
 
 export interface ClientOptions {
-  /** Time limit for a call with all its retries, not counting a wait: 10 s. */
+  /**
+   * The time limit for one call, including its retries: 10 s by default. Time spent waiting for
+   * another holder does not count.
+   */
   readonly timeoutMs?: number;
   /** The display name of the holder. The default is the host name and the process id. */
   readonly holder?: string;
-  /** How long one send may have no answer, not counting a wait: 4 s. */
+  /**
+   * How long the client waits for a node's response before it retries: 4 s by default. Time spent
+   * waiting for another holder does not count.
+   */
   readonly sendTimeoutMs?: number;
-  /** How long a node may take to accept a connection and to say which cluster it is of: 1 s. */
+  /** The time limit for connecting to a node and checking its cluster ID: 1 s by default. */
   readonly dialTimeoutMs?: number;
-  /** How long the client tries to record a result, also after its call has thrown: 5 min. */
+  /**
+   * How long the client keeps trying to store a result, even after its call has thrown: 5 min by
+   * default.
+   */
   readonly recordWithinMs?: number;
-  /** How long `close` waits for withdrawals: 3 s. Running lock blocks get the first third of that. */
+  /**
+   * How long `close` waits for cancelled acquires to be withdrawn: 3 s by default. Running `lock`
+   * callbacks get the first third of that time to finish.
+   */
   readonly closeTimeoutMs?: number;
-  /** Maximum number of connections that wait for locks or their holders: 128. Further waiters take turns. */
+  /**
+   * The maximum number of connections used to wait for locks or watch their holders: 128 by
+   * default. Further waiters take turns.
+   */
   readonly lockConnections?: number;
   /**
-   * Whether a thread sends the heartbeats that a blocked event loop cannot. By default it does on
-   * Node.js, unless `fetch` is given.
+   * Whether a worker thread sends heartbeats while the event loop is blocked. The default is true
+   * on Node.js, unless you set `fetch`.
    */
   readonly heartbeatThread?: boolean;
-  /** The id of the cluster. By default that of the first node that is reached. */
+  /**
+   * The ID of the only cluster that the client may use. The default is the cluster of the first
+   * node that the client reaches.
+   */
   readonly clusterId?: string;
   /**
-   * Whether requests go directly to the leader when its address is known. By default they do, unless
-   * an endpoint begins with `https://`: that may be a gateway.
+   * Whether requests go directly to the leader once its address is known. The default is true,
+   * unless an endpoint starts with `https://`, which may be a gateway.
    */
   readonly followLeader?: boolean;
   /**
-   * Calls go to the nearest endpoint of this region. It answers duplicates by itself, and other
-   * commands sooner than a far leader. By default TENURE_REGION.
+   * The client's region. Calls go to the nearest endpoint in this region, which serves duplicates
+   * without a round trip to the leader. The default is the environment variable TENURE_REGION.
    */
   readonly region?: string;
-  /** Turns the results of `once` into payloads: {@link json} by default. */
+  /** The codec that serializes the results of `once`. The default is {@link json}. */
   readonly codec?: Codec;
-  /** Is called with each {@link Event} of `once` and `lease`, for the metrics of a service. */
+  /**
+   * A callback for metrics. It gets each {@link Event} of `once` and `lease`, such as a run, a
+   * replay or a takeover.
+   */
   readonly observer?: (event: Event) => void;
   /**
    * Makes `once` throw `ResultNotSerializable` for a result that its codec cannot read back. The
@@ -65,20 +86,30 @@ export interface ClientOptions {
   readonly strictResults?: boolean;
   /** Called when the client warns that a codec cannot read a result back. Use it for metrics. */
   readonly onReadBackFailure?: (failure: ReadBackFailure) => void;
-  /** Where failures go that nothing throws. By default warnings go to `console`. */
+  /**
+   * The logger for background failures that no call throws. By default warnings go to `console`.
+   */
   readonly log?: Log;
   /**
-   * The certificates to trust, as the path of a PEM file or as its text. By default TENURE_CA. Not
-   * every runtime can take them: see the README. A file that changes is read again.
+   * The CA certificates to trust, as PEM text or the path of a PEM file. The file is read again
+   * when it changes. The default is the environment variable TENURE_CA. Not every runtime supports
+   * this option: see the README.
    */
   readonly ca?: string;
-  /** A text of the form `tnr_ID_SECRET`. By default TENURE_CREDENTIAL. */
+  /**
+   * The secret that authenticates the client, in the form `tnr_ID_SECRET`. The default is the
+   * environment variable TENURE_CREDENTIAL.
+   */
   readonly credential?: string;
-  /** The path of a file with the credential. By default TENURE_CREDENTIAL_FILE. It may change. */
+  /**
+   * The path of a file that contains the credential. The file is read again when it changes. The
+   * default is the environment variable TENURE_CREDENTIAL_FILE.
+   */
   readonly credentialFile?: string;
   /**
-   * Sends the requests. By default the client opens its own connections on Node.js. It uses the
-   * global `fetch` on other runtimes, and for an `https://` endpoint without `ca`.
+   * A custom `fetch` function for requests to the cluster. By default the client opens its own
+   * connections on Node.js. It uses the global `fetch` on other runtimes, and for an `https://`
+   * endpoint without `ca`.
    */
   readonly fetch?: Fetch;
 }

@@ -8,7 +8,7 @@ const NodeBuffer = builtin("node:buffer")?.Buffer;
 const RFC_3339 = /^([+-]\d\d)?\d{4}-\d\d-\d\d[T ]\d\d:\d\d:\d\d(\.\d+)?(Z|[+-]\d\d:\d\d)$/i;
 
 /**
- * The types in a result.
+ * Describes the types inside a result, so that `jsonOf` can restore them from plain JSON:
  *
  * - `BigInt`: an integer of any size, stored as a number of JSON.
  * - `Date`: stored as the text of RFC 3339. A Date has milliseconds, and drops further digits.

@@ -29,11 +29,11 @@ import type { ClientOptions } from "./settings.js";
 export { checkAdapter } from "./receipts/contract.js";
 
 export interface TestClusterOptions {
-  /** 1 by default. Faults of the leader need 3. */
+  /** The number of nodes: 1 by default. Crashing, isolating or pausing the leader needs 3. */
   readonly nodes?: number;
-  /** Time stands still until {@link TestCluster.advance} moves it. */
+  /** Freezes the cluster's clock, so that only {@link TestCluster.advance} moves it. */
   readonly manualTime?: boolean;
-  /** The path of the program. */
+  /** The path of the `tenure` executable. */
   readonly binary?: string;
   /**
    * The HTTP addresses of a `tenure dev --test` to use instead of starting one. That cluster keeps
@@ -42,9 +42,11 @@ export interface TestClusterOptions {
   readonly running?: readonly string[];
 }
 
-/** Which requests meet a fault. Without any of these, the next one does. */
+/**
+ * Selects the requests into which a fault is injected. By default that is only the next request.
+ */
 export interface On {
-  /** The kind of request. */
+  /** Injects the fault only into requests for this operation. */
   readonly op?:
     | "acquire"
     | "complete"
@@ -59,9 +61,9 @@ export interface On {
   readonly scope?: string;
   readonly key?: string;
   readonly holder?: string;
-  /** How many requests pass unharmed before: none by default. */
+  /** The number of matching requests that pass before the fault is first injected: 0 by default. */
   readonly skip?: number;
-  /** How many requests meet the fault: 1 by default. */
+  /** The number of matching requests into which the fault is injected: 1 by default. */
   readonly times?: number;
 }
 
@@ -74,7 +76,10 @@ export type Fault =
   | { readonly delay_ms: number }
   | { readonly repeat_after_ms: number };
 
-/** Starts a cluster. Stop it at the end of the test, or have it with `await using`. */
+/**
+ * Starts a local cluster for a test. Call its `stop` at the end of the test, or declare it with
+ * `await using`.
+ */
 export async function startTestCluster(options: TestClusterOptions = {}): Promise<TestCluster> {
   const cluster = await (options.running?.length ? join(options.running) : start(options));
   if (options.manualTime) {
@@ -131,23 +136,29 @@ async function start(options: TestClusterOptions): Promise<TestCluster> {
   return new TestCluster(child, ready.nodes);
 }
 
-/** A cluster of {@link startTestCluster}. */
+/**
+ * A cluster for tests, with a controllable clock and fault injection. Create it with
+ * {@link startTestCluster}.
+ */
 export class TestCluster implements AsyncDisposable {
   /** The HTTP addresses of the nodes. */
   readonly endpoints: readonly string[];
-  /** The nodes' RPC addresses, for the Rust client. Empty with `running`. */
+  /**
+   * The nodes' RPC addresses, for the Rust client. Empty if the option `running` attached to an
+   * existing cluster.
+   */
   readonly rpcEndpoints: readonly string[];
   readonly #child: ChildProcess | undefined;
   readonly #clients: Client[] = [];
 
-  /** Made by {@link startTestCluster}. */
+  /** Do not call this constructor. Use {@link startTestCluster}. */
   constructor(child: ChildProcess | undefined, nodes: readonly { http: string; rpc?: string }[]) {
     this.#child = child;
     this.endpoints = nodes.map((node) => node.http);
     this.rpcEndpoints = nodes.flatMap((node) => node.rpc ?? []);
   }
 
-  /** A client of this cluster. */
+  /** Creates a client that connects to this cluster. */
   client(options: ClientOptions = {}): Client {
     // A CA or a credential in the environment is for another cluster.
     const client = new Client(this.endpoints, { ca: "", credential: "", ...options });
@@ -155,15 +166,19 @@ export class TestCluster implements AsyncDisposable {
     return client;
   }
 
-  /** Sets the steal policy of a scope, or of all scopes that begin with a prefix. */
+  /**
+   * Sets the takeover policy of a scope, or of all scopes with a prefix. With "auto", the next
+   * caller takes over an expired lease. With "manual", an operator must resolve it.
+   */
   async setPolicy(of: string | { prefix: string }, steal: "auto" | "manual"): Promise<void> {
     const scopes = typeof of === "string" ? { scope: of } : { scope_prefix: of.prefix };
     await this.#ask("POST", "policies", { ...scopes, steal });
   }
 
   /**
-   * Moves the cluster's time forward, and returns it. Leases run out. Requests that have waited for
-   * that, and duplicates that were delayed until then, are answered when this resolves.
+   * Moves the cluster's clock forward by `ms`, and returns the new cluster time in milliseconds.
+   * Leases and records expire accordingly. Requests that were waiting for that time have their
+   * responses when this resolves.
    */
   async advance(ms: number): Promise<number> {
     const advanced = (await this.call("POST", "clock", { advance_ms: ms })) as {
@@ -173,15 +188,15 @@ export class TestCluster implements AsyncDisposable {
   }
 
   /**
-   * Adds a fault, and returns its id. What the caller of a matching request meets:
+   * Injects a fault into the requests that match `on`, and returns the fault's ID:
    *
    * - `"lose_request"`: the connection breaks before the request arrives, and nothing happens.
    * - `"lose_answer"`: the request is carried out, and the connection breaks before its answer.
-   * - `{ answer: "no_leader" }`: the refusal with this code of the HTTP API.
+   * - `{ answer: "no_leader" }`: the request gets this error code of the HTTP API.
    * - `{ delay_ms: 500 }`: the request arrives late, by this much of the cluster's time.
    * - `{ repeat_after_ms: 500 }`: the request is carried out, and once more after this much of the
    *   cluster's time, as a duplicate that was stuck in the network.
-   * - `"steal"`: another holder, `test-thief`, has taken over the record before.
+   * - `"steal"`: another holder, `test-thief`, takes over the record before the request arrives.
    */
   async fault(fault: Fault, on: On = {}): Promise<number> {
     const { skip, times, ...matching } = on;
@@ -189,7 +204,7 @@ export class TestCluster implements AsyncDisposable {
     return ((await this.call("POST", "faults", body)) as { id: number }).id;
   }
 
-  /** How many requests have met the fault with this id. */
+  /** Returns the number of requests into which the fault with this ID was injected. */
   async fired(id: number): Promise<number> {
     const { faults } = (await this.call("GET", "faults")) as {
       faults: { id: number; fired: number }[];
@@ -202,18 +217,27 @@ export class TestCluster implements AsyncDisposable {
     await this.call("DELETE", "faults");
   }
 
-  /** Cuts the power of the leader, and returns its id. It comes back without what was not synced. */
+  /**
+   * Simulates a power failure of the leader, and returns its node ID. The node restarts after
+   * `backAfterMs`, and loses its unsynced writes.
+   */
   async crashLeader(backAfterMs = 1000): Promise<number> {
     return this.leader("crash", backAfterMs);
   }
 
-  /** Does this to the leader, and returns its id. */
+  /**
+   * Crashes, isolates or pauses the current leader for `forMs`, or transfers its leadership.
+   * Returns that node's ID.
+   */
   async leader(fault: "crash" | "isolate" | "pause" | "transfer", forMs = 1000): Promise<number> {
     const body = { do: fault, for_ms: forMs };
     return ((await this.call("POST", "leader", body)) as { node: number }).node;
   }
 
-  /** Makes a call under `/v1/test/`. A TypeError says what is wrong with it. */
+  /**
+   * Sends a raw request to the cluster's test API under `/v1/test/`. Rejects with a TypeError if
+   * the cluster refuses it.
+   */
   async call(method: string, path: string, body?: unknown): Promise<unknown> {
     return this.#ask(method, `test/${path}`, body);
   }
@@ -231,7 +255,10 @@ export class TestCluster implements AsyncDisposable {
     return read;
   }
 
-  /** Ends the cluster, unless it was `running` already. Its clients give up the results that they still try to record. */
+  /**
+   * Closes the clients created with `client()`, dropping their pending results, and stops the
+   * cluster. A cluster attached with the option `running` keeps running.
+   */
   async stop(): Promise<void> {
     await Promise.all(this.#clients.splice(0).map((client) => client.close({ timeoutMs: 0 })));
     if (this.#child?.exitCode === null && this.#child.signalCode === null) {

@@ -55,7 +55,10 @@ const DIALECTS: Record<string, Dialect | undefined> = {
 /** The default of both pg and mysql2. */
 const POOL_SIZE = 10;
 
-/** The adapter for a `DataSource` of the type `postgres`, `mysql` or `mariadb`. */
+/**
+ * Creates a receipt adapter for a TypeORM `DataSource` of the type `postgres`, `mysql` or
+ * `mariadb`.
+ */
 export function typeormAdapter<Manager extends TypeormManager>(
   dataSource: TypeormDataSource<Manager>,
   { schema }: AdapterOptions = {},

@@ -7,7 +7,10 @@ import type { Problem } from "./problem.js";
 
 type MaybePromise<T> = T | Promise<T>;
 
-/** The sender of a request. An integer stands for its decimal text. An empty text is nobody. */
+/**
+ * The ID of a request's authenticated user or tenant. An integer is converted to its decimal
+ * string. An empty string, null and undefined mean that the request is anonymous.
+ */
 export type MaybePrincipal = string | number | bigint | null | undefined;
 
 /** A handler's response, without the header fields that outer middleware has set. */
@@ -18,123 +21,176 @@ export interface HandlerResponse {
 }
 
 export interface FallbackOptions {
-  /** How long to wait for the cluster, before the handler and again after it: 1 s. */
+  /**
+   * How long a request waits for the cluster before it falls back to its database receipt alone.
+   * The same limit applies to storing the response afterwards. The default is 1 s.
+   */
   readonly timeoutMs?: number | undefined;
   /**
-   * Maximum number of fallbacks and receipt reads per client: 32. A further request waits for the
-   * cluster or for a free place. Once an outage has outlasted the client's timeout, it gets 503 at once.
+   * The maximum number of concurrent fallback requests and receipt reads per client: 32 by default.
+   * A further request waits until the cluster responds or one of them ends. Once an outage has
+   * outlasted the client's timeout, it gets 503 immediately.
    */
   readonly limit?: number | undefined;
-  /** How long requests skip the cluster after a failure: 5 s. */
+  /**
+   * After the cluster fails to respond, how long new requests fall back without trying it: 5 s by
+   * default.
+   */
   readonly cooldownMs?: number | undefined;
 }
 
-/** `R` is the framework's request, or its context. */
+/** The options of the idempotency middleware. `R` is the framework's request or context type. */
 export interface IdempotencyOptions<R = unknown> {
   /**
-   * The methods that are covered: POST and PATCH. Requests of other methods pass through as if the
-   * middleware were not there, even if they have a key.
+   * The HTTP methods that are deduplicated. The default is POST and PATCH. Requests with other
+   * methods go straight to the handler, even if they have a key.
    */
   readonly methods?: readonly string[];
-  /** The name of the header field with the key: `Idempotency-Key`. */
+  /** The name of the request header that carries the key. The default is `Idempotency-Key`. */
   readonly header?: string;
-  /** Lets requests without a key pass through. By default they are refused. */
+  /**
+   * Makes the key optional: a request without a key goes to the handler and is not deduplicated. By
+   * default it gets 400.
+   */
   readonly optional?: boolean;
   /**
-   * Lets a request without a principal pass through unprotected, with or without a key. The first one
-   * with a key is logged. By default such a request is refused.
+   * Lets a request without a principal (an authenticated user) go to the handler without
+   * deduplication. The first such request that has a key is logged. By default such a request is
+   * refused.
    */
   readonly allowAnonymous?: boolean;
   /**
-   * The paths that pass through before the principal or the body is read, such as `/login` or
-   * `/auth/*`. A pattern matches the whole path as the client sent it, without the query. A `*` matches
-   * any characters, including `/`. Exclude every route that issues credentials.
+   * The paths that are never deduplicated, such as `/login` or `/auth/*`. They go to the handler
+   * before the principal or the body is read. A pattern matches the whole path as the client sent
+   * it, without the query. A `*` matches any characters, including `/`. Exclude every route that
+   * issues credentials.
    */
   readonly exclude?: readonly string[];
   /**
-   * Takes only keys in double quotes, as the IETF draft has them. By default a key without quotes is
-   * taken, too. Both forms of a key are the same key.
+   * Accepts only keys in double quotes, as the IETF draft specifies. By default unquoted keys are
+   * also accepted, and both forms are the same key.
    */
   readonly strict?: boolean;
   /**
-   * Whether a response with this status is stored and replayed: by default each, except 307, 308,
-   * 401, 407, 408, 419, 421, 425, 429, 499, 5xx, a 4xx with `Retry-After` and Tenure's own retryable
-   * refusals, which ask for the request again. A response that is not stored is sent unchanged, and
-   * its lease ends without a result.
+   * Decides by its status whether a response is stored and replayed. By default every response is,
+   * except those that ask the client to retry: 307, 308, 401, 407, 408, 419, 421, 425, 429, 499,
+   * 5xx, a 4xx with `Retry-After`, and Tenure's own retryable errors. A response that is not stored
+   * is sent unchanged, and a retry runs the handler again.
    *
-   * Store every status that can follow an effect that must not come twice.
+   * Store every status that can follow a side effect that must not be repeated.
    */
   readonly stores?: (status: number) => boolean;
-  /** Decides in place of `stores` for each response whose body is within `responseLimit`. */
+  /**
+   * Decides from status, headers and body whether a response is stored and replayed. It replaces
+   * `stores` for every response whose body is within `responseLimit`.
+   */
   readonly store?: (response: Readonly<HandlerResponse>) => MaybePromise<boolean>;
-  /** Changes `headers` and `body` of the copy that is stored. The first client gets the original. */
+  /**
+   * Edits the `headers` and `body` of a response before it is stored, for example to remove a
+   * secret. The first client still gets the original.
+   */
   readonly strip?: (response: HandlerResponse) => MaybePromise<void>;
-  /** What makes two requests the same, in place of method, path, query and body. It is hashed. */
+  /**
+   * Returns the data that identifies a request, instead of its method, path, query and body. The
+   * data is hashed, and a request that reuses a key with a different hash gets 422.
+   */
   readonly fingerprint?: (request: R, body: Uint8Array) => MaybePromise<string | Uint8Array>;
-  /** The media type and body of the middleware's own answers. Status and `Retry-After` stay. */
+  /**
+   * Returns a custom media type and body for the middleware's own error responses. Their status and
+   * `Retry-After` are unchanged. The default is RFC 9457 problem details.
+   */
   readonly refusal?: (problem: Problem) => { type: string; body: string | Uint8Array };
   /**
-   * An adapter or a `pg.Pool`. Each handler then runs in a transaction, which `transactionOf` returns,
-   * and its response commits with its writes. A status from 400 on rolls those back.
+   * A database adapter or a `pg.Pool` that turns on whole-request receipts. Each handler then runs
+   * in a transaction, which `transactionOf` returns, and its response is committed together with
+   * its writes. A status of 400 or above rolls the writes back.
    */
   readonly receipt?: Db;
-  /** Logs a warning, once per route, if a success has not used the request's transaction: true. */
+  /**
+   * With `receipt`: logs a warning, once per route, if a handler succeeds without using the
+   * request's transaction. The default is true.
+   */
   readonly warnUnusedReceipt?: boolean;
-  /** The isolation level of the request's transaction. By default that of the connection. */
+  /**
+   * With `receipt`: the isolation level of the request's transaction. The default is the
+   * connection's level.
+   */
   readonly isolation?: Isolation;
   /**
    * Maximum number of open request transactions on the pool. By default one less than the pool's
    * size, and no limit if the adapter does not know that size.
    */
   readonly transactionLimit?: number;
-  /** How long a request waits for its transaction before it gets 503: 30 s. */
+  /**
+   * With `receipt`: how long a request waits for a free slot under `transactionLimit` before it
+   * gets 503. The default is 30 s.
+   */
   readonly queueTimeoutMs?: number;
   /**
-   * Rolls back and responds with 500 if an error handler turns the handler's error into a status
-   * below 400. By default that response commits, with a warning. Express needs `reportErrors`.
+   * With `receipt`: rolls back and responds with 500 if an error handler turns the handler's error
+   * into a status below 400. By default the writes commit with that response, and a warning is
+   * logged. Express needs `reportErrors` for this.
    */
   readonly rollbackOnError?: boolean;
   /**
-   * Runs a request on its receipt alone while the cluster is unavailable. It then cannot see a record
-   * without a receipt, or a manual policy: docs/use/receipts.md says when that is safe.
+   * With `receipt`: keeps serving while the cluster is unavailable, and deduplicates requests by
+   * their database receipts alone. Such a request cannot see a record that has no receipt, or a
+   * manual takeover policy: docs/use/receipts.md says when that is safe. By default the request
+   * gets 503.
    */
   readonly fallback?: boolean | FallbackOptions;
-  /** How long a handler is protected without a heartbeat: 30 s. */
+  /**
+   * How long a handler's lease lasts without a heartbeat, and so how long retries wait after a
+   * crash: 30 s by default. It does not limit how long a handler may run.
+   */
   readonly leaseMs?: number;
   /**
-   * How long a response is kept after it was recorded: 24 h. Tell this to your clients, because a
-   * later retry runs again.
+   * How long a response is stored for replay: 24 h by default. Tell your API's clients, because a
+   * later retry runs the handler again.
    */
   readonly ttlMs?: number;
-  /** How long a duplicate waits for the first response before it gets 409: not at all. */
+  /**
+   * How long a duplicate waits for the first request's response before it gets 409. By default it
+   * does not wait.
+   */
   readonly waitMs?: number;
   /**
-   * Sends the response before it is recorded, as in `once`. Without a receipt, a crash can then
-   * repeat a request whose client saw success.
+   * Sends the response before the cluster has stored it, which saves one round trip. Without
+   * `receipt`, a crash can then repeat a request whose client saw success. The default is false.
    */
   readonly returnEarly?: boolean;
-  /** The longest `Retry-After`: one second. */
+  /**
+   * The maximum `Retry-After` of the middleware's 409 and 503 responses, rounded up to whole
+   * seconds. The default is 1 s.
+   */
   readonly retryAfterMs?: number;
-  /** Largest body of a covered request, in bytes: 1 MiB. It is held in memory. */
+  /**
+   * The maximum body size of a request that is deduplicated, in bytes: 1 MiB by default. The body
+   * is buffered in memory, and a larger request gets 413.
+   */
   readonly requestLimit?: number;
   /**
-   * Largest body of a response that is stored, in bytes: 1 MiB, which is also the maximum. A larger
-   * one is sent but not stored, and its request does not run again.
+   * The maximum body size of a stored response, in bytes. The default and the upper bound is 1 MiB.
+   * A larger response is sent but not stored, and its retries get 409 without running the handler.
    */
   readonly responseLimit?: number;
   /**
-   * Header fields of responses that are not stored, in addition to those of one connection or
-   * message: Set-Cookie. Hours later, a replay could bring back a session that has ended.
+   * The response headers that are not stored or replayed, in addition to hop-by-hop and per-message
+   * headers. The default is `Set-Cookie`, because a replay could restore a session that has ended.
    */
   readonly unstoredHeaders?: readonly string[];
   /**
-   * For how long after its start a handler cannot see that its client has disconnected: 5 min. This
-   * ends earlier when the response is recorded, or exceeds `responseLimit`.
+   * How long after a handler starts the middleware hides a client disconnect from it, so that the
+   * handler finishes and its response is stored: 5 min by default. The hiding ends earlier once the
+   * response is stored, or exceeds `responseLimit`.
    */
   readonly hideDisconnectMs?: number;
-  /** Most handlers that run at a time, including those whose clients have disconnected: 1024. */
+  /**
+   * The maximum number of concurrent handlers, including those whose clients have disconnected:
+   * 1024 by default. Further requests get 503.
+   */
   readonly runningLimit?: number;
-  /** Where failures go that no client hears of: `console`. */
+  /** The logger for the middleware's warnings. The default is `console`. */
   readonly log?: Pick<Log, "warn">;
 }
 

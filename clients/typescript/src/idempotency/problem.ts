@@ -134,7 +134,7 @@ export interface More {
 
 export type Code = keyof typeof PROBLEMS;
 
-/** The document of an answer. */
+/** An error response from the middleware itself, as RFC 9457 problem details. */
 export interface Problem {
   readonly type: string;
   readonly title: string;
@@ -143,9 +143,12 @@ export interface Problem {
   readonly code: Code;
   readonly retryable: boolean;
   readonly outcome: "refused" | "unknown";
-  /** The status of a response that was not kept. */
+  /** With the code `response_not_kept`: the HTTP status of the original response. */
   readonly response_status?: number;
-  /** Only if the record waits for an operator. */
+  /**
+   * With the code `in_progress`: set if the lease has expired in a manual scope, so that retries
+   * fail until an operator resolves the record.
+   */
   readonly expired?: true;
 }
 

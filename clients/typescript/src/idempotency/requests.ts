@@ -18,8 +18,9 @@ export function runningOf(request: object): Running | undefined {
 }
 
 /**
- * The transaction that a handler runs in, under the setting `receipt`. `db` must be the value of that
- * setting, and gives the type.
+ * Returns the database transaction that the middleware opened for this request under the option
+ * `receipt`. `db` must be the value of that option. Throws `InvalidArgument` if the request has no
+ * such transaction, for example because it has no key.
  */
 export function transactionOf<Tx>(request: object, db: ReceiptAdapter<Tx>): Tx;
 export function transactionOf<C extends PgClient>(request: object, db: PgPool<C>): C;

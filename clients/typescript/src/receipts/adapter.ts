@@ -10,9 +10,12 @@ export type Isolation = "read committed" | "repeatable read" | "serializable";
  * adapter with `checkAdapter`.
  */
 export interface ReceiptAdapter<Tx = unknown> {
-  /** MariaDB is "mysql". */
+  /** The SQL dialect of the database. Use "mysql" for MariaDB. */
   readonly dialect: Dialect;
-  /** The schema of the table `tenure_receipts`, or its database on MySQL. By default the connection's. */
+  /**
+   * The PostgreSQL schema or MySQL database that contains `tenure_receipts`. The default is the
+   * connection's.
+   */
   readonly schema?: string | undefined;
   /**
    * Calls `fn` once, in a new transaction on a connection of its own. Commits if `fn` resolves, and
@@ -26,43 +29,67 @@ export interface ReceiptAdapter<Tx = unknown> {
    */
   query(tx: Tx, sql: string, values: (string | null)[], parts: string[]): PromiseLike<unknown>;
   /**
-   * Calls `fn` in a new transaction at an isolation level, by the rules of `transaction`. Without this
-   * method, the level is set by a statement on PostgreSQL, and cannot be chosen on MySQL.
+   * Calls `fn` once, in a new transaction at the given isolation level. Commits if `fn` resolves,
+   * and otherwise rolls back. Without this method, the client sets the level with a statement on
+   * PostgreSQL, and cannot set it on MySQL.
    */
   transactionAt?(isolation: Isolation, fn: (tx: Tx) => Promise<void>): PromiseLike<unknown>;
   /**
-   * The SQLSTATE of an error on PostgreSQL, or its number on MySQL. By default that is `code` or
-   * `errno`, of the error or of a cause. A commit whose error has none counts as unknown.
+   * Returns an error's SQLSTATE on PostgreSQL, or its error number on MySQL. The default reads
+   * `code` or `errno` from the error or its causes. If a failed commit has no code, its outcome
+   * counts as unknown.
    */
   errorCode?(error: unknown): string | number | undefined;
   /**
-   * Returns the object that the body gets in place of `tx`, which sends each query through `guard`.
-   * By default that is a proxy, whose methods throw once the body has ended, except those that by
-   * their names send no query, such as `isCompleted`, `off` and `escape`.
+   * Wraps `tx` so that every query goes through `guard`, which refuses queries after the
+   * transaction's callback has ended. The callback gets the wrapper. The default is a proxy whose
+   * methods then throw, except those whose names show that they send no query, such as
+   * `isCompleted`, `off` and `escape`.
    */
   guardQueries?(tx: Tx, guard: QueryGuard): Tx | undefined;
-  /** Lets whole-request receipts keep one connection of the pool free. */
+  /**
+   * Describes the connection pool, so that the middleware's request transactions leave one
+   * connection free.
+   */
   readonly poolInfo?: PoolInfo | undefined;
 }
 
-/** Confines queries to the body of a receipt. */
+/**
+ * Stops queries that are sent after a receipt transaction's callback has ended, because they would
+ * commit without the receipt.
+ */
 export interface QueryGuard {
-  /** Sends one query, or rejects if the body has ended. The commit or rollback waits for it. */
+  /**
+   * Calls `send` to run one query, or rejects if the transaction's callback has ended. The commit
+   * or rollback waits for the query.
+   */
   run<T>(send: () => PromiseLike<T>): Promise<T>;
-  /** Throws if the body has ended. */
+  /** Throws if the transaction's callback has ended. */
   check(): void;
-  /** Reports that the transaction has a lower level: by rejecting, or in the log if none was chosen. */
+  /**
+   * Checks that the transaction has at least this isolation level. If it is lower, rejects when the
+   * option `isolation` was set, and otherwise logs a warning.
+   */
   requireIsolation(level: string): Promise<void>;
-  /** Runs a savepoint of the library. If it rejects, the calls that joined in it are not completed. */
+  /**
+   * Calls `run`, which must run a nested transaction (a savepoint) of the database library. If it
+   * rejects, the `once` calls whose writes it rolled back do not store their results.
+   */
   nested<T>(run: () => T | PromiseLike<T>): Promise<T>;
 }
 
 export interface PoolInfo {
-  /** Adapters with the same object share one queue of requests. */
+  /**
+   * The connection pool's identity. Adapters with the same object share one limit on request
+   * transactions.
+   */
   readonly pool: object;
   /** The maximum number of connections, if it is known. */
   readonly size?: number | undefined;
-  /** After this long, the library ends a transaction and returns its connection. */
+  /**
+   * The library's time limit for a transaction, after which it ends the transaction and frees the
+   * connection.
+   */
   readonly timeoutMs?: number | undefined;
 }
 
@@ -72,7 +99,10 @@ export function poolSize(configured: unknown): number | undefined {
 }
 
 export interface AdapterOptions {
-  /** The schema of the table `tenure_receipts`, or its database on MySQL. By default the connection's. */
+  /**
+   * The PostgreSQL schema or MySQL database that contains `tenure_receipts`. The default is the
+   * connection's.
+   */
   readonly schema?: string | undefined;
 }
 

@@ -9,7 +9,10 @@ import { Lifetime } from "./lifetime.js";
 import type { PgClient, PgPool } from "./pg.js";
 
 export interface WithTransactionOptions {
-  /** By default that of the connection. In a request's transaction, a higher level cannot be had. */
+  /**
+   * The isolation level of the transaction. The default is the connection's level. Inside a
+   * request's transaction, the level cannot be raised.
+   */
   readonly isolation?: Isolation | undefined;
 }
 

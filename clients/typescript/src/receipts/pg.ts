@@ -27,11 +27,14 @@ export interface PgClient {
 export interface PgPool<C extends PgClient = PgClient> {
   readonly totalCount: number;
   connect(): Promise<C>;
-  /** TypeScript infers `C` only if the overloads line up with those of `pg`. */
+  /**
+   * Never called. This overload mirrors that of `pg`, so that TypeScript can infer the client type
+   * `C`.
+   */
   connect(callback: never): void;
 }
 
-/** The adapter for a `pg.Pool`, or for a client that is in no transaction. */
+/** Creates a receipt adapter for a `pg.Pool`, or for a `pg` client that is not in a transaction. */
 export function pgAdapter<C extends PgClient = PgClient>(
   db: PgPool<C> | C,
   { schema }: AdapterOptions = {},

@@ -14,13 +14,25 @@ import type { Steps } from "./steps.js";
 
 /** The options of `lease.transaction`. */
 export interface TransactionOptions {
-  /** Names the receipt. Each further transaction under one lease needs a name of its own. */
+  /**
+   * The name of this transaction's receipt. If one lease runs several transactions, each needs a
+   * different name.
+   */
   readonly step?: string | undefined;
-  /** How long to wait for another holder's open transaction: 5 s. It does not apply to the body. */
+  /**
+   * How long to wait for another holder's open transaction on the same receipt: 5 s by default. It
+   * does not limit the statements of your callback.
+   */
   readonly waitMs?: number | undefined;
-  /** Turns the result into a payload: by default the codec of the lease's call. */
+  /**
+   * The codec that serializes the result into the receipt. The default is the codec of the call
+   * that acquired the lease.
+   */
   readonly codec?: Codec | undefined;
-  /** By default that of the connection. The body cannot set it, because the receipt comes first. */
+  /**
+   * The isolation level of the transaction. The default is the connection's level. Your callback
+   * cannot set the level itself, because the receipt's statements run first.
+   */
   readonly isolation?: Isolation | undefined;
 }
 
