@@ -20,7 +20,7 @@ from tenure.holding import Holding
 from tenure.idempotency import Fallback, Options, Principal
 from tenure.idempotency.asgi_receipt import HeldBack, route_of, text_of
 from tenure.idempotency.finality import declared_length, is_truncated
-from tenure.idempotency.gate import Gate
+from tenure.idempotency.gate import Gate, is_csrf_refusal, listen_for_csrf
 from tenure.idempotency.problem import Problem
 from tenure.idempotency.stored import Fields, Reply
 from tenure.idempotency.whole import Backend, WholeRequest
@@ -153,6 +153,7 @@ class Idempotency:
                 return
             offered = scope.get("extensions") or {}
             scope["extensions"] = {name: it for name, it in offered.items() if name not in _UNSEEN}
+            listen_for_csrf(scope, admitted)
             if whole is not None:
                 held = HeldBack(body, gate.options.response_limit, gone)
                 await self._run_with_receipt(whole, admitted, held, scope, send)
@@ -177,6 +178,8 @@ class Idempotency:
                 # It must not use the connection after the rollback.
                 await held.stop()
                 raise
+            if is_csrf_refusal(holding, reply):
+                whole.decline(reply)
             whole.note_use(reply, route_of(scope), is_used=held.is_used, is_automatic=False)
             return whole.result_of(reply, has_raised=held.has_raised)
 

@@ -102,6 +102,8 @@ class Holding:
     """Whether retries find its result in a receipt, so that recording it is only a cleanup."""
     is_response_broken = False
     """Whether the handler of a request has reported that its response is incomplete."""
+    is_csrf_refusal = False
+    """Whether Django's CSRF check has responded to its request, in place of the view."""
     _is_lock = False
     _patience = math.inf
     """The maximum time of one try to release or abandon it, in seconds."""
@@ -237,6 +239,10 @@ class Holding:
     def break_response(self) -> None:
         """Notes that the response of its request is incomplete."""
         self.is_response_broken = True
+
+    def note_csrf(self, is_refusal: bool) -> None:
+        """Notes whether Django's response to its request comes from the CSRF check."""
+        self.is_csrf_refusal = is_refusal
 
     def attach(self, ledger: Receipts) -> Receipts:
         """Returns its ledger, which is this one unless another thread was first."""

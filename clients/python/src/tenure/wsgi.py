@@ -17,7 +17,7 @@ from tenure.held import current
 from tenure.holding import Holding
 from tenure.idempotency import Options, Principal
 from tenure.idempotency.finality import declared_length, is_truncated
-from tenure.idempotency.gate import Gate
+from tenure.idempotency.gate import Gate, listen_for_csrf
 from tenure.idempotency.problem import Problem
 from tenure.idempotency.stored import Fields, Reply
 from tenure.threads.client import Client
@@ -107,6 +107,7 @@ class Idempotency:
         outer = current.set((lease,))
         try:
             lease._enter()
+            listen_for_csrf(environ, admitted)
             return _Response(gate, self._client, admitted).run(app, environ, start)
         except BaseException:
             gate.leave(admitted, Cause.CUT_OFF)

@@ -4,7 +4,6 @@ its response commits in that transaction as the receipt. It works under WSGI and
 from __future__ import annotations
 
 import contextlib
-import functools
 import io
 import itertools
 from collections.abc import Iterator
@@ -15,11 +14,10 @@ from django.conf import settings
 from django.core.exceptions import ImproperlyConfigured
 from django.db import DEFAULT_DB_ALIAS, connections
 from django.http import HttpResponse, HttpResponseBase
-from django.middleware.csrf import CsrfViewMiddleware
 from django.utils.module_loading import import_string
 
 from tenure import asgi, wsgi
-from tenure.django import principals
+from tenure.django import csrf, principals
 from tenure.django.body import read_body
 from tenure.ending import Cause
 from tenure.held import current
@@ -40,7 +38,6 @@ if TYPE_CHECKING:
     from tenure.opentelemetry import Watch
 
 SETTING = "TENURE_IDEMPOTENCY"
-_REFUSED_BY_CSRF = "_tenure_refused_by_csrf"
 
 
 class Idempotency:
@@ -74,7 +71,7 @@ class Idempotency:
             raise ImproperlyConfigured(f"{SETTING} needs a tenure.Client and an alias of DATABASES")
         self._gate = Gate(self._client, service, options, has_receipt=True)
         self._backend = Backend(self._drive, self._transact, self._transact, self, schema)
-        _mark_csrf_refusals()
+        csrf.mark_refusals()
 
     async def _drive(self, call: Any) -> Any:
         return self._client._connections().drive(call)
@@ -154,7 +151,7 @@ class Idempotency:
 
         def handle(tx: Any) -> Any:
             reply = view.run(self._get_response, request)
-            if view.is_csrf_refusal(request):
+            if csrf.is_refusal(request, view.response):
                 whole.decline(reply)
             route = f"{request.method} {getattr(request.resolver_match, 'route', '')}"
             whole.note_use(reply, route, is_used=view.has_written, is_automatic=True)
@@ -201,19 +198,6 @@ class _View:
     def has_written(self) -> bool:
         return self._writes > 0
 
-    def is_csrf_refusal(self, request: Any) -> bool:
-        """Whether the CSRF check has responded, as a middleware, as a decorator or in DRF."""
-        response = self.response
-        if response.status_code != 403:
-            return False
-        data, is_accepted = (
-            getattr(response, "data", None),
-            hasattr(request, "csrf_processing_done"),
-        )
-        if isinstance(data, dict) and not is_accepted:
-            return str(data.get("detail")).startswith("CSRF Failed: ")
-        return hasattr(response, _REFUSED_BY_CSRF)
-
     def run(self, get_response: Callable[[Any], Any], request: Any) -> Reply:
         with self._connection.execute_wrapper(self._observe):
             response = self.response = get_response(request)
@@ -253,21 +237,6 @@ class _View:
         """Closes the files of a response that is not sent. Its ``close`` would end the request."""
         for close in getattr(self.response, "_resource_closers", ()):
             close()
-
-
-@functools.cache
-def _mark_csrf_refusals() -> None:
-    """Nothing else tells the CSRF check's response from a 403 that follows the view."""
-    reject = CsrfViewMiddleware._reject
-
-    @functools.wraps(reject)
-    def marking(*args: Any, **kwargs: Any) -> Any:
-        response = reject(*args, **kwargs)
-        if isinstance(response, HttpResponseBase):
-            setattr(response, _REFUSED_BY_CSRF, True)
-        return response
-
-    CsrfViewMiddleware._reject = marking
 
 
 @contextlib.contextmanager

@@ -5,11 +5,13 @@ from __future__ import annotations
 import contextlib
 import fnmatch
 import hashlib
+import importlib
 import json
 import logging
 import re
+import sys
 import uuid
-from collections.abc import Iterator
+from collections.abc import Iterator, MutableMapping
 from dataclasses import replace
 from typing import TYPE_CHECKING, Any, Union
 
@@ -319,6 +321,9 @@ class Gate:
                 log.error("%s: a handler's receipt has not committed", holding.scope)
                 problem = Problem("response_broken", NOT_COMMITTED)
             return [] if problem is None else self.refusal(problem)
+        if is_csrf_refusal(holding, reply):
+            yield from self.end(holding, Cause.NOT_BEGUN)
+            return []
         if may_store and (payload := self.payload(holding, reply)) is not None:
             return (yield from self.record(holding, payload))
         was_lost = yield from self.end(holding, retry_cause(reply) or Cause.FAILED)
@@ -428,6 +433,18 @@ class Gate:
         except Exception:
             log.exception("the hook for refusals failed")
             return reply
+
+
+def listen_for_csrf(head: MutableMapping[str, Any], holding: Holding) -> None:
+    """Prepares a WSGI environ or an ASGI scope for :func:`is_csrf_refusal`, if Django is in use."""
+    if "django.core.handlers.base" in sys.modules:
+        # With an import statement, each user's type checker would read Django.
+        importlib.import_module("tenure.django.csrf").listen(head, holding.note_csrf)
+
+
+def is_csrf_refusal(holding: Holding, reply: Reply) -> bool:
+    """Whether Django's CSRF check has made this response, so that the view has not begun."""
+    return holding.is_csrf_refusal and reply.status == 403
 
 
 def _pattern(path: object) -> re.Pattern[str]:

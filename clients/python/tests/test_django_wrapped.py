@@ -1,0 +1,46 @@
+"""Django's CSRF check behind the plain wrappers. Each test needs a process of its own."""
+
+from __future__ import annotations
+
+import os
+import subprocess
+import sys
+from pathlib import Path
+
+from cluster import Cluster
+
+WITHOUT_DJANGO = """
+import io, sys, uuid
+from tenure import Client, asgi, wsgi
+
+def app(environ, start):
+    start("403 Forbidden", [])
+    return [b""]
+
+request = {"REQUEST_METHOD": "POST", "HTTP_IDEMPOTENCY_KEY": str(uuid.uuid4())}
+wrapped, heads = wsgi.Idempotency(app, Client(), "site", lambda _: "ada"), []
+for _ in range(2):
+    list(wrapped({**request, "wsgi.input": io.BytesIO()}, lambda _, head: heads.append(head)))
+assert ("idempotent-replayed", "true") in heads[1]
+assert "django" not in sys.modules
+"""
+
+
+def run(cluster: Cluster, *arguments: str) -> str:
+    environment = {
+        **os.environ,
+        "PYTHONPATH": str(Path(__file__).parents[1] / "src"),
+        "TENURE_ENDPOINTS": ",".join(cluster.endpoints),
+    }
+    program = [sys.executable, *arguments]
+    ran = subprocess.run(program, env=environment, capture_output=True, text=True, check=False)
+    assert ran.returncode == 0, ran.stderr
+    return ran.stderr
+
+
+def test_a_wrapper_stores_every_403_except_a_csrf_refusal(cluster: Cluster) -> None:
+    assert "Ran 8 tests" in run(cluster, str(Path(__file__).with_name("django_wrapped.py")))
+
+
+def test_a_wrapper_does_not_import_django(cluster: Cluster) -> None:
+    run(cluster, "-c", WITHOUT_DJANGO)
