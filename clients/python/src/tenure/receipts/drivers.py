@@ -51,7 +51,7 @@ def run(db: Any, work: Work[T]) -> T:
     if not isinstance(db, Adapter):
         raise InvalidArgument(
             "must be a connection of psycopg 3 or Django, an Engine, Connection or Session of "
-            f"SQLAlchemy, or a receipts.Adapter, not {type(db).__name__}. For asyncio, use "
+            f"SQLAlchemy 2, or a receipts.Adapter, not {type(db).__name__}. For asyncio, use "
             "atransaction and asweep",
             "db",
         )
@@ -82,7 +82,7 @@ async def arun(db: Any, work: Work[T], *, is_owned: bool = False) -> T:
     if not isinstance(db, AsyncAdapter):
         raise InvalidArgument(
             "must be a Pool or Connection of asyncpg, an AsyncConnection of psycopg 3, an "
-            "AsyncEngine, AsyncConnection or AsyncSession of SQLAlchemy, or a "
+            "AsyncEngine, AsyncConnection or AsyncSession of SQLAlchemy 2, or a "
             f"receipts.AsyncAdapter, not {type(db).__name__}",
             "db",
         )

@@ -7,7 +7,7 @@ import contextlib
 from collections.abc import Coroutine, Iterator, Sequence
 from typing import Any, Callable
 
-from sqlalchemy import Connection, Engine, event, text
+from sqlalchemy import event, text
 from sqlalchemy.exc import StatementError, UnboundExecutionError
 from sqlalchemy.orm import (
     ORMExecuteState,
@@ -31,6 +31,7 @@ from tenure.receipts.dialects import Fault
 from tenure.receipts.isolation import is_higher
 from tenure.receipts.lifetime import Lifetime, after_response, current_task
 from tenure.receipts.request import note_savepoint
+from tenure.receipts.sqlalchemy_2 import Connection, Engine
 
 
 def run(

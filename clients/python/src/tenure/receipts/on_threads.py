@@ -14,7 +14,6 @@ from collections.abc import Awaitable, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from typing import Any, Callable
 
-from sqlalchemy import Connection, Engine
 from sqlalchemy.orm import Session
 
 from tenure.errors import ReceiptError
@@ -23,6 +22,7 @@ from tenure.receipts.adapter import AsyncAdapter, Rows, T, awaited
 from tenure.receipts.database import already_in_transaction, warn_of_other_database
 from tenure.receipts.lifetime import after_response
 from tenure.receipts.request import handling
+from tenure.receipts.sqlalchemy_2 import Connection, Engine
 
 
 class InThread(AsyncAdapter):
