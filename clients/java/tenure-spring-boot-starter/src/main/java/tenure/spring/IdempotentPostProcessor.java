@@ -64,6 +64,22 @@ public final class IdempotentPostProcessor extends AbstractBeanFactoryAwareAdvis
     watchesManagers = watches;
   }
 
+  /**
+   * Replaces a transaction manager, if {@link #setWatchesManagers} is on, before a test's spy or a
+   * proxy wraps the bean.
+   */
+  @Override
+  public Object postProcessBeforeInitialization(Object bean, String beanName) {
+    return watched(bean, beanName);
+  }
+
+  private Object watched(Object bean, String beanName) {
+    // Spring refuses to replace a bean that a circular reference has injected already.
+    return watchesManagers && Libraries.HAS_JDBC && !injectedEarly.contains(beanName)
+        ? WatchedManagers.watch(bean)
+        : bean;
+  }
+
   @Override
   public Object postProcessAfterInitialization(Object bean, String beanName) {
     Class<?> type = AopProxyUtils.ultimateTargetClass(bean);
@@ -74,12 +90,11 @@ public final class IdempotentPostProcessor extends AbstractBeanFactoryAwareAdvis
     }
     if (Libraries.HAS_JDBC) {
       TransactionGuard.install(bean);
-      // Spring refuses to replace a bean that a circular reference has injected already.
-      Object watched =
-          injectedEarly.remove(beanName) || !watchesManagers ? bean : WatchedManagers.watch(bean);
-      return super.postProcessAfterInitialization(watched, beanName);
     }
-    return super.postProcessAfterInitialization(bean, beanName);
+    // The product of a FactoryBean gets only this callback.
+    Object watched = watched(bean, beanName);
+    injectedEarly.remove(beanName);
+    return super.postProcessAfterInitialization(watched, beanName);
   }
 
   @Override

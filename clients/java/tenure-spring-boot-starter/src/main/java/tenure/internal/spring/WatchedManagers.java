@@ -6,6 +6,7 @@ import org.springframework.jdbc.support.JdbcTransactionManager;
 import org.springframework.orm.jpa.JpaTransactionManager;
 import org.springframework.transaction.TransactionDefinition;
 import org.springframework.transaction.support.DefaultTransactionStatus;
+import org.springframework.util.ClassUtils;
 import org.springframework.util.ReflectionUtils;
 
 /**
@@ -17,7 +18,9 @@ import org.springframework.util.ReflectionUtils;
 public final class WatchedManagers {
   private WatchedManagers() {}
 
-  /** Returns a watched copy of one of Spring's own managers, and any other bean unchanged. */
+  /**
+   * Returns a watched copy of one of Spring's own managers, and a mock or any other bean unchanged.
+   */
   public static Object watch(Object bean) {
     // By name, because JPA is optional.
     Object copy =
@@ -27,16 +30,34 @@ public final class WatchedManagers {
           case "org.springframework.orm.jpa.JpaTransactionManager" -> new Jpa();
           default -> bean;
         };
-    if (copy != bean) {
-      ReflectionUtils.doWithFields(
-          bean.getClass(),
-          field -> {
-            ReflectionUtils.makeAccessible(field);
-            field.set(copy, field.get(bean));
-          },
-          field -> !Modifier.isStatic(field.getModifiers()));
+    if (copy == bean || isMock(bean)) {
+      return bean;
     }
+    ReflectionUtils.doWithFields(
+        bean.getClass(),
+        field -> {
+          ReflectionUtils.makeAccessible(field);
+          field.set(copy, field.get(bean));
+        },
+        field -> !Modifier.isStatic(field.getModifiers()));
     return copy;
+  }
+
+  /** Mockito's inline mocks and spies have the original's class, so only Mockito can tell. */
+  private static boolean isMock(Object bean) {
+    try {
+      ClassLoader loader = ClassUtils.getDefaultClassLoader();
+      Object details =
+          ClassUtils.forName("org.mockito.Mockito", loader)
+              .getMethod("mockingDetails", Object.class)
+              .invoke(null, bean);
+      return (Boolean)
+          ClassUtils.forName("org.mockito.MockingDetails", loader)
+              .getMethod("isMock")
+              .invoke(details);
+    } catch (ReflectiveOperationException | LinkageError withoutMockito) {
+      return false;
+    }
   }
 
   /** Not final, like its siblings, because other post-processors may proxy the class. */
