@@ -15,6 +15,7 @@ import tenure.internal.Time;
 /** What a client still has to tell the cluster, perhaps after its call has returned. */
 final class Pending {
   private final Set<Work> running = ConcurrentHashMap.newKeySet();
+  private final UnconfirmedResults results;
   private final Threads threads;
   private final long exitTimeout;
   private final long closeTimeout;
@@ -33,6 +34,7 @@ final class Pending {
     this.closeTimeout = closeTimeout;
     this.threads = threads;
     this.exitTimeout = exitTimeout;
+    results = new UnconfirmedResults(exitTimeout);
   }
 
   void add(CompletableFuture<?> done) {
@@ -43,6 +45,12 @@ final class Pending {
     Work work = new Work(done, hurry, stop);
     running.add(work);
     done.whenComplete((value, error) -> running.remove(work));
+  }
+
+  /** A result on its way to the cluster, which the JVM must not drop silently. */
+  void addResult(CompletableFuture<?> done, Runnable stop) {
+    add(done, () -> {}, stop);
+    results.add(done);
   }
 
   /** No result is at stake, so closing the client waits for one more timeout at most. */
@@ -82,6 +90,7 @@ final class Pending {
       exitHook = new Thread(() -> finish(exitTimeout, () -> {}), "tenure-exit");
       try {
         Runtime.getRuntime().addShutdownHook(exitHook);
+        results.uninstall();
       } catch (IllegalStateException exiting) {
         exitHook = null;
       }
@@ -149,6 +158,7 @@ final class Pending {
   }
 
   private synchronized void removeExitHook() {
+    results.uninstall();
     try {
       if (exitHook != null && Runtime.getRuntime().removeShutdownHook(exitHook)) {
         exitHook = null;

@@ -49,7 +49,7 @@ final class Recording {
     if (hasReceipt) {
       cluster.pending.addCleanup(over, this::stop);
     } else {
-      cluster.pending.add(over, () -> {}, this::stop);
+      cluster.pending.addResult(over, this::stop);
     }
     cancellation.onCancel(() -> ready.complete(null));
     ready.thenRun(
