@@ -135,6 +135,37 @@ def test_the_file_of_the_manual_works_however_it_is_saved(start, upstream, tmp_p
     assert (proxy.post("/other").status, len(upstream.seen)) == (200, 1)
 
 
+def test_the_file_for_an_existing_application_works(start, upstream, tmp_path):
+    users = {"old": 7, "refreshed": 7, "other": 8}
+
+    def application(exchange):
+        user = users.get(exchange.headers["authorization"])
+        if user is None:
+            return exchange.answer(401, b"log in")
+        if exchange.path == "/api/me":
+            return exchange.answer(200, b'{"user": {"id": %d}}' % user)
+        return exchange.answer(201, b"%d" % len(upstream.seen))
+
+    def post(target, token, key="k"):
+        return proxy.post(target, key, headers={"authorization": token})
+
+    upstream.handler = application
+    [settings] = (block for block in blocks("toml") if "auth_json" in block)
+    (tmp_path / "proxy.toml").write_text(settings.replace("http://127.0.0.1:3000", upstream.url))
+    proxy = start("--config", tmp_path / "proxy.toml")
+
+    first, retry, other = (post("/orders", token) for token in users)
+    assert [it.replayed for it in (first, retry, other)] == [False, True, False]
+    assert first.body == retry.body != other.body
+    assert post("/orders", "old", key=None).status == 201
+    expired = post("/orders", "expired")
+    assert (expired.status, expired.body, upstream.seen[-1].target) == (401, b"log in", "/orders")
+
+    upstream.seen.clear()
+    assert [post("/api/login", "old", "login").status for _ in "ab"] == [201, 201]
+    assert [it.target for it in upstream.seen] == ["/api/login"] * 2
+
+
 def test_the_commands_of_the_manual_work(start, upstream, tmp_path, monkeypatch):
     monkeypatch.chdir(tmp_path)
     monkeypatch.setenv("STRIPE_WEBHOOK_SECRET", "whsec_1")
