@@ -29,6 +29,7 @@ final class LaterSettings {
   static final String TRANSACTION_LIMIT = "idempotency.transaction-limit";
   static final String QUEUE_TIMEOUT = "idempotency.queue-timeout";
   static final String RECEIPT_SCHEMA = "receipt-schema";
+  static final String INITIALIZE_SCHEMA = "initialize-schema";
 
   private static final Set<String> ALL =
       Set.of(
@@ -48,6 +49,7 @@ final class LaterSettings {
           TRANSACTION_LIMIT,
           QUEUE_TIMEOUT,
           RECEIPT_SCHEMA,
+          INITIALIZE_SCHEMA,
           "strict-results");
 
   private LaterSettings() {}

@@ -36,6 +36,7 @@ import tenure.spring.IdempotentPostProcessor;
   HealthConfiguration.class,
   KafkaConfiguration.class,
   MetricsConfiguration.class,
+  ReceiptTableInitializer.class,
   ShedLockConfiguration.class,
   UnusedSettings.class
 })
