@@ -42,6 +42,17 @@ public final class AsyncTenure {
       Action<? extends CompletionStage<T>, Exception> action) {
     requireNonNull(codec, "codec");
     requireNonNull(action, "action");
+    CallTracker tracker = cluster.track("once", requireNonNull(name, "name").scope());
+    return tracker.callAsync(
+        runOnce(
+            name, codec, options, lease -> tracker.actionAsync(lease, () -> action.run(lease))));
+  }
+
+  private <T> CompletableFuture<Outcome<T>> runOnce(
+      Name name,
+      Codec<T> codec,
+      Options options,
+      Action<? extends CompletionStage<T>, Exception> action) {
     return claim(
         name,
         options,
@@ -138,7 +149,10 @@ public final class AsyncTenure {
       LockOptions options,
       HeldLock.Call<? extends CompletionStage<T>, Exception> block) {
     requireNonNull(block, "block");
-    return new LockCall(cluster, name, options).runAsync(block);
+    CallTracker tracker = cluster.track("lock", requireNonNull(name, "name").scope());
+    HeldLock.Call<CompletionStage<T>, Exception> tracked =
+        lock -> tracker.actionAsync(lock.lease(), () -> block.run(lock));
+    return tracker.callAsync(new LockCall(cluster, name, options).runAsync(tracked));
   }
 
   /**

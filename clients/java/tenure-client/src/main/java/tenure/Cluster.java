@@ -37,6 +37,7 @@ final class Cluster {
   private final Executor executor;
   private final List<Consumer<Event>> listeners;
   private final List<Consumer<ResultWarning>> resultListeners;
+  private final List<Consumer<CallReport>> callListeners;
   private final Supplier<String> traceparent;
   private volatile boolean isClosed;
   private volatile boolean isClosing;
@@ -53,6 +54,7 @@ final class Cluster {
     executor = settings.executor == null ? pool : settings.executor;
     listeners = List.copyOf(settings.listeners);
     resultListeners = List.copyOf(settings.resultListeners);
+    callListeners = List.copyOf(settings.callListeners);
     traceparent = settings.traceparent == null ? Trace.openTelemetry() : settings.traceparent;
     fallback = new ReceiptFallback(this, settings);
   }
@@ -108,6 +110,10 @@ final class Cluster {
         });
     fallback.outage.end();
     wire.disconnect();
+  }
+
+  CallTracker track(String operation, String scope) {
+    return new CallTracker(callListeners, operation, scope);
   }
 
   void tell(Event.Kind kind, String scope, long waited) {

@@ -10,6 +10,10 @@ public final class HeldLock {
     this.lease = lease;
   }
 
+  Lease lease() {
+    return lease;
+  }
+
   /** A block that runs under a lock. Its caller gets its exceptions unchanged. */
   @FunctionalInterface
   public interface Block<X extends Throwable> {

@@ -383,6 +383,11 @@ public final class Lease implements Leased, AutoCloseable {
     return holding.state().isCompleted();
   }
 
+  /** Whether the record is complete with a result that duplicates can read. */
+  boolean hasStoredResult() {
+    return isCompleted() && !end.isResultAMark();
+  }
+
   private <T> T await(CompletableFuture<T> call) {
     return Futures.await(call, true, cluster.pending::outlastCalls);
   }

@@ -41,6 +41,11 @@ final class LeaseEnd {
     return lossAtEnd;
   }
 
+  boolean isResultAMark() {
+    Recording latest = recording.get();
+    return latest != null && latest.isMark();
+  }
+
   /** Sends a result, after the pending results of the action's own calls. */
   Recording store(Payload payload, Options ofComplete) {
     Recording next = prepare(payload, ofComplete);

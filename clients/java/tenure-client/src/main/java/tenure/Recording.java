@@ -64,6 +64,10 @@ final class Recording {
     markIfTooLarge = mark;
   }
 
+  boolean isMark() {
+    return payload != null && payload.isMark();
+  }
+
   void stop() {
     cancellation.cancel();
   }

@@ -58,6 +58,16 @@ public final class Tenure implements AutoCloseable {
   }
 
   /**
+   * Starts to measure one call of a wrapper or middleware that is built on {@link #tryLease}. When
+   * you end the tracker, the client's {@linkplain TenureBuilder#callListener call listeners}
+   * receive a report with {@code operation} and {@code scope}. Both become metric labels, so they
+   * must not contain a key or a user ID.
+   */
+  public CallTracker track(String operation, String scope) {
+    return cluster.track(requireNonNull(operation, "operation"), requireNonNull(scope, "scope"));
+  }
+
+  /**
    * Runs an action once for a name, on the calling thread. Duplicates get what it returned.
    *
    * <p>Heartbeats hold the record meanwhile. If the action throws, the lease ends as {@link
@@ -71,6 +81,13 @@ public final class Tenure implements AutoCloseable {
       Name name, Codec<T> codec, Options options, Action<T, X> action) throws X {
     requireNonNull(codec, "codec");
     requireNonNull(action, "action");
+    CallTracker tracker = cluster.track("once", requireNonNull(name, "name").scope());
+    Action<T, X> tracked = lease -> tracker.action(lease, () -> action.run(lease));
+    return tracker.call(() -> runOnce(name, codec, options, tracked));
+  }
+
+  private <T, X extends Throwable> Outcome<T> runOnce(
+      Name name, Codec<T> codec, Options options, Action<T, X> action) throws X {
     Leased leased = tryLease(name, options);
     if (leased instanceof Replay replay) {
       return new Outcome<>(replay.value(codec), true);
@@ -215,8 +232,13 @@ public final class Tenure implements AutoCloseable {
   public <T, X extends Throwable> T withLock(
       Name name, LockOptions options, HeldLock.Call<T, X> block) throws X {
     requireNonNull(block, "block");
-    Futures.checkInterrupt();
-    return new LockCall(cluster, name, options).run(block);
+    CallTracker tracker = cluster.track("lock", requireNonNull(name, "name").scope());
+    HeldLock.Call<T, X> tracked = lock -> tracker.action(lock.lease(), () -> block.run(lock));
+    return tracker.call(
+        () -> {
+          Futures.checkInterrupt();
+          return new LockCall(cluster, name, options).run(tracked);
+        });
   }
 
   /**

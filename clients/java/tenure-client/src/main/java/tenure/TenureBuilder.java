@@ -27,6 +27,7 @@ public final class TenureBuilder {
 
   final List<Consumer<Event>> listeners = new ArrayList<>();
   final List<Consumer<ResultWarning>> resultListeners = new ArrayList<>();
+  final List<Consumer<CallReport>> callListeners = new ArrayList<>();
   final List<Consumer<String>> fallbackListeners = new ArrayList<>();
   Duration timeout = Defaults.TIMEOUT;
   Duration sendTimeout = Defaults.SEND_TIMEOUT;
@@ -192,6 +193,16 @@ public final class TenureBuilder {
   /** Adds a listener, for metrics. It runs on the client's threads, and must not block. */
   public TenureBuilder listener(Consumer<Event> listener) {
     listeners.add(requireNonNull(listener, "listener"));
+    return this;
+  }
+
+  /**
+   * Adds a listener that receives one report per finished {@code once} or {@code lock} call, with
+   * its outcome and durations, for metrics. The listener may run on the client's threads, so it
+   * must not block. Its exceptions are logged, and never fail the call.
+   */
+  public TenureBuilder callListener(Consumer<CallReport> listener) {
+    callListeners.add(requireNonNull(listener, "listener"));
     return this;
   }
 

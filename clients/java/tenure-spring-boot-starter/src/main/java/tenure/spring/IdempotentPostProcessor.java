@@ -22,6 +22,7 @@ import org.springframework.core.annotation.AnnotatedElementUtils;
 import org.springframework.core.annotation.AnnotationUtils;
 import org.springframework.util.ReflectionUtils.MethodFilter;
 import org.springframework.util.function.SingletonSupplier;
+import tenure.CallTracker;
 import tenure.Tenure;
 import tenure.internal.spring.Libraries;
 import tenure.internal.spring.TransactionGuard;
@@ -140,6 +141,8 @@ public final class IdempotentPostProcessor extends AbstractBeanFactoryAwareAdvis
         describe(invocation.getMethod(), AopProxyUtils.ultimateTargetClass(bean));
     IdempotentMethod.Call call = method.call(bean, invocation.getArguments(), beans);
     var acknowledgments = new Acknowledgments(invocation.getArguments());
-    return new Invocation(invocation, method, call, acknowledgments).run(client.obtain());
+    Tenure tenure = client.obtain();
+    CallTracker tracker = tenure.track("once", call.name().scope());
+    return new Invocation(invocation, method, call, acknowledgments, tracker).run(tenure);
   }
 }

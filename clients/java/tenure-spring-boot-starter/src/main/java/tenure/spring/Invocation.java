@@ -7,6 +7,7 @@ import java.util.concurrent.CompletionStage;
 import java.util.concurrent.atomic.AtomicBoolean;
 import java.util.function.Supplier;
 import org.aopalliance.intercept.MethodInvocation;
+import tenure.CallTracker;
 import tenure.Cause;
 import tenure.InProgress;
 import tenure.InProgressException;
@@ -23,8 +24,18 @@ record Invocation(
     MethodInvocation target,
     IdempotentMethod method,
     IdempotentMethod.Call call,
-    Acknowledgments acknowledgments) {
+    Acknowledgments acknowledgments,
+    CallTracker tracker) {
   Object run(Tenure client) throws Throwable {
+    try {
+      return deduplicate(client);
+    } catch (Throwable thrown) {
+      tracker.endWithError(thrown);
+      throw thrown;
+    }
+  }
+
+  private Object deduplicate(Tenure client) throws Throwable {
     boolean inTransaction = Uncommitted.isTransactionActive();
     Optional<Uncommitted> earlier =
         inTransaction ? Uncommitted.find(call.name()) : Optional.empty();
@@ -46,6 +57,7 @@ record Invocation(
   }
 
   private Object duplicate(Supplier<Object> stored) {
+    tracker.end("replayed");
     Object value = method.read(stored);
     // The container acknowledges a CompletableFuture itself, after it has sent the reply.
     if (method.isListener && target.getMethod().getReturnType() != CompletableFuture.class) {
@@ -54,7 +66,16 @@ record Invocation(
     return method.returnsFuture ? CompletableFuture.completedFuture(value) : value;
   }
 
+  /** The outcome of a method that returns is known only when its lease has ended. */
   private Object proceed(Lease lease) throws Throwable {
+    tracker.actionStarted(lease);
+    Object value = invoke(lease);
+    var unused = eventual(value).whenComplete((result, thrown) -> tracker.actionEnded(thrown));
+    tracker.endWithLease();
+    return value;
+  }
+
+  private Object invoke(Lease lease) throws Throwable {
     if (method.receipt == null) {
       return CurrentLease.proceed(target, lease);
     }
@@ -147,6 +168,7 @@ record Invocation(
   private Object replay(Uncommitted earlier) throws Throwable {
     CompletableFuture<Object> value =
         earlier.result(call.fingerprint()).thenApply(result -> method.read(() -> result.replay()));
+    tracker.end("replayed");
     try {
       return method.returnsFuture ? value : value.join();
     } catch (CompletionException e) {

@@ -1,6 +1,7 @@
 package tenure.spring.autoconfigure;
 
 import io.micrometer.core.instrument.MeterRegistry;
+import io.micrometer.core.instrument.Tags;
 import io.micrometer.core.instrument.binder.MeterBinder;
 import io.micrometer.core.instrument.composite.CompositeMeterRegistry;
 import java.util.Locale;
@@ -8,6 +9,7 @@ import java.util.regex.Pattern;
 import org.springframework.boot.autoconfigure.condition.ConditionalOnClass;
 import org.springframework.context.annotation.Bean;
 import org.springframework.context.annotation.Configuration;
+import tenure.CallReport;
 import tenure.Event;
 import tenure.ResultWarning;
 import tenure.spring.web.IdempotencyFilterCustomizer;
@@ -31,6 +33,7 @@ final class MetricsConfiguration {
     return client ->
         client
             .listener(this::count)
+            .callListener(this::countCall)
             .resultListener(this::countWarning)
             .fallbackListener(
                 scope -> meters.counter("tenure.fallbacks", "scope", tagOf(scope)).increment());
@@ -45,6 +48,19 @@ final class MetricsConfiguration {
 
   private static String tagOf(String scope) {
     return PRINCIPAL.matcher(scope).replaceFirst("");
+  }
+
+  /** The names and tags are those of the other clients' OpenTelemetry metrics. */
+  private void countCall(CallReport call) {
+    Tags tags = Tags.of("tenure.operation", call.operation(), "tenure.scope", tagOf(call.scope()));
+    meters.timer("tenure.client.wait.duration", tags).record(call.waitDuration());
+    call.actionDuration()
+        .ifPresent(time -> meters.timer("tenure.client.action.duration", tags).record(time));
+    // Prometheus needs the same tags on each series of a meter, so false is not left out.
+    Tags outcome =
+        tags.and("tenure.outcome", call.outcome())
+            .and("tenure.took_over", Boolean.toString(call.tookOver()));
+    meters.counter("tenure.client.calls", outcome).increment();
   }
 
   private void countWarning(ResultWarning warning) {

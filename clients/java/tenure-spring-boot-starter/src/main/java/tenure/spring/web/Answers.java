@@ -10,10 +10,11 @@ import java.util.Objects;
 import java.util.Set;
 import org.apache.commons.logging.Log;
 import org.apache.commons.logging.LogFactory;
+import tenure.CallTracker;
 import tenure.Payload;
 import tenure.spring.web.HandlerResponse.Header;
 
-/** Sends what no handler has written: replays and problems. */
+/** Sends what no handler has written for one request: a replay or a problem. */
 final class Answers {
   private static final Log LOG = LogFactory.getLog(IdempotencyFilter.class);
 
@@ -22,8 +23,11 @@ final class Answers {
 
   private final Settings settings;
 
-  Answers(Settings settings) {
+  final CallTracker tracker;
+
+  Answers(Settings settings, CallTracker tracker) {
     this.settings = settings;
+    this.tracker = tracker;
   }
 
   void replay(Payload payload, HttpServletRequest request, HttpServletResponse response)
@@ -31,6 +35,7 @@ final class Answers {
     String accepted = String.join(",", Collections.list(request.getHeaders("Accept-Encoding")));
     HandlerResponse stored = ContentCoding.recode(StoredResponse.read(payload), accepted);
     count("replayed");
+    tracker.end("replayed");
     response.setStatus(stored.status());
     Set<String> present = new HashSet<>(LISTS);
     for (Header header : stored.headers()) {
@@ -46,6 +51,7 @@ final class Answers {
 
   void refuse(Refusal refusal, HttpServletResponse response) throws IOException {
     count(refusal.problem.code());
+    tracker.end(refusal.problem.code());
     Problem.Body body = shape(refusal.problem.naming(settings.header()));
     response.setStatus(refusal.problem.status());
     response.setContentType(body.contentType());

@@ -71,6 +71,7 @@ final class Exchange implements AsyncListener {
   private volatile String whyUncommitted = "its transaction was rolled back";
 
   private volatile boolean isRolledBackOnError;
+  private volatile boolean isStored;
   private final AtomicBoolean isDecided = new AtomicBoolean();
 
   /** In the current dispatch, and in any. */
@@ -117,6 +118,7 @@ final class Exchange implements AsyncListener {
 
   void begin(FilterChain chain) throws IOException, ServletException {
     request.setAttribute(IdempotencyFilter.LEASE, lease);
+    answers.tracker.actionStarted(lease);
     if (receipt == null) {
       answers.count("ran");
       dispatch(request, held, chain);
@@ -222,6 +224,12 @@ final class Exchange implements AsyncListener {
     if (held.replace()) {
       answers.refuse(refusal, (HttpServletResponse) held.getResponse());
     }
+    countOutcome();
+  }
+
+  /** Has no effect after a replay or a problem, which count themselves. */
+  private void countOutcome() {
+    answers.tracker.end(isStored ? "ran" : "failed");
   }
 
   /** As {@link #finish}, after the handler's transaction has ended. */
@@ -343,7 +351,9 @@ final class Exchange implements AsyncListener {
       // Nothing is held, and the container's answer is not the handler's.
       isDecided.set(true);
       lease.end(causeOr(Thread.currentThread().isInterrupted() ? Cause.CUT_OFF : Cause.FAILED));
-      return refuseForReceipt(HttpServletResponse.SC_INTERNAL_SERVER_ERROR);
+      boolean isRefused = refuseForReceipt(HttpServletResponse.SC_INTERNAL_SERVER_ERROR);
+      countOutcome();
+      return isRefused;
     }
     held.interrupt();
     boolean isWhole = !held.isBroken();
@@ -387,6 +397,7 @@ final class Exchange implements AsyncListener {
     if (response != null && isDecided.compareAndSet(false, true)) {
       // The container has sent it already, and a receipt must commit before that.
       conclude(response, receipt == null ? payloadOf(response) : null);
+      countOutcome();
     }
   }
 
@@ -394,11 +405,18 @@ final class Exchange implements AsyncListener {
     if (!isDecided.compareAndSet(false, true)) {
       return;
     }
-    HandlerResponse response = held.result();
-    if (receipt != null) {
-      finishWithReceipt(response);
-      return;
+    try {
+      if (receipt == null) {
+        finishWithoutReceipt(held.result());
+      } else {
+        finishWithReceipt(held.result());
+      }
+    } finally {
+      countOutcome();
     }
+  }
+
+  private void finishWithoutReceipt(HandlerResponse response) throws IOException {
     boolean isBroken = held.isBroken();
     Payload payload;
     if (isBroken) {
@@ -443,6 +461,7 @@ final class Exchange implements AsyncListener {
       Payload mark = notKept(response, TOO_LARGE);
       if (mark != null && isDecided.compareAndSet(false, true)) {
         report(conclude(response, mark));
+        countOutcome();
       }
     }
   }
@@ -455,6 +474,8 @@ final class Exchange implements AsyncListener {
 
   /** Completes the record with the payload. If that is null, the lease ends without a result. */
   private Recorded conclude(HandlerResponse response, Payload payload) {
+    answers.tracker.actionEnded(null);
+    isStored = payload != null;
     try {
       if (payload != null && !lease.isFallback()) {
         complete(response.status(), payload);
@@ -565,16 +586,22 @@ final class Exchange implements AsyncListener {
       return;
     }
     // What the framework still writes is no response of the handler.
-    isDecided.set(true);
+    endWithoutResponse();
+  }
+
+  private void endWithoutResponse() {
+    boolean wasDecided = isDecided.getAndSet(true);
     lease.end(Cause.UNSURE);
+    if (!wasDecided) {
+      countOutcome();
+    }
   }
 
   @Override
   public void onComplete(AsyncEvent event) {
     // The container has ended a request whose response never came through the filter.
     if (withoutPage.get() == null) {
-      isDecided.set(true);
-      lease.end(Cause.UNSURE);
+      endWithoutResponse();
     }
   }
 

@@ -37,7 +37,6 @@ final class Gate {
   private final Tenure client;
   private final Settings settings;
   private final Places places;
-  private final Answers answers;
   private final Warnings warnings;
 
   Gate(Tenure client, Settings settings, Places places, Warnings warnings) {
@@ -45,7 +44,6 @@ final class Gate {
     this.settings = settings;
     this.places = places;
     this.warnings = warnings;
-    this.answers = new Answers(settings);
   }
 
   boolean covers(HttpServletRequest request) {
@@ -70,6 +68,7 @@ final class Gate {
   Optional<Exchange> admit(
       HttpServletRequest request, HttpServletResponse response, Supplier<Object> user)
       throws IOException {
+    var answers = new Answers(settings, client.track("request", settings.service()));
     try {
       String key = key(request);
       Name name = nameOf(principal(request, user.get()), key);
